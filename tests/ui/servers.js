@@ -2,7 +2,7 @@
 
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
+import { appendFileSync, mkdirSync, openSync, readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { join } from "node:path";
 import Provider from "oidc-provider";
@@ -76,7 +76,10 @@ export function startMailServer(inbox) {
 
 function startNode(node) {
   const env = { SSL_CERT_FILE: file("mail.crt") };
-  const stdio = ["ignore", "ignore", "inherit"];
+  // The runner reports these logs after a failure, and searches them for panics.
+  mkdirSync(file("logs"), { recursive: true });
+  const log = openSync(file(`logs/node-${node}.log`), "a");
+  const stdio = ["ignore", log, log];
   return spawn(PROGRAM, ["node", "--config", file(`${node}/node.toml`)], { env, stdio });
 }
 

@@ -4,17 +4,16 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::{Value, json};
 
-use crate::ci::packages::{conda_forge, require};
-use crate::e2e::cluster::{free_ports, wait_until};
+use crate::ci::conda_forge;
+use crate::ci::packages::{self, require};
+use crate::cluster::{free_ports, wait_for};
 use crate::run::{Background, collected, expected};
 
 const VERSION: &str = "1.34.3";
-const READY_TIMEOUT: Duration = Duration::from_secs(300);
 const APISERVER: &str = "--endpoint-reconciler-type=none --cert-dir=. --token-auth-file=tokens.csv \
     --authorization-mode=RBAC --allow-privileged --service-cluster-ip-range=10.96.0.0/16 \
     --service-account-issuer=https://localhost --service-account-key-file=accounts.key \
@@ -44,7 +43,7 @@ pub(crate) struct Server {
 impl Server {
     /// It listens at the IP address `host`.
     pub(crate) fn start(folder: &Path, host: &str) -> anyhow::Result<Self> {
-        require(&[("etcd", "etcd-server"), ("openssl", "openssl")])?;
+        require(&[("openssl", "openssl")])?;
         let openssl = |line: &str| {
             let mut openssl = Command::new("openssl");
             expected(openssl.current_dir(folder).args(line.split(' ')))
@@ -57,7 +56,7 @@ impl Server {
         let config = kubeconfig(&format!("https://{host}:{}", ports[2]), &token);
         std::fs::write(folder.join(CLIENT_FILES[0]), config.to_string())?;
         let [clients, peers] = [0, 1].map(|index| format!("http://127.0.0.1:{}", ports[index]));
-        let mut etcd = Command::new("etcd");
+        let mut etcd = Command::new(packages::etcd()?);
         etcd.current_dir(folder);
         etcd.args([
             "--listen-peer-urls",
@@ -80,7 +79,7 @@ impl Server {
             ],
         };
         let ask = || server.kubectl("get --raw /readyz").map(Value::from);
-        wait_until(READY_TIMEOUT, ask, |answer| (answer == "ok").then_some(()))?;
+        wait_for(ask, |answer| (answer == "ok").then_some(()))?;
         Ok(server)
     }
 

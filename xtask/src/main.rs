@@ -4,8 +4,10 @@
 //! nothing here decides what is correct; it runs those who do and reports what they said.
 
 mod bench;
+mod changes;
 mod charts;
 mod ci;
+mod cluster;
 mod conformance;
 mod dist;
 mod e2e;
@@ -136,6 +138,8 @@ mod tests {
     fn documented_command_lines_are_accepted() {
         for line in [
             "ci --skip e2e --skip jepsen --quick",
+            "ci --quick --since HEAD~2",
+            "e2e dev --repeat 5 --keep-going",
             "tidy",
             "e2e dev --no-build nodes",
             "conformance --no-build nfs3-tree nfs4-loss",

@@ -1,4 +1,4 @@
-//! A network namespace for one test, in which every port of loopback is free.
+//! Namespaces for one test, in which every port of loopback is free and mounts are private.
 
 #![expect(
     unsafe_code,
@@ -30,6 +30,25 @@ pub(crate) fn isolated<T: Send>(
         test()
     };
     on_new_thread(run)
+}
+
+/// As [`isolated`], and what `test` mounts is unmounted when its processes have ended.
+pub(crate) fn isolated_with_mounts<T: Send>(
+    test: impl FnOnce() -> anyhow::Result<T> + Send,
+) -> anyhow::Result<T> {
+    isolated(|| {
+        // SAFETY: the call takes no pointer, and changes only the calling thread.
+        if unsafe { libc::unshare(libc::CLONE_NEWNS) } != 0 {
+            return Err(std::io::Error::last_os_error()).context("a mount namespace needs root");
+        }
+        expected(Command::new("mount").args(["--make-rprivate", "/"]))?;
+        test()
+    })
+}
+
+/// Whether this process may create namespaces.
+pub(crate) fn is_allowed() -> bool {
+    isolated(|| Ok(())).is_ok()
 }
 
 /// Runs `test` on a thread in the network namespace that `namespace` refers to.

@@ -4,16 +4,21 @@
 //! always read, so that it never blocks on a full pipe.
 
 use std::collections::VecDeque;
+use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read, Write as _};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::thread::{JoinHandle, spawn};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 
 /// Lines of a background program's output that are kept for error messages.
 const KEPT_LINES: usize = 60;
+/// How long the output of a program that has ended is waited for. A child may hold its pipes open.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+const LOCK: &str = "no panic under this lock";
 
 /// How a command would be typed, for messages.
 pub(crate) fn typed(command: &Command) -> String {
@@ -118,70 +123,96 @@ fn lines(stream: impl Read) -> impl Iterator<Item = String> {
 /// A program in the background. Dropping it kills it.
 pub(crate) struct Background {
     name: String,
-    child: Child,
-    lines: Receiver<String>,
-    /// The newest lines of both streams.
-    seen: Arc<Mutex<VecDeque<String>>>,
+    child: Mutex<Child>,
+    lines: Mutex<Receiver<String>>,
+    seen: Arc<Mutex<Output>>,
+    /// The threads that read its two streams.
+    readers: [JoinHandle<()>; 2],
+}
+
+/// What is kept of both streams of a program.
+struct Output {
+    newest: VecDeque<String>,
+    log: Option<File>,
+}
+
+impl Output {
+    fn keep(output: &Mutex<Self>, line: &str) {
+        let mut output = output.lock().expect(LOCK);
+        if output.newest.len() == KEPT_LINES {
+            output.newest.pop_front();
+        }
+        output.newest.push_back(line.to_owned());
+        if let Some(log) = &mut output.log {
+            // A full drive fails the test by other means.
+            drop(log.write_all(format!("{line}\n").as_bytes()));
+        }
+    }
 }
 
 impl Background {
     /// Starts `command`; `name` stands for it in messages.
     pub(crate) fn start(name: &str, command: &mut Command) -> anyhow::Result<Background> {
-        Background::start_with(name, command.stdin(Stdio::null()))
+        Background::start_with(name, command.stdin(Stdio::null()), None)
+    }
+
+    /// Starts `command`, and also appends both streams of its output to `log`.
+    pub(crate) fn start_logging(
+        name: &str,
+        command: &mut Command,
+        log: File,
+    ) -> anyhow::Result<Background> {
+        Background::start_with(name, command.stdin(Stdio::null()), Some(log))
     }
 
     /// Starts `command` with commands of its own to read from [`Background::say`].
     pub(crate) fn start_talking(name: &str, command: &mut Command) -> anyhow::Result<Background> {
-        Background::start_with(name, command.stdin(Stdio::piped()))
+        Background::start_with(name, command.stdin(Stdio::piped()), None)
     }
 
-    fn start_with(name: &str, command: &mut Command) -> anyhow::Result<Background> {
+    fn start_with(
+        name: &str,
+        command: &mut Command,
+        log: Option<File>,
+    ) -> anyhow::Result<Background> {
         let mut child = command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
             .with_context(|| format!("{}: cannot be started", typed(command)))?;
-        let seen: Arc<Mutex<VecDeque<String>>> = Arc::default();
+        let seen = Arc::new(Mutex::new(Output {
+            newest: VecDeque::new(),
+            log,
+        }));
         let (sender, lines_out) = channel();
         let stdout = child.stdout.take().expect("it was piped");
         let stderr = child.stderr.take().expect("it was piped");
-        let keep = |seen: &Mutex<VecDeque<String>>, line: &str| {
-            let mut seen = seen.lock().expect("no panic under this lock");
-            if seen.len() == KEPT_LINES {
-                seen.pop_front();
-            }
-            seen.push_back(line.to_owned());
-        };
-        let seen_out = Arc::clone(&seen);
-        std::thread::spawn(move || {
+        let (seen_out, seen_err) = (Arc::clone(&seen), Arc::clone(&seen));
+        let read_stdout = move || {
             for line in lines(stdout) {
-                keep(&seen_out, &line);
+                Output::keep(&seen_out, &line);
                 // When nobody waits for lines any more they are read all the same.
                 drop(sender.send(line));
             }
-        });
-        let seen_err = Arc::clone(&seen);
-        std::thread::spawn(move || {
-            for line in lines(stderr) {
-                keep(&seen_err, &line);
-            }
-        });
+        };
+        let read_stderr = move || lines(stderr).for_each(|line| Output::keep(&seen_err, &line));
         Ok(Background {
             name: name.to_owned(),
-            child,
-            lines: lines_out,
+            child: Mutex::new(child),
+            lines: Mutex::new(lines_out),
             seen,
+            readers: [spawn(read_stdout), spawn(read_stderr)],
         })
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
+        self.child().id()
     }
 
     /// Writes a line to its standard input.
     pub(crate) fn say(&mut self, line: &str) -> anyhow::Result<()> {
-        let input = self
-            .child
+        let mut child = self.child();
+        let input = child
             .stdin
             .as_mut()
             .context("it was not started to be talked to")?;
@@ -193,7 +224,8 @@ impl Background {
         let end = Instant::now() + limit;
         loop {
             let left = end.saturating_duration_since(Instant::now());
-            match self.lines.recv_timeout(left) {
+            let line = self.lines.get_mut().expect(LOCK).recv_timeout(left);
+            match line {
                 Ok(line) => {
                     if let Some((_, rest)) = line.split_once(mark) {
                         return Ok(rest.trim().to_owned());
@@ -208,7 +240,7 @@ impl Background {
                     );
                 }
                 Err(RecvTimeoutError::Disconnected) => {
-                    let status = self.child.wait()?;
+                    let status = self.wait(limit)?;
                     bail!("{}: ended early: {status}{}", self.name, self.tail());
                 }
             }
@@ -219,7 +251,7 @@ impl Background {
     pub(crate) fn tail(&self) -> String {
         let seen = self.seen.lock().expect("no panic under this lock");
         let mut text = String::new();
-        for line in seen.iter() {
+        for line in &seen.newest {
             text.push_str("\n    | ");
             text.push_str(line);
         }
@@ -227,78 +259,110 @@ impl Background {
     }
 
     /// An error if the program is not running any more.
-    pub(crate) fn must_run(&mut self) -> anyhow::Result<()> {
-        if let Some(status) = self.child.try_wait()? {
+    pub(crate) fn must_run(&self) -> anyhow::Result<()> {
+        if let Some(status) = self.exit_status()? {
             bail!("{}: ended by itself: {status}{}", self.name, self.tail());
         }
         Ok(())
     }
 
+    /// None while it runs. Once it has ended, all its output has been read.
+    fn exit_status(&self) -> anyhow::Result<Option<ExitStatus>> {
+        let status = self.child().try_wait()?;
+        let end = Instant::now() + DRAIN_TIMEOUT;
+        let is_read = || self.readers.iter().all(JoinHandle::is_finished);
+        while status.is_some() && !is_read() && Instant::now() < end {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        Ok(status)
+    }
+
+    fn child(&self) -> MutexGuard<'_, Child> {
+        self.child.lock().expect(LOCK)
+    }
+
     /// `kill -9`, and waits until it is gone.
     pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
         self.must_run()?;
-        self.child.kill()?;
-        self.child.wait()?;
-        Ok(())
+        self.child().kill()?;
+        self.child().wait()?;
+        self.exit_status().map(drop)
     }
 
     /// Sends a signal such as `INT` and waits for the end; an error if it takes longer than `limit`.
     pub(crate) fn stop(&mut self, signal: &str, limit: Duration) -> anyhow::Result<ExitStatus> {
         self.must_run()?;
         send_signal(self.pid(), signal)?;
+        self.wait(limit)
+            .with_context(|| format!("after SIG{signal}"))
+    }
+
+    /// Waits for the end; an error if it takes longer than `limit`.
+    pub(crate) fn wait(&mut self, limit: Duration) -> anyhow::Result<ExitStatus> {
         let end = Instant::now() + limit;
-        while Instant::now() < end {
-            if let Some(status) = self.child.try_wait()? {
+        loop {
+            if let Some(status) = self.exit_status()? {
                 return Ok(status);
+            }
+            if Instant::now() >= end {
+                let (name, seconds) = (&self.name, limit.as_secs());
+                bail!("{name}: still runs after {seconds} s{}", self.tail());
             }
             std::thread::sleep(Duration::from_millis(20));
         }
-        bail!(
-            "{}: still runs {} s after SIG{signal}{}",
-            self.name,
-            limit.as_secs(),
-            self.tail()
-        );
     }
 
     /// Waits for the end; an error if it takes longer than `limit` or the exit code is not 0.
     pub(crate) fn finish(&mut self, limit: Duration) -> anyhow::Result<()> {
-        let end = Instant::now() + limit;
-        while Instant::now() < end {
-            match self.child.try_wait()? {
-                Some(status) if status.success() => return Ok(()),
-                Some(status) => bail!("{}: {status}{}", self.name, self.tail()),
-                None => std::thread::sleep(Duration::from_millis(20)),
-            }
+        let status = self.wait(limit)?;
+        if !status.success() {
+            bail!("{}: {status}{}", self.name, self.tail());
         }
-        bail!(
-            "{}: not done after {} s{}",
-            self.name,
-            limit.as_secs(),
-            self.tail()
-        );
-    }
-
-    /// Whether the program is still running.
-    pub(crate) fn running(&mut self) -> anyhow::Result<bool> {
-        Ok(self.child.try_wait()?.is_none())
+        Ok(())
     }
 }
 
 impl Drop for Background {
     fn drop(&mut self) {
         // It may have ended already; then there is nothing to kill.
-        drop(self.child.kill());
-        drop(self.child.wait());
+        drop(self.child().kill());
+        drop(self.child().wait());
     }
 }
 
-/// Sends a signal to one process. The shell's own `kill` is there on every machine.
+/// Sends a signal to one process.
 pub(crate) fn send_signal(pid: u32, signal: &str) -> anyhow::Result<()> {
+    kill(&pid.to_string(), signal)
+}
+
+/// Sends a signal to a process that `timeout` runs, and to `timeout`, which leads their group.
+pub(crate) fn signal_group(leader: u32, signal: &str) -> anyhow::Result<()> {
+    kill(&format!("-{leader}"), signal)
+}
+
+/// The shell's own `kill` is there on every machine.
+fn kill(target: &str, signal: &str) -> anyhow::Result<()> {
     let mut command = Command::new("sh");
-    command.args(["-c", "kill -s \"$0\" \"$1\"", signal, &pid.to_string()]);
-    expected(&mut command)?;
-    Ok(())
+    command.args(["-c", "kill -s \"$0\" -- \"$1\"", signal, target]);
+    expected(&mut command).map(drop)
+}
+
+/// Marks an error as a failure of a test's set-up, which says nothing about the product.
+#[derive(Debug)]
+pub(crate) struct SetUpFailed(&'static str);
+
+impl std::fmt::Display for SetUpFailed {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{} failed", self.0)
+    }
+}
+
+/// Runs a part of a test's set-up. If it fails, the runner may repeat the test once.
+pub(crate) fn set_up<T>(
+    what: &'static str,
+    work: impl FnOnce() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    work().context(SetUpFailed(what))
 }
 
 /// Whether this process may do what root may.

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::e2e::cluster::free_ports;
+use crate::cluster::free_ports;
 
 pub(crate) const ACCESS_KEY: &str = "hedgerow";
 pub(crate) const SECRET_KEY: &str = "a/secret+of=the-test";
@@ -20,7 +20,7 @@ pub(crate) fn server(folder: &Path, volume_mib: u32) -> anyhow::Result<(Command,
     let identities = json!({ "identities": [identity] });
     std::fs::write(folder.join("s3.json"), identities.to_string())?;
 
-    let mut command = Command::new(crate::ci::seaweedfs()?);
+    let mut command = Command::new(crate::ci::Tool::SeaweedFs.path()?);
     let flags = "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -s3.ip.bind=127.0.0.1 \
         -master.telemetry=false -master.peers=none -volume.max=32 -volume.minFreeSpace=0 \
         -filer.localSocket=filer.sock -s3 -s3.localSocket=s3.sock -s3.config=s3.json \

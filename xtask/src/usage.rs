@@ -5,9 +5,15 @@ use anyhow::Context as _;
 /// Linux counts processor time in these units for programs, whatever its own tick is.
 const TICKS_PER_SECOND: f64 = 100.0;
 
+/// The counts of user and system time in `stat`: the process's own, and with its ended children.
+const OWN_FIELDS: usize = 2;
+const ALL_FIELDS: usize = 4;
+
 /// A reading of `/proc/PID`.
 pub(crate) struct Usage {
     cpu_ticks: u64,
+    /// How often its threads have gone to sleep.
+    pub(crate) sleeps: u64,
     pub(crate) memory_bytes: u64,
 }
 
@@ -17,10 +23,11 @@ impl Usage {
             let path = format!("/proc/{pid}/{name}");
             std::fs::read_to_string(&path).context(path)
         };
-        let cpu_ticks = cpu_ticks(&read("stat")?).context("/proc/PID/stat")?;
+        let cpu_ticks = cpu_ticks(&read("stat")?, OWN_FIELDS).context("/proc/PID/stat")?;
         let memory_bytes = resident_bytes(&read("status")?).context("/proc/PID/status")?;
         Ok(Usage {
             cpu_ticks,
+            sleeps: sleeps(pid)?,
             memory_bytes,
         })
     }
@@ -39,13 +46,37 @@ pub(crate) fn bytes_read(pid: u32) -> anyhow::Result<u64> {
     Ok(count.context(path)?.parse()?)
 }
 
-/// Fields 14 and 15, user and system; the second field is a name that may hold spaces and brackets.
-fn cpu_ticks(stat: &str) -> Option<u64> {
+/// The bytes that have passed loopback in the network namespace of this thread.
+pub(crate) fn loopback_bytes() -> anyhow::Result<u64> {
+    let table = std::fs::read_to_string("/proc/thread-self/net/dev")?;
+    let row = table.lines().find_map(|row| row.trim().strip_prefix("lo:"));
+    let received = row.and_then(|row| row.split_whitespace().next());
+    Ok(received.context("no loopback")?.parse()?)
+}
+
+/// The CPU time of this process and of the descendants that have been waited for.
+pub(crate) fn own_cpu_seconds() -> anyhow::Result<f64> {
+    let ticks = cpu_ticks(&std::fs::read_to_string("/proc/self/stat")?, ALL_FIELDS);
+    Ok(ticks.context("/proc/self/stat")? as f64 / TICKS_PER_SECOND)
+}
+
+/// The sum of `count` fields from the 14th; the second is a name that may hold spaces and brackets.
+fn cpu_ticks(stat: &str, count: usize) -> Option<u64> {
     let (_, rest) = stat.rsplit_once(')')?;
-    let mut fields = rest.split_whitespace().skip(11);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    Some(user + system)
+    let fields = rest.split_whitespace().skip(11).take(count);
+    fields.map(|field| field.parse::<u64>().ok()).sum()
+}
+
+/// The voluntary context switches of the threads that the process has now.
+fn sleeps(pid: u32) -> anyhow::Result<u64> {
+    let of_thread = |thread: std::fs::DirEntry| {
+        let status = std::fs::read_to_string(thread.path().join("status")).ok()?;
+        let mut lines = status.lines();
+        let count = lines.find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
+        count.trim().parse::<u64>().ok()
+    };
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
+    Ok(threads.filter_map(of_thread).sum())
 }
 
 /// `VmRSS:     1234 kB`.
@@ -63,8 +94,9 @@ mod tests {
 
     #[test]
     fn fields_are_counted_from_the_last_bracket() {
-        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 90 0 0 0 31 11 0 0 20 0 1 0 5 9 8";
-        assert_eq!(cpu_ticks(stat), Some(42));
+        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 90 0 0 0 31 11 5 3 20 0 1 0 5 9 8";
+        assert_eq!(cpu_ticks(stat, OWN_FIELDS), Some(42));
+        assert_eq!(cpu_ticks(stat, ALL_FIELDS), Some(50));
     }
 
     #[test]

@@ -20,7 +20,7 @@ use super::process::{COMMAND_TIMEOUT, Folder, Process, wait_for};
 use super::rounds::{Plan, System};
 use super::s3::Gateway;
 use super::workload::{MANY_BYTES, MANY_DISKS, Protocol, Reach, WIDE_BYTES, Workload};
-use crate::e2e::cluster::free_ports;
+use crate::cluster::free_ports;
 
 pub(super) const OSDS: u64 = 3;
 const KEYRING: &str = "keyring";

@@ -16,7 +16,7 @@ use super::rounds::{Plan, System};
 use super::s3::Gateway;
 use super::workload::{MANY_BYTES, MANY_DISKS, Protocol, Reach, WIDE_BYTES, Workload};
 use crate::ci::packages::QEMU_DRIVERS;
-use crate::e2e::cluster::{free_ports, whole};
+use crate::cluster::{free_ports, whole};
 
 pub(super) const NODES: usize = 3;
 /// What each pool preallocates.

@@ -14,7 +14,7 @@ use super::meter::{SETTLE_TIMEOUT, await_quiet};
 use super::process::{COMMAND_TIMEOUT, Folder, sleep};
 use super::rounds::{Plan, System};
 use super::workload::{LARGE_BYTES, Protocol, Workload};
-use crate::e2e::cluster::{Dev, DevStart, free_ports};
+use crate::cluster::{Dev, DevStart, free_ports};
 use crate::usage::Usage;
 
 /// Elections, first flushes and the sweep of a new cluster are over by then.

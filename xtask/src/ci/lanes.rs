@@ -1,17 +1,20 @@
-//! Runs the steps of CI in three phases, so that the processors work while a step waits.
+//! Runs the steps of CI in three phases, so that process tests come early and no core is idle.
 //!
-//! Packages are installed beside the compiler. Unit tests run alone. Then the simulator runs on
-//! the processor time that tests of real processes leave; its limits are on processor time, so
-//! that delays it safely.
+//! Packages are installed while the programs are built. Process tests follow at once. Beside them
+//! everything else is compiled and the simulator runs, on the CPU time that they leave; the
+//! simulator's limits are on CPU time, so that delays it safely. Unit tests run last, alone.
+//!
+//! Invariant: only the first step that fails is reported. It interrupts the other lanes, whose
+//! errors then say nothing.
 
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 
 use super::summary::{self, Timing};
-use super::{Check, Step, Tally};
+use super::{Step, Tally};
 use crate::run::expected;
 
 /// When a step runs.
@@ -22,26 +25,37 @@ pub(super) enum Lane {
     /// Beside `Compile`.
     Install,
     /// After both.
-    Alone,
-    /// Last.
     Processes,
     /// Beside `Processes`, at idle priority.
     Idle,
+    /// Last.
+    Alone,
 }
 
-/// What the steps have counted, and which have failed.
+/// How often the other lanes are interrupted after a failure, since a step may run several commands.
+const INTERRUPT_INTERVAL: Duration = Duration::from_millis(200);
+
+/// What the steps have counted, and which has failed.
 pub(super) struct Progress {
     began: Instant,
-    results: Mutex<(Tally, Vec<String>)>,
-    timings: Mutex<Vec<Timing>>,
+    state: Mutex<State>,
+}
+
+#[derive(Default, Clone)]
+pub(super) struct State {
+    pub(super) total: Tally,
+    /// The step that failed first.
+    failed_step: Option<&'static str>,
+    /// Lines for the summary.
+    pub(super) notes: Vec<String>,
+    timings: Vec<Timing>,
 }
 
 impl Progress {
     pub(super) fn new() -> Self {
         Self {
             began: Instant::now(),
-            results: Mutex::default(),
-            timings: Mutex::default(),
+            state: Mutex::default(),
         }
     }
 
@@ -49,120 +63,174 @@ impl Progress {
         self.began.elapsed().as_secs()
     }
 
-    pub(super) fn results(&self) -> (Tally, Vec<String>) {
+    pub(super) fn state(&self) -> State {
         self.lock().clone()
     }
 
     /// The table of the steps that have ended.
     pub(super) fn times(&self) -> String {
-        let timings = self.timings.lock().expect("no panic under this lock");
-        summary::times(timings.clone(), self.began.elapsed())
+        summary::times(self.state().timings, self.began.elapsed())
     }
 
-    fn lock(&self) -> MutexGuard<'_, (Tally, Vec<String>)> {
-        self.results.lock().expect("no panic under this lock")
+    /// Adds a line to the summary.
+    pub(super) fn note(&self, line: String) {
+        self.lock().notes.push(line);
+    }
+
+    /// Ends the run, before `step` itself has returned.
+    pub(super) fn fail(&self, step: &'static str) {
+        self.lock().failed_step.get_or_insert(step);
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.lock().failed_step.is_some()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no panic under this lock")
     }
 
     fn record(&self, name: &'static str, result: anyhow::Result<Tally>, began: Instant) {
-        let mut timings = self.timings.lock().expect("no panic under this lock");
-        timings.push(Timing {
+        let state = &mut *self.lock();
+        state.timings.push(Timing {
             name,
             start: began - self.began,
             length: began.elapsed(),
         });
-        let (total, failures) = &mut *self.lock();
-        match result {
-            Ok(Tally { passed, failed: 0 }) => {
-                total.passed += passed;
-                let seconds = began.elapsed().as_secs_f64();
-                eprintln!("== {name}: {passed} passed in {seconds:.1} s");
-            }
-            Ok(Tally { passed, failed }) => {
-                total.passed += passed;
-                total.failed += failed;
-                failures.push(format!("{name}: {failed} failed"));
-            }
-            Err(error) => {
-                total.failed += 1;
-                failures.push(format!("{name}: {error:#}"));
-            }
+        if state.failed_step.is_some_and(|first| first != name) {
+            return eprintln!("== {name}: stopped");
         }
+        let (tally, failure) = match result {
+            Ok(tally) if tally.failed == 0 => (tally, None),
+            Ok(tally) => (tally, Some(format!("{} failed", tally.failed))),
+            Err(error) => (
+                Tally {
+                    passed: 0,
+                    failed: 1,
+                },
+                Some(format!("{error:#}")),
+            ),
+        };
+        state.total += tally;
+        let seconds = began.elapsed().as_secs_f64();
+        let Some(failure) = failure else {
+            return eprintln!("== {name}: {} passed in {seconds:.1} s", tally.passed);
+        };
+        eprintln!("== {name}: FAIL after {seconds:.1} s: {failure}");
+        state.failed_step = Some(name);
+        state.notes.push(format!("failed: {name}: {failure}"));
     }
 }
 
-/// Runs what `check` chooses of each step. After a failure no lane begins another.
+/// Runs `check` for each step. After a failure no lane begins another, and `interrupt` is called
+/// until all lanes have ended.
 pub(super) fn run(
     progress: &Progress,
-    steps: &[Step],
-    check: impl Fn(&Step) -> Option<Check> + Sync,
+    steps: &[&Step],
+    check: impl Fn(&Step) -> anyhow::Result<Tally> + Sync,
+    interrupt: impl Fn(),
 ) {
     let run_lane = |lane| {
         for (place, step) in (1..).zip(steps).filter(|(_, step)| step.lane == lane) {
-            let has_failed = !progress.lock().1.is_empty();
-            if let Some(check) = check(step).filter(|_| !has_failed) {
+            if !progress.has_failed() {
                 let (name, all, at_s) = (step.name, steps.len(), progress.seconds());
                 eprintln!("\n== {place}/{all} {name} (at {at_s} s)");
                 let began = Instant::now();
-                progress.record(name, check(), began);
+                progress.record(name, check(step), began);
             }
         }
     };
-    std::thread::scope(|scope| {
-        scope.spawn(|| run_lane(Lane::Install));
-        run_lane(Lane::Compile);
-    });
-    run_lane(Lane::Alone);
-    let shares = |step: &Step| step.lane == Lane::Processes && check(step).is_some();
-    if !steps.iter().any(shares) {
-        return run_lane(Lane::Idle);
-    }
-    std::thread::scope(|scope| {
-        let (lowered, is_lowered) = std::sync::mpsc::channel();
-        let idle = scope.spawn(move || {
-            lowered.send(use_idle_time()).ok();
-            run_lane(Lane::Idle);
+    let has_processes = steps.iter().any(|step| step.lane == Lane::Processes);
+    let run_phases = || {
+        std::thread::scope(|scope| {
+            scope.spawn(|| run_lane(Lane::Install));
+            run_lane(Lane::Compile);
         });
-        if let Ok(Err(error)) = is_lowered.recv() {
-            eprintln!("the lanes run one after the other: {error:#}");
-            idle.join().expect("a step does not panic");
+        std::thread::scope(|scope| {
+            let processes = scope.spawn(|| run_lane(Lane::Processes));
+            scope.spawn(|| {
+                if let Some(Err(error)) = has_processes.then(use_idle_time) {
+                    eprintln!("the lanes run one after the other: {error:#}");
+                    processes.join().expect("a step does not panic");
+                }
+                run_lane(Lane::Idle);
+            });
+        });
+        run_lane(Lane::Alone);
+    };
+    std::thread::scope(|scope| {
+        let phases = scope.spawn(run_phases);
+        while !phases.is_finished() {
+            if progress.has_failed() {
+                interrupt();
+            }
+            std::thread::sleep(INTERRUPT_INTERVAL);
         }
-        run_lane(Lane::Processes);
     });
 }
 
-/// Gives this thread, and whatever it starts, only the processor time that nobody else wants.
+/// Gives this thread, and whatever it starts, only the CPU time and I/O that nobody else wants.
 fn use_idle_time() -> anyhow::Result<()> {
     let path = std::fs::read_link("/proc/thread-self").context("/proc/thread-self")?;
     let thread = path.file_name().context("/proc/thread-self")?;
+    expected(
+        Command::new("ionice")
+            .args(["-c", "idle", "-p"])
+            .arg(thread),
+    )?;
     expected(Command::new("chrt").args(["--idle", "-p", "0"]).arg(thread)).map(drop)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
     use super::*;
 
-    fn results(steps: &[Step]) -> (Tally, Vec<String>) {
-        let progress = Progress::new();
-        run(&progress, steps, |step| Some(step.full));
-        progress.results()
+    /// Runs steps that behave as their names say. Returns the notes and the steps that began.
+    fn check(steps: &[(&'static str, Lane)]) -> (Vec<String>, Vec<&'static str>) {
+        let step = |(name, lane)| Step::always(name, lane, |_| Ok(Tally::passed(1)));
+        let steps = Vec::from_iter(steps.iter().copied().map(step));
+        let (progress, began) = (Progress::new(), Mutex::new(Vec::new()));
+        let is_interrupted = AtomicBool::new(false);
+        let behave = |step: &Step| {
+            began.lock().unwrap().push(step.name);
+            while step.name == "endless" && !is_interrupted.load(SeqCst) {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            anyhow::ensure!(!["bad", "endless"].contains(&step.name), "no");
+            Ok(Tally::passed(1))
+        };
+        let interrupt = || is_interrupted.store(true, SeqCst);
+        run(&progress, &Vec::from_iter(&steps), behave, interrupt);
+        (progress.state().notes, began.into_inner().unwrap())
     }
 
     #[test]
-    fn every_lane_is_counted_and_a_failure_ends_what_follows() {
-        let passes = |lane| Step::always("good", || Ok(Tally::passed(2))).on(lane);
-        let fails = |lane| Step::always("bad", || anyhow::bail!("no")).on(lane);
-        let all = [
-            Lane::Compile,
-            Lane::Install,
-            Lane::Alone,
-            Lane::Idle,
-            Lane::Processes,
+    fn process_tests_follow_the_build_and_precede_the_unit_tests() {
+        let steps = [
+            ("units", Lane::Alone),
+            ("e2e", Lane::Processes),
+            ("build", Lane::Compile),
         ];
-        assert_eq!(results(&all.map(passes)), (Tally::passed(10), Vec::new()));
-        for lane in all {
-            let (total, failures) = results(&[fails(lane), passes(lane), passes(Lane::Processes)]);
-            assert_eq!((total.failed, failures), (1, vec!["bad: no".to_owned()]));
-            assert!(total.passed <= if lane == Lane::Idle { 2 } else { 0 });
+        assert_eq!(check(&steps), (vec![], vec!["build", "e2e", "units"]));
+    }
+
+    #[test]
+    fn the_first_failure_interrupts_the_other_lane_and_is_the_only_one_reported() {
+        for (failing, other) in [
+            (Lane::Install, Lane::Compile),
+            (Lane::Processes, Lane::Idle),
+        ] {
+            let (notes, began) = check(&[
+                ("endless", other),
+                ("bad", failing),
+                ("later", failing),
+                ("later", other),
+                ("later", Lane::Alone),
+            ]);
+            assert_eq!(notes, ["failed: bad: no"]);
+            assert!(!began.contains(&"later"), "{began:?}");
         }
     }
 }

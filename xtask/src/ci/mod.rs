@@ -1,10 +1,14 @@
 //! `cargo xtask ci`: everything that has to pass before a change lands.
 //!
 //! Steps run in [`lanes`], and the first failure ends the run. The closing lines give each step's
-//! time, and name whatever `--quick` or `--skip` left out.
+//! time, and name whatever was repeated or left out.
 
+mod conda;
+mod interrupt;
 mod lanes;
+mod lints;
 pub(crate) mod packages;
+mod processes;
 mod scripts;
 pub(crate) mod seeds;
 mod summary;
@@ -16,11 +20,13 @@ use std::process::Command;
 use anyhow::bail;
 use clap::builder::PossibleValuesParser;
 
+pub(crate) use self::conda::{Tool, conda_forge};
+use self::lanes::Lane::{Alone, Compile, Idle, Install, Processes};
 use self::lanes::{Lane, Progress};
-pub(crate) use self::packages::seaweedfs;
 pub(crate) use self::unit_tests::UnitTests;
+use crate::e2e::Scenario;
 use crate::run::{Finished, is_root, shown, teed};
-use crate::{dist, e2e, jepsen, mutants, repository, tidy};
+use crate::{dist, mutants, repository, tidy};
 
 /// The one profile of tests, end-to-end runs and seeds.
 pub(crate) const PROFILE: &str = "ci";
@@ -48,104 +54,159 @@ impl Tally {
     }
 }
 
+impl std::ops::AddAssign for Tally {
+    fn add_assign(&mut self, other: Self) {
+        self.passed += other.passed;
+        self.failed += other.failed;
+    }
+}
+
 /// Returns what was counted; an error ends the run and counts as one failure.
-type Check = fn() -> anyhow::Result<Tally>;
+type Check = fn(&Run) -> anyhow::Result<Tally>;
 
 struct Step {
     name: &'static str,
-    full: Check,
-    /// What `--quick` runs instead, if anything.
-    quick: Option<Check>,
-    /// What `--long` runs instead.
-    long: Check,
     lane: Lane,
+    check: Check,
+    /// Whether `--quick` runs it too.
+    is_quick: bool,
 }
 
 impl Step {
-    const fn new(name: &'static str, full: Check, quick: Option<Check>) -> Step {
+    const fn always(name: &'static str, lane: Lane, check: Check) -> Step {
         Step {
             name,
-            full,
-            quick,
-            long: full,
-            lane: Lane::Alone,
+            lane,
+            check,
+            is_quick: true,
         }
     }
 
-    const fn on(self, lane: Lane) -> Step {
-        Step { lane, ..self }
-    }
-
-    const fn or_long(self, long: Check) -> Step {
-        Step { long, ..self }
-    }
-
-    const fn always(name: &'static str, check: Check) -> Step {
-        Step::new(name, check, Some(check))
+    const fn unless_quick(name: &'static str, lane: Lane, check: Check) -> Step {
+        Step {
+            is_quick: false,
+            ..Step::always(name, lane, check)
+        }
     }
 }
 
 const STEPS: &[Step] = &[
-    Step::new("packages", packages::install, None).on(Lane::Install),
-    Step::always("format", format).on(Lane::Compile),
-    Step::always("tidy", || tidy::check().map(Tally::passed)).on(Lane::Compile),
-    Step::new("scripts", scripts::check, None).on(Lane::Install),
-    Step::always("clippy", clippy).on(Lane::Compile),
-    Step::always("build", build_all).on(Lane::Compile),
-    Step::always("tests", tests),
-    Step::new("mutants", mutants::kill_by_tests, None).or_long(mutants::kill_sample),
-    Step::always("seeds", seeds::sweep)
-        .or_long(seeds::sweep_long)
-        .on(Lane::Idle),
-    Step::new("repeat", seeds::repeat, None).on(Lane::Idle),
-    Step::always("regressions", tapes::replay_clean)
-        .or_long(tapes::replay)
-        .on(Lane::Idle),
-    Step::always("ships", ships).on(Lane::Idle),
-    Step::new("e2e", e2e::usual, None)
-        .or_long(e2e::all)
-        .on(Lane::Processes),
-    Step::new("jepsen", jepsen::quick_part, None).on(Lane::Processes),
+    Step::always("packages", Install, install),
+    Step::unless_quick("scripts", Install, scripts::check),
+    Step::always("format", Compile, |_| format()),
+    Step::always("tidy", Compile, |_| tidy::check().map(Tally::passed)),
+    Step::always("programs", Compile, |run| {
+        build_for(&run.scenarios).map(|()| Tally::default())
+    }),
+    Step::always(processes::STEP, Processes, processes::check),
+    Step::always("build", Idle, |_| build_all()),
+    Step::always("clippy", Idle, |_| lints::workspace()),
+    Step::always("seeds", Idle, |run| match run.is_long {
+        true => seeds::sweep_long(),
+        false => seeds::sweep(),
+    }),
+    Step::unless_quick("repeat", Idle, |_| seeds::repeat()),
+    Step::always("regressions", Idle, |run| match run.is_long {
+        true => tapes::replay_long(),
+        false => tapes::replay(),
+    }),
+    Step::always("ships", Idle, |_| lints::shipped()),
+    Step::always("tests", Alone, |_| tests()),
+    Step::unless_quick("mutants", Alone, |run| match run.is_long {
+        true => mutants::kill_sample(),
+        false => mutants::kill_by_tests(),
+    }),
 ];
 
 /// `cargo xtask ci`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// About 15 minutes on two cores and a warm build: lints, tests, 20 seeds and the tapes
+    /// Only lints, unit tests, 20 seeds, the tapes and, as root, the process tests that the change
+    /// touches
     #[arg(long)]
     quick: bool,
     /// Also seeds 20 to 99, the long end-to-end tests, and the mutants that seeds and tapes kill
     #[arg(long, conflicts_with = "quick")]
     long: bool,
-    /// Leave this step out; may be repeated
+    /// The commit from which the change counts [default: the upstream branch, or ten commits back]
+    #[arg(long, value_name = "COMMIT")]
+    since: Option<String>,
+    /// Leave this step out; may be repeated. `jepsen` is the fault tests among the process tests
     #[arg(long, value_name = "STEP")]
-    #[arg(value_parser = PossibleValuesParser::new(STEPS.iter().map(|step| step.name)))]
+    #[arg(value_parser = PossibleValuesParser::new(skippable()))]
     skip: Vec<String>,
 }
 
+fn skippable() -> impl Iterator<Item = &'static str> {
+    let steps = STEPS.iter().map(|step| step.name);
+    steps.chain([processes::FAULT_TESTS])
+}
+
 impl Options {
-    /// What to run for `step`; none if it is left out.
-    fn check(&self, step: &Step) -> Option<Check> {
-        match self.quick {
-            _ if self.skip.iter().any(|name| name == step.name) => None,
-            true => step.quick,
-            false if self.long => Some(step.long),
-            false => Some(step.full),
-        }
+    fn skips(&self, name: &str) -> bool {
+        self.skip.iter().any(|skipped| skipped == name)
     }
 
+    /// What `--quick` and `--skip` leave out.
     fn skipped(&self) -> Vec<&'static str> {
-        let skipped = STEPS.iter().filter(|step| self.check(step).is_none());
-        skipped.map(|step| step.name).collect()
+        let is_slow = |name| STEPS.iter().any(|step| step.name == name && !step.is_quick);
+        let is_skipped = |name: &&'static str| self.skips(name) || (self.quick && is_slow(*name));
+        skippable().filter(is_skipped).collect()
+    }
+
+    fn runs(&self, step: &Step, run: &Run) -> bool {
+        let needs_processes = step.lane == Processes || (self.quick && step.lane == Install);
+        match step.name {
+            _ if needs_processes && run.scenarios.is_empty() => false,
+            // Its scenarios are chosen already.
+            processes::STEP => true,
+            name => !self.skipped().contains(&name),
+        }
+    }
+}
+
+/// One run of CI, as its steps see it.
+struct Run {
+    is_long: bool,
+    /// Whether a missing program fails the run, instead of leaving its tests out.
+    is_strict: bool,
+    /// The process tests, in their order.
+    scenarios: Vec<&'static Scenario>,
+    progress: Progress,
+}
+
+impl Run {
+    /// Whether `test`, which needs `tool`, is to run. If not, the summary names it.
+    fn can_use(&self, tool: Tool, test: &str) -> bool {
+        let can_use = self.is_strict || tool.is_available();
+        if !can_use {
+            self.progress
+                .note(format!("left out: {test}: {}", tool.advice()));
+        }
+        can_use
     }
 }
 
 pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
-    let skipped = options.skipped();
-    packages::check_user(is_root()?, &skipped)?;
-    let progress = Progress::new();
-    lanes::run(&progress, STEPS, |step| options.check(step));
-    let (total, failures) = progress.results();
+    let (skipped, is_root) = (options.skipped(), is_root()?);
+    if !options.quick {
+        packages::check_user(is_root, &skipped)?;
+    }
+    let mut run = Run {
+        is_long: options.long,
+        is_strict: std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&&*value)),
+        scenarios: Vec::new(),
+        progress: Progress::new(),
+    };
+    match is_root || !options.quick {
+        true => run.scenarios = processes::choose(options)?,
+        false => run
+            .progress
+            .note("left out: the process tests, which need root".into()),
+    }
+    let steps = Vec::from_iter(STEPS.iter().filter(|step| options.runs(step, &run)));
+    let (progress, check) = (&run.progress, |step: &Step| (step.check)(&run));
+    lanes::run(progress, &steps, check, interrupt::builds_and_simulations);
     println!("\n{}\n{}", progress.times(), summary::code_sizes());
     if !options.long {
         println!("--long adds seeds, end-to-end tests, and the mutants that seeds and tapes kill");
@@ -153,34 +214,35 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     for name in &skipped {
         println!("skipped as asked for: {name}");
     }
-    for failure in &failures {
-        println!("failed: {failure}");
-    }
-    println!("{} passed, {} failed", total.passed, total.failed);
-    if !failures.is_empty() {
+    let state = progress.state();
+    state.notes.iter().for_each(|note| println!("{note}"));
+    println!(
+        "{} passed, {} failed",
+        state.total.passed, state.total.failed
+    );
+    if progress.has_failed() {
         bail!("ci failed after {} s", progress.seconds());
     }
     Ok(())
 }
 
+/// A download may fail once.
+fn install(run: &Run) -> anyhow::Result<Tally> {
+    let install = || packages::install(run.is_strict);
+    install().or_else(|error| {
+        if !packages::can_install() {
+            return Err(error);
+        }
+        let text = format!("{error:#}");
+        eprintln!("{text}");
+        let cause = text.lines().next().unwrap_or_default();
+        run.progress.note(format!("repeated: packages: {cause}"));
+        install()
+    })
+}
+
 fn format() -> anyhow::Result<Tally> {
     shown(repository::cargo().args(["fmt", "--all", "--check"]))?;
-    Ok(Tally::passed(1))
-}
-
-fn clippy() -> anyhow::Result<Tally> {
-    clippy_of(&["--workspace", "--all-targets", "--features", FEATURES])
-}
-
-/// The program as it ships, without the features of tests: nothing else here compiles that.
-fn ships() -> anyhow::Result<Tally> {
-    clippy_of(&["--package", "hedgerow"])
-}
-
-fn clippy_of(what: &[&str]) -> anyhow::Result<Tally> {
-    let mut command = repository::cargo();
-    command.args(["clippy", "--profile", PROFILE]).args(what);
-    shown(command.args(["--", "-D", "warnings"]))?;
     Ok(Tally::passed(1))
 }
 
@@ -191,13 +253,7 @@ fn tests() -> anyhow::Result<Tally> {
     if nextest.is_ok_and(|output| output.status.success()) {
         let finished = teed(
             repository::cargo()
-                .args([
-                    "nextest",
-                    "run",
-                    "--no-fail-fast",
-                    "--cargo-profile",
-                    PROFILE,
-                ])
+                .args(["nextest", "run", "--cargo-profile", PROFILE])
                 .args(all),
         )?;
         return counted(&finished, nextest_tally(&finished.text));
@@ -205,7 +261,7 @@ fn tests() -> anyhow::Result<Tally> {
     eprintln!("cargo-nextest is not installed: using cargo test");
     let finished = teed(
         repository::cargo()
-            .args(["test", "--no-fail-fast", "--profile", PROFILE])
+            .args(["test", "--profile", PROFILE])
             .args(all),
     )?;
     counted(&finished, libtest_tally(&finished.text))
@@ -262,9 +318,9 @@ fn number_before(text: &str, word: &str) -> usize {
     pair.and_then(|pair| pair[0].parse().ok()).unwrap_or(0)
 }
 
-/// Builds every program and every test.
+/// Builds every program, test, example and benchmark.
 fn build_all() -> anyhow::Result<Tally> {
-    shown(build_command().args(["--bins", "--tests", "--timings"]))?;
+    shown(build_command().args(["--all-targets", "--timings"]))?;
     Ok(Tally::default())
 }
 
@@ -273,11 +329,24 @@ pub(crate) fn build() -> anyhow::Result<()> {
     build_programs(&dist::PROGRAMS)
 }
 
+/// Builds the programs that these process tests start.
+pub(crate) fn build_for(scenarios: &[&Scenario]) -> anyhow::Result<()> {
+    // Only `install` runs the simulator, which takes as long to build as the node.
+    match scenarios.iter().any(|scenario| scenario.name == "install") {
+        true => build(),
+        false => build_programs(&["hedgerow", "hedgerow-csi", "hedgerow-docker"]),
+    }
+}
+
 /// Builds these programs, and one small test. That makes cargo apply the features of
 /// dev-dependencies, so the libraries are those that the tests use and are compiled only once.
 pub(crate) fn build_programs(names: &[&str]) -> anyhow::Result<()> {
     let programs = names.iter().flat_map(|name| ["--bin", name]);
-    shown(build_command().args(programs).args(["--test", "output"]))
+    shown(
+        build_command()
+            .args(programs)
+            .args(["--test", "output", "--timings"]),
+    )
 }
 
 fn build_command() -> Command {
@@ -333,9 +402,7 @@ mod tests {
         assert_eq!(skipped(&["--skip", "e2e"]).unwrap(), ["e2e"]);
         assert_eq!(
             skipped(&["--quick", "--skip", "tidy"]).unwrap(),
-            [
-                "packages", "tidy", "scripts", "mutants", "repeat", "e2e", "jepsen"
-            ]
+            ["scripts", "tidy", "repeat", "mutants"]
         );
         assert!(packages::check_user(false, &["e2e"]).is_ok());
         assert!(packages::check_user(true, &[]).is_ok());

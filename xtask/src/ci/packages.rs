@@ -1,21 +1,36 @@
-//! The programs of the machine that the steps need: found, installed through apt or micromamba, or
-//! asked for.
+//! The programs of the machine that the steps need: found, installed through apt, or asked for.
 //!
-//! Invariant: a step never finds one of these missing, nor the right to mount where it needs that. As root on a machine with apt what lacks is
-//! installed; elsewhere the run ends here and says what to install.
+//! Invariants: a step never finds one of these missing. As root on a machine with apt what lacks
+//! is installed; elsewhere the run ends here and says what to install. No installation starts or
+//! enables a system service.
 
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::{Mutex, PoisonError};
+use std::process::{Command, Stdio};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 
-use super::Tally;
-use crate::run::{collected, expected, is_root, shown};
+use super::{Tally, Tool};
+use crate::run::{collected, expected, is_root, set_up, typed};
 use crate::{namespace, repository};
 
 /// Seconds that apt waits while another process holds its lock.
 const APT_LOCK_SECONDS: u32 = 400;
+
+/// The output of apt and micromamba, in the target folder.
+const LOG: &str = "set-up.log";
+const UPDATING: &str = "updating apt's package lists";
+/// Lines of that log in the message of a failure.
+const REPORTED_LINES: usize = 20;
+/// What packages' scripts call to enable and start their services.
+const SERVICE_TOOLS: [&str; 4] = [
+    "deb-systemd-helper",
+    "deb-systemd-invoke",
+    "invoke-rc.d",
+    "update-rc.d",
+];
 
 /// (program, Debian package that has it).
 const PROGRAMS: &[(&str, &str)] = &[
@@ -41,7 +56,6 @@ const PROGRAMS: &[(&str, &str)] = &[
     // Clients of the API, its metrics and its web UI.
     ("curl", "curl"),
     ("openssl", "openssl"),
-    ("promtool", "prometheus"),
     ("chromium", "chromium"),
     ("node", "nodejs"),
     ("npm", "npm"),
@@ -49,9 +63,8 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("rclone", "rclone"),
     ("restic", "restic"),
     ("diff", "diffutils"),
-    // The step `jepsen` tests it, as a known system beside ours.
-    ("etcd", "etcd-server"),
-    // Its partitions are cut between network namespaces.
+    // Cables, partitions and hanging drives.
+    ("fsfreeze", "util-linux"),
     ("ip", "iproute2"),
     ("nft", "nftables"),
 ];
@@ -60,7 +73,7 @@ pub(crate) const QEMU: &str = "qemu-utils";
 /// qemu's iSCSI and NFS drivers. They load only into a qemu of exactly their own version.
 pub(crate) const QEMU_DRIVERS: &str = "qemu-block-extra";
 
-/// One story of the step `e2e` mounts a file system. Said now, not after all steps before it.
+/// Process tests mount file systems and create networks. Said now, not after the build.
 pub(super) fn check_user(is_root: bool, skipped: &[&str]) -> anyhow::Result<()> {
     if !is_root && !skipped.contains(&"e2e") {
         bail!("the step e2e mounts a file system: run this as root, or leave it out: --skip e2e");
@@ -69,23 +82,110 @@ pub(super) fn check_user(is_root: bool, skipped: &[&str]) -> anyhow::Result<()> 
 }
 
 /// Finds what is missing and installs it; returns the number of programs that are there.
-pub(super) fn install() -> anyhow::Result<Tally> {
-    install_with_apt()?;
-    seaweedfs()?;
-    grpcurl()?;
+/// Unless `is_strict`, a program from conda-forge may stay missing.
+pub(super) fn install(is_strict: bool) -> anyhow::Result<Tally> {
+    installing(install_with_apt)?;
+    promtool()?;
+    for tool in Tool::ALL
+        .into_iter()
+        .filter(|tool| is_strict || tool.is_available())
+    {
+        tool.path()?;
+    }
+    if is_strict || Tool::Node.is_available() {
+        crate::e2e::ui::install()?;
+    }
     object_clients()?;
+    virtual_environment("api")?;
     virtual_environment("cinder")?;
     virtual_environment("kmip")?;
-    Ok(Tally::passed(PROGRAMS.len() + 6))
+    Ok(Tally::passed(PROGRAMS.len()))
 }
 
-/// Runs an installation with access to the network, and never beside another. Not reentrant.
+/// Runs an installation with access to the network, and never beside another, also of another
+/// process. Its failure is one of set-up. Not reentrant.
 pub(crate) fn installing<T: Send>(
     install: impl FnOnce() -> anyhow::Result<T> + Send,
 ) -> anyhow::Result<T> {
-    static LOCK: Mutex<()> = Mutex::new(());
-    let _guard = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
-    namespace::outside(install)
+    std::fs::create_dir_all(repository::target())?;
+    let lock = File::create(repository::target().join("set-up.lock"))?;
+    lock.lock()?;
+    let result = set_up("an installation", || namespace::outside(install));
+    // A child that another thread has just forked may still share the descriptor.
+    lock.unlock()?;
+    result
+}
+
+/// Runs an installer with its output in [`LOG`], and prints only `activity`.
+pub(super) fn logged(activity: &str, command: &mut Command) -> anyhow::Result<()> {
+    std::fs::create_dir_all(repository::target())?;
+    let (path, line) = (repository::target().join(LOG), typed(command));
+    eprintln!("{activity}; see {}", path.display());
+    let mut log = File::options().create(true).append(true).open(&path)?;
+    writeln!(log, "$ {line}")?;
+    command.stdin(Stdio::null()).stdout(log.try_clone()?);
+    let status = command.stderr(log).status().context(line.clone())?;
+    if !status.success() {
+        let text = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
+        let lines = Vec::from_iter(text.lines());
+        let end = lines[lines.len().saturating_sub(REPORTED_LINES)..].join("\n");
+        bail!("{line}: {status}\n{end}");
+    }
+    Ok(())
+}
+
+/// Checks metrics and alerting rules. Debian 12 has it in the package of the server.
+pub(crate) fn promtool() -> anyhow::Result<PathBuf> {
+    unpacked("promtool", &["promtool", "prometheus"])
+}
+
+/// A known system for the fault tests, and the store of kube-apiserver.
+pub(crate) fn etcd() -> anyhow::Result<PathBuf> {
+    unpacked("etcd", &["etcd-server"])
+}
+
+/// A program from the first of these packages that apt has. Each is a server's, and so is unpacked
+/// below the target folder instead of installed.
+fn unpacked(program: &str, packages: &[&str]) -> anyhow::Result<PathBuf> {
+    let folder = repository::target().join(format!("debian-{program}"));
+    let own = folder.join("root/usr/bin").join(program);
+    installing(|| {
+        if let Some(path) = find(program).or(own.is_file().then(|| own.clone())) {
+            return Ok(path);
+        }
+        if !can_install() {
+            bail!(
+                "put {program} in PATH: Debian has it in {}",
+                packages.join(" or ")
+            );
+        }
+        logged(UPDATING, apt()?.arg("update"))?;
+        let is_offered = |package: &&&str| {
+            let offers = expected(Command::new("apt-cache").args(["madison", package]));
+            offers.is_ok_and(|offers| offers.contains(" Packages"))
+        };
+        let package = packages.iter().find(is_offered);
+        let package = package.with_context(|| format!("apt has none of {packages:?}"))?;
+        // Only a complete directory gets the name `root`.
+        let script =
+            r#"rm -rf ./* && apt-get download "$0" && dpkg-deb -x ./*.deb new && mv new root"#;
+        std::fs::create_dir_all(&folder)?;
+        let mut shell = Command::new("sh");
+        logged(
+            &format!("unpacking {package}"),
+            shell.args(["-c", script, package]).current_dir(&folder),
+        )?;
+        Ok(own.clone())
+    })
+}
+
+/// `PATH`, with the directory of `program` first.
+pub(crate) fn path_with(program: &Path) -> anyhow::Result<OsString> {
+    let others = std::env::var_os("PATH").unwrap_or_default();
+    let first = program.parent().map(Path::to_owned).into_iter();
+    Ok(std::env::join_paths(
+        first.chain(std::env::split_paths(&others)),
+    )?)
 }
 
 /// The interpreter of a virtual environment with boto3, aws-cli, python-swiftclient and pytest.
@@ -101,6 +201,7 @@ pub(crate) fn virtual_environment(name: &str) -> anyhow::Result<PathBuf> {
         let (python, installed) = (venv.join("bin/python"), venv.join("requirements.txt"));
         let wanted = repository::root().join(format!("tests/{name}/requirements.txt"));
         if !python.exists() || std::fs::read(&installed).ok() != Some(std::fs::read(&wanted)?) {
+            eprintln!("installing the Python packages of tests/{name}");
             expected(
                 Command::new("python3")
                     .args(["-m", "venv", "--clear"])
@@ -114,57 +215,6 @@ pub(crate) fn virtual_environment(name: &str) -> anyhow::Result<PathBuf> {
     })
 }
 
-/// The S3 service of the end-to-end test `backup`. Debian has none, so it comes from conda-forge.
-pub(crate) fn seaweedfs() -> anyhow::Result<PathBuf> {
-    installing(|| {
-        let prefix = repository::target().join("seaweedfs");
-        let own = prefix.join("bin/weed");
-        if own.is_file() {
-            return Ok(own);
-        }
-        if installed("weed") {
-            return Ok("weed".into());
-        }
-        if !installed("micromamba") {
-            bail!(
-                "install SeaweedFS first: put its `weed` in PATH, or install micromamba, with \
-                 which this command takes it from conda-forge"
-            );
-        }
-        let mut command = Command::new("micromamba");
-        command.args(["create", "-y", "-q", "-p"]).arg(prefix);
-        // The test's flags are those of this version.
-        shown(command.args(["-c", "conda-forge", "seaweedfs=4.18"]))?;
-        Ok(own)
-    })
-}
-
-/// The client of the CSI driver's tests.
-pub(crate) fn grpcurl() -> anyhow::Result<PathBuf> {
-    conda_forge("grpcurl", "grpcurl=1.9.3")
-}
-
-/// The path of `program`, from a package of conda-forge that is installed below the target folder.
-pub(crate) fn conda_forge(program: &str, package: &str) -> anyhow::Result<PathBuf> {
-    installing(|| {
-        let prefix = repository::target().join(package.replace('=', "-"));
-        let path = prefix.join("bin").join(program);
-        if !path.is_file() {
-            if !installed("micromamba") {
-                let path = path.display();
-                bail!(
-                    "put {program} at {path}, or install micromamba, which takes it from \
-                     conda-forge"
-                );
-            }
-            let mut command = Command::new("micromamba");
-            command.args(["create", "-y", "-q", "-p"]).arg(prefix);
-            shown(command.args(["-c", "conda-forge", package]))?;
-        }
-        Ok(path)
-    })
-}
-
 fn install_with_apt() -> anyhow::Result<()> {
     if missing().is_empty() {
         return Ok(());
@@ -172,7 +222,7 @@ fn install_with_apt() -> anyhow::Result<()> {
     if !can_install() {
         bail!("{}", advice(&missing()));
     }
-    shown(apt().arg("update"))?;
+    logged(UPDATING, apt()?.arg("update"))?;
     install_plain()?;
     if missing()
         .iter()
@@ -219,12 +269,8 @@ pub(crate) fn install_packages(packages: &[&str]) -> anyhow::Result<()> {
         if !can_install() {
             bail!("{}", advice(packages));
         }
-        shown(apt().arg("update"))?;
-        shown(
-            apt()
-                .args(["install", "-y", "--no-install-recommends"])
-                .args(packages),
-        )
+        logged(UPDATING, apt()?.arg("update"))?;
+        apt_install(packages)
     })
 }
 
@@ -257,13 +303,18 @@ fn advice(packages: &[&str]) -> String {
     text
 }
 
-/// In one of the usual folders or in PATH; users that are not root often lack the sbin folders.
-fn installed(program: &str) -> bool {
+/// In PATH or one of the usual folders; users that are not root often lack the sbin folders.
+pub(super) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let usual = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"].map(Path::new);
-    let folders = std::env::split_paths(&path).collect::<Vec<_>>();
-    let mut folders = folders.iter().map(std::path::PathBuf::as_path).chain(usual);
-    folders.any(|folder| folder.join(program).is_file())
+    let usual = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"].map(PathBuf::from);
+    let folders = std::env::split_paths(&path).chain(usual);
+    folders
+        .map(|folder| folder.join(program))
+        .find(|path| path.is_file())
+}
+
+fn installed(program: &str) -> bool {
+    find(program).is_some()
 }
 
 /// Asks qemu itself, with an address where nobody listens: the error tells whether it has a driver.
@@ -278,19 +329,34 @@ fn speaks_iscsi(answer: &str) -> bool {
     !answer.contains("Unknown protocol") && answer.contains("iSCSI")
 }
 
-fn can_install() -> bool {
+pub(super) fn can_install() -> bool {
     installed("apt-get") && is_root().is_ok_and(|is_root| is_root)
 }
 
-fn apt() -> Command {
+/// apt-get, whose packages' scripts find programs that do nothing in the place of [`SERVICE_TOOLS`].
+fn apt() -> anyhow::Result<Command> {
+    let stand_ins = repository::target().join("no-services");
+    std::fs::create_dir_all(&stand_ins)?;
+    for link in SERVICE_TOOLS.map(|tool| stand_ins.join(tool)) {
+        if !link.exists() {
+            std::os::unix::fs::symlink("/bin/true", link)?;
+        }
+    }
+    let path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", stand_ins.display());
     let mut command = Command::new("apt-get");
     command.env("DEBIAN_FRONTEND", "noninteractive");
-    command.args([
-        "-q",
-        "-o",
-        &format!("DPkg::Lock::Timeout={APT_LOCK_SECONDS}"),
-    ]);
-    command
+    command.args(["-q", "-o", &format!("DPkg::Path={path}")]);
+    command.args(["-o", &format!("DPkg::Lock::Timeout={APT_LOCK_SECONDS}")]);
+    Ok(command)
+}
+
+fn apt_install(packages: &[&str]) -> anyhow::Result<()> {
+    let mut apt = apt()?;
+    apt.args(["install", "-y", "--no-install-recommends"]);
+    logged(
+        &format!("installing {}", packages.join(" ")),
+        apt.args(packages),
+    )
 }
 
 fn install_plain() -> anyhow::Result<()> {
@@ -301,11 +367,7 @@ fn install_plain() -> anyhow::Result<()> {
     if plain.is_empty() {
         return Ok(());
     }
-    shown(
-        apt()
-            .args(["install", "-y", "--no-install-recommends"])
-            .args(plain),
-    )
+    apt_install(&plain)
 }
 
 /// Both packages in one version, out of one suite; the version that is installed already if any.
@@ -318,7 +380,10 @@ fn install_qemu() -> anyhow::Result<()> {
     if found.is_none() {
         // An image may hold a qemu of the backports without naming these among its sources.
         sources = Some(sources_with_backports()?);
-        shown(with_sources(&mut apt(), sources.as_deref()).arg("update"))?;
+        logged(
+            UPDATING,
+            with_sources(&mut apt()?, sources.as_deref()).arg("update"),
+        )?;
         found = offered(sources.as_deref(), known.as_deref())?;
     }
     let Some((version, suite)) = found else {
@@ -342,9 +407,12 @@ fn install_qemu() -> anyhow::Result<()> {
     } else {
         &both
     };
-    let mut command = apt();
+    let mut command = apt()?;
     with_sources(&mut command, sources.as_deref()).args(install);
-    shown(command.args(["-t", &suite]).args(both))
+    logged(
+        "installing qemu's drivers",
+        command.args(["-t", &suite]).args(both),
+    )
 }
 
 /// Lets apt read `list` in the place of its main list; the lists in its folder count all the same.
@@ -482,7 +550,7 @@ qemu-block-extra | 1:7.2-1 | http://deb.example.org/debian bookworm/main amd64 P
 
     #[test]
     fn every_program_that_a_step_runs_is_seen_to() {
-        for step in ["qemu-img", "losetup", "iscsi-test-cu", "etcd"] {
+        for step in ["qemu-img", "losetup", "iscsi-test-cu", "nft"] {
             let found = PROGRAMS.iter().any(|(program, _)| *program == step);
             assert!(found, "{step}");
         }

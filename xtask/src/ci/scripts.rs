@@ -2,36 +2,19 @@
 
 use std::process::Command;
 
-use anyhow::{Context as _, ensure};
-
-use super::Tally;
+use super::{Run, Tally, Tool};
 use crate::e2e::{api, ui};
 use crate::repository;
-use crate::run::{expected, shown};
+use crate::run::shown;
 
-/// What playwright-core and eslint need. Debian 12 has an older one.
-const NODE_MAJOR_MIN: u32 = 20;
+const NPM_SCRIPTS: [&str; 3] = ["lint", "types", "test"];
 
-pub(super) fn check() -> anyhow::Result<Tally> {
-    let version = expected(Command::new("node").arg("--version"))?;
-    let major = version.trim_start_matches('v').split('.').next();
-    let major: u32 = major
-        .and_then(|major| major.parse().ok())
-        .context("node --version")?;
-    ensure!(
-        major >= NODE_MAJOR_MIN,
-        "the tests of the web UI need Node.js {NODE_MAJOR_MIN} or later, and `node` is {}: put a \
-         newer one first in PATH",
-        version.trim()
-    );
-    ui::install()?;
-    let scripts = ["lint", "types", "test"];
+pub(super) fn check(run: &Run) -> anyhow::Result<Tally> {
+    let has_node = run.can_use(Tool::Node, "the linters and unit tests of the web UI");
+    let scripts = if has_node { &NPM_SCRIPTS[..] } else { &[] };
     for script in scripts {
-        let mut npm = Command::new("npm");
-        shown(
-            npm.args(["run", "--silent", script])
-                .current_dir(repository::root().join("tests/ui")),
-        )?;
+        ui::install()?;
+        shown(ui::npm()?.args(["run", "--silent", script]))?;
     }
     let mut ruff = Command::new(api::python()?);
     ruff.args(["-m", "ruff", "check", "--no-cache", "tests", "integrations"]);

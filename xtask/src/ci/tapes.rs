@@ -28,14 +28,16 @@ struct Replayed {
     exit_code: u8,
 }
 
-/// Replays every tape, without and with its mutant.
-pub(super) fn replay() -> anyhow::Result<Tally> {
-    replay_with(&["--other-seeds", OTHER_SEEDS])
+/// Also replays every tape as it was recorded, without and with its mutant.
+pub(super) fn replay_long() -> anyhow::Result<Tally> {
+    let mut tally = replay()?;
+    tally += replay_with(&["--other-seeds", OTHER_SEEDS])?;
+    Ok(tally)
 }
 
-/// Replays every tape without its mutant.
-pub(super) fn replay_clean() -> anyhow::Result<Tally> {
-    replay_with(&["--no-mutants"])
+/// Replays every tape without its mutant, and with the switches that production has on.
+pub(super) fn replay() -> anyhow::Result<Tally> {
+    replay_with(&["--no-mutants", "--production-tuning"])
 }
 
 fn replay_with(options: &[&str]) -> anyhow::Result<Tally> {

@@ -10,8 +10,9 @@ use super::guest::Guest;
 use super::lab::{HOSTS, Lab};
 use super::sidecars::Sidecars;
 use super::{root, volumes};
-use crate::ci::packages::{grpcurl, require};
-use crate::e2e::cluster::program;
+use crate::ci::Tool;
+use crate::ci::packages::require;
+use crate::cluster::program;
 use crate::e2e::step;
 use crate::kubernetes::{self, CLIENT_FILES, Server};
 use crate::repository;
@@ -31,7 +32,7 @@ pub(super) fn prepare() -> anyhow::Result<()> {
         kubernetes::program(name)?;
     }
     kubernetes::helm()?;
-    grpcurl()?;
+    Tool::Grpcurl.path()?;
     std::fs::create_dir_all(images())?;
     let mut command = Command::new("unshare");
     command.args(["--mount", "bash"]);

@@ -4,29 +4,30 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use serde_json::Value;
 
 use super::guest::Guest;
 use super::root;
-use crate::e2e::cluster::{Node, ask_node, program, wait_until, whole};
+use crate::cluster::Gateway::{Api, Iscsi, Nbd, Nfs};
+use crate::cluster::{Cluster, Switch, ip};
 use crate::e2e::step;
 use crate::run::expected;
 
 /// The host's end of the guest's network.
 pub(super) const TAP: &str = "tap0";
 /// Joins the guest, the nodes and the proxies of a pair.
-pub(super) const BRIDGE: &str = "lab";
+pub(super) const SWITCH: Switch = Switch {
+    name: BRIDGE,
+    network: [10, 0, 2],
+};
+const BRIDGE: &str = "lab";
 /// Of the nodes' gateways. The guest has 10.0.2.15.
 pub(super) const HOSTS: [&str; 3] = ["10.0.2.1", "10.0.2.2", "10.0.2.3"];
-/// Generous, since the emulator takes a core.
-const READY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Sets up the new network namespace of this thread.
 pub(super) fn make_network() -> anyhow::Result<()> {
-    let ip = |line: &str| expected(Command::new("ip").args(line.split(' '))).map(drop);
     // With an Ethernet address of its own, or it would change it with its ports.
     ip(&format!(
         "link add {BRIDGE} address 02:00:00:00:02:01 up type bridge"
@@ -35,43 +36,25 @@ pub(super) fn make_network() -> anyhow::Result<()> {
         ip(&format!("address add {host}/24 dev {BRIDGE}"))?;
     }
     ip(&format!("tuntap add {TAP} mode tap"))?;
-    ip(&format!("link set {TAP} master {BRIDGE} up"))
+    ip(&format!("link set {TAP} master {BRIDGE} up")).map(drop)
 }
 
 pub(super) struct Lab {
     pub(super) folder: PathBuf,
-    nodes: Vec<Node>,
-    /// The last lines of the nodes that were killed.
-    logs: String,
+    pub(super) cluster: Cluster,
 }
 
 impl Lab {
     pub(super) fn start(folder: &Path) -> anyhow::Result<Self> {
-        let mut lab = Self {
+        let plan = Cluster::plan(folder).configure(.., |config| {
+            config.host = Some(HOSTS[config.index].to_owned());
+            config.serve(&[Iscsi, Api, Nfs, Nbd]);
+        });
+        let lab = Self {
             folder: folder.to_owned(),
-            nodes: Vec::new(),
-            logs: String::new(),
+            cluster: step("three nodes start", || plan.start())?,
         };
         lab.give(&root::scripts(), "")?;
-        let addresses = HOSTS.map(|host| format!("{host}:7100"));
-        step("three nodes start", || {
-            for (index, host) in HOSTS.iter().enumerate() {
-                let portal = format!("{host}:3260");
-                let mut node = Node::configure(folder, index + 1, &addresses, Some(&portal))?;
-                node.append(&format!("[api]\nlisten = \"{host}:7480\"\n"))?;
-                node.append(&format!("[nfs]\nlisten = \"{host}:2049\"\n"))?;
-                node.append(&format!("[nbd]\nlisten = \"{host}:10809\"\n"))?;
-                node.start_program(&program(), READY_TIMEOUT)?;
-                lab.nodes.push(node);
-            }
-            // A member is up a moment before it serves.
-            for address in &addresses {
-                let list = || ask_node(address, &["disk", "list"]);
-                wait_until(READY_TIMEOUT, list, |_| Some(()))?;
-            }
-            let status = || ask_node(&addresses[0], &["status"]);
-            wait_until(READY_TIMEOUT, status, |status| whole(status, HOSTS.len()))
-        })?;
         Ok(lab)
     }
 
@@ -96,12 +79,10 @@ impl Lab {
         Ok(self.folder.join("payload.tar"))
     }
 
-    /// Runs `hedgerow LINE` against the last node, which no job kills.
+    /// Runs `hedgerow LINE` against the third node, which no job kills.
     pub(super) fn ask(&self, line: &str) -> anyhow::Result<Value> {
-        let arguments: Vec<&str> = line.split(' ').collect();
-        let address = &self.nodes[HOSTS.len() - 1].address;
         step(&format!("hedgerow {line}"), || {
-            ask_node(address, &arguments)
+            self.cluster.ask_at(HOSTS.len() - 1, line)
         })
     }
 
@@ -114,29 +95,12 @@ impl Lab {
 
     /// `kill -9`.
     pub(super) fn kill(&mut self, index: usize) -> anyhow::Result<()> {
-        let node = &mut self.nodes[index];
-        self.logs += &format!("{}, killed:{}\n", node.name, node.tail());
+        let node = &mut self.cluster.nodes[index];
         step(&format!("kill -9 {}", node.name), || node.kill())
     }
 
     pub(super) fn start_again(&mut self, index: usize) -> anyhow::Result<()> {
-        let node = &mut self.nodes[index];
-        step(&format!("{} starts again", node.name), || {
-            node.start_program(&program(), READY_TIMEOUT)
-        })
-    }
-
-    /// Fails if a node has ended by itself, or does not stop in order.
-    pub(super) fn stop(&mut self) -> anyhow::Result<()> {
-        let mut running = self.nodes.iter_mut().filter(|node| node.pid().is_ok());
-        running.try_for_each(Node::terminate)
-    }
-
-    /// Writes the last lines of each node to `nodes.log`.
-    pub(super) fn save_logs(&mut self) -> anyhow::Result<()> {
-        for node in &self.nodes {
-            self.logs += &format!("{}:{}\n", node.name, node.tail());
-        }
-        Ok(std::fs::write(self.folder.join("nodes.log"), &self.logs)?)
+        let node = &mut self.cluster.nodes[index];
+        step(&format!("{} starts again", node.name), || node.start())
     }
 }

@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use super::guest::{Guest, quoted};
 use super::lab::{HOSTS, Lab};
 use super::root;
-use crate::e2e::cluster::wait_until;
+use crate::cluster::wait_within;
 use crate::e2e::step;
 use crate::run::expected;
 
@@ -80,7 +80,7 @@ fn devices(lab: &Lab, host: &str) -> Vec<String> {
 
 fn await_status(host: &str, wanted: &str) -> anyhow::Result<()> {
     let ask = || Ok(monitor(host, "info status")?.into());
-    wait_until(TIMEOUT, ask, |said| {
+    wait_within(TIMEOUT, ask, |said| {
         said.as_str()?.contains(wanted).then_some(())
     })
 }

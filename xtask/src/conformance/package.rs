@@ -6,8 +6,8 @@ use anyhow::Context as _;
 use serde_json::Value;
 
 use super::lab::Lab;
+use crate::cluster::{ask_node, program, wait_within};
 use crate::dist;
-use crate::e2e::cluster::{ask_node, program, wait_until};
 use crate::e2e::{qemu, step};
 
 const NODE: &str = "10.0.2.15:7100";
@@ -59,5 +59,5 @@ fn until_it_works(text: &str, attempt: impl Fn() -> anyhow::Result<()>) -> anyho
         std::thread::sleep(Duration::from_secs(3));
         attempt().map(|()| Value::Null)
     };
-    step(text, || wait_until(START_TIMEOUT, attempt, |_| Some(())))
+    step(text, || wait_within(START_TIMEOUT, attempt, |_| Some(())))
 }

@@ -10,8 +10,8 @@ use anyhow::Context as _;
 use serde_json::{Value, json};
 
 use super::lab::HOSTS;
-use crate::ci::packages::grpcurl;
-use crate::e2e::cluster::{program, wait_until};
+use crate::ci::Tool;
+use crate::cluster::{program, wait_within};
 use crate::kubernetes::Server;
 use crate::repository;
 use crate::run::{Background, expected};
@@ -40,7 +40,7 @@ impl<'a> Sidecars<'a> {
         Ok(Self {
             server,
             folder: folder.to_owned(),
-            node: wait_until(TIMEOUT, || server.get("csinode guest"), id)?,
+            node: wait_within(TIMEOUT, || server.get("csinode guest"), id)?,
             _controller: controller,
         })
     }
@@ -83,7 +83,7 @@ impl<'a> Sidecars<'a> {
     /// Waits until Kubernetes asks for the volume on the worker, and publishes it there.
     pub(super) fn attach(&self, name: &str) -> anyhow::Result<()> {
         let attachments = || self.server.get("volumeattachments");
-        let attachment = wait_until(TIMEOUT, attachments, |list| attachment_of(name, list))?;
+        let attachment = wait_within(TIMEOUT, attachments, |list| attachment_of(name, list))?;
         let spec = self.server.get(&format!("pv {name}"))?["spec"].take();
         let request = json!({
             "volume_id": spec["csi"]["volumeHandle"],
@@ -100,16 +100,16 @@ impl<'a> Sidecars<'a> {
     /// Waits until the kubelet has unstaged the volume, and Kubernetes no longer asks for it.
     pub(super) fn detach_and_delete(&self, name: &str) -> anyhow::Result<()> {
         let is_gone = |list: &Value| attachment_of(name, list).is_none().then_some(());
-        wait_until(TIMEOUT, || self.server.get("volumeattachments"), is_gone)?;
+        wait_within(TIMEOUT, || self.server.get("volumeattachments"), is_gone)?;
         let id = self.server.get(&format!("pv {name}"))?["spec"]["csi"]["volumeHandle"].take();
         let request = json!({ "volume_id": id, "node_id": self.node });
         self.call("ControllerUnpublishVolume", &request)?;
         let delete = || self.call("DeleteVolume", &json!({ "volume_id": id }));
-        wait_until(TIMEOUT, delete, |_| Some(()))
+        wait_within(TIMEOUT, delete, |_| Some(()))
     }
 
     fn call(&self, call: &str, request: &Value) -> anyhow::Result<Value> {
-        let mut command = Command::new(grpcurl()?);
+        let mut command = Command::new(Tool::Grpcurl.path()?);
         command.current_dir(&self.folder).arg("-import-path");
         command.arg(repository::root().join("integrations/volumes/proto"));
         command.args("-plaintext -authority localhost -proto csi.proto -d".split(' '));

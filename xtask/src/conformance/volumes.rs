@@ -5,9 +5,9 @@
 
 use super::guest::Guest;
 use super::lab::{HOSTS, Lab};
-use super::proxies::{ADDRESS, Proxies};
-use crate::ci::packages::grpcurl;
-use crate::e2e::cluster::program;
+use super::proxies::{self, ADDRESS};
+use crate::ci::Tool;
+use crate::cluster::program;
 use crate::repository;
 
 pub(super) fn podman(lab: &mut Lab) -> anyhow::Result<()> {
@@ -126,13 +126,14 @@ pub(super) fn csi_multipath(lab: &mut Lab) -> anyhow::Result<()> {
 
 /// Without multipath, a share and a disk survive the loss of each proxy of a pair.
 pub(super) fn csi_pair(lab: &mut Lab) -> anyhow::Result<()> {
-    let mut proxies = Proxies::start(lab)?;
+    proxies::start(lab)?;
     let mut guest = csi(lab)?;
     guest.run(&format!("csi_start_writers_at {ADDRESS}"))?;
     for _ in 0..2 {
-        let killed = proxies.kill_active()?;
+        let active = lab.cluster.active_proxy()?;
+        lab.kill(active)?;
         guest.run("volumes_await_writer files db")?;
-        proxies.start_one(killed)?;
+        lab.start_again(active)?;
     }
     finish(guest, &["csi_finish_writers files db"])
 }
@@ -153,7 +154,7 @@ pub(super) fn give_token(lab: &Lab) -> anyhow::Result<()> {
 fn csi(lab: &Lab) -> anyhow::Result<Guest> {
     let proto = repository::root().join("integrations/volumes/proto/csi.proto");
     lab.give(&proto, "csi.proto")?;
-    lab.give(&grpcurl()?.canonicalize()?, "bin/grpcurl")?;
+    lab.give(&Tool::Grpcurl.path()?.canonicalize()?, "bin/grpcurl")?;
     let mut guest = boot(lab, "hedgerow-csi")?;
     guest.run("csi_set_up")?;
     Ok(guest)

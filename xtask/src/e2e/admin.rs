@@ -3,27 +3,27 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
-use super::cluster::{Node, ask_node, free_ports, program, wait_until, whole};
 use super::{qemu, step};
+use crate::cluster::Gateway::Iscsi;
+use crate::cluster::{CONVERGE_TIMEOUT, Cluster, program, whole};
 use crate::run::{Background, collected, expected, limited};
 
-/// Forming the cluster, or noticing a change, takes seconds.
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// 1.1 GiB, rounded up to a block of 512 bytes.
 const DISK_BYTES: u64 = 1_181_116_416;
 const WRITTEN_BYTES: u64 = 4 << 20;
 
-/// An operator who talks to the node at this address.
-struct Operator(String);
+/// An operator who talks to the first node.
+struct Operator(Cluster);
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
-    let mut nodes = step("start three nodes", || start(folder))?;
-    let operator = Operator(nodes[0].address.clone());
+    // No file system has the last node's capacity.
+    let plan = Cluster::plan(folder).serve(0, &[Iscsi]);
+    let plan = plan.configure(2, |config| config.pools[0].capacity = "512Pi");
+    let mut operator = Operator(step("start three nodes", || plan.start())?);
     step("status shows space, and warns of a capacity", || {
         operator.fresh_status()
     })?;
@@ -36,7 +36,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         operator.admission()
     })?;
     step("a new cluster needs no upgrade", || {
-        let levels = operator.ask("cluster upgrade")?;
+        let levels = operator.0.ask("cluster upgrade")?;
         ensure!(
             levels["feature_level"] == levels["newest_level"],
             "{levels}"
@@ -48,8 +48,8 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         Ok(())
     })?;
     step("a lost node degrades the cluster", || {
-        nodes[2].kill()?;
-        let status = operator.until("status", |status| {
+        operator.0.nodes[2].kill()?;
+        let status = operator.0.wait_until("status", |status| {
             status["health"] == "degraded" && status["silent_nodes"] == json!(["node-3"])
         })?;
         let pool = pool_of(&status, "node-3")?;
@@ -60,25 +60,6 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         Ok(())
     })?;
     Ok("every command answered as documented".into())
-}
-
-/// Three nodes. The first has a portal, and the last a capacity that no file system has.
-fn start(folder: &Path) -> anyhow::Result<Vec<Node>> {
-    let ports = free_ports(4)?.into_iter();
-    let mut addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
-    let portal = addresses.pop();
-    let mut nodes = Vec::new();
-    for number in 1..=3 {
-        let portal = portal.as_deref().filter(|_| number == 1);
-        nodes.push(Node::configure(folder, number, &addresses, portal)?);
-    }
-    let config = folder.join("node-3.toml");
-    let text = std::fs::read_to_string(&config)?;
-    std::fs::write(&config, text.replace("20GiB", "512Pi"))?;
-    for node in &mut nodes {
-        node.start()?;
-    }
-    Ok(nodes)
 }
 
 fn pool_of<'a>(status: &'a Value, node: &str) -> anyhow::Result<&'a Value> {
@@ -93,26 +74,8 @@ fn url_of(answer: &Value) -> anyhow::Result<String> {
 }
 
 impl Operator {
-    fn ask(&self, line: &str) -> anyhow::Result<Value> {
-        ask_node(&self.0, &line.split(' ').collect::<Vec<_>>())
-    }
-
-    fn until(&self, line: &str, holds: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
-        wait_until(
-            TIMEOUT,
-            || self.ask(line),
-            |answer| holds(answer).then(|| answer.clone()),
-        )
-    }
-
-    fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(program());
-        command.args(line.split(' ')).args(["--connect", &self.0]);
-        command
-    }
-
     fn refused(&self, line: &str, code: &str) -> anyhow::Result<()> {
-        let finished = collected(self.command(line).arg("--json"))?;
+        let finished = collected(self.0.command(line).arg("--json"))?;
         let text = finished.text;
         let answer: Value = serde_json::from_str(&text).with_context(|| text.clone())?;
         let is_refused = finished.status.code() == Some(1) && answer["error"]["code"] == code;
@@ -122,17 +85,17 @@ impl Operator {
 
     /// Runs a command on a pseudo-terminal, types `answer`, and returns whether it was asked.
     fn on_terminal(&self, line: &str, answer: &str) -> anyhow::Result<bool> {
-        let mut command = limited(TIMEOUT, "sh");
+        let mut command = limited(CONVERGE_TIMEOUT, "sh");
         let shell = r#"echo "$1" | script -qc "\"\$HEDGEROW\" $2" /dev/null"#;
         command.args(["-c", shell, "sh", answer, line]);
         command
             .env("HEDGEROW", program())
-            .env("HEDGEROW_CONNECT", &self.0);
+            .env("HEDGEROW_CONNECT", &self.0.nodes[0].address);
         Ok(expected(command.env("SHELL", "/bin/sh"))?.contains("[y/N]"))
     }
 
     fn fresh_status(&self) -> anyhow::Result<()> {
-        let status = self.until("status", |status| {
+        let status = self.0.wait_until("status", |status| {
             let is_sized =
                 pool_of(status, "node-3").is_ok_and(|pool| pool["file_system_bytes"].is_u64());
             whole(status, 3).is_some() && status["health"] == "ok" && is_sized
@@ -140,7 +103,7 @@ impl Operator {
         let capacity = (40_u64 << 30) + (512 << 50);
         ensure!(status["capacity_bytes"] == capacity, "{status}");
         ensure!(status["used_bytes"].as_u64() > Some(0), "{status}");
-        let text = expected(&mut self.command("status"))?;
+        let text = expected(&mut self.0.command("status"))?;
         ensure!(
             text.contains("warning: pool pool-0 of node node-3 has a capacity of 512 PiB"),
             "{text}"
@@ -149,12 +112,14 @@ impl Operator {
     }
 
     fn create_and_write(&self) -> anyhow::Result<String> {
-        let created = self.ask("disk create db 1.1G --compression --description a\u{1b}[2J")?;
+        let created = self
+            .0
+            .ask("disk create db 1.1G --compression --description a\u{1b}[2J")?;
         ensure!(created["disk"]["size_bytes"] == DISK_BYTES, "{created}");
         ensure!(created["disk"]["used_bytes"] == 0, "{created}");
         let url = url_of(&created)?;
         qemu::io(&url, &[&format!("write -P 0x5a 0 {WRITTEN_BYTES}")])?;
-        let text = expected(&mut self.command("disk show db"))?;
+        let text = expected(&mut self.0.command("disk show db"))?;
         ensure!(
             text.contains(r"a\u{1b}[2J") && !text.contains('\u{1b}'),
             "{text:?}"
@@ -163,7 +128,7 @@ impl Operator {
     }
 
     fn usage(&self, url: &str) -> anyhow::Result<()> {
-        let shown = self.until("disk show db", |shown| {
+        let shown = self.0.wait_until("disk show db", |shown| {
             shown["disk"]["used_bytes"] == WRITTEN_BYTES
         })?;
         let stored = shown["disk"]["stored_bytes"].as_u64().unwrap_or(0);
@@ -171,9 +136,9 @@ impl Operator {
             (1..WRITTEN_BYTES / 2).contains(&stored),
             "not compressed: {shown}"
         );
-        let mut trim = limited(TIMEOUT, "qemu-io");
+        let mut trim = limited(CONVERGE_TIMEOUT, "qemu-io");
         expected(trim.args(["-f", "raw", "-d", "unmap", "-c", "discard 0 2M", url]))?;
-        self.until("disk list", |list| {
+        self.0.wait_until("disk list", |list| {
             list["disks"][0]["used_bytes"] == WRITTEN_BYTES / 2
         })?;
         Ok(())
@@ -198,13 +163,13 @@ impl Operator {
     }
 
     fn protection(&self) -> anyhow::Result<()> {
-        let created = self.ask("disk create safe 1Gi --protect")?;
+        let created = self.0.ask("disk create safe 1Gi --protect")?;
         ensure!(created["disk"]["protected"] == true, "{created}");
         self.refused("disk delete safe --yes", "protected")?;
         self.refused("disk resize safe 0.5G", "protected")?;
-        self.ask("disk resize safe 2G")?;
+        self.0.ask("disk resize safe 2G")?;
         for protect in [false, true, false] {
-            let set = self.ask(&format!("disk set safe --protect {protect}"))?;
+            let set = self.0.ask(&format!("disk set safe --protect {protect}"))?;
             ensure!(set["disk"]["protected"] == protect, "{set}");
         }
         Ok(())
@@ -220,7 +185,7 @@ impl Operator {
             ("disk delete safe", "", true, 1),
         ] {
             ensure!(self.on_terminal(line, answer)? == is_asked, "{line}");
-            let shown = self.ask("disk show safe")?;
+            let shown = self.0.ask("disk show safe")?;
             ensure!(
                 shown["disk"]["size_bytes"] == gibibytes << 30,
                 "{line}: {shown}"
@@ -231,28 +196,28 @@ impl Operator {
     }
 
     fn admission(&self) -> anyhow::Result<()> {
-        let url = url_of(&self.ask("disk create web 64M")?)?;
+        let url = url_of(&self.0.ask("disk create web 64M")?)?;
         let mut command = Command::new("qemu-io");
         let mut host = Background::start_talking("qemu-io", command.args(["-f", "raw", &url]))?;
         host.say("write 0 4k")?;
-        let shown = self.until("disk show web", |shown| {
+        let shown = self.0.wait_until("disk show web", |shown| {
             let disk = &shown["disk"];
             disk["attached_to"] == json!(["node-1"]) && disk["clients"][0]["node"] == "node-1"
         })?;
         let client = &shown["disk"]["clients"][0]["name"];
         self.refused("disk resize web 32M", "in_use")?;
-        self.ask("disk delete web")?;
-        let text = expected(&mut self.command("disk create web 64M"))?;
+        self.0.ask("disk delete web")?;
+        let text = expected(&mut self.0.command("disk create web 64M"))?;
         host.kill()?;
         ensure!(text.contains("hedgerow disk admit web --all"), "{text}");
         ensure!(text.contains("disk set web --allow-ip RANGE"), "{text}");
-        let shown = self.ask("disk show web")?;
+        let shown = self.0.ask("disk show web")?;
         ensure!(
             shown["disk"]["refused_clients"] == json!([client]),
             "{shown}"
         );
         let client = client.as_str().context("a client has a name")?;
-        let admitted = self.ask(&format!("disk admit web {client}"))?;
+        let admitted = self.0.ask(&format!("disk admit web {client}"))?;
         ensure!(
             admitted["disk"]["refused_clients"] == json!([]),
             "{admitted}"

@@ -6,50 +6,46 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::cluster::{Node, READY_TIMEOUT, ask_node, free_ports, program, wait_until, whole};
 use super::step;
-use crate::run::{Background, expected};
+use crate::cluster::Gateway::Api;
+use crate::cluster::{CONVERGE_TIMEOUT, Cluster, Node, program};
+use crate::run::expected;
 
-/// A node is marked down within seconds, and an alert is posted after two looks and an election.
-const POST_TIMEOUT: Duration = Duration::from_secs(60);
 const EXPIRING: &str = "certificate_expiring:node-1/api";
 const DOWN: &str = "node_down:node-3";
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
-    let ports = free_ports(4)?.into_iter();
-    let mut addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
-    let api = addresses.pop().context("a port for the API")?;
-    let (first, mut others) = step("start three nodes", || start(folder, &addresses, &api))?;
-    let ask = |arguments: &[&str]| ask_node(&addresses[0], arguments);
+    let mut cluster = step("start three nodes", || start(folder))?;
+    let api = cluster.nodes[0].endpoint(Api);
     let (webhook, posts) = receiver()?;
     step("a refused post is repeated", || {
-        let shown = ask(&["alert", "webhook", &format!("{webhook}/key-1234")])?;
+        let shown = cluster.ask(&format!("alert webhook {webhook}/key-1234"))?;
         ensure!(shown["url"] == format!("{webhook}/..."), "{shown}");
-        wait_for(&posts, &[("started", EXPIRING)])
+        await_posts(&posts, &[("started", EXPIRING)])
     })?;
     step("a dead node shows everywhere", || {
-        others[1].kill()?;
-        wait_for(&posts, &[("started", DOWN)])?;
-        ensure!(ask(&["status"])?["alerts"][0]["id"] == DOWN);
-        let token = ask(&["token", "create", "probe", "--role", "viewer"])?;
-        let alerts = get(folder, &api, "/api/v1/alerts", token["secret"].as_str())?;
+        cluster.nodes[2].kill()?;
+        await_posts(&posts, &[("started", DOWN)])?;
+        ensure!(cluster.ask("status")?["alerts"][0]["id"] == DOWN);
+        let token = cluster.token("probe", "viewer")?;
+        let alerts = get(folder, &api, "/api/v1/alerts", Some(&token))?;
         ensure!(alerts.contains(DOWN), "{alerts}");
         Ok(())
     })?;
     step("its return and a new certificate resolve both", || {
-        others[1].start()?;
+        cluster.nodes[2].start()?;
         make_certificate(folder, 365)?;
-        wait_for(&posts, &[("resolved", DOWN), ("resolved", EXPIRING)])?;
+        await_posts(&posts, &[("resolved", DOWN), ("resolved", EXPIRING)])?;
         ensure!(get(folder, &api, "/readyz", None)? == "ok\n");
         Ok(())
     })?;
     step("the log is JSON, without the webhook's key", || {
-        check_log(&first.tail())
+        check_log(&cluster.nodes[0].log()?)
     })?;
     step("bash completes a command", completion)?;
     Ok("2 alerts fired and resolved".to_owned())
@@ -64,42 +60,23 @@ fn make_certificate(folder: &Path, days: u32) -> anyhow::Result<()> {
     expected(command.args(arguments.split(' ')).current_dir(folder)).map(drop)
 }
 
-fn start(
-    folder: &Path,
-    addresses: &[String],
-    api: &str,
-) -> anyhow::Result<(Background, Vec<Node>)> {
+fn start(folder: &Path) -> anyhow::Result<Cluster> {
     make_certificate(folder, 3)?;
-    Node::configure(folder, 1, addresses, None)?;
-    let config = folder.join("node-1.toml");
-    let section =
-        format!("[api]\nlisten = {api:?}\ncertificate = \"own.crt\"\nkey = \"own.key\"\n");
-    std::fs::write(&config, std::fs::read_to_string(&config)? + &section)?;
-    let mut command = Command::new(program());
-    command.args([
-        "--log",
-        "info",
-        "--log-format",
-        "json",
-        "node",
-        "--json",
-        "--config",
-    ]);
-    let mut first = Background::start("node-1", command.arg(&config))?;
-    first.wait_line("\"ready\"", READY_TIMEOUT)?;
-    ensure!(get(folder, api, "/healthz", None)? == "ok\n");
-    let alone = get(folder, api, "/readyz", None);
+    let plan = Cluster::plan(folder).configure(0, |config| {
+        config.serve(&[Api]);
+        config.set(json!({ "api": { "certificate": "own.crt", "key": "own.key" } }));
+    });
+    let mut cluster = plan.prepare()?;
+    let api = cluster.nodes[0].endpoint(Api);
+    cluster.nodes[0].arguments = &["--log-format", "json", "--json"];
+    cluster.nodes[0].start()?;
+    ensure!(get(folder, &api, "/healthz", None)? == "ok\n");
+    let alone = get(folder, &api, "/readyz", None);
     ensure!(alone.is_err(), "a node without a cluster is ready");
-    let mut others = Vec::new();
-    for number in 2..=3 {
-        let mut node = Node::configure(folder, number, addresses, None)?;
-        node.start()?;
-        others.push(node);
-    }
-    first.wait_line(&format!("https://{api}"), POST_TIMEOUT)?;
-    let status = || ask_node(&addresses[0], &["status"]);
-    wait_until(POST_TIMEOUT, status, |status| whole(status, 3))?;
-    Ok((first, others))
+    cluster.nodes[1..].iter_mut().try_for_each(Node::start)?;
+    cluster.nodes[0].wait_line(&format!("https://{api}"))?;
+    cluster.wait_until_whole()?;
+    Ok(cluster)
 }
 
 /// The body of a successful response, from a server that has the newest certificate.
@@ -158,8 +135,8 @@ fn read_post(stream: &TcpStream) -> anyhow::Result<Value> {
 }
 
 /// Waits until each of `wanted`, a list's name and an id in it, has been posted.
-fn wait_for(posts: &Receiver<Value>, wanted: &[(&str, &str)]) -> anyhow::Result<()> {
-    let (end, mut wanted) = (Instant::now() + POST_TIMEOUT, wanted.to_vec());
+fn await_posts(posts: &Receiver<Value>, wanted: &[(&str, &str)]) -> anyhow::Result<()> {
+    let (end, mut wanted) = (Instant::now() + CONVERGE_TIMEOUT, wanted.to_vec());
     while !wanted.is_empty() {
         let post = posts.recv_timeout(end.saturating_duration_since(Instant::now()));
         let post = post.with_context(|| format!("not posted: {wanted:?}"))?;
@@ -172,12 +149,12 @@ fn wait_for(posts: &Receiver<Value>, wanted: &[(&str, &str)]) -> anyhow::Result<
     Ok(())
 }
 
-fn check_log(tail: &str) -> anyhow::Result<()> {
+fn check_log(log: &str) -> anyhow::Result<()> {
     ensure!(
-        !tail.contains("key-1234") && tail.contains("\"level\":\"info\""),
-        "{tail}"
+        !log.contains("key-1234") && log.contains("\"level\":\"info\""),
+        "{log}"
     );
-    for line in tail.split("\n    | ").skip(1) {
+    for line in log.lines() {
         serde_json::from_str::<Value>(line).with_context(|| line.to_owned())?;
     }
     Ok(())

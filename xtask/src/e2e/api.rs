@@ -3,24 +3,21 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use serde_json::Value;
+use anyhow::Context as _;
 
-use super::cluster::{READY_TIMEOUT, free_ports, program};
 use super::step;
 use crate::ci::packages::virtual_environment;
+use crate::cluster::start_with_api;
 use crate::repository;
-use crate::run::{Background, expected};
+use crate::run::expected;
 
 /// Random cases for each operation. The manual gives the command for a thorough run.
 const EXAMPLES: &str = "5";
-const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let python = step("install schemathesis", python)?;
-    let (mut dev, url, token) = step("start hedgerow dev", || start(folder))?;
+    let (mut dev, url, token) = step("start hedgerow dev", || start_with_api(folder))?;
     let run = |arguments: &[&str]| {
         let mut command = Command::new(&python);
         // Both tools leave caches in the working directory.
@@ -66,8 +63,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         ];
         run(&[&tool[..], &short].concat())
     })?;
-    let status = dev.stop("INT", STOP_TIMEOUT)?;
-    ensure!(status.success(), "after Ctrl-C: {status}{}", dev.tail());
+    dev.interrupt()?;
     let line = |text: &str, mark| {
         let found = text.lines().rfind(|line| line.contains(mark));
         found
@@ -88,27 +84,4 @@ fn tests() -> PathBuf {
 /// The interpreter of a virtual environment with schemathesis and ruff.
 pub(crate) fn python() -> anyhow::Result<PathBuf> {
     virtual_environment("api")
-}
-
-/// The process, the URL of its API, and its token.
-pub(super) fn start(folder: &Path) -> anyhow::Result<(Background, String, String)> {
-    let mut command = Command::new(program());
-    command
-        .args(["dev", "--json", "--dir"])
-        .arg(folder.join("data"));
-    for (flag, port) in ["--iscsi", "--nbd", "--api"]
-        .into_iter()
-        .zip(free_ports(3)?)
-    {
-        command.args([flag, &format!("127.0.0.1:{port}")]);
-    }
-    let mut dev = Background::start("hedgerow dev", &mut command)?;
-    let line = format!("{{{}", dev.wait_line("{", READY_TIMEOUT)?);
-    let ready: Value = serde_json::from_str(&line)?;
-    let text = |pointer| {
-        let text = ready.pointer(pointer).and_then(Value::as_str);
-        text.map(str::to_owned)
-            .with_context(|| format!("`dev --json` lacks {pointer}"))
-    };
-    Ok((dev, text("/endpoints/api")?, text("/token")?))
 }

@@ -1,18 +1,15 @@
 //! One node with CHAP: libiscsi's initiator gets in with the secret, and with nothing else.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::bail;
+use serde_json::json;
 
-use super::cluster::{Node, ask_node, free_ports, url_of, wait_until};
 use super::{qemu, step};
+use crate::cluster::Gateway::Iscsi;
+use crate::cluster::{CONVERGE_TIMEOUT, Cluster};
 use crate::run::{collected, limited};
 
-/// Forming and exporting take a second or two.
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(30);
-/// A login is refused or granted at once.
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// What libiscsi says when a target refuses a login (RFC 7143 11.13.5: status class 2, detail 1).
 const REFUSED: &str = "Authentication failure";
 const DISK: &str = "guarded";
@@ -20,19 +17,13 @@ const USER: &str = "initiator";
 const SECRET: &str = "a-long-enough-secret";
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
-    let ports = free_ports(2)?;
-    let addresses = [format!("127.0.0.1:{}", ports[0])];
-    let portal = format!("127.0.0.1:{}", ports[1]);
-    let chap = format!("{portal}\"\nchap_user = \"{USER}\"\nchap_secret = \"{SECRET}");
-    let mut node = Node::configure(folder, 1, &addresses, Some(&chap))?;
-    let url = step("start a node with CHAP, create a disk", || {
-        node.start()?;
-        let ask = |arguments: &[&str]| ask_node(&addresses[0], arguments);
-        let alone = ["disk", "create", DISK, "64MiB", "--replication-factor", "1"];
-        wait_until(EXPORT_TIMEOUT, || ask(&alone), |_| Some(()))?;
-        let list = || ask(&["disk", "list"]);
-        wait_until(EXPORT_TIMEOUT, list, |list| url_of(list, DISK))
-    })?;
+    let plan = Cluster::plan(folder).nodes(1).configure(0, |config| {
+        config.serve(&[Iscsi]);
+        config.set(json!({ "iscsi": { "chap_user": USER, "chap_secret": SECRET } }));
+    });
+    let mut cluster = step("start a node with CHAP", || plan.start())?;
+    cluster.ask(&format!("disk create {DISK} 64MiB --replication-factor 1"))?;
+    let url = cluster.url(DISK)?;
     let with = |login: &str| url.replacen("iscsi://", &format!("iscsi://{login}"), 1);
     let good = with(&format!("{USER}%{SECRET}@"));
     step("log in with the secret, write and read", || {
@@ -49,11 +40,11 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
             if logs_in(&with(login))? {
                 bail!("it was let in");
             }
-            node.must_run()
+            cluster.must_run()
         })?;
     }
     step("the secret still opens", || must_log_in(&good))?;
-    step("SIGTERM", || node.terminate())?;
+    step("SIGTERM", || cluster.stop())?;
     Ok(format!("{} wrong logins refused", wrong.len()))
 }
 
@@ -67,7 +58,7 @@ fn must_log_in(url: &str) -> anyhow::Result<()> {
 /// Whether an initiator gets in at `url` and hears who is there. Any other end than these two, also a
 /// time-out, tells nothing and is an error.
 fn logs_in(url: &str) -> anyhow::Result<bool> {
-    let finished = collected(limited(LOGIN_TIMEOUT, "iscsi-inq").arg(url))?;
+    let finished = collected(limited(CONVERGE_TIMEOUT, "iscsi-inq").arg(url))?;
     if finished.status.success() {
         return Ok(true);
     }

@@ -6,12 +6,12 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
-use super::cluster::{Node, ask_node, free_ports, program, wait_until, whole};
 use super::step;
+use crate::cluster::Gateway::Iscsi;
+use crate::cluster::{CONVERGE_TIMEOUT, Cluster, Node};
 use crate::repository;
 use crate::run::Background;
 
@@ -20,55 +20,30 @@ const STORAGE_NODES: usize = 3;
 const PROXIES: usize = 2;
 /// Increments of each initiator between two faults.
 const INCREMENTS: u32 = 15;
-/// Covers a restart, a lease and an election on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
-    let ports = free_ports(STORAGE_NODES + 2 * PROXIES)?.into_iter();
-    let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
-    let (rpc, portals) = addresses.split_at(STORAGE_NODES + PROXIES);
-    let mut nodes = step("start three storage nodes and two proxies", || {
-        start(folder, rpc, portals)
-    })?;
-    let figures = count_through_faults(&mut nodes, portals);
-    let logs = |nodes: &[Node]| nodes.iter().map(Node::tail).collect::<Vec<_>>().join("\n");
-    let figures = figures.with_context(|| logs(&nodes))?;
-    step("stop", || {
-        nodes.iter_mut().rev().try_for_each(Node::terminate)
-    })?;
+    let proxies = STORAGE_NODES..STORAGE_NODES + PROXIES;
+    let plan = Cluster::plan(folder).nodes(proxies.end);
+    let plan = plan.configure(proxies, |config| {
+        config.roles = &["proxy"];
+        config.serve(&[Iscsi]);
+    });
+    let mut cluster = step("start three storage nodes and two proxies", || plan.start())?;
+    cluster.ask(&format!(
+        "disk create {DISK} 1GiB --block-size 512 --clustered"
+    ))?;
+    let figures = count_through_faults(&mut cluster.nodes)?;
+    step("stop", || cluster.stop())?;
     Ok(figures)
 }
 
-fn start(folder: &Path, rpc: &[String], portals: &[String]) -> anyhow::Result<Vec<Node>> {
-    let mut nodes = Vec::new();
-    for index in 0..rpc.len() {
-        let portal = index.checked_sub(STORAGE_NODES).map(|at| &*portals[at]);
-        let mut node = Node::configure(folder, index + 1, rpc, portal)?;
-        node.set_seeds(&rpc[..STORAGE_NODES])?;
-        if portal.is_some() {
-            node.prepend("roles = [\"proxy\"]\n")?;
-        }
-        node.start_program(&program(), TIMEOUT)?;
-        nodes.push(node);
-    }
-    await_whole(&nodes)?;
-    let create = format!("disk create {DISK} 1GiB --block-size 512 --clustered");
-    ask_node(&rpc[0], &Vec::from_iter(create.split(' ')))?;
-    Ok(nodes)
-}
-
-fn await_whole(nodes: &[Node]) -> anyhow::Result<()> {
-    let status = || ask_node(&nodes[0].address, &["status"]);
-    wait_until(TIMEOUT, status, |status| whole(status, nodes.len()))
-}
-
-fn count_through_faults(nodes: &mut [Node], portals: &[String]) -> anyhow::Result<String> {
+fn count_through_faults(nodes: &mut [Node]) -> anyhow::Result<String> {
     let mut initiators = Vec::new();
-    for (number, portal) in portals.iter().enumerate() {
+    for (number, proxy) in nodes[STORAGE_NODES..].iter().enumerate() {
         let mut python = Command::new("python3");
         python.arg(repository::root().join("tests/iscsi/counter.py"));
         python.args([
-            portal,
+            &proxy.endpoint(Iscsi),
             &format!("iqn.2026-11.io.hedgerow:{DISK}"),
             &number.to_string(),
         ]);
@@ -83,7 +58,7 @@ fn count_through_faults(nodes: &mut [Node], portals: &[String]) -> anyhow::Resul
             count(&mut initiators, victim.checked_sub(STORAGE_NODES))
         })?;
         step(&format!("{name} returns, and both count"), || {
-            nodes[victim].start_program(&program(), TIMEOUT)?;
+            nodes[victim].start()?;
             count(&mut initiators, None)
         })?;
     }
@@ -97,7 +72,7 @@ fn count(initiators: &mut [Background], down: Option<usize>) -> anyhow::Result<(
     for (number, initiator) in initiators.iter_mut().enumerate() {
         if Some(number) != down {
             initiator.say(&format!("count {INCREMENTS}"))?;
-            initiator.wait_line("counted", TIMEOUT)?;
+            initiator.wait_line("counted", CONVERGE_TIMEOUT)?;
         }
     }
     Ok(())
@@ -106,7 +81,7 @@ fn count(initiators: &mut [Background], down: Option<usize>) -> anyhow::Result<(
 /// The three numbers with which an initiator answers `line`.
 fn ask(initiator: &mut Background, line: &str, mark: &str) -> anyhow::Result<[u64; 3]> {
     initiator.say(line)?;
-    let answer = initiator.wait_line(mark, TIMEOUT)?;
+    let answer = initiator.wait_line(mark, CONVERGE_TIMEOUT)?;
     let numbers: Result<Vec<u64>, _> = answer.split(' ').map(str::parse).collect();
     numbers?.try_into().ok().context(answer)
 }

@@ -6,17 +6,19 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use serde_json::Value;
 
-use super::cluster::{Dev, DevStart, free_ports, url_of};
 use super::{image, qemu, step};
+use crate::cluster::{Dev, DevStart, free_ports, url_of};
 use crate::usage::Usage;
 
 /// Spans several rounds of heartbeats, lease renewals and polls.
 const IDLE_WINDOW: Duration = Duration::from_secs(20);
 /// Elections and the first duties after a start are over before the last of so many windows.
 const IDLE_WINDOWS_MAX: usize = 2;
-/// What idle may cost. A release build has to stay within 3 %, which `cargo xtask bench` measures; this
-/// one has assertions and little optimisation. Processor time hardly depends on what else runs.
-const IDLE_PERCENT: f64 = 6.0;
+/// Timers wake an idle cluster about 220 times a second, on a fast and on a slow machine.
+const IDLE_WAKE_UPS_PER_SECOND: f64 = 400.0;
+/// Only a busy loop, which never sleeps, takes so much of a core. `cargo xtask bench` measures what
+/// an idle release build takes.
+const IDLE_PERCENT: f64 = 25.0;
 const IDLE_MEBIBYTES: u64 = 300;
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
@@ -82,9 +84,14 @@ fn measure_idle(pid: u32) -> anyhow::Result<String> {
     let after = Usage::of(pid)?;
     let percent = after.since(&before) / IDLE_WINDOW.as_secs_f64() * 100.0;
     let mebibytes = after.memory_bytes >> 20;
-    let cost = format!("idle {percent:.1} % of a core and {mebibytes} MiB");
-    if percent > IDLE_PERCENT || mebibytes > IDLE_MEBIBYTES {
-        bail!("{cost}; {IDLE_PERCENT} % and {IDLE_MEBIBYTES} MiB are allowed");
+    let wake_ups = after.sleeps.saturating_sub(before.sleeps) as f64 / IDLE_WINDOW.as_secs_f64();
+    let cost = format!(
+        "idle {wake_ups:.0} wake-ups a second, {percent:.1} % of a core and {mebibytes} MiB"
+    );
+    if wake_ups > IDLE_WAKE_UPS_PER_SECOND || percent > IDLE_PERCENT || mebibytes > IDLE_MEBIBYTES {
+        bail!(
+            "{cost}; {IDLE_WAKE_UPS_PER_SECOND}, {IDLE_PERCENT} % and {IDLE_MEBIBYTES} MiB are allowed"
+        );
     }
     Ok(cost)
 }

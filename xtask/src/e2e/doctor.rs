@@ -5,10 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::cluster::{Node, READY_TIMEOUT, free_ports, program, wait_until, whole};
 use super::step;
+use crate::cluster::Gateway::Iscsi;
+use crate::cluster::{Cluster, Node, program};
 use crate::run::{collected, expected, is_root};
 
 const SECRET: &str = "not-for-the-bundle";
@@ -64,7 +65,8 @@ impl Server<'_> {
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let (server, keys) = (Server(folder), folder.join("master.keys"));
-    let mut nodes = step("start three nodes", || start(&server))?;
+    let mut cluster = step("start three nodes", || start(&server))?;
+    let nodes = &mut cluster.nodes;
     let key = server.ask("key create app")?;
     let secrets = [SECRET, key["secret"].as_str().context("no secret")?];
     server.ask(&format!("disk create open 1GiB --description {SECRET}"))?;
@@ -132,32 +134,19 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     Ok("5 diagnoses and 3 bundles".into())
 }
 
-fn start(server: &Server<'_>) -> anyhow::Result<Vec<Node>> {
-    let addresses = Vec::from_iter(
-        free_ports(6)?
-            .iter()
-            .map(|port| format!("127.0.0.1:{port}")),
-    );
-    server.ask("kms keygen master.keys")?;
-    let mut nodes = Vec::new();
-    for number in 1..=3 {
-        let portal = Some(&*addresses[number + 2]);
-        let mut node = Node::configure(server.0, number, &addresses[..3], portal)?;
-        node.append(&format!(
-            "chap_user = \"host\"\nchap_secret = \"{SECRET}\"\n[kms]\nfile = \"master.keys\"\n"
-        ))?;
-        node.start()?;
-        nodes.push(node);
-    }
+fn start(server: &Server<'_>) -> anyhow::Result<Cluster> {
+    let plan = Cluster::plan(server.0).key_file().configure(.., |config| {
+        config.serve(&[Iscsi]);
+        config.set(json!({ "iscsi": { "chap_user": "host", "chap_secret": SECRET } }));
+    });
+    // Not `start`, since `status --wait` must do the waiting.
+    let mut cluster = plan.prepare()?;
+    cluster.nodes.iter_mut().try_for_each(Node::start)?;
     let first = server.ask("status --wait")?;
     ensure!(
         first["shards"][0].is_object() && first["disk_health"].is_array(),
         "too early: {first}"
     );
-    wait_until(
-        READY_TIMEOUT,
-        || server.ask("status"),
-        |status| whole(status, 3),
-    )?;
-    Ok(nodes)
+    cluster.wait_until_whole()?;
+    Ok(cluster)
 }

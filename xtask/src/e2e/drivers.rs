@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use super::cluster::program;
-use super::{api, step};
+use super::step;
 use crate::ci::packages::{install_packages, virtual_environment};
+use crate::cluster::{program, start_with_api};
 use crate::namespace::isolated;
 use crate::repository;
 use crate::run::{expected, limited};
@@ -21,9 +21,9 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(1200);
 pub(super) fn cinder(folder: &Path) -> anyhow::Result<String> {
     let python = step("install Cinder and the driver", || install("cinder"))?;
     isolated(|| {
-        let (dev, url, token) = step("start hedgerow dev", || api::start(folder))?;
+        let (_dev, url, token) = step("start hedgerow dev", || start_with_api(folder))?;
         let variables = [("HEDGEROW_API", url), ("HEDGEROW_TOKEN", token)];
-        pytest(folder, &python, "cinder", &variables).with_context(|| dev.tail())
+        pytest(folder, &python, "cinder", &variables)
     })
 }
 

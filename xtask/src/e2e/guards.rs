@@ -6,55 +6,43 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::Context as _;
-use serde_json::{Map, Value};
+use serde_json::{Value, json};
 
-use super::cluster::{Node, READY_TIMEOUT, ask_node, free_ports, program, wait_until, whole};
-use super::s3::site::isolated;
 use super::step;
 use crate::ci::packages::object_clients;
+use crate::cluster::Gateway::{Api, Iscsi, Nbd, Nfs, S3, Swift};
+use crate::cluster::{Cluster, Gateway, Node, isolated, program};
 use crate::repository;
 use crate::run::expected;
 
-const GATEWAYS: [&str; 6] = ["iscsi", "nbd", "nfs", "s3", "swift", "api"];
+const GATEWAYS: [Gateway; 6] = [Iscsi, Nbd, Nfs, S3, Swift, Api];
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let python = step("install the clients", object_clients)?;
     let keys = folder.join("master.keys");
     expected(Command::new(program()).args(["kms", "keygen"]).arg(&keys))?;
-    let (mut nodes, mut clusters) = (Vec::new(), Vec::new());
+    let mut clusters = Vec::new();
     for name in ["home", "away"] {
-        let (node, addresses) = step("start a cluster", || start(&folder.join(name), &keys))?;
-        nodes.push(node);
-        clusters.push(addresses);
+        let plan = Cluster::plan(&folder.join(name))
+            .nodes(1)
+            .serve(0, &GATEWAYS);
+        let plan = plan.configure(0, |it| it.set(json!({ "kms": { "file": keys } })));
+        clusters.push(step("start a cluster", || plan.start())?);
     }
     let mut pytest = isolated(folder, &python);
     pytest.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]);
     pytest.arg(repository::root().join("tests/guards"));
     pytest.env("HEDGEROW", program());
-    pytest.env("CLUSTERS", Value::Array(clusters).to_string());
-    let output = step("the table", || expected(&mut pytest));
-    let logs = || nodes.iter().map(Node::tail).collect::<Vec<_>>().join("\n");
-    let output = output.with_context(logs)?;
-    step("stop", || nodes.iter_mut().try_for_each(Node::terminate))?;
+    let described = clusters.iter().map(|cluster| describe(&cluster.nodes[0]));
+    pytest.env("CLUSTERS", Value::from_iter(described).to_string());
+    let output = step("the table", || expected(&mut pytest))?;
+    step("stop", || clusters.iter_mut().try_for_each(Cluster::stop))?;
     let summary = output.lines().rfind(|line| line.contains(" passed"));
     Ok(summary.with_context(|| output.clone())?.to_owned())
 }
 
-/// A node with every gateway, and its addresses as `tests/guards/cluster.py` reads them.
-fn start(folder: &Path, keys: &Path) -> anyhow::Result<(Node, Value)> {
-    std::fs::create_dir(folder)?;
-    let ports = free_ports(1 + GATEWAYS.len())?.into_iter();
-    let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
-    let mut node = Node::configure(folder, 1, &addresses[..1], None)?;
-    let mut described = Map::new();
-    described.insert("rpc".into(), node.address.clone().into());
-    for (gateway, listen) in GATEWAYS.into_iter().zip(&addresses[1..]) {
-        node.append(&format!("[{gateway}]\nlisten = {listen:?}\n"))?;
-        described.insert(gateway.into(), listen.clone().into());
-    }
-    node.append(&format!("[kms]\nfile = \"{}\"\n", keys.display()))?;
-    node.start()?;
-    let status = || ask_node(&node.address, &["status"]);
-    wait_until(READY_TIMEOUT, status, |status| whole(status, 1))?;
-    Ok((node, described.into()))
+/// The node's addresses, as `tests/guards/cluster.py` reads them.
+fn describe(node: &Node) -> Value {
+    let gateways = GATEWAYS.map(|gateway| (gateway.table(), node.endpoint(gateway)));
+    Value::from_iter(gateways.into_iter().chain([("rpc", node.address.clone())]))
 }

@@ -6,20 +6,18 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use super::cluster::{ask_node, free_ports, program, wait_until, whole};
 use super::{qemu, step};
 use crate::ci::packages::install_packages;
+use crate::cluster::logs::Log;
+use crate::cluster::{START_TIMEOUT, ask_node, free_ports, program, wait_for, whole};
 use crate::namespace::isolated;
-use crate::run::{Background, expected, shown};
+use crate::run::{expected, shown};
 use crate::{dist, repository};
-
-/// Generous, because compressing has just kept the machine busy.
-const READY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An empty folder outside the checkout, which is removed when it is dropped.
 struct Outside(PathBuf);
@@ -41,14 +39,15 @@ impl Outside {
     }
 
     /// Uses the programs of `prefix`. Returns when the first write had been read back.
-    fn check_programs(&self, prefix: &str) -> anyhow::Result<Instant> {
+    fn check_programs(&self, prefix: &str, log_folder: &Path) -> anyhow::Result<Instant> {
         let ports = free_ports(2)?;
         let line = format!(
             "exec hedgerow dev --json --dir data/{prefix} --iscsi 127.0.0.1:{} --api 127.0.0.1:{}",
             ports[0], ports[1]
         );
-        let mut dev = Background::start("hedgerow dev", &mut self.shell(prefix, &line))?;
-        let ready = format!("{{{}", dev.wait_line("{", READY_TIMEOUT)?);
+        let mut dev =
+            Log::new(log_folder, "dev")?.start("hedgerow dev", &mut self.shell(prefix, &line))?;
+        let ready = format!("{{{}", dev.wait_line("{", START_TIMEOUT)?);
         let ready: Value = serde_json::from_str(&ready)?;
         let text = |pointer| {
             ready
@@ -68,7 +67,7 @@ impl Outside {
             let page = expected(&mut self.shell(prefix, &line))?;
             ensure!(page.contains(wanted), "/{path}: {page}");
         }
-        let status = dev.stop("INT", READY_TIMEOUT)?;
+        let status = dev.stop("INT", START_TIMEOUT)?;
         ensure!(status.success(), "after Ctrl-C: {status}{}", dev.tail());
         let line = "hedgerow jepsen run --target sim --workload block --nemesis none --time 5 \
                     --seed 1; hedgerow-docker --help; hedgerow-csi --help";
@@ -116,7 +115,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         step(&format!("use what is installed in {installed}"), || {
             let began = Instant::now();
             expected(outside.shell(prefix, unpack).arg(package))?;
-            let first_io = isolated(|| outside.check_programs(prefix))?;
+            let first_io = isolated(|| outside.check_programs(prefix, folder))?;
             seconds.push((first_io - began).as_secs_f64());
             outside.check_files(prefix, installed)
         })?;
@@ -147,14 +146,14 @@ fn compose(folder: &Path) -> anyhow::Result<()> {
         fs::write(&config, text)?;
         let mut node = Command::new(program());
         node.args(["node", "--config"]).arg(config);
-        nodes.push(Background::start(&name, &mut node)?);
+        nodes.push(Log::new(folder, &name)?.start(&name, &mut node)?);
     }
     for node in &mut nodes {
-        node.wait_line("serving node", READY_TIMEOUT)?;
+        node.wait_line("serving node", START_TIMEOUT)?;
     }
     let ask = |arguments: &[&str]| ask_node("172.28.0.11:7100", arguments);
     let status = || ask(&["status"]);
-    wait_until(READY_TIMEOUT, status, |status| whole(status, nodes.len()))?;
+    wait_for(status, |status| whole(status, nodes.len()))?;
     ask(&["disk", "create", "db", "1GiB"])?;
     qemu::io(
         "nbd://172.28.0.12/db",
@@ -187,6 +186,6 @@ pub(crate) fn from_git(options: &GitOptions) -> anyhow::Result<()> {
     cargo.args(["--profile", &options.profile, "--target-dir"]);
     shown(cargo.arg(std::path::absolute(target)?).args(dist::PACKAGES))?;
     step("use what cargo installed", || {
-        outside.check_programs("cargo").map(drop)
+        outside.check_programs("cargo", &outside.0).map(drop)
     })
 }

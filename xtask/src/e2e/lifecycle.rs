@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use super::cluster::{Node, ask_node, free_ports, program, wait_until, whole};
 use super::load::{Load, REGION_BYTES};
 use super::{qemu, step};
+use crate::cluster::Gateway::Iscsi;
+use crate::cluster::{Cluster, list};
+use crate::run::Finished;
 
-/// For the cluster to form, to heal or to rebalance. Each takes seconds.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 const FIRST_NODES: usize = 3;
 const ALL_NODES: usize = 5;
 /// Containers of the disk that is written once. Of so many, each new node gets some.
@@ -26,46 +26,37 @@ const OPERATIONS_PER_STAGE: u64 = 10;
 /// The exit code of a node that was removed.
 const EXIT_REMOVED: i32 = 78;
 
-struct Cluster {
-    folder: PathBuf,
-    /// Before the nodes, so that the clients stop while they still get answers.
+struct Site {
+    /// Before the cluster, so that the clients stop while they still get answers.
     loads: Vec<(String, Load)>,
-    nodes: Vec<Node>,
-    addresses: Vec<String>,
-    cold_url: String,
+    cluster: Cluster,
 }
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
-    let mut cluster = step("start three nodes and the load", || Cluster::start(folder))?;
+    let mut site = step("start three nodes and the load", || Site::start(folder))?;
     let mut seconds = Vec::new();
     for index in 0..FIRST_NODES {
         let began = Instant::now();
         step(
             &format!("replace node-{} by an empty one", index + 1),
-            || cluster.replace(index),
+            || site.replace(index),
         )?;
         seconds.push(format!("{:.0}", began.elapsed().as_secs_f64()));
     }
-    step("grow to five nodes", || cluster.grow())?;
+    step("grow to five nodes", || site.grow())?;
     step("four copies of a disk, then three", || {
-        cluster.set_copies(4)?;
-        cluster.set_copies(3)
+        site.set_copies(4)?;
+        site.set_copies(3)
     })?;
-    step("drain and remove node-5", || cluster.drain_and_remove(4))?;
+    step("drain and remove node-5", || site.drain_and_remove(4))?;
     step("lose node-4, rebuild, remove it", || {
-        cluster.lose_and_remove(3)
+        site.lose_and_remove(3)
     })?;
-    let load = step("without node-2, read every disk back", || {
-        cluster.read_back()
-    })?;
+    let load = step("without node-2, read every disk back", || site.read_back())?;
     Ok(format!(
         "replacements took {} s; {load}",
         seconds.join(", ")
     ))
-}
-
-fn url(portal: &str, disk: &str) -> String {
-    format!("iscsi://{portal}/iqn.2026-11.io.hedgerow:{disk}/0")
 }
 
 /// A qemu-io command for the start of each container of the cold disk, each with its own byte.
@@ -79,7 +70,7 @@ fn cold_io(url: &str, verb: &str) -> anyhow::Result<()> {
 }
 
 fn nodes(status: &Value) -> &[Value] {
-    status["nodes"].as_array().map_or(&[], Vec::as_slice)
+    list(status, "nodes")
 }
 
 fn holds_nothing(node: &Value) -> bool {
@@ -101,47 +92,27 @@ fn is_settled(status: &Value, count: usize) -> bool {
         && status["misplaced_bytes"] == 0
 }
 
-impl Cluster {
+impl Site {
     fn start(folder: &Path) -> anyhow::Result<Self> {
-        let ports = free_ports(ALL_NODES + FIRST_NODES)?;
-        let all = ports.iter().map(|port| format!("127.0.0.1:{port}"));
-        let mut addresses: Vec<String> = all.collect();
-        let portals = addresses.split_off(ALL_NODES);
-        let mut cluster = Self {
-            folder: folder.to_owned(),
-            loads: Vec::new(),
-            nodes: Vec::new(),
-            addresses,
-            cold_url: url(&portals[0], "cold"),
-        };
-        for (index, portal) in portals.iter().enumerate() {
-            let seeds = &cluster.addresses[..FIRST_NODES];
-            let mut node = Node::configure(folder, index + 1, seeds, Some(portal))?;
-            node.start()?;
-            cluster.nodes.push(node);
-        }
-        cluster.wait(|status| whole(status, FIRST_NODES).is_some())?;
-        cluster.ask(&["disk", "create", "cold", &format!("{COLD_CONTAINERS}GiB")])?;
-        cold_io(&cluster.cold_url, "write")?;
-        for (seed, portal) in (1..).zip(&portals) {
-            let name = format!("hot-{seed}");
-            cluster.ask(&["disk", "create", &name, &REGION_BYTES.to_string()])?;
-            let url = url(portal, &name);
+        let plan = Cluster::plan(folder).nodes(FIRST_NODES);
+        let cluster = plan.serve(.., &[Iscsi]).start()?;
+        cluster.ask(&format!("disk create cold {COLD_CONTAINERS}GiB"))?;
+        cold_io(&cluster.nodes[0].iscsi_url("cold"), "write")?;
+        let mut loads = Vec::new();
+        for (seed, node) in (1..).zip(&cluster.nodes) {
+            cluster.ask(&format!("disk create hot-{seed} {REGION_BYTES}"))?;
+            let url = node.iscsi_url(&format!("hot-{seed}"));
             let load = Load::start(&url, seed)?;
-            cluster.loads.push((url, load));
+            loads.push((url, load));
         }
-        cluster.settle(FIRST_NODES)?;
-        Ok(cluster)
-    }
-
-    fn ask(&self, arguments: &[&str]) -> anyhow::Result<Value> {
-        ask_node(&self.addresses[0], arguments)
+        let mut site = Self { loads, cluster };
+        site.settle(FIRST_NODES)?;
+        Ok(site)
     }
 
     /// The first status that is as `wanted`.
     fn wait(&self, wanted: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
-        let found = |status: &Value| wanted(status).then(|| status.clone());
-        wait_until(SETTLE_TIMEOUT, || self.ask(&["status"]), found)
+        self.cluster.wait_until("status", wanted)
     }
 
     /// Waits until the cluster has settled on `count` nodes and every client has made progress.
@@ -153,21 +124,24 @@ impl Cluster {
 
     /// Removes a node, and waits until the cluster is healthy with `count` nodes.
     fn remove(&self, node: &str, count: usize) -> anyhow::Result<()> {
-        self.ask(&["cluster", "remove", node, "--yes"])?;
+        self.cluster.ask(&format!("cluster remove {node} --yes"))?;
         self.wait(|status| status["health"] == "ok" && nodes(status).len() == count)?;
         Ok(())
     }
 
     /// `rebuild-after` is still five minutes, so only the replacement itself starts the rebuild.
     fn replace(&mut self, index: usize) -> anyhow::Result<()> {
-        let node = &mut self.nodes[index];
+        let node = &mut self.cluster.nodes[index];
         let name = node.name.clone();
         node.kill()?;
-        std::fs::remove_dir_all(self.folder.join(&name))?;
+        std::fs::remove_dir_all(&node.data_directory)?;
         node.start()?;
         self.wait(|status| nodes(status).len() == FIRST_NODES + 1)?;
         let status = self.settle(FIRST_NODES)?;
-        let refusal = self.ask(&["cluster", "remove", &name, "--yes"]).err();
+        let refusal = self
+            .cluster
+            .ask(&format!("cluster remove {name} --yes"))
+            .err();
         let refusal = format!("{:#}", refusal.context("an ambiguous name was accepted")?);
         let mut former = nodes(&status).iter().filter(|node| holds_nothing(node));
         let former = former.find_map(|node| node["id"].as_str());
@@ -180,22 +154,20 @@ impl Cluster {
     }
 
     fn grow(&mut self) -> anyhow::Result<()> {
-        for number in FIRST_NODES + 1..=ALL_NODES {
-            let mut node = Node::configure(&self.folder, number, &self.addresses, None)?;
-            node.start()?;
-            self.nodes.push(node);
+        for _ in FIRST_NODES..ALL_NODES {
+            self.cluster.add_node(|_| ())?;
         }
         let status = self.settle(ALL_NODES)?;
-        let refused = self.ask(&["cluster", "remove", "node-5", "--yes"]).is_err();
+        let refused = self.cluster.ask("cluster remove node-5 --yes").is_err();
         ensure!(refused, "a node in service was removed: {status}");
         Ok(())
     }
 
     /// Changes the replication factor of the cold disk and of one under load.
     fn set_copies(&mut self, copies: u64) -> anyhow::Result<()> {
-        let factor = copies.to_string();
         for disk in ["cold", "hot-1"] {
-            self.ask(&["disk", "set", disk, "--replication-factor", &factor])?;
+            self.cluster
+                .ask(&format!("disk set {disk} --replication-factor {copies}"))?;
         }
         let status = self.settle(ALL_NODES)?;
         let held = |status: &Value| -> Option<u64> {
@@ -212,28 +184,27 @@ impl Cluster {
     }
 
     fn drain_and_remove(&mut self, index: usize) -> anyhow::Result<()> {
-        let name = self.nodes[index].name.clone();
-        self.ask(&["drain", &name])?;
+        let name = self.cluster.nodes[index].name.clone();
+        self.cluster.ask(&format!("drain {name}"))?;
         let is_drained = |node: &Value| node["name"] == *name && node["drained"] == true;
         let status = self.wait(|status| nodes(status).iter().any(is_drained))?;
         let drained = nodes(&status).iter().find(|node| is_drained(node));
         ensure!(drained.is_some_and(holds_nothing), "not empty: {status}");
-        self.nodes[index].terminate()?;
+        self.cluster.nodes[index].terminate()?;
         self.remove(&name, index)?;
         self.settle(index).map(drop)
     }
 
     /// The node keeps its pool, and is refused when it is started again.
     fn lose_and_remove(&mut self, index: usize) -> anyhow::Result<()> {
-        self.ask(&["cluster", "set", "rebuild-after", "2s"])?;
-        self.nodes[index].kill()?;
+        self.cluster.ask("cluster set rebuild-after 2s")?;
+        self.cluster.nodes[index].kill()?;
         self.settle(index)?;
-        self.remove(&self.nodes[index].name, index)?;
-        let ended = self.nodes[index].spawn(&program())?.finish(SETTLE_TIMEOUT);
-        let text = ended.err().context("it exited with code 0")?.to_string();
+        self.remove(&self.cluster.nodes[index].name, index)?;
+        let Finished { status, text } = self.cluster.nodes[index].run_to_end()?;
         ensure!(
-            text.contains(&format!("exit status: {EXIT_REMOVED}")) && text.contains("removed"),
-            "it should exit with code {EXIT_REMOVED} and say why: {text}"
+            status.code() == Some(EXIT_REMOVED) && text.contains("removed"),
+            "it should exit with code {EXIT_REMOVED} and say why: {status}: {text}"
         );
         Ok(())
     }
@@ -246,7 +217,7 @@ impl Cluster {
             let outcome = load.finish()?;
             operations += outcome.operations;
             longest = longest.max(outcome.longest);
-            let image = self.folder.join(format!("{number}.image"));
+            let image = self.cluster.folder.join(format!("{number}.image"));
             std::fs::write(&image, outcome.contents)?;
             images.push((image, url.clone()));
         }
@@ -255,11 +226,10 @@ impl Cluster {
         };
         // Its own disk is read through its own portal first.
         compare(&images.remove(1))?;
-        self.nodes[1].kill()?;
+        self.cluster.nodes[1].kill()?;
         images.iter().try_for_each(compare)?;
-        cold_io(&self.cold_url, "read")?;
-        self.nodes[0].must_run()?;
-        self.nodes[2].must_run()?;
+        cold_io(&self.cluster.nodes[0].iscsi_url("cold"), "read")?;
+        self.cluster.must_run()?;
         let longest = longest.as_secs_f64();
         Ok(format!(
             "{operations} operations, no client error, longest wait {longest:.1} s"

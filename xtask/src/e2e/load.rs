@@ -127,7 +127,7 @@ fn drive(mut qemu: Background, seed: u64, shared: &Shared) -> anyhow::Result<Out
         qemu.say(&command)?;
         loop {
             let line = qemu.wait_line("", OPERATION_TIMEOUT);
-            let done = line.and_then(|line| is_done(&line));
+            let done = is_done(&line.context(command.clone())?);
             if done.with_context(|| format!("{command}{}", qemu.tail()))? {
                 break;
             }

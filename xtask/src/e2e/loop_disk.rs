@@ -11,10 +11,8 @@ use anyhow::{Context as _, bail};
 
 use super::image::path_with_sbin;
 use super::power::Power;
+use crate::cluster::{START_TIMEOUT, STOP_TIMEOUT};
 use crate::run::{Background, collected, expected, is_root};
-
-const START_TIMEOUT: Duration = Duration::from_secs(20);
-const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The mounted file system.
 pub(super) struct LoopDisk {
@@ -111,7 +109,7 @@ impl LoopDisk {
             // The kernel closes the files of a killed process's io_uring a moment after it has ended.
             let began = Instant::now();
             while let Err(error) = expected(system("umount").arg(&self.mount)) {
-                if began.elapsed() > UNMOUNT_TIMEOUT {
+                if began.elapsed() > STOP_TIMEOUT {
                     return Err(error).context("something still uses it");
                 }
                 std::thread::sleep(Duration::from_millis(50));

@@ -3,56 +3,34 @@
 use std::fs::File;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use super::cluster::{free_ports, program, wait_until};
 use super::{monitoring, qemu, step};
-use crate::run::{Background, expected};
+use crate::ci::packages::promtool;
+use crate::cluster::{start_with_api, wait_for, wait_while_running};
+use crate::run::expected;
 
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// A second must end before its requests show in the rates.
-const RATES_TIMEOUT: Duration = Duration::from_secs(20);
 const WRITES: u32 = 40;
 const WRITE_BYTES: u32 = 64 << 10;
 
-struct Dev {
-    _process: Background,
-    /// Its line of JSON.
-    ready: Value,
-}
-
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
-    let directory = folder.join("dev");
-    let dev = step("start dev", || Dev::start(&directory))?;
-    let hedgerow = |arguments: &[&str]| {
-        expected(
-            Command::new(program())
-                .args(arguments)
-                .arg("--dir")
-                .arg(&directory),
-        )
-    };
-    let json = |arguments: &[&str]| -> anyhow::Result<Value> {
-        Ok(serde_json::from_str(&hedgerow(
-            &[arguments, &["--json"]].concat(),
-        )?)?)
-    };
+    let (dev, api, token) = step("start dev", || start_with_api(folder))?;
+    let hedgerow = |arguments: &[&str]| expected(&mut dev.command(arguments));
     let load = || {
         let writes: Vec<String> = (0..WRITES)
             .map(|at| format!("write -P 7 {at}M {WRITE_BYTES}"))
             .collect();
         let writes: Vec<&str> = writes.iter().map(String::as_str).collect();
-        qemu::io(dev.text("/ready/0")?, &writes)
+        qemu::io(&dev.url, &writes)
     };
     step("write a known amount", load)?;
     let series = step("the page counts it, and promtool finds nothing", || {
-        let (path, page) = dev.scrape(folder)?;
-        let mut promtool = Command::new("promtool");
-        promtool.args(["check", "metrics"]).stdin(File::open(path)?);
-        let checked = promtool.output().context("promtool cannot be started")?;
+        let (path, page) = scrape(folder, &api, &token)?;
+        let mut check = Command::new(promtool()?);
+        check.args(["check", "metrics"]).stdin(File::open(path)?);
+        let checked = check.output().context("promtool cannot be started")?;
         let findings = String::from_utf8_lossy(&checked.stderr);
         ensure!(checked.status.success(), "promtool: {findings}");
         check_page(&page)?;
@@ -64,11 +42,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
             let disk = &rates["disks"][0];
             (disk["name"] == "demo" && disk["rates"]["write"]["iops"].as_f64()? > 0.0).then_some(())
         };
-        wait_until(
-            RATES_TIMEOUT,
-            || load().and_then(|()| json(&["top"])),
-            writing,
-        )?;
+        wait_while_running(load, || dev.ask(&["top"]), writing)?;
         let text = hedgerow(&["top"])?;
         ensure!(
             text.contains("node-3") && !text.contains('\x1b'),
@@ -77,7 +51,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         Ok(())
     })?;
     step("why names a stage and ends with its verdict", || {
-        let why = json(&["why", "demo"])?;
+        let why = dev.ask(&["why", "demo"])?;
         ensure!(why["requests"].as_u64() >= Some(WRITES.into()), "{why}");
         ensure!(
             why["stage"].is_string() && why["slowest"][0]["proxy"] == "node-1",
@@ -91,56 +65,32 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     Ok(format!("{series} series"))
 }
 
-impl Dev {
-    fn start(directory: &Path) -> anyhow::Result<Self> {
-        let mut command = Command::new(program());
-        command.args(["dev", "--json", "--dir"]).arg(directory);
-        for (flag, port) in ["--iscsi", "--nbd", "--api"]
-            .into_iter()
-            .zip(free_ports(3)?)
-        {
-            command.args([flag, &format!("127.0.0.1:{port}")]);
-        }
-        let mut process = Background::start("hedgerow dev", &mut command)?;
-        let ready = format!("{{{}", process.wait_line("{", READY_TIMEOUT)?);
-        Ok(Self {
-            _process: process,
-            ready: serde_json::from_str(&ready)?,
-        })
-    }
-
-    fn text(&self, pointer: &str) -> anyhow::Result<&str> {
-        let text = self.ready.pointer(pointer).and_then(Value::as_str);
-        text.with_context(|| format!("dev did not print {pointer}"))
-    }
-
-    /// The page, once it has the cluster's figures, and the file that holds it.
-    fn scrape(&self, folder: &Path) -> anyhow::Result<(std::path::PathBuf, String)> {
-        let path = folder.join("metrics.txt");
-        let header = format!("Authorization: Bearer {}", self.text("/token")?);
-        let url = format!("{}/metrics", self.text("/endpoints/api")?);
-        let fetch = || {
-            let mut curl = Command::new("curl");
-            curl.args([
-                "--silent",
-                "--show-error",
-                "--fail",
-                "--noproxy",
-                "*",
-                "--header",
-                &header,
-                &url,
-            ]);
-            expected(curl.arg("--output").arg(&path))?;
-            Ok(Value::String(std::fs::read_to_string(&path)?))
-        };
-        let whole = |page: &Value| {
-            let page = page.as_str()?;
-            (sum(page, "hedgerow_cluster_up", "") == Some(1.0)).then(|| page.to_owned())
-        };
-        let page = wait_until(RATES_TIMEOUT, fetch, whole)?;
-        Ok((path, page))
-    }
+/// The page, once it has the cluster's figures, and the file that holds it.
+fn scrape(folder: &Path, api: &str, token: &str) -> anyhow::Result<(std::path::PathBuf, String)> {
+    let path = folder.join("metrics.txt");
+    let header = format!("Authorization: Bearer {token}");
+    let url = format!("{api}/metrics");
+    let fetch = || {
+        let mut curl = Command::new("curl");
+        curl.args([
+            "--silent",
+            "--show-error",
+            "--fail",
+            "--noproxy",
+            "*",
+            "--header",
+            &header,
+            &url,
+        ]);
+        expected(curl.arg("--output").arg(&path))?;
+        Ok(Value::String(std::fs::read_to_string(&path)?))
+    };
+    let whole = |page: &Value| {
+        let page = page.as_str()?;
+        (sum(page, "hedgerow_cluster_up", "") == Some(1.0)).then(|| page.to_owned())
+    };
+    let page = wait_for(fetch, whole)?;
+    Ok((path, page))
 }
 
 /// The sum of the samples of `name` whose labels contain `labels`.

@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
+use crate::ci::packages::promtool;
 use crate::repository;
 use crate::run::expected;
 
@@ -21,7 +22,7 @@ const ABSENT: [&str; 3] = [
 pub(super) fn check(folder: &Path, page: &str) -> anyhow::Result<()> {
     let files = repository::root().join("integrations/monitoring");
     let promtool = |verb: &str, file: &Path| {
-        expected(Command::new("promtool").args([verb, "rules"]).arg(file))
+        expected(Command::new(promtool()?).args([verb, "rules"]).arg(file))
     };
     promtool("test", &files.join("alerts.test.yml"))?;
 

@@ -3,17 +3,14 @@
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value, json};
 
-use super::cluster::{Dev, DevStart, READY_TIMEOUT, free_ports};
 use super::{image, qemu, step};
+use crate::cluster::{CONVERGE_TIMEOUT, Dev, DevStart, START_TIMEOUT, free_ports};
 use crate::run::{Background, expected, limited};
 
-/// No client needs more than seconds; beyond this it hangs.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The disk `demo` is as large as the image, so that whole disks can be compared.
 const DISK_BYTES: u64 = 64 << 20;
 const MIB: u64 = 1 << 20;
@@ -75,12 +72,12 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
 /// `hedgerow dev`, and the NBD URL that it prints.
 fn started(start: &DevStart<'_>) -> anyhow::Result<(Dev, String)> {
     let mut dev = start.start()?;
-    let url = dev.process.wait_line("also NBD", READY_TIMEOUT)?;
+    let url = dev.process.wait_line("also NBD", START_TIMEOUT)?;
     Ok((dev, url))
 }
 
 fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
-    expected(limited(CLIENT_TIMEOUT, program).args(arguments))
+    expected(limited(CONVERGE_TIMEOUT, program).args(arguments))
 }
 
 fn json_of(program: &str, arguments: &[&str]) -> anyhow::Result<Value> {
@@ -172,7 +169,7 @@ impl Session {
     /// Sends one command. The line that has an offset in it reports either success or a mismatch.
     fn io(&mut self, command: &str, offset: u64, length: u64) -> anyhow::Result<()> {
         self.0.say(&format!("{command} {offset} {length}"))?;
-        let rest = self.0.wait_line(" at offset ", CLIENT_TIMEOUT)?;
+        let rest = self.0.wait_line(" at offset ", CONVERGE_TIMEOUT)?;
         ensure!(
             rest == offset.to_string(),
             "{command}: wrong data at offset {rest}"
@@ -206,7 +203,7 @@ fn coherent(folder: &Path, nbd: &str, iscsi: &str) -> anyhow::Result<()> {
         reader.io(&format!("read -P {round}"), MIB, 8192)?;
         sessions.swap(0, 1);
     }
-    fio.finish(CLIENT_TIMEOUT)
+    fio.finish(CONVERGE_TIMEOUT)
 }
 
 fn malformed(address: &str, nbd: &str) -> anyhow::Result<()> {
@@ -215,7 +212,7 @@ fn malformed(address: &str, nbd: &str) -> anyhow::Result<()> {
     let oversized_write = [&b"\x25\x60\x95\x13\0\0\0\x01"[..], &[0; 16], &[0xff; 4]].concat();
     for request in [&[0xff; 28][..], &oversized_write] {
         let mut stream = TcpStream::connect(address)?;
-        stream.set_read_timeout(Some(READY_TIMEOUT))?;
+        stream.set_read_timeout(Some(START_TIMEOUT))?;
         stream.read_exact(&mut [0; 18])?;
         // Fixed newstyle without padding, then NBD_OPT_EXPORT_NAME, which returns size and flags.
         stream.write_all(b"\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0\x04demo")?;

@@ -1,35 +1,29 @@
 //! Three processes; one that does not export the disk is killed in the middle of a copy.
 //!
-//! Node 1 exports. The disk is one container, so one shard is in use; `status` says which, and who
-//! leads it. In the first copy that leader is killed; should it be node 1, node 1 is restarted first,
-//! so that the lead goes to another. In the second copy it is the node that is left; before that the shard
-//! in use is split until the disk is in a new one.
+//! Node 1 exports, and is in maintenance so that it leads no shard. The disk is one container, so
+//! one shard is in use. During the first copy its leader is killed. During the second copy the
+//! remaining node is killed, after the shard was split until the disk is in a new one.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, bail};
 use serde_json::Value;
 
-use super::cluster::{Node, ask_node, free_ports, url_of, wait_until, whole};
 use super::{image, qemu, step};
+use crate::cluster::Gateway::Iscsi;
+use crate::cluster::{Cluster, list, wait_until};
+use crate::run::send_signal;
 use crate::usage::bytes_read;
 
-/// The cluster forms within the time that a person waits for `dev`.
-const FORM_TIMEOUT: Duration = Duration::from_secs(30);
-/// A returned node fetches at most one image; it takes seconds.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(90);
 /// The copy takes a few seconds, however fast the machine is; the node is killed well within them.
 const COPY_RATE: &str = "64M";
 const KILL_AFTER_BYTES: u64 = 48 << 20;
 const DISK: &str = "volume";
 /// The node that exports.
 const EXPORTER: usize = 0;
-/// A node that is restarted loses what it leads, unless an election happens to bring it back.
-const RESTARTS: usize = 4;
 
-/// A shard's half has the disk's one container or has not: so many splits in a row keep it in its place
-/// by no chance.
+/// Each split moves half of a shard's hash range. The container's hash is the same in every run.
 const SPLITS: usize = 8;
 
 /// Who is killed.
@@ -41,68 +35,39 @@ enum Victim {
     Node(usize),
 }
 
-struct Cluster {
-    nodes: Vec<Node>,
+struct Site {
+    cluster: Cluster,
     url: String,
 }
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
-    let mut cluster = step("start three nodes, create a disk", || start(folder))?;
-    let url = cluster.url.clone();
+    let mut site = step("start three nodes, create a disk", || start(folder))?;
     step("write a block, so that the disk is in a shard", || {
-        qemu::io(&url, &["write -P 0x11 0 4k", "flush"])
+        qemu::io(&site.url, &["write -P 0x11 0 4k", "flush"])
+    })?;
+    step("restart the exporting node: the disk keeps its URL", || {
+        site.restart_exporter()
     })?;
     step("have another than the exporting node lead it", || {
-        cluster.lead_elsewhere()?;
-        // Keeps leader balancing from handing the shard back to it.
-        let exporter = &cluster.nodes[EXPORTER];
-        ask_node(
-            &exporter.address,
-            &["cluster", "maintenance", &exporter.name],
-        )?;
-        cluster.await_leader(EXPORTER, |leader| leader != EXPORTER)
+        site.cluster.ask("cluster maintenance node-1")?;
+        site.await_leader(|leader| leader != EXPORTER)
     })?;
-    let (leader, first) = cluster.lose_one(folder, 0, Victim::Leader)?;
-    let mut others = (0..cluster.nodes.len()).filter(|node| ![EXPORTER, leader].contains(node));
-    let other = others.next().context("there are three nodes")?;
+    let (leader, first) = site.lose_one(folder, 0, Victim::Leader)?;
+    let other = (0..3).find(|node| ![EXPORTER, leader].contains(node));
+    let other = other.context("there are three nodes")?;
     let splits = step("split the shard in use until the disk has moved", || {
-        cluster.move_by_splits()
+        site.move_by_splits()
     })?;
-    let (_, second) = cluster.lose_one(folder, 1, Victim::Node(other))?;
-    let figures = [first, splits, second];
-    for node in &mut cluster.nodes {
-        step(&format!("SIGTERM to {}", node.name.clone()), || {
-            node.terminate()
-        })?;
-    }
-    Ok(figures.join(", "))
+    let (_, second) = site.lose_one(folder, 1, Victim::Node(other))?;
+    step("SIGTERM to each node", || site.cluster.stop())?;
+    Ok([first, splits, second].join(", "))
 }
 
-fn start(folder: &Path) -> anyhow::Result<Cluster> {
-    let ports = free_ports(4)?;
-    let addresses: Vec<String> = ports[..3]
-        .iter()
-        .map(|port| format!("127.0.0.1:{port}"))
-        .collect();
-    let portal = format!("127.0.0.1:{}", ports[3]);
-    let mut nodes = Vec::new();
-    for number in 1..=3 {
-        let portal = (number == 1).then_some(portal.as_str());
-        nodes.push(Node::configure(folder, number, &addresses, portal)?);
-    }
-    for node in &mut nodes {
-        node.start()?;
-    }
-    let first = nodes[0].address.clone();
-    wait_until(
-        FORM_TIMEOUT,
-        || ask_node(&first, &["status"]),
-        |status| whole(status, 3),
-    )?;
-    ask_node(&first, &["disk", "create", DISK, "1GiB"])?;
-    let list = || ask_node(&first, &["disk", "list"]);
-    let url = wait_until(FORM_TIMEOUT, list, |list| url_of(list, DISK))?;
-    Ok(Cluster { nodes, url })
+fn start(folder: &Path) -> anyhow::Result<Site> {
+    let cluster = Cluster::plan(folder).serve(EXPORTER, &[Iscsi]).start()?;
+    cluster.ask(&format!("disk create {DISK} 1GiB"))?;
+    let url = cluster.url(DISK)?;
+    Ok(Site { cluster, url })
 }
 
 /// The shard which holds the disk's one container; nothing while one has no leader.
@@ -120,23 +85,20 @@ fn in_use(status: &Value) -> anyhow::Result<Option<&Value>> {
     Ok(Some(shard))
 }
 
-impl Cluster {
+impl Site {
     /// The number of the shard in use.
     fn shard_in_use(&self) -> anyhow::Result<u64> {
-        let status = || ask_node(&self.nodes[EXPORTER].address, &["status"]);
         let number = |status: &Value| in_use(status).ok()??["shard"].as_u64();
-        wait_until(FORM_TIMEOUT, status, number)
+        self.cluster.wait_for("status", number)
     }
 
     /// Splits the shard in use, and again the one in use then, until the disk is in a new one.
     fn move_by_splits(&self) -> anyhow::Result<String> {
-        let address = &self.nodes[EXPORTER].address;
         let first = self.shard_in_use()?;
         for count in 1..=SPLITS {
-            let number = first.to_string();
-            let done = ask_node(address, &["shard", "split", &number])?;
+            let done = self.cluster.ask(&format!("shard split {first}"))?;
             let new = done["split"]["to"].as_u64().context("the new shard")?;
-            let list = ask_node(address, &["shard", "list"])?;
+            let list = self.cluster.ask("shard list")?;
             let shards = list["shards"].as_array().context("shards")?;
             if !shards.iter().any(|shard| shard["shard"] == new) || !list["split"].is_null() {
                 bail!("after the split: {list}");
@@ -148,74 +110,26 @@ impl Cluster {
         bail!("the disk is in shard {first} after {SPLITS} splits")
     }
 
-    /// The node that leads the shard which holds the disk's one container; nothing while it has no
-    /// leader.
-    fn leader_in_use(&self, asked: usize) -> anyhow::Result<Option<usize>> {
-        let status = ask_node(&self.nodes[asked].address, &["status"])?;
-        let Some(shard) = in_use(&status)? else {
-            return Ok(None);
-        };
-        let members = shard["members"].as_array().map_or(0, Vec::len);
-        if members != self.nodes.len() {
-            bail!("each node should be a member: {shard}");
-        }
-        let leader = shard["leader"].as_str().context("status: leader")?;
-        let mut names = self.nodes.iter().map(|node| node.name.as_str());
-        let number = names.position(|name| name == leader);
-        Ok(Some(number.context("the leader is none of the nodes")?))
+    /// The leader of the shard in use, once all nodes are its members and `wanted` accepts it.
+    fn await_leader(&self, wanted: impl Fn(usize) -> bool) -> anyhow::Result<usize> {
+        self.cluster.wait_for("status", |status| {
+            let shard = in_use(status).ok()??;
+            let leader = self.cluster.index_of(shard["leader"].as_str()?).ok()?;
+            (list(shard, "members").len() == 3 && wanted(leader)).then_some(leader)
+        })
     }
 
-    /// As [`Cluster::leader_in_use`], once there is one that `wanted` takes.
-    fn await_leader(&self, asked: usize, wanted: impl Fn(usize) -> bool) -> anyhow::Result<usize> {
-        let end = Instant::now() + FORM_TIMEOUT;
-        loop {
-            // A cluster that elects may refuse to answer for a moment.
-            let answer = self.leader_in_use(asked);
-            if let Ok(Some(leader)) = answer
-                && wanted(leader)
-            {
-                return Ok(leader);
-            }
-            if Instant::now() >= end {
-                bail!("not so after {} s: {answer:?}", FORM_TIMEOUT.as_secs());
-            }
-            std::thread::sleep(Duration::from_millis(200));
-        }
-    }
-
-    /// Restarts the exporting node until another one leads the shard in use.
-    fn lead_elsewhere(&mut self) -> anyhow::Result<()> {
-        for _ in 0..RESTARTS {
-            if self.await_leader(EXPORTER, |_| true)? != EXPORTER {
-                return Ok(());
-            }
-            self.restart_exporter()?;
-        }
-        bail!("the exporting node leads the shard in use after {RESTARTS} restarts")
-    }
-
-    /// Leaderships move to the others and stay there; the disk keeps its URL.
+    /// The others notice that the node is down before it starts again.
     fn restart_exporter(&mut self) -> anyhow::Result<()> {
-        self.nodes[EXPORTER].kill()?;
-        let other = self.nodes[1].address.clone();
-        let down = |status: &Value| {
-            let nodes = status["nodes"].as_array()?;
-            nodes
+        self.cluster.nodes[EXPORTER].kill()?;
+        self.cluster.wait_until("status", |status| {
+            list(status, "nodes")
                 .iter()
                 .any(|node| node["state"] == "down")
-                .then_some(())
-        };
-        wait_until(FORM_TIMEOUT, || ask_node(&other, &["status"]), down)?;
-        self.nodes[EXPORTER].start()?;
-        wait_until(
-            FORM_TIMEOUT,
-            || ask_node(&other, &["status"]),
-            |status| whole(status, 3),
-        )?;
-        // A node tells the URLs of its own portal.
-        let exporter = self.nodes[EXPORTER].address.clone();
-        let list = || ask_node(&exporter, &["disk", "list"]);
-        let url = wait_until(FORM_TIMEOUT, list, |list| url_of(list, DISK))?;
+        })?;
+        self.cluster.nodes[EXPORTER].start()?;
+        self.cluster.wait_until_whole()?;
+        let url = self.cluster.url(DISK)?;
         if url != self.url {
             bail!("the URL changed from {} to {url}", self.url);
         }
@@ -233,7 +147,7 @@ impl Cluster {
     ) -> anyhow::Result<(usize, String)> {
         let whom = match victim {
             Victim::Leader => "the leader of the shard in use",
-            Victim::Node(number) => &self.nodes[number].name.clone(),
+            Victim::Node(number) => &self.cluster.nodes[number].name.clone(),
         };
         let image = step("make a file system of the tree", || {
             image::make(folder, edition)
@@ -242,7 +156,7 @@ impl Cluster {
             &format!("copy the image, kill -9 {whom} in the middle"),
             || self.copy_while_killing(&image, victim),
         )?;
-        let name = self.nodes[killed].name.clone();
+        let name = self.cluster.nodes[killed].name.clone();
         step("read it back and compare", || {
             qemu::compare(&image, &self.url, image::IMAGE_BYTES)
         })?;
@@ -265,55 +179,43 @@ impl Cluster {
 
     /// The bytes that lack a copy, which are not none while a node is away.
     fn lacking(&self) -> anyhow::Result<u64> {
-        let address = &self.nodes[EXPORTER].address;
         let lacking = |status: &Value| {
             let bytes = status["under_replicated_bytes"].as_u64()?;
             (bytes > 0).then_some(bytes)
         };
-        wait_until(FORM_TIMEOUT, || ask_node(address, &["status"]), lacking)
+        self.cluster
+            .wait_for("status", lacking)
             .context("a node is away, and nothing lacks a copy")
     }
 
     /// Returns who was killed.
     fn copy_while_killing(&mut self, image: &Path, victim: Victim) -> anyhow::Result<usize> {
         let mut copy = qemu::start_copy(image, &self.url, COPY_RATE)?;
-        let copied = || Ok(Value::from(bytes_read(copy.pid())?));
-        let is_under_way = |bytes: &Value| (bytes.as_u64()? >= KILL_AFTER_BYTES).then_some(());
-        wait_until(FORM_TIMEOUT, copied, is_under_way).with_context(|| copy.tail())?;
+        wait_until(|| Ok(bytes_read(copy.pid())? >= KILL_AFTER_BYTES))
+            .with_context(|| copy.tail())?;
+        // The copy must not end while the victim is looked up, however long that takes.
+        send_signal(copy.pid(), "STOP")?;
         let killed = match victim {
-            Victim::Leader => self.await_leader(EXPORTER, |_| true)?,
+            Victim::Leader => self.await_leader(|leader| leader != EXPORTER)?,
             Victim::Node(number) => number,
         };
-        if killed == EXPORTER {
-            bail!("the lead went back to the exporting node before the kill");
-        }
-        if !copy.running()? {
-            bail!("the copy was over before the kill{}", copy.tail());
-        }
-        self.nodes[killed].kill()?;
+        copy.must_run()
+            .context("the copy was over before the kill")?;
+        send_signal(copy.pid(), "CONT")?;
+        self.cluster.nodes[killed].kill()?;
         if let Victim::Leader = victim {
-            // That it led shows in that another one has to.
-            self.await_leader(EXPORTER, |leader| leader != killed)?;
+            self.await_leader(|leader| leader != killed)?;
         }
         copy.finish(qemu::COPY_TIMEOUT)?;
-        let others = self
-            .nodes
-            .iter_mut()
-            .enumerate()
-            .filter(|(number, _)| *number != killed);
-        for (_, node) in others {
-            node.must_run().context("a node that nobody killed")?;
-        }
+        self.cluster.must_run()?;
         Ok(killed)
     }
 
     /// Returns the seconds until nothing lacks a copy.
     fn bring_back(&mut self, victim: usize) -> anyhow::Result<f64> {
         let began = Instant::now();
-        self.nodes[victim].start()?;
-        let address = self.nodes[EXPORTER].address.clone();
-        let status = || ask_node(&address, &["status"]);
-        wait_until(CATCH_UP_TIMEOUT, status, |status| whole(status, 3))?;
+        self.cluster.nodes[victim].start()?;
+        self.cluster.wait_until_whole()?;
         Ok(began.elapsed().as_secs_f64())
     }
 }

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 
-use super::cluster::program;
 use super::step;
+use crate::cluster::program;
 use crate::upgrade::dev_cluster::DevCluster;
 use crate::upgrade::fixture::{self, Identities};
 use crate::upgrade::identity;

@@ -5,64 +5,47 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use serde_json::{Value, json};
 
-use super::cluster::{Node, ask_node, free_ports, program, wait_until};
 use super::step;
+use crate::cluster::Gateway::Iscsi;
+use crate::cluster::{CONVERGE_TIMEOUT, Cluster, Node, wait_for};
 use crate::repository;
 use crate::run::{Background, expected, limited};
 
 const DISK: &str = "shared";
-/// Covers a start, a lease and an election on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(90);
 /// NOT READY: LOGICAL UNIT NOT ACCESSIBLE, TARGET PORT IN STANDBY STATE.
 const STANDBY: &str = "status 2 sense 2/040b";
 /// BUSY, which an initiator retries.
 const BUSY: &str = "status 8 sense 0/0000";
 
 struct Lab {
-    nodes: Vec<Node>,
+    cluster: Cluster,
     portals: Vec<String>,
     hosts: Background,
 }
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let mut lab = step("start two nodes with portals", || Lab::start(folder))?;
-    let told = lab.tell();
-    told.with_context(|| Vec::from_iter(lab.nodes.iter().map(Node::tail)).join("\n"))?;
-    step("stop", || {
-        lab.nodes.iter_mut().rev().try_for_each(Node::terminate)
-    })?;
+    lab.tell()?;
+    step("stop", || lab.cluster.stop())?;
     Ok(String::new())
 }
 
 impl Lab {
     fn start(folder: &Path) -> anyhow::Result<Self> {
-        let ports = free_ports(4)?.into_iter();
-        let mut rpc: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
-        let portals = rpc.split_off(2);
-        let mut nodes = Vec::new();
-        for (index, portal) in portals.iter().enumerate() {
-            let mut node = Node::configure(folder, index + 1, &rpc, Some(portal))?;
-            node.set_seeds(&rpc[..1])?;
-            if index > 0 {
-                node.prepend("roles = [\"proxy\"]\n")?;
-            }
-            node.start_program(&program(), TIMEOUT)?;
-            nodes.push(node);
-        }
-        let create = ["disk", "create", DISK, "64MiB", "--replication-factor", "1"];
-        wait_until(TIMEOUT, || ask_node(&rpc[0], &create), |_| Some(()))?;
+        let plan = Cluster::plan(folder).nodes(2).serve(.., &[Iscsi]);
+        let cluster = plan.configure(1, |it| it.roles = &["proxy"]).start()?;
+        cluster.ask(&format!("disk create {DISK} 64MiB --replication-factor 1"))?;
         let mut python = Command::new("python3");
         python.arg("-B");
         python.arg(repository::root().join("tests/iscsi/paths.py"));
         python.arg(format!("iqn.2026-11.io.hedgerow:{DISK}"));
         Ok(Self {
-            nodes,
-            portals,
+            portals: Vec::from_iter(cluster.nodes.iter().map(|node| node.endpoint(Iscsi))),
+            cluster,
             hosts: Background::start_talking("hosts", &mut python)?,
         })
     }
@@ -82,14 +65,14 @@ impl Lab {
     /// What `hedgerow disk COMMAND` says of the disk.
     fn disk(&self, command: &str, flags: &[&str]) -> anyhow::Result<Value> {
         let arguments = [&["disk", command, DISK][..], flags].concat();
-        ask_node(&self.nodes[0].address, &arguments)
+        self.cluster.ask(&arguments.join(" "))
     }
 
     /// Has `host` send `command` through the portal of this index.
     fn send(&mut self, host: &str, at: usize, command: &str) -> anyhow::Result<String> {
         let line = format!("{host} {} {command}", self.portals[at]);
         self.hosts.say(&line)?;
-        self.hosts.wait_line("answer", TIMEOUT)
+        self.hosts.wait_line("answer", CONVERGE_TIMEOUT)
     }
 
     fn check(&mut self, host: &str, at: usize, command: &str, wanted: &str) -> anyhow::Result<()> {
@@ -115,16 +98,17 @@ impl Lab {
             let states = self.column(paths, "state")?;
             (states == wanted.map(Value::from)).then_some(())
         };
-        wait_until(TIMEOUT, || self.disk("paths", &[]), has_them)
+        wait_for(|| self.disk("paths", &[]), has_them)
     }
 
     /// Returns the port of each portal.
     fn discover(&self) -> anyhow::Result<[Value; 2]> {
         let ask = || self.disk("paths", &[]);
-        let ports = wait_until(TIMEOUT, ask, |paths| self.column(paths, "port"))?;
+        let ports = wait_for(ask, |paths| self.column(paths, "port"))?;
         ensure!(ports[0] != ports[1], "both are port {}", ports[0]);
         for asked in &self.portals {
-            let found = expected(limited(TIMEOUT, "iscsi-ls").arg(format!("iscsi://{asked}")))?;
+            let found =
+                expected(limited(CONVERGE_TIMEOUT, "iscsi-ls").arg(format!("iscsi://{asked}")))?;
             for (portal, tag) in self.portals.iter().zip(&ports) {
                 let line = format!("{DISK} Portal:{portal},{tag}");
                 ensure!(found.contains(&line), "{asked} lacks {line}: {found}");
@@ -171,7 +155,7 @@ impl Lab {
         // A former holder does not take the disk back for a few seconds after a hand-over.
         let read = || Ok(Value::from(self.send("b", 0, "read")?));
         let is_final = |it: &Value| (it != STANDBY && it != BUSY).then(|| it.clone());
-        let answer = wait_until(TIMEOUT, read, is_final)?;
+        let answer = wait_for(read, is_final)?;
         ensure!(answer == "4", "b read {answer}, not 4");
         self.check("b", 0, "write 6", "good")
     }
@@ -180,10 +164,8 @@ impl Lab {
         for host in ["a", "b"] {
             self.check(host, 0, "leave", "good")?;
         }
-        self.nodes.iter_mut().try_for_each(Node::kill)?;
-        for node in &mut self.nodes {
-            node.start_program(&program(), TIMEOUT)?;
-        }
+        self.cluster.nodes.iter_mut().try_for_each(Node::kill)?;
+        self.cluster.nodes.iter_mut().try_for_each(Node::start)?;
         self.await_states(["active", "active"])?;
         self.check("a", 1, "keys", "[11]")?;
         self.check("a", 1, "write 7", "conflict")?;

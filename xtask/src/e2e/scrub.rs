@@ -3,46 +3,41 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 
-use super::cluster::{Node, ask_node, free_ports, program, url_of, wait_until, whole};
 use super::{qemu, step};
+use crate::cluster::Gateway::Iscsi;
+use crate::cluster::{CONVERGE_TIMEOUT, Cluster};
 use crate::run::collected;
 
-/// The cluster forms within the time that a person waits for `dev`.
-const FORM_TIMEOUT: Duration = Duration::from_secs(30);
-/// A pool flushes its journal every 10 s.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The test writes far less, so its blobs lie within so much of the start of a segment.
 const SEARCHED_BYTES: usize = 4 << 20;
 /// Each fills one blob.
 const PATTERNS: [u8; 2] = [0xa7, 0xb3];
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
-    let (mut nodes, url) = step("start three nodes, write two blobs", || start(folder))?;
-    let address = nodes[0].address.clone();
+    let (mut cluster, url) = step("start three nodes, write two blobs", || start(folder))?;
     let (file, offset) = step("wait for the flush", || {
-        flushed_blob(&folder.join(&nodes[1].name))
+        flushed_blob(&cluster.nodes[1].data_directory)
     })?;
     step("a sound cluster passes", || {
-        let report = scrub(&address, &[], true)?;
+        let report = scrub(&cluster, "scrub", true)?;
         check(&report, [6, 0, 0, 0, 0])
     })?;
     step("a damaged copy is found and repaired", || {
         file.write_all_at(&[!PATTERNS[0]], offset)?;
-        check(&scrub(&address, &[], true)?, [6, 1, 1, 0, 0])?;
-        check(&scrub(&address, &["--status"], true)?, [6, 1, 1, 0, 0])?;
-        let again = scrub(&address, &["--node", &nodes[1].name], true)?;
+        check(&scrub(&cluster, "scrub", true)?, [6, 1, 1, 0, 0])?;
+        check(&scrub(&cluster, "scrub --status", true)?, [6, 1, 1, 0, 0])?;
+        let again = scrub(&cluster, "scrub --node node-2", true)?;
         check(&again, [2, 0, 0, 0, 0])?;
         qemu::io(&url, &[&format!("read -P {} 0 64k", PATTERNS[0])])
     })?;
     step("a node that is stopped is named", || {
-        nodes[2].terminate()?;
-        let report = scrub(&address, &[], false)?;
+        cluster.nodes[2].terminate()?;
+        let report = scrub(&cluster, "scrub", false)?;
         let pool = &report["pools"][2];
         ensure!(pool["node"] == "node-3" && pool["reason"].is_string());
         check(&report, [4, 0, 0, 0, 1])
@@ -50,35 +45,20 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     Ok("1 damaged copy repaired".to_owned())
 }
 
-fn start(folder: &Path) -> anyhow::Result<(Vec<Node>, String)> {
-    let ports = free_ports(4)?.into_iter();
-    let mut addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
-    let mut portal = addresses.pop();
-    let mut nodes = Vec::new();
-    for number in 1..=3 {
-        let portal = portal.take();
-        let mut node = Node::configure(folder, number, &addresses, portal.as_deref())?;
-        node.start()?;
-        nodes.push(node);
-    }
-    let ask = |arguments: &[&str]| ask_node(&addresses[0], arguments);
-    let wait_whole = || wait_until(FORM_TIMEOUT, || ask(&["status"]), |status| whole(status, 3));
-    wait_whole()?;
-    ask(&["disk", "create", "volume", "1GiB"])?;
-    let list = || ask(&["disk", "list"]);
-    let url = wait_until(FORM_TIMEOUT, list, |list| url_of(list, "volume"))?;
+fn start(folder: &Path) -> anyhow::Result<(Cluster, String)> {
+    let cluster = Cluster::plan(folder).serve(0, &[Iscsi]).start()?;
+    cluster.ask("disk create volume 1GiB")?;
+    let url = cluster.url("volume")?;
     for (index, pattern) in PATTERNS.iter().enumerate() {
         qemu::io(&url, &[&format!("write -P {pattern} {index}M 64k")])?;
     }
-    wait_whole()?;
-    Ok((nodes, url))
+    cluster.wait_until_whole()?;
+    Ok((cluster, url))
 }
 
 /// The report of `hedgerow scrub`, which must succeed or fail as `succeeds` says.
-fn scrub(address: &str, arguments: &[&str], succeeds: bool) -> anyhow::Result<Value> {
-    let mut command = Command::new(program());
-    command.args(["scrub", "--json", "--connect", address]);
-    let finished = collected(command.args(arguments))?;
+fn scrub(cluster: &Cluster, line: &str, succeeds: bool) -> anyhow::Result<Value> {
+    let finished = collected(cluster.command(line).arg("--json"))?;
     let (status, text) = (finished.status, finished.text);
     ensure!(status.success() == succeeds, "{status}: {text}");
     let report = text.lines().next().unwrap_or_default();
@@ -102,7 +82,7 @@ fn check(report: &Value, expected: [u64; 5]) -> anyhow::Result<()> {
 /// The extent file with the first blob, and an offset within its payload, once it was flushed there.
 /// Damage to the journal would race with the flush, which restores the blob from memory.
 fn flushed_blob(node: &Path) -> anyhow::Result<(File, u64)> {
-    let (end, run) = (Instant::now() + FLUSH_TIMEOUT, [PATTERNS[0]; 512]);
+    let (end, run) = (Instant::now() + CONVERGE_TIMEOUT, [PATTERNS[0]; 512]);
     while Instant::now() < end {
         // The first flush creates the directory.
         let entries = std::fs::read_dir(node.join("pool-0/extents"));

@@ -1,51 +1,35 @@
 //! Deduplication, compression, encryption and caching together, on three nodes, with qemu and rclone.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::cluster::{
-    Node, READY_TIMEOUT, ask_node, free_ports, program, url_of, wait_until, whole,
-};
-use super::s3::site::{isolated, same_trees};
 use super::{image, qemu, step};
+use crate::cluster::Gateway::{Iscsi, S3};
+use crate::cluster::{Cluster, same_trees, wait_for};
 use crate::repository;
-use crate::run::expected;
 
 const IMAGE_BYTES: u64 = 48 << 20;
 /// Several blobs of a bucket.
 const OBJECT_BYTES: usize = 3 << 20;
-/// Only bounds a hang: a drop takes a few seconds.
-const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
-const SERVICES: [&str; 4] = [
-    "--deduplication",
-    "--compression",
-    "--encryption",
-    "--client-cache",
-];
+const SERVICES: &str = "--deduplication --compression --encryption --client-cache";
 
-struct Cluster {
-    folder: PathBuf,
-    /// The first one serves the clients, and the last one is lost.
-    nodes: Vec<Node>,
-    s3_url: String,
-    /// The answer of `key create`.
-    access_key: Value,
+/// The first node serves the clients, and the last one is lost.
+struct Site {
+    cluster: Cluster,
 }
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let image = step("make a file system of the tree", || {
         image::make_small(folder, IMAGE_BYTES)
     })?;
-    let mut cluster = step("start three nodes with a key file", || {
-        Cluster::start(folder)
-    })?;
-    let outcome = cluster.tour(&image);
-    let logs = || cluster.nodes.iter().map(Node::tail).collect::<String>();
-    outcome.with_context(logs)
+    let cache = json!({ "directory": folder.join("node-1/cache"), "size": "64MiB" });
+    let plan = Cluster::plan(folder).key_file().serve(0, &[Iscsi, S3]);
+    let plan = plan.configure(0, |config| config.set(json!({ "cache": cache })));
+    let cluster = step("start three nodes with a key file", || plan.start())?;
+    Site { cluster }.tour(&image)
 }
 
 fn bytes(shown: &Value, key: &str) -> anyhow::Result<u64> {
@@ -53,40 +37,10 @@ fn bytes(shown: &Value, key: &str) -> anyhow::Result<u64> {
     figure.with_context(|| format!("no savings.{key} in {shown}"))
 }
 
-impl Cluster {
-    fn start(folder: &Path) -> anyhow::Result<Self> {
-        let ports = free_ports(5)?.into_iter();
-        let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
-        let (rpc, portal, s3) = (&addresses[..3], &addresses[3], &addresses[4]);
-        let keys = folder.join("master.keys");
-        expected(Command::new(program()).args(["kms", "keygen"]).arg(&keys))?;
-        let mut nodes = Vec::new();
-        for number in 1..=3 {
-            let portal = (number == 1).then_some(portal.as_str());
-            let mut node = Node::configure(folder, number, rpc, portal)?;
-            node.append(&format!("[kms]\nfile = {keys:?}\n"))?;
-            if number == 1 {
-                let cache = folder.join("node-1/cache");
-                node.append(&format!(
-                    "[s3]\nlisten = {s3:?}\n[cache]\ndirectory = {cache:?}\nsize = \"64MiB\"\n"
-                ))?;
-            }
-            node.start()?;
-            nodes.push(node);
-        }
-        let status = || ask_node(&rpc[0], &["status"]);
-        wait_until(READY_TIMEOUT, status, |status| whole(status, 3))?;
-        Ok(Self {
-            folder: folder.to_owned(),
-            nodes,
-            s3_url: format!("http://{s3}"),
-            access_key: ask_node(&rpc[0], &["key", "create", "test"])?,
-        })
-    }
-
+impl Site {
     fn tour(&mut self, image: &Path) -> anyhow::Result<String> {
         let (first, second) = step("write the image to two disks", || self.fill_disks(image))?;
-        let url = self.url("second")?;
+        let url = self.cluster.url("second")?;
         step("write two equal trees to a bucket", || self.fill_bucket())?;
         step("read the second disk, which fills the cache", || {
             qemu::compare(image, &url, IMAGE_BYTES)
@@ -97,35 +51,38 @@ impl Cluster {
             Ok(())
         })?;
         step("delete the first disk and the first tree", || {
-            self.ask(&["disk", "delete", "first"])?;
-            self.rclone(&["delete", ":s3:objects/first"])?;
+            self.cluster.ask("disk delete first")?;
+            self.cluster.rclone("delete :s3:objects/first")?;
             // What only one disk still refers to is no longer a saving.
             self.await_savings("deduplication_bytes", first / 2)
         })?;
-        step("kill -9 a node", || self.nodes[2].kill())?;
+        step("kill -9 a node", || self.cluster.nodes[2].kill())?;
         step("rotate the master key", || self.rotate())?;
         step("restart the proxy without its cache", || {
-            self.nodes[0].terminate()?;
-            std::fs::remove_dir_all(self.folder.join("node-1/cache"))?;
-            self.nodes[0].start()
+            self.cluster.nodes[0].terminate()?;
+            std::fs::remove_dir_all(self.cluster.folder.join("node-1/cache"))?;
+            self.cluster.nodes[0].start()
         })?;
         step(
             "the second disk and the second tree read back equal",
             || {
-                qemu::compare(image, &self.url("second")?, IMAGE_BYTES)?;
-                self.rclone(&["copy", ":s3:objects/second", "back"])?;
-                same_trees(&self.folder.join("files"), &self.folder.join("back"))
+                qemu::compare(image, &self.cluster.url("second")?, IMAGE_BYTES)?;
+                self.cluster.rclone("copy :s3:objects/second back")?;
+                same_trees(
+                    &self.cluster.folder.join("files"),
+                    &self.cluster.folder.join("back"),
+                )
             },
         )?;
         step("deleting the rest frees everything", || {
-            self.ask(&["disk", "delete", "second"])?;
-            self.ask(&["bucket", "delete", "objects", "--force"])?;
+            self.cluster.ask("disk delete second")?;
+            self.cluster.ask("bucket delete objects --force")?;
             self.await_savings("stored_bytes", 0)
         })?;
         step("the search finds the text of an unencrypted disk", || {
-            self.nodes[2].start()?;
-            self.ask(&["disk", "create", "plain", "1GiB", "--compression"])?;
-            qemu::copy(image, &self.url("plain")?)?;
+            self.cluster.nodes[2].start()?;
+            self.cluster.ask("disk create plain 1GiB --compression")?;
+            qemu::copy(image, &self.cluster.url("plain")?)?;
             ensure!(!self.files_with_text()?.is_empty(), "it finds nothing");
             Ok(())
         })?;
@@ -136,21 +93,13 @@ impl Cluster {
         ))
     }
 
-    fn ask(&self, arguments: &[&str]) -> anyhow::Result<Value> {
-        ask_node(&self.nodes[0].address, arguments)
-    }
-
-    fn url(&self, disk: &str) -> anyhow::Result<String> {
-        let list = || self.ask(&["disk", "list"]);
-        wait_until(READY_TIMEOUT, list, |list| url_of(list, disk))
-    }
-
     /// Returns the bytes that each disk stores.
     fn fill_disks(&self, image: &Path) -> anyhow::Result<(u64, u64)> {
         let fill = |name| {
-            self.ask(&[&["disk", "create", name, "1GiB"], &SERVICES[..]].concat())?;
-            qemu::copy(image, &self.url(name)?)?;
-            self.ask(&["disk", "show", name])
+            self.cluster
+                .ask(&format!("disk create {name} 1GiB {SERVICES}"))?;
+            qemu::copy(image, &self.cluster.url(name)?)?;
+            self.cluster.ask(&format!("disk show {name}"))
         };
         let (first, second) = (fill("first")?, fill("second")?);
         let cipher = &first["disk"]["policy"]["encryption"];
@@ -172,26 +121,18 @@ impl Cluster {
     }
 
     fn fill_bucket(&self) -> anyhow::Result<()> {
-        let create = ["bucket", "create", "objects", "--cipher", "aes-256-gcm"];
-        self.ask(&[&create[..], &SERVICES[..]].concat())?;
-        let files = self.folder.join("files");
+        self.cluster.ask(&format!(
+            "bucket create objects --cipher aes-256-gcm {SERVICES}"
+        ))?;
+        let files = self.cluster.folder.join("files");
         image::copy_sources(&files, "Cargo.lock")?;
         std::fs::write(files.join("noise"), image::noise(99, OBJECT_BYTES))?;
-        self.rclone(&["copy", "files", ":s3:objects/first"])?;
-        self.rclone(&["copy", "files", ":s3:objects/second"])?;
-        let shown = self.ask(&["disk", "show", "objects"])?;
+        self.cluster.rclone("copy files :s3:objects/first")?;
+        self.cluster.rclone("copy files :s3:objects/second")?;
+        let shown = self.cluster.ask("disk show objects")?;
         let saved = bytes(&shown, "deduplication_bytes")?;
         ensure!(saved > OBJECT_BYTES as u64 * 9 / 10, "{shown}");
         Ok(())
-    }
-
-    fn rclone(&self, arguments: &[&str]) -> anyhow::Result<()> {
-        let text = |key: &str| self.access_key[key].as_str().context("no access key");
-        let mut command = isolated(&self.folder, "rclone");
-        command.env("AWS_ACCESS_KEY_ID", text("id")?);
-        command.env("AWS_SECRET_ACCESS_KEY", text("secret")?);
-        command.args(["--s3-provider=Other", "--s3-env-auth", "--s3-endpoint"]);
-        expected(command.arg(&self.s3_url).args(arguments)).map(drop)
     }
 
     /// The nodes' files that have a line of the image's README, or a checksum of the `Cargo.lock`
@@ -205,10 +146,10 @@ impl Cluster {
             .lines()
             .filter_map(|l| l.strip_prefix("checksum = ")?.get(9..41));
         let needles: Vec<&str> = sentences.chain(checksums).collect();
-        let list = self.folder.join("needles");
+        let list = self.cluster.folder.join("needles");
         std::fs::write(&list, needles.join("\n"))?;
         let mut grep = Command::new("grep");
-        grep.env("LC_ALL", "C").current_dir(&self.folder);
+        grep.env("LC_ALL", "C").current_dir(&self.cluster.folder);
         grep.args(["-rlsF", "-f"]).arg(&list);
         grep.args(["node-1", "node-2", "node-3"]);
         let search = || {
@@ -221,14 +162,12 @@ impl Cluster {
                 _ => bail!("grep: {}", output.status),
             }
         };
-        wait_until(READY_TIMEOUT, search, |found| {
-            found.as_str().map(str::to_owned)
-        })
+        wait_for(search, |found| found.as_str().map(str::to_owned))
     }
 
     fn await_savings(&self, key: &str, most: u64) -> anyhow::Result<()> {
         let is_low = |status: &Value| (bytes(status, key).ok()? <= most).then_some(());
-        wait_until(RECLAIM_TIMEOUT, || self.ask(&["status"]), is_low)
+        self.cluster.wait_for("status", is_low)
     }
 
     fn rotate(&self) -> anyhow::Result<()> {
@@ -236,8 +175,8 @@ impl Cluster {
             let mut nodes = status["nodes"].as_array()?.iter();
             nodes.any(|node| node["state"] == "down").then_some(())
         };
-        wait_until(READY_TIMEOUT, || self.ask(&["status"]), is_down)?;
-        let rotation = self.ask(&["kms", "rotate", "--ignore-down"])?;
+        self.cluster.wait_for("status", is_down)?;
+        let rotation = self.cluster.ask("kms rotate --ignore-down")?;
         // One key ring for each cipher.
         ensure!(rotation["rewrapped"] == 2, "{rotation}");
         ensure!(

@@ -1,18 +1,15 @@
 //! Space comes back after a discard of most of each MiB, as `fstrim` leaves it, with no client connected.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::Context as _;
 
-use super::cluster::{DevStart, free_ports, wait_until};
 use super::{qemu, step};
+use crate::cluster::{DevStart, free_ports, wait_for};
 
 const WRITTEN_MEBIBYTES: u64 = 16;
 /// What stays of each MiB.
 const KEPT_KIBIBYTES: u64 = 64;
-/// A round of the compactor takes 3 s.
-const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let data = folder.join("data");
@@ -43,7 +40,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let live = WRITTEN_MEBIBYTES * KEPT_KIBIBYTES * 1024;
     let stored = step("the garbage is freed while nobody is connected", || {
         let show = || dev.ask(&["disk", "show", "demo"]);
-        wait_until(RECLAIM_TIMEOUT, show, |shown| {
+        wait_for(show, |shown| {
             let disk = &shown["disk"];
             let is_detached = disk["attached_to"].as_array()?.is_empty();
             disk["stored_bytes"]

@@ -11,17 +11,15 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use toml::{Table, Value};
 
-use super::cluster::{Node, ask_node, free_ports, program, url_of, wait_until, whole};
 use super::step;
+use crate::cluster::Gateway::Iscsi;
+use crate::cluster::{Cluster, list};
 use crate::repository;
 use crate::run::{collected, limited};
 
 const TABLE: &str = "tests/iscsi-suites.toml";
 /// The slowest suite unmaps 33,000 blocks one by one, which takes 80 s on an idle machine.
 const SUITE_TIMEOUT: Duration = Duration::from_secs(600);
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(20);
-/// For two nodes to start and form a cluster on a busy machine.
-const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
 const DISK: &str = "conformance";
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
@@ -34,48 +32,25 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let report = step(&format!("run {count} suites"), || {
         run_all(&plan, &url, &paths, folder)
     })?;
-    for mut node in single.into_iter().chain(multipath) {
-        node.terminate()?;
-    }
+    [single, multipath].iter_mut().try_for_each(Cluster::stop)?;
     report.judge(&plan)
 }
 
 /// A cluster of `count` nodes, and the URLs of a disk at each. With several it is clustered.
-fn start_portals(folder: &Path, count: usize) -> anyhow::Result<(Vec<Node>, Vec<String>)> {
-    let folder = folder.join(format!("cluster-of-{count}"));
-    std::fs::create_dir(&folder)?;
-    let ports = free_ports(2 * count)?.into_iter();
-    let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
-    let (rpc, portals) = addresses.split_at(count);
-    let mut nodes = Vec::new();
-    for (number, portal) in (1..).zip(portals) {
-        let mut node = Node::configure(&folder, number, rpc, Some(portal))?;
-        node.start_program(&program(), CLUSTER_TIMEOUT)?;
-        nodes.push(node);
-    }
-    let ask = |line: &str| ask_node(&rpc[0], &Vec::from_iter(line.split(' ')));
-    wait_until(
-        CLUSTER_TIMEOUT,
-        || ask("status"),
-        |status| whole(status, count),
-    )?;
-    let options = format!("--block-size 512 --replication-factor {count}");
+fn start_portals(folder: &Path, count: usize) -> anyhow::Result<(Cluster, Vec<String>)> {
+    let plan = Cluster::plan(&folder.join(format!("cluster-of-{count}")));
+    let cluster = plan.nodes(count).serve(.., &[Iscsi]).start()?;
+    let create = format!("disk create {DISK} 1GiB --block-size 512 --replication-factor {count}");
     if count == 1 {
-        ask(&format!("disk create {DISK} 1GiB {options}"))?;
-        let list = || ask("disk list");
-        let url = wait_until(EXPORT_TIMEOUT, list, |list| url_of(list, DISK))?;
-        return Ok((nodes, vec![url]));
+        cluster.ask(&create)?;
+        cluster.url(DISK)?;
+    } else {
+        cluster.ask(&format!("{create} --clustered"))?;
+        let line = format!("disk paths {DISK}");
+        cluster.wait_until(&line, |shown| list(shown, "paths").len() == count)?;
     }
-    ask(&format!("disk create {DISK} 1GiB {options} --clustered"))?;
-    let has_all =
-        |shown: &serde_json::Value| (shown["paths"].as_array()?.len() == count).then_some(());
-    wait_until(
-        EXPORT_TIMEOUT,
-        || ask(&format!("disk paths {DISK}")),
-        has_all,
-    )?;
-    let url = |portal| format!("iscsi://{portal}/iqn.2026-11.io.hedgerow:{DISK}/0");
-    Ok((nodes, portals.iter().map(url).collect()))
+    let urls = Vec::from_iter(cluster.nodes.iter().map(|node| node.iscsi_url(DISK)));
+    Ok((cluster, urls))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

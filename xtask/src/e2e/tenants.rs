@@ -6,16 +6,14 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 
-use super::cluster::{Dev, DevStart, free_ports};
 use super::{qemu, step};
+use crate::cluster::{CONVERGE_TIMEOUT, Dev, DevStart, free_ports};
 use crate::run::{Background, collected, expected, limited};
 
-/// No client needs more than seconds; beyond this it hangs.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(120);
 const DISK: &str = "db";
 const TARGET: &str = "iqn.2026-11.io.hedgerow:db";
 const HOST: &str = "iqn.2026-01.org.example:host";
@@ -134,7 +132,7 @@ impl Site {
 }
 
 fn client(program: &str) -> Command {
-    limited(CLIENT_TIMEOUT, program)
+    limited(CONVERGE_TIMEOUT, program)
 }
 
 fn by_name(site: &Site) -> anyhow::Result<()> {
@@ -152,11 +150,11 @@ fn by_address(site: &Site) -> anyhow::Result<()> {
     command.args(["-f", "raw", &site.nbd_url(DISK)]);
     let mut session = Background::start_talking("qemu-io", &mut command)?;
     session.say("read 0 4k")?;
-    session.wait_line("read 4096/4096", CLIENT_TIMEOUT)?;
+    session.wait_line("read 4096/4096", CONVERGE_TIMEOUT)?;
     site.set("--allow-ip 192.0.2.0/24")?;
     site.check_seen([false; 3])?;
     session.say("read 0 4k")?;
-    session.wait_line("read failed", CLIENT_TIMEOUT)?;
+    session.wait_line("read failed", CONVERGE_TIMEOUT)?;
     site.set("--allow-ip any")
 }
 
@@ -224,7 +222,7 @@ fn rate(site: &Site, count: u32, size: &str) -> anyhow::Result<f64> {
         start(&["-w", &site.iscsi_url(DISK)])?,
         start(&[&site.nbd_url(DISK)])?,
     ] {
-        bench.finish(CLIENT_TIMEOUT)?;
+        bench.finish(CONVERGE_TIMEOUT)?;
     }
     Ok(f64::from(2 * count) / began.elapsed().as_secs_f64())
 }

@@ -2,51 +2,53 @@
 //! the containers of a disk with `--residence auto` follow their use.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::ensure;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::cluster::{Node, ask_node, free_ports, url_of, wait_until, whole};
 use super::{qemu, step};
+use crate::cluster::Gateway::Iscsi;
+use crate::cluster::{Cluster, Node, Pool, wait_while_running};
 
-/// A move takes a window, a report and a copy: a few seconds.
-const TIMEOUT: Duration = Duration::from_secs(30);
-const ON_FLASH: &str = "journal_directory = \"ssd\"\n\
-                        read_cache_directory = \"ssd\"\n\
-                        read_cache_size = \"64MiB\"\n";
 /// What the first and the second container of the tiered disk hold.
 const READS: [&str; 2] = ["read -P 1 0 64k", "read -P 2 1G 512k"];
 const BYTES: [u64; 2] = [64 << 10, 512 << 10];
 
-struct Machine<'a> {
-    folder: &'a Path,
-    addresses: [String; 2],
+struct Machine {
+    cluster: Cluster,
 }
 
-impl Machine<'_> {
-    /// Starts the node, with these further keys of its HDD pool.
-    fn start(&self, keys: &str) -> anyhow::Result<Node> {
-        let (rpc, portal) = (&self.addresses[..1], &self.addresses[1]);
-        let mut node = Node::configure(self.folder, 1, rpc, None)?;
-        let control = self.folder.join("control");
+fn on_flash() -> Value {
+    json!({ "journal_directory": "ssd", "read_cache_directory": "ssd", "read_cache_size": "64MiB" })
+}
+
+impl Machine {
+    fn start(folder: &Path) -> anyhow::Result<Self> {
+        let control = folder.join("control");
         std::fs::create_dir_all(&control)?;
-        node.append(&format!(
-            "residence = \"flash\"\n\
-             [[pool]]\ndirectory = \"hdd\"\ncapacity = \"20GiB\"\n{keys}\
-             [iscsi]\nlisten = \"{portal}\"\n\
-             [test]\ncontrol = {control:?}\nsmall_stores = true\n"
-        ))?;
-        node.start()?;
-        Ok(node)
+        let plan = Cluster::plan(folder).nodes(1).configure(0, |config| {
+            config.serve(&[Iscsi]);
+            config.pools[0].keys = json!({ "residence": "flash" });
+            config.pools.push(Pool::new("hdd", "20GiB"));
+            config.set(json!({ "test": { "control": control, "small_stores": true } }));
+        });
+        plan.start().map(|cluster| Self { cluster })
     }
 
-    fn ask(&self, command: &str) -> anyhow::Result<Value> {
-        ask_node(&self.addresses[0], &Vec::from_iter(command.split(' ')))
+    fn node(&mut self) -> &mut Node {
+        &mut self.cluster.nodes[0]
     }
 
-    fn url(&self, disk: &str) -> anyhow::Result<String> {
-        wait_until(TIMEOUT, || self.ask("disk list"), |list| url_of(list, disk))
+    /// Starts the stopped node, with these further keys of its HDD pool.
+    fn start_with(&mut self, keys: Value) -> anyhow::Result<()> {
+        self.node()
+            .reconfigure(|config| config.pools[1].keys = keys)?;
+        self.node().start()
+    }
+
+    fn read_plain(&self) -> anyhow::Result<()> {
+        let reads = ["read -P 3 0 4k", "read -P 4 1M 1M"];
+        qemu::io(&self.cluster.url("plain")?, &reads)
     }
 
     /// Waits until the HDD pool is as `wanted`, and runs `meanwhile` before each look.
@@ -55,99 +57,100 @@ impl Machine<'_> {
         meanwhile: impl Fn() -> anyhow::Result<()>,
         wanted: impl Fn(&Value) -> bool,
     ) -> anyhow::Result<()> {
-        let ask = || meanwhile().and_then(|()| self.ask("status"));
-        wait_until(TIMEOUT, ask, |status| {
-            let mut pools = status["pools"].as_array()?.iter();
-            let pool = pools.find(|pool| pool["directory"] == "hdd")?;
-            wanted(pool).then_some(())
-        })
+        wait_while_running(
+            meanwhile,
+            || self.cluster.ask("status"),
+            |status| {
+                let mut pools = status["pools"].as_array()?.iter();
+                let pool = pools.find(|pool| pool["directory"] == "hdd")?;
+                wanted(pool).then_some(())
+            },
+        )
     }
 
     /// Reads as `reads` say until the tiered disk has these bytes on flash and on HDD.
     fn await_tiers(&self, reads: &[&str], [flash, hdd]: [u64; 2]) -> anyhow::Result<()> {
-        let url = self.url("tiered")?;
-        let ask = || {
-            if !reads.is_empty() {
-                qemu::io(&url, reads)?;
-            }
-            self.ask("disk show tiered")
+        let url = self.cluster.url("tiered")?;
+        let read = || match reads {
+            [] => Ok(()),
+            _ => qemu::io(&url, reads),
         };
-        wait_until(TIMEOUT, ask, |disk| {
-            let tiers = &disk["disk"]["tiers"];
-            let is_there = tiers["flash_bytes"] == flash && tiers["hdd_bytes"] == hdd;
-            (is_there && tiers["moving_containers"] == 0).then_some(())
-        })
+        wait_while_running(
+            read,
+            || self.cluster.ask("disk show tiered"),
+            |disk| {
+                let tiers = &disk["disk"]["tiers"];
+                let is_there = tiers["flash_bytes"] == flash && tiers["hdd_bytes"] == hdd;
+                (is_there && tiers["moving_containers"] == 0).then_some(())
+            },
+        )
     }
 }
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
-    let ports = free_ports(2)?;
-    let machine = Machine {
-        folder,
-        addresses: [0, 1].map(|index| format!("127.0.0.1:{}", ports[index])),
-    };
-    let read_plain = || {
-        qemu::io(
-            &machine.url("plain")?,
-            &["read -P 3 0 4k", "read -P 4 1M 1M"],
-        )
-    };
-    let mut node = step(
+    let mut machine = step("start a node", || Machine::start(folder))?;
+    step(
         "write, kill the node, and move the journal to flash",
         || {
-            let mut node = machine.start("")?;
-            wait_until(TIMEOUT, || machine.ask("status"), |status| whole(status, 1))?;
-            machine.ask("disk create plain 1GiB --replication-factor 1 --block-size 512")?;
+            machine
+                .cluster
+                .ask("disk create plain 1GiB --replication-factor 1 --block-size 512")?;
             let writes = ["write -P 3 0 4k", "write -P 4 1M 1M"];
-            qemu::io(&machine.url("plain")?, &writes)?;
-            node.kill()?;
-            let node = machine.start(ON_FLASH)?;
-            read_plain()?;
+            qemu::io(&machine.cluster.url("plain")?, &writes)?;
+            machine.node().kill()?;
+            machine.start_with(on_flash())?;
+            machine.read_plain()?;
             let left = std::fs::read_dir(folder.join("node-1/hdd/journal"))?.count();
             ensure!(
                 left == 0,
                 "{left} files of the journal are left in the pool"
             );
-            Ok(node)
+            Ok(())
         },
     )?;
     step("the read cache answers", || {
-        machine.await_pool(read_plain, |pool| {
-            let flash = &pool["flash"];
-            flash["journal_directory"] == "ssd" && flash["read_cache_hits"].as_u64() > Some(0)
-        })
+        machine.await_pool(
+            || machine.read_plain(),
+            |pool| {
+                let flash = &pool["flash"];
+                flash["journal_directory"] == "ssd" && flash["read_cache_hits"].as_u64() > Some(0)
+            },
+        )
     })?;
     step("containers follow their use", || follow_use(&machine))?;
     let (device, away) = (folder.join("node-1/ssd"), folder.join("away"));
     step("without the journal's device the pool fails", || {
-        node.terminate()?;
+        machine.node().terminate()?;
         std::fs::rename(&device, &away)?;
-        let mut node = machine.start(ON_FLASH)?;
+        machine.start_with(on_flash())?;
         let says_why = |pool: &Value| pool["reason"].to_string().contains("missing or empty");
         machine.await_pool(|| Ok(()), says_why)?;
-        node.terminate()
+        machine.node().terminate()
     })?;
     step("with it the journal moves back", || {
         std::fs::rename(&away, &device)?;
-        let _node = machine.start("")?;
-        machine.await_pool(read_plain, |pool| pool["flash"].is_null())?;
-        qemu::io(&machine.url("tiered")?, &READS)
+        machine.start_with(json!({}))?;
+        machine.await_pool(|| machine.read_plain(), |pool| pool["flash"].is_null())?;
+        qemu::io(&machine.cluster.url("tiered")?, &READS)
     })?;
     Ok("2 moves of the journal, 3 of containers".to_owned())
 }
 
-fn follow_use(machine: &Machine<'_>) -> anyhow::Result<()> {
+fn follow_use(machine: &Machine) -> anyhow::Result<()> {
     machine
+        .cluster
         .ask("disk create tiered 2GiB --replication-factor 1 --block-size 512 --residence auto")?;
     let writes = ["write -P 1 0 64k", "write -P 2 1G 512k"];
-    qemu::io(&machine.url("tiered")?, &writes)?;
+    qemu::io(&machine.cluster.url("tiered")?, &writes)?;
     machine.await_tiers(&[], [BYTES[0] + BYTES[1], 0])?;
     for setting in ["window 2s", "cold-after 2s", "hot-requests 40"] {
-        machine.ask(&format!("cluster set tier-{setting}"))?;
+        machine
+            .cluster
+            .ask(&format!("cluster set tier-{setting}"))?;
     }
     machine.await_tiers(&[READS[0]; 40], BYTES)?;
-    machine.ask("disk set tiered --residence hdd")?;
+    machine.cluster.ask("disk set tiered --residence hdd")?;
     machine.await_tiers(&[], [0, BYTES[0] + BYTES[1]])?;
-    machine.ask("disk set tiered --residence auto")?;
+    machine.cluster.ask("disk set tiered --residence auto")?;
     machine.await_tiers(&[READS[1]; 40], [BYTES[1], BYTES[0]])
 }

@@ -4,23 +4,23 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 
-use super::cluster::program;
-use super::{api, step};
+use super::step;
+use crate::ci::Tool;
 use crate::ci::packages::installing;
+use crate::cluster::{program, start_with_api};
 use crate::repository;
 use crate::run::{expected, limited};
 
 /// Each wait of the test has a limit of its own; this one ends a browser that hangs.
 const TEST_TIMEOUT: Duration = Duration::from_secs(600);
-const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("install playwright-core", install)?;
-    let (mut dev, url, token) = step("start hedgerow dev", || api::start(folder))?;
+    let (mut dev, url, token) = step("start hedgerow dev", || start_with_api(folder))?;
     let run = |file| {
-        let mut command = node(file);
+        let mut command = node(file)?;
         command.env("HEDGEROW_API", &url);
         expected(command.env("HEDGEROW_TOKEN", &token))
     };
@@ -30,14 +30,13 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("snapshot and clone a disk in the plug-in's frame", || {
         run("vsphere.test.js")
     })?;
-    let status = dev.stop("INT", STOP_TIMEOUT)?;
-    ensure!(status.success(), "after Ctrl-C: {status}{}", dev.tail());
+    dev.interrupt()?;
     passed(&report)
 }
 
 pub(super) fn tell_secured(folder: &Path) -> anyhow::Result<String> {
     step("install playwright-core", install)?;
-    let mut command = node("operations.test.js");
+    let mut command = node("operations.test.js")?;
     command
         .env("HEDGEROW", program())
         .env("HEDGEROW_FOLDER", folder);
@@ -46,11 +45,11 @@ pub(super) fn tell_secured(folder: &Path) -> anyhow::Result<String> {
     })?)
 }
 
-fn node(file: &str) -> Command {
-    let mut command = limited(TEST_TIMEOUT, "node");
+fn node(file: &str) -> anyhow::Result<Command> {
+    let mut command = limited(TEST_TIMEOUT, &Tool::Node.path()?.to_string_lossy());
     command.current_dir(repository::root().join("tests/ui"));
     command.args(["--test-reporter=tap", file]);
-    command
+    Ok(command)
 }
 
 fn passed(report: &str) -> anyhow::Result<String> {
@@ -64,9 +63,24 @@ pub(crate) fn install() -> anyhow::Result<()> {
     let tests = repository::root().join("tests/ui");
     let wanted = std::fs::read(tests.join("package-lock.json"))?;
     let installed = tests.join("node_modules/.installed-lock.json");
-    if std::fs::read(&installed).is_ok_and(|present| present == wanted) {
+    let is_current = || std::fs::read(&installed).is_ok_and(|present| present == wanted);
+    if is_current() {
         return Ok(());
     }
-    installing(|| expected(Command::new("npm").arg("ci").current_dir(&tests)))?;
-    Ok(std::fs::write(installed, wanted)?)
+    let mut npm = npm()?;
+    installing(|| {
+        // Another test may have installed them while this one waited for the lock.
+        if !is_current() {
+            expected(npm.arg("ci"))?;
+        }
+        Ok(std::fs::write(&installed, &wanted)?)
+    })
+}
+
+/// npm, in `tests/ui`.
+pub(crate) fn npm() -> anyhow::Result<Command> {
+    let mut npm = Command::new("npm");
+    npm.env("PATH", Tool::Node.search_path()?);
+    npm.current_dir(repository::root().join("tests/ui"));
+    Ok(npm)
 }

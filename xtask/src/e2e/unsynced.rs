@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 
-use super::cluster::{DevStart, free_ports};
 use super::image::noise;
 use super::loop_disk::{LoopDisk, need_root};
 use super::power::Power;
 use super::{qemu, step};
+use crate::cluster::{CONVERGE_TIMEOUT, DevStart, free_ports};
 use crate::run::Background;
 
 /// Three nodes with preallocated journals fit.
@@ -27,9 +27,6 @@ const DEVICE_BYTES: u64 = 4 << 30;
 const FLUSH_DELAY: Duration = Duration::from_millis(60);
 const WRITES: u32 = 24;
 const WRITE_BYTES: u32 = 16 << 10;
-const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The journal is replayed on a slow disk.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 const MUTANT: &str = "acknowledge-before-sync";
 
 /// What a cluster made of a power cut.
@@ -98,7 +95,7 @@ fn cut(folder: &Path, mutant: Option<&str>) -> anyhow::Result<Outcome> {
     let data = disk.mount.join("data");
     let mut start = DevStart::new(&data, free_ports(1)?[0]);
     start.mutant = mutant;
-    start.limit = RESTART_TIMEOUT;
+    start.log_folder = Some(folder);
     let mut dev = start.start()?;
 
     power.set_flush_delay(FLUSH_DELAY);
@@ -138,7 +135,7 @@ fn write_one_by_one(url: &str) -> anyhow::Result<()> {
             "write -P {} {offset} {WRITE_BYTES}",
             pattern(number)
         ))?;
-        let rest = client.wait_line("wrote ", WRITE_TIMEOUT)?;
+        let rest = client.wait_line("wrote ", CONVERGE_TIMEOUT)?;
         if !rest.starts_with(&format!(
             "{WRITE_BYTES}/{WRITE_BYTES} bytes at offset {offset}"
         )) {

@@ -8,9 +8,9 @@ use std::sync::Mutex;
 use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value, json};
 
-use super::cluster::{READY_TIMEOUT, free_ports, program};
-use super::{api, step};
-use crate::ci::packages::grpcurl;
+use super::step;
+use crate::ci::Tool;
+use crate::cluster::{START_TIMEOUT, free_ports, program, start_with_api};
 use crate::repository;
 use crate::run::{Background, collected, expected};
 
@@ -21,7 +21,7 @@ const HOSTS: [&str; 2] = [
 ];
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
-    let (_dev, url, token) = step("start hedgerow dev", || api::start(folder))?;
+    let (_dev, url, token) = step("start hedgerow dev", || start_with_api(folder))?;
     let cluster = Cluster { url, token };
     // Drivers pass over a node that is down, and over what an editor adds to the token.
     let closed = format!("http://127.0.0.1:{}", free_ports(1)?[0]);
@@ -344,7 +344,7 @@ impl Driver {
         command.args(["--api", urls, "--token-file", "token"]);
         command.env("HEDGEROW_HOST_NAME", &*name);
         let mut process = Background::start(driver, &mut command)?;
-        process.wait_line("ready", READY_TIMEOUT)?;
+        process.wait_line("ready", START_TIMEOUT)?;
         Ok(Self {
             folder: folder.to_owned(),
             _process: Mutex::new(process),
@@ -352,7 +352,7 @@ impl Driver {
     }
 
     fn csi(&self, call: &str, request: &Value) -> anyhow::Result<Value> {
-        let mut command = Command::new(grpcurl()?);
+        let mut command = Command::new(Tool::Grpcurl.path()?);
         command.args([
             "-plaintext",
             "-authority",

@@ -9,13 +9,19 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 
-use crate::ci::{self, PROFILE, Tally};
-use crate::run::{expected, shown};
-use crate::{namespace, parallel, repository};
+use crate::ci::{self, PROFILE, Tally, packages};
+use crate::run::{Finished, collected, set_up, shown};
+use crate::{cluster, repository};
 
-struct Test {
+/// Exit codes of `hedgerow jepsen run`.
+const EXIT_NOT_RUN: i32 = 2;
+const EXIT_UNKNOWN: i32 = 3;
+/// The one reason for the verdict *unknown* that is the product's fault.
+const NOT_RECOVERED: &str = "the cluster did not recover";
+
+pub(crate) struct Test {
     name: &'static str,
     /// Seconds of faults under load; starting, healing and judging come on top.
     seconds: u32,
@@ -46,19 +52,52 @@ const fn quick(name: &'static str, size: (u32, u32), arguments: &'static [&'stat
     }
 }
 
+// The quick tests, which are also scenarios of `cargo xtask e2e`.
+pub(crate) const KILLS: Test = quick(
+    "processes die, stop and lose each other",
+    (70, 3),
+    &["--nemesis", "kill,pause,isolate", "--seed", "101"],
+);
+pub(crate) const LIES: Test = quick(
+    "clocks and disks lie",
+    (60, 3),
+    &["--nemesis", "clock,strobe,unsynced", "--seed", "102"],
+);
+pub(crate) const SNAPSHOTS: Test = quick(
+    "snapshots of a disk in use",
+    (12, 3),
+    &[
+        "--workload",
+        "snapshot",
+        "--nemesis",
+        "restart",
+        "--seed",
+        "109",
+    ],
+);
+pub(crate) const CLONES: Test = quick(
+    "clones and reverts of disks with random policies",
+    (20, 3),
+    &[
+        "--workload=clones",
+        "--services=encryption,client-cache",
+        "--rate=400",
+        "--concurrency=24",
+        "--nemesis=restart",
+        "--seed=115",
+    ],
+);
+pub(crate) const OBJECTS: Test = quick(
+    "objects over S3",
+    (12, 3),
+    &["--workload", "s3", "--nemesis", "restart", "--seed", "110"],
+);
+
 /// About 19 minutes in all, about 4 of them quick. Seeds are fixed, so that the same faults strike
 /// at the same times every night; what the processes make of it differs.
 const TESTS: &[Test] = &[
-    quick(
-        "processes die, stop and lose each other",
-        (70, 3),
-        &["--nemesis", "kill,pause,isolate", "--seed", "101"],
-    ),
-    quick(
-        "clocks and disks lie",
-        (60, 3),
-        &["--nemesis", "clock,strobe,unsynced", "--seed", "102"],
-    ),
+    KILLS,
+    LIES,
     test(
         "etcd, which somebody else wrote",
         (50, 3),
@@ -73,35 +112,9 @@ const TESTS: &[Test] = &[
             "103",
         ],
     ),
-    quick(
-        "snapshots of a disk in use",
-        (12, 3),
-        &[
-            "--workload",
-            "snapshot",
-            "--nemesis",
-            "restart",
-            "--seed",
-            "109",
-        ],
-    ),
-    quick(
-        "clones and reverts of disks with random policies",
-        (20, 3),
-        &[
-            "--workload=clones",
-            "--services=encryption,client-cache",
-            "--rate=400",
-            "--concurrency=24",
-            "--nemesis=restart",
-            "--seed=115",
-        ],
-    ),
-    quick(
-        "objects over S3",
-        (12, 3),
-        &["--workload", "s3", "--nemesis", "restart", "--seed", "110"],
-    ),
+    SNAPSHOTS,
+    CLONES,
+    OBJECTS,
     test(
         "objects while nodes die and lose each other",
         (30, 3),
@@ -213,7 +226,7 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
         let only: Vec<&str> = only.iter().map(String::as_str).collect();
         return campaign::run(&program(), &only);
     }
-    let tally = run(|test| test.quick || !options.quick, 1);
+    let tally = run(|test| test.quick || !options.quick)?;
     println!("{} passed, {} failed", tally.passed, tally.failed);
     if tally.failed > 0 {
         bail!("jepsen: {} tests failed", tally.failed);
@@ -221,11 +234,23 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The part of CI. Its tests are small and paced, so two fit on two cores.
-pub(crate) fn quick_part() -> anyhow::Result<Tally> {
-    keep_program()?;
-    let may_isolate = namespace::isolated(|| Ok(())).is_ok();
-    Ok(run(|test| test.quick, if may_isolate { 2 } else { 1 }))
+impl Test {
+    /// Runs it as a scenario. Without a verdict it says nothing about the product, and so may be
+    /// repeated like a failed set-up.
+    pub(crate) fn tell(&self, folder: &Path) -> anyhow::Result<String> {
+        let Finished { status, text } =
+            collected(&mut hedgerow(&cluster::program(), self, folder))?;
+        let failure = |verdict| Err(anyhow!("{verdict}: {status}\n{}", text.trim_end()));
+        match status.code() {
+            Some(0) => {
+                let verdict = text.lines().find(|line| line.contains("valid: "));
+                Ok(verdict.context(text.clone())?.trim().to_owned())
+            }
+            Some(EXIT_UNKNOWN) if text.contains(NOT_RECOVERED) => failure(NOT_RECOVERED),
+            Some(EXIT_NOT_RUN | EXIT_UNKNOWN) => set_up("the fault test", || failure("no verdict")),
+            _ => failure("invalid"),
+        }
+    }
 }
 
 /// Where the program under test is kept, so that a build meanwhile does not change it.
@@ -241,32 +266,28 @@ fn keep_program() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// With several `jobs`, each test has a network namespace, and its output is shown when it ends.
-fn run(wanted: impl Fn(&Test) -> bool + Sync, jobs: usize) -> Tally {
+fn run(wanted: impl Fn(&Test) -> bool) -> anyhow::Result<Tally> {
     let store = repository::target().join("jepsen").join("store");
-    let passes = |test: &Test| {
+    let mut tally = Tally::default();
+    for test in TESTS.iter().filter(|test| wanted(test)) {
         eprintln!("\n-- {}", test.name);
-        let (began, mut command) = (Instant::now(), hedgerow(test, &store));
-        let verdict = match jobs {
-            1 => shown(&mut command),
-            _ => namespace::isolated(|| expected(&mut command)).map(|text| eprint!("{text}")),
-        };
+        let (began, mut command) = (Instant::now(), hedgerow(&program(), test, &store));
+        if test.arguments.contains(&"etcd") {
+            command.env("PATH", packages::path_with(&packages::etcd()?)?);
+        }
+        let verdict = shown(&mut command);
         let seconds = began.elapsed().as_secs();
         match &verdict {
             Ok(()) => eprintln!("-- {}: valid after {seconds} s", test.name),
             Err(error) => eprintln!("-- {}: FAIL after {seconds} s: {error:#}", test.name),
         }
-        verdict.is_ok()
-    };
-    let mut tally = Tally::default();
-    for has_passed in parallel::map(TESTS.iter().filter(|test| wanted(test)), jobs, passes) {
-        tally.count(has_passed);
+        tally.count(verdict.is_ok());
     }
-    tally
+    Ok(tally)
 }
 
-fn hedgerow(test: &Test, store: &Path) -> Command {
-    let mut command = Command::new(program());
+fn hedgerow(program: &Path, test: &Test, store: &Path) -> Command {
+    let mut command = Command::new(program);
     command
         .args(["jepsen", "run", "--store"])
         .arg(store)

@@ -2,16 +2,12 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use crate::e2e::cluster::{wait_until, whole};
+use crate::cluster::{wait_for, whole};
 use crate::run::{Finished, collected};
-
-/// A cluster forms, or a restarted node catches up, within this time even on a busy machine.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// `program`, asking the node at `address`.
 #[derive(Clone, Copy)]
@@ -47,18 +43,13 @@ impl Cli<'_> {
 
     /// Waits until all three nodes are up and no data lacks a copy.
     pub(crate) fn wait_whole(self) -> anyhow::Result<()> {
-        wait_until(
-            SETTLE_TIMEOUT,
-            || self.ask(&["status"]),
-            |status| whole(status, 3),
-        )
+        wait_for(|| self.ask(&["status"]), |status| whole(status, 3))
     }
 
     /// Waits until `disk` is exported at `portal`, and returns its URL there.
     pub(crate) fn url(self, disk: &str, portal: &str) -> anyhow::Result<String> {
         let start = format!("iscsi://{portal}/");
-        wait_until(
-            SETTLE_TIMEOUT,
+        wait_for(
             || self.ask(&["disk", "list"]),
             |list| {
                 let disks = list["disks"].as_array()?;

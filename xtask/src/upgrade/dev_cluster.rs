@@ -18,7 +18,7 @@ use super::script::Action::{
     Resize, Restart, Restore, SetXattr, Snapshot, SplitShard, Write,
 };
 use super::script::{COMPRESSIBLE, STAGED_WRITE_BYTES};
-use crate::e2e::cluster::{Dev, DevStart, free_ports, wait_until};
+use crate::cluster::{CONVERGE_TIMEOUT, Dev, DevStart, free_ports, wait_for};
 use crate::e2e::qemu;
 use crate::run::{Background, collected, expected, limited};
 
@@ -26,12 +26,6 @@ use crate::run::{Background, collected, expected, limited};
 const LEVEL_SHARES: u64 = 9;
 /// From this feature level on, files have extended attributes.
 const LEVEL_XATTRS: u64 = 15;
-/// The release moves blobs from its journal to extent segments every 10 s.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
-/// A portal refreshes its list of disks every few seconds.
-const RESIZE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Three nodes replay their journals one after the other.
-const START_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// `hedgerow dev` of either build, on `data` below a folder.
 pub(crate) struct DevCluster {
@@ -68,7 +62,6 @@ impl DevCluster {
         )?;
         let mut start = DevStart {
             program: program.to_owned(),
-            limit: START_TIMEOUT,
             ..DevStart::new(&data, ports[0])
         };
         if release.level >= LEVEL_SHARES {
@@ -195,7 +188,7 @@ impl DevCluster {
     }
 
     fn await_flush(&self, label: &str) -> anyhow::Result<()> {
-        let end = Instant::now() + FLUSH_TIMEOUT;
+        let end = Instant::now() + CONVERGE_TIMEOUT;
         while !self.all_hold("extents", label)? {
             ensure!(Instant::now() < end, "the write is in no extent segment");
             std::thread::sleep(Duration::from_millis(200));
@@ -273,12 +266,10 @@ impl DevCluster {
 
     /// The portal may report the former size for a moment after `disk resize` has returned.
     fn await_size(&self, disk: &str, size: u64) -> anyhow::Result<()> {
-        let mut qemu = limited(RESIZE_TIMEOUT, "qemu-img");
+        let mut qemu = limited(CONVERGE_TIMEOUT, "qemu-img");
         qemu.args(["info", "-f", "raw", "--output=json", &self.url(disk)?]);
         let info = || Ok(serde_json::from_str(&expected(&mut qemu)?)?);
-        wait_until(RESIZE_TIMEOUT, info, |info| {
-            (info["virtual-size"] == size).then_some(())
-        })
+        wait_for(info, |info| (info["virtual-size"] == size).then_some(()))
     }
 
     /// Whether every node has `text` in a file of its pool's folder `kind`.

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
@@ -15,13 +14,10 @@ use super::identity;
 use super::model::Model;
 use super::release::Release;
 use super::script::Action::{CloneOf, Create, Delete, KillDuringWrites};
-use crate::e2e::cluster::wait_until;
+use crate::cluster::wait_for;
 use crate::e2e::step;
 use crate::repository;
 use crate::run::expected;
-
-/// A staged range is recovered once the lease of its killed writer has ended.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Each disk's SCSI identity, by name.
 pub(crate) type Identities = BTreeMap<String, Vec<String>>;
@@ -112,7 +108,7 @@ pub(crate) fn open(
 /// Fails unless the log shows that the store had acknowledged writes that were not committed.
 fn await_staged_recovery(cluster: &DevCluster) -> anyhow::Result<()> {
     let log = || Ok(cluster.dev.process.tail().into());
-    let count = wait_until(RECOVERY_TIMEOUT, log, |log| {
+    let count = wait_for(log, |log| {
         let (before, _) = log.as_str()?.split_once(" staged writes of ")?;
         before.rsplit_once(": recovered ")?.1.parse::<u32>().ok()
     });

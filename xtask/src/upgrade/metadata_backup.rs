@@ -6,7 +6,6 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
@@ -16,13 +15,11 @@ use super::dev_cluster::DevCluster;
 use super::model::{Contents, Model};
 use super::release::Release;
 use super::script::Action;
-use crate::e2e::cluster::{free_ports, program};
-use crate::run::Background;
+use crate::cluster::logs::Log;
+use crate::cluster::{START_TIMEOUT, free_ports, program};
 
 /// The backup repository, below the fixture's data directory.
 pub(super) const REPOSITORY: &str = "metadata-backups";
-/// A node joins within this time even on a busy machine.
-const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// Before the backup, the script writes and discards only whole blocks of this size.
 const BLOCK_BYTES: usize = 4096;
 
@@ -50,7 +47,7 @@ pub(crate) fn plan_recovery(
         std::fs::write(&config, text)?;
         let mut command = Command::new(program());
         command.arg("node").args(options).arg("--config");
-        Background::start("node-4", command.arg(config))
+        Log::new(folder, "node-4")?.start("node-4", command.arg(config))
     };
     let mut joined = start(&["proxy"], &[])?;
     joined.wait_line("serving ", START_TIMEOUT)?;

@@ -10,10 +10,12 @@ use anyhow::{Context as _, ensure};
 
 use super::cli::Cli;
 use super::identity;
-use crate::e2e::cluster::{self, Node, free_ports};
+use crate::cluster::Gateway::Iscsi;
+use crate::cluster::{Cluster, Node, program};
 use crate::e2e::image::noise;
 use crate::e2e::load::{Load, REGION_BYTES};
 use crate::e2e::{qemu, step};
+use crate::run::Finished;
 
 /// Each node's disk, with its options.
 const DISKS: [(&str, &[&str]); 3] = [
@@ -24,10 +26,6 @@ const DISKS: [(&str, &[&str]); 3] = [
 const DISK_BYTES: usize = 2 * REGION_BYTES;
 /// Operations that every client completes with each mix of builds.
 const OPERATIONS_PER_STAGE: u64 = 20;
-/// A node replays its journal before it is ready, while the others are under load.
-const START_TIMEOUT: Duration = Duration::from_secs(120);
-/// The release notices a newer feature level as soon as it has replayed its Raft logs.
-const REFUSAL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The exit code of a node that stopped itself.
 const EXIT_HALTED: i32 = 70;
 
@@ -45,112 +43,100 @@ struct Disk {
     load: Load,
 }
 
-struct Cluster {
+struct Upgrade {
     old: PathBuf,
     new: PathBuf,
-    /// Before the nodes, so that the clients stop while they still get answers.
+    /// Before the cluster, so that the clients stop while they still get answers.
     disks: Vec<Disk>,
-    nodes: Vec<Node>,
+    cluster: Cluster,
 }
 
 /// Runs the upgrade in the empty `folder`, and returns its figures. `old_level` is the feature
 /// level of `old`, if it is known.
 pub(super) fn run(old: &Path, old_level: Option<u64>, folder: &Path) -> anyhow::Result<String> {
     eprintln!("-- upgrading from {} under load", old.display());
-    let mut cluster = step("start three old nodes, write data, start the load", || {
-        Cluster::start(old, folder)
+    let mut upgrade = step("start three old nodes, write data, start the load", || {
+        Upgrade::start(old, folder)
     })?;
-    step("new CLI, old nodes", || cluster.administer(Build::New, 0))?;
-    cluster.roll(0, Build::New)?;
-    cluster.roll(1, Build::New)?;
+    step("new CLI, old nodes", || upgrade.administer(Build::New, 0))?;
+    upgrade.roll(0, Build::New)?;
+    upgrade.roll(1, Build::New)?;
     step("both CLIs, old and new nodes", || {
-        cluster.administer(Build::Old, 0)?;
-        cluster.administer(Build::New, 1)?;
-        cluster.administer(Build::New, 2)
+        upgrade.administer(Build::Old, 0)?;
+        upgrade.administer(Build::New, 1)?;
+        upgrade.administer(Build::New, 2)
     })?;
-    let levels = cluster.cli(Build::New, 1).levels()?;
+    let levels = upgrade.cli(Build::New, 1).levels()?;
     ensure!(
         old_level.is_none_or(|level| level == levels.cluster),
         "{levels:?}, but the old build has level {old_level:?}"
     );
     let level = if levels.cluster < levels.newest {
-        roll_and_finalise(&mut cluster)?
+        roll_and_finalise(&mut upgrade)?
     } else {
         // Both builds have the same level, so there is nothing to finalise.
-        cluster.roll(2, Build::New)?;
-        cluster.roll(0, Build::Old)?;
-        cluster.roll(0, Build::New)?;
-        step("old CLI, new nodes", || cluster.administer(Build::Old, 2))?;
+        upgrade.roll(2, Build::New)?;
+        upgrade.roll(0, Build::Old)?;
+        upgrade.roll(0, Build::New)?;
+        step("old CLI, new nodes", || upgrade.administer(Build::Old, 2))?;
         levels.cluster
     };
     let load = step("stop the load, read every disk back", || {
-        cluster.read_back()
+        upgrade.read_back()
     })?;
-    step("stop the nodes", || {
-        cluster.nodes.iter_mut().try_for_each(Node::terminate)
-    })?;
+    step("stop the nodes", || upgrade.cluster.stop())?;
     Ok(format!("feature level {level}; {load}"))
 }
 
 /// Upgrades the last old node and raises the feature level, which it returns.
-fn roll_and_finalise(cluster: &mut Cluster) -> anyhow::Result<u64> {
+fn roll_and_finalise(upgrade: &mut Upgrade) -> anyhow::Result<u64> {
     step("no finalising while an old node runs", || {
-        cluster.must_not_finalise("needs_upgrade")
+        upgrade.must_not_finalise("needs_upgrade")
     })?;
     step("no finalising while the old node is down", || {
-        cluster.nodes[2].kill()?;
-        cluster.must_not_finalise("unavailable")?;
-        cluster.restart(2, Build::Old)
+        upgrade.cluster.nodes[2].kill()?;
+        upgrade.must_not_finalise("unavailable")?;
+        upgrade.restart(2, Build::Old)
     })?;
-    cluster.roll(2, Build::New)?;
-    cluster.roll(0, Build::Old)?;
+    upgrade.roll(2, Build::New)?;
+    upgrade.roll(0, Build::Old)?;
     step("no finalising after that rollback", || {
-        cluster.must_not_finalise("needs_upgrade")
+        upgrade.must_not_finalise("needs_upgrade")
     })?;
-    cluster.roll(0, Build::New)?;
+    upgrade.roll(0, Build::New)?;
     let level = step("finalise", || {
-        let level = cluster.cli(Build::New, 1).finalise()?;
-        cluster.check().map(|()| level)
+        let level = upgrade.cli(Build::New, 1).finalise()?;
+        upgrade.check().map(|()| level)
     })?;
     step("old CLI, finalised cluster", || {
-        cluster.administer(Build::Old, 2)
+        upgrade.administer(Build::Old, 2)
     })?;
     step(
         "the old build refuses to serve; the new one returns",
         || {
-            cluster.old_must_refuse(2)?;
-            cluster.restart(2, Build::New)
+            upgrade.old_must_refuse(2)?;
+            upgrade.restart(2, Build::New)
         },
     )?;
     Ok(level)
 }
 
-impl Cluster {
+impl Upgrade {
     fn start(old: &Path, folder: &Path) -> anyhow::Result<Self> {
-        let ports = free_ports(2 * DISKS.len())?;
-        let addresses: Vec<String> = ports
-            .iter()
-            .map(|port| format!("127.0.0.1:{port}"))
-            .collect();
-        let (addresses, portals) = addresses.split_at(DISKS.len());
-        let mut cluster = Self {
+        let plan = Cluster::plan(folder).program(old).serve(.., &[Iscsi]);
+        let mut upgrade = Self {
             old: old.to_owned(),
-            new: cluster::program(),
+            new: program(),
             disks: Vec::new(),
-            nodes: Vec::new(),
+            cluster: plan.start()?,
         };
-        for (index, portal) in portals.iter().enumerate() {
-            let mut node = Node::configure(folder, index + 1, addresses, Some(portal))?;
-            node.start_program(old, START_TIMEOUT)?;
-            cluster.nodes.push(node);
+        for index in 0..DISKS.len() {
+            let portal = upgrade.cluster.nodes[index].endpoint(Iscsi);
+            let disk = upgrade.create_disk(index, &portal, folder)?;
+            upgrade.disks.push(disk);
         }
-        cluster.cli(Build::Old, 0).wait_whole()?;
-        for (index, portal) in portals.iter().enumerate() {
-            let disk = cluster.create_disk(index, portal, folder)?;
-            cluster.disks.push(disk);
-        }
-        cluster.check()?;
-        Ok(cluster)
+        upgrade.check()?;
+        Ok(upgrade)
     }
 
     /// Creates a node's disk, fills it and starts its load.
@@ -184,7 +170,7 @@ impl Cluster {
     fn cli(&self, build: Build, node: usize) -> Cli<'_> {
         Cli {
             program: self.program(build),
-            address: &self.nodes[node].address,
+            address: &self.cluster.nodes[node].address,
         }
     }
 
@@ -194,16 +180,16 @@ impl Cluster {
             Build::Old => "back to the old build",
             Build::New => "to the new build",
         };
-        step(&format!("{} {to}", self.nodes[node].name), || {
-            self.nodes[node].terminate()?;
+        step(&format!("{} {to}", self.cluster.nodes[node].name), || {
+            self.cluster.nodes[node].terminate()?;
             self.restart(node, build)
         })
     }
 
     /// Starts a stopped node, and waits until it has caught up.
     fn restart(&mut self, node: usize, build: Build) -> anyhow::Result<()> {
-        let program = self.program(build).to_owned();
-        self.nodes[node].start_program(&program, START_TIMEOUT)?;
+        self.cluster.nodes[node].program = self.program(build).to_owned();
+        self.cluster.nodes[node].start()?;
         self.check()?;
         // Under load some write always lacks its last copy, so the status would never be whole.
         self.disks
@@ -214,7 +200,7 @@ impl Cluster {
             .iter()
             .for_each(|disk| disk.load.set_paused(false));
         // A node that exited explains more than a status that never became whole.
-        self.nodes.iter_mut().try_for_each(Node::must_run)?;
+        self.cluster.nodes.iter().try_for_each(Node::must_run)?;
         whole?;
         self.disks
             .iter_mut()
@@ -227,7 +213,7 @@ impl Cluster {
             disk.load.advance(OPERATIONS_PER_STAGE)?;
             identity::check(&disk.url, &disk.identity)?;
         }
-        self.nodes.iter_mut().try_for_each(Node::must_run)
+        self.cluster.nodes.iter().try_for_each(Node::must_run)
     }
 
     /// Runs the release's commands with the CLI of `build` against `node`.
@@ -269,18 +255,15 @@ impl Cluster {
     }
 
     fn old_must_refuse(&mut self, node: usize) -> anyhow::Result<()> {
-        self.nodes[node].terminate()?;
-        let mut process = self.nodes[node].spawn(&self.old)?;
-        let ended = process.finish(REFUSAL_TIMEOUT).err();
-        let text = ended.context("it exited with code 0")?.to_string();
-        let halts = text.contains(&format!("exit status: {EXIT_HALTED}"))
-            && text.contains("upgrade this node");
+        self.cluster.nodes[node].terminate()?;
+        self.cluster.nodes[node].program.clone_from(&self.old);
+        let Finished { status, text } = self.cluster.nodes[node].run_to_end()?;
+        let halts = status.code() == Some(EXIT_HALTED) && text.contains("upgrade this node");
         // A pool that has reclaimed grains keeps it out before it reads any metadata.
-        let is_kept_out =
-            text.contains("exit status: 1") && text.contains("written by format version");
+        let is_kept_out = status.code() == Some(1) && text.contains("written by format version");
         ensure!(
             halts || is_kept_out,
-            "it should name the newer format: {text}"
+            "it should name the newer format: {status}: {text}"
         );
         Ok(())
     }

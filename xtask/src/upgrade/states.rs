@@ -4,17 +4,13 @@
 //! Without these checks a fixture could lack one, and `old-store` would pass without testing it.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use super::dev_cluster::DevCluster;
 use super::extents;
-use crate::e2e::cluster::wait_until;
-
-/// Shards report their figures, and stores learn of dead grains, within this time.
-const TIMEOUT: Duration = Duration::from_secs(120);
+use crate::cluster::wait_for;
 
 /// A state of a store that the running cluster, or its files, can show.
 #[derive(Debug, Clone, Copy)]
@@ -39,26 +35,22 @@ impl State {
         let (cli, data) = (cluster.cli(), &cluster.dev.directory);
         let saves = |disk: &str, key: &str| {
             let is_saving = |shown: &Value| (shown["savings"][key].as_u64()? > 0).then_some(());
-            wait_until(TIMEOUT, || cli.ask(&["disk", "show", disk]), is_saving)
+            wait_for(|| cli.ask(&["disk", "show", disk]), is_saving)
         };
         let result = match self {
-            Self::DeadGrains | Self::DroppedGrains(_) => wait_until(
-                TIMEOUT,
-                || self.check_files(data).map(|()| json!({})),
-                |_| Some(()),
-            ),
+            Self::DeadGrains | Self::DroppedGrains(_) => {
+                wait_for(|| self.check_files(data).map(|()| json!({})), |_| Some(()))
+            }
             Self::Compressed(disk) => saves(disk, "compression_bytes"),
             Self::Deduplicated(disk) => saves(disk, "deduplication_bytes"),
-            Self::Shards(count) => wait_until(
-                TIMEOUT,
+            Self::Shards(count) => wait_for(
                 || cli.ask(&["shard", "list"]),
                 |list| {
                     (list["shards"].as_array()?.len() == count && list["split"].is_null())
                         .then_some(())
                 },
             ),
-            Self::Pools(count) => wait_until(
-                TIMEOUT,
+            Self::Pools(count) => wait_for(
                 || cli.ask(&["pool", "list"]),
                 |list| {
                     let pools = list["pools"].as_array()?.iter();

@@ -12,8 +12,8 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use self::s3::{ACCESS_KEY, S3, SECRET_KEY};
-use super::cluster::{DevStart, free_ports, program};
-use super::{api, image, qemu, step};
+use super::{image, qemu, step};
+use crate::cluster::{CONVERGE_TIMEOUT, DevStart, free_ports, program, start_with_api};
 use crate::repository;
 use crate::run::{Background, collected, expected, limited};
 
@@ -21,7 +21,6 @@ use crate::run::{Background, collected, expected, limited};
 /// end.
 const WRITTEN_MEBIBYTES: u64 = 96;
 const MEBIBYTE: u64 = 1 << 20;
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs commands in the scenario's folder, where `data` and `second` are the two clusters.
 struct Operator {
@@ -60,7 +59,7 @@ impl Operator {
 
     /// The disk or the file `copy` has the contents of `db`.
     fn compare(&self, copy: &str) -> anyhow::Result<()> {
-        let mut command = limited(COMMAND_TIMEOUT, "qemu-img");
+        let mut command = limited(CONVERGE_TIMEOUT, "qemu-img");
         command.args(["compare", "-f", "raw", "-F", "raw"]);
         command.args([&self.url("db", "data")?, copy]);
         expected(command.current_dir(&self.folder)).map(drop)
@@ -82,7 +81,7 @@ fn text(value: &Value) -> anyhow::Result<String> {
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let mut s3 = step("start SeaweedFS", || S3::start(folder))?;
-    let (_first, api, token) = step("start hedgerow dev", || api::start(folder))?;
+    let (_first, api, token) = step("start hedgerow dev", || start_with_api(folder))?;
     let second = folder.join("second");
     let start = DevStart::new(&second, free_ports(1)?[0]);
     let _second = step("start a second cluster", || start.start())?;
@@ -157,7 +156,7 @@ fn checkpoint(operator: &Operator) -> Option<u64> {
 fn resume(operator: &Operator) -> anyhow::Result<u64> {
     let line = "backup create db repository --dir data";
     let mut killed = Background::start("hedgerow backup", &mut operator.command(line))?;
-    let end = Instant::now() + COMMAND_TIMEOUT;
+    let end = Instant::now() + CONVERGE_TIMEOUT;
     while checkpoint(operator).unwrap_or(0) == 0 {
         killed.must_run()?;
         ensure!(Instant::now() < end, "no checkpoint{}", killed.tail());
@@ -201,7 +200,7 @@ fn by_script(operator: &Operator) -> anyhow::Result<()> {
     let page = std::fs::read_to_string(repository::root().join("docs/format/backup.md"))?;
     let script = (page.split("```bash\n").nth(1)).and_then(|rest| rest.split("```").next());
     let id = text(&operator.ask("backup list repository")?["backups"][0]["id"])?;
-    let mut bash = limited(COMMAND_TIMEOUT, "bash");
+    let mut bash = limited(CONVERGE_TIMEOUT, "bash");
     bash.args(["-c", script.context("the page has no script")?]);
     bash.args(["restore", "repository", &id, "db.raw"]);
     expected(bash.current_dir(&operator.folder))?;

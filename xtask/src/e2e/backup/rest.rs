@@ -6,8 +6,8 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use super::s3::{ACCESS_KEY, S3, SECRET_KEY};
-use super::{COMMAND_TIMEOUT, Operator, text};
-use crate::e2e::cluster::wait_until;
+use super::{Operator, text};
+use crate::cluster::wait_for;
 use crate::run::expected;
 
 struct Client<'a> {
@@ -44,7 +44,7 @@ impl Client<'_> {
     fn job(&self, line: &str, body: &Value, state: &str) -> anyhow::Result<()> {
         let path = format!("/tasks/{}", text(&self.send(line, body, "202")?["id"])?);
         let ended = |task: &Value| (task["state"] != "running").then(|| task.clone());
-        let task = wait_until(COMMAND_TIMEOUT, || self.get(&path), ended)?;
+        let task = wait_for(|| self.get(&path), ended)?;
         ensure!(task["state"] == state, "{line}: {task}");
         Ok(())
     }

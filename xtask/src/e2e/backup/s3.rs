@@ -2,16 +2,12 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::e2e::cluster::{free_ports, wait_until};
+use crate::cluster::{free_ports, wait_for};
 use crate::run::{Background, expected};
 pub(in crate::e2e) use crate::seaweedfs::{ACCESS_KEY, SECRET_KEY};
-
-/// Its master elects itself, and its volume server and filer register, before it serves.
-const READY_TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(in crate::e2e) struct S3 {
     process: Background,
@@ -63,7 +59,7 @@ impl S3 {
     pub(in crate::e2e) fn create_bucket(&mut self, bucket: &str) -> anyhow::Result<()> {
         for (path, body) in [(bucket.to_owned(), ""), (format!("{bucket}/probe"), "1")] {
             let put = || self.request("PUT", &path, body).map(|_| Value::Null);
-            let done = wait_until(READY_TIMEOUT, put, |_| Some(()));
+            let done = wait_for(put, |_| Some(()));
             done.map_err(|error| error.context(self.process.tail()))?;
         }
         self.process.must_run()

@@ -4,19 +4,17 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use serde_json::Value;
 
-use super::{Daemons, WAIT_TIMEOUT, await_that, ends, names, run};
-use crate::e2e::cluster::{Node, ask_node, free_ports, program, wait_until, whole};
+use super::{Daemons, await_that, ends, names, run};
+use crate::cluster::Gateway::{Api, Iscsi, S3};
+use crate::cluster::{CONVERGE_TIMEOUT, Cluster, Node, program};
 use crate::e2e::step;
 use crate::run::Background;
-
-const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 
 /// Three nodes with an API and S3, a disk that is not the test's, a token and a fault file.
 struct Site<'a> {
     folder: &'a Path,
-    rpc: String,
+    cluster: Cluster,
     api: String,
     s3: String,
     _daemons: Daemons<'a>,
@@ -66,11 +64,11 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
 
 impl<'a> Site<'a> {
     fn start(folder: &'a Path) -> anyhow::Result<Self> {
-        let ports = free_ports(12)?.into_iter();
-        let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
-        let [rpc, iscsi, api, s3] = [0, 3, 6, 9].map(|first| &addresses[first..first + 3]);
+        // The fault file's commands start and kill the nodes, so the fixture only configures them.
+        let plan = Cluster::plan(folder).serve(.., &[Iscsi, Api, S3]);
+        let cluster = plan.prepare()?;
         let script = format!(
-            "[ -e $NODE.pid ] || {{ {:?} node --config $NODE.toml >> $NODE.log 2>&1 &\n\
+            "[ -e $NODE.pid ] || {{ {:?} node --config $NODE.toml >> logs/$NODE.log 2>&1 &\n\
              echo $! > $NODE.pid; }}\n",
             program()
         );
@@ -81,44 +79,25 @@ impl<'a> Site<'a> {
                cut = 'touch $NODE.$PEER.cut'\n\
                heal = 'rm -f $NODE.$PEER.cut'\n";
         let daemons = Daemons(folder);
-        for (at, name) in NODES.into_iter().enumerate() {
-            let node = Node::configure(folder, at + 1, rpc, Some(&iscsi[at]))?;
-            node.append(&format!(
-                "[api]\nlisten = {:?}\n[s3]\nlisten = {:?}\n",
-                api[at], s3[at]
-            ))?;
+        for Node { name, .. } in &cluster.nodes {
             daemons.start(name)?;
             faults.push_str(&format!("[[node]]\nname = {name:?}\n"));
         }
         std::fs::write(folder.join("faults.toml"), faults)?;
-        let urls = |addresses: &[String]| format!("http://{}", addresses.join(",http://"));
-        let site = Self {
-            folder,
-            rpc: rpc[0].clone(),
-            api: urls(api),
-            s3: urls(s3),
-            _daemons: daemons,
+        cluster.wait_until_whole()?;
+        cluster.ask("disk create precious 1GiB")?;
+        std::fs::write(folder.join("token"), cluster.token("tester", "operator")?)?;
+        let urls = |gateway| {
+            let urls = cluster.nodes.iter().map(|node| node.http_url(gateway));
+            Vec::from_iter(urls).join(",")
         };
-        site.await_whole()?;
-        site.ask("disk create precious 1GiB")?;
-        let token = site.ask("token create tester --role operator")?;
-        std::fs::write(
-            folder.join("token"),
-            token["secret"].as_str().context("no secret")?,
-        )?;
-        Ok(site)
-    }
-
-    fn ask(&self, arguments: &str) -> anyhow::Result<Value> {
-        ask_node(&self.rpc, &Vec::from_iter(arguments.split(' ')))
-    }
-
-    fn await_whole(&self) -> anyhow::Result<()> {
-        wait_until(
-            WAIT_TIMEOUT,
-            || self.ask("status"),
-            |status| whole(status, NODES.len()),
-        )
+        Ok(Self {
+            folder,
+            api: urls(Api),
+            s3: urls(S3),
+            cluster,
+            _daemons: daemons,
+        })
     }
 
     fn test(&self, arguments: &str) -> Command {
@@ -148,8 +127,11 @@ impl<'a> Site<'a> {
             !self.has("paused") && !self.has("cut"),
             "a fault is still on"
         );
-        self.await_whole()?;
-        let (disks, keys) = (names(&self.ask("disk list")?), self.ask("key list")?);
+        self.cluster.wait_until_whole()?;
+        let (disks, keys) = (
+            names(&self.cluster.ask("disk list")?),
+            self.cluster.ask("key list")?,
+        );
         ensure!(disks == ["precious"], "the disks are {disks:?}");
         ensure!(keys["keys"].as_array().is_some_and(Vec::is_empty), "{keys}");
         Ok(())
@@ -162,7 +144,7 @@ impl<'a> Site<'a> {
             &mut self.test(&format!("{workload} {faults}")),
         )?;
         await_that(|| self.has("paused") && self.has("cut")).with_context(|| test.tail())?;
-        let status = test.stop(signal, WAIT_TIMEOUT)?;
+        let status = test.stop(signal, CONVERGE_TIMEOUT)?;
         ensure!(status.code() == Some(2), "{status}{}", test.tail());
         self.is_as_before().with_context(|| test.tail())
     }

@@ -6,17 +6,14 @@ pub(super) mod servers;
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use super::cluster::{free_ports, program, wait_until};
-use super::{api, step};
+use super::step;
+use crate::cluster::{free_ports, program, start_with_api, wait_until};
 use crate::run::{Background, collected, expected};
 
-/// Only bounds a hang.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// A test is valid only if a tenth of this rate succeeds, which a loaded machine manages.
 const RATE: &str = "40";
 
@@ -64,14 +61,8 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step(
         "a running cluster is valid, and has the same disks afterwards",
         || {
-            let (mut dev, url, token) = api::start(folder)?;
-            let disks = || {
-                let mut list = Command::new(program());
-                list.args(["disk", "list", "--json", "--dir", "data"]);
-                anyhow::Ok(names(&serde_json::from_str(&expected(
-                    list.current_dir(folder),
-                )?)?))
-            };
+            let (mut dev, url, token) = start_with_api(folder)?;
+            let disks = || anyhow::Ok(names(&dev.ask(&["disk", "list"])?));
             let before = disks()?;
             let mut command = run(folder, &format!("--time 5 --target cluster --api {url}"));
             ends(command.env("HEDGEROW_TOKEN", "wrong"), 2, "status 401")?;
@@ -81,7 +72,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
                 after == before && !before.is_empty(),
                 "{before:?} before, {after:?} after"
             );
-            dev.stop("INT", WAIT_TIMEOUT).map(drop)
+            dev.interrupt()
         },
     )?;
     Ok(format!("qemu-nbd: {sound}"))
@@ -144,8 +135,7 @@ fn ends(command: &mut Command, code: i32, said: &str) -> anyhow::Result<String> 
 }
 
 fn await_that(mut holds: impl FnMut() -> bool) -> anyhow::Result<()> {
-    let is_true = |answer: &Value| (*answer == true).then_some(());
-    wait_until(WAIT_TIMEOUT, || Ok(holds().into()), is_true)
+    wait_until(|| Ok(holds()))
 }
 
 fn await_port(port: u16) -> anyhow::Result<()> {

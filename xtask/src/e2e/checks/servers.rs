@@ -10,8 +10,8 @@ use anyhow::ensure;
 
 use super::{Daemons, ends, run};
 use crate::ci::packages;
+use crate::cluster::free_ports;
 use crate::e2e::backup::s3::{ACCESS_KEY, S3, SECRET_KEY};
-use crate::e2e::cluster::free_ports;
 use crate::e2e::step;
 
 const TARGET: &str = "iqn.2026-11.org.example:disk";

@@ -4,12 +4,11 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{IMAGE, Site, contents};
-use crate::e2e::cluster::program;
+use crate::cluster::{program, same_trees};
 use crate::e2e::qemu;
-use crate::e2e::s3::site::{isolated, same_trees};
 use crate::run::expected;
 
 const OBJECT_NAME: &str = "a-telling-name";
@@ -21,21 +20,8 @@ fn start(folder: &Path, name: &str, nodes: usize) -> anyhow::Result<Site> {
     for number in 2..=nodes {
         std::fs::copy(file(1), file(number))?;
     }
-    let sections = Vec::from_iter((1..=nodes).map(|n| format!("[kms]\nfile = \"{n}.keys\"\n")));
-    Site::start(
-        folder,
-        name,
-        &Vec::from_iter(sections.iter().map(String::as_str)),
-    )
-}
-
-fn rclone(site: &Site, arguments: &str) -> anyhow::Result<()> {
-    let text = |name: &str| site.access_key[name].as_str().context("no access key");
-    let mut command = isolated(&site.folder, "rclone");
-    command.env("AWS_ACCESS_KEY_ID", text("id")?);
-    command.env("AWS_SECRET_ACCESS_KEY", text("secret")?);
-    command.args(["--s3-provider=Other", "--s3-env-auth", "--s3-endpoint"]);
-    expected(command.arg(&site.s3_url).args(arguments.split(' '))).map(drop)
+    let table = |number| json!({ "file": format!("{number}.keys") });
+    Site::start(folder, name, &Vec::from_iter((1..=nodes).map(table)))
 }
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<()> {
@@ -46,16 +32,18 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<()> {
     std::fs::copy(folder.join(IMAGE), files.join(OBJECT_NAME))?;
     // Whole chunks of it are not stored, and must not become holes.
     std::fs::write(files.join("zeros"), vec![0; 3 << 20])?;
-    first.ask("bucket create photos --encryption --replication-factor 1")?;
-    rclone(&first, "sync files :s3:photos")?;
-    let full = first.ask("backup create db repository")?;
-    first.ask("backup create photos repository")?;
+    first
+        .cluster
+        .ask("bucket create photos --encryption --replication-factor 1")?;
+    first.cluster.rclone("sync files :s3:photos")?;
+    let full = first.cluster.ask("backup create db repository")?;
+    first.cluster.ask("backup create photos repository")?;
 
-    first.refused(
+    first.cluster.refused(
         "kms rotate",
         "node-2: the key service (KMS) lacks the master key",
     )?;
-    let status = first.ask("kms status")?;
+    let status = first.cluster.ask("kms status")?;
     ensure!(
         status["master_key"] == full["backup"]["master_key"],
         "{status}"
@@ -64,18 +52,20 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<()> {
     let key = first.rotate(2)?;
     ensure!(status["rotating_to"] == key, "{key} after {status}");
 
-    qemu::io(&first.url("db")?, &["write -P 7 0 4k"])?;
+    qemu::io(&first.cluster.url("db")?, &["write -P 7 0 4k"])?;
     std::fs::write(files.join("later"), "written after the rotation")?;
-    rclone(&first, "sync files :s3:photos")?;
+    first.cluster.rclone("sync files :s3:photos")?;
     for name in ["db", "photos"] {
-        let created = first.ask(&format!("backup create {name} repository"))?;
+        let created = first
+            .cluster
+            .ask(&format!("backup create {name} repository"))?;
         let is_rewrapped = created["backup"]["master_key"] == key;
         ensure!(
             is_rewrapped && created["read_bytes"] == 1 << 20,
             "{created}"
         );
     }
-    first.ask("disk delete db")?;
+    first.cluster.ask("disk delete db")?;
     check_secret_is_wrapped(&first, &folder.join("first"))?;
     drop(first);
     check_nothing_readable(folder)?;
@@ -85,7 +75,9 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<()> {
 /// The nodes' files have the id of the access key that rclone has used, but not its secret.
 fn check_secret_is_wrapped(site: &Site, own: &Path) -> anyhow::Result<()> {
     for (field, code) in [("id", 0), ("secret", 1)] {
-        let text = site.access_key[field].as_str().context("no access key")?;
+        let text = site.cluster.access_key()?[field]
+            .as_str()
+            .context("no access key")?;
         let found = Command::new("grep")
             .args(["-rqaF", text])
             .arg(own)
@@ -95,7 +87,7 @@ fn check_secret_is_wrapped(site: &Site, own: &Path) -> anyhow::Result<()> {
             "grep for the key's {field}: {found}"
         );
     }
-    let secrets = &site.ask("kms status")?["secrets"];
+    let secrets = &site.cluster.ask("kms status")?["secrets"];
     ensure!(
         secrets["wrapped"] == 1 && secrets["clear"] == 0,
         "{secrets}"
@@ -146,31 +138,37 @@ fn check_nothing_readable(folder: &Path) -> anyhow::Result<()> {
 
 fn restore(folder: &Path, full: &Value) -> anyhow::Result<()> {
     let second = start(folder, "second", 1)?;
-    second.ask("backup verify repository")?;
+    second.cluster.ask("backup verify repository")?;
     for line in [
         "backup verify repository --keys",
         "backup restore repository db copy",
     ] {
-        second.refused(line, "lacks the master key")?;
+        second.cluster.refused(line, "lacks the master key")?;
     }
     let [ours, theirs] = ["second", "first"].map(|name| folder.join(name).join("1.keys"));
     std::fs::write(
         &ours,
         [std::fs::read(theirs)?, std::fs::read(&ours)?].concat(),
     )?;
-    second.ask("backup verify repository --keys")?;
+    second.cluster.ask("backup verify repository --keys")?;
     let old = full["backup"]["id"].as_str().context("no id")?;
-    second.ask(&format!("backup restore repository {old} old"))?;
+    second
+        .cluster
+        .ask(&format!("backup restore repository {old} old"))?;
     second.holds("old", &contents())?;
-    second.ask("backup expire repository --keep-last 1")?;
-    second.ask("backup restore repository db copy")?;
+    second
+        .cluster
+        .ask("backup expire repository --keep-last 1")?;
+    second.cluster.ask("backup restore repository db copy")?;
     second.holds("copy", &[&[7; 4096], &contents()[4096..]].concat())?;
 
-    let restored = second.ask("backup restore repository photos pictures")?;
+    let restored = second
+        .cluster
+        .ask("backup restore repository photos pictures")?;
     ensure!(
         restored["disk"]["policy"]["encryption"] == "xchacha20-poly1305",
         "{restored}"
     );
-    rclone(&second, "copy :s3:pictures back")?;
+    second.cluster.rclone("copy :s3:pictures back")?;
     same_trees(&folder.join("files"), &folder.join("back"))
 }

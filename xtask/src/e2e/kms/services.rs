@@ -4,12 +4,13 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
+use serde_json::json;
 
 use super::{Site, contents};
-use crate::e2e::cluster::{READY_TIMEOUT, free_ports, wait_until};
+use crate::cluster::{START_TIMEOUT, free_ports, make_certificate, wait_for};
 use crate::e2e::qemu;
 use crate::repository;
-use crate::run::{Background, expected};
+use crate::run::Background;
 
 /// An authority, and the certificates that it gives the server and the nodes.
 fn make_certificates(folder: &Path) -> anyhow::Result<()> {
@@ -19,15 +20,7 @@ fn make_certificates(folder: &Path) -> anyhow::Result<()> {
         ("server", format!("{leaf} subjectAltName=IP:127.0.0.1")),
         ("client", format!("{leaf} extendedKeyUsage=clientAuth")),
     ] {
-        let arguments = format!(
-            "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN={name} \
-             -keyout {name}.key -out {name}.crt {more}"
-        );
-        expected(
-            Command::new("openssl")
-                .args(arguments.split(' '))
-                .current_dir(folder),
-        )?;
+        make_certificate(folder, name, &more)?;
     }
     Ok(())
 }
@@ -38,7 +31,7 @@ fn wait_for_key_alert(site: &Site, is_firing: bool) -> anyhow::Result<()> {
         alerts.any(|alert| alert["kind"] == "key_unavailable")
     };
     let is_reached = |list: &serde_json::Value| (has_alert(list) == is_firing).then_some(());
-    wait_until(READY_TIMEOUT * 3, || site.ask("alert list"), is_reached)
+    wait_for(|| site.cluster.ask("alert list"), is_reached)
 }
 
 pub(super) fn kmip(folder: &Path, python: &Path) -> anyhow::Result<()> {
@@ -55,35 +48,39 @@ pub(super) fn kmip(folder: &Path, python: &Path) -> anyhow::Result<()> {
             .current_dir(&own);
         command.env("PYTHONPYCACHEPREFIX", repository::target().join("pycache"));
         let mut server = Background::start_talking("PyKMIP", &mut command)?;
-        server.wait_line("ready", READY_TIMEOUT * 3)?;
+        server.wait_line("ready", START_TIMEOUT)?;
         anyhow::Ok(server)
     };
     let server = serve(port, "keys.db")?;
-    let section = format!(
-        "[kms.kmip]\nservers = [\"127.0.0.1:{port}\", \"127.0.0.1:{spare}\"]\nca = \"ca.crt\"\n\
-         certificate = \"client.crt\"\nprivate_key = \"client.key\"\n"
-    );
-    let site = Site::start(folder, "kmip", &[&section])?;
-    site.ask("disk create idle 2MiB --encryption --replication-factor 1")?;
+    let table = json!({ "kmip": {
+        "servers": [format!("127.0.0.1:{port}"), format!("127.0.0.1:{spare}")],
+        "ca": "ca.crt",
+        "certificate": "client.crt",
+        "private_key": "client.key",
+    } });
+    let site = Site::start(folder, "kmip", &[table])?;
+    site.cluster
+        .ask("disk create idle 2MiB --encryption --replication-factor 1")?;
     site.import("busy")?;
     site.rotate(2)?;
     let mut qemu_io = Command::new("qemu-io");
-    qemu_io.args(["-f", "raw", &site.url("busy")?]);
+    qemu_io.args(["-f", "raw", &site.cluster.url("busy")?]);
     let mut host = Background::start_talking("qemu-io", &mut qemu_io)?;
     let mut write = |value: u8| {
         host.say(&format!("write -P {value} 0 4k"))?;
-        host.wait_line("wrote 4096/4096", READY_TIMEOUT)
+        host.wait_line("wrote 4096/4096", START_TIMEOUT)
     };
     write(1)?;
 
     drop(server);
-    site.refused("kms status", &format!("KMIP server 127.0.0.1:{port}"))?;
+    site.cluster
+        .refused("kms status", &format!("KMIP server 127.0.0.1:{port}"))?;
     write(2)?;
-    let attach = qemu::io(&site.url("idle")?, &["read 0 4k"]);
+    let attach = qemu::io(&site.cluster.url("idle")?, &["read 0 4k"]);
     ensure!(attach.is_err(), "a disk was attached without the server");
     let reason = "the key service (KMS) is unavailable";
-    site.nodes[0].wait_for_log(reason)?;
-    site.refused(
+    site.cluster.nodes[0].wait_for_log(reason)?;
+    site.cluster.refused(
         "disk create new 1MiB --encryption --replication-factor 1",
         reason,
     )?;
@@ -92,9 +89,9 @@ pub(super) fn kmip(folder: &Path, python: &Path) -> anyhow::Result<()> {
 
     // The first server answers again, but only the second has the keys.
     let _servers = (serve(port, "empty.db")?, serve(spare, "keys.db")?);
-    wait_until(READY_TIMEOUT, || site.ask("kms status"), |_| Some(()))?;
+    wait_for(|| site.cluster.ask("kms status"), |_| Some(()))?;
     wait_for_key_alert(&site, false)?;
-    qemu::io(&site.url("idle")?, &["read -P 0 0 4k"])?;
+    qemu::io(&site.cluster.url("idle")?, &["read -P 0 0 4k"])?;
     site.holds("busy", &[&[2; 4096], &contents()[4096..]].concat())
 }
 
@@ -107,8 +104,8 @@ pub(super) fn command(folder: &Path) -> anyhow::Result<()> {
         own.join("keys.sh"),
         script.context("the page has no script")?,
     )?;
-    let section = "[kms]\ncommand = [\"bash\", \"keys.sh\", \"keys\"]\n";
-    let mut site = Site::start(folder, "command", &[section])?;
+    let table = json!({ "command": ["bash", "keys.sh", "keys"] });
+    let mut site = Site::start(folder, "command", &[table])?;
     site.import("scripted")?;
     let key = keys.join(site.rotate(1)?);
     ensure!(
@@ -119,11 +116,12 @@ pub(super) fn command(folder: &Path) -> anyhow::Result<()> {
     let right = std::fs::read(&key)?;
     std::fs::write(&key, "another key\n")?;
     site.restart()?;
-    site.refused("kms status", "wrong master key")?;
-    site.refused("disk export scripted wrong.raw", "wrong master key")?;
+    site.cluster.refused("kms status", "wrong master key")?;
+    site.cluster
+        .refused("disk export scripted wrong.raw", "wrong master key")?;
     std::fs::write(&key, right)?;
     // A node caches a failure of its key service for a moment.
-    let export = || site.ask("disk export scripted right.raw");
-    wait_until(READY_TIMEOUT, export, |_| Some(()))?;
+    let export = || site.cluster.ask("disk export scripted right.raw");
+    wait_for(export, |_| Some(()))?;
     site.holds("scripted", &contents())
 }

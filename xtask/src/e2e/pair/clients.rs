@@ -14,8 +14,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::json;
 
-use super::site::{Site, TIMEOUT};
+use super::site::Site;
 use super::upload::Upload;
+use crate::cluster::{CONVERGE_TIMEOUT, Gateway};
 use crate::e2e::load::{Load, REGION_BYTES};
 use crate::e2e::qemu;
 use crate::run::{collected, expected, limited};
@@ -54,10 +55,10 @@ pub(super) fn nbd(host: IpAddr, disk: &str, patience: Duration) -> String {
 
 /// Makes a file of zeros in a new share.
 fn nfs_file(site: &Site) -> anyhow::Result<String> {
-    site.ask("disk create files 1GiB --type nfs")?;
+    site.cluster.ask("disk create files 1GiB --type nfs")?;
     let (url, bytes) = (format!("nfs://{}/files/image", site.address), REGION_BYTES);
     let create = ["create", "-f", "raw", &url, &bytes.to_string()];
-    expected(limited(TIMEOUT, "qemu-img").args(create))?;
+    expected(limited(CONVERGE_TIMEOUT, "qemu-img").args(create))?;
     // libnfs ignores the write verifier, so it must not depend on an unstable allocation.
     let [ones, zeros] = [1, 0].map(|byte| format!("write -P {byte} 0 {bytes}"));
     qemu::io(&url, &[&ones, &zeros])?;
@@ -66,9 +67,9 @@ fn nfs_file(site: &Site) -> anyhow::Result<String> {
 
 impl Clients {
     pub(super) fn start(site: &Site, folder: &Path) -> anyhow::Result<Self> {
-        site.ask("disk create for-iscsi 1GiB")?;
-        site.ask("disk create for-nbd 1GiB")?;
-        let shown = site.ask("disk show for-iscsi")?;
+        site.cluster.ask("disk create for-iscsi 1GiB")?;
+        site.cluster.ask("disk create for-nbd 1GiB")?;
+        let shown = site.cluster.ask("disk show for-iscsi")?;
         let [iscsi, _nbd] = &shown["disk"]["urls"].as_array().context("no URLs")?[..] else {
             bail!("one URL for each protocol is expected: {shown}");
         };
@@ -77,7 +78,7 @@ impl Clients {
         ensure!(iscsi.starts_with(&portal), "{iscsi} is not at {portal}");
         let mut urls = vec![
             ("iSCSI", iscsi),
-            ("NBD", nbd(site.address, "for-nbd", TIMEOUT)),
+            ("NBD", nbd(site.address, "for-nbd", CONVERGE_TIMEOUT)),
         ];
         // qemu's URLs of NFS have no form for an IPv6 address.
         if site.address.is_ipv4() {
@@ -88,11 +89,14 @@ impl Clients {
             let load = Load::start(&url, seed)?;
             loads.push((protocol, url, load));
         }
-        site.ask("bucket create objects")?;
-        let key = site.ask("key create test")?;
+        site.cluster.ask("bucket create objects")?;
+        let key = site.cluster.ask("key create test")?;
         let text = |name: &str| key[name].as_str().context("the key is incomplete");
         let user = format!("{}:{}", text("id")?, text("secret")?);
-        let url = format!("http://{}/objects/n", SocketAddr::new(site.address, 9000));
+        let url = format!(
+            "http://{}/objects/n",
+            SocketAddr::new(site.address, Gateway::S3.standard_port())
+        );
         let objects = Arc::<Progress>::default();
         let progress = Arc::clone(&objects);
         Ok(Self {
@@ -145,7 +149,7 @@ impl Clients {
         let (written, read) = (self.folder.join("written"), self.folder.join("read"));
         for (protocol, url, load) in &mut self.loads {
             std::fs::write(&written, load.finish()?.contents)?;
-            let mut command = limited(TIMEOUT, "qemu-img");
+            let mut command = limited(CONVERGE_TIMEOUT, "qemu-img");
             command.args(["dd", "-f", "raw", "-O", "raw", "bs=1M"]);
             command.arg(format!("count={}", REGION_BYTES >> 20));
             command.args([format!("if={url}"), format!("of={}", read.display())]);
@@ -184,7 +188,7 @@ fn count(url: &str, user: &str, progress: &Progress) -> anyhow::Result<()> {
             let is_broken = ended.status.code().is_some_and(|it| BROKEN.contains(&it));
             let is_refused = ended.text.contains("hands its clients over");
             ensure!(
-                (is_broken || is_refused) && began.elapsed() < TIMEOUT,
+                (is_broken || is_refused) && began.elapsed() < CONVERGE_TIMEOUT,
                 "S3: {}",
                 ended.text
             );

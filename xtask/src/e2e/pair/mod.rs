@@ -16,11 +16,11 @@ use anyhow::{Context as _, anyhow, ensure};
 use serde_json::Value;
 
 use self::clients::{Clients, nbd};
-use self::site::{Site, TIMEOUT, ip, mac, partner};
-use super::cluster::{program, wait_until};
+use self::site::{BACK, FRONT, Site, partner};
 use super::{qemu, step};
+use crate::cluster::{CONVERGE_TIMEOUT, Switch, ip, program, wait_for};
 use crate::namespace;
-use crate::run::{Background, send_signal};
+use crate::run::Background;
 
 type Event = (&'static str, fn(&mut Lab<'_>) -> anyhow::Result<()>);
 
@@ -31,8 +31,8 @@ const MOVES: &[Event] = &[
 
 const FAULTS: &[Event] = &[
     ("SIGSTOP", |lab| lab.hang()),
-    ("cut off from the cluster", |lab| lab.unplug("back")),
-    ("cut off from the clients", |lab| lab.unplug("front")),
+    ("cut off from the cluster", |lab| lab.unplug(BACK)),
+    ("cut off from the clients", |lab| lab.unplug(FRONT)),
     ("SIGTERM", |lab| lab.terminate()),
     ("rolling restart", |lab| lab.roll()),
     ("guided restart", |lab| lab.guide()),
@@ -54,7 +54,7 @@ fn run(folder: &Path, address: &str, events: &[Event]) -> anyhow::Result<String>
     namespace::isolated(|| {
         let start = || Site::start(folder, address.parse()?);
         let mut site = step("start three storage nodes and two proxies", start)?;
-        story(&mut site, folder, events).map_err(|error| anyhow!("{error:#}{}", site.logs()))?;
+        story(&mut site, folder, events)?;
         Ok(format!("{} events without a client error", events.len()))
     })
 }
@@ -86,13 +86,13 @@ fn story(site: &mut Site, folder: &Path, events: &[Event]) -> anyhow::Result<()>
 fn announce(site: &Site) -> anyhow::Result<()> {
     site.settled()?;
     let connect = || Ok(TcpStream::connect((site.address, 3260)).map(|_| Value::Null)?);
-    wait_until(TIMEOUT, connect, |_| Some(()))?;
-    site.ask("proxy failover front")?;
+    wait_for(connect, |_| Some(()))?;
+    site.cluster.ask("proxy failover front")?;
     let look = || {
         let known = ip(&format!("neighbour show {}", site.address))?;
-        Ok(Value::from(known.contains(&mac(site.settled()?))))
+        Ok(Value::from(known.contains(&FRONT.mac(site.settled()?))))
     };
-    wait_until(TIMEOUT, look, |knows| (knows == true).then_some(()))
+    wait_for(look, |knows| (knows == true).then_some(()))
 }
 
 struct Lab<'a> {
@@ -113,64 +113,63 @@ impl Lab<'_> {
 
     fn fail_over(&mut self) -> anyhow::Result<()> {
         self.site.settled()?;
-        let before = self.site.ask("proxy list")?["pairs"][0]["epoch"].as_u64();
+        let before = self.site.cluster.ask("proxy list")?["pairs"][0]["epoch"].as_u64();
         let upload = self.clients.begin_upload()?;
         let upload = std::thread::spawn(|| upload.finish());
-        let after = self.site.ask("proxy failover front")?["pair"]["epoch"].as_u64();
+        let after = self.site.cluster.ask("proxy failover front")?["pair"]["epoch"].as_u64();
         ensure!(after > before, "from epoch {before:?} to {after:?}");
         upload.join().map_err(|_| anyhow!("the upload panicked"))?
     }
 
     fn kill(&mut self) -> anyhow::Result<()> {
         let victim = self.site.settled()?;
-        self.site.nodes[victim].kill()?;
+        self.site.cluster.nodes[victim].kill()?;
         self.outlive(victim)?;
-        self.site.start_node(victim)
+        self.site.cluster.nodes[victim].start()
     }
 
     fn terminate(&mut self) -> anyhow::Result<()> {
         let victim = self.site.settled()?;
-        self.site.nodes[victim].terminate()?;
+        self.site.cluster.nodes[victim].terminate()?;
         self.outlive(victim)?;
-        self.site.start_node(victim)
+        self.site.cluster.nodes[victim].start()
     }
 
-    fn unplug(&mut self, bridge: &str) -> anyhow::Result<()> {
+    fn unplug(&mut self, switch: Switch) -> anyhow::Result<()> {
         let victim = self.site.settled()?;
-        ip(&format!("link set {bridge}-{victim} down"))?;
+        self.site.cluster.nodes[victim].host()?.unplug(switch)?;
         self.outlive(victim)?;
-        ip(&format!("link set {bridge}-{victim} up")).map(drop)
+        self.site.cluster.nodes[victim].host()?.plug_in(switch)
     }
 
     /// Two clients of the victim's own address leave a write and a read in its sockets. When it
     /// wakes the block has been overwritten, and the disk is free for it to attach.
     fn hang(&mut self) -> anyhow::Result<()> {
-        self.site.ask("disk create late 1GiB")?;
+        self.site.cluster.ask("disk create late 1GiB")?;
         let (victim, moving) = (
             self.site.settled()?,
-            nbd(self.site.address, "late", TIMEOUT),
+            nbd(self.site.address, "late", CONVERGE_TIMEOUT),
         );
-        let own = IpAddr::from([10, 60, 0, u8::try_from(victim)?]);
+        let own = FRONT.host(victim).parse::<IpAddr>()?;
         let mut late = Vec::new();
         for first in ["write -P 1 0 4k", "read 0 4k"] {
             let mut command = Command::new("qemu-io");
             command.args(["-f", "raw", &nbd(own, "late", Duration::ZERO)]);
             let mut client = Background::start_talking("qemu-io", &mut command)?;
             client.say(first)?;
-            client.wait_line(" ops; ", TIMEOUT)?;
+            client.wait_line(" ops; ", CONVERGE_TIMEOUT)?;
             late.push(client);
         }
-        let pid = self.site.nodes[victim].pid()?;
-        send_signal(pid, "STOP")?;
+        self.site.cluster.nodes[victim].signal("STOP")?;
         late[0].say("write -P 2 0 4k")?;
         late[1].say("read 0 4k")?;
         self.outlive(victim)?;
         qemu::io(&moving, &["read -P 1 0 4k", "write -P 3 0 4k"])?;
         let is_free = |shown: &Value| (shown["disk"]["attached_to"][0].is_null()).then_some(());
-        wait_until(TIMEOUT, || self.site.ask("disk show late"), is_free)?;
-        send_signal(pid, "CONT")?;
+        wait_for(|| self.site.cluster.ask("disk show late"), is_free)?;
+        self.site.cluster.nodes[victim].signal("CONT")?;
         for client in &mut late {
-            let answer = client.wait_line("", TIMEOUT)?;
+            let answer = client.wait_line("", CONVERGE_TIMEOUT)?;
             ensure!(answer.contains("failed"), "the late proxy served: {answer}");
         }
         self.site.settled()?;
@@ -180,15 +179,16 @@ impl Lab<'_> {
     fn start_roll(&self, arguments: &[&str]) -> anyhow::Result<Background> {
         let mut command = Command::new(program());
         command.args(["cluster", "upgrade", "--roll", "--connect"]);
-        command.arg(&self.site.nodes[0].address).args(arguments);
+        command
+            .arg(&self.site.cluster.nodes[0].address)
+            .args(arguments);
         Background::start("the roll", command.current_dir(self.folder))
     }
 
     fn restart(&mut self, name: &str) -> anyhow::Result<usize> {
-        let index = self.site.nodes.iter().position(|node| node.name == name);
-        let index = index.with_context(|| format!("no node is called {name:?}"))?;
-        self.site.nodes[index].terminate()?;
-        self.site.start_node(index)?;
+        let index = self.site.cluster.index_of(name)?;
+        self.site.cluster.nodes[index].terminate()?;
+        self.site.cluster.nodes[index].start()?;
         Ok(index)
     }
 
@@ -196,16 +196,16 @@ impl Lab<'_> {
     fn roll(&mut self) -> anyhow::Result<()> {
         let mut roll = self.start_roll(&["--exec", "echo \"$HEDGEROW_NODE\" >> turns"])?;
         let (turns, mut order) = (self.folder.join("turns"), Vec::new());
-        for turn in 0..self.site.nodes.len() {
+        for turn in 0..self.site.cluster.nodes.len() {
             let read = || Ok(Value::from(std::fs::read_to_string(&turns)?));
             let begun = |text: &Value| {
                 let names = text.as_str()?.strip_suffix('\n')?.lines();
                 Some(names.skip(turn).collect::<String>()).filter(|name| !name.is_empty())
             };
-            let name = wait_until(TIMEOUT, read, begun).with_context(|| roll.tail())?;
+            let name = wait_for(read, begun).with_context(|| roll.tail())?;
             order.push(self.restart(&name)?);
         }
-        roll.finish(TIMEOUT)?;
+        roll.finish(CONVERGE_TIMEOUT)?;
         let is_right = order[..3] == [0, 1, 2] && order[4] == partner(order[3]);
         ensure!(is_right, "the order was {order:?}");
         Ok(())
@@ -213,12 +213,17 @@ impl Lab<'_> {
 
     /// Without a command the roll says when to restart, and has moved the address by then.
     fn guide(&mut self) -> anyhow::Result<()> {
-        let active = self.site.nodes[self.site.settled()?].name.clone();
-        let others = self.site.nodes.iter().filter(|node| node.name != active);
+        let active = self.site.cluster.nodes[self.site.settled()?].name.clone();
+        let others = self
+            .site
+            .cluster
+            .nodes
+            .iter()
+            .filter(|node| node.name != active);
         let skips: Vec<&str> = others.flat_map(|node| ["--skip", &node.name]).collect();
         let mut roll = self.start_roll(&skips)?;
-        roll.wait_line(&format!("restart {active} now"), TIMEOUT)?;
+        roll.wait_line(&format!("restart {active} now"), CONVERGE_TIMEOUT)?;
         self.restart(&active)?;
-        roll.finish(TIMEOUT)
+        roll.finish(CONVERGE_TIMEOUT)
     }
 }

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use super::site::TIMEOUT;
+use crate::cluster::CONVERGE_TIMEOUT;
 use crate::run::Background;
 
 /// Long enough for a handover that waits for nothing.
@@ -20,14 +20,14 @@ impl Upload {
             .args(curl.get_args());
         shell.args(["--verbose", "-T", "-", "-H", "expect: 100-continue"]);
         let mut curl = Background::start_talking("curl", &mut shell)?;
-        curl.wait_line("100 Continue", TIMEOUT)?;
+        curl.wait_line("100 Continue", CONVERGE_TIMEOUT)?;
         Ok(Self(curl))
     }
 
     pub(super) fn finish(mut self) -> anyhow::Result<()> {
         std::thread::sleep(PAUSE);
         self.0.say("the body")?;
-        self.0.wait_line("HTTP/1.1 200", TIMEOUT)?;
-        self.0.finish(TIMEOUT)
+        self.0.wait_line("HTTP/1.1 200", CONVERGE_TIMEOUT)?;
+        self.0.finish(CONVERGE_TIMEOUT)
     }
 }

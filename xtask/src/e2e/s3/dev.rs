@@ -5,9 +5,9 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use super::site::{isolated, text};
-use crate::e2e::cluster::{DevStart, READY_TIMEOUT, free_ports, program};
-use crate::run::{Background, expected};
+use crate::cluster::logs::Log;
+use crate::cluster::{DevStart, START_TIMEOUT, free_ports, isolated, program, text};
+use crate::run::expected;
 
 pub(super) fn check(folder: &Path, python: &Path) -> anyhow::Result<()> {
     let (data, ports) = (folder.join("dev"), free_ports(2)?);
@@ -21,8 +21,8 @@ pub(super) fn check(folder: &Path, python: &Path) -> anyhow::Result<()> {
     };
 
     let mut dev = DevStart::new(&data, ports[0]).start()?;
-    let aws = dev.process.wait_line("  S3 ", READY_TIMEOUT)?;
-    let swift = dev.process.wait_line("  Swift ", READY_TIMEOUT)?;
+    let aws = dev.process.wait_line("  S3 ", START_TIMEOUT)?;
+    let swift = dev.process.wait_line("  Swift ", START_TIMEOUT)?;
     dev.ask(&["bucket", "create", "first"])?;
     let (buckets, account) = (typed(&aws)?, typed(&swift)?);
     ensure!(buckets.trim_end().ends_with(" first"), "{buckets}");
@@ -32,8 +32,8 @@ pub(super) fn check(folder: &Path, python: &Path) -> anyhow::Result<()> {
     let address = format!("127.0.0.1:{}", ports[1]);
     let mut command = Command::new(program());
     command.args(["dev", "--json", "--s3", &address, "--dir"]);
-    let mut dev = Background::start("hedgerow dev", command.arg(&data))?;
-    let ready = serde_json::from_str(&format!("{{{}", dev.wait_line("{", READY_TIMEOUT)?))?;
+    let mut dev = Log::new(folder, "dev")?.start("hedgerow dev", command.arg(&data))?;
+    let ready = serde_json::from_str(&format!("{{{}", dev.wait_line("{", START_TIMEOUT)?))?;
     ensure!(text(&ready, "/endpoints/s3")? == format!("http://{address}"));
     ensure!(text(&ready, "/endpoints/swift")?.starts_with("http://127.0.0.1:"));
     for key in ["/s3_access_key", "/s3_secret_key"] {

@@ -2,15 +2,16 @@
 
 mod dev;
 pub(super) mod failover;
-pub(super) mod site;
+mod site;
 
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 
-use self::site::{Site, same_trees};
+use self::site::Site;
 use super::{image, step};
 use crate::ci::packages::object_clients;
+use crate::cluster::same_trees;
 use crate::repository;
 use crate::run::expected;
 
@@ -24,16 +25,15 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         || dev::check(folder, &python),
     )?;
     let mut site = step("start three nodes", || Site::start(folder))?;
-    let toured = step("boto3", || boto3(&site, &python));
-    let toured = toured.with_context(|| site.logs())?;
-    let files = sync(&site, &python).with_context(|| site.logs())?;
-    step("stop", || site.stop())?;
+    let toured = step("boto3", || boto3(&site, &python))?;
+    let files = sync(&site, &python)?;
+    step("stop", || site.cluster.stop())?;
     Ok(format!("boto3: {toured}; {files} files synced both ways"))
 }
 
 /// Returns pytest's summary.
 fn boto3(site: &Site, python: &Path) -> anyhow::Result<String> {
-    let mut pytest = site.client(python);
+    let mut pytest = site.cluster.s3_client(python)?;
     pytest.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]);
     pytest.arg(repository::root().join("tests/s3"));
     let output = expected(pytest.envs(site.description()?))?;
@@ -43,12 +43,12 @@ fn boto3(site: &Site, python: &Path) -> anyhow::Result<String> {
 
 /// Syncs a tree up through one node and down through another. Returns its number of files.
 fn sync(site: &Site, python: &Path) -> anyhow::Result<usize> {
-    let tree = site.folder.join("tree");
+    let tree = site.cluster.folder.join("tree");
     let files = image::copy_sources(&tree, "docs/")? + 2;
     std::fs::write(tree.join("large"), image::noise(1, LARGE_FILE_BYTES))?;
     std::fs::write(tree.join("a b+c %41 ü.txt"), "")?;
     let aws = |url: &str, arguments: &[&str]| {
-        let mut command = site.client(python);
+        let mut command = site.cluster.s3_client(python)?;
         command.args([
             "-m",
             "awscli",
@@ -61,8 +61,7 @@ fn sync(site: &Site, python: &Path) -> anyhow::Result<usize> {
         expected(command.args(arguments))
     };
     let check = || {
-        let mut rclone = site.rclone(&site.urls[2]);
-        let report = expected(rclone.args(["check", "tree", ":s3:synced"]))?;
+        let report = expected(&mut site.cluster.rclone_at(2, "check tree :s3:synced")?)?;
         ensure!(report.contains(" 0 differences found"), "{report}");
         Ok(())
     };
@@ -73,7 +72,7 @@ fn sync(site: &Site, python: &Path) -> anyhow::Result<usize> {
     step("rclone check", check)?;
     step("aws s3 sync, down through another node", || {
         aws(&site.urls[0], &["sync", "s3://synced", "synced"])?;
-        same_trees(&tree, &site.folder.join("synced"))
+        same_trees(&tree, &site.cluster.folder.join("synced"))
     })?;
     step("every proxy writes to the bucket directly", || {
         for url in &site.urls {

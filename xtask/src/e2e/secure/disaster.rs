@@ -6,9 +6,9 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use super::manual::{LIMIT, Servers};
-use super::{wait_for_key, with_logs};
-use crate::e2e::cluster::wait_until;
+use super::manual::Servers;
+use super::{on_servers, wait_for_key};
+use crate::cluster::{CONVERGE_TIMEOUT, wait_for};
 use crate::e2e::{image, step};
 
 /// The first server also serves NFS and S3, and has the master key.
@@ -21,7 +21,7 @@ const RCLONE: &str = "rclone --s3-provider Other --s3-env-auth --s3-endpoint htt
 
 pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
     std::fs::write(folder.join("noise"), image::noise(69, 8 << 20))?;
-    with_logs(folder, |servers| {
+    on_servers(folder, |servers| {
         step("three servers hold a disk, a share and a bucket", || {
             fill(servers)
         })?;
@@ -37,7 +37,7 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
         step("the runbook recovers the cluster", || recover(servers))?;
         step("the survivor alone serves all data", || compare(servers))?;
         step("a lost node that returns stops", || {
-            let ended = servers.spawn(2)?.finish(LIMIT).err();
+            let ended = servers.spawn(2)?.finish(CONVERGE_TIMEOUT).err();
             let ended = ended.context("it ended with success")?.to_string();
             ensure!(
                 ended.contains("exit status: 78") && ended.contains("hedgerow recover"),
@@ -59,7 +59,7 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
                 );
                 servers.follow("Finish", 2)?;
                 let is_healthy = |status: &Value| (status["health"] == "ok").then_some(());
-                wait_until(LIMIT, || servers.ask("status"), is_healthy)
+                wait_for(|| servers.ask("status"), is_healthy)
             },
         )?;
         step("all data is equal, and can be written", || {

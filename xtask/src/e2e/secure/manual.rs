@@ -7,16 +7,15 @@
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use crate::e2e::cluster::{program, wait_until, whole};
+use crate::cluster::logs::Log;
+use crate::cluster::{CONVERGE_TIMEOUT, program, wait_for, whole};
 use crate::repository;
 use crate::run::{Background, collected, expected, limited};
 
-pub(super) const LIMIT: Duration = Duration::from_secs(90);
 pub(super) const SERVERS: [usize; 3] = [1, 2, 3];
 
 const MANUAL: &str = "docs/operations/install.md";
@@ -87,7 +86,7 @@ impl Servers {
         let script =
             format!("{SUDO}\n[ ! -f exported ] || . ./exported\n{script}\nexport -p > exported");
         let path = std::env::var("PATH").unwrap_or_default();
-        let mut command = limited(LIMIT, "sh");
+        let mut command = limited(CONVERGE_TIMEOUT, "sh");
         command
             .args(["-ec", &script])
             .current_dir(&home)
@@ -127,8 +126,7 @@ impl Servers {
 
     /// Waits until the three nodes are up, and each has a replica of the root and of every shard.
     pub(super) fn wait_until_whole(&self) -> anyhow::Result<Value> {
-        wait_until(
-            LIMIT,
+        wait_for(
             || self.ask("status"),
             |status| {
                 let mut nodes = status["nodes"].as_array()?.iter();
@@ -179,7 +177,7 @@ impl Servers {
         }
         if line.ends_with(" --recovery") {
             let mut node = self.spawn_with(server, &["--recovery"])?;
-            node.wait_line("ready node", LIMIT)?;
+            node.wait_line("ready node", CONVERGE_TIMEOUT)?;
             self.nodes[server - 1] = Some(node);
             return Ok(String::new());
         }
@@ -213,13 +211,14 @@ impl Servers {
             .split(' ')
             .map(|word| self.local(server, word));
         let mut command = Command::new(words.next().unwrap_or_default());
-        Background::start(&format!("node-{server}"), command.args(words).args(flags))
+        let name = format!("node-{server}");
+        Log::new(&self.folder, &name)?.start(&name, command.args(words).args(flags))
     }
 
     /// Stops the node of `server` in order, if it runs.
     pub(super) fn stop(&mut self, server: usize) -> anyhow::Result<()> {
         if let Some(mut node) = self.nodes[server - 1].take() {
-            let status = node.stop("TERM", LIMIT)?;
+            let status = node.stop("TERM", CONVERGE_TIMEOUT)?;
             ensure!(status.success(), "{status}{}", node.tail());
         }
         Ok(())
@@ -240,14 +239,9 @@ impl Servers {
     pub(super) fn start_all(&mut self, servers: &[usize]) -> anyhow::Result<()> {
         let started: anyhow::Result<Vec<_>> = servers.iter().map(|one| self.spawn(*one)).collect();
         for (server, mut node) in servers.iter().zip(started?) {
-            node.wait_line("serving node", LIMIT)?;
+            node.wait_line("serving node", CONVERGE_TIMEOUT)?;
             self.nodes[server - 1] = Some(node);
         }
         Ok(())
-    }
-
-    /// The newest log lines of every node, for the message of a failure.
-    pub(super) fn logs(&self) -> String {
-        self.nodes.iter().flatten().map(Background::tail).collect()
     }
 }

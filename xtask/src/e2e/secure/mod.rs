@@ -10,24 +10,24 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use self::manual::{LIMIT, SERVERS, Servers};
-use super::cluster::{url_of, wait_until};
+use self::manual::{SERVERS, Servers};
 use super::{qemu, step};
+use crate::cluster::{CONVERGE_TIMEOUT, url_of, wait_for};
 
 const JOIN: &str = "hedgerow cluster join --config /etc/hedgerow/node.toml";
 const NODE_CREDENTIAL: &str = "/var/lib/hedgerow/tls/node.pem";
 
-fn with_logs(
+fn on_servers(
     folder: &Path,
     story: fn(&mut Servers) -> anyhow::Result<()>,
 ) -> anyhow::Result<String> {
     let mut servers = Servers::new(folder)?;
-    story(&mut servers).map_err(|error| anyhow::anyhow!("{error:#}{}", servers.logs()))?;
+    story(&mut servers)?;
     Ok("3 nodes".into())
 }
 
 pub(super) fn tell_new(folder: &Path) -> anyhow::Result<String> {
-    with_logs(folder, |servers| {
+    on_servers(folder, |servers| {
         step("the first node is set up", || {
             servers.follow("The first node", 2)
         })?;
@@ -78,7 +78,7 @@ pub(super) fn tell_new(folder: &Path) -> anyhow::Result<String> {
 }
 
 pub(super) fn tell_running(folder: &Path) -> anyhow::Result<String> {
-    with_logs(folder, |servers| {
+    on_servers(folder, |servers| {
         let url = step("a plaintext cluster has a disk", || {
             start_plaintext(servers)?;
             servers.follow("A first disk", 2)?;
@@ -133,16 +133,12 @@ fn all_require_tls(status: &Value) -> anyhow::Result<()> {
 
 fn wait_for_key(servers: &Servers) -> anyhow::Result<()> {
     let is_stored = |authority: &Value| (authority["replicated"] == true).then_some(());
-    wait_until(LIMIT, || servers.ask("cluster authority"), is_stored)
+    wait_for(|| servers.ask("cluster authority"), is_stored)
 }
 
 /// Writes to the manual's disk, and returns its URL.
 fn write_disk(servers: &Servers) -> anyhow::Result<String> {
-    let url = wait_until(
-        LIMIT,
-        || servers.ask("disk list"),
-        |list| url_of(list, "db"),
-    )?;
+    let url = wait_for(|| servers.ask("disk list"), |list| url_of(list, "db"))?;
     qemu::io(&url, &["write -P 7 0 1M", "read -P 7 0 1M"])?;
     Ok(url)
 }
@@ -195,8 +191,7 @@ fn credentials(servers: &Servers) -> anyhow::Result<()> {
     ensure!(revoked["credentials"][0]["state"] == "revoked", "{revoked}");
     servers.refused(1, "hedgerow disk list --credential ann.pem", "revoked")?;
     let elsewhere = "hedgerow disk list --credential ann.pem --connect 10.0.0.3:7100";
-    wait_until(
-        LIMIT,
+    wait_for(
         || {
             servers
                 .refused(1, elsewhere, "revoked")
@@ -220,17 +215,15 @@ fn renewal(servers: &mut Servers) -> anyhow::Result<()> {
             .find(|node| node["name"] == "node-2")?;
         Some(node["certificate_expires"].as_str()?.to_owned())
     };
-    let before = wait_until(LIMIT, || servers.ask("status"), expiry)?;
-    wait_until(
-        LIMIT,
+    let before = wait_for(|| servers.ask("status"), expiry)?;
+    wait_for(
         || servers.ask("status"),
         |status| expiry(status).filter(|now| *now != before),
     )?;
     // The API serves the new certificate too: it ends within a minute, and is trusted.
     let served = "openssl s_client -connect 10.0.0.2:7480 -CAfile /etc/hedgerow/ca.pem \
         -verify_return_error </dev/null | openssl x509 -checkend 60";
-    wait_until(
-        LIMIT,
+    wait_for(
         || {
             servers
                 .refused(1, served, "will expire")
@@ -243,9 +236,8 @@ fn renewal(servers: &mut Servers) -> anyhow::Result<()> {
 fn removal(servers: &Servers) -> anyhow::Result<()> {
     let as_node = format!("hedgerow disk list --credential {NODE_CREDENTIAL}");
     servers.run(1, &as_node)?;
-    wait_until(LIMIT, || servers.ask("cluster remove node-1"), |_| Some(()))?;
-    wait_until(
-        LIMIT,
+    wait_for(|| servers.ask("cluster remove node-1"), |_| Some(()))?;
+    wait_for(
         || {
             servers
                 .refused(1, &as_node, "removed")
@@ -260,7 +252,7 @@ fn removal(servers: &Servers) -> anyhow::Result<()> {
     )?;
     let ended = servers
         .spawn(1)?
-        .finish(LIMIT)
+        .finish(CONVERGE_TIMEOUT)
         .err()
         .context("it ended with success")?;
     ensure!(ended.to_string().contains("exit status: 78"), "{ended}");
@@ -296,7 +288,7 @@ fn recovery(servers: &mut Servers) -> anyhow::Result<()> {
             .run(3, "test -f /var/lib/hedgerow/tls/required")
             .map(|_| Value::Null)
     };
-    wait_until(LIMIT, has_marker, |_| Some(()))?;
+    wait_for(has_marker, |_| Some(()))?;
     servers.stop(3)?;
     let back = "sed s/required/permissive/ /etc/hedgerow/node.toml > back.toml
         hedgerow node --config back.toml";

@@ -4,9 +4,9 @@
 use anyhow::ensure;
 use serde_json::Value;
 
-use super::manual::{LIMIT, SERVERS, Servers};
+use super::manual::{SERVERS, Servers};
 use super::{NODE_CREDENTIAL, wait_for_key};
-use crate::e2e::cluster::wait_until;
+use crate::cluster::wait_for;
 
 /// Signs the node's certificate again with the key in `$AUTHORITY`, for three months of 2099.
 const POSTDATE: &str = "mkdir postdate; cd postdate; : > index; openssl rand -hex 8 > serial
@@ -32,7 +32,7 @@ pub(super) fn future_certificates(servers: &mut Servers) -> anyhow::Result<()> {
     servers.start_all(&SERVERS)?;
     for server in SERVERS {
         let verified = || servers.run(server, &verify).map(|_| Value::Null);
-        wait_until(LIMIT, verified, |_| Some(()))?;
+        wait_for(verified, |_| Some(()))?;
     }
     servers.wait_until_whole().map(drop)
 }
@@ -56,9 +56,9 @@ pub(super) fn first_node_replaced(servers: &mut Servers) -> anyhow::Result<()> {
             // Until then some group still counts the old node, and the next loss costs its quorum.
             (status["health"] == "ok").then_some(old["id"].as_str()?.to_owned())
         };
-        let old = wait_until(LIMIT, || servers.ask("status"), replaced)?;
+        let old = wait_for(|| servers.ask("status"), replaced)?;
         let remove = format!("cluster remove {old}");
-        wait_until(LIMIT, || servers.ask(&remove), |_| Some(()))?;
+        wait_for(|| servers.ask(&remove), |_| Some(()))?;
         let status = servers.wait_until_whole()?;
         ensure!(status["cluster"] == cluster, "a second cluster: {status}");
     }

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 
-use super::{CLIENT_TIMEOUT, Site};
+use super::Site;
+use crate::cluster::CONVERGE_TIMEOUT;
 use crate::e2e::image;
 use crate::e2e::loop_disk::{LoopDisk, need_root};
 use crate::run::{Background, collected, expected, limited};
@@ -24,7 +25,7 @@ pub(super) fn tell(site: &Site, folder: &Path) -> anyhow::Result<u64> {
     let disk = LoopDisk::mount_export(site.nbd_port, "demo", folder, true)?;
     let mut fio = Background::start(
         "fio",
-        limited(CLIENT_TIMEOUT, "fio")
+        limited(CONVERGE_TIMEOUT, "fio")
             .args(LOAD)
             .current_dir(&disk.mount),
     )?;
@@ -37,7 +38,7 @@ pub(super) fn tell(site: &Site, folder: &Path) -> anyhow::Result<u64> {
     let files = std::thread::scope(|scope| {
         let writer = scope.spawn(|| write_files(&disk.mount, &durable, &is_done));
         let reach = |count| {
-            let end = Instant::now() + CLIENT_TIMEOUT;
+            let end = Instant::now() + CONVERGE_TIMEOUT;
             while durable.load(SeqCst) < count && !writer.is_finished() {
                 ensure!(Instant::now() < end, "the file system hangs");
                 std::thread::sleep(Duration::from_millis(10));
@@ -53,7 +54,7 @@ pub(super) fn tell(site: &Site, folder: &Path) -> anyhow::Result<u64> {
         is_done.store(true, SeqCst);
         writer.join().expect("it does not panic").and(taken)
     })?;
-    fio.stop("TERM", CLIENT_TIMEOUT)?;
+    fio.stop("TERM", CONVERGE_TIMEOUT)?;
     disk.unmount()?;
 
     export(&after)?;
@@ -61,7 +62,7 @@ pub(super) fn tell(site: &Site, folder: &Path) -> anyhow::Result<u64> {
     site.run("disk clone demo@busy crashed")?;
     let copy = folder.join("crashed");
     expected(
-        limited(CLIENT_TIMEOUT, "nbdcopy")
+        limited(CONVERGE_TIMEOUT, "nbdcopy")
             .arg(site.nbd("crashed"))
             .arg(&copy),
     )?;
@@ -114,7 +115,7 @@ fn write_files(mount: &Path, durable: &AtomicU64, is_done: &AtomicBool) -> anyho
 /// Replays the journal and nothing else. The file system must then be sound and have the files.
 fn recover(copy: &Path, folder: &Path, files: u64) -> anyhow::Result<()> {
     let tool = |program| {
-        let mut command = limited(CLIENT_TIMEOUT, program);
+        let mut command = limited(CONVERGE_TIMEOUT, program);
         command
             .env("PATH", image::path_with_sbin())
             .current_dir(folder);

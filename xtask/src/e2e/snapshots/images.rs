@@ -6,7 +6,8 @@ use std::path::Path;
 
 use anyhow::ensure;
 
-use super::{CLIENT_TIMEOUT, MIB, Site};
+use super::{MIB, Site};
+use crate::cluster::CONVERGE_TIMEOUT;
 use crate::e2e::image;
 use crate::run::{expected, limited};
 
@@ -23,7 +24,7 @@ pub(super) fn tell(site: &Site, folder: &Path) -> anyhow::Result<()> {
     file.write_all_at(&image::noise(1, 5 << 20), 1022 * MIB)?;
     file.write_all_at(b"end", IMAGE_BYTES - 3)?;
     let qemu_img =
-        |arguments: &[&str]| expected(limited(CLIENT_TIMEOUT, "qemu-img").args(arguments));
+        |arguments: &[&str]| expected(limited(CONVERGE_TIMEOUT, "qemu-img").args(arguments));
     let compare = |other: &str| qemu_img(&["compare", "-f", "raw", "-F", "raw", &image, other]);
 
     let disk = &site.dev.ask(&["disk", "import", &image, "imported"])?["disk"];
@@ -58,7 +59,7 @@ pub(super) fn tell(site: &Site, folder: &Path) -> anyhow::Result<()> {
 fn decodes(site: &Site, folder: &Path) -> anyhow::Result<()> {
     let run = |line: &str| {
         let (program, arguments) = line.split_once(' ').expect("it has arguments");
-        let mut command = limited(CLIENT_TIMEOUT, program);
+        let mut command = limited(CONVERGE_TIMEOUT, program);
         expected(command.args(arguments.split(' ')).current_dir(folder))
     };
     let import = |name: &str| {

@@ -4,19 +4,14 @@ mod file_system;
 mod images;
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value, json};
 
-use super::cluster::{Dev, DevStart, free_ports, wait_until};
 use super::{qemu, step};
+use crate::cluster::{CONVERGE_TIMEOUT, Dev, DevStart, free_ports, wait_for};
 use crate::run::{collected, expected, limited};
 
-/// No client needs more than seconds; beyond this it hangs.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(120);
-/// Prunes and the stores' feeds take a few seconds.
-const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
 const MIB: u64 = 1 << 20;
 
 /// The cluster, and where it serves NBD.
@@ -50,7 +45,7 @@ impl Site {
 
     /// Checks that each MiB from the disk's start is filled with its byte of `expected`.
     fn holds(&self, disk: &str, expected: &[u8]) -> anyhow::Result<()> {
-        let mut command = limited(CLIENT_TIMEOUT, "qemu-io");
+        let mut command = limited(CONVERGE_TIMEOUT, "qemu-io");
         command.args(["-r", "-f", "raw"]);
         for (at, byte) in expected.iter().enumerate() {
             command.args(["-c", &format!("read -P {byte} {at}M 1M")]);
@@ -136,12 +131,12 @@ fn revert(site: &Site) -> anyhow::Result<()> {
 
 fn read_only(site: &Site) -> anyhow::Result<()> {
     site.run("snapshot export db a")?;
-    expected(limited(CLIENT_TIMEOUT, "nbdinfo").args(["--is", "read-only", &site.nbd("db-a")]))?;
+    expected(limited(CONVERGE_TIMEOUT, "nbdinfo").args(["--is", "read-only", &site.nbd("db-a")]))?;
     for (url, cause) in [
         (site.nbd("db-a"), "Permission denied"),
         (site.iscsi("db-a"), "write protected"),
     ] {
-        let mut command = limited(CLIENT_TIMEOUT, "qemu-io");
+        let mut command = limited(CONVERGE_TIMEOUT, "qemu-io");
         let write = collected(command.args(["-f", "raw", "-c", "write -P 9 0 1M", &url]))?;
         ensure!(
             !write.status.success() && write.text.contains(cause),
@@ -163,7 +158,7 @@ fn clones(site: &Site) -> anyhow::Result<()> {
     // The pages of the unit serial number and of the device's identifiers.
     for page in ["128", "131"] {
         let identity = |disk| {
-            let mut command = limited(CLIENT_TIMEOUT, "iscsi-inq");
+            let mut command = limited(CONVERGE_TIMEOUT, "iscsi-inq");
             expected(command.args(["-e", "1", "-c", page, &site.iscsi(disk)]))
         };
         ensure!(
@@ -202,5 +197,5 @@ fn empty(site: &Site) -> anyhow::Result<()> {
         ))?;
     }
     let is_empty = |scrub: &Value| (scrub["blobs_total"] == 0).then_some(());
-    wait_until(RECLAIM_TIMEOUT, || site.run("scrub"), is_empty)
+    wait_for(|| site.run("scrub"), is_empty)
 }

@@ -1,0 +1,99 @@
+//! [`Drive`]: ext4 on a loop device, which a test can freeze, fail and replace. It needs root.
+
+#![expect(unsafe_code, reason = "the standard library lacks ioctl(2)")]
+
+use std::fs::File;
+use std::os::fd::AsRawFd as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context as _;
+
+use super::{START_TIMEOUT, STOP_TIMEOUT};
+use crate::e2e::image::path_with_sbin;
+use crate::run::{Background, expected};
+
+/// The image is sparse, so only what is written takes room.
+const IMAGE_BYTES: u64 = 32 << 30;
+/// `EXT4_IOC_SHUTDOWN` and `EXT4_GOING_FLAGS_NOLOGFLUSH` of `linux/ext4.h`.
+const SHUTDOWN: u32 = 0x8004_587d;
+const WITHOUT_FLUSH: u32 = 2;
+
+pub(crate) struct Drive {
+    mount_point: PathBuf,
+    is_mounted: bool,
+    /// Thaws the file system when its input ends.
+    freezer: Option<Background>,
+}
+
+impl Drive {
+    /// Makes a new file system in the file `image`, and mounts it.
+    pub(super) fn mount(image: &Path, mount_point: &Path) -> anyhow::Result<Self> {
+        // The loop device of a former drive may still have the old file open.
+        drop(std::fs::remove_file(image));
+        File::create_new(image)?.set_len(IMAGE_BYTES)?;
+        std::fs::create_dir_all(mount_point)?;
+        let options = "-q -t ext4 -T largefile -J size=16 -E lazy_itable_init,lazy_journal_init";
+        expected(system("mke2fs").args(options.split(' ')).arg(image))?;
+        let mut mount = system("mount");
+        mount.args(["-o", "loop,noinit_itable"]);
+        expected(mount.args([image, mount_point]))?;
+        Ok(Self {
+            mount_point: mount_point.to_owned(),
+            is_mounted: true,
+            freezer: None,
+        })
+    }
+
+    /// Writes hang until [`Drive::thaw`].
+    pub(crate) fn freeze(&mut self) -> anyhow::Result<()> {
+        // The shell forks, and so is no descendant that a failed run of CI kills. If the test dies,
+        // the shell's input ends. A file system that stayed frozen would keep its node for ever.
+        let script = r#"fsfreeze -f "$0" && echo frozen; read -r _; fsfreeze -u "$0"; echo thawed"#;
+        let mut shell = system("setsid");
+        shell.args(["--fork", "sh", "-c", script]);
+        let freezer = Background::start_talking("fsfreeze", shell.arg(&self.mount_point))?;
+        let freezer = self.freezer.insert(freezer);
+        freezer.wait_line("frozen", START_TIMEOUT).map(drop)
+    }
+
+    pub(crate) fn thaw(&mut self) -> anyhow::Result<()> {
+        if let Some(mut freezer) = self.freezer.take() {
+            freezer.say("")?;
+            freezer.wait_line("thawed", STOP_TIMEOUT)?;
+        }
+        Ok(())
+    }
+
+    /// From now on requests fail with EIO, and whatever was not synced is lost.
+    pub(crate) fn fail(&self) -> anyhow::Result<()> {
+        let root = File::open(&self.mount_point)?;
+        // SAFETY: the request reads one `u32` through the pointer, which outlives the call.
+        if unsafe { libc::ioctl(root.as_raw_fd(), SHUTDOWN as _, &WITHOUT_FLUSH) } != 0 {
+            return Err(std::io::Error::last_os_error()).context("shutting a file system down");
+        }
+        Ok(())
+    }
+
+    /// Fails while a process has a file open on it, as an operator's `umount` does.
+    pub(super) fn unmount(&mut self) -> anyhow::Result<()> {
+        self.thaw()?;
+        expected(system("umount").arg(&self.mount_point))?;
+        self.is_mounted = false;
+        Ok(())
+    }
+}
+
+impl Drop for Drive {
+    fn drop(&mut self) {
+        if self.is_mounted && self.unmount().is_err() {
+            drop(expected(system("umount").arg("-l").arg(&self.mount_point)));
+        }
+    }
+}
+
+fn system(program: &str) -> Command {
+    let mut command = Command::new(program);
+    command.env("PATH", path_with_sbin());
+    command
+}

@@ -1,0 +1,31 @@
+//! What the JSON answers of `hedgerow` say about a cluster.
+
+use serde_json::Value;
+
+/// The array under `key`; empty if there is none.
+pub(crate) fn list<'a>(answer: &'a Value, key: &str) -> &'a [Value] {
+    answer[key].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The URL of a disk in the answer of `disk list`, once it is exported.
+pub(crate) fn url_of(answer: &Value, name: &str) -> Option<String> {
+    let mut disks = list(answer, "disks").iter();
+    let disk = disks.find(|disk| disk["name"] == name)?;
+    Some(disk["urls"][0].as_str()?.to_owned())
+}
+
+/// Whether `nodes` nodes are up, all of them and all groups have answered, and no copy is missing.
+pub(crate) fn whole(status: &Value, nodes: usize) -> Option<()> {
+    let listed = status["nodes"].as_array()?;
+    let up = listed.iter().filter(|node| node["state"] == "up").count();
+    let lacking = status["under_replicated_bytes"].as_u64()?;
+    let silent = |who: &str| status[who].as_array().map(Vec::len);
+    let told = silent("silent_groups")? == 0 && silent("silent_nodes")? == 0;
+    (up == nodes && lacking == 0 && told && status["damaged"] == 0).then_some(())
+}
+
+/// Whether the shards exist, and each has a leader.
+pub(super) fn has_leaders(status: &Value) -> bool {
+    let shards = list(status, "shards");
+    !shards.is_empty() && shards.iter().all(|shard| shard["leader"].is_string())
+}
