@@ -18,6 +18,7 @@ mod mutants;
 mod namespace;
 mod nfs;
 mod parallel;
+mod process_tree;
 mod repository;
 mod run;
 mod seaweedfs;

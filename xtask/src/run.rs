@@ -6,7 +6,9 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read, Write as _};
+use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{JoinHandle, spawn};
@@ -18,6 +20,8 @@ use anyhow::{Context as _, bail};
 const KEPT_LINES: usize = 60;
 /// How long the output of a program that has ended is waited for. A child may hold its pipes open.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Begins the last line of the log of a program that failed while no test was looking.
+pub(crate) const UNNOTICED_END: &str = "-- test: it ended unnoticed";
 const LOCK: &str = "no panic under this lock";
 
 /// How a command would be typed, for messages.
@@ -128,6 +132,8 @@ pub(crate) struct Background {
     seen: Arc<Mutex<Output>>,
     /// The threads that read its two streams.
     readers: [JoinHandle<()>; 2],
+    /// Whether a caller has learnt that it has ended.
+    is_end_seen: AtomicBool,
 }
 
 /// What is kept of both streams of a program.
@@ -202,6 +208,7 @@ impl Background {
             lines: Mutex::new(lines_out),
             seen,
             readers: [spawn(read_stdout), spawn(read_stderr)],
+            is_end_seen: AtomicBool::new(false),
         })
     }
 
@@ -266,9 +273,15 @@ impl Background {
         Ok(())
     }
 
+    /// Unlike [`Background::must_run`], this does not count as having seen its end.
+    pub(crate) fn is_running(&self) -> bool {
+        self.child().try_wait().is_ok_and(|status| status.is_none())
+    }
+
     /// None while it runs. Once it has ended, all its output has been read.
     fn exit_status(&self) -> anyhow::Result<Option<ExitStatus>> {
         let status = self.child().try_wait()?;
+        self.is_end_seen.store(status.is_some(), Relaxed);
         let end = Instant::now() + DRAIN_TIMEOUT;
         let is_read = || self.readers.iter().all(JoinHandle::is_finished);
         while status.is_some() && !is_read() && Instant::now() < end {
@@ -324,9 +337,16 @@ impl Background {
 
 impl Drop for Background {
     fn drop(&mut self) {
+        let (was_running, is_end_seen) = (self.is_running(), self.is_end_seen.load(Relaxed));
         // It may have ended already; then there is nothing to kill.
         drop(self.child().kill());
         drop(self.child().wait());
+        if let Ok(Some(status)) = self.exit_status() {
+            let was_killed_here = was_running && status.signal() == Some(libc::SIGKILL);
+            if !(is_end_seen || was_killed_here || status.success()) {
+                Output::keep(&self.seen, &format!("{UNNOTICED_END}: {status}"));
+            }
+        }
     }
 }
 

@@ -57,7 +57,7 @@ impl Tool {
     /// Why a test that needs it cannot run.
     pub(crate) fn advice(self) -> String {
         let package = self.names().1.replace('=', " ");
-        format!("it needs {package} in PATH, or micromamba to install that from conda-forge")
+        format!("neither {package} nor micromamba, which installs it, is in PATH")
     }
 
     fn in_path(self) -> Option<PathBuf> {

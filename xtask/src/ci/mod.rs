@@ -4,7 +4,6 @@
 //! time, and name whatever was repeated or left out.
 
 mod conda;
-mod interrupt;
 mod lanes;
 mod lints;
 pub(crate) mod packages;
@@ -25,8 +24,8 @@ use self::lanes::Lane::{Alone, Compile, Idle, Install, Processes};
 use self::lanes::{Lane, Progress};
 pub(crate) use self::unit_tests::UnitTests;
 use crate::e2e::Scenario;
-use crate::run::{Finished, is_root, shown, teed};
-use crate::{dist, mutants, repository, tidy};
+use crate::run::{Finished, SetUpFailed, is_root, shown, teed};
+use crate::{dist, mutants, process_tree, repository, tidy};
 
 /// The one profile of tests, end-to-end runs and seeds.
 pub(crate) const PROFILE: &str = "ci";
@@ -206,7 +205,7 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     }
     let steps = Vec::from_iter(STEPS.iter().filter(|step| options.runs(step, &run)));
     let (progress, check) = (&run.progress, |step: &Step| (step.check)(&run));
-    lanes::run(progress, &steps, check, interrupt::builds_and_simulations);
+    lanes::run(progress, &steps, check, interrupt);
     println!("\n{}\n{}", progress.times(), summary::code_sizes());
     if !options.long {
         println!("--long adds seeds, end-to-end tests, and the mutants that seeds and tapes kill");
@@ -226,11 +225,17 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Ends builds and simulations. Installations and process tests are left to finish: a killed dpkg
+/// leaves a broken package database, and a killed test may leave a loop device.
+fn interrupt() {
+    process_tree::kill_children(|name| name.starts_with("cargo") || name == "hedgerow-sim");
+}
+
 /// A download may fail once.
 fn install(run: &Run) -> anyhow::Result<Tally> {
     let install = || packages::install(run.is_strict);
     install().or_else(|error| {
-        if !packages::can_install() {
+        if !error.is::<SetUpFailed>() {
             return Err(error);
         }
         let text = format!("{error:#}");

@@ -10,7 +10,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 
 use super::{Tally, Tool};
 use crate::run::{collected, expected, is_root, set_up, typed};
@@ -84,15 +84,20 @@ pub(super) fn check_user(is_root: bool, skipped: &[&str]) -> anyhow::Result<()> 
 /// Finds what is missing and installs it; returns the number of programs that are there.
 /// Unless `is_strict`, a program from conda-forge may stay missing.
 pub(super) fn install(is_strict: bool) -> anyhow::Result<Tally> {
-    installing(install_with_apt)?;
+    let lacking = Tool::ALL.into_iter().find(|tool| !tool.is_available());
+    if let Some(tool) = lacking.filter(|_| is_strict) {
+        bail!("with CI set no test is left out, and {}", tool.advice());
+    }
+    let missing = missing();
+    if !missing.is_empty() {
+        ensure!(can_install(), advice(&missing));
+        installing(install_with_apt)?;
+    }
     promtool()?;
-    for tool in Tool::ALL
-        .into_iter()
-        .filter(|tool| is_strict || tool.is_available())
-    {
+    for tool in Tool::ALL.into_iter().filter(|tool| tool.is_available()) {
         tool.path()?;
     }
-    if is_strict || Tool::Node.is_available() {
+    if Tool::Node.is_available() {
         crate::e2e::ui::install()?;
     }
     object_clients()?;
@@ -216,12 +221,6 @@ pub(crate) fn virtual_environment(name: &str) -> anyhow::Result<PathBuf> {
 }
 
 fn install_with_apt() -> anyhow::Result<()> {
-    if missing().is_empty() {
-        return Ok(());
-    }
-    if !can_install() {
-        bail!("{}", advice(&missing()));
-    }
     logged(UPDATING, apt()?.arg("update"))?;
     install_plain()?;
     if missing()
@@ -329,7 +328,7 @@ fn speaks_iscsi(answer: &str) -> bool {
     !answer.contains("Unknown protocol") && answer.contains("iSCSI")
 }
 
-pub(super) fn can_install() -> bool {
+fn can_install() -> bool {
     installed("apt-get") && is_root().is_ok_and(|is_root| is_root)
 }
 

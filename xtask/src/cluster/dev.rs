@@ -140,7 +140,7 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        if let (Ok(()), Some(folder)) = (self.process.must_run(), &self.log_folder) {
+        if let (true, Some(folder)) = (self.process.is_running(), &self.log_folder) {
             logs::save_status(folder, &name(&self.directory), &self.command(&["status"]));
         }
     }

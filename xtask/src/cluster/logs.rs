@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 
-use crate::run::{Background, collected, limited, typed};
+use crate::run::{Background, UNNOTICED_END, collected, limited, typed};
 
 const DIRECTORY: &str = "logs";
 const NOTE: &str = "-- test";
@@ -20,8 +20,8 @@ const NOTE: &str = "-- test";
 const REPORTED_LINES: usize = 25;
 /// A cluster without a quorum gives no status, and the test should not wait long for one.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
-/// What Rust's runtime prints when it ends a process.
-const CRASH_MARKS: [&str; 2] = ["panicked at", "stack overflow"];
+/// Lines that show a crash.
+const CRASH_MARKS: [&str; 3] = ["panicked at", "stack overflow", UNNOTICED_END];
 
 /// The log of one process.
 pub(crate) struct Log {
@@ -100,7 +100,7 @@ pub(crate) fn report(folder: &Path) -> String {
     report
 }
 
-/// The first panic in any log, with its message.
+/// The first crash in any log, with its message.
 pub(crate) fn find_crash(folder: &Path) -> Option<String> {
     read_all(folder).find_map(|(path, text)| {
         let is_crash = |line: &&str| CRASH_MARKS.iter().any(|mark| line.contains(mark));
@@ -157,5 +157,24 @@ mod tests {
         assert_eq!(find_crash(&folder).as_deref(), Some(crash));
         let report = report(&folder);
         assert!(report.contains("node-1.log:\n    | 76\n") && report.ends_with("| 100"));
+    }
+
+    #[test]
+    fn a_death_that_no_test_noticed_is_a_crash() {
+        let folder = empty_folder("unit-tests/unnoticed").unwrap();
+        let mut log = Log::new(&folder, "node-1").unwrap();
+        let mut start = || {
+            log.start("sleep", Command::new("sleep").arg("600"))
+                .unwrap()
+        };
+        drop(start());
+        start().kill().unwrap();
+        assert_eq!(find_crash(&folder), None);
+        let process = start();
+        crate::run::send_signal(process.pid(), "KILL").unwrap();
+        crate::cluster::wait_until(|| Ok(!process.is_running())).unwrap();
+        drop(process);
+        let crash = find_crash(&folder).unwrap();
+        assert!(crash.contains("unnoticed: signal: 9"), "{crash}");
     }
 }

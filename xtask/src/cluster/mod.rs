@@ -199,7 +199,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        if let Some(node) = self.nodes.iter().find(|node| node.must_run().is_ok()) {
+        if let Some(node) = self.nodes.iter().find(|node| node.is_running()) {
             let mut status = Command::new(&self.program);
             status.args(["status", "--connect", &node.address]);
             logs::save_status(&self.folder, "cluster", &status);

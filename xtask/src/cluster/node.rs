@@ -188,6 +188,10 @@ impl Node {
         self.process.is_some()
     }
 
+    pub(super) fn is_running(&self) -> bool {
+        self.process.as_ref().is_some_and(Background::is_running)
+    }
+
     pub(crate) fn pid(&self) -> anyhow::Result<u32> {
         Ok(self.process.as_ref().context("it is not running")?.pid())
     }

@@ -7,7 +7,7 @@ mod queue;
 pub(super) mod worker;
 
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use std::time::Instant;
 
@@ -146,6 +146,7 @@ struct Programs(PathBuf);
 
 impl Programs {
     fn link() -> anyhow::Result<Self> {
+        Self::remove_abandoned();
         let programs = Self(super::empty_folder(&format!(
             "e2e/programs-{}",
             std::process::id()
@@ -165,6 +166,20 @@ impl Programs {
             }
         }
         Ok(programs)
+    }
+
+    /// Removes the links of runs that were killed, which would keep old builds on the drive.
+    fn remove_abandoned() {
+        let entries = std::fs::read_dir(repository::target().join("e2e"));
+        for entry in entries.into_iter().flatten().flatten() {
+            let name = entry.file_name();
+            let pid = name
+                .to_str()
+                .and_then(|name| name.strip_prefix("programs-"));
+            if pid.is_some_and(|pid| !Path::new("/proc").join(pid).exists()) {
+                drop(std::fs::remove_dir_all(entry.path()));
+            }
+        }
     }
 }
 

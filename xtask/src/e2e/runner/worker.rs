@@ -4,8 +4,11 @@
 //! network and mount namespaces: a port that it has found free stays free, and no other scenario
 //! sees its mounts.
 
+use std::fs::File;
+use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use serde::{Deserialize, Serialize};
@@ -13,7 +16,10 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::{PROGRAMS_VARIABLE, logs};
 use crate::e2e::{Scenario, empty_folder};
 use crate::run::SetUpFailed;
-use crate::{namespace, repository, usage};
+use crate::{namespace, process_tree, repository, usage};
+
+/// How often a worker checks that its runner is alive.
+const PARENT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How a scenario ended.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +69,8 @@ pub(super) fn run(name: &str, label: &str, programs: &Path) -> Outcome {
 
 /// The worker's side of [`run`].
 pub(in crate::e2e) fn work(scenario: &Scenario, label: &str) -> anyhow::Result<()> {
+    end_with_parent();
+    let _lock = lock(label)?;
     let folder = empty_folder(&format!("e2e/{label}"))?;
     let tell = || match namespace::is_allowed() {
         true => namespace::isolated_with_mounts(|| (scenario.tell)(&folder)),
@@ -72,7 +80,11 @@ pub(in crate::e2e) fn work(scenario: &Scenario, label: &str) -> anyhow::Result<(
     let thread = std::thread::Builder::new().name(label.to_owned());
     let result = std::thread::scope(|scope| {
         let ended = thread.spawn_scoped(scope, tell)?.join();
-        ended.map_err(|_| anyhow!("the test panicked"))?
+        ended.map_err(|panic| {
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            let text = text.or(panic.downcast_ref::<&str>().copied());
+            anyhow!("the test panicked: {}", text.unwrap_or_default())
+        })?
     });
     let outcome = Outcome {
         verdict: judge(result, &folder),
@@ -85,11 +97,43 @@ pub(in crate::e2e) fn work(scenario: &Scenario, label: &str) -> anyhow::Result<(
     Ok(std::fs::write(outcome_file(label), json)?)
 }
 
+/// Keeps another run of the same scenario from emptying its folder.
+fn lock(label: &str) -> anyhow::Result<File> {
+    let file = File::create(repository::target().join(format!("e2e/{label}.lock")))?;
+    if file.try_lock().is_err() {
+        eprintln!("-- {label}: waiting for another run of this scenario");
+        file.lock()?;
+    }
+    Ok(file)
+}
+
+/// Kills the scenario's processes when the runner has ended. A node survives SIGHUP, and a signal
+/// to the runner alone reaches no node.
+#[expect(unsafe_code, reason = "the standard library lacks signal(2)")]
+fn end_with_parent() {
+    // A handler instead of `SIG_IGN`, which the scenario's programs would inherit.
+    extern "C" fn outlive(_: libc::c_int) {}
+    for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGTERM] {
+        // SAFETY: the handler does nothing, which is safe at any point of any thread.
+        unsafe { libc::signal(signal, outlive as *const () as libc::sighandler_t) };
+    }
+    let parent = parent_id();
+    std::thread::spawn(move || {
+        while parent_id() == parent {
+            std::thread::sleep(PARENT_INTERVAL);
+        }
+        // The scenario may start a process during the first round.
+        process_tree::kill_children(|_| true);
+        process_tree::kill_children(|_| true);
+        std::process::exit(1);
+    });
+}
+
 fn outcome_file(label: &str) -> PathBuf {
     repository::target().join(format!("e2e/{label}.json"))
 }
 
-/// A panic in a log fails the scenario, even one that noticed nothing.
+/// A crash in a log fails the scenario, even one that noticed nothing.
 fn judge(result: anyhow::Result<String>, folder: &Path) -> Verdict {
     let failure = |cause| Failure {
         cause,

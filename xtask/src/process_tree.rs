@@ -1,12 +1,6 @@
-//! Ends the builds and simulations that other lanes run when a step has failed.
-//!
-//! Installations and process tests are left to finish: a killed dpkg leaves a broken package
-//! database, and a killed test leaves loop devices.
+//! Kills the descendants of this process, which it finds in `/proc`.
 
 use crate::run::send_signal;
-
-/// The names of the children that may be killed.
-const INTERRUPTIBLE: [&str; 3] = ["cargo", "cargo-clippy", "hedgerow-sim"];
 
 struct Process {
     pid: u32,
@@ -14,12 +8,12 @@ struct Process {
     name: String,
 }
 
-/// Kills this process's children that build or simulate, with all their descendants.
-pub(super) fn builds_and_simulations() {
+/// Kills the children whose program name `is_wanted`, with all their descendants.
+pub(crate) fn kill_children(is_wanted: impl Fn(&str) -> bool) {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let stats = entries.filter_map(|entry| std::fs::read_to_string(entry.path().join("stat")).ok());
     let processes = Vec::from_iter(stats.filter_map(|stat| parse(&stat)));
-    for pid in victims(std::process::id(), &processes) {
+    for pid in victims(std::process::id(), &processes, is_wanted) {
         // It may have ended meanwhile.
         drop(send_signal(pid, "KILL"));
     }
@@ -37,9 +31,9 @@ fn parse(stat: &str) -> Option<Process> {
 }
 
 /// Parents come before their children, so that none starts a further child.
-fn victims(own: u32, processes: &[Process]) -> Vec<u32> {
+fn victims(own: u32, processes: &[Process], is_wanted: impl Fn(&str) -> bool) -> Vec<u32> {
     let children = |parent| processes.iter().filter(move |one| one.parent == parent);
-    let roots = children(own).filter(|one| INTERRUPTIBLE.contains(&one.name.as_str()));
+    let roots = children(own).filter(|one| is_wanted(&one.name));
     let mut victims = Vec::from_iter(roots.map(|one| one.pid));
     let mut next = 0;
     while let Some(&parent) = victims.get(next) {
@@ -54,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_own_builds_and_their_descendants_are_killed() {
+    fn only_the_wanted_children_and_their_descendants_are_killed() {
         let stats = [
             "2 (cargo) S 1 0",
             "3 (opt (cgu) 1) R 2 0",
@@ -63,6 +57,9 @@ mod tests {
             "6 (hedgerow-sim) R 5 0",
             "7 (cargo) S 9 0",
         ];
-        assert_eq!(victims(1, &stats.map(|stat| parse(stat).unwrap())), [2, 3]);
+        let processes = stats.map(|stat| parse(stat).unwrap());
+        let is_build = |name: &str| ["cargo", "hedgerow-sim"].contains(&name);
+        assert_eq!(victims(1, &processes, is_build), [2, 3]);
+        assert_eq!(victims(1, &processes, |_| true), [2, 4, 5, 3, 6]);
     }
 }
