@@ -4,7 +4,7 @@
 //! is needed to verify or expire; equal chunks have equal ciphertexts, so they are stored once; an
 //! AES key seals one plaintext only, since it is derived from that plaintext.
 
-use hedgerow_protocol::{BackupKey, WrappedBackupKey};
+use hedgerow_protocol::{BackupKey, ManifestProof, WrappedBackupKey};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac::{self, HMAC_SHA256};
 
@@ -44,6 +44,15 @@ fn authenticated(manifest: &Manifest) -> Vec<u8> {
         None => serde_json::to_vec(&fields),
     }
     .expect("it has only string keys")
+}
+
+/// The wrapped key of `manifest`, and what shows a node that it is the key of a disk's backup.
+pub(crate) fn key_with_proof(manifest: &Manifest) -> Option<(WrappedBackupKey, ManifestProof)> {
+    let proof = ManifestProof {
+        fields: authenticated(manifest),
+        mac: manifest.encryption.as_ref()?.mac.0,
+    };
+    Some((manifest.wrapped_key()?, proof))
 }
 
 impl Cipher {

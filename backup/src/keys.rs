@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use hedgerow_admin::{AdminClient, AdminError, ErrorCode};
 use hedgerow_env::BoxFuture;
-use hedgerow_protocol::{BackupKey, Encryption, LEVEL_SSE, WrappedBackupKey};
+use hedgerow_protocol::{Encryption, LEVEL_SSE};
 
 use crate::catalog::Item;
-use crate::cipher::Cipher;
+use crate::cipher::{Cipher, key_with_proof};
 use crate::manifest::BUCKET_KEY_VERSION;
 use crate::manifest::{Manifest, SourceDisk};
 use crate::{BackupError, Progress, Repository, Result};
@@ -18,6 +18,8 @@ use crate::{BackupError, Progress, Repository, Result};
 pub(crate) type MaybeCipher = Option<Arc<Cipher>>;
 
 const NOT_AUTHENTIC: &str = "its manifest was changed by somebody without its key";
+/// After so many forged manifests, each a call to the key service, a backup begins with a new key.
+const EARLIER_TRIED_MAX: usize = 8;
 
 /// The cipher of a new backup of `disk`: that of the newest of `items`, so that chunks are shared.
 /// Gives a problem to each item that it has not signed.
@@ -34,23 +36,27 @@ pub(crate) async fn for_backup(
     {
         return Ok(None);
     }
-    let newest = manifests.max_by_key(|known| (known.snapshot.id, known.written_ms));
-    let earlier = newest.and_then(Manifest::wrapped_key);
-    let has_earlier = earlier.is_some();
-    let (key, wrapped) = match client.wrap_backup_key(&disk.name, earlier).await {
-        Err(error) if has_earlier && error.code == ErrorCode::Invalid && is_full => {
-            client.wrap_backup_key(&disk.name, None).await?
-        }
-        Err(error) if has_earlier && error.code == ErrorCode::Invalid => {
+    let mut earlier = Vec::from_iter(manifests);
+    earlier.sort_by_key(|known| std::cmp::Reverse((known.snapshot.id, known.written_ms)));
+    let cipher = match of_earlier(client, &disk.name, &earlier).await {
+        Ok(cipher) => cipher,
+        Err(error) if error.code == ErrorCode::Invalid && is_full => None,
+        Err(error) if error.code == ErrorCode::Invalid => {
             return Err(BackupError::invalid(format!(
                 "the key of the earlier backups of {} cannot be used: {error}. A backup with --full \
                  begins with a new key",
                 disk.name
             )));
         }
-        result => result?,
+        Err(error) => return Err(error.into()),
     };
-    let cipher = Cipher::new(&key, wrapped);
+    let cipher = match cipher {
+        Some(cipher) => cipher,
+        None => {
+            let (key, wrapped) = client.wrap_backup_key(&disk.name, None).await?;
+            Cipher::new(&key, wrapped)
+        }
+    };
     for item in items {
         if (item.manifest.as_ref()).is_some_and(|known| !cipher.has_signed(known)) {
             item.problem = Some(NOT_AUTHENTIC.into());
@@ -59,13 +65,39 @@ pub(crate) async fn for_backup(
     Ok(Some(Arc::new(cipher)))
 }
 
-async fn unwrap(client: &AdminClient, id: &str, wrapped: &WrappedBackupKey) -> Result<BackupKey> {
-    let named = |error: AdminError| {
-        let master = &wrapped.master;
-        let text = format!("{id} needs the master key {master:?}: {}", error.message);
-        AdminError::new(error.code, text)
-    };
-    Ok((client.open_backup_key(id, wrapped.clone()).await).map_err(named)?)
+/// The cipher of the first of `earlier` that its own key has signed. A forged manifest may carry the
+/// key of a metadata backup, and a disk backup under that key would open it to operators.
+async fn of_earlier(
+    client: &AdminClient,
+    disk: &str,
+    earlier: &[&Manifest],
+) -> std::result::Result<Option<Cipher>, AdminError> {
+    for manifest in earlier.iter().take(EARLIER_TRIED_MAX) {
+        let Some(proven) = key_with_proof(manifest) else {
+            continue;
+        };
+        match client.open_disk_backup_key(disk, proven, true).await {
+            Ok((key, wrapped)) => {
+                let cipher = Cipher::new(&key, wrapped);
+                if cipher.has_signed(manifest) {
+                    return Ok(Some(cipher));
+                }
+            }
+            Err(error) if is_not_authentic(&error) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
+fn is_not_authentic(error: &AdminError) -> bool {
+    error.code == ErrorCode::Forbidden && error.message.contains(NOT_AUTHENTIC)
+}
+
+/// Names the master key that the backup `id` needs in `error`.
+fn needs_key(id: &str, master: &str, error: &AdminError) -> BackupError {
+    let text = format!("{id} needs the master key {master:?}: {}", error.message);
+    AdminError::new(error.code, text).into()
 }
 
 /// Refuses a cluster in which some node could serve the backup's objects as ciphertext.
@@ -86,15 +118,21 @@ pub(crate) async fn check_level(client: &AdminClient, manifest: &Manifest) -> Re
 pub(crate) async fn of_backup(client: &AdminClient, manifest: &Manifest) -> Result<MaybeCipher> {
     let id = &manifest.id;
     if let Some(wrapped) = manifest.wrapped_bucket_key() {
-        unwrap(client, id, &wrapped).await?;
+        let checked = client.check_backup_key(id, wrapped.clone()).await;
+        checked.map_err(|error| needs_key(id, &wrapped.master, &error))?;
     }
-    let Some(wrapped) = manifest.wrapped_key() else {
+    let Some(proven) = key_with_proof(manifest) else {
         return Ok(None);
     };
-    let cipher = Cipher::new(&unwrap(client, id, &wrapped).await?, wrapped);
-    match cipher.has_signed(manifest) {
-        true => Ok(Some(Arc::new(cipher))),
-        false => Err(BackupError::Damaged(format!(
+    let master = proven.0.master.clone();
+    let cipher = match client.open_disk_backup_key(id, proven, false).await {
+        Ok((key, wrapped)) => Some(Cipher::new(&key, wrapped)),
+        Err(error) if is_not_authentic(&error) => None,
+        Err(error) => return Err(needs_key(id, &master, &error)),
+    };
+    match cipher.filter(|cipher| cipher.has_signed(manifest)) {
+        Some(cipher) => Ok(Some(Arc::new(cipher))),
+        None => Err(BackupError::Damaged(format!(
             "{id} is damaged: {NOT_AUTHENTIC}"
         ))),
     }

@@ -22,6 +22,7 @@ mod dev;
 mod disk;
 mod doctor;
 mod duration;
+mod exit;
 mod failure;
 mod gateway;
 mod jepsen;
@@ -414,11 +415,11 @@ fn main() -> ExitCode {
         .expect("a runtime needs threads, and the machine refused them");
     let in_json = command.is_for_scripts();
     let result = runtime.block_on(run(command, logging));
-    runtime.shutdown_background();
-    match result {
+    let code = match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => failure::tell(&error, in_json),
-    }
+    };
+    exit::finish(runtime).unwrap_or(code)
 }
 
 async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {

@@ -5,16 +5,20 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use hedgerow_env::{Env, event};
-use hedgerow_node::Node;
+use hedgerow_node::{Node, Takeover};
 
 use crate::gateway::SecretFile;
 pub(crate) use crate::process::stop_signal;
 use crate::production::{Logging, production_env};
 use crate::tls::{self, NodeTls};
-use crate::{api, config_file, gateway, out, pki, progress, secret_file};
+use crate::{api, config_file, exit, gateway, out, pki, progress, secret_file};
 
 /// Pause between two checks of whether the node serves yet.
 const SERVING_LOOK_PAUSE: Duration = Duration::from_millis(50);
+/// Pause between two checks of whether the node has a drive that could take over from its first.
+const SPARE_LOOK_PAUSE: Duration = Duration::from_secs(1);
+/// For the reply to the command that asked for a restart.
+const REPLY_TIME: Duration = Duration::from_millis(500);
 
 #[cfg(not(feature = "testing"))]
 fn node_env(file: &config_file::NodeFile, logging: Logging) -> anyhow::Result<Env> {
@@ -39,79 +43,117 @@ fn node_env(file: &config_file::NodeFile, logging: Logging) -> anyhow::Result<En
 #[inline(never)]
 pub(crate) fn run(
     path: &std::path::Path,
-    (recovery, in_json): (bool, bool),
+    flags: (bool, bool),
     logging: Logging,
 ) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    exit::prepare();
     Box::pin(async move {
-        let file = config_file::read(path)?;
-        crate::allocator::fit_into(file.performance.tuning.memory_bytes);
-        let site = pki::Site::of(path, &file);
-        pki::check_mode(&site)?;
-        let name = file.node.name.clone();
-        let env = node_env(&file, logging)?;
-        warn_of_secrets(&env, path, &file);
-        let env = crate::kms::with_key_service(env, file.kms);
-        let tls = (file.tls.map(|config| NodeTls::load(&env, config))).transpose()?;
-        let env = tls.as_ref().map_or(env, NodeTls::env);
-        let mut options = file.options;
-        options.certified = tls.as_ref().map(NodeTls::node);
-        options.recovery = recovery;
-        let node = tokio::select! {
-            biased;
-            // Opening a large pool takes minutes. It can be abandoned at any point, as by a crash.
-            () = stop_signal() => return Ok(()),
-            started = Node::start_with(env.clone(), file.node, options) => {
-                // An error's text holds its causes already; printed as a chain
-                // it would say them twice.
-                started.map_err(|error| anyhow::Error::msg(error.to_string()))?
-            }
-        };
-        tls::report(&node, tls.as_ref());
-        node.set_disk_metrics(file.disk_metrics);
-        crate::doctor::install_inspector(&node, &name, Some(path));
-        if recovery {
-            return wait_in_recovery_mode(&node, &name, in_json).await;
-        }
-        if let Some(tls) = &tls {
-            pki::start(&node, site, tls)?;
-        }
-        api::start_background_work(&node, &name);
-        let credential = tls.as_ref().map(|tls| tls.path());
-        let server = match file.api {
-            Some(options) => Some(api::serve(&node, options, credential).await?),
-            None => None,
-        };
-        let mut gateways = Vec::new();
-        for options in file.gateways {
-            gateways.push(gateway::serve(&node, options, credential).await?);
-        }
-        let portal = node.portal_address();
-        out::offer(&ready(
-            &name,
-            &node.rpc_address(),
-            portal.as_deref(),
-            in_json,
-        ));
         tokio::select! {
             biased;
-            () = stop_signal() => {}
-            () = async {
-                until_serving(&node).await;
-                let mut endpoints = node.endpoints();
-                endpoints.extend(server.as_ref().map(|server| ("api", server.url())));
-                endpoints.extend(gateways.iter().map(|one| (one.protocol(), one.url())));
-                out::offer(&serving(&name, &endpoints, in_json));
-                gateway::check_level(&node, &gateways).await;
-                std::future::pending().await
-            } => {}
+            () = exit::drive_failure() => Ok(()),
+            result = run_node(path, flags, logging) => result,
         }
-        event!(env, Info, "node", "stopping");
-        node.leave_pair().await;
-        drop(server);
-        gateway::stop(gateways).await;
-        node.shutdown().await;
-        Ok(())
     })
+}
+
+async fn run_node(
+    path: &std::path::Path,
+    (recovery, in_json): (bool, bool),
+    logging: Logging,
+) -> anyhow::Result<()> {
+    let file = config_file::read(path)?;
+    crate::allocator::fit_into(file.performance.tuning.memory_bytes);
+    let site = pki::Site::of(path, &file);
+    pki::check_mode(&site)?;
+    let name = file.node.name.clone();
+    let env = node_env(&file, logging)?;
+    warn_of_secrets(&env, path, &file);
+    let env = crate::kms::with_key_service(env, file.kms);
+    let tls = (file.tls.map(|config| NodeTls::load(&env, config))).transpose()?;
+    let env = tls.as_ref().map_or(env, NodeTls::env);
+    let mut options = file.options;
+    options.certified = tls.as_ref().map(NodeTls::node);
+    options.enrolment = tls.as_ref().map(|tls| pki::enrolment(&site, tls));
+    options.recovery = recovery;
+    options.takeover = match exit::first_pool_keeps_failing() {
+        true => Takeover::Now,
+        false => Takeover::IfLost,
+    };
+    let node = tokio::select! {
+        biased;
+        // Opening a large pool takes minutes. It can be abandoned at any point, as by a crash.
+        () = stop_signal() => return Ok(()),
+        started = Node::start_with(env.clone(), file.node, options) => {
+            // An error's text holds its causes already; printed as a chain
+            // it would say them twice.
+            started.map_err(|error| anyhow::Error::msg(error.to_string()))?
+        }
+    };
+    tls::report(&node, tls.as_ref());
+    node.set_disk_metrics(file.disk_metrics);
+    crate::doctor::install_inspector(&node, &name, Some(path));
+    if recovery {
+        return wait_in_recovery_mode(&node, &name, in_json).await;
+    }
+    if let Some(tls) = &tls {
+        pki::start(&node, site, tls)?;
+    }
+    api::start_background_work(&node, &name);
+    let credential = tls.as_ref().map(|tls| tls.path());
+    let server = match file.api {
+        Some(options) => Some(api::serve(&node, options, credential).await?),
+        None => None,
+    };
+    let mut gateways = Vec::new();
+    for options in file.gateways {
+        gateways.push(gateway::serve(&node, options, credential).await?);
+    }
+    let portal = node.portal_address();
+    out::offer(&ready(
+        &name,
+        &node.rpc_address(),
+        portal.as_deref(),
+        in_json,
+    ));
+    tokio::select! {
+        biased;
+        () = until_stopped(&node) => {}
+        () = async {
+            until_serving(&node).await;
+            let mut endpoints = node.endpoints();
+            endpoints.extend(server.as_ref().map(|server| ("api", server.url())));
+            endpoints.extend(gateways.iter().map(|one| (one.protocol(), one.url())));
+            out::offer(&serving(&name, &endpoints, in_json));
+            gateway::check_level(&node, &gateways).await;
+            std::future::pending().await
+        } => {}
+    }
+    event!(env, Info, "node", "stopping");
+    node.leave_pair().await;
+    drop(server);
+    gateway::stop(gateways).await;
+    node.shutdown().await;
+    Ok(())
+}
+
+/// Completes at a signal to stop, or when the node has to restart without its first pool's drive.
+async fn until_stopped(node: &Node) {
+    let following = async {
+        loop {
+            exit::set_spare_drive(node.has_spare_drive());
+            node.env().sleep(SPARE_LOOK_PAUSE).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = stop_signal() => {}
+        () = node.first_drive_removed() => {
+            exit::restart_after_stop();
+            node.env().sleep(REPLY_TIME).await;
+        }
+        () = following => {}
+    }
+    exit::set_spare_drive(false);
 }
 
 /// Only its RPC listens.

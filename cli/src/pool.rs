@@ -1,5 +1,7 @@
 //! The commands `hedgerow pool ...`.
 
+use std::path::Path;
+
 use clap::{Args, Subcommand, ValueEnum};
 use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::Pool;
@@ -44,7 +46,8 @@ pub(crate) enum PoolCommand {
         #[arg(long, conflicts_with = "undo")]
         wait: bool,
     },
-    /// Close a pool that is drained or has failed, so that its drive can be unmounted. Its files stay
+    /// Close a pool that is drained or has failed, so that its drive can be unmounted. Its files stay.
+    /// If the drive has the node's metadata, the node restarts with that on another drive
     Remove {
         #[command(flatten)]
         pool: Named,
@@ -109,7 +112,13 @@ pub(crate) fn run(
                 }
             }
             PoolCommand::Remove { pool } => {
+                let first_pool = pool.first_pool_on_drive(session).await;
                 pool.change(session, PoolChange::Remove).await?;
+                if let Some(former) = first_pool {
+                    let restart = session.client.wait_for_takeover(&former);
+                    let what = "the node restarts, with its metadata on another drive";
+                    session.wait(what, restart).await?;
+                }
                 pool.print(session, None, "is removed; its drive can be unmounted");
                 Ok(())
             }
@@ -151,6 +160,14 @@ impl Named {
     async fn change(&self, session: &Session, change: PoolChange) -> anyhow::Result<()> {
         let changing = (session.client).change_pool(&self.node, &self.directory, change);
         Ok(session.wait("asking the node", changing).await?)
+    }
+
+    /// The node's first pool, if it is on this pool's drive.
+    async fn first_pool_on_drive(&self, session: &Session) -> Option<Pool> {
+        let is_here = |pool: &Pool| Path::new(pool.label()).starts_with(&self.directory);
+        let pools = session.wait("asking the node", session.client.pools_of(&self.node));
+        let mut pools = pools.await.ok()?.into_iter();
+        pools.find(|pool| pool.system && is_here(pool))
     }
 
     async fn show(&self, session: &Session, text: &str) -> anyhow::Result<()> {

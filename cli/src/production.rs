@@ -74,7 +74,7 @@ pub(crate) fn production_env(
 ) -> anyhow::Result<Env> {
     let disk = open_disk(root, performance)?;
     let backend = disk.backend().clone();
-    let env = node_env(name, logging, Arc::new(BootClock), Arc::new(disk));
+    let env = node_env(name, logging, Arc::new(BootClock), disk);
     if backend != Backend::Threads {
         static LOGGED: Once = Once::new();
         LOGGED.call_once(|| event!(env, Info, "disk", "file I/O uses {backend}"));
@@ -82,13 +82,16 @@ pub(crate) fn production_env(
     Ok(env.with_tuning(performance.tuning))
 }
 
-fn open_disk(root: &Path, performance: Performance) -> anyhow::Result<OsDisk> {
+fn open_disk(root: &Path, performance: Performance) -> anyhow::Result<Arc<OsDisk>> {
     let options = OsOptions {
         io_uring: performance.io_uring,
         direct_io: performance.direct_io,
         buffer_bytes: performance.tuning.share(MemoryShare::Buffers),
     };
-    OsDisk::open_with(root, options).with_context(|| root.display().to_string())
+    let disk = OsDisk::open_with(root, options).with_context(|| root.display().to_string())?;
+    let disk = Arc::new(disk);
+    crate::exit::note_disk(&disk);
+    Ok(disk)
 }
 
 /// The [`Env`] of a node under test: as in production, but for a clock and a disk that obey.
@@ -103,7 +106,7 @@ pub(crate) fn testing_env(
     use crate::testing::{SharedClock, SharedDisk, TestClock, TestDisk, obey};
 
     let clock = Arc::new(TestClock::new(Arc::new(BootClock)));
-    let real = Arc::new(open_disk(root, performance)?);
+    let real = open_disk(root, performance)?;
     let disk = Arc::new(TestDisk::new(real, test.manner()));
     obey(test.control.clone(), Arc::clone(&clock), Arc::clone(&disk));
     let clock = Arc::new(SharedClock(clock));
@@ -251,6 +254,7 @@ impl Tasks for TokioTasks {
         let line = format!("{}: stopped itself: {reason}", self.name);
         log::note(Level::Error, &self.name, &line);
         std::process::exit(match reason {
+            HaltReason::DiskFailed(_) => return crate::exit::after_drive_failure(),
             HaltReason::Removed(_) => EXIT_REMOVED,
             _ => EXIT_HALTED,
         });

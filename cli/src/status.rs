@@ -377,6 +377,7 @@ pub(crate) fn pools(pools: &[Pool]) -> String {
             pool.node.clone(),
             match pool.suspect {
                 Some(_) if pool.state == PoolState::Ok => "suspect".into(),
+                _ if pool.capacity_bytes == 0 && pool.state == PoolState::Ok => "metadata".into(),
                 _ if pool.draining && pool.state == PoolState::Ok => "draining".into(),
                 _ => word(pool.state),
             },

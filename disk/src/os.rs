@@ -6,7 +6,8 @@
 //!
 //! Invariants: a sync is `fdatasync` of the file; the first sync of a directory also covers those
 //! above it on the same file system, up to the root, so that a new directory is durable with what
-//! it holds; a directory that was synced is never created again; running out of space or quota is
+//! it holds; a directory that was synced is not created again until it is forgotten;
+//! running out of space or quota is
 //! always [`DiskError::NoSpace`], and running out of descriptors [`DiskError::NoDescriptors`].
 //! Does not: retry a call that the device has failed.
 
@@ -21,6 +22,7 @@ mod calls;
 mod device;
 mod file;
 mod file_systems;
+mod locks;
 mod request;
 mod ring;
 
@@ -32,6 +34,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlockingFile, BoxFuture, Disk, DiskError, File, OpenMode};
 
 use self::device::Devices;
@@ -43,30 +46,6 @@ const LOCK_NAME: &str = ".lock";
 /// Data belongs to the service's user alone.
 const FILE_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
-/// How often, and how long apart, a lock is tried: one that was killed a moment ago holds it until
-/// the kernel has closed its files.
-const LOCK_ATTEMPTS: usize = 20;
-const LOCK_PAUSE: Duration = Duration::from_millis(100);
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "before there is an Env, in the thread that starts the process"
-)]
-fn take_lock(
-    lock: &std::fs::File,
-    held: DiskError,
-    fail: impl Fn(io::Error) -> DiskError,
-) -> Result<(), DiskError> {
-    for attempt in 1.. {
-        match lock.try_lock() {
-            Ok(()) => break,
-            Err(std::fs::TryLockError::WouldBlock) if attempt == LOCK_ATTEMPTS => return Err(held),
-            Err(std::fs::TryLockError::WouldBlock) => std::thread::sleep(LOCK_PAUSE),
-            Err(std::fs::TryLockError::Error(error)) => return Err(fail(error)),
-        }
-    }
-    Ok(())
-}
 
 /// How an [`OsDisk`] does its I/O. No setting changes what is stored or when it is durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -185,10 +164,10 @@ impl OsDisk {
             .mode(FILE_MODE)
             .open(root.join(LOCK_NAME))
             .map_err(fail("lock"))?;
-        let locked = DiskError::Locked {
-            path: root.display().to_string(),
-        };
-        take_lock(&lock, locked, fail("lock"))?;
+        if !locks::lock_root(&lock).map_err(fail("lock"))? {
+            let path = root.display().to_string();
+            return Err(DiskError::Locked { path });
+        }
         let backend = match options.io_uring.then(ring::probe) {
             None => Backend::Threads,
             Some(Ok(())) => Backend::IoUring,
@@ -211,6 +190,30 @@ impl OsDisk {
     #[must_use]
     pub fn backend(&self) -> &Backend {
         &self.backend
+    }
+
+    /// Begins no further call: its caller waits for ever. For a process that is about to exit.
+    pub fn close(&self) {
+        self.shares.close();
+    }
+
+    /// Whether a call in or below `directory` is in flight.
+    #[must_use]
+    pub fn is_busy(&self, directory: &str) -> bool {
+        self.shares.below(directory).iter().any(Share::is_busy)
+    }
+
+    /// Closes the disk, and lets another process take the root and every file system that has no
+    /// call in flight.
+    pub fn release(&self) {
+        self.close();
+        self.devices.unlock(|pool| self.is_busy(pool));
+    }
+
+    /// The descriptor that holds the locks.
+    #[must_use]
+    pub fn lock_descriptor(&self) -> std::os::fd::RawFd {
+        self.devices.lock_descriptor()
     }
 
     /// The real path of `path`, which must stay below the root.
@@ -313,6 +316,19 @@ impl OsDisk {
 }
 
 impl Disk for OsDisk {
+    fn forget(&self, directory: &str) {
+        let is_stale = |path: &Path| {
+            let name = path.strip_prefix(&self.root).ok().and_then(Path::to_str);
+            name.is_some_and(|name| Path::new(name).starts_with(directory) && !self.is_in_use(name))
+        };
+        let mut durable = self.durable.0.lock().expect("no panic under this lock");
+        durable.retain(|path| !is_stale(path) || active(Mutant::DirectoriesRemembered));
+        drop(durable);
+        if !self.is_in_use(directory) {
+            self.devices.forget(directory);
+        }
+    }
+
     fn is_in_use(&self, directory: &str) -> bool {
         !self.shares.below(directory).is_empty()
     }

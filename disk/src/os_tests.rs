@@ -261,6 +261,40 @@ fn a_directory_that_vanishes_is_not_created_again(io_uring: bool) {
 }
 
 #[test]
+fn a_directory_is_created_again_once_it_is_forgotten() {
+    let root = root("forgotten");
+    let disk = open_with(&root, false);
+    block_on(async {
+        let file = disk.open("pool/extents/1", OpenMode::Create).await.unwrap();
+        disk.sync_directory("pool/extents").await.unwrap();
+        std::fs::remove_dir_all(root.join("pool")).unwrap();
+        disk.forget("pool");
+        let refused = disk.open("pool/extents/2", OpenMode::Create).await;
+        assert!(refused.is_err(), "a file of the former drive is still open");
+        drop(file);
+        disk.forget("pool");
+        disk.open("pool/extents/2", OpenMode::Create).await.unwrap();
+    });
+    std::fs::remove_dir_all(&root).unwrap();
+}
+
+#[test]
+fn a_released_root_keeps_only_the_drive_with_a_call_in_flight() {
+    let root = root("released");
+    let former = open_with(&root, false);
+    let _file = former.open_blocking("pool/file", OpenMode::Create).unwrap();
+    let in_flight = block_on(former.shares.of("pool/file").turn());
+    former.release();
+    let next = open_with(&root, false);
+    let refusal = next.open_blocking("pool/file", OpenMode::Existing).err();
+    assert!(refusal.is_some_and(|it| it.to_string().contains("requests in flight")));
+    drop(in_flight);
+    former.release();
+    next.open_blocking("pool/file", OpenMode::Existing).unwrap();
+    std::fs::remove_dir_all(&root).unwrap();
+}
+
+#[test]
 fn emfile_and_enfile_are_no_failures_of_the_device() {
     for code in [libc::EMFILE, libc::ENFILE] {
         let error = failure("file", "open", &io::Error::from_raw_os_error(code));

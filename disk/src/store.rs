@@ -70,8 +70,8 @@ pub enum StoreError {
     /// The journal was written before and none of it is left.
     #[error(
         "{directory}: the journal's files are gone or wholly damaged; acknowledged writes are \
-         missing. Remove the pool's folder and let the node join with a blank store: the cluster \
-         rebuilds its contents"
+         missing. Empty the pool's folder and run `hedgerow pool add`: the cluster rebuilds its \
+         contents"
     )]
     JournalLost {
         /// The pool's directory.
@@ -99,8 +99,8 @@ pub enum StoreError {
     Disk(#[from] hedgerow_env::DiskError),
     /// The journal is on another device, and what is there does not belong to the pool as it is.
     #[error(
-        "{directory}: {reason}. Mount the right device and start the node again. If it is lost, so \
-         is this store: empty the pool's folder, and the cluster rebuilds its contents"
+        "{directory}: {reason}. Mount the right device and run `hedgerow pool add`. If it is lost, \
+         so is this store: empty the pool's folder first, and the cluster rebuilds its contents"
     )]
     JournalUnusable {
         /// The pool's directory.

@@ -5,7 +5,7 @@
 //! Invariant: no more than [`CALLS`] calls to what lies in one directory have begun and not ended.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -20,7 +20,10 @@ pub(crate) const STALL_TIME: Duration = Duration::from_millis(250);
 
 /// The shares that are in use, by directory.
 #[derive(Default)]
-pub(crate) struct ThreadShares(Mutex<BTreeMap<String, Weak<Calls>>>);
+pub(crate) struct ThreadShares {
+    shares: Mutex<BTreeMap<String, Weak<Calls>>>,
+    is_closed: Arc<AtomicBool>,
+}
 
 /// That of one directory.
 #[derive(Debug, Clone)]
@@ -32,6 +35,9 @@ struct Calls {
     created: Instant,
     /// When, after `created`, a call last ended, or began while none was in flight.
     progress_ms: AtomicU64,
+    /// Calls in flight on their callers' own threads, which need no place in the share.
+    blocking: AtomicU64,
+    is_closed: Arc<AtomicBool>,
 }
 
 /// One call's place in a share, until it is dropped.
@@ -41,7 +47,7 @@ impl ThreadShares {
     /// The share of the directory in which `path` lies; a name without any has its own.
     pub(crate) fn of(&self, path: &str) -> Share {
         let directory = path.rsplit_once('/').map_or(path, |(above, _)| above);
-        let mut shares = self.0.lock().expect("no panic under this lock");
+        let mut shares = self.shares.lock().expect("no panic under this lock");
         if let Some(share) = shares.get(directory).and_then(Weak::upgrade) {
             return Share(share);
         }
@@ -50,6 +56,8 @@ impl ThreadShares {
             free: Semaphore::new(CALLS),
             created: Instant::now(),
             progress_ms: AtomicU64::new(0),
+            blocking: AtomicU64::new(0),
+            is_closed: Arc::clone(&self.is_closed),
         });
         shares.insert(directory.to_owned(), Arc::downgrade(&share));
         Share(share)
@@ -57,12 +65,17 @@ impl ThreadShares {
 
     /// The shares of `directory` and of those below it that an open file or a call has.
     pub(crate) fn below(&self, directory: &str) -> Vec<Share> {
-        let shares = self.0.lock().expect("no panic under this lock");
+        let shares = self.shares.lock().expect("no panic under this lock");
         let is_below = |name: &str| std::path::Path::new(name).starts_with(directory);
         let below = shares.iter().filter(|(name, _)| is_below(name));
         below
             .filter_map(|(_, share)| share.upgrade().map(Share))
             .collect()
+    }
+
+    /// No call begins from now on: its caller waits for ever.
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
     }
 }
 
@@ -74,7 +87,29 @@ impl Share {
         }
         let permit = self.0.free.acquire().await;
         permit.expect("it is never closed").forget();
-        Turn(Arc::clone(&self.0))
+        let turn = Turn(Arc::clone(&self.0));
+        if self.0.is_closed() {
+            drop(turn);
+            return std::future::pending().await;
+        }
+        turn
+    }
+
+    /// Runs `call` on this thread, and counts it as in flight meanwhile.
+    pub(crate) fn counted<T>(&self, call: impl FnOnce() -> T) -> T {
+        self.0.blocking.fetch_add(1, Ordering::SeqCst);
+        let result = (!self.0.is_closed()).then(call);
+        self.0.blocking.fetch_sub(1, Ordering::SeqCst);
+        result.unwrap_or_else(|| {
+            loop {
+                std::thread::park();
+            }
+        })
+    }
+
+    /// Whether any call is in flight.
+    pub(crate) fn is_busy(&self) -> bool {
+        !self.0.is_idle() || self.0.blocking.load(Ordering::SeqCst) > 0
     }
 
     /// Whether calls are in flight and none has ended for [`STALL_TIME`].
@@ -89,6 +124,10 @@ impl Share {
 }
 
 impl Calls {
+    fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+
     fn is_idle(&self) -> bool {
         self.free.available_permits() == CALLS
     }

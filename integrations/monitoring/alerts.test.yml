@@ -241,3 +241,23 @@ tests:
           - exp_labels: { job: "hedgerow", state: "failed", severity: "warning" }
             exp_annotations:
               summary: "Scheduled backups in the state failed: 2."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_conditions{job="hedgerow",node="node-1",cause="mtu"}
+        values: 1x20
+      - series: hedgerow_pool_used_bytes{job="hedgerow",node="node-1",pool="flash"}
+        values: 85x20
+      - series: hedgerow_pool_available_bytes{job="hedgerow",node="node-1",pool="flash"}
+        values: 15x20
+      - series: hedgerow_cluster_health{job="hedgerow",node="node-2",health="ok"}
+        values: 1x20
+    alert_rule_test:
+      - { alertname: HedgerowPoolNearlyFull, eval_time: 20m }
+      - { alertname: HedgerowIoBlocked, eval_time: 20m }
+      - alertname: HedgerowFaultFound
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1", cause: "mtu" }
+            exp_annotations:
+              summary: "node-1 has found a fault (mtu); `hedgerow alert list` says where."

@@ -50,6 +50,7 @@ groups:
         expr: |
           hedgerow_pool_used_bytes
           / (hedgerow_pool_used_bytes + hedgerow_pool_available_bytes) >= 0.8
+          unless on (job) hedgerow_cluster_health{health="ok"} == 1
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -84,7 +85,7 @@ groups:
           summary: "{{ $labels.node }} cannot unwrap keys; see `hedgerow kms status`."
 
       - alert: HedgerowIoBlocked
-        expr: hedgerow_conditions{cause!~"key|held|slow|replica_lag"} > 0
+        expr: hedgerow_conditions{cause!~"key|held|slow|replica_lag|mtu|drive_hung|bucket_key"} > 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -96,6 +97,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A host waits at {{ $labels.node }} ({{ $labels.cause }}); see `hedgerow alert list`."
+
+      - alert: HedgerowFaultFound
+        expr: hedgerow_conditions{cause=~"mtu|drive_hung|bucket_key"} > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.node }} has found a fault ({{ $labels.cause }}); `hedgerow alert list` says where."
 
       - alert: HedgerowReplicaLagging
         expr: hedgerow_conditions{cause="replica_lag"} > 0

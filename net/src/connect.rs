@@ -34,7 +34,7 @@ const HELLO_BYTES_MAX: u64 = 8 << 10;
 const ANONYMOUS_MESSAGE_BYTES_MAX: u64 = 64 << 10;
 
 /// Why a handshake failed.
-enum Failure {
+pub(crate) enum Failure {
     /// The network lost or damaged something: try again at once.
     Lost(String),
     /// The answer will not change by itself.
@@ -163,7 +163,7 @@ fn start(
     (link, outbound)
 }
 
-async fn greet(
+pub(crate) async fn greet(
     inner: &Arc<Inner>,
     peer: &Peer,
     mut stream: Stream,
@@ -454,7 +454,10 @@ async fn send(
     stream.writer.write(frame::parts(&header, message)).await
 }
 
-async fn receive(stream: &mut Stream, decoder: &mut Decoder) -> Result<(Header, Message), Failure> {
+pub(crate) async fn receive(
+    stream: &mut Stream,
+    decoder: &mut Decoder,
+) -> Result<(Header, Message), Failure> {
     loop {
         match decoder.next_frame()? {
             Some(Decoded::Frame(header, message)) => return Ok((header, message)),

@@ -122,6 +122,12 @@ impl GroupClient {
         }
     }
 
+    /// The connections through which it asks.
+    #[must_use]
+    pub const fn rpc(&self) -> &Rpc {
+        &self.rpc
+    }
+
     /// The shared directory.
     #[must_use]
     pub fn directory(&self) -> &Arc<Directory> {

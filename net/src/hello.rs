@@ -39,9 +39,10 @@ impl VersionRange {
     /// - 16: it knows feature level 14, and takes part in a recovery.
     /// - 17: it knows feature level 15, and takes forwarded requests for its shares.
     /// - 18: it knows feature level 16, and decrypts single objects.
+    /// - 19: it gives an operator a backup's key only for the manifest of a disk backup.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 18,
+        newest: 19,
     };
 }
 

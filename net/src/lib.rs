@@ -26,6 +26,7 @@ mod identity;
 mod inbound;
 mod keep_alive;
 mod link;
+mod mtu;
 pub mod multiplexer;
 mod node;
 mod outbound;

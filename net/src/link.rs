@@ -7,6 +7,7 @@
 
 use std::any::Any;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use crate::frame::{self, Decoded, Decoder, Header, Kind, RequestId};
 use crate::handshake::Agreement;
 use crate::keep_alive::{KeepAlive, Step};
 use crate::signal::{CloseReason, Signal};
-use crate::{Message, Origin, RpcConfig, tcp, trust};
+use crate::{Message, Origin, RpcConfig, mtu, tcp, trust};
 
 /// Room in the queue for pings, pongs and cancels, beyond that for requests or responses. When it
 /// is full they are dropped: each is a hint.
@@ -84,6 +85,10 @@ pub(crate) trait Handler: Send + Sync {
     fn requests(&self) -> usize;
     /// After how many intervals without a word this side pings: 1 means in each interval, unless it is busy.
     fn ping_every(&self) -> u32;
+    /// Whether this side checks that full packets pass ([`mtu`]).
+    fn probes(&self) -> bool {
+        false
+    }
     /// A round trip was measured.
     fn round_trip(&self, link: &Link, sample: Duration);
     /// Why the connection is not needed any more, if so. Asked at least once a ping interval.
@@ -110,6 +115,9 @@ pub(crate) struct Link {
     outgoing: mpsc::Sender<Box<Outgoing>>,
     keep_alive: Mutex<KeepAlive>,
     handler: Arc<dyn Handler>,
+    /// The size of this side's probes, if it sends any.
+    probe_bytes: Option<u32>,
+    awaits_probe: AtomicBool,
 }
 
 impl Link {
@@ -139,8 +147,11 @@ impl Link {
             },
             outgoing: sender,
             keep_alive: Mutex::new(keep_alive),
+            probe_bytes: stream.writer.segment_bytes().filter(|_| handler.probes()),
+            awaits_probe: AtomicBool::new(false),
             handler,
         });
+        link.probe();
         env.spawn("rpc-read", Arc::clone(&link).read(stream.reader, decoder));
         env.spawn(
             "rpc-write",
@@ -167,6 +178,19 @@ impl Link {
     pub(crate) fn hint_with(&self, outgoing: Outgoing) {
         // A full queue or a closed link: a hint may be lost.
         drop(self.outgoing.try_send(Box::new(outgoing)));
+    }
+
+    fn probe(&self) {
+        if let Some(bytes) = self.probe_bytes {
+            self.awaits_probe.store(true, Ordering::Relaxed);
+            let session = self.agreement.session;
+            self.hint_with(mtu::padded(Kind::Ping, session, mtu::PROBE, bytes as usize));
+        }
+    }
+
+    /// Whether the last probe has not come back.
+    pub(crate) fn awaits_probe(&self) -> bool {
+        self.awaits_probe.load(Ordering::Relaxed)
     }
 
     /// Ends the connection. The first reason counts.
@@ -265,7 +289,19 @@ impl Link {
             return None;
         }
         match header.kind {
-            Kind::Ping => self.hint(Kind::Pong, header.request),
+            Kind::Ping => {
+                let bytes = match &decoded {
+                    Decoded::Frame(_, message) => message.head.len(),
+                    Decoded::Damaged(_) | Decoded::Oversized(_) => 0,
+                };
+                self.hint_with(match bytes {
+                    0 => Outgoing::bare(Kind::Pong, header.session, header.request),
+                    _ => mtu::padded(Kind::Pong, header.session, header.request, bytes),
+                });
+            }
+            Kind::Pong if header.request == mtu::PROBE => {
+                self.awaits_probe.store(false, Ordering::Relaxed);
+            }
             Kind::Pong => {
                 let sample = self.alive().pong(header.request, self.env.now());
                 if let Some(sample) = sample {
@@ -341,9 +377,13 @@ impl Link {
     }
 
     async fn stay_alive(self: Arc<Self>) {
-        let mut closed = pin!(self.closed.wait());
+        let (mut closed, mut probed) = (pin!(self.closed.wait()), self.began);
         loop {
             let now = self.env.now();
+            if now.since(probed) >= mtu::PROBE_PERIOD {
+                probed = now;
+                self.probe();
+            }
             let step = self.alive().step(now);
             match step {
                 Step::Ping(id) => self.hint(Kind::Ping, id),

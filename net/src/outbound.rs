@@ -247,8 +247,16 @@ impl Handler for Outbound {
         1
     }
 
+    /// An operator's client must still reach a node whose large packets are lost.
+    fn probes(&self) -> bool {
+        (self.inner.upgrade()).is_some_and(|inner| !crate::trust::is_client(&inner.identity()))
+            && !active(Mutant::PathsNotProbed)
+    }
+
     fn round_trip(&self, link: &Link, sample: Duration) {
         if let Some(inner) = self.inner.upgrade() {
+            // The pong has come behind the connection's first probe.
+            inner.black_holes.passed(link.agreement.peer.identity.node);
             inner.note_latency(&link.agreement.peer.identity, sample);
         }
     }
@@ -281,6 +289,10 @@ impl Handler for Outbound {
         if let Some(inner) = self.inner.upgrade() {
             let useful = self.answered.load(Ordering::Relaxed);
             inner.link_ended(&self.entry, link, reason, useful);
+            if link.awaits_probe() && *reason != CloseReason::Stopped {
+                let (node, peer) = (link.agreement.peer.identity.node, &self.entry.key.peer);
+                crate::mtu::suspect(&inner, node, peer.address.clone());
+            }
         }
         let outstanding = self.table().close();
         for (progress, waiter) in outstanding {

@@ -142,6 +142,12 @@ impl Rpc {
         self.0.latency_of_address(address)
     }
 
+    /// The peers to which small packets pass and large ones do not, each with the likely MTU.
+    #[must_use]
+    pub fn black_holes(&self) -> Vec<(NodeId, u32)> {
+        self.0.black_holes.found(self.0.env.now())
+    }
+
     /// Stops: from this call on nothing new is served or called. The returned future lets running
     /// requests finish for the configured time and then closes every connection.
     #[must_use = "connections close when the future is awaited"]

@@ -341,6 +341,10 @@ impl StreamWriter for TcpWriter {
     fn allows_coalescing(&self) -> bool {
         true
     }
+
+    fn segment_bytes(&self) -> Option<u32> {
+        socket2::SockRef::from(self.half.as_ref()).tcp_mss().ok()
+    }
 }
 
 /// Completes after the other tasks that are ready on this thread have run. tokio runs a task that

@@ -7,6 +7,7 @@ mod formats;
 mod greetings;
 mod limits;
 mod memory;
+mod mtu;
 mod raw;
 mod relay;
 mod tcp;

@@ -2,6 +2,7 @@
 
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from cluster import Refused, eventually, refused
@@ -44,6 +45,8 @@ ROWS = {
     for kind in kinds
 }
 ROWS_AT_ONCE = 8
+# The guard of each row with the first copy on which it holds. These outlive their rows.
+COPIES = {}
 
 
 def check_ended(before, after):
@@ -80,6 +83,8 @@ def take(guard, subject, path, outcome):
         eventually(lambda: guard.check(result))
     else:
         guard.check(result)
+        if is_copy:
+            COPIES.setdefault(subject.people.row, (guard, result))
     return subject if is_copy else result
 
 
@@ -128,3 +133,16 @@ def test_no_pool_has_the_plaintext_of_an_encrypted_subject(rows):
     # The search finds what is not encrypted.
     assert files_with(g.DATA) and files_with(rf"\x{g.PATTERN:x}{{64}}")
     assert files_with(g.Encryption.TEXT + rb"|\x%x{64}" % g.Encryption.PATTERN) == []
+
+
+def test_guards_hold_after_a_recovery(rows):
+    assert {row.split("-")[0] for row in COPIES} >= {"tenant", "chap", "lock", "encryption"}
+    request = Path("recover")
+    request.touch()
+
+    def check_done():
+        assert not request.exists()
+
+    eventually(check_done)
+    with ThreadPoolExecutor(ROWS_AT_ONCE) as pool:
+        list(pool.map(lambda it: eventually(lambda: it[0].check(it[1])), COPIES.values()))

@@ -363,7 +363,9 @@ impl State {
         let byte = match request {
             KmsRequest::WrapBackupKey { earlier: None, .. } => u8::try_from(self.last_id).unwrap(),
             KmsRequest::WrapBackupKey { earlier, .. } => unwrap(earlier?)?,
-            KmsRequest::OpenBackupKey { key, .. } => unwrap(key)?,
+            KmsRequest::OpenBackupKey { key, .. }
+            | KmsRequest::OpenDiskBackupKey { key, .. }
+            | KmsRequest::CheckBackupKey { key, .. } => unwrap(key)?,
             other => panic!("{other:?}"),
         };
         let master = self.master_keys.last()?;

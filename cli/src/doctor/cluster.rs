@@ -31,6 +31,9 @@ pub(super) fn reachability(survey: &Survey) -> Vec<Finding> {
             .flat_map(|it| &it.peers)
             .filter(|it| it.address == *address);
         let peer = seen.max_by_key(|it| it.is_reachable);
+        if peer.is_some_and(|peer| has_wrong_mtu(survey.status.as_ref(), &peer.name)) {
+            continue;
+        }
         let who = peer.map_or(address.clone(), |it| format!("{} at {address}", it.name));
         let message = format!("{who} does not answer: {error}");
         findings.push(match (error.code, peer) {
@@ -70,11 +73,14 @@ pub(super) fn reachability(survey: &Survey) -> Vec<Finding> {
             ),
         });
     }
-    for view in views {
+    // The alert names the cause, and these would blame the healthy nodes too.
+    let is_explained = |name: &str| has_wrong_mtu(survey.status.as_ref(), name);
+    for view in views.filter(|view| !is_explained(&view.name)) {
         let cut = view
             .peers
             .iter()
             .filter(|it| it.is_reachable == Some(false) && survey.has(&it.name));
+        let cut = cut.filter(|peer| !is_explained(&peer.name));
         let cut = Vec::from_iter(cut.map(|peer| &*peer.name));
         if !cut.is_empty() {
             let message = format!("{} cannot connect to {}", view.name, some_of(&cut));
@@ -86,6 +92,11 @@ pub(super) fn reachability(survey: &Survey) -> Vec<Finding> {
         }
     }
     findings
+}
+
+fn has_wrong_mtu(status: Option<&ClusterStatus>, node: &str) -> bool {
+    let mut alerts = status.iter().flat_map(|status| &status.alerts);
+    alerts.any(|alert| alert.kind == AlertKind::MtuMismatch && alert.subject == node)
 }
 
 impl Survey {
@@ -125,6 +136,8 @@ fn cure(kind: AlertKind) -> &'static str {
     match kind {
         K::NoQuorum | K::NodeDown => "start the nodes that are down, or replace them",
         K::ReplicaLagging => "check the network to that node, its load and its first pool",
+        K::MtuMismatch => "compare `ip link` on the nodes, and test with `ping -M do -s SIZE`",
+        K::DriveHung => "see the node's kernel log; `hedgerow pool --help` replaces a drive",
         K::ClockSkew => "synchronise the nodes' clocks with NTP",
         K::CertificateExpiring => "the node's log says why renewal fails; replace one of your own",
         K::KeyUnavailable => "bring the key service or file back; see `hedgerow kms status`",
@@ -146,12 +159,12 @@ fn cure(kind: AlertKind) -> &'static str {
 fn of_alert(alert: &Alert) -> Finding {
     use AlertKind as K;
     let (check, is_broken) = match alert.kind {
-        K::NoQuorum | K::NodeDown => ("reachability", true),
+        K::NoQuorum | K::NodeDown | K::MtuMismatch => ("reachability", true),
         K::ReplicaLagging => ("reachability", false),
         K::ClockSkew => ("clocks", true),
         K::CertificateExpiring => ("certificates", false),
         K::KeyUnavailable => ("keys", true),
-        K::PoolFailed => ("file_systems", true),
+        K::PoolFailed | K::DriveHung => ("file_systems", true),
         K::NearlyFull => ("file_systems", false),
         K::BackupOverdue => ("backups", true),
         K::BackupFailed | K::SnapshotsRefused => ("backups", false),
@@ -165,7 +178,12 @@ fn of_alert(alert: &Alert) -> Finding {
 }
 
 pub(super) fn of_status(status: &ClusterStatus, disks: &[DiskDetails]) -> Vec<Finding> {
-    let mut findings = Vec::from_iter(status.alerts.iter().map(of_alert));
+    // Such a node runs, so the cure is not to start it.
+    let is_cut_off = |alert: &&Alert| {
+        alert.kind == AlertKind::NodeDown && has_wrong_mtu(Some(status), &alert.subject)
+    };
+    let alerts = status.alerts.iter().filter(|alert| !is_cut_off(alert));
+    let mut findings = Vec::from_iter(alerts.map(of_alert));
     let open = disks
         .iter()
         .filter(|it| it.access_notice.is_some() && !it.closed);

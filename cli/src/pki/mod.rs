@@ -6,6 +6,7 @@
 
 mod config_text;
 mod credentials;
+mod enrolment;
 mod join;
 mod layout;
 mod renewal;
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+pub(crate) use self::enrolment::enrolment;
 pub(crate) use self::renewal::{LIFETIME_DEFAULT, check_mode, parse_lifetime, start};
 pub(crate) use self::site::Site;
 use crate::client::{ClientOptions, Session};

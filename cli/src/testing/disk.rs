@@ -408,6 +408,10 @@ impl SharedDisk {
 }
 
 impl Disk for SharedDisk {
+    fn forget(&self, directory: &str) {
+        self.0.real.forget(directory);
+    }
+
     fn open(
         &self,
         path: &str,

@@ -136,11 +136,17 @@ impl NodeTls {
 
     /// Reads the credential file again, and uses it for new connections.
     pub(crate) fn reload(&self) -> anyhow::Result<()> {
+        self.reload_as(self.node())
+    }
+
+    /// As [`NodeTls::reload`], for a credential that names `node`. Only a node that does not listen
+    /// yet may change its id.
+    pub(crate) fn reload_as(&self, node: NodeId) -> anyhow::Result<()> {
         let context = || format!("tls.credential {}", self.path().display());
         let new = Loaded::read(&self.0.env, self.path()).with_context(context)?;
         let mut loaded = locked(&self.0.loaded);
-        if new.node != loaded.node {
-            bail!("{}: it names {}, not {}", context(), new.node, loaded.node);
+        if new.node != node {
+            bail!("{}: it names {}, not {node}", context(), new.node);
         }
         self.0.tls.replace(&new.credential).with_context(context)?;
         if new.certificate != loaded.certificate {

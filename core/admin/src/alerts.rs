@@ -11,7 +11,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::healing::counted;
-use crate::{AdminClient, AdminError, ClusterStatus, Node, Pool, PoolState, USED_PERCENT_WARNING};
+use crate::{AdminClient, AdminError, ClusterStatus, Node, Pool, PoolState};
 
 const DAY_MS: u64 = 86_400_000;
 /// A node renews its certificate long before this, so the alert means that renewal fails.
@@ -32,7 +32,7 @@ pub enum AlertKind {
     NodeDown,
     /// A pool stopped after a disk error.
     PoolFailed,
-    /// A pool is at least 80 % full.
+    /// A pool is as full as its `warning_percent`.
     NearlyFull,
     /// Some data lacks a copy.
     UnderReplicated,
@@ -56,6 +56,10 @@ pub enum AlertKind {
     BackupOverdue,
     /// Part of some disk or snapshot is marked as lost.
     DataLost,
+    /// Small packets reach a node, and large ones do not.
+    MtuMismatch,
+    /// A drive has not answered for seconds.
+    DriveHung,
 }
 
 impl AlertKind {
@@ -79,6 +83,8 @@ impl AlertKind {
             Self::BackupFailed => "backup_failed",
             Self::BackupOverdue => "backup_overdue",
             Self::DataLost => "data_lost",
+            Self::MtuMismatch => "mtu_mismatch",
+            Self::DriveHung => "drive_hung",
         }
     }
 }
@@ -185,7 +191,7 @@ fn space(pool: &Pool) -> Option<Alert> {
         _ => {
             let percent = pool
                 .used_percent
-                .filter(|used| *used >= USED_PERCENT_WARNING)?;
+                .filter(|used| *used >= pool.warning_percent)?;
             let left = ByteCount(pool.available_bytes?);
             let condition = format!("is {percent}% full, with {left} left");
             (AlertKind::NearlyFull, Severity::Warning, condition)

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use hedgerow_protocol::{ClusterConditions, Condition, ConditionCause, Extensions};
+use hedgerow_protocol::{CatchingUp, ClusterConditions, Condition, ConditionCause, Extensions};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -16,7 +16,8 @@ use crate::{Alert, AlertKind, ClusterStatus, Health, Severity};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct DiskCondition {
-    /// `key`, `recovery`, `space`, `metadata`, `write_quorum`, `read`, `attach`, `held` or `slow`.
+    /// `key`, `recovery`, `space`, `metadata`, `write_quorum`, `read`, `attach`, `held`, `slow` or
+    /// `bucket_key`.
     pub cause: String,
     /// What it makes of the disk's health.
     pub health: Health,
@@ -90,6 +91,18 @@ const fn explain(cause: ConditionCause) -> (&'static str, &'static str) {
             "a metadata replica lags",
             "check that node's network, load and first pool, and stop no other node meanwhile",
         ),
+        ConditionCause::MTU => (
+            "large packets are lost while small ones pass",
+            "give that node's interface and switch port the MTU of the others",
+        ),
+        ConditionCause::DRIVE_HUNG => (
+            "a drive does not answer",
+            "check the drive and its cable, and take it offline if it stays so",
+        ),
+        ConditionCause::BUCKET_KEY => (
+            "its objects with server-side encryption cannot be read, since their master key is lost",
+            "give the key service that key and run `hedgerow kms rotate`, or delete the bucket",
+        ),
         _ => ("hosts wait or fail", "see the node's log"),
     }
 }
@@ -115,12 +128,18 @@ fn alert(condition: &Condition) -> Alert {
     };
     let (text, node) = (message(condition), condition.node.as_str());
     let (kind, subject, text) = match (&condition.disk, condition.cause) {
+        (Some((_, bucket)), ConditionCause::BUCKET_KEY) => {
+            let text = format!("bucket {bucket}: {text}");
+            (AlertKind::KeyUnavailable, bucket.as_str(), text)
+        }
         (Some((_, disk)), _) => {
             let text = format!("disk {disk}: {text}");
             (AlertKind::IoBlocked, disk.as_str(), text)
         }
         (None, ConditionCause::KEY) => (AlertKind::KeyUnavailable, node, text),
         (None, ConditionCause::REPLICA_LAG) => (AlertKind::ReplicaLagging, node, text),
+        (None, ConditionCause::MTU) => (AlertKind::MtuMismatch, node, text),
+        (None, ConditionCause::DRIVE_HUNG) => (AlertKind::DriveHung, node, text),
         (None, _) => (AlertKind::IoBlocked, node, text),
     };
     Alert::new(kind, severity, subject, text)
@@ -131,7 +150,11 @@ pub(crate) fn apply(conditions: &ClusterConditions, status: &mut ClusterStatus) 
     status
         .alerts
         .extend(conditions.conditions.iter().map(alert));
-    status.catching_up = hedgerow_protocol::CatchingUp::attached_to(&conditions.extensions).0;
+    let mut behind = CatchingUp::attached_to(&conditions.extensions).0;
+    behind.extend(CatchingUp::unready_in(&conditions.extensions).0);
+    behind.sort();
+    behind.dedup();
+    status.catching_up = behind;
     let affected = conditions.disks.iter();
     let affected: BTreeMap<u64, bool> = affected.map(|(disk, is)| (disk.0, *is)).collect();
     for disk in status.disk_health.iter_mut().flatten() {
@@ -143,9 +166,14 @@ pub(crate) fn apply(conditions: &ClusterConditions, status: &mut ClusterStatus) 
 
 /// The alerts that [`apply`] has given `status`. Its other figures do not show their causes.
 pub(crate) fn alerts(status: &ClusterStatus) -> impl Iterator<Item = &Alert> {
-    use AlertKind::{IoBlocked, KeyUnavailable, ReplicaLagging};
+    use AlertKind::{DriveHung, IoBlocked, KeyUnavailable, MtuMismatch, ReplicaLagging};
     let alerts = status.alerts.iter();
-    alerts.filter(|alert| matches!(alert.kind, IoBlocked | KeyUnavailable | ReplicaLagging))
+    alerts.filter(|alert| {
+        matches!(
+            alert.kind,
+            IoBlocked | KeyUnavailable | ReplicaLagging | MtuMismatch | DriveHung
+        )
+    })
 }
 
 /// A finding for each of those alerts, but only for the worst few about disks.

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use hedgerow_env::{ByteCount, NodeId};
 use hedgerow_protocol::{
-    ClusterReport, HealthReport, LEVEL_1_WARNING, LEVEL_DISK_OPTIONS, LEVEL_HEALING, NodeRecord,
-    NodeState, Policy, SecurityReport,
+    CatchingUp, ClusterReport, HealthReport, LEVEL_1_WARNING, LEVEL_DISK_OPTIONS, LEVEL_HEALING,
+    NodeRecord, NodeState, Policy, Residence, SecurityReport,
 };
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -25,7 +25,8 @@ pub(crate) const DISK_WARNINGS_MAX: usize = 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
-    /// Every node answers, all data has all of its copies, and every pool has room.
+    /// Every node answers, all data has all of its copies, and every pool has room. Any one node may
+    /// stop, as far as the policies promise that.
     Ok,
     /// Clients are served, but with less redundancy or little room.
     Degraded,
@@ -46,6 +47,7 @@ pub(crate) fn assess(
     let mut findings = metadata(report);
     findings.extend(nodes(report, &status.nodes));
     findings.extend(healing.and_then(replicas));
+    findings.extend(healing.and_then(unready));
     findings.extend(healing.into_iter().flat_map(crate::sources::findings));
     match &status.disk_health {
         Some(all) => findings.extend(disks(all)),
@@ -164,6 +166,39 @@ fn replicas(report: &HealthReport) -> Option<Finding> {
         counted(short, "metadata group")
     );
     (short > 0).then_some((Health::Degraded, text))
+}
+
+/// Nodes that are up, and yet could not stand in for another.
+fn unready(report: &HealthReport) -> Option<Finding> {
+    let nodes = CatchingUp::unready_in(&report.conditions().extensions).0;
+    let text = format!(
+        "the metadata on {} is not ready to vote, or its node is starting: stop no other node \
+         meanwhile",
+        nodes.join(", ")
+    );
+    (!nodes.is_empty()).then_some((Health::Degraded, text))
+}
+
+/// Tiering fills flash pools on purpose, and empties them from 95 % on. They are nearly full only
+/// beyond that, or by data that has to stay on flash.
+pub(crate) fn allow_for_tiering(pools: &mut [Pool], demotable_bytes: u64) {
+    const TIERED_PERCENT_WARNING: u8 = 96;
+    let is_flash = |pool: &Pool| pool.holds_data && pool.residence == Residence::Flash;
+    let sum = |figure: fn(&Pool) -> Option<u64>| -> u128 {
+        let flash = pools.iter().filter(|pool| is_flash(pool));
+        flash.filter_map(figure).map(u128::from).sum()
+    };
+    let (used, available) = (
+        sum(|pool| pool.used_bytes),
+        sum(|pool| pool.available_bytes),
+    );
+    let staying = used.saturating_sub(demotable_bytes.into());
+    if demotable_bytes > 0 && staying * 100 < (used + available) * u128::from(USED_PERCENT_WARNING)
+    {
+        for pool in pools.iter_mut().filter(|pool| is_flash(pool)) {
+            pool.warning_percent = TIERED_PERCENT_WARNING;
+        }
+    }
 }
 
 fn disks(all: &[NamedDiskHealth]) -> Vec<Finding> {
@@ -340,7 +375,7 @@ fn space(pool: &Pool) -> Option<Finding> {
     let percent = pool.used_percent?;
     let left = ByteCount(pool.available_bytes?);
     let text = format!("{name} is {percent}% full, with {left} left: {REMEDY}");
-    (percent >= USED_PERCENT_WARNING).then_some((Health::Degraded, text))
+    (percent >= pool.warning_percent).then_some((Health::Degraded, text))
 }
 
 /// A journal that did not move, and a read cache that fails, cost only speed.

@@ -1,7 +1,7 @@
 //! Master keys: their state, their rotation, and the keys of backups. Feature level 8.
 
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, BackupKey, KmsReply, KmsReport, KmsRequest, NodeKeys,
+    AdminReply, AdminRequest, BackupKey, KmsReply, KmsReport, KmsRequest, ManifestProof, NodeKeys,
     WrappedBackupKey,
 };
 use serde::{Deserialize, Serialize};
@@ -220,6 +220,7 @@ impl AdminClient {
     }
 
     /// The key for a backup of `disk`, wrapped under the current master key: `earlier`, or a new one.
+    /// `earlier` needs the role admin; operators use [`AdminClient::open_disk_backup_key`].
     ///
     /// # Errors
     /// `Invalid` if the key service cannot unwrap `earlier`, `Unavailable`, or no answer.
@@ -235,7 +236,67 @@ impl AdminClient {
         }
     }
 
-    /// Unwraps the key of `backup`, which may be of another cluster.
+    /// Unwraps the key of a disk's `backup`, whose manifest gives `proof`. With `rewrap` it comes back
+    /// wrapped under the current master key.
+    ///
+    /// # Errors
+    /// `Forbidden` if the key has not signed that manifest; otherwise as [`AdminClient::open_backup_key`].
+    pub async fn open_disk_backup_key(
+        &self,
+        backup: &str,
+        (key, proof): (WrappedBackupKey, ManifestProof),
+        rewrap: bool,
+    ) -> Result<(BackupKey, WrappedBackupKey), AdminError> {
+        /// A larger proof, of a disk of many petabytes, does not fit a request.
+        const PROOF_BYTES_MAX: usize = 4 << 20;
+        let backup = backup.to_owned();
+        let unproven = AdminRequest::Kms(match (rewrap, key.clone(), backup.clone()) {
+            (true, key, disk) => KmsRequest::WrapBackupKey {
+                earlier: Some(key),
+                disk,
+            },
+            (false, key, backup) => KmsRequest::OpenBackupKey { key, backup },
+        });
+        let request = match proof.fields.len() <= PROOF_BYTES_MAX {
+            true => AdminRequest::Kms(KmsRequest::OpenDiskBackupKey {
+                key,
+                backup,
+                proof,
+                rewrap,
+            }),
+            false => unproven.clone(),
+        };
+        match self.call_or(request, [unproven]).await? {
+            AdminReply::Kms(reply) => match *reply {
+                KmsReply::BackupKey(key, wrapped) => Ok((key, wrapped)),
+                other => Err(unexpected(other)),
+            },
+            other => Err(AdminError::unexpected(&other)),
+        }
+    }
+
+    /// Checks that the cluster can unwrap `key`, which `backup` carries.
+    ///
+    /// # Errors
+    /// As [`AdminClient::open_backup_key`].
+    pub async fn check_backup_key(
+        &self,
+        backup: &str,
+        key: WrappedBackupKey,
+    ) -> Result<(), AdminError> {
+        let older = KmsRequest::OpenBackupKey {
+            key: key.clone(),
+            backup: backup.to_owned(),
+        };
+        let request = KmsRequest::CheckBackupKey {
+            key,
+            backup: backup.to_owned(),
+        };
+        let (request, older) = (AdminRequest::Kms(request), AdminRequest::Kms(older));
+        self.call_or(request, [older]).await.map(drop)
+    }
+
+    /// Unwraps the key of `backup`, which may be of another cluster. It needs the role admin.
     ///
     /// # Errors
     /// `Invalid` if the key service lacks its master key, `Unavailable`, or no answer.

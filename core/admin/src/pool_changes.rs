@@ -10,6 +10,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A wait for a drain outlasts an election, or the restart of a node.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
+/// For a node to stop, and to open its pools again.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_mins(5);
+const TAKEOVER_POLL: Duration = Duration::from_millis(500);
+
 impl AdminClient {
     /// Makes `change` to the pool in `directory` of a node, given by its name or id.
     ///
@@ -74,6 +78,28 @@ impl AdminClient {
         let text = format!("{node} has no pool {directory:?}");
         let pool = pool.ok_or_else(|| AdminError::new(ErrorCode::NotFound, text))?;
         Ok((pool, obstacle))
+    }
+
+    /// Waits until the node whose first pool was `former` serves with another one, and its name is
+    /// no longer shared with its former id.
+    ///
+    /// # Errors
+    /// [`ErrorCode::Unavailable`] if that takes more than five minutes.
+    pub async fn wait_for_takeover(&self, former: &Pool) -> Result<(), AdminError> {
+        let is_successor = |pool: &Pool| pool.system && pool.id != former.id;
+        let waiting = async {
+            while !(self.pools_of(&former.node).await).is_ok_and(|it| it.iter().any(is_successor)) {
+                self.env.sleep(TAKEOVER_POLL).await;
+            }
+        };
+        let waited = self.env.timeout(TAKEOVER_TIMEOUT, waiting).await;
+        waited.map_err(|_| {
+            let text = format!(
+                "{} has not moved its metadata yet: see its log",
+                former.node
+            );
+            AdminError::new(ErrorCode::Unavailable, text)
+        })
     }
 
     /// Waits until a pool that is draining is empty, and calls `on_progress` whenever that changes: with

@@ -172,8 +172,8 @@ pub struct Pool {
     pub reason: Option<String>,
     /// Why it is avoided although it works.
     pub suspect: Option<String>,
-    /// Whether it holds disks' data. The first pool of a node without the role `hblock` holds only
-    /// metadata, and is left out of the cluster's totals.
+    /// Whether it holds disks' data. The first pool of a node without the role `hblock`, or one inside
+    /// another pool, holds only metadata, and is left out of the cluster's totals.
     pub holds_data: bool,
     /// Its configured capacity.
     pub capacity_bytes: u64,
@@ -183,6 +183,8 @@ pub struct Pool {
     pub available_bytes: Option<u64>,
     /// `used / (used + available)`, rounded down.
     pub used_percent: Option<u8>,
+    /// The `used_percent` from which it is nearly full: 80, or 96 for flash that tiering fills.
+    pub warning_percent: u8,
     /// The size of the file system that it is on.
     pub file_system_bytes: Option<u64>,
     /// What takes its space; `null` from a node of an earlier release.
@@ -207,6 +209,8 @@ impl Pool {
             (None, _) => PoolState::Ok,
         };
         let record = node.stores.iter().find(|it| Some(it.store) == report.store);
+        // A first pool inside a data pool has no capacity of its own.
+        let is_nested = report.capacity_bytes == 0;
         Self {
             node: node.name.clone(),
             id: report.store.map(|store| format!("{:016x}", store.0)),
@@ -215,17 +219,18 @@ impl Pool {
             state,
             reason: report.failure.clone(),
             suspect: None,
-            holds_data: node.keeps_data(),
+            holds_data: node.keeps_data() && !is_nested,
             capacity_bytes: report.capacity_bytes,
             used_bytes: report.used_bytes,
             available_bytes: report.available_bytes,
             used_percent: used_percent(report.used_bytes, report.available_bytes),
+            warning_percent: health::USED_PERCENT_WARNING,
             file_system_bytes: report.file_system_bytes,
             space: report.space().map(Into::into),
             scrub: report.scrub().map(Into::into),
             flash: report.flash().map(Into::into),
             draining: node.state == NodeState::Draining
-                || record.is_some_and(StoreRecord::is_draining),
+                || (record.is_some_and(StoreRecord::is_draining) && !is_nested),
             system: record.is_some_and(|record| record.system),
             containers: None,
         }
@@ -246,6 +251,7 @@ impl Pool {
             used_bytes: None,
             available_bytes: None,
             used_percent: None,
+            warning_percent: health::USED_PERCENT_WARNING,
             file_system_bytes: None,
             space: None,
             scrub: None,
@@ -402,6 +408,7 @@ impl From<HealthReport> for ClusterStatus {
             status.misplaced_bytes = Some(disks.iter().map(|one| one.copies.misplaced_bytes).sum());
             status.disk_health = Some(disks);
         }
+        health::allow_for_tiering(&mut status.pools, report.demotable_bytes());
         status.look_out(&report.cluster.replication_factors);
         crate::conditions::apply(&report.conditions(), &mut status);
         (status.health, status.warnings) = health::assess(&report.cluster, Some(&report), &status);

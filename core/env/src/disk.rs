@@ -123,6 +123,10 @@ pub trait Disk: Send + Sync {
     ) -> BoxFuture<'static, Result<Option<String>, DiskError>> {
         Box::pin(async { Ok(None) })
     }
+    /// Drops what is cached about `directory` and the directories below it, except for those in use.
+    /// Call it before opening a directory on which another file system may have been mounted.
+    fn forget(&self, _directory: &str) {}
+
     /// Whether a file in or below `directory` is open, or a call there is in flight; false when unknown.
     fn is_in_use(&self, _directory: &str) -> bool {
         false

@@ -617,6 +617,18 @@ catalogue! {
     ReturningPoolUnjudged = "returning-pool-unjudged",
     /// A pool is removed while containers have members in it.
     PoolRemovedUndrained = "pool-removed-undrained",
+    /// A node replaces its first pool while the metadata has no majority without that pool.
+    TakeoverWithoutMajority = "takeover-without-majority",
+    /// Health ignores a metadata replica that does not vote.
+    LostReplicaCalledReady = "lost-replica-called-ready",
+    /// Connections between nodes do not check that full packets pass.
+    PathsNotProbed = "paths-not-probed",
+    /// A recovery skips the blobs that have lost grains.
+    TrimmedBlobsNotReplayed = "trimmed-blobs-not-replayed",
+    /// Preallocation zeroes only the chunks that a share knows to have stray blocks.
+    PreallocationKeepsStrays = "preallocation-keeps-strays",
+    /// A pool's directory is opened again without forgetting its former file system.
+    DirectoriesRemembered = "directories-remembered",
     /// The data of a pool that an operator drains stays there.
     PoolDrainIgnored = "pool-drain-ignored",
     /// A member that answers after the quorum counts as a holder, whatever it says.

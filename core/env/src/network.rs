@@ -220,4 +220,9 @@ pub trait StreamWriter: Send {
     fn allows_coalescing(&self) -> bool {
         false
     }
+    /// The payload of a full packet on this stream, which is TCP's maximum segment size. `None` if
+    /// the stream has no packets.
+    fn segment_bytes(&self) -> Option<u32> {
+        None
+    }
 }

@@ -163,6 +163,31 @@ pub(crate) fn store_failed(error: &StoreError) -> bool {
     }
 }
 
+/// Whether `error` concerns only the pool that was being opened, so that the node can do without it.
+pub(crate) fn is_of_one_pool(error: &NodeError) -> bool {
+    let is_of_process = |error: &DiskError| {
+        matches!(
+            error,
+            DiskError::NoDescriptors { .. } | DiskError::Locked { .. }
+        )
+    };
+    match error {
+        NodeError::PoolMissing(_) | NodeError::RolledBack(_) => true,
+        NodeError::Store(
+            StoreError::Disk(error) | StoreError::Superblock(SuperblockError::Disk(error)),
+        ) => !is_of_process(error),
+        NodeError::Store(
+            StoreError::Configuration(_) | StoreError::Superblock(SuperblockError::TooNew { .. }),
+        ) => false,
+        NodeError::Store(_) => true,
+        NodeError::Configuration(_)
+        | NodeError::Rpc(_)
+        | NodeError::Roles(_)
+        | NodeError::Recovery(_)
+        | NodeError::Superseded(_) => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use hedgerow_env::StoreId;

@@ -12,6 +12,7 @@ mod compaction;
 mod conditions;
 mod config;
 mod control;
+mod drive_watch;
 mod drives;
 mod error;
 mod forwarding;
@@ -44,7 +45,7 @@ pub use config::check::{ConfigError, check_address};
 pub use config::flash::PoolFlash;
 pub use config::limits::Limits;
 pub use config::nfs::{NfsConfig, Portmapper};
-pub use config::options::NodeOptions;
+pub use config::options::{Enrolment, NodeOptions, Takeover};
 pub use config::pair::PairConfig;
 pub use config::rpc_knobs::RpcKnobs;
 pub use config::{

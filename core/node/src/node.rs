@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use hedgerow_disk::Recovery;
@@ -27,6 +26,7 @@ use crate::bootstrap;
 use crate::config::NodeConfig;
 use crate::config::options::NodeOptions;
 use crate::control::ControlSlot as _;
+use crate::drive_watch;
 use crate::drives::Drives;
 use crate::error::{self, NodeError, RolesError};
 use crate::forwarding::Forwarding;
@@ -48,12 +48,6 @@ use crate::shares::ShareVisits;
 use crate::start;
 use crate::stores::Stores;
 use crate::watch;
-
-/// The first disk has to show that it answers this often. While it does not the node leads groups in which nothing is
-/// done; what lies on other disks has copies elsewhere, which are used meanwhile.
-const PROBE_PERIOD: Duration = Duration::from_secs(5);
-/// How often an idle data pool is written to, so that one that hangs is found and stops.
-const DATA_PROBE_PERIOD: Duration = Duration::from_secs(60);
 
 /// A running node. Clones share it.
 #[derive(Clone)]
@@ -141,13 +135,18 @@ impl Node {
         Box::pin(Self::open(env, config, options))
     }
 
-    async fn open(env: Env, config: NodeConfig, options: NodeOptions) -> Result<Self, NodeError> {
+    async fn open(
+        env: Env,
+        mut config: NodeConfig,
+        options: NodeOptions,
+    ) -> Result<Self, NodeError> {
         config.check()?;
         options.nfs.iter().try_for_each(|nfs| nfs.check(&config))?;
         options.pair.iter().try_for_each(|it| it.check(&config))?;
         env.set_clock_readings(None);
         let _phase = env.phase(Phase::Recovery);
         let (stores, mut recoveries) = start::open_stores(&env, &config, &options).await?;
+        start::add_contacts_to_seeds(&mut config, &stores);
         let limits = config.scale.rpc(config.versions);
         let (rpc, groups) = start::listen(&env, &config, &stores, options.recovery).await?;
         let directory = Arc::clone(groups.directory());
@@ -239,23 +238,16 @@ impl Node {
         let system = self.0.stores.system().clone();
         let stores = &self.0.stores;
         let pages = (stores.has_metadata_in_pool()).then(|| stores.metadata_directory());
-        let room = reserve::keep(self.0.env.clone(), system, pages);
-        self.0.env.spawn("room", room);
+        for store in [system].into_iter().chain(stores.host_of_first_pool()) {
+            let room = reserve::keep(self.0.env.clone(), store, pages.clone());
+            self.0.env.spawn("room", room);
+        }
         // From the start on: its replicas may lead before the node serves.
-        let (env, first) = (self.0.env.clone(), self.0.stores.system().clone());
-        self.0.env.spawn("first-disk", async move {
-            loop {
-                env.sleep(PROBE_PERIOD).await;
-                first.journal().probe();
-            }
-        });
-        let (env, stores) = (self.0.env.clone(), Arc::clone(stores));
-        self.0.env.spawn("data-disks", async move {
-            loop {
-                env.sleep(DATA_PROBE_PERIOD).await;
-                stores.all().iter().for_each(|it| it.journal().measure());
-            }
-        });
+        let probing = drive_watch::probe(self.0.env.clone(), Arc::clone(stores));
+        self.0.env.spawn("drive-watch", probing);
+        let (env, running) = (self.0.env.clone(), Arc::clone(&self.0.running));
+        let stepping_down = drive_watch::step_down_while_hung(env, Arc::clone(stores), running);
+        self.0.env.spawn("step-down", stepping_down);
         for store in self.0.stores.all() {
             crate::stores::watch(&self.0.env, &store);
         }
@@ -317,8 +309,9 @@ impl Node {
     async fn main(&self, mut recoveries: Vec<Recovery>) -> Result<(), RolesError> {
         let inner = &self.0;
         let stores = inner.stores.all().into_iter().zip(&mut recoveries);
-        let pools = stores.map(|(store, found)| inner.stores.for_hblock(&store, found));
-        let pools = pools.collect();
+        let pools =
+            stores.map(|(store, found)| (store.id(), inner.stores.for_hblock(&store, found)));
+        let mut pools = Vec::from_iter(pools);
         let system = recoveries.remove(0);
         let recovery = inner.env.phase(Phase::Recovery);
         inner
@@ -355,7 +348,9 @@ impl Node {
         }
         self.spawn_store_reports();
         watch::read_clocks(&inner.env, &inner.groups, inner.own.node).await;
-        self.start_data(pools).await?;
+        pools.retain(|(id, _)| inner.stores.all().iter().any(|store| store.id() == *id));
+        self.start_data(pools.into_iter().map(|(_, pool)| pool).collect())
+            .await?;
         let (env, name) = (&inner.env, &inner.config.name);
         event!(env, Info, "node", "{name} serves in cluster {cluster}");
         exchange::keep_known(
@@ -391,6 +386,13 @@ impl Node {
         inner.drives.begin().await;
         let admin = Arc::new(admin);
         inner.admin_state.open(Arc::clone(&admin));
+        if inner.stores.has_taken_over() {
+            let (env, former) = (inner.env.clone(), inner.stores.former_ids());
+            let removing = removal::remove_former_ids(env, Arc::clone(&admin), former);
+            inner.env.spawn("former-ids", removing);
+        }
+        let watching = Arc::clone(&admin).watch_bucket_keys(Arc::clone(&inner.running));
+        inner.env.spawn("bucket-keys", watching);
         inner.env.spawn("secrets-sweep", admin.sweep_secrets());
         Ok(())
     }
@@ -480,6 +482,18 @@ impl Node {
     #[must_use]
     pub fn waits_for(&self) -> Option<String> {
         self.0.admin_state.waits_for()
+    }
+
+    /// Whether another drive could take over from its first pool at the next start.
+    #[must_use]
+    pub fn has_spare_drive(&self) -> bool {
+        self.0.stores.has_spare_drive()
+    }
+
+    /// Completes when an operator has removed the drive of its first pool. The caller then stops the
+    /// node and starts it again, with a [`Takeover`](crate::Takeover) other than `Never`.
+    pub fn first_drive_removed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.0.stores.first_drive_removed())
     }
 
     /// Where its RPC server really listens.

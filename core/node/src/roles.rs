@@ -213,12 +213,14 @@ impl Running {
     pub(crate) async fn join(&self, own: &NodeRecord, stores: &Stores) -> Result<(), HaltReason> {
         let start = stores.system().session();
         loop {
-            let command = RootCommand::JoinAtStart {
-                record: own.clone(),
-                start,
-            };
+            let mut record = own.clone();
+            record.stores = stores.records(own.roles);
+            let command = RootCommand::JoinAtStart { record, start };
             match self.groups.root_command(command, BOOTSTRAP_TIMEOUT).await {
                 Ok(RootOutcome::Refused(refusal)) => {
+                    if removal::leave_out_removed_pool(&self.env, &refusal, stores) {
+                        continue;
+                    }
                     if let Some(reason) = removal::halt_reason(&refusal, stores) {
                         return Err(reason);
                     }

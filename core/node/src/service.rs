@@ -225,8 +225,12 @@ impl NodeService {
     }
 
     fn conditions(&self) -> NodeReply {
-        let report =
-            crate::conditions::report(&self.env, &self.groups, &self.running, &self.record.name);
+        let report = crate::conditions::report(
+            &self.env,
+            &self.groups,
+            (&self.running, &self.stores),
+            &self.record,
+        );
         NodeReply::Conditions(Box::new(report))
     }
 

@@ -3,19 +3,22 @@
 use std::sync::Arc;
 
 use hedgerow_disk::Recovery;
+use hedgerow_env::Env;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Env, NodeId};
 use hedgerow_net::{Directory, GroupClient, Identity, RoleSet, Rpc};
 use hedgerow_protocol::{NodeRecord, NodeState};
 
 use crate::bootstrap;
 use crate::config::NodeConfig;
 use crate::config::check::ConfigError;
-use crate::config::options::NodeOptions;
+use crate::config::options::{NodeOptions, Takeover};
 use crate::error::NodeError;
 use crate::recovery::record;
 use crate::rollback::peers::Peers;
 use crate::stores::Stores;
+
+/// The contacts begin with the root's members, of which there are at most five.
+const ADDED_SEEDS_MAX: usize = 5;
 
 /// Opens the stores, and enters the cluster of a recovery that was applied. Also returns what the
 /// recovery of each store has found.
@@ -24,8 +27,12 @@ pub(crate) async fn open_stores(
     config: &NodeConfig,
     options: &NodeOptions,
 ) -> Result<(Arc<Stores>, Vec<Recovery>), NodeError> {
-    let (stores, mut found) = Stores::open_with(env, config, &options.pool_flash).await?;
-    check_certified(stores.node, options.certified)?;
+    let takeover = match options.recovery {
+        true => Takeover::Never,
+        false => options.takeover,
+    };
+    let (stores, mut found) = Stores::open_with(env, config, &options.pool_flash, takeover).await?;
+    check_certified(&stores, options).await?;
     check_not_rolled_back(&stores)?;
     if !options.recovery {
         Box::pin(record::enter(env, &stores, &mut found)).await?;
@@ -34,6 +41,17 @@ pub(crate) async fn open_stores(
         return Err(NodeError::Recovery(text.into()));
     }
     Ok((Arc::new(stores), found))
+}
+
+/// A node with a new first pool knows no member of the root, and may be its own only seed.
+pub(crate) fn add_contacts_to_seeds(config: &mut NodeConfig, stores: &Stores) {
+    if !stores.former_ids().is_empty() {
+        let mut contacts = stores.contacts();
+        contacts.retain(|address| !config.seeds.contains(address));
+        config
+            .seeds
+            .extend(contacts.into_iter().take(ADDED_SEEDS_MAX));
+    }
 }
 
 /// Starts the RPC server, under the identity that the stores give the node.
@@ -95,16 +113,29 @@ fn check_not_rolled_back(stores: &Stores) -> Result<(), NodeError> {
     Ok(())
 }
 
-fn check_certified(node: NodeId, certified: Option<NodeId>) -> Result<(), ConfigError> {
-    match certified {
-        Some(certified) if certified != node => Err(ConfigError {
-            key: "tls.credential",
-            entry: 0,
-            problem: format!(
-                "the certificate is that of {certified}, but the pools are those of {node}. A node \
-                 whose first pool was emptied is a new node: get it a certificate with `hedgerow cluster join`"
-            ),
-        }),
-        _ => Ok(()),
+/// The certificate must name the node. One that names a former id of the node is exchanged.
+async fn check_certified(stores: &Stores, options: &NodeOptions) -> Result<(), ConfigError> {
+    let node = stores.node;
+    let Some(certified) = options.certified.filter(|certified| *certified != node) else {
+        return Ok(());
+    };
+    let mut problem =
+        format!("the certificate is that of {certified}, but the pools are those of {node}");
+    if let Some(enrolment) = &options.enrolment
+        && stores.former_ids().contains(&certified)
+    {
+        match enrolment.enrol(node, stores.contacts()).await {
+            Ok(()) => return Ok(()),
+            Err(why) => problem.push_str(&format!(", and the cluster did not exchange it ({why})")),
+        }
     }
+    problem.push_str(
+        ". A node whose first pool was emptied is a new node: get it a certificate with `hedgerow \
+         cluster join`",
+    );
+    Err(ConfigError {
+        key: "tls.credential",
+        entry: 0,
+        problem,
+    })
 }

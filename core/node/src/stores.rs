@@ -7,12 +7,16 @@
 mod changes;
 mod flash;
 mod list;
+mod marking;
 mod metadata;
 mod opening;
 mod succession;
+mod takeover;
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use hedgerow_disk::journal::CLOSED;
@@ -26,13 +30,15 @@ use hedgerow_protocol::{PoolChanges, Roles, StoreRecord, decode};
 pub(crate) use self::list::Listed;
 use self::opening::{Opener, Opening, telling};
 use crate::bootstrap::marker::{MARKER_FILE, Marker};
-use crate::bootstrap::{empty_pool, pools};
 use crate::config::NodeConfig;
 use crate::config::flash::PoolFlash;
+use crate::config::options::Takeover;
 use crate::error::{self, NodeError};
 
 /// The value of the system store's superblock that holds the envelope `PoolChanges`.
 const CHANGES_KEY: &[u8] = b"node.pools";
+/// A node that stops gives up a pool whose drive has answered nothing for this long.
+const CLOSE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// Values to be kept in the system store's superblock.
 pub(crate) type Values = Vec<(Vec<u8>, Vec<u8>)>;
@@ -96,6 +102,11 @@ pub(crate) struct Stores {
     marker: Option<Marker>,
     /// Whether the node was in a cluster when it started.
     was_member: bool,
+    /// Held while the marker is updated.
+    marking: tokio::sync::Mutex<()>,
+    takeover: Takeover,
+    /// Has no permits, and is closed when an operator has removed the first pool's drive.
+    leaving: tokio::sync::Semaphore,
     caches: Mutex<BTreeMap<StoreId, flash::PoolCache>>,
 }
 
@@ -105,7 +116,7 @@ impl Stores {
         env: &Env,
         config: &NodeConfig,
     ) -> Result<(Self, Vec<Recovery>), NodeError> {
-        Self::open_pools(env, config, None).await
+        Self::open_pools(env, config, None, Takeover::Never).await
     }
 
     /// Opens every pool. Answers what the recovery of each open one found, in the same order.
@@ -116,11 +127,12 @@ impl Stores {
         env: &Env,
         config: &NodeConfig,
         flash: &[PoolFlash],
+        takeover: Takeover,
     ) -> Result<(Self, Vec<Recovery>), NodeError> {
         for (position, pool) in flash.iter().enumerate() {
             pool.check(config, position)?;
         }
-        let (stores, recoveries) = Self::open_pools(env, config, Some(flash)).await?;
+        let (stores, recoveries) = Self::open_pools(env, config, Some(flash), takeover).await?;
         stores.warn_of_other_journals().await;
         let pools = stores.pools();
         for pool in &pools {
@@ -140,12 +152,18 @@ impl Stores {
         env: &Env,
         config: &NodeConfig,
         flash: Option<&[PoolFlash]>,
+        takeover: Takeover,
     ) -> Result<(Self, Vec<Recovery>), NodeError> {
         let marker = telling(env, MARKER_FILE, Marker::read(env)).await;
-        let marker = marker.map_err(StoreError::Disk)?;
-        let (opener, configured) = (Opener::new(env, config), list::configured(config, flash));
-        let first = opener.open(&configured[0], configured.len(), None, marker.as_ref());
-        let (system, recovery) = first.await?;
+        let (mut marker, opener) = (marker.map_err(StoreError::Disk)?, Opener::new(env, config));
+        let search = takeover::Search {
+            env,
+            opener: &opener,
+            configured: list::configured(config, flash),
+            marker: &mut marker,
+        };
+        let first = Box::pin(search.open(takeover)).await?;
+        let (configured, system) = (first.configured, first.store);
         if let Some(marker) = &marker {
             let inherited = succession::inherit(env, &system, &configured, marker).await;
             inherited.map_err(StoreError::Superblock)?;
@@ -157,7 +175,8 @@ impl Stores {
         })?;
         let listed = list::changed(&configured, &changes.unwrap_or_default());
         let count = listed.len();
-        crate::config::check::check_memory_for_pools(env.tuning(), count)?;
+        let drives = count - usize::from(listed[0].is_nested());
+        crate::config::check::check_memory_for_pools(env.tuning(), drives)?;
         let files = opening::open_files(env, count);
         system.limit_resources(opening::pool_env(env, count).tuning(), files);
 
@@ -165,19 +184,11 @@ impl Stores {
         let mut openings = Vec::from_iter(listed[1..].iter().map(begin));
         let ends = Vec::from_iter(openings.iter_mut().map(|it| it.end_or_hang(env)));
         let ends = join_all(ends).await;
-        let (mut states, mut recoveries) = (vec![PoolState::Open(system.clone())], vec![recovery]);
+        let (mut states, mut recoveries) =
+            (vec![PoolState::Open(system.clone())], vec![first.recovery]);
         let mut late = Late::default();
         for (opening, end) in openings.into_iter().zip(ends) {
-            states.push(match end {
-                Some(Ok((store, recovery))) => {
-                    recoveries.push(recovery);
-                    PoolState::Open(store)
-                }
-                Some(Err(error)) => {
-                    PoolState::Closed(opening::leave_out(env, &opening.directory, error)?)
-                }
-                None => late.add(env, opening),
-            });
+            states.push(late.state_of(env, opening, end, &mut recoveries)?);
         }
         let pools = listed.into_iter().zip(states);
         let stores = Self {
@@ -196,6 +207,9 @@ impl Stores {
             configured,
             opener,
             marker,
+            marking: tokio::sync::Mutex::default(),
+            takeover,
+            leaving: tokio::sync::Semaphore::new(0),
             caches: Mutex::default(),
         };
         stores.refresh_marker().await;
@@ -238,12 +252,65 @@ impl Stores {
         metadata::is_in_pool(&self.system)
     }
 
-    /// Closes the read caches and the stores, the system store last.
+    /// Closes the read caches and the stores, the system store last. A pool whose drive hangs is
+    /// left as a crash would leave it.
     pub(crate) async fn close(&self) {
-        for store in self.all().iter().rev() {
-            self.close_read_cache(store.id()).await;
-            store.close().await;
+        let close = async |pool: &Pool| {
+            let Some(store) = pool.store() else { return };
+            let closing = async {
+                self.close_read_cache(store.id()).await;
+                store.close().await;
+            };
+            self.unless_hung(&pool.listed, closing).await;
+        };
+        let pools = self.pools();
+        join_all(pools[1..].iter().map(close)).await;
+        close(&pools[0]).await;
+    }
+
+    /// Awaits `work`, unless a drive of `pool` hangs.
+    async fn unless_hung(&self, pool: &Listed, work: impl Future<Output = ()>) {
+        let (env, mut work) = (&self.env, pin!(work));
+        while env.timeout(CLOSE_PATIENCE, work.as_mut()).await.is_err() {
+            let is_hung = |directory: &&str| env.disk().is_stalled(directory, CLOSE_PATIENCE / 2);
+            if let Some(directory) = pool.directories().find(is_hung) {
+                return event!(
+                    env,
+                    Warn,
+                    "node",
+                    "{directory}: not closed: its drive does not answer"
+                );
+            }
         }
+    }
+
+    /// The store of the data pool that has the first pool inside it, if there is one and it is open.
+    pub(crate) fn host_of_first_pool(&self) -> Option<Store> {
+        let pools = self.pools();
+        let is_host = |pool: &&Pool| pool.listed.directory() == pools[0].listed.drive();
+        pools[1..].iter().find(is_host)?.store().cloned()
+    }
+
+    /// Whether a takeover has created the first pool.
+    pub(crate) fn has_taken_over(&self) -> bool {
+        self.configured[0].is_nested()
+    }
+
+    /// Whether a pool works on another drive than the first pool's, so that it could take over.
+    pub(crate) fn has_spare_drive(&self) -> bool {
+        let is_spare = |pool: &Pool| {
+            pool.listed.drive() != self.configured[0].drive() && pool.failure().is_none()
+        };
+        self.takeover != Takeover::Never && self.lock().iter().any(is_spare)
+    }
+
+    fn is_leaving_first_drive(&self) -> bool {
+        self.leaving.is_closed()
+    }
+
+    /// Completes when an operator has removed the first pool's drive.
+    pub(crate) async fn first_drive_removed(&self) {
+        drop(self.leaving.acquire().await);
     }
 
     /// Shows the cluster and the newest stamps in handshakes.
@@ -251,45 +318,6 @@ impl Stores {
         let mut identity = (*rpc.identity()).clone();
         (identity.cluster, identity.stores) = (self.cluster(), self.stamps());
         rpc.set_identity(identity);
-    }
-
-    /// Marks the data directory of a node that has entered `cluster` since it started.
-    pub(crate) async fn record_membership(&self, cluster: ClusterId) {
-        if !self.was_member {
-            self.write_marker(cluster).await;
-        }
-    }
-
-    pub(crate) async fn refresh_marker(&self) {
-        if let Some(cluster) = self.cluster() {
-            self.write_marker(cluster).await;
-        }
-    }
-
-    /// The marker only guards later starts, so a node that cannot write it serves all the same.
-    async fn write_marker(&self, cluster: ClusterId) {
-        let open = Vec::from_iter(self.all().iter().map(|it| it.directory().to_owned()));
-        let changes = list::changes(&self.configured, &self.listed());
-        let written = async {
-            let before = Marker::read(&self.env).await?;
-            let ids = (cluster, succession::pool_owner(&self.system));
-            pools::record(&self.env, before.as_ref(), ids, open, &changes).await
-        };
-        if let Err(error) = written.await {
-            event!(
-                self.env,
-                Warn,
-                "node",
-                "{error}: until a later start writes it, a missing mount may go unnoticed"
-            );
-        }
-    }
-
-    /// Why this node must not take part in founding a cluster: it is blank, and its data directory
-    /// has been in one.
-    pub(crate) fn why_not_founding(&self) -> Option<String> {
-        let marker = self.marker.as_ref().filter(|_| self.cluster().is_none())?;
-        Some(empty_pool::waits_for_member(marker))
     }
 
     pub(crate) fn system(&self) -> &Store {
@@ -412,6 +440,26 @@ impl Stores {
 }
 
 impl Late {
+    /// The state of a data pool whose `opening` has come to `end`, or hangs.
+    fn state_of(
+        &mut self,
+        env: &Env,
+        opening: Opening,
+        end: Option<opening::Opened>,
+        recoveries: &mut Vec<Recovery>,
+    ) -> Result<PoolState, NodeError> {
+        Ok(match end {
+            Some(Ok((store, recovery))) => {
+                recoveries.push(recovery);
+                PoolState::Open(store)
+            }
+            Some(Err(error)) => {
+                PoolState::Closed(opening::leave_out(env, &opening.directory, error)?)
+            }
+            None => self.add(env, opening),
+        })
+    }
+
     fn add(&mut self, env: &Env, opening: Opening) -> PoolState {
         let reason = "its device does not answer";
         event!(

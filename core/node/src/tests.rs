@@ -14,6 +14,7 @@ mod closed_disks;
 mod cluster;
 mod clustered;
 mod conditions;
+mod drives;
 mod encryption;
 mod history;
 mod holders;

@@ -282,6 +282,10 @@ impl AdminRequest {
             Self::ChangePool { .. } => 15,
             Self::Recovery(_) | Self::Damage(_) | Self::BackupSchedules(_) => 16,
             Self::Monitoring(_) => 18,
+            Self::Kms(
+                crate::KmsRequest::OpenDiskBackupKey { .. }
+                | crate::KmsRequest::CheckBackupKey { .. },
+            ) => 19,
             Self::ReportSettings
             | Self::SetSettings { .. }
             | Self::ReportNode { .. }

@@ -79,7 +79,7 @@ pub struct MovedRange {
     pub version: Version,
 }
 
-/// The header stored with each blob. Until it is trimmed, it says where its bytes belong.
+/// The header stored with each blob. It says where its bytes belong.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlobHeader {
     /// The blob's name.
@@ -94,8 +94,8 @@ pub struct BlobHeader {
     pub units: Vec<UnitRecord>,
     /// The number of the data key that sealed the units; 0 if they are not sealed.
     pub key: u32,
-    /// Where each range belongs, in a blob that a relocation put together; else empty: the units
-    /// follow one another from `first_block` on.
+    /// Where each range belongs, in a blob that was put together from others or has lost grains;
+    /// else empty: the units follow one another from `first_block` on.
     pub moved: Vec<MovedRange>,
 }
 
@@ -107,6 +107,29 @@ impl BlobHeader {
             .iter()
             .map(|unit| u64::from(unit.stored_bytes))
             .sum()
+    }
+
+    /// Where the bytes of this copy belong. Empty for a copy that was trimmed by a release which
+    /// dropped that.
+    #[must_use]
+    pub fn ranges(&self) -> Vec<MovedRange> {
+        if !self.moved.is_empty() || self.is_trimmed() {
+            return self.moved.clone();
+        }
+        let mut next = self.first_block;
+        let range = |(unit, record): (u16, &UnitRecord)| {
+            let blocks = record.logical_bytes / 512;
+            let first_block = next;
+            next = next.saturating_add(blocks);
+            MovedRange {
+                first_block,
+                blocks,
+                unit,
+                unit_offset_blocks: 0,
+                version: self.version,
+            }
+        };
+        (0..=u16::MAX).zip(&self.units).map(range).collect()
     }
 
     /// Offset and length of a unit's stored bytes within the payload.

@@ -45,6 +45,12 @@ impl ConditionCause {
     pub const SLOW: Self = Self(90);
     /// A metadata replica stays behind its leader.
     pub const REPLICA_LAG: Self = Self(100);
+    /// Small packets reach a node, and large ones do not.
+    pub const MTU: Self = Self(110);
+    /// A drive of a node has not answered for seconds.
+    pub const DRIVE_HUNG: Self = Self(120);
+    /// The master key behind a bucket's server-side encryption is lost.
+    pub const BUCKET_KEY: Self = Self(130);
 
     /// The causes that this release knows, with their names in JSON and metrics.
     pub const NAMED: &[(Self, &str)] = &[
@@ -58,6 +64,9 @@ impl ConditionCause {
         (Self::HELD, "held"),
         (Self::SLOW, "slow"),
         (Self::REPLICA_LAG, "replica_lag"),
+        (Self::MTU, "mtu"),
+        (Self::DRIVE_HUNG, "drive_hung"),
+        (Self::BUCKET_KEY, "bucket_key"),
     ];
 
     /// Its name; `other` for a cause of a later release.
@@ -174,6 +183,7 @@ pub struct CatchingUp(pub Vec<String>);
 
 impl CatchingUp {
     const TAG: u16 = 122;
+    const TAG_UNREADY: u16 = 123;
     /// More do not fit a field.
     const NODES_MAX: usize = 8;
 
@@ -184,12 +194,31 @@ impl CatchingUp {
     }
 
     /// Names the first few in `fields`, each once.
-    pub fn attach_to(mut self, fields: &mut Extensions) {
+    pub fn attach_to(self, fields: &mut Extensions) {
+        self.attach_as(Self::TAG, fields);
+    }
+
+    /// The nodes that `fields` name as unable to stand in for another just now: a replica of theirs
+    /// does not vote yet, or they do not serve their pools yet.
+    #[must_use]
+    pub fn unready_in(fields: &Extensions) -> Self {
+        (fields
+            .get(Self::TAG_UNREADY)
+            .and_then(|field| decode(field).ok()))
+        .unwrap_or_default()
+    }
+
+    /// Sets [`CatchingUp::unready_in`].
+    pub fn attach_as_unready(self, fields: &mut Extensions) {
+        self.attach_as(Self::TAG_UNREADY, fields);
+    }
+
+    fn attach_as(mut self, tag: u16, fields: &mut Extensions) {
         self.0.sort();
         self.0.dedup();
         self.0.truncate(Self::NODES_MAX);
         if !self.0.is_empty() {
-            fields.set(Self::TAG, encode(&self).to_vec());
+            fields.set(tag, encode(&self).to_vec());
         }
     }
 }

@@ -299,8 +299,8 @@ impl BlobHeader {
         self.units.iter().any(|unit| !unit.holds(GrainMask::ALL))
     }
 
-    /// This copy without the [`BlobHeader::stored_grains`] that are flagged in `dead`. It no longer says
-    /// where its ranges belong: the map does. `None` if `payload` is not of this header.
+    /// This copy without the [`BlobHeader::stored_grains`] that are flagged in `dead`. It lists the ranges
+    /// of which it keeps a grain, for a recovery. `None` if `payload` is not of this header.
     #[must_use]
     pub fn trim(&self, mut payload: &[u8], dead: &[bool]) -> Option<(Self, Vec<u8>)> {
         let (mut output, mut dead) = (Vec::with_capacity(payload.len()), dead.iter());
@@ -312,9 +312,19 @@ impl BlobHeader {
             let dead = dead.fold(GrainMask::NONE, |all, (grain, _)| all.with(grain.mask));
             units.push(record.trim(stored, dead, &mut output));
         }
+        let mut moved = self.ranges();
+        moved.retain(|range| {
+            let grains = GrainMask::of_blocks(range.unit_offset_blocks.into(), range.blocks);
+            let record: Option<&UnitRecord> = units.get(usize::from(range.unit));
+            record.is_some_and(|record| record.stored_grains().any(|it| it.mask.intersects(grains)))
+        });
+        // A proxy's blob has at most 16 units or lists its ranges, so this is only another sender's.
+        if moved.len() > crate::MOVED_MAX {
+            moved.clear();
+        }
         let header = Self {
             units,
-            moved: Vec::new(),
+            moved,
             ..*self
         };
         payload.is_empty().then_some((header, output))
@@ -406,6 +416,8 @@ mod tests {
                 panic!("{twice:?}")
             };
             assert_eq!(gone, UnitRecord::TRIMMED);
+            assert_eq!(once.ranges(), whole.ranges());
+            assert_eq!(twice.ranges(), whole.ranges()[..1]);
             assert_eq!(payload.len(), 1024 + seal as usize + 2 * STUB_BYTES);
             assert_eq!(unit.digest_of(&payload), whole.units[0].digest);
             assert!(unit.holds(GrainMask(4)) && !unit.holds(GrainMask(6)));

@@ -44,13 +44,50 @@ pub enum KmsRequest {
         /// The backup's id, for the audit log.
         backup: String,
     },
+    /// Unwrap the key of a disk's backup, if `proof` shows it to be one; answered
+    /// [`KmsReply::BackupKey`]. RPC version 19.
+    OpenDiskBackupKey {
+        /// The key.
+        key: WrappedBackupKey,
+        /// The backup's id, for the audit log.
+        backup: String,
+        /// From a manifest that carries the key.
+        proof: ManifestProof,
+        /// Also wrap it under the current master key, for a new backup.
+        rewrap: bool,
+    },
+    /// Check that a key in a backup can be unwrapped; answered [`KmsReply::KeyOpens`]. RPC version 19.
+    CheckBackupKey {
+        /// The key.
+        key: WrappedBackupKey,
+        /// The backup's id, for the audit log.
+        backup: String,
+    },
+}
+
+/// The authenticated fields of a backup's manifest, and their MAC (docs/format/backup.md).
+///
+/// The keys of disk backups and of metadata backups are wrapped alike. Only this tells them apart.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManifestProof {
+    /// The fields, as JSON.
+    #[serde(with = "crate::codec::byte_string")]
+    pub fields: Vec<u8>,
+    /// Their HMAC-SHA-256.
+    pub mac: [u8; 32],
 }
 
 impl KmsRequest {
     /// Whether it certainly changes nothing.
     #[must_use]
     pub const fn is_read_only(&self) -> bool {
-        matches!(self, Self::Status | Self::OpenBackupKey { .. })
+        matches!(
+            self,
+            Self::Status
+                | Self::OpenBackupKey { .. }
+                | Self::OpenDiskBackupKey { rewrap: false, .. }
+                | Self::CheckBackupKey { .. }
+        )
     }
 }
 
@@ -65,6 +102,8 @@ pub enum KmsReply {
     Rewrapped(RewrapProgress),
     /// A backup's key.
     BackupKey(BackupKey, WrappedBackupKey),
+    /// The key can be unwrapped.
+    KeyOpens,
 }
 
 /// A rotation that has not finished, as [`crate::RecordTable::KMS`] stores it.

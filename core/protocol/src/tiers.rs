@@ -135,6 +135,26 @@ impl std::ops::AddAssign for TierUsage {
     }
 }
 
+impl crate::HealthReport {
+    const TAG_DEMOTABLE: u16 = 58;
+
+    /// The bytes on flash pools, in all copies, that move to HDD pools when flash fills up.
+    #[must_use]
+    pub fn demotable_bytes(&self) -> u64 {
+        let field = self.extensions.get(Self::TAG_DEMOTABLE);
+        field
+            .and_then(|field| field.try_into().ok())
+            .map_or(0, u64::from_le_bytes)
+    }
+
+    /// Sets [`crate::HealthReport::demotable_bytes`].
+    pub fn set_demotable_bytes(&mut self, bytes: u64) {
+        if bytes > 0 {
+            (self.extensions).set(Self::TAG_DEMOTABLE, bytes.to_le_bytes().to_vec());
+        }
+    }
+}
+
 impl DiskReplication {
     /// Where the data is. Known for a disk that is tiered, or in a cluster with both kinds of pool.
     #[must_use]

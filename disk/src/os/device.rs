@@ -4,6 +4,7 @@
 //! Does not: fail. Without a ring, calls go to the thread pool.
 
 use std::collections::BTreeMap;
+use std::os::fd::{AsRawFd as _, RawFd};
 use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use tokio::time::Instant;
 
 use super::buffers::{Buffers, IdleBudget};
 use super::file_systems;
+use super::locks;
 use super::ring::Ring;
 
 /// A ring that could not be made (no descriptor, no memory) or that failed is tried again after this.
@@ -44,6 +46,7 @@ impl Devices {
         if let Some(device) = known().get(&key) {
             return Ok(Arc::clone(device));
         }
+        locks::lock_device(&self.lock, key.1)?;
         let device = Arc::new(Device {
             buffers: Buffers::new(Arc::clone(&self.budget)),
             writes_never_wait: self.io_uring && file_systems::submits_without_waiting(file, key.1),
@@ -51,6 +54,25 @@ impl Devices {
             lock: Arc::clone(&self.lock),
         });
         Ok(Arc::clone(known().entry(key).or_insert(device)))
+    }
+
+    /// Drops the devices of `pool`. Its next file system may get the same device number.
+    pub(super) fn forget(&self, pool: &str) {
+        let mut known = self.known.lock().expect("no panic under this lock");
+        known.retain(|(own, _), _| own != pool);
+    }
+
+    /// Releases the lock of the root, and of each device on which no pool `is_busy`.
+    pub(super) fn unlock(&self, is_busy: impl Fn(&str) -> bool) {
+        let known = self.known.lock().expect("no panic under this lock");
+        let busy = known
+            .keys()
+            .filter(|(pool, _)| !pool.is_empty() && is_busy(pool));
+        locks::unlock_all_but(&self.lock, &busy.map(|(_, device)| *device).collect());
+    }
+
+    pub(super) fn lock_descriptor(&self) -> RawFd {
+        self.lock.as_raw_fd()
     }
 
     /// How many requests each device's ring has taken.

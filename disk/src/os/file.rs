@@ -276,18 +276,18 @@ impl BlockingFile for OsFile {
     }
 
     fn write_at(&self, offset: u64, data: &[u8]) -> Result<(), DiskError> {
-        self.0
-            .file
-            .write_all_at(data, offset)
-            .map_err(self.0.fail("write"))
+        let write = || self.0.file.write_all_at(data, offset);
+        self.0.share.counted(write).map_err(self.0.fail("write"))
     }
 
     fn sync(&self) -> Result<(), DiskError> {
-        self.0.file.sync_data().map_err(self.0.fail("sync"))
+        let sync = || self.0.file.sync_data();
+        self.0.share.counted(sync).map_err(self.0.fail("sync"))
     }
 
     fn resize(&self, length: u64) -> Result<(), DiskError> {
-        calls::resize(&self.0.file, length).map_err(self.0.fail("resize"))
+        let resize = || calls::resize(&self.0.file, length);
+        self.0.share.counted(resize).map_err(self.0.fail("resize"))
     }
 
     fn length(&self) -> Result<u64, DiskError> {

@@ -112,6 +112,10 @@ impl ProcessDisk {
 }
 
 impl Disk for ProcessDisk {
+    fn forget(&self, directory: &str) {
+        self.beneath.disk().forget(directory);
+    }
+
     fn open(&self, path: &str, mode: OpenMode) -> Answer<Arc<dyn File>> {
         let (disk, path) = (self.clone(), path.to_owned());
         Box::pin(async move {

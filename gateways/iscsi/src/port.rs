@@ -161,6 +161,8 @@ pub trait TargetCatalog: Send + Sync {
 pub struct Admission {
     _guard: Option<Box<dyn Send + Sync>>,
     device: Option<Arc<dyn BlockDevice>>,
+    /// In a mutex only because a future is not `Sync`.
+    withdrawn: Option<std::sync::Mutex<BoxFuture<'static, ()>>>,
 }
 
 impl Admission {
@@ -169,7 +171,7 @@ impl Admission {
     pub fn holding(guard: impl Send + Sync + 'static) -> Self {
         Self {
             _guard: Some(Box::new(guard)),
-            device: None,
+            ..Self::default()
         }
     }
 
@@ -178,9 +180,28 @@ impl Admission {
     #[must_use]
     pub fn of_device(device: Arc<dyn BlockDevice>) -> Self {
         Self {
-            _guard: None,
             device: Some(device),
+            ..Self::default()
         }
+    }
+
+    /// As [`Admission::of_device`]. The target also ends the session when that is withdrawn.
+    #[must_use]
+    pub fn of_session(session: hedgerow_ports::BlockSession) -> Self {
+        Self {
+            withdrawn: Some(session.withdrawn.into()),
+            ..Self::of_device(session.device)
+        }
+    }
+
+    /// True once, when the permission has been withdrawn. Until then `waker` is woken at that.
+    pub(crate) fn poll_withdrawn(&mut self, waker: &std::task::Waker) -> bool {
+        let mut context = std::task::Context::from_waker(waker);
+        let is_ready = |future: &mut std::sync::Mutex<BoxFuture<'static, ()>>| {
+            let future = future.get_mut().expect("it is never locked");
+            future.as_mut().poll(&mut context).is_ready()
+        };
+        self.withdrawn.take_if(is_ready).is_some()
     }
 
     pub(crate) fn initiator_lost(&self) {

@@ -275,8 +275,19 @@ struct SessionEntry {
     tsih: u16,
     closing: Option<CloseCause>,
     wake: Arc<Notify>,
+    /// Notifies `wake`.
+    waker: std::task::Waker,
     credentials: Credentials,
     admission: Admission,
+}
+
+/// Has a session look at the shared state.
+struct Wakes(Arc<Notify>);
+
+impl std::task::Wake for Wakes {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
 }
 
 /// Why a target asks a session to end.
@@ -288,7 +299,8 @@ pub(crate) enum CloseCause {
     ColdReset,
     /// The target is no longer exported here.
     Withdrawn,
-    /// The target's masking or CHAP account has changed, and no longer allows this session.
+    /// The target's masking or CHAP account has changed and no longer allows this session, or the
+    /// catalog has withdrawn its admission.
     Revoked,
 }
 
@@ -422,14 +434,19 @@ impl Target {
             }
         };
         let session = SessionId(self.numbers.fresh());
-        let entry = SessionEntry {
+        let mut entry = SessionEntry {
             port: port.clone(),
             tsih,
             closing: None,
+            waker: Arc::new(Wakes(Arc::clone(&wake))).into(),
             wake,
             credentials,
             admission,
         };
+        if entry.admission.poll_withdrawn(&entry.waker) {
+            entry.closing = Some(CloseCause::Revoked);
+            entry.wake.notify_one();
+        }
         sessions.entries.insert(session, entry);
         drop(sessions);
         for unit in self.units() {
@@ -468,7 +485,12 @@ impl Target {
 
     /// Why this session is asked to end, if it is.
     pub(crate) fn closing(&self, session: SessionId) -> Option<CloseCause> {
-        self.sessions().entries.get(&session)?.closing
+        let mut sessions = self.sessions();
+        let entry = sessions.entries.get_mut(&session)?;
+        if entry.admission.poll_withdrawn(&entry.waker) {
+            entry.closing.get_or_insert(CloseCause::Revoked);
+        }
+        entry.closing
     }
 
     /// Asks all sessions to end.

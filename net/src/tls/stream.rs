@@ -252,6 +252,10 @@ impl StreamWriter for TlsWriter {
     fn allows_coalescing(&self) -> bool {
         self.inner.allows_coalescing()
     }
+
+    fn segment_bytes(&self) -> Option<u32> {
+        self.inner.segment_bytes()
+    }
 }
 
 struct PlaintextReader {

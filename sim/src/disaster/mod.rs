@@ -7,6 +7,7 @@
 
 mod operator;
 mod oracle;
+mod share;
 #[cfg(test)]
 mod tests;
 mod workload;
@@ -260,6 +261,7 @@ impl Site {
         let claims = Claims::of_report(report.clone(), proof);
         let differences = oracle::judge(self, history, &claims).await?;
         self.grow(victims.len()).await?;
+        share::check_preallocation(self).await?;
         history.heal(self, random).await?;
         self.finish(&kept).await?;
         self.check_stable(history).await?;

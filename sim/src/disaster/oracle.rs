@@ -10,7 +10,7 @@ use hedgerow_admin::ErrorCode;
 use hedgerow_protocol::{DamagedBytes, RecoveryReport};
 
 use super::Site;
-use super::workload::{History, LOG, LOST, Volume};
+use super::workload::{History, LOST, NOTHING, Volume};
 use crate::scenario::Failure;
 
 /// What the simulator knows to have survived, whatever the report can prove.
@@ -81,9 +81,15 @@ impl Claims {
         is_told
             && match self.proof {
                 Proof::Nothing => true,
-                Proof::Data => volume.name != LOG,
+                Proof::Data => true,
                 Proof::Everything => false,
             }
+    }
+
+    /// Whether the last write to `cell` has left a blob on a survivor. A zeroing leaves none.
+    fn has_survived(&self, volume: &Volume, cell: usize) -> bool {
+        let is_data = !volume.cells[cell].possible.contains(&NOTHING);
+        self.proof == Proof::Data && volume.is_everywhere && volume.snapshot.is_none() && is_data
     }
 
     /// Why `cell` of `volume` must not show `tag`.
@@ -94,15 +100,18 @@ impl Claims {
         let is_possible = volume.cells[cell].possible.contains(&tag);
         let is_told = match (&volume.snapshot, claim) {
             // Its rows may name bytes that its map no longer has.
-            _ if volume.is_bucket() => !lost.is_empty() || self.may_be_stale(volume),
+            _ if volume.has_names() => !lost.is_empty() || self.may_be_stale(volume),
             (Some(_), None) => {
                 (self.by_label.get(&volume.name)).is_some_and(|it| it.has_damaged_snapshots)
             }
             _ => is_listed,
         };
         match tag {
-            _ if tag != LOST && is_listed && !volume.is_bucket() => Some("it is listed as lost"),
+            _ if tag != LOST && is_listed && !volume.has_names() => Some("it is listed as lost"),
             _ if is_possible => None,
+            _ if self.has_survived(volume, cell) => {
+                Some("a survivor has the blob of its last write")
+            }
             LOST if !is_told => Some("its loss was not reported"),
             LOST if volume.is_everywhere && self.proof == Proof::Everything => {
                 Some("a survivor had a copy")

@@ -129,6 +129,24 @@ impl Bed {
         Vec::from_iter(holders.map(|node| self.site.world.find(&node.name).unwrap()))
     }
 
+    /// Waits until `node` has rewritten a blob without its dead grains.
+    async fn trim_blobs_at(&self, node: NodeIndex) {
+        let has_trimmed = |node: Node| async move {
+            let mut is_found = false;
+            for store in node.stores() {
+                store.flush().await.unwrap();
+                for name in store.list(None, 10_000).await.unwrap() {
+                    let copy = store.header_and_dead_grains(name).await.unwrap();
+                    is_found |= copy.is_some_and(|(header, _)| header.is_trimmed());
+                }
+            }
+            is_found
+        };
+        self.site.env.sleep(10 * SECOND).await;
+        let found = self.site.on((node, 60 * SECOND), has_trimmed).await;
+        assert_eq!(found, Some(true), "no blob was trimmed");
+    }
+
     /// Destroys `victims`, and recovers the cluster under all oracles.
     async fn recover_from(
         &mut self,
@@ -204,6 +222,40 @@ fn a_group_without_a_replica_comes_back_from_a_dump_and_the_blobs() {
         assert!(matches!(shard.source, GroupSource::Dump(_)), "{shard:?}");
         assert!(shard.replayed_blobs > 0, "{shard:?}");
         assert_eq!(reported(&report, LOG).lost_bytes, 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn writes_in_trimmed_blobs_come_back_and_lost_files_stay_hidden() {
+    let disaster = Disaster {
+        nodes: 4,
+        victims: 3,
+        may_split: false,
+        ..MAJORITY_LOST
+    };
+    check(disaster, 1, |mut bed| async move {
+        let site = &bed.site;
+        let dump = site.until("dumping", || site.dump()).await?;
+        bed.fill(share::NAME).await;
+        let [_root, victims] = &bed.site.replica_hosts()[..] else {
+            panic!("one shard has all maps");
+        };
+        let survivor = (0..4)
+            .map(NodeIndex)
+            .find(|it| !victims.contains(it))
+            .unwrap();
+        let at = bed.position("small");
+        let tags = Vec::from_iter((0..8).map(|_| bed.history.tag(at, &mut bed.random)));
+        let written = bed.history.volumes[at].write(&bed.site, survivor, 0, tags);
+        written.await.unwrap();
+        // The first block dies, and the others have no other blob.
+        bed.write_new(survivor, "small", 0).await;
+        bed.trim_blobs_at(survivor).await;
+        bed.site.catch_up().await?;
+
+        let (report, _) = bed.recover_from(victims, &dump).await?;
+        assert_eq!(reported(&report, "small").lost_bytes, 0);
         Ok(())
     });
 }

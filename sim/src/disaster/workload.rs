@@ -1,4 +1,4 @@
-//! Clients that write to disks and to a bucket, one operation at a time, and the history of that.
+//! Clients that write to disks, to a bucket and to a share, one operation at a time, and the history of that.
 //!
 //! Invariant: contents are a function of a tag, so a read tells which write it shows.
 
@@ -14,7 +14,7 @@ use hedgerow_protocol::{
 };
 use hedgerow_proxy::IoError;
 
-use super::{SECOND, Site};
+use super::{SECOND, Site, share};
 use crate::scenario::Failure;
 use crate::world::NodeIndex;
 
@@ -30,7 +30,7 @@ const BUCKET: &str = "photos";
 /// On every node, and no block of it is written twice: its blobs alone tell its contents.
 pub(super) const LOG: &str = "log";
 
-/// A block or an object.
+/// A block, an object or a file.
 #[derive(Debug, Clone)]
 pub(super) struct Cell {
     /// The last acknowledged tag, and the later ones of unknown outcome.
@@ -49,7 +49,7 @@ impl Cell {
     }
 }
 
-/// A disk, a snapshot or the bucket.
+/// A disk, a snapshot, the bucket or the share.
 #[derive(Debug, Clone)]
 pub(super) struct Volume {
     pub(super) name: String,
@@ -69,6 +69,15 @@ impl Volume {
 
     pub(super) fn is_bucket(&self) -> bool {
         self.name == BUCKET
+    }
+
+    fn is_share(&self) -> bool {
+        self.name == share::NAME
+    }
+
+    /// Whether its cells are objects or files, whose place only rows tell.
+    pub(super) fn has_names(&self) -> bool {
+        self.is_bucket() || self.is_share()
     }
 
     pub(super) fn offset(&self, cell: usize) -> u64 {
@@ -94,6 +103,7 @@ impl Volume {
             let read = move |node| async move {
                 match is_bucket {
                     true => get(&node, cell).await,
+                    false if name == share::NAME => share::read(&node, cell).await,
                     false => read(&node, &name, offset).await,
                 }
             };
@@ -121,6 +131,10 @@ impl Volume {
         let work = move |node| async move {
             match is_bucket {
                 true => put(&node, first, own[0]).await.map_err(text),
+                false if name == share::NAME => {
+                    let data = (own[0] != NOTHING).then(|| contents(own[0], false));
+                    share::write(&node, first, data).await
+                }
                 false => write(&node, &name, offset, &own).await,
             }
         };
@@ -133,7 +147,7 @@ impl Volume {
     }
 }
 
-fn text(error: impl std::fmt::Display) -> String {
+pub(super) fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
@@ -312,6 +326,8 @@ impl History {
         }
         create_bucket(site, random).await?;
         self.add(BUCKET, (0, RUN), false);
+        share::create(site, random).await?;
+        self.add(share::NAME, (0, RUN), false);
         for _ in 0..12 {
             drop(self.change(site, node, 0, random).await);
         }
@@ -363,7 +379,7 @@ impl History {
         if is_log && volume.cells[first].ever.len() > 1 {
             return Ok(());
         }
-        let count = match is_log || volume.is_bucket() {
+        let count = match is_log || volume.has_names() {
             true => 1,
             false => 1 + random.index(RUN - first % RUN),
         };
@@ -387,7 +403,7 @@ impl History {
             let (disk, last) = (self.volumes[at].name.clone(), self.volumes.len() - 1);
             match random.below(40) {
                 _ if site.env.now() >= give_up => return,
-                0..3 if !["small", LOG, BUCKET].contains(&&*disk) => {
+                0..3 if !["small", LOG, BUCKET, share::NAME].contains(&&*disk) => {
                     let name = format!("s{}", random.bits());
                     let new = NewSnapshot {
                         name: name.clone(),

@@ -220,6 +220,12 @@ impl Node {
         Ok(())
     }
 
+    /// Sends SIGTERM, and returns the process. The node can be started again meanwhile.
+    pub(crate) fn terminate_without_waiting(&mut self) -> anyhow::Result<Background> {
+        self.signal("TERM")?;
+        self.take_process("the test does not wait for its end")
+    }
+
     fn take_process(&mut self, why: &str) -> anyhow::Result<Background> {
         let process = self.process.take();
         let process = process.with_context(|| format!("{} is not running", self.name))?;

@@ -2,9 +2,9 @@
 
 use super::{
     Scenario, admin, alerts, api, backup, cache, chap, checks, counter, dev, doctor, drivers,
-    guards, install, kms, lifecycle, loss, memory, metrics, nbd, nfs, nodes, old_store, overwrite,
-    pair, paths, pools, process, rack, s3, scrub, secure, services, snapshots, space, suites,
-    swift, tenants, tiers, ui, unsynced, volumes,
+    drives, guards, install, kms, lifecycle, loss, memory, metrics, nbd, nfs, nodes, old_store,
+    overwrite, pair, paths, pools, process, rack, s3, scrub, secure, services, snapshots, space,
+    suites, swift, tenants, tiers, ui, unsynced, volumes,
 };
 use crate::ci::Tool;
 use crate::jepsen;
@@ -23,6 +23,10 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("jepsen-clocks", |folder| jepsen::LIES.tell(folder))
         .claims("blocks stay linearizable while clocks jump and disks lose unsynced writes")
         .covers("xtask/src/jepsen/ core/env/ disk/src/journal/"),
+    Scenario::new("drives", drives::tell)
+        .claims("a node serves on while each of its drives, the first included, fails or hangs")
+        .covers("xtask/src/e2e/drives.rs disk/src/os core/node/src/stores core/node/src/drive \
+             cli/src/exit.rs cli/src/pool.rs"),
     Scenario::new("lifecycle", lifecycle::tell)
         .claims("every node is replaced, the cluster grows and shrinks, and no client sees an error")
         .covers("xtask/src/e2e/lifecycle.rs xtask/src/e2e/load.rs core/pages/ core/hblock/ \

@@ -35,10 +35,46 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     pytest.env("HEDGEROW", program());
     let described = clusters.iter().map(|cluster| describe(&cluster.nodes[0]));
     pytest.env("CLUSTERS", Value::from_iter(described).to_string());
-    let output = step("the table", || expected(&mut pytest))?;
+    let output = step("the table", || {
+        std::thread::scope(|scope| {
+            let table = scope.spawn(|| expected(&mut pytest));
+            let recovered = recover_on_request(folder, &mut clusters[0], || table.is_finished());
+            let output = table.join().expect("it does not panic");
+            recovered.and(output)
+        })
+    })?;
     step("stop", || clusters.iter_mut().try_for_each(Cluster::stop))?;
     let summary = output.lines().rfind(|line| line.contains(" passed"));
     Ok(summary.with_context(|| output.clone())?.to_owned())
+}
+
+/// Recovers `cluster` when the table creates the file `recover`, and then removes that.
+fn recover_on_request(
+    folder: &Path,
+    cluster: &mut Cluster,
+    is_over: impl Fn() -> bool,
+) -> anyhow::Result<()> {
+    let request = folder.join("recover");
+    while !request.exists() {
+        if is_over() {
+            return Ok(());
+        }
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+    let backups = folder.join("metadata-backups");
+    cluster.ask(&format!("backup metadata create {}", backups.display()))?;
+    cluster.nodes[0].terminate()?;
+    cluster.nodes[0].arguments = &["--recovery"];
+    cluster.nodes[0].start()?;
+    cluster.ask(&format!(
+        "recover apply --metadata-backup {}",
+        backups.display()
+    ))?;
+    cluster.nodes[0].terminate()?;
+    cluster.nodes[0].arguments = &[];
+    cluster.nodes[0].start()?;
+    cluster.wait_until("recover finish", |_| true)?;
+    Ok(std::fs::remove_file(request)?)
 }
 
 /// The node's addresses, as `tests/guards/cluster.py` reads them.

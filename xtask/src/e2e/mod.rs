@@ -15,6 +15,7 @@ mod counter;
 mod dev;
 mod doctor;
 pub(crate) mod drivers;
+mod drives;
 mod guards;
 pub(crate) mod image;
 pub(crate) mod install;

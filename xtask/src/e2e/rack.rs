@@ -47,6 +47,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         rack.cluster.nodes[VICTIM].host()?.accept_all()?;
         rack.settle()
     })?;
+    step("a switch port drops large packets", || rack.narrow_port())?;
     step("a drive hangs", || {
         rack.cluster.nodes[VICTIM].drive(DRIVE)?.freeze()?;
         rack.load.advance(OPERATIONS)?;
@@ -116,6 +117,28 @@ impl Rack {
         self.load.advance(OPERATIONS)
     }
 
+    fn narrow_port(&mut self) -> anyhow::Result<()> {
+        let host = self.cluster.nodes[VICTIM].host()?;
+        host.drop_incoming("meta length > 1400")?;
+        self.await_victim_down()?;
+        let is_of_mtu = |alert: &&Value| alert["kind"] == "mtu_mismatch";
+        let answer = self.cluster.wait_until("alert list", |answer| {
+            list(answer, "alerts").iter().any(|alert| is_of_mtu(&alert))
+        })?;
+        for alert in list(&answer, "alerts").iter().filter(is_of_mtu) {
+            let names_it = alert["message"].to_string().contains("is 1400");
+            ensure!(alert["subject"] == "node-3" && names_it, "{alert}");
+        }
+        let doctor = collected(&mut self.cluster.command("doctor"))?.text;
+        let blames_others = doctor.contains("cannot connect") || doctor.contains("start it");
+        ensure!(
+            doctor.contains("node-3 (its likely MTU is 1400)") && !blames_others,
+            "{doctor}"
+        );
+        self.cluster.nodes[VICTIM].host()?.accept_all()?;
+        self.settle()
+    }
+
     fn settle(&mut self) -> anyhow::Result<()> {
         self.load.advance(OPERATIONS)?;
         // Under load some write always lacks its last copy.
@@ -134,12 +157,9 @@ impl Rack {
             let mut pools = list(answer, "pools").iter();
             pools.any(|pool| pool["directory"] == DRIVE && pool["state"] == "failed")
         })?;
-        let victim = &mut self.cluster.nodes[VICTIM];
-        victim.terminate()?;
-        victim.mount_drive(DRIVE)?;
-        victim.start()?;
-        let add = format!("pool add node-3 {DRIVE}");
-        self.cluster.wait_until(&add, |_| true)?;
+        self.cluster.ask(&format!("pool remove node-3 {DRIVE}"))?;
+        self.cluster.nodes[VICTIM].mount_drive(DRIVE)?;
+        self.cluster.ask(&format!("pool add node-3 {DRIVE}"))?;
         self.settle()
     }
 }

@@ -71,6 +71,7 @@ const SEAMS: &[&str] = &[
     "disk/src/os/device.rs",
     "disk/src/os/file.rs",
     "disk/src/os/file_systems.rs",
+    "disk/src/os/locks.rs",
     "disk/src/os/ring.rs",
     "disk/src/thread_shares.rs",
     "net/src/tcp.rs",

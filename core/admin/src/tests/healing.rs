@@ -48,6 +48,29 @@ fn check(change: impl FnOnce(&mut HealthReport), health: Health, warning: &str) 
 }
 
 #[test]
+fn flash_that_tiering_fills_is_nearly_full_only_with_data_that_has_to_stay() {
+    for (used, demotable, health) in [
+        (85, 0, Health::Degraded),
+        (85, 200, Health::Ok),
+        (85, 6, Health::Degraded),
+        (97, 200, Health::Degraded),
+    ] {
+        let found = status(|report| {
+            for pool in report.cluster.pools.iter_mut().flat_map(|(_, pools)| pools) {
+                pool.residence = hedgerow_protocol::Residence::Flash;
+                (pool.used_bytes, pool.available_bytes) = (Some(used), Some(100 - used));
+            }
+            report.set_demotable_bytes(demotable);
+        });
+        assert_eq!(found.health, health, "{used} {demotable}");
+        assert_eq!(
+            found.alerts_at(Default::default()).is_empty(),
+            health == Health::Ok
+        );
+    }
+}
+
+#[test]
 fn each_disk_has_a_health_and_copies_that_move_do_not_degrade_it() {
     let moving = status(|report| report.replication.disks[0].misplaced_bytes = 9);
     assert_eq!(

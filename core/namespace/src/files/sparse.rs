@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use hedgerow_env::mutants::{Mutant, active};
+
 use super::claims::{Sharing, WHOLE};
 use super::decide::attributes::{EXECUTE, READ};
 use super::decide::contents::{self, blocks_of};
@@ -66,8 +68,12 @@ impl Holder {
         if let Some((tail, size)) = finding.await? {
             self.zero_within(tail, size..u64::MAX).await?;
         }
+        // Also in new chunks: a recovery puts back the data of files whose rows were lost, at
+        // addresses that the share then hands out again.
+        let opening = |edit: &mut Edit| sparse::open_missing(edit, caller, (file, range));
+        self.try_decide(LIVE, opening).await?;
         for id in ChunkId::covering(file.inode, range) {
-            if self.state().unswept.contains(&id) {
+            if !active(Mutant::PreallocationKeepsStrays) || self.state().unswept.contains(&id) {
                 self.zero_strays(id).await?;
             }
         }

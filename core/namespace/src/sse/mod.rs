@@ -25,6 +25,12 @@ const DEFAULT: &str = "sse.default";
 /// Of every key.
 pub const KEY_BYTES: usize = 32;
 
+/// The bucket's key as it is stored, wrapped; `None` if the bucket has never needed one.
+#[must_use]
+pub fn stored_key(config: &hedgerow_protocol::BucketConfig) -> Option<&str> {
+    config.documents.get(KEY).map(String::as_str)
+}
+
 /// How an object is encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

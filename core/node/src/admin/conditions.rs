@@ -22,6 +22,7 @@ pub(super) struct Surveyed {
     /// Set if every proxy that is up has said that it has no key service.
     unconfigured: Option<Condition>,
     catching_up: Vec<String>,
+    unready: Vec<String>,
 }
 
 impl AdminService {
@@ -66,6 +67,10 @@ impl Surveyed {
         let some_has_keys = proxies.iter().flatten().any(has_keys);
 
         let reports = replies.iter().filter_map(|(_, report)| report.as_ref());
+        let unready = reports
+            .clone()
+            .flat_map(|it| CatchingUp::unready_in(&it.extensions).0);
+        let unready = unready.collect();
         let behind = reports.flat_map(|report| CatchingUp::attached_to(&report.extensions).0);
         let catching_up = behind.collect();
         let reports = replies.into_iter().filter_map(|(_, report)| report);
@@ -82,6 +87,7 @@ impl Surveyed {
         let detail = KeyError::NotConfigured.to_string();
         Self {
             catching_up,
+            unready,
             of_nodes,
             of_disks: (of_disks.filter_map(|one| Some((one.disk.as_ref()?.0, one)))).collect(),
             unconfigured: is_unconfigured
@@ -115,7 +121,14 @@ impl Surveyed {
         report.conditions = all.take(CONDITIONS_MAX).cloned().collect();
         report.conditions.sort_by_key(Condition::rank);
         CatchingUp(self.catching_up.clone()).attach_to(&mut report.extensions);
+        CatchingUp(self.unready.clone()).attach_as_unready(&mut report.extensions);
         report
+    }
+
+    /// The names of the buckets whose key for server-side encryption is lost.
+    pub(super) fn buckets_without_key(&self) -> impl Iterator<Item = &str> {
+        let lost = (self.of_disks.values()).filter(|one| one.cause == ConditionCause::BUCKET_KEY);
+        lost.filter_map(|one| Some(one.disk.as_ref()?.1.as_str()))
     }
 }
 

@@ -100,6 +100,15 @@ impl AdminService {
         }
     }
 
+    /// Removes `node` if another has taken its name and address.
+    pub(crate) async fn remove_if_replaced(&self, node: NodeId) -> Result<(), AdminError> {
+        let view = self.healing_view().await?;
+        if (view.state.node(node)).is_some_and(|status| status.replaced_by.is_some()) {
+            self.change_node(node, Change::Remove).await?;
+        }
+        Ok(())
+    }
+
     /// Answers `SetMaintenance`.
     pub(super) async fn set_maintenance(
         &self,

@@ -2,12 +2,13 @@
 //!
 //! Invariant: a pool that works is removed only when every shard has reported it empty.
 
+use std::path::Path;
 use std::time::Duration;
 
 use hedgerow_env::StoreId;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_net::Peer;
-use hedgerow_pages::root::absence::counted;
+use hedgerow_pages::root::absence::{self, Holdings, counted};
 use hedgerow_protocol::{
     AdminReply, ClusterView, LEVEL_COUNTERS, Liveness, NodeRecord, NodeReply, NodeRequest,
     PoolChange, PoolReport, RefusalKind, RootRefusal,
@@ -42,7 +43,10 @@ impl AdminService {
             let text = format!("{name} is down: start it first");
             return Err(AdminError::invalid(text));
         }
-        let pool = self.pool_of(record, &directory).await?;
+        let pools = self.pools_of(record).await?;
+        let pool = pools.iter().find(|pool| pool.directory == directory);
+        let is_first_drive = (pools.first())
+            .is_some_and(|first| Path::new(&first.directory).starts_with(&directory));
         match (&change, &pool) {
             (PoolChange::Add(_), _) => {}
             (_, None) => {
@@ -54,12 +58,17 @@ impl AdminService {
             }
             _ => {}
         }
+        let restarts = is_first_drive && change == PoolChange::Remove;
+        if restarts {
+            self.check_restart(&view, record, &directory).await?;
+        }
         let request = NodeRequest::ChangePool {
             directory: directory.clone(),
             change: change.clone(),
         };
         let asked = self.groups.node_request(&peer, &request, CHANGE_TIMEOUT);
         match asked.await {
+            Some(NodeReply::Started) if restarts => return Ok(AdminReply::Done),
             Some(NodeReply::Started) => {}
             Some(NodeReply::Refused(why)) => {
                 return Err(AdminError::invalid(format!("{name}: {why}")));
@@ -71,7 +80,8 @@ impl AdminService {
                 )));
             }
         }
-        let pool = self.pool_of(record, &directory).await.ok().flatten();
+        let pools = self.pools_of(record).await.unwrap_or_default();
+        let pool = pools.into_iter().find(|pool| pool.directory == directory);
         if let Some(store) = pool
             .filter(|it| it.failure.is_none())
             .and_then(|it| it.store)
@@ -81,18 +91,33 @@ impl AdminService {
         Ok(AdminReply::Done)
     }
 
-    async fn pool_of(
-        &self,
-        record: &NodeRecord,
-        directory: &str,
-    ) -> Result<Option<PoolReport>, AdminError> {
+    /// The node's pools, beginning with the first pool.
+    async fn pools_of(&self, record: &NodeRecord) -> Result<Vec<PoolReport>, AdminError> {
         let peer = Peer::new(record.address.clone(), record.node);
         let asked = (self.groups).node_request(&peer, &NodeRequest::Pools, REPORT_TIMEOUT);
         let Some(NodeReply::Pools(pools)) = asked.await else {
             let text = format!("{} does not answer", record.name);
             return Err(AdminError::TryAgain(text));
         };
-        Ok(pools.into_iter().find(|pool| pool.directory == directory))
+        Ok(pools)
+    }
+
+    /// The node restarts without its metadata replicas when the drive of its first pool is removed.
+    async fn check_restart(
+        &self,
+        view: &ClusterView,
+        record: &NodeRecord,
+        directory: &str,
+    ) -> Result<(), AdminError> {
+        let (table, split) = self.table_and_split().await?;
+        let groups = absence::groups(&table, split.as_ref());
+        absence::check_stop(view, &groups, record, Holdings::default()).map_err(|why| {
+            AdminError::invalid(format!(
+                "{directory} holds the identity and metadata of {}, which would restart to move them \
+                 to another drive: {why}",
+                record.name
+            ))
+        })
     }
 
     async fn check_drained(
@@ -103,12 +128,6 @@ impl AdminService {
     ) -> Result<(), AdminError> {
         let (name, directory) = (&record.name, &pool.directory);
         let own = record.stores.iter().find(|it| Some(it.store) == pool.store);
-        if own.is_some_and(|own| own.system) {
-            return Err(AdminError::invalid(format!(
-                "{directory} is the first pool of {name}, and holds its identity and metadata: \
-                 drain and remove the node instead"
-            )));
-        }
         let advice = format!("run `hedgerow pool drain {name} {directory} --wait` first");
         let Some(own) = own.filter(|own| own.is_draining()) else {
             let text = format!("pool {directory} of {name} is in service: {advice}");

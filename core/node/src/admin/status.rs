@@ -8,8 +8,8 @@ use futures_util::future::{join, join_all};
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
     BackupHealth, ClusterReport, ClusterView, DiskRecord, Extensions, FullStatus, HealthReport,
-    LEVEL_RECOVERY, NodeRecord, NodeReply, NodeRequest, NodeState, ReplicationReport, RootAnswer,
-    RootQuery, ShardReply, ShardRequest, ShardView, StatusView,
+    LEVEL_RECOVERY, NodeRecord, NodeReply, NodeRequest, NodeState, ReplicationReport, Residence,
+    RootAnswer, RootQuery, ShardReply, ShardRequest, ShardView, StatusView, StoreRecord,
 };
 
 use crate::admin::copies::Copies;
@@ -126,6 +126,7 @@ impl AdminService {
                 unreported: copies.unreported,
                 extensions: Extensions::default(),
             };
+            health.set_demotable_bytes(demotable_bytes(&disks, &cluster, &health.replication));
             health.set_conditions(&conditions.of_cluster(&disks));
             self.add_refused_schedules(&disks, &mut health).await?;
             if health.cluster.feature_level >= LEVEL_RECOVERY {
@@ -176,7 +177,16 @@ impl AdminService {
                 .map(|node| self.ask_node(node, &NodeRequest::Health)),
         )
         .await;
-        roll_call(topology.nodes.iter().zip(&replies))
+        let mut text = roll_call(topology.nodes.iter().zip(&replies));
+        let found = self.rpc.black_holes();
+        if let Some(mtu) = found.iter().map(|(_, mtu)| mtu).min() {
+            text = format!(
+                "packets above {mtu} bytes are lost between this node and {} of the others: check the \
+                 MTU of this node's interface and switch port",
+                found.len()
+            );
+        }
+        text
     }
 
     /// Asks every shard, and adds to the sums of `view`.
@@ -214,6 +224,25 @@ impl AdminService {
         }
         shards
     }
+}
+
+/// The bytes on flash, in all copies, of the tiered disks that have enough nodes with HDD pools.
+fn demotable_bytes(disks: &[DiskRecord], view: &ClusterView, copies: &ReplicationReport) -> u64 {
+    let is_hdd = |store: &StoreRecord| store.residence == Residence::Hdd && !store.is_draining();
+    let nodes = view.topology.nodes.iter();
+    let nodes = nodes.filter(|node| node.keeps_data() && node.stores.iter().any(is_hdd));
+    let hdd_nodes = nodes.count();
+    let demotable = |record: &DiskRecord| {
+        let factor = record.policy.replication_factor;
+        let can_move =
+            record.policy.residence == Residence::Auto && usize::from(factor) <= hdd_nodes;
+        let usage = can_move.then(|| copies.disk(record.disk).tiers())??;
+        Some(usage.flash_bytes.saturating_mul(factor.into()))
+    };
+    disks
+        .iter()
+        .filter_map(demotable)
+        .fold(0, u64::saturating_add)
 }
 
 /// The names of the disks, and of the deleted ones whose data deduplicated disks still use.

@@ -1,15 +1,16 @@
 //! Finding the cluster again when the seeds and the root's first members have all been replaced.
 //!
-//! Each node keeps the root's present members in its superblock, unless it finds them anyway.
+//! Each node keeps the root's present members in its superblock, unless it finds them anyway. It also
+//! keeps all nodes' addresses in its marker, for a start without that superblock and for a recovery.
 //!
 //! Invariant: what is kept only says whom to ask. Nothing's safety depends on it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::{Env, MapEpoch};
+use hedgerow_env::{Env, MapEpoch, NodeId};
 use hedgerow_net::GroupClient;
-use hedgerow_protocol::{GroupRecord, decode, encode};
+use hedgerow_protocol::{GroupRecord, Topology, decode, encode};
 
 use super::kept_root;
 use crate::error;
@@ -27,6 +28,13 @@ fn kept_contacts(stores: &Stores) -> Option<GroupRecord> {
 /// The newest members of the root that this node has on disk.
 pub(crate) fn known_root(stores: &Stores) -> Option<GroupRecord> {
     kept_contacts(stores).or_else(|| kept_root(stores))
+}
+
+/// The addresses of all nodes but `own`, beginning with the members of `root`.
+fn addresses(root: &GroupRecord, topology: &Topology, own: NodeId) -> Vec<String> {
+    let mut others = Vec::from_iter(topology.nodes.iter().filter(|node| node.node != own));
+    others.sort_by_key(|node| root.members.iter().all(|member| member.node != node.node));
+    others.iter().map(|node| node.address.clone()).collect()
 }
 
 /// Keeps the contacts up to date. While the node `is_waiting` for the cluster, it also asks one
@@ -58,6 +66,12 @@ pub(crate) async fn keep(
                 member.address = address;
             }
         }
+        let others = addresses(&root, &directory.topology(), stores.node);
+        let noting = Arc::clone(&stores);
+        env.spawn(
+            "contacts",
+            async move { noting.note_contacts(others).await },
+        );
         let are_seeds = root.members.iter().all(|one| seeds.contains(&one.address));
         if known_root(&stores).map_or(are_seeds, |known| known == root) {
             continue;

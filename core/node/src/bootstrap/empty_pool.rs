@@ -45,10 +45,14 @@ pub(crate) enum Verdict {
 impl EmptyPool<'_> {
     pub(crate) fn judge(&self, marker: Option<&Marker>) -> Verdict {
         let pool = self.directory;
+        let again = match self.is_first {
+            true => "start the node again",
+            false => "run `hedgerow pool add`",
+        };
         let Place::Mount(now) = &self.place else {
             return Verdict::Refuse(format!(
                 "pool {pool} is missing: its symbolic link leads nowhere. Mount its file system, \
-                 or create the link's target if the disk is new, and start the node again"
+                 or create the link's target if the disk is new, and {again}"
             ));
         };
         let mark = marker.and_then(|marker| marker.pools.get(pool));
@@ -59,7 +63,7 @@ impl EmptyPool<'_> {
         {
             return Verdict::Refuse(format!(
                 "pool {pool} is empty, and {before:?}, which held it, is not mounted. Mount it (or \
-                 its replacement) and start the node again. If the pool is meant to be on {now:?} \
+                 its replacement) and {again}. If the pool is meant to be on {now:?} \
                  from now on, set its mount_point to null in {MARKER_FILE} in the data directory"
             ));
         }
@@ -72,6 +76,10 @@ impl EmptyPool<'_> {
             ));
         }
         match marker {
+            // A takeover is creating it.
+            Some(marker) if mark.is_none() && marker.first_pool.as_deref() == Some(pool) => {
+                Verdict::Create
+            }
             Some(marker) if self.is_first && !self.has_other_seeds => {
                 Verdict::Refuse(will_not_found(pool, marker))
             }

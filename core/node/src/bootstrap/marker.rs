@@ -20,6 +20,8 @@ pub const MARKER_FILE: &str = "membership.json";
 pub const MARKER_OF_JOINED: &str = "{ \"cluster\": \"\", \"pools\": {} }\n";
 /// Holds the longest paths of all pools many times over.
 const MARKER_BYTES_MAX: usize = 256 << 10;
+/// Former ids are removed from the cluster within seconds, so few are ever needed.
+const NODES_MAX: usize = 8;
 
 /// What the data directory remembers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +34,18 @@ pub(crate) struct Marker {
     /// The node id in the superblocks of the data pools, in hexadecimal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pool_owner: Option<String>,
+    /// The ids that the node has had with these data pools, in hexadecimal; the present one last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    nodes: Vec<String>,
+    /// RPC addresses of other nodes, through which a new first pool finds the cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) contacts: Vec<String>,
+    /// The directory of the first pool, if a takeover has put it inside a data pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) first_pool: Option<String>,
+    /// An operator has removed the drive of the first pool, so the next start takes over.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) first_drive_removed: bool,
     /// This and the next two repeat the first pool's [`PoolChanges`], for the pool that replaces it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     added: Vec<AddedPool>,
@@ -85,6 +99,35 @@ impl Marker {
     pub(crate) fn pool_owner(&self) -> Option<NodeId> {
         let digits = self.pool_owner.as_deref()?;
         u64::from_str_radix(digits, 16).ok().map(NodeId)
+    }
+
+    /// The ids that the node has had; the present one last.
+    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+        let ids = (self.nodes.iter()).filter_map(|digits| u64::from_str_radix(digits, 16).ok());
+        match self.nodes.is_empty() {
+            true => Vec::from_iter(self.pool_owner()),
+            false => ids.map(NodeId).collect(),
+        }
+    }
+
+    /// The node runs as `node`, with the data pools of `pool_owner`. Pools of another owner came
+    /// from another server, so the ids that this directory had before are not theirs.
+    pub(crate) fn set_node(&mut self, node: NodeId, pool_owner: NodeId) {
+        let is_same_owner = self.pool_owner() == Some(pool_owner);
+        let mut nodes = self.nodes();
+        nodes.retain(|former| is_same_owner && *former != node);
+        nodes.push(node);
+        nodes.drain(..nodes.len().saturating_sub(NODES_MAX));
+        let digits = |node: &NodeId| format!("{:016x}", node.0);
+        self.nodes = nodes.iter().map(digits).collect();
+        self.pool_owner = Some(digits(&pool_owner));
+    }
+
+    /// Takes the pool in `directory` off the list that a new first pool inherits.
+    pub(crate) fn remove_pool(&mut self, directory: &str) {
+        self.added.retain(|pool| pool.directory != directory);
+        self.draining.retain(|pool| pool != directory);
+        self.removed.push(directory.to_owned());
     }
 
     pub(crate) fn changes(&self) -> PoolChanges {

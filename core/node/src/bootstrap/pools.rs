@@ -3,8 +3,7 @@
 //! Invariant: looking writes nothing. Does not: decide; `empty_pool.rs` does.
 
 use hedgerow_disk::{StoreError, Superblock, descriptors};
-use hedgerow_env::{ClusterId, DiskError, Env, NodeId, event};
-use hedgerow_protocol::PoolChanges;
+use hedgerow_env::{DiskError, Env, event};
 
 use super::empty_pool::{EmptyPool, Place, Verdict};
 use super::marker::{Marker, PoolMark};
@@ -17,7 +16,7 @@ const SIBLING_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 pub(crate) async fn check(
     env: &Env,
     config: &NodeConfig,
-    directory: &str,
+    (directory, is_first): (&str, bool),
     marker: Option<&Marker>,
 ) -> Result<(), NodeError> {
     let exists = Superblock::exists(env, directory).await;
@@ -29,7 +28,6 @@ pub(crate) async fn check(
         Err(DiskError::NotFound { .. }) => Place::DanglingLink,
         Err(error) => return Err(StoreError::Disk(error).into()),
     };
-    let is_first = directory == config.pools[0].directory;
     let mut used_sibling = None;
     for other in config.pools[1..]
         .iter()
@@ -46,7 +44,7 @@ pub(crate) async fn check(
         directory,
         place,
         is_first,
-        has_other_seeds: config.seeds.iter().any(|seed| *seed != config.advertise),
+        has_other_seeds: !contacts(config, marker).is_empty(),
         used_sibling,
     };
     match pool.judge(marker) {
@@ -57,28 +55,27 @@ pub(crate) async fn check(
     Ok(())
 }
 
-/// Brings the marker, which was `before`, up to date with the pools that are `open`, and with
-/// `changes`. The entries of other pools stay: they may be absent for this start only.
-pub(crate) async fn record(
-    env: &Env,
-    before: Option<&Marker>,
-    (cluster, pool_owner): (ClusterId, NodeId),
-    open: Vec<String>,
-    changes: &PoolChanges,
-) -> Result<(), DiskError> {
-    let mut marker = before.cloned().unwrap_or_default();
-    marker.cluster = cluster.to_string();
+/// The addresses of the other nodes that this data directory knows.
+pub(crate) fn contacts(config: &NodeConfig, marker: Option<&Marker>) -> Vec<String> {
+    let remembered = marker.iter().flat_map(|marker| &marker.contacts);
+    let mut addresses = Vec::new();
+    for address in remembered.chain(&config.seeds) {
+        if *address != config.advertise && !addresses.contains(address) {
+            addresses.push(address.clone());
+        }
+    }
+    addresses
+}
+
+/// Records in `marker` where the `open` pools are mounted. The entries of other pools stay: they may
+/// be absent for this start only.
+pub(crate) async fn record_mounts(env: &Env, marker: &mut Marker, open: Vec<String>) {
     for directory in open {
-        let found = mount_point(env, &directory).await.ok().flatten();
+        let found = env.timeout(SIBLING_TIMEOUT, mount_point(env, &directory));
+        let found = found.await.ok().and_then(Result::ok).flatten();
         let mark: &mut PoolMark = marker.pools.entry(directory).or_default();
         mark.mount_point = found.or(mark.mount_point.take());
     }
-    marker.pool_owner = Some(format!("{:016x}", pool_owner.0));
-    marker.set_changes(changes);
-    if before == Some(&marker) {
-        return Ok(());
-    }
-    marker.write(env).await
 }
 
 async fn mount_point(env: &Env, directory: &str) -> Result<Option<String>, DiskError> {

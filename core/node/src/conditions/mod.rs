@@ -5,16 +5,23 @@
 
 mod keys;
 mod lag;
+mod readiness;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use hedgerow_env::Env;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_net::GroupClient;
-use hedgerow_protocol::{CONDITIONS_MAX, Condition, NodeConditions};
+use hedgerow_protocol::{
+    CONDITIONS_MAX, CatchingUp, Condition, ConditionCause, Liveness, NodeConditions, NodeRecord,
+    Roles,
+};
 use hedgerow_proxy::Stalls;
 
+use crate::drive_watch;
 use crate::roles::Running;
+use crate::stores::Stores;
 use keys::KeyWatch;
 use lag::LagWatch;
 
@@ -26,6 +33,8 @@ const SAMPLE_PERIOD: Duration = Duration::from_secs(5);
 pub(crate) struct Conditions {
     keys: Mutex<KeyWatch>,
     lag: Mutex<LagWatch>,
+    /// Those of buckets whose key is lost. Only the root's leader looks for them.
+    pub(crate) buckets: Mutex<Vec<Condition>>,
     /// Those of the compactor of detached disks.
     pub(crate) recoveries: OnceLock<Arc<Stalls>>,
 }
@@ -56,22 +65,25 @@ async fn sample(env: Env, groups: GroupClient, running: Arc<Running>) {
     }
 }
 
-/// The present conditions of the node called `name`, worst first.
+/// The present conditions of the node with this `record`, worst first.
 pub(crate) fn report(
     env: &Env,
     groups: &GroupClient,
-    running: &Running,
-    name: &str,
+    (running, stores): (&Running, &Stores),
+    record: &NodeRecord,
 ) -> NodeConditions {
-    let own = &running.conditions;
+    let (own, name) = (&running.conditions, record.name.as_str());
     let of_keys = locked(&own.keys).condition(name);
     let of_secrets = || keys::of_secrets(running.proxy()?.secret_keys(), name);
     let mut all = Vec::from_iter(of_keys.or_else(of_secrets));
     all.extend(locked(&own.lag).conditions());
+    all.extend(drive_watch::condition(stores, name));
+    all.extend(black_holes(groups, name));
     let mut of_disks = (running.proxy()).map_or_else(Vec::new, |proxy| proxy.conditions(name));
     if let Some(recoveries) = own.recoveries.get() {
         of_disks.extend(recoveries.conditions(name, env.now()));
     }
+    of_disks.extend(locked(&own.buckets).iter().cloned());
     all.extend(worst_of_each_disk(of_disks));
     // Those of the node come first, so that many blocked disks do not crowd them out.
     all.truncate(CONDITIONS_MAX);
@@ -81,7 +93,32 @@ pub(crate) fn report(
     let (view, replicas) = (groups.directory().view(), running.replicas());
     let positions = (replicas.iter()).flat_map(|replica| lag::positions(&**replica, &view));
     lag::catching_up(positions).attach_to(&mut report.extensions);
+    let awaited = (replicas.iter()).flat_map(|replica| readiness::awaited_by(&**replica, &view));
+    let mut unready = Vec::from_iter(awaited);
+    let is_starting = record.roles.contains(Roles::HBLOCK) && running.hblock().is_none();
+    if is_starting || readiness::lacks_replica(record.node, &groups.directory().table(), &replicas)
+    {
+        unready.push(name.to_owned());
+    }
+    unready.retain(|_| !active(Mutant::LostReplicaCalledReady));
+    CatchingUp(unready).attach_as_unready(&mut report.extensions);
     report
+}
+
+/// A condition of each peer to which the large packets of the node called `name` are lost.
+pub(crate) fn black_holes(groups: &GroupClient, name: &str) -> Vec<Condition> {
+    let view = groups.directory().view();
+    let condition = |(node, mtu)| {
+        let peer = view.record(node)?;
+        // A peer that most nodes reach is as likely to be sound as this node.
+        let detail = match view.liveness_of(peer) {
+            Liveness::Up => format!("the likely MTU between it and {name} is {mtu}"),
+            _ => format!("its likely MTU is {mtu}"),
+        };
+        Some(Condition::new(ConditionCause::MTU, &peer.name, 0, &detail))
+    };
+    let found = groups.rpc().black_holes().into_iter();
+    found.filter_map(condition).collect()
 }
 
 /// Keeps one of the conditions of each disk; worst first.

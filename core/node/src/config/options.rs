@@ -1,7 +1,9 @@
 //! [`NodeOptions`]: what a node is told beside its [`NodeConfig`](super::NodeConfig), to which no
 //! field can be added.
 
-use hedgerow_env::NodeId;
+use std::sync::Arc;
+
+use hedgerow_env::{BoxFuture, NodeId};
 
 use super::flash::PoolFlash;
 
@@ -21,4 +23,29 @@ pub struct NodeOptions {
     pub pair: Option<super::pair::PairConfig>,
     /// Recovery mode: it runs no replica and no role, and only takes part in a recovery.
     pub recovery: bool,
+    /// When the node puts a new first pool on another of its drives.
+    pub takeover: Takeover,
+    /// Gets the node a certificate if `certified` is an id that it had with an earlier first pool.
+    pub enrolment: Option<Arc<dyn Enrolment>>,
+}
+
+/// When a starting node replaces its first pool with a new one on another of its drives. It does so
+/// only while the cluster's metadata has a majority without the node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Takeover {
+    /// The node does not start without its first pool.
+    #[default]
+    Never,
+    /// If the first pool is missing, has failed, hangs or belongs to another node.
+    IfLost,
+    /// Also if the first pool opens: it has been failing soon after each start.
+    Now,
+}
+
+/// Replaces the certificate of a node whose id has changed with its first pool.
+pub trait Enrolment: std::fmt::Debug + Send + Sync {
+    /// Asks the nodes at `addresses` for a certificate that names `node`, and uses it from then on.
+    /// The error is for the operator.
+    fn enrol(&self, node: NodeId, addresses: Vec<String>) -> BoxFuture<'_, Result<(), String>>;
 }

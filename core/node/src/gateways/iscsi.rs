@@ -182,6 +182,6 @@ impl TargetCatalog for Targets {
     fn admit(&self, target: &TargetDescription, initiator: &str) -> Result<Admission, OpenError> {
         let unit = target.units.get(&0).ok_or(OpenError::NotFound)?;
         let session = self.catalog.admit(&unit.name, unit.identity, initiator)?;
-        Ok(Admission::of_device(session.device))
+        Ok(Admission::of_session(session))
     }
 }

@@ -66,7 +66,8 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
     for replica in running.replicas() {
         local::replica(&mut page, node, &*replica);
     }
-    let found = crate::conditions::report(env, sources.groups, running, node);
+    let found =
+        crate::conditions::report(env, sources.groups, (running, sources.stores), sources.own);
     conditions::series(&mut page, node, &found.conditions);
     if let Some(proxy) = running.proxy() {
         io::proxy(&mut page, node, &proxy);

@@ -38,7 +38,7 @@ pub(super) async fn copies(store: &Store, after: BlobName) -> Result<RecoveryAns
         copies.extend(copy.map(|(header, dropped)| StoredCopy {
             name,
             dropped,
-            has_ranges: !header.is_trimmed(),
+            has_ranges: !header.ranges().is_empty(),
         }));
     }
     let next = names.pop();

@@ -122,7 +122,7 @@ impl RecoveryMode {
 
     async fn inventory(&self) -> Inventory {
         let root = contacts::known_root(&self.stores).unwrap_or_default();
-        let mut addresses = self.seeds.clone();
+        let mut addresses = [self.seeds.clone(), self.stores.contacts()].concat();
         addresses.extend(root.members.into_iter().map(|member| member.address));
         addresses.extend(self.salvage.nodes().await.into_iter().map(|it| it.address));
         let closed = self

@@ -24,6 +24,10 @@ pub(crate) fn is_advised(request: &AdminRequest) -> bool {
 
 /// Probes the members of every group. `None` if each group has a majority that answers.
 pub(crate) async fn advice(groups: &GroupClient) -> Option<String> {
+    // The others run, and this node may be the one that is cut off.
+    if !groups.rpc().black_holes().is_empty() {
+        return None;
+    }
     let directory = groups.directory();
     let (table, topology) = (directory.table(), directory.topology());
     let all: Vec<&GroupRecord> = [&table.root].into_iter().chain(table.distinct()).collect();

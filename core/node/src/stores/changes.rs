@@ -12,6 +12,7 @@ use super::list::{self, Listed};
 use super::opening::{self, Opening};
 use super::{CHANGES_KEY, Pool, PoolState, Stores};
 use crate::bootstrap::marker::Marker;
+use crate::config::POOLS_MAX;
 use crate::config::check::check_memory_for_pools;
 
 /// The superblock and the pool's report keep the path.
@@ -66,11 +67,17 @@ impl Stores {
         let Some(pool) = self.find(directory) else {
             return Ok(None);
         };
-        if pool.listed.number == 0 {
-            return Err("the first pool holds the node's identity and metadata, and stays".into());
+        if pool.listed.is_nested() {
+            let drive = pool.listed.drive();
+            return Err(format!(
+                "it holds the node's metadata, and leaves its drive with {drive}"
+            ));
         }
         if pool.failure().is_none() && !pool.listed.is_draining {
             return Err("it is in service: drain it first".into());
+        }
+        if self.configured[0].drive() == directory {
+            return self.leave_first_drive().await.map(|()| None);
         }
         let mut pools = self.listed();
         pools.retain(|other| other.directory() != directory);
@@ -78,6 +85,21 @@ impl Stores {
         (self.lock()).retain(|other| other.listed.directory() != directory);
         self.refresh_marker().await;
         Ok(pool.store().cloned())
+    }
+
+    /// Asks for a restart, and has the next start put the first pool on another drive.
+    async fn leave_first_drive(&self) -> Result<(), String> {
+        if !self.has_spare_drive() {
+            return Err(
+                "the first pool holds the node's identity and metadata, and the node has no \
+                other pool for them: add one first"
+                    .into(),
+            );
+        }
+        let marking = self.change_marker(async |marker| marker.first_drive_removed = true);
+        marking.await.map_err(|error| error.to_string())?;
+        self.leaving.close();
+        Ok(())
     }
 
     /// The pool to open for an operator who adds `directory`; `None` if it serves already.
@@ -134,6 +156,10 @@ impl Stores {
         let mut pools = self.listed();
         pools.retain(|other| other.directory() != directory);
         pools.push(pool.clone());
+        if pools.len() > POOLS_MAX {
+            return Err(format!("a node has at most {POOLS_MAX} pools"));
+        }
+        pools.retain(|other| !other.is_nested());
         let mut config = self.config.clone();
         config.pools = pools.iter().map(|pool| pool.config.clone()).collect();
         let problem = |error: crate::config::check::ConfigError| error.problem;

@@ -21,6 +21,29 @@ impl Listed {
         &self.config.directory
     }
 
+    /// Its own directory, and those of its journal and its read cache on flash.
+    pub(super) fn directories(&self) -> impl Iterator<Item = &str> {
+        let flash = self.flash.iter().flat_map(|flash| {
+            let cache = flash.read_cache.as_ref().map(|(directory, _)| directory);
+            flash.journal_directory.iter().chain(cache)
+        });
+        flash.chain([&self.config.directory]).map(String::as_str)
+    }
+
+    /// Whether it is a first pool inside the directory of a data pool. Such a pool holds no blobs.
+    pub(super) fn is_nested(&self) -> bool {
+        self.number == 0 && self.config.capacity_bytes == 0
+    }
+
+    /// The directory at which its drive is mounted.
+    pub(super) fn drive(&self) -> &str {
+        let parent = self
+            .directory()
+            .rsplit_once('/')
+            .filter(|_| self.is_nested());
+        parent.map_or(self.directory(), |(parent, _)| parent)
+    }
+
     /// A pool that the configuration does not list. It has no capacity unless `settings` give one.
     pub(crate) fn added(directory: &str, settings: &PoolSettings, position: usize) -> Self {
         let flash = PoolFlash {
@@ -61,6 +84,26 @@ pub(super) fn configured(config: &NodeConfig, flash: Option<&[PoolFlash]>) -> Ve
         is_draining: false,
     };
     config.pools.iter().enumerate().map(listed).collect()
+}
+
+/// The pools of the configuration after a takeover: the first pool in `directory`, and all of
+/// `configured` as data pools. It keeps its journal where the pool around it does.
+pub(super) fn with_nested_first(
+    configured: &[Listed],
+    changes: &PoolChanges,
+    directory: &str,
+) -> Vec<Listed> {
+    let mut first = Listed::added(directory, &PoolSettings::default(), 0);
+    let all = changed(configured, changes);
+    if let Some(host) = all.iter().find(|pool| pool.directory() == first.drive()) {
+        let mut settings = host.settings();
+        settings.capacity_bytes = None;
+        first = Listed::added(directory, &settings, 0);
+    }
+    first.flash = first.flash.filter(|_| configured[0].flash.is_some());
+    let mut pools = [&[first], configured].concat();
+    pools[1].number = number(configured.len());
+    pools
 }
 
 /// The pools that the node has. The first of the configuration is always the first.

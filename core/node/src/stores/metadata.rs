@@ -207,7 +207,9 @@ mod tests {
             journal_directory: journal.map(str::to_owned),
             read_cache: None,
         };
-        let (stores, _) = Stores::open_with(&env, &config(), &[flash]).await.unwrap();
+        let (stores, _) = Stores::open_with(&env, &config(), &[flash], Default::default())
+            .await
+            .unwrap();
         let directory = stores.metadata_directory();
         let path = format!("{directory}/state");
         let file = env.disk().open(&path, OpenMode::Create).await.unwrap();

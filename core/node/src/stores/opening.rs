@@ -8,7 +8,9 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hedgerow_disk::superblock::SuperblockContent;
 use hedgerow_disk::{JournalPlace, Recovery, Store, StoreError, Superblock};
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{AbortOnDrop, Env, StoreId, event};
 use tokio::sync::oneshot;
 
@@ -25,6 +27,8 @@ const SLOW_OPENING: Duration = Duration::from_secs(60);
 pub(super) const HUNG_AFTER: Duration = Duration::from_secs(20);
 /// All pools together keep open at most one in so many of the process's descriptors.
 const DESCRIPTOR_SHARE: u64 = 4;
+/// A first pool inside a data pool holds no blobs. It gets the journal of a data pool of this size, 256 MiB.
+const NESTED_POOL_BYTES: u64 = 4 << 30;
 
 pub(crate) type Opened = Result<(Store, Recovery), NodeError>;
 
@@ -122,7 +126,8 @@ impl Opener {
     ) -> Opened {
         let (env, directory) = (&self.env, pool.directory());
         let opening = async {
-            pools::check(env, &self.config, directory, marker).await?;
+            pool.directories().for_each(|own| env.disk().forget(own));
+            pools::check(env, &self.config, (directory, system.is_none()), marker).await?;
             let exists = async || Superblock::exists(env, directory).await;
             exists().await.map_err(StoreError::Disk)?;
             // Not for ever: the device of a store that is being created may hang.
@@ -132,6 +137,9 @@ impl Opener {
                 drop(creating.take());
                 let content = Superblock::read(env, directory).await;
                 let content = content.map_err(StoreError::Superblock)?;
+                if let Some(system) = system {
+                    check_data_pool(directory, &content, system)?;
+                }
                 self.note_found(content.store, directory)?;
                 segment_bytes = Some(content.journal.segment_bytes);
             }
@@ -167,6 +175,10 @@ impl Opener {
         }
     }
 
+    pub(super) fn config(&self) -> &NodeConfig {
+        &self.config
+    }
+
     /// The store in `directory` is closed.
     pub(super) fn forget(&self, directory: &str) {
         let mut found = self.found.lock().expect("no panic under this lock");
@@ -183,12 +195,13 @@ impl Opener {
     ) -> Result<(Store, Recovery), StoreError> {
         let (scale, capacity_bytes) = (self.config.scale, pool.config.capacity_bytes);
         let mut config = match system {
+            None if pool.is_nested() => scale.data_store(NESTED_POOL_BYTES, segment_bytes),
             None => scale.store(),
             Some(_) => scale.data_store(capacity_bytes, segment_bytes),
         };
         config.node = system.map(succession::pool_owner);
         (config.pool, config.is_system) = (pool.number, system.is_none());
-        config.capacity_bytes = Some(capacity_bytes);
+        config.capacity_bytes = Some(capacity_bytes).filter(|_| !pool.is_nested());
         let files = &mut config.extent.open_segments_max;
         *files = open_files(&self.env, count).min(*files);
         let env = pool_env(&self.env, count);
@@ -208,6 +221,28 @@ impl Opener {
         }
         Ok((store, recovery))
     }
+}
+
+/// Says in an operator's words why the store with `content` cannot be a data pool beside `system`.
+fn check_data_pool(
+    directory: &str,
+    content: &SuperblockContent,
+    system: &Store,
+) -> Result<(), NodeError> {
+    let is_own = content.node == succession::pool_owner(system);
+    let found = match (is_own, content.pool) {
+        _ if active(Mutant::ForeignPoolServed) => return Ok(()),
+        (true, _) if content.rolled_back && !active(Mutant::RolledBackStarts) => {
+            return Err(NodeError::RolledBack(directory.to_owned()));
+        }
+        (true, 0) => "a first pool that this node no longer uses".to_owned(),
+        (true, _) => return Ok(()),
+        (false, _) => format!("a pool that belongs to another node, {}", content.node),
+    };
+    Err(NodeError::PoolMissing(format!(
+        "{directory} holds {found}. Mount the right drive there, or empty this one if its data is \
+         not needed, and run `hedgerow pool add`"
+    )))
 }
 
 /// For a blank pool in a node that has long been in its cluster, such as on a disk that was replaced.
@@ -243,9 +278,9 @@ pub(super) fn leave_out(env: &Env, directory: &str, error: NodeError) -> Result<
             );
             return Ok(error.to_string());
         }
-        NodeError::Store(error @ StoreError::JournalUnusable { .. }) => error.to_string(),
-        NodeError::PoolMissing(reason) => reason,
-        error => return Err(error),
+        error if !error::is_of_one_pool(&error) => return Err(error),
+        NodeError::Store(error) => error.to_string(),
+        error => error.to_string(),
     };
     event!(
         env,

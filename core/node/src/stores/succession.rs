@@ -20,7 +20,11 @@ const OWNER_KEY: &[u8] = b"node.pool-owner";
 
 /// The node id that the superblocks of the node's data pools have.
 pub(super) fn pool_owner(system: &Store) -> NodeId {
-    let content = system.superblock().content();
+    owner_in(&system.superblock().content())
+}
+
+/// As [`pool_owner`], from the `content` of a first pool's superblock.
+pub(super) fn owner_in(content: &SuperblockContent) -> NodeId {
     let value = content.values.get(OWNER_KEY);
     let bytes = value.and_then(|value| value.as_slice().try_into().ok());
     bytes.map_or(content.node, |bytes| NodeId(u64::from_le_bytes(bytes)))
@@ -77,7 +81,7 @@ fn common_owner(pools: &[SuperblockContent], marker: &Marker) -> Option<NodeId> 
 }
 
 /// A pool that fails or hangs is dealt with when it is opened.
-async fn read(env: &Env, directory: &str) -> Option<SuperblockContent> {
+pub(super) async fn read(env: &Env, directory: &str) -> Option<SuperblockContent> {
     let read = env.timeout(HUNG_AFTER, Superblock::read(env, directory));
     read.await.ok()?.ok()
 }

@@ -150,6 +150,7 @@ pub(super) struct Cluster {
     pub(super) key_service: Option<Arc<dyn hedgerow_env::KeyService>>,
     pub(super) nfs: Option<crate::NfsConfig>,
     pub(super) has_portals: bool,
+    pub(super) takeover: crate::Takeover,
 }
 
 impl Cluster {
@@ -166,6 +167,7 @@ impl Cluster {
             key_service: None,
             nfs: None,
             has_portals: false,
+            takeover: crate::Takeover::Never,
         }
     }
 
@@ -209,6 +211,24 @@ impl Cluster {
     }
 
     pub(super) async fn start(&self, number: u64, disk: Arc<FaultDisk>) -> Machine {
+        let machine = self.try_start(number, disk).await.unwrap();
+        self.env.sleep(A_WHILE).await;
+        machine
+    }
+
+    /// Kills the node, and returns its disk.
+    pub(super) fn kill(&self, number: u64, machine: Machine) -> Arc<FaultDisk> {
+        machine.process.kill();
+        self.network.unlisten(&format!("n{number}:1"));
+        machine.disk
+    }
+
+    /// Returns as soon as the node listens.
+    pub(super) async fn try_start(
+        &self,
+        number: u64,
+        disk: Arc<FaultDisk>,
+    ) -> Result<Machine, crate::NodeError> {
         let parts = TestParts::with_network(Arc::new(self.network.clone()));
         let process = Arc::new(Process {
             tasks: Arc::clone(&parts.tasks),
@@ -254,14 +274,14 @@ impl Cluster {
         }
         let options = crate::NodeOptions {
             nfs: self.nfs.clone(),
+            takeover: self.takeover,
             ..crate::NodeOptions::default()
         };
-        let node = Node::start_with(env, config, options).await.unwrap();
-        self.env.sleep(A_WHILE).await;
-        Machine {
+        let node = Node::start_with(env, config, options).await?;
+        Ok(Machine {
             node,
             process,
             disk,
-        }
+        })
     }
 }

@@ -94,6 +94,25 @@ async fn the_sessions_of_a_replaced_disk_end_and_those_of_its_successor_stay() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_session_of_a_host_that_a_revert_has_barred_ends_and_others_stay() {
+    let stage = Stage::set().await;
+    stage.list(&[demo()]);
+    let _portal = portal(&stage).await;
+    let target = target_name("demo").unwrap();
+    let old = log_in(&stage, "iqn.x:old", &target).await.unwrap();
+    let other = log_in(&stage, "iqn.x:other", &target).await.unwrap();
+    // This node has missed the revert, and only finds its result in the list.
+    let mut reverted = demo();
+    reverted.generation.0 += 8;
+    stage.with(|state| state.barred = vec!["iqn.x:old".into()]);
+    stage.list(&[reverted]);
+    stage.second().await;
+    stage.second().await;
+    assert!(old.geometry().await.is_err());
+    other.geometry().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_read_only_disk_answers_every_change_with_data_protect() {
     let stage = Stage::set().await;
     stage.with(|state| state.is_read_only = true);

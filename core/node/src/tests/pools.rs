@@ -15,20 +15,20 @@ use super::cluster::{A_WHILE, Cluster, Machine};
 
 const CONTAINERS: u64 = 12;
 
-fn add(capacity_bytes: Option<u64>) -> PoolChange {
+pub(super) fn add(capacity_bytes: Option<u64>) -> PoolChange {
     let mut settings = PoolSettings::default();
     settings.capacity_bytes = capacity_bytes;
     PoolChange::Add(settings)
 }
 
 /// Makes `directory` look like an empty file system.
-async fn mount(disk: &FaultDisk, directory: &str) {
+pub(super) async fn mount(disk: &FaultDisk, directory: &str) {
     let path = format!("{directory}/lost+found");
     disk.open(&path, OpenMode::Create).await.unwrap();
 }
 
 /// A disk with a block in each of its containers.
-async fn written(machine: &Machine) -> BlockSession {
+pub(super) async fn written(machine: &Machine) -> BlockSession {
     let spec = json!({ "name": "db", "size_bytes": CONTAINERS << 30 });
     let admin = machine.admin();
     let made = admin.provision_disk(from_value(spec).unwrap(), None);
@@ -52,14 +52,14 @@ fn block(container: u64) -> Bytes {
     vec![u8::try_from(container + 1).unwrap(); 4096].into()
 }
 
-async fn check(session: &BlockSession) {
+pub(super) async fn check(session: &BlockSession) {
     for container in 0..CONTAINERS {
         let read = session.device.read(container << 30, 4096).await;
         assert_eq!(read.unwrap(), block(container));
     }
 }
 
-async fn directories(machine: &Machine, node: &str) -> Vec<String> {
+pub(super) async fn directories(machine: &Machine, node: &str) -> Vec<String> {
     let pools = machine.admin().pools_of(node).await.unwrap();
     pools.iter().map(|pool| pool.label().to_owned()).collect()
 }

@@ -353,6 +353,74 @@ async fn a_rotation_frees_the_old_master_key_and_secrets_of_a_lost_one_can_be_re
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_bucket_whose_master_key_is_lost_is_named_until_that_returns() {
+    let (cluster, _stores, front, service) = stage().await;
+    for name in ["photos", "plain"] {
+        let spec = form(json!({ "name": name }));
+        front.admin().create_bucket(spec, None).await.unwrap();
+    }
+    let bucket = front.node.objects().bucket("photos").await.unwrap();
+    let staging = bucket.stage_object("key", None, hedgerow_namespace::sse::SseRequest::S3);
+    drop(staging.await.unwrap());
+    service.with(|it| it.lost = Some("a"));
+    let front = cluster.restart(4, front).await;
+    let admin = front.admin();
+    // The first attempt makes a new secrets key.
+    drop(rotate(&admin).await);
+    rotate(&admin).await.unwrap();
+    cluster.env.sleep(A_WHILE).await;
+    let found = admin.status().await.unwrap();
+    let subjects = Vec::from_iter(found.alerts.iter().map(|it| (it.kind, &*it.subject)));
+    assert_eq!(subjects, [(AlertKind::KeyUnavailable, "photos")]);
+    assert_eq!(found.health, hedgerow_admin::Health::Degraded);
+    let stranded = status(&front).await.secrets.unwrap().under_former_keys;
+    assert!(
+        matches!(&stranded[..], [one] if one.contains("bucket photos")),
+        "{stranded:?}"
+    );
+
+    service.with(|it| it.lost = None);
+    rotate(&admin).await.unwrap();
+    cluster.env.sleep(A_WHILE).await;
+    assert_eq!(admin.alerts().await.unwrap(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_gets_a_key_only_with_the_manifest_of_a_disk_backup() {
+    use hedgerow_protocol::{ManifestProof, Principal, Role};
+    use ring::hmac::{HMAC_SHA256, Key, sign};
+    let (_cluster, _stores, front, _service) = stage().await;
+    let (key, wrapped) = front.admin().wrap_backup_key("any", None).await.unwrap();
+    let derived = sign(&Key::new(HMAC_SHA256, &key.0), b"manifest");
+    let signed = |fields: &[u8]| ManifestProof {
+        fields: fields.to_vec(),
+        mac: sign(&Key::new(HMAC_SHA256, derived.as_ref()), fields)
+            .as_ref()
+            .try_into()
+            .unwrap(),
+    };
+    let mut principal = Principal::local();
+    principal.role = Role::Operator;
+    let operator = front.client(principal);
+    let forged = ManifestProof {
+        fields: b"[2]".into(),
+        ..signed(b"[1]")
+    };
+    for rewrap in [false, true] {
+        let open = |proof| operator.open_disk_backup_key("id", (wrapped.clone(), proof), rewrap);
+        assert_eq!(open(signed(b"[1]")).await.unwrap().0, key);
+        for proof in [signed(br#"{"version":1}"#), forged.clone()] {
+            assert_eq!(open(proof).await.unwrap_err().code, ErrorCode::Forbidden);
+        }
+    }
+    let opened = operator.open_backup_key("id", wrapped.clone()).await;
+    assert_eq!(opened.unwrap_err().code, ErrorCode::Forbidden);
+    let rewrapped = operator.wrap_backup_key("db", Some(wrapped.clone())).await;
+    assert_eq!(rewrapped.unwrap_err().code, ErrorCode::Forbidden);
+    operator.check_backup_key("id", wrapped).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn existing_secrets_are_wrapped_after_the_upgrade_and_sessions_stay() {
     let mut cluster = Cluster::empty();
     cluster.versions = VersionRange {

@@ -46,6 +46,8 @@ pub(super) struct State {
     pub(super) proxies: hedgerow_protocol::DedicatedProxies,
     /// The newest client report of each disk. Those of disks that are not listed bar their clients.
     pub(super) reports: BTreeMap<VirtualDiskId, ClientReport>,
+    /// The clients that a revert has barred from every listed disk.
+    pub(super) barred: Vec<String>,
     /// Client reports are not answered, and have no effect.
     pub(super) loses_reports: bool,
     /// How often the list was requested.
@@ -116,6 +118,7 @@ impl State {
             let named = self.reports.values().filter(|one| one.name == record.name);
             let deleted = named.filter(|one| one.disk != record.disk);
             entry.barred = deleted.flat_map(|one| one.clients.clone()).collect();
+            entry.barred.extend(self.barred.clone());
             entry
         };
         let mut entries = DiskEntries {

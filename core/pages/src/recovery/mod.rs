@@ -111,9 +111,8 @@ impl Coordinator {
         drafts: &mut Vec<Arc<Draft>>,
     ) -> Result<(RecoveryReport, RecoveryRecord), RecoveryError> {
         (self.progress)("looking for survivors".into());
-        let survivors = Survivors::find(self, run).await?;
+        let (survivors, former) = self.find_survivors(run, dumps).await?;
         let sources = Sources::new(self, &survivors, dumps)?;
-        let former = sources.outline().await?;
         let lost_nodes = survivors.check(&former, &run.lost)?;
         let me = self.member(&former, &sources)?;
         let mut draft_of = async |group| {
@@ -163,6 +162,22 @@ impl Coordinator {
             extensions: Extensions::default(),
         };
         Ok((report, record))
+    }
+
+    /// Looks at every address that the operator, a survivor or the newest surviving root knows.
+    async fn find_survivors(
+        &self,
+        run: &RecoveryRun,
+        dumps: &StagedDumps,
+    ) -> Result<(Survivors, Outline), RecoveryError> {
+        let mut survivors = Survivors::find(self, &run.survivors).await?;
+        loop {
+            let former = Sources::new(self, &survivors, dumps)?.outline().await?;
+            // Each further survivor may have a newer replica of the root.
+            if !survivors.look_for(self, &former).await? {
+                return Ok((survivors, former));
+            }
+        }
     }
 
     /// This node as the only member of the new groups.

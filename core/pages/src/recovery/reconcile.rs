@@ -42,6 +42,8 @@ pub(super) struct Work<'a> {
     pub(super) traces: Traces,
     /// The disks that may lack staged writes.
     pub(super) unsure: BTreeSet<VirtualDiskId>,
+    /// The containers with a surviving blob whose header does not say where it belongs.
+    pub(super) unplaced: BTreeSet<ContainerId>,
     /// The layers whose history has lost something.
     pub(super) histories: BTreeSet<LayerId>,
     stores: Arc<Stores>,
@@ -79,6 +81,7 @@ impl<'a> Work<'a> {
             disks: Refounded::default(),
             traces: Traces::default(),
             unsure: BTreeSet::new(),
+            unplaced: BTreeSet::new(),
             histories: BTreeSet::new(),
             stores: Arc::new(stores),
             broken_pins: BTreeMap::new(),
@@ -255,6 +258,9 @@ impl<'a> Work<'a> {
             Ok(names)
         }))
         .await?;
+        if names.iter().any(|name| !headers_at.contains_key(name)) {
+            self.unplaced.insert(container);
+        }
         names.retain(|name| {
             headers_at.contains_key(name) && !active(Mutant::RecoveryReplaysNothing)
         });
@@ -279,7 +285,7 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
-    /// The copies of a container's blobs, and for each blob a position in `held` with its whole header.
+    /// The copies of a container's blobs, and for each blob a position in `held` whose header has its ranges.
     async fn list_copies(
         &self,
         container: ContainerId,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerId, ContainerIndex};
+use hedgerow_env::{BLOCK_UNIT_BYTES, ByteCount, ContainerId, ContainerIndex};
 use hedgerow_protocol::{
     DamagedBytes, DiskState, Extensions, GroupSource, RecoveredDisk, RecoveryReport,
 };
@@ -152,6 +152,23 @@ async fn lost_ranges(
     Ok(all)
 }
 
+/// Names the parts of `disk` in which an earlier release has trimmed blobs that the map lacks.
+fn unplaced(work: &Work<'_>, disk: &KeptDisk) -> Option<String> {
+    let record = &disk.rules.record;
+    let containers = work.unplaced.iter().filter(|it| it.disk == record.disk);
+    let offset = |it: &ContainerId| ByteCount(u64::from(it.index.0) * record.container_bytes);
+    let offsets = Vec::from_iter(containers.map(|it| offset(it).to_string()));
+    (!offsets.is_empty()).then(|| {
+        format!(
+            "Some surviving writes to {} cannot be placed, because an earlier release trimmed their \
+             blobs. Older data may show in the {} from each of these offsets: {}.",
+            record.name,
+            ByteCount(record.container_bytes),
+            crate::root::absence::listed(&offsets)
+        )
+    })
+}
+
 fn warnings(work: &Work<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     if !work.root_group.is_complete {
@@ -167,6 +184,12 @@ fn warnings(work: &Work<'_>) -> Vec<String> {
             work.disks.unknown
         ));
     }
+    warnings.extend(
+        work.disks
+            .disks
+            .values()
+            .filter_map(|disk| unplaced(work, disk)),
+    );
     for name in &work.disks.deleted {
         warnings.push(format!("{name} was being deleted, and is gone."));
     }

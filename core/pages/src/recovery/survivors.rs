@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hedgerow_env::NodeId;
-use hedgerow_net::{GroupClient, Peer};
+use hedgerow_env::{NetworkError, NodeId, StreamKind};
+use hedgerow_net::{CallError, GroupClient, Peer};
 use hedgerow_protocol::{
-    Inventory, NodeRecord, NodeReply, NodeRequest, RecoveryAnswer, RecoveryCall, RecoveryRun,
+    Inventory, NodeRecord, NodeReply, NodeRequest, RecoveryAnswer, RecoveryCall,
 };
 
 use super::{Coordinator, RecoveryError};
@@ -57,14 +57,56 @@ pub(super) fn unexpected(node: &NodeRecord) -> RecoveryError {
 pub(super) struct Survivors(pub(super) Vec<Inventory>);
 
 impl Survivors {
-    /// Follows every address that the operator or a survivor knows of.
-    pub(super) async fn find(at: &Coordinator, run: &RecoveryRun) -> Result<Self, RecoveryError> {
-        let mut found = vec![inventory(at, &at.own).await?];
-        let mut asked = BTreeSet::from([at.own.address.clone()]);
+    /// Follows `addresses`, and every address that a survivor knows of.
+    pub(super) async fn find(
+        at: &Coordinator,
+        addresses: &[String],
+    ) -> Result<Self, RecoveryError> {
+        let mut found = Self(vec![inventory(at, &at.own).await?]);
+        found
+            .follow(at, addresses, BTreeSet::from([at.own.address.clone()]))
+            .await?;
+        Ok(found)
+    }
+
+    /// Looks for the nodes of `former` that have not been found. Returns whether one has survived.
+    pub(super) async fn look_for(
+        &mut self,
+        at: &Coordinator,
+        former: &Outline,
+    ) -> Result<bool, RecoveryError> {
+        let found = self.records();
+        let is_missing = |node: &&NodeRecord| found.iter().all(|one| one.node != node.node);
+        let missing = Vec::from_iter(former.nodes.iter().filter(is_missing));
+        let addresses = Vec::from_iter(missing.iter().map(|node| node.address.clone()));
+        let asked = self
+            .0
+            .iter()
+            .flat_map(|one| one.addresses.iter().cloned())
+            .collect();
+        self.follow(at, &addresses, asked).await?;
+        if self.0.len() > found.len() {
+            return Ok(true);
+        }
+        let checks = Vec::from_iter(missing.into_iter().map(|node| check_absent(at, node)));
+        join_all(checks)
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
+        Ok(false)
+    }
+
+    async fn follow(
+        &mut self,
+        at: &Coordinator,
+        addresses: &[String],
+        mut asked: BTreeSet<String>,
+    ) -> Result<(), RecoveryError> {
+        let found = &mut self.0;
         loop {
             let known = found.iter().flat_map(|one| &one.addresses);
             let new = known
-                .chain(&run.survivors)
+                .chain(addresses)
                 .filter(|it| asked.insert((*it).clone()));
             let probes = Vec::from_iter(new.map(|address| describe(at, address.clone())));
             if probes.is_empty() {
@@ -77,7 +119,7 @@ impl Survivors {
             }
         }
         found[1..].sort_by(|a, b| a.record.name.cmp(&b.record.name));
-        Ok(Self(found))
+        Ok(())
     }
 
     pub(super) fn records(&self) -> Vec<NodeRecord> {
@@ -137,6 +179,26 @@ impl Survivors {
 fn is_named(node: &NodeRecord, name: &str) -> bool {
     let is_id = name.len() >= ID_DIGITS_MIN && format!("{:016x}", node.node.0).starts_with(name);
     node.name == name || is_id
+}
+
+/// Fails if a process listens at the address of `node`, unless that is another node. It may be slow
+/// or hung, or refuse this node's certificate, and it is not lost.
+async fn check_absent(at: &Coordinator, node: &NodeRecord) -> Result<(), RecoveryError> {
+    let (env, peer) = (&at.files.env, Peer::new(node.address.clone(), node.node));
+    let cause = match at.groups.rpc().renew(&peer).await {
+        Err(CallError::Foreign { .. }) => return Ok(()),
+        Err(error) => error.to_string(),
+        Ok(()) => "it did not describe itself in time, or is in no cluster".to_owned(),
+    };
+    let connecting = env.network().connect(&node.address, StreamKind::Rpc);
+    match env.timeout(PROBE_TIMEOUT, connecting).await {
+        Ok(Ok(_) | Err(NetworkError::Untrusted { .. })) => Err(RecoveryError(format!(
+            "{} accepts connections at {}, so it is not lost, but it cannot take part: {cause}. See \
+             its log and repeat the command, or stop it if its data is to be given up",
+            node.name, node.address
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// The node of this cluster that answers at `address`.

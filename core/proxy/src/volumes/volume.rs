@@ -329,14 +329,15 @@ impl Volume {
     }
 
     /// Resolves once the disk is withdrawn, no longer served here, masked from `peer`, or reverted
-    /// under a session of `client`.
+    /// under a session of `client`. A session of a SCSI port has no `peer`, and ends only at a revert:
+    /// its gateway follows the disk list itself, and tells the host of a deletion before it closes.
     pub(super) async fn withdrawn(&self, client: &str, peer: Option<Peer>) {
         loop {
             let changed = self.withdrawal.notified();
             let is_masked = peer.as_ref().is_some_and(|peer| !self.allows(peer));
             let is_ousted = self.with(|state| state.bars.is_ousted(client));
             let is_unserved = self.with(|state| state.withdrawn || state.access.is_err());
-            if is_masked || is_ousted || is_unserved {
+            if is_masked || is_ousted || (is_unserved && peer.is_some()) {
                 return;
             }
             changed.await;

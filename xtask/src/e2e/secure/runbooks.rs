@@ -46,10 +46,15 @@ pub(super) fn first_node_replaced(servers: &mut Servers) -> anyhow::Result<()> {
         servers.stop(1)?;
         // Each time with the configuration of `cluster init`, whose only seed is the node itself.
         servers.run(1, &format!("rm -r {lost}; cp node.toml /etc/hedgerow/"))?;
-        servers.refused(1, start, "`hedgerow cluster join`")?;
-        let reissue = "hedgerow cluster reissue --config node.toml --authority authority.pem";
-        servers.refused(1, reissue, "`hedgerow cluster join`")?;
-        servers.follow("Rejoin with an empty first pool", 2)?;
+        if lost.contains("pool-0") {
+            // It remembers the other nodes, and exchanges its certificate by itself.
+            servers.start_all(&[1])?;
+        } else {
+            servers.refused(1, start, "`hedgerow cluster join`")?;
+            let reissue = "hedgerow cluster reissue --config node.toml --authority authority.pem";
+            servers.refused(1, reissue, "`hedgerow cluster join`")?;
+            servers.follow("Rejoin with an empty first pool", 2)?;
+        }
         let replaced = |status: &Value| {
             let mut nodes = status["nodes"].as_array()?.iter();
             let old = nodes.find(|node| node["replaced_by"].is_string())?;

@@ -38,6 +38,24 @@ fn store_modified(edit: &mut Edit, caller: &Caller, number: u64, mut inode: Inod
     edit.put_inode(number, &inode);
 }
 
+/// Gives addresses to the chunks of `range` that have none, and opens those.
+pub(crate) fn open_missing(
+    edit: &mut Edit,
+    caller: &Caller,
+    (file, range): (FileHandle, &Range<u64>),
+) -> Decided<()> {
+    check(edit, caller, file, range.end)?;
+    space::check_open_chunks(edit)?;
+    edit.want(ChunkId::covering(file.inode, range).map(Key::Chunk))?;
+    for id in ChunkId::covering(file.inode, range) {
+        if edit.chunk(id)?.is_none() {
+            space::allocate(edit, id)?;
+            space::open(edit, id);
+        }
+    }
+    Ok(())
+}
+
 /// Gives the file all blocks of `range`, and grows it to its end. The caller has claimed the file,
 /// and has zeroed its tail and the stray blocks of those chunks.
 pub(crate) fn allocate(

@@ -418,7 +418,16 @@ fn describe_kms(request: &KmsRequest) -> Option<Description> {
         KmsRequest::WrapBackupKey { earlier, disk } => {
             Description::named("backup-key.wrap", disk).flag("new", earlier.is_none())
         }
-        KmsRequest::OpenBackupKey { key, backup } => {
+        KmsRequest::OpenDiskBackupKey {
+            backup,
+            rewrap: true,
+            ..
+        } => Description::named("backup-key.wrap", backup),
+        KmsRequest::CheckBackupKey { key, backup } => {
+            Description::named("backup-key.check", backup).with("key", &key.master)
+        }
+        KmsRequest::OpenBackupKey { key, backup }
+        | KmsRequest::OpenDiskBackupKey { key, backup, .. } => {
             Description::named("backup-key.open", backup).with("key", &key.master)
         }
     })

@@ -124,8 +124,14 @@ fn allowed(request: &AdminRequest) -> Allowed {
             Allowed::Admins
         }
         // Whoever may run a backup reads the disk's plaintext anyway.
+        R::Kms(
+            KmsRequest::WrapBackupKey { earlier: None, .. }
+            | KmsRequest::OpenDiskBackupKey { .. }
+            | KmsRequest::CheckBackupKey { .. },
+        ) => Allowed::Operators,
+        // The key may be that of a metadata backup, which holds the authority's key.
         R::Kms(KmsRequest::WrapBackupKey { .. } | KmsRequest::OpenBackupKey { .. }) => {
-            Allowed::Operators
+            Allowed::Admins
         }
         R::Alerts(AlertsRequest::ShowWebhook) => Allowed::Viewers,
         R::Alerts(AlertsRequest::SetWebhook(_) | AlertsRequest::NoteDelivery { .. }) => {

@@ -6,6 +6,7 @@
 //! unwrapped; deleting or replacing a secret never needs its key; a missing key is a retryable error.
 
 mod census;
+mod lost_buckets;
 mod sweep;
 
 use hedgerow_env::mutants::{Mutant, active};

@@ -6,7 +6,8 @@
 
 use std::cmp::Reverse;
 
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, PlacementEpoch, Sequence};
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{BlobName, ContainerId, PlacementEpoch, Sequence};
 use hedgerow_protocol::{BlobHeader, GrainMask, MapTarget, MovedRange, NameState, Version};
 
 use super::{Copies, DiskRules, edit};
@@ -75,7 +76,8 @@ pub(crate) fn replay(
 ) -> Result<u64, StateError> {
     let is_own = |header: &&BlobHeader| disk.record.layers.contains(&header.layer);
     let mut taken = 0;
-    for header in headers.iter().filter(is_own).filter(|it| !it.is_trimmed()) {
+    let is_skipped = |it: &BlobHeader| it.is_trimmed() && active(Mutant::TrimmedBlobsNotReplayed);
+    for header in headers.iter().filter(is_own).filter(|it| !is_skipped(it)) {
         taken += edit(state, index, |apply| {
             retention::record(apply, disk.record.disk, disk.retention)?;
             let row = apply.container(header.name.container)?;
@@ -98,23 +100,10 @@ pub(crate) fn replay(
 
 /// Where the bytes of a blob belong.
 fn ranges_of(header: &BlobHeader) -> Vec<MovedRange> {
-    let mut ranges = header.moved.clone();
+    let mut ranges = header.ranges();
     for range in ranges.iter_mut().filter(|one| one.version.sequence.0 == 0) {
         // The part of a write with duplicates that is not a reference.
         range.version = header.version;
-    }
-    let mut first_block = header.first_block;
-    for (unit, record) in (0..).zip(&header.units).filter(|_| header.moved.is_empty()) {
-        let blocks = u32::try_from(u64::from(record.logical_bytes) / BLOCK_UNIT_BYTES);
-        let blocks = blocks.expect("it has not grown");
-        ranges.push(MovedRange {
-            first_block,
-            blocks,
-            unit,
-            unit_offset_blocks: 0,
-            version: header.version,
-        });
-        first_block += blocks;
     }
     // The newest first, so that no range takes a block from another of this blob.
     ranges.sort_by_key(|range| Reverse(range.version));

@@ -1,0 +1,222 @@
+//! How a node's process ends or restarts, also while a drive hangs.
+//!
+//! A thread that waits for a hung drive cannot be killed. Its process then keeps its ports and its
+//! lock after `exit`, its parent is not told, and `exec` waits. So such a process releases both by
+//! hand. To restart, it starts a child process and passes on signals and the exit code.
+//!
+//! Invariant: a lock is released only after the last call that it protects has ended.
+
+use std::os::fd::{AsRawFd as _, RawFd};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::process::{Command, ExitCode};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use hedgerow_disk::os::OsDisk;
+use hedgerow_env::{Instant, Level};
+use tokio::runtime::Runtime;
+use tokio::sync::Semaphore;
+
+use crate::log;
+use crate::production::{EXIT_HALTED, now};
+
+/// Tells a restarted process how often in a row the first pool has failed soon after a start.
+const FAILURES_VARIABLE: &str = "HEDGEROW_FIRST_POOL_FAILURES";
+/// A first pool that fails within this time of a start has not recovered.
+const RECOVERED_AFTER: Duration = Duration::from_mins(10);
+/// After the first failure the pool is opened again, and after the second another drive takes over.
+/// If that was refused the process exits, and its supervisor paces further attempts.
+const RESTARTS_MAX: u32 = 2;
+/// A drive that has answered nothing for this long is taken to hang.
+const HUNG_AFTER: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(20);
+
+/// When the node started. Unset in a process that runs no node.
+static STARTED: OnceLock<Instant> = OnceLock::new();
+static DISK: OnceLock<Arc<OsDisk>> = OnceLock::new();
+static HAS_SPARE_DRIVE: AtomicBool = AtomicBool::new(false);
+/// The value of [`FAILURES_VARIABLE`] for the next process, once a restart is due.
+static RESTART: OnceLock<u32> = OnceLock::new();
+/// Has no permits, and is closed when the first pool has failed.
+static FAILED: Semaphore = Semaphore::const_new(0);
+static CHILD: AtomicI32 = AtomicI32::new(0);
+
+/// This process runs a node.
+pub(crate) fn prepare() {
+    STARTED.get_or_init(now);
+}
+
+pub(crate) fn note_disk(disk: &Arc<OsDisk>) {
+    if STARTED.get().is_some() {
+        DISK.get_or_init(|| Arc::clone(disk));
+    }
+}
+
+/// Whether a restart can help when the first pool fails.
+pub(crate) fn set_spare_drive(has_one: bool) {
+    HAS_SPARE_DRIVE.store(has_one, Ordering::Relaxed);
+}
+
+/// Whether the first pool has failed again after a restart.
+pub(crate) fn first_pool_keeps_failing() -> bool {
+    failures() >= RESTARTS_MAX
+}
+
+fn failures() -> u32 {
+    let count = std::env::var(FAILURES_VARIABLE).ok();
+    count.and_then(|count| count.parse().ok()).unwrap_or(0)
+}
+
+/// Has [`finish`] start the node again.
+pub(crate) fn restart_after_stop() {
+    RESTART.get_or_init(|| 0);
+}
+
+/// Ends a node whose first pool has failed. If it has another drive, this closes the disk and returns,
+/// and the main thread restarts the node. The runtime has to go on until the calls in flight have ended.
+pub(crate) fn after_drive_failure() {
+    let is_recent = (STARTED.get()).is_some_and(|started| now().since(*started) < RECOVERED_AFTER);
+    let failures = if is_recent { failures() + 1 } else { 1 };
+    let has_spare = HAS_SPARE_DRIVE.load(Ordering::Relaxed);
+    if RESTART.get().is_some() || has_spare && failures <= RESTARTS_MAX {
+        DISK.get().inspect(|disk| disk.close());
+        RESTART.get_or_init(|| failures);
+        return FAILED.close();
+    }
+    if let Some(disk) = tokio::task::block_in_place(hung_disk) {
+        release(disk);
+    }
+    std::process::exit(EXIT_HALTED)
+}
+
+/// Completes when the main thread has to call [`finish`] at once.
+pub(crate) async fn drive_failure() {
+    drop(FAILED.acquire().await);
+}
+
+/// Stops `runtime`. Returns only if no restart is due, or with the exit code of the restarted node.
+pub(crate) fn finish(runtime: Runtime) -> Option<ExitCode> {
+    let hung = hung_disk();
+    let Some(failures) = RESTART.get() else {
+        runtime.shutdown_background();
+        if let Some(disk) = hung {
+            release(disk);
+        }
+        return None;
+    };
+    log::note(Level::Info, "node", "restarting");
+    // Its path keeps the process's name for `ps`. After an upgrade only the link leads to this build.
+    let path = std::env::current_exe().ok().filter(|path| path.exists());
+    let mut command = Command::new(path.unwrap_or_else(|| "/proc/self/exe".into()));
+    command.args(std::env::args_os().skip(1));
+    command.env(FAILURES_VARIABLE, failures.to_string());
+    let error = match hung {
+        None => command.exec(),
+        Some(disk) => {
+            runtime.shutdown_timeout(HUNG_AFTER);
+            release(disk);
+            match supervise(&mut command, disk) {
+                Ok(code) => return Some(ExitCode::from(code)),
+                Err(error) => error,
+            }
+        }
+    };
+    log::note(Level::Error, "node", &format!("cannot restart: {error}"));
+    std::process::exit(EXIT_HALTED)
+}
+
+/// The node's disk if a drive hangs. It is closed then, and the other drives have no call in flight.
+fn hung_disk() -> Option<&'static OsDisk> {
+    let disk = DISK.get().filter(|disk| disk.is_busy(""))?;
+    disk.close();
+    let deadline = now() + HUNG_AFTER;
+    while disk.is_busy("") && now() < deadline {
+        pause();
+    }
+    disk.is_busy("").then_some(disk)
+}
+
+/// Frees the node's ports, and then its data directory, for another process.
+fn release(disk: &OsDisk) {
+    close_descriptors(disk.lock_descriptor());
+    disk.release();
+    let text = "this process cannot end yet; only the drive that hangs stays locked";
+    log::note(Level::Warn, "node", text);
+}
+
+#[expect(clippy::disallowed_methods, reason = "the runtime has stopped")]
+fn pause() {
+    std::thread::sleep(POLL);
+}
+
+/// Closes every socket and file but the standard streams and `lock`. Each number stays taken by a
+/// descriptor that fails every call, since other threads still use these numbers.
+#[expect(unsafe_code, reason = "the standard library has no dup3")]
+fn close_descriptors(lock: RawFd) {
+    let mut options = std::fs::OpenOptions::new();
+    let useless = options.read(true).custom_flags(libc::O_PATH).open("/");
+    let (Ok(useless), Ok(entries)) = (useless, std::fs::read_dir("/proc/self/fd")) else {
+        return;
+    };
+    for entry in Vec::from_iter(entries.flatten()) {
+        let number = entry.file_name().to_str().and_then(|it| it.parse().ok());
+        // The reactor panics without its own descriptors, which are anonymous or Unix sockets.
+        let target = std::fs::read_link(entry.path()).unwrap_or_default();
+        if let Some(number) = number.filter(|number| *number > 2 && *number != lock)
+            && (target.is_absolute() || is_network_socket(number))
+        {
+            // SAFETY: both numbers stay open descriptors, so their owners' calls fail cleanly.
+            unsafe { libc::dup3(useless.as_raw_fd(), number, libc::O_CLOEXEC) };
+        }
+    }
+}
+
+#[expect(
+    unsafe_code,
+    reason = "the standard library cannot ask a foreign descriptor"
+)]
+fn is_network_socket(number: RawFd) -> bool {
+    let mut domain: libc::c_int = libc::AF_UNIX;
+    let mut length = libc::socklen_t::try_from(size_of_val(&domain)).expect("four bytes");
+    let (level, option, value) = (libc::SOL_SOCKET, libc::SO_DOMAIN, (&raw mut domain).cast());
+    // SAFETY: the call writes at most `length` bytes to `domain`, and fails for anything but a socket.
+    unsafe { libc::getsockopt(number, level, option, value, &raw mut length) };
+    domain != libc::AF_UNIX
+}
+
+/// Runs `command` in place of this process, and returns its exit code.
+#[expect(unsafe_code, reason = "the standard library has no signal handlers")]
+fn supervise(command: &mut Command, disk: &OsDisk) -> std::io::Result<u8> {
+    extern "C" fn pass_on(signal: libc::c_int) {
+        // SAFETY: `kill` is async-signal-safe, and the handler is installed after the child exists.
+        unsafe { libc::kill(CHILD.load(Ordering::Relaxed), signal) };
+    }
+    // SAFETY: `prctl` is async-signal-safe. It has the child killed when this thread ends.
+    unsafe {
+        command.pre_exec(
+            || match libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) {
+                0 => Ok(()),
+                _ => Err(std::io::Error::last_os_error()),
+            },
+        )
+    };
+    let mut child = command.spawn()?;
+    CHILD.store(child.id().cast_signed(), Ordering::Relaxed);
+    for signal in [libc::SIGINT, libc::SIGTERM] {
+        // SAFETY: the handler has the signature that `signal` expects.
+        unsafe { libc::signal(signal, pass_on as *const () as libc::sighandler_t) };
+    }
+    loop {
+        if let Some(status) = child.try_wait()? {
+            let code = status.code().or(status.signal().map(|signal| 128 + signal));
+            return Ok(code
+                .and_then(|code| code.try_into().ok())
+                .unwrap_or(u8::MAX));
+        }
+        // The drive is free for the child once its calls have ended.
+        disk.release();
+        pause();
+    }
+}

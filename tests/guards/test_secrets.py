@@ -1,0 +1,157 @@
+"""Takes each of the cluster's secrets through each way out of it, as an operator.
+
+The cluster is one node with TLS, since a caller without a credential is an admin.
+"""
+
+import hashlib
+import json
+import os
+import socket
+import subprocess
+import tarfile
+from pathlib import Path
+
+import pytest
+from cluster import Refused, eventually, refused, run
+
+FOLDER = Path("secured").absolute()
+TARGET = FOLDER / "target"
+CHAP = "the-chap-secret-of-db"
+WEBHOOK_KEY = "the-key-in-the-webhooks-url"
+
+
+def free_address():
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        return f"127.0.0.1:{listener.getsockname()[1]}"
+
+
+class Secured:
+    def __init__(self):
+        self.address = free_address()
+        self.secrets = {}
+
+    def cli(self, line, who="credential"):
+        where = ["--connect", self.address, "--credential", FOLDER / f"{who}.pem"]
+        done = run(os.environ["HEDGEROW"], *line.split(), *where)
+        if done.returncode != 0:
+            raise Refused((done.stdout + done.stderr).decode())
+        return done.stdout
+
+    def operator(self, line):
+        return self.cli(line, who="ann")
+
+    def store_secrets(self):
+        (FOLDER / "chap").touch(0o600)
+        (FOLDER / "chap").write_text(CHAP)
+        self.cli(f"disk create db 1MiB --encryption --chap-user vm --chap-secret-file {FOLDER}/chap")
+        self.cli(f"alert webhook set http://{free_address()}/{WEBHOOK_KEY}")
+        pem = (FOLDER / "node/tls/authority.pem").read_text().splitlines()
+        keys = (FOLDER / "master.keys").read_text().split()
+        self.secrets = {
+            "the authority's key": pem[pem.index("-----BEGIN PRIVATE KEY-----") + 2],
+            "the master key": keys[-1],
+            "a CHAP secret": CHAP,
+            "an access key": json.loads(self.cli("key create app --json"))["secret"],
+            "the webhook": WEBHOOK_KEY,
+        }
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    FOLDER.mkdir()
+    cluster, program, config = Secured(), os.environ["HEDGEROW"], FOLDER / "node.toml"
+    init = f"cluster init --name n1 --listen {cluster.address} --iscsi {free_address()} --api off"
+    places = f"--config {config} --data-directory {FOLDER}/node --pool pool:4GiB"
+    for line in [f"{init} {places}", f"kms keygen {FOLDER}/master.keys"]:
+        subprocess.run([program, *line.split()], capture_output=True, check=True)
+    with config.open("a") as text:
+        text.write('\n[kms]\nfile = "master.keys"\n')
+    with (FOLDER / "node.log").open("w") as log:
+        node = subprocess.Popen([program, "node", "--config", config], stdout=log, stderr=log)
+    try:
+        credential = f"cluster credential create ann --role operator --out {FOLDER}/ann.pem"
+        eventually(lambda: cluster.cli(credential))
+        cluster.store_secrets()
+        cluster.cli(f"backup metadata create {TARGET}")
+        yield cluster
+    finally:
+        node.kill()
+        node.wait()
+
+
+def read_all(folder):
+    return b"".join(path.read_bytes() for path in folder.rglob("*") if path.is_file())
+
+
+def opened_keys(cluster):
+    entries = json.loads(cluster.cli("audit --actor credential:ann --json"))["entries"]
+    return [it for it in entries if it["action"] == "backup-key.open" and it["outcome"] == "done"]
+
+
+# Each way returns all that the operator has got hold of.
+
+
+def recovery(cluster):
+    before = opened_keys(cluster)
+    refused(cluster.operator, f"recover plan --metadata-backup {TARGET}", because="role admin")
+    assert opened_keys(cluster) == before
+    return b""
+
+
+def metadata_backup(cluster):
+    refused(cluster.operator, f"backup metadata create {FOLDER}/own", because="role admin")
+    return read_all(TARGET)
+
+
+def disk_backup(cluster):
+    for _ in range(2):
+        cluster.operator(f"backup create db {TARGET}")
+    cluster.operator(f"backup restore {TARGET} db db-copy")
+    return read_all(TARGET)
+
+
+def forged_disk_backup(cluster):
+    """A disk's manifest is given the key of the metadata backup, for an admin's backup to sign with."""
+    target = FOLDER / "forged"
+    cluster.operator(f"backup create db {target}")
+    [metadata] = (TARGET / "metadata").iterdir()
+    stolen = json.loads(metadata.read_text().splitlines()[0])["encryption"]
+    [path] = [it for it in (target / "backups").rglob("*") if it.is_file()]
+    own = json.loads(path.read_text().splitlines()[0])["encryption"]["wrapped_key"]
+    line = path.read_text().splitlines()[0].replace(own, stolen["wrapped_key"]) + "\n"
+    path.write_text(f"{line}{hashlib.sha256(line.encode()).hexdigest()}\n")
+    refused(cluster.operator, f"backup restore {target} db stolen", because="without its key")
+    cluster.cli(f"backup create db {target}")
+    path.unlink()
+    assert stolen["wrapped_key"].encode() not in read_all(target)
+    return read_all(target)
+
+
+def image_import(cluster):
+    """An image names the key file as its backing file."""
+    image = FOLDER / "image.qcow2"
+    create = f"qemu-img create -f qcow2 -F raw -b {FOLDER}/master.keys {image} 1M"
+    subprocess.run(create.split(), capture_output=True, check=True)
+    refused(cluster.operator, f"disk import {image} imported", because="backing")
+    return b""
+
+
+def support_bundle(cluster):
+    """Even an admin's, since it is sent to others."""
+    bundle = FOLDER / "bundle.tar.gz"
+    where = ["--connect", cluster.address, "--credential", FOLDER / "credential.pem"]
+    run(os.environ["HEDGEROW"], "doctor", "--bundle", bundle, *where)
+    with tarfile.open(bundle) as archive:
+        files = [archive.extractfile(member) for member in archive if member.isfile()]
+        assert len(files) > 3
+        return b"".join(file.read() for file in files)
+
+
+WAYS = [recovery, metadata_backup, disk_backup, forged_disk_backup, image_import, support_bundle]
+
+
+@pytest.mark.parametrize("way", WAYS, ids=lambda way: way.__name__)
+def test_no_secret_leaves(cluster, way):
+    got = way(cluster)
+    assert [name for name, secret in cluster.secrets.items() if secret.encode() in got] == []
