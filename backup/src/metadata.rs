@@ -6,7 +6,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use hedgerow_admin::{AdminClient, AdminError, DumpReader, ErrorCode};
+use hedgerow_admin::{
+    AdminClient, AdminError, DumpReader, ErrorCode, METADATA_BACKUP, METADATA_KEY_SUFFIX,
+};
 use hedgerow_env::{BoxFuture, GroupId, WallTime};
 use hedgerow_protocol::{DumpPage, ROOT_GROUP, WrappedBackupKey, decode, encode};
 use serde::{Deserialize, Serialize};
@@ -89,6 +91,9 @@ pub struct MetadataBackup {
     pub master_key: Option<String>,
     /// Why it is damaged.
     pub problem: Option<String>,
+    /// Whether its key shows that an admin made it. Known only once it is staged for a recovery.
+    #[serde(skip)]
+    pub is_of_admin: bool,
     #[serde(skip)]
     pub(crate) taken: WallTime,
 }
@@ -103,6 +108,7 @@ impl MetadataBackup {
             stored_bytes: contents.map(|it| it.stored_bytes),
             master_key: manifest.ok().map(|it| it.encryption.master_key.clone()),
             problem: manifest.err().map(ToString::to_string),
+            is_of_admin: false,
             taken: WallTime(contents.map_or(0, |it| it.taken_ms)),
         }
     }
@@ -163,7 +169,7 @@ impl Repository {
         Box::pin(async move {
             progress.doing("preparing the backup");
             let cluster = client.cluster_id().await?;
-            let (key, wrapped) = client.wrap_backup_key("(metadata)", None).await?;
+            let (key, wrapped) = client.wrap_backup_key(METADATA_BACKUP, None).await?;
             let cipher = Arc::new(Cipher::new(&key, wrapped));
             if !self.exists().await? {
                 self.new_id(progress).await?;
@@ -383,7 +389,8 @@ impl Repository {
                 master: encryption.master_key.clone(),
                 wrapped: unhex(&encryption.wrapped_key).unwrap_or_default(),
             };
-            let cipher = Cipher::new(&client.open_backup_key(id, wrapped.clone()).await?, wrapped);
+            let key = client.open_backup_key(id, wrapped.clone()).await?;
+            let cipher = Cipher::new(&key, wrapped);
             if !cipher.verifies(&contents.signed(), encryption) {
                 return Err(damaged(
                     id,
@@ -392,7 +399,10 @@ impl Repository {
             }
             self.read_parts(contents, Some((client, &cipher, nonce)), progress)
                 .await?;
-            Ok(MetadataBackup::new(id, Ok(&manifest)))
+            Ok(MetadataBackup {
+                is_of_admin: key.0.ends_with(&METADATA_KEY_SUFFIX),
+                ..MetadataBackup::new(id, Ok(&manifest))
+            })
         })
     }
 

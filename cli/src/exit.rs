@@ -20,7 +20,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
 
 use crate::log;
-use crate::production::{EXIT_HALTED, now};
+use crate::production::{EXIT_HALTED, EXIT_REMOVED, now};
 
 /// Tells a restarted process how often in a row the first pool has failed soon after a start.
 const FAILURES_VARIABLE: &str = "HEDGEROW_FIRST_POOL_FAILURES";
@@ -30,7 +30,9 @@ const RECOVERED_AFTER: Duration = Duration::from_mins(10);
 /// If that was refused the process exits, and its supervisor paces further attempts.
 const RESTARTS_MAX: u32 = 2;
 /// A drive that has answered nothing for this long is taken to hang.
-const HUNG_AFTER: Duration = Duration::from_secs(1);
+const HUNG_AFTER: Duration = Duration::from_secs(2);
+/// Between two starts of a child that fails, as in the packaged unit.
+const RESPAWN_PAUSE: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(20);
 
 /// When the node started. Unset in a process that runs no node.
@@ -41,7 +43,9 @@ static HAS_SPARE_DRIVE: AtomicBool = AtomicBool::new(false);
 static RESTART: OnceLock<u32> = OnceLock::new();
 /// Has no permits, and is closed when the first pool has failed.
 static FAILED: Semaphore = Semaphore::const_new(0);
+/// The process that runs in place of this one, or 0.
 static CHILD: AtomicI32 = AtomicI32::new(0);
+static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
 /// This process runs a node.
 pub(crate) fn prepare() {
@@ -186,12 +190,16 @@ fn is_network_socket(number: RawFd) -> bool {
     domain != libc::AF_UNIX
 }
 
-/// Runs `command` in place of this process, and returns its exit code.
+/// Runs `command` in place of this process, and returns its exit code. While the drive hangs this
+/// process's own supervisor would not learn of an exit, so a child that fails is started again.
 #[expect(unsafe_code, reason = "the standard library has no signal handlers")]
 fn supervise(command: &mut Command, disk: &OsDisk) -> std::io::Result<u8> {
     extern "C" fn pass_on(signal: libc::c_int) {
-        // SAFETY: `kill` is async-signal-safe, and the handler is installed after the child exists.
-        unsafe { libc::kill(CHILD.load(Ordering::Relaxed), signal) };
+        IS_STOPPING.store(true, Ordering::Relaxed);
+        if let child @ 1.. = CHILD.load(Ordering::Relaxed) {
+            // SAFETY: `kill` is async-signal-safe.
+            unsafe { libc::kill(child, signal) };
+        }
     }
     // SAFETY: `prctl` is async-signal-safe. It has the child killed when this thread ends.
     unsafe {
@@ -202,18 +210,35 @@ fn supervise(command: &mut Command, disk: &OsDisk) -> std::io::Result<u8> {
             },
         )
     };
-    let mut child = command.spawn()?;
-    CHILD.store(child.id().cast_signed(), Ordering::Relaxed);
     for signal in [libc::SIGINT, libc::SIGTERM] {
         // SAFETY: the handler has the signature that `signal` expects.
         unsafe { libc::signal(signal, pass_on as *const () as libc::sighandler_t) };
     }
     loop {
+        let code = run_child(command, disk)?;
+        let next_start = now() + RESPAWN_PAUSE;
+        loop {
+            let is_final = [0, EXIT_REMOVED].contains(&code) || IS_STOPPING.load(Ordering::Relaxed);
+            disk.release();
+            if is_final || !disk.is_busy("") {
+                return Ok(code.try_into().unwrap_or(u8::MAX));
+            }
+            if now() >= next_start {
+                break;
+            }
+            pause();
+        }
+    }
+}
+
+fn run_child(command: &mut Command, disk: &OsDisk) -> std::io::Result<i32> {
+    let mut child = command.spawn()?;
+    CHILD.store(child.id().cast_signed(), Ordering::Relaxed);
+    loop {
         if let Some(status) = child.try_wait()? {
-            let code = status.code().or(status.signal().map(|signal| 128 + signal));
-            return Ok(code
-                .and_then(|code| code.try_into().ok())
-                .unwrap_or(u8::MAX));
+            CHILD.store(0, Ordering::Relaxed);
+            let of_signal = status.signal().map(|signal| 128 + signal);
+            return Ok(status.code().or(of_signal).unwrap_or(EXIT_HALTED));
         }
         // The drive is free for the child once its calls have ended.
         disk.release();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use hedgerow_env::{Env, event};
-use hedgerow_node::{Node, Takeover};
+use hedgerow_node::{Node, NodeOptions, Takeover};
 
 use crate::gateway::SecretFile;
 pub(crate) use crate::process::stop_signal;
@@ -71,14 +71,7 @@ async fn run_node(
     let env = crate::kms::with_key_service(env, file.kms);
     let tls = (file.tls.map(|config| NodeTls::load(&env, config))).transpose()?;
     let env = tls.as_ref().map_or(env, NodeTls::env);
-    let mut options = file.options;
-    options.certified = tls.as_ref().map(NodeTls::node);
-    options.enrolment = tls.as_ref().map(|tls| pki::enrolment(&site, tls));
-    options.recovery = recovery;
-    options.takeover = match exit::first_pool_keeps_failing() {
-        true => Takeover::Now,
-        false => Takeover::IfLost,
-    };
+    let options = start_options(file.options, &site, tls.as_ref(), recovery);
     let node = tokio::select! {
         biased;
         // Opening a large pool takes minutes. It can be abandoned at any point, as by a crash.
@@ -134,6 +127,23 @@ async fn run_node(
     gateway::stop(gateways).await;
     node.shutdown().await;
     Ok(())
+}
+
+/// The configured `options`, and those that depend on the process.
+fn start_options(
+    mut options: NodeOptions,
+    site: &pki::Site,
+    tls: Option<&NodeTls>,
+    recovery: bool,
+) -> NodeOptions {
+    options.certified = tls.map(NodeTls::node);
+    options.enrolment = tls.map(|tls| pki::enrolment(site, tls));
+    options.recovery = recovery;
+    options.takeover = match exit::first_pool_keeps_failing() {
+        true => Takeover::Now,
+        false => Takeover::IfLost,
+    };
+    options
 }
 
 /// Completes at a signal to stop, or when the node has to restart without its first pool's drive.

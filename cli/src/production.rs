@@ -1,7 +1,7 @@
 //! The production side of the seams: one [`Env`] per node on a tokio runtime, TCP and real files.
 //!
 //! Invariant: a panic anywhere ends the process (no panic is caught on the data path); a halted
-//! node ends its process too, so that nothing of it acts afterwards.
+//! node ends its process too. If it restarts over a failed drive, its disk is closed until then (`exit.rs`).
 
 use std::path::Path;
 use std::sync::{Arc, Once};
@@ -24,7 +24,7 @@ use crate::log::{self, Stderr};
 /// Exit code of a node that stopped itself (EX_SOFTWARE).
 pub(crate) const EXIT_HALTED: i32 = 70;
 /// Exit code of a node that was removed from its cluster (EX_CONFIG): a restart does not help.
-const EXIT_REMOVED: i32 = 78;
+pub(crate) const EXIT_REMOVED: i32 = 78;
 
 /// How much is logged.
 #[derive(Debug, Clone, Copy)]

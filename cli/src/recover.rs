@@ -140,7 +140,16 @@ async fn recover(
         );
         let which = (sources.metadata_backup_id.as_deref(), run.nonce);
         let staging = repository.stage_metadata(&session.client, which, &progress);
-        (session.show(|| progress.view().to_string(), staging).await).map_err(backup::failure)?;
+        let staged = session.show(|| progress.view().to_string(), staging).await;
+        let staged = staged.map_err(backup::failure)?;
+        if !staged.is_of_admin {
+            eprintln!(
+                "warning: the metadata backup {} is of an earlier release, or an operator has forged \
+                 it: check that your schedule or an admin made it, or name another with \
+                 --metadata-backup-id",
+                staged.id
+            );
+        }
     }
     let doing = Mutex::new(String::from("asking the survivors"));
     let line = || doing.lock().expect("no panic under this lock");

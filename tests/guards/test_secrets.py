@@ -70,7 +70,7 @@ def cluster():
     with (FOLDER / "node.log").open("w") as log:
         node = subprocess.Popen([program, "node", "--config", config], stdout=log, stderr=log)
     try:
-        credential = f"cluster credential create ann --role operator --out {FOLDER}/ann.pem"
+        credential = f"cluster credential create ann --role operator --output {FOLDER}/ann.pem"
         eventually(lambda: cluster.cli(credential))
         cluster.store_secrets()
         cluster.cli(f"backup metadata create {TARGET}")

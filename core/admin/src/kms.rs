@@ -157,6 +157,12 @@ fn unexpected(reply: KmsReply) -> AdminError {
     AdminError::unexpected(&AdminReply::Kms(Box::new(reply)))
 }
 
+/// What [`AdminClient::wrap_backup_key`] is given for a disk's name, for a backup of the metadata.
+pub const METADATA_BACKUP: &str = "(metadata)";
+/// The end of every key that a node draws for a backup of the metadata, and of no other. Only an admin
+/// gets such a key, so an operator cannot sign a backup that passes for an admin's.
+pub const METADATA_KEY_SUFFIX: [u8; 4] = *b"META";
+
 impl AdminClient {
     async fn call_kms(&self, request: KmsRequest) -> Result<KmsReply, AdminError> {
         match self.call(AdminRequest::Kms(request)).await? {

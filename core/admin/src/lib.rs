@@ -69,7 +69,8 @@ pub use health::{Health, USED_PERCENT_WARNING};
 pub use history::{History, HistorySeries, Period};
 pub use host::NodeHost;
 pub use kms::{
-    KeyRotation, KmsNode, KmsNodeState, KmsSecrets, KmsStatus, MasterKeyUse, RotationSpec,
+    KeyRotation, KmsNode, KmsNodeState, KmsSecrets, KmsStatus, METADATA_BACKUP,
+    METADATA_KEY_SUFFIX, MasterKeyUse, RotationSpec,
 };
 pub use lifecycle::NodeLifecycle;
 pub use mail::{Mail, MailSecurity, MailSettings};

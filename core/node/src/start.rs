@@ -31,6 +31,7 @@ pub(crate) async fn open_stores(
         true => Takeover::Never,
         false => options.takeover,
     };
+    let takeover = (takeover, options.certified.is_some());
     let (stores, mut found) = Stores::open_with(env, config, &options.pool_flash, takeover).await?;
     check_certified(&stores, options).await?;
     check_not_rolled_back(&stores)?;

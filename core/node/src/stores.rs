@@ -116,18 +116,19 @@ impl Stores {
         env: &Env,
         config: &NodeConfig,
     ) -> Result<(Self, Vec<Recovery>), NodeError> {
-        Self::open_pools(env, config, None, Takeover::Never).await
+        Self::open_pools(env, config, None, (Takeover::Never, false)).await
     }
 
     /// Opens every pool. Answers what the recovery of each open one found, in the same order.
     ///
     /// A pool with data alone whose disk fails or hangs is left out, as when that happens while the node
     /// runs. So is one whose file system is not mounted, or whose journal's device is not.
+    /// `takeover` comes with whether the node has a certificate.
     pub(crate) async fn open_with(
         env: &Env,
         config: &NodeConfig,
         flash: &[PoolFlash],
-        takeover: Takeover,
+        takeover: (Takeover, bool),
     ) -> Result<(Self, Vec<Recovery>), NodeError> {
         for (position, pool) in flash.iter().enumerate() {
             pool.check(config, position)?;
@@ -152,7 +153,7 @@ impl Stores {
         env: &Env,
         config: &NodeConfig,
         flash: Option<&[PoolFlash]>,
-        takeover: Takeover,
+        (takeover, is_certified): (Takeover, bool),
     ) -> Result<(Self, Vec<Recovery>), NodeError> {
         let marker = telling(env, MARKER_FILE, Marker::read(env)).await;
         let (mut marker, opener) = (marker.map_err(StoreError::Disk)?, Opener::new(env, config));
@@ -161,6 +162,7 @@ impl Stores {
             opener: &opener,
             configured: list::configured(config, flash),
             marker: &mut marker,
+            is_certified,
         };
         let first = Box::pin(search.open(takeover)).await?;
         let (configured, system) = (first.configured, first.store);

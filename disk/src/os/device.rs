@@ -65,6 +65,11 @@ impl Devices {
     /// Releases the lock of the root, and of each device on which no pool `is_busy`.
     pub(super) fn unlock(&self, is_busy: impl Fn(&str) -> bool) {
         let known = self.known.lock().expect("no panic under this lock");
+        // Their reapers may have ended with the runtime.
+        let rings = known
+            .values()
+            .filter_map(|device| device.ring.as_ref()?.lock().ok()?.ring.clone());
+        rings.for_each(|ring| ring.reap());
         let busy = known
             .keys()
             .filter(|(pool, _)| !pool.is_empty() && is_busy(pool));

@@ -33,16 +33,24 @@ pub(super) fn lock_root(lock: &File) -> io::Result<bool> {
 }
 
 /// Locks the file system with this device number. A root without byte-range locks has only its own.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "on a blocking thread, at a pool's first file"
+)]
 pub(super) fn lock_device(lock: &File, device: u64) -> io::Result<()> {
-    match set(lock, libc::F_WRLCK, device, 1) {
-        Err(error) if matches!(error.raw_os_error(), Some(libc::EAGAIN | libc::EACCES)) => {
-            Err(io::Error::other(
-                "an earlier process of this node still has requests in flight on this drive: \
-                 take the drive offline, so that they fail",
-            ))
+    let is_held =
+        |error: io::Error| matches!(error.raw_os_error(), Some(libc::EAGAIN | libc::EACCES));
+    // A drive that is only slow is released a moment later.
+    for _ in 0..LOCK_ATTEMPTS {
+        if !set(lock, libc::F_WRLCK, device, 1).is_err_and(is_held) {
+            return Ok(());
         }
-        _ => Ok(()),
+        std::thread::sleep(LOCK_PAUSE);
     }
+    Err(io::Error::other(
+        "an earlier process of this node still has requests in flight on this drive: take the \
+         drive offline, so that they fail",
+    ))
 }
 
 /// Releases the root, and every device that is not in `kept`.

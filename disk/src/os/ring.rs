@@ -56,6 +56,8 @@ pub(super) struct Ring {
     /// Nothing more is submitted. Set under the lock of `state`.
     retired: AtomicBool,
     retiring: Notify,
+    /// Held while completions are taken.
+    reaping: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -108,6 +110,7 @@ impl Ring {
             state: Mutex::default(),
             retired: AtomicBool::new(false),
             retiring: Notify::new(),
+            reaping: Mutex::default(),
         });
         let reaper = Reaper(Arc::clone(&ring));
         // SAFETY: the reaper keeps the ring, and so its one descriptor, open.
@@ -244,6 +247,19 @@ impl Ring {
         }
     }
 
+    /// Takes the completions that have arrived. Its reaper does, and others once the runtime has stopped.
+    #[expect(unsafe_code, reason = "io_uring's completion queue")]
+    pub(super) fn reap(&self) {
+        let _alone = self.reaping.lock().expect("no panic under this lock");
+        // SAFETY: only the holder of `reaping` uses the queue.
+        let mut queue = unsafe { self.uring.completion_shared() };
+        while let Some(entry) = queue.next() {
+            // Frees the place in the queue before another request can take this one's.
+            queue.sync();
+            self.complete(entry.user_data(), entry.result());
+        }
+    }
+
     fn complete(&self, tag: u64, result: i32) {
         let mut state = self.state();
         let Some(in_flight) = state.in_flight.get_mut(&(tag / 2)) else {
@@ -346,7 +362,7 @@ fn interpret(mut request: Request, [first, linked]: [i32; 2]) -> Result<Outcome,
     Ok(Outcome::Done(request))
 }
 
-/// The only reader of a ring's completion queue.
+/// The task that reads a ring's completion queue.
 struct Reaper(Arc<Ring>);
 
 impl AsRawFd for Reaper {
@@ -370,15 +386,8 @@ impl Reaper {
         }
     }
 
-    #[expect(unsafe_code, reason = "io_uring's completion queue")]
     fn reap(&self) {
-        // SAFETY: a ring has one reaper, and only its task calls this.
-        let mut queue = unsafe { self.0.uring.completion_shared() };
-        while let Some(entry) = queue.next() {
-            // Frees the place in the queue before another request can take this one's.
-            queue.sync();
-            self.0.complete(entry.user_data(), entry.result());
-        }
+        self.0.reap();
     }
 }
 

@@ -175,7 +175,11 @@ impl AdminService {
         }
     }
 
-    async fn check_stop(&self, view: &ClusterView, record: &NodeRecord) -> Result<(), AdminError> {
+    pub(super) async fn check_stop(
+        &self,
+        view: &ClusterView,
+        record: &NodeRecord,
+    ) -> Result<(), AdminError> {
         let (table, split) = self.table_and_split().await?;
         let groups = absence::groups(&table, split.as_ref());
         let check = |holdings| absence::check_stop(view, &groups, record, holdings);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use hedgerow_env::StoreId;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_net::Peer;
-use hedgerow_pages::root::absence::{self, Holdings, counted};
+use hedgerow_pages::root::absence::counted;
 use hedgerow_protocol::{
     AdminReply, ClusterView, LEVEL_COUNTERS, Liveness, NodeRecord, NodeReply, NodeRequest,
     PoolChange, PoolReport, RefusalKind, RootRefusal,
@@ -103,21 +103,26 @@ impl AdminService {
     }
 
     /// The node restarts without its metadata replicas when the drive of its first pool is removed.
+    /// Its maintenance, which an operator can force, says that it may stop.
     async fn check_restart(
         &self,
         view: &ClusterView,
         record: &NodeRecord,
         directory: &str,
     ) -> Result<(), AdminError> {
-        let (table, split) = self.table_and_split().await?;
-        let groups = absence::groups(&table, split.as_ref());
-        absence::check_stop(view, &groups, record, Holdings::default()).map_err(|why| {
-            AdminError::invalid(format!(
-                "{directory} holds the identity and metadata of {}, which would restart to move them \
-                 to another drive: {why}",
-                record.name
-            ))
-        })
+        if (view.state.node(record.node)).is_some_and(|status| status.maintenance.is_some()) {
+            return Ok(());
+        }
+        match self.check_stop(view, record).await {
+            Err(AdminError::Refused(kind, why)) => {
+                let (name, text) = (&record.name, "holds the node's identity and metadata");
+                let how = format!("`hedgerow cluster maintenance {name}` first");
+                let text =
+                    format!("{directory} {text}, and moving them restarts it. {why} of {how}");
+                Err(AdminError::Refused(kind, text))
+            }
+            checked => checked,
+        }
     }
 
     async fn check_drained(

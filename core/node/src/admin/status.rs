@@ -16,6 +16,7 @@ use crate::admin::copies::Copies;
 use crate::admin::sources::orphan_label;
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, unexpected_answer};
 use crate::control::Pending;
+use crate::recovery::quorum::is_behind_small_mtu;
 
 /// The state of the cluster, and what it was summed from.
 pub(super) struct Survey {
@@ -180,11 +181,15 @@ impl AdminService {
         let mut text = roll_call(topology.nodes.iter().zip(&replies));
         let found = self.rpc.black_holes();
         if let Some(mtu) = found.iter().map(|(_, mtu)| mtu).min() {
-            text = format!(
-                "packets above {mtu} bytes are lost between this node and {} of the others: check the \
-                 MTU of this node's interface and switch port",
-                found.len()
-            );
+            let lost = format!("packets above {mtu} bytes are lost between this node and");
+            let is_cut = |node: &&NodeRecord| found.iter().any(|(id, _)| *id == node.node);
+            let cut = Vec::from_iter(topology.nodes.iter().filter(is_cut).map(|it| &*it.name));
+            text = match is_behind_small_mtu(&self.groups) {
+                true => format!(
+                    "{lost} the others: check the MTU of this node's interface and switch port"
+                ),
+                false => format!("{text}; {lost} {}: check the MTU there", cut.join(", ")),
+            };
         }
         text
     }

@@ -22,10 +22,16 @@ pub(crate) fn is_advised(request: &AdminRequest) -> bool {
     }
 }
 
+/// Whether large packets are lost to most other nodes, so that the fault is likely at this one.
+pub(crate) fn is_behind_small_mtu(groups: &GroupClient) -> bool {
+    let others = groups.directory().topology().nodes.len().saturating_sub(1);
+    let cut = groups.rpc().black_holes().len();
+    cut > 1 && 2 * cut > others
+}
+
 /// Probes the members of every group. `None` if each group has a majority that answers.
 pub(crate) async fn advice(groups: &GroupClient) -> Option<String> {
-    // The others run, and this node may be the one that is cut off.
-    if !groups.rpc().black_holes().is_empty() {
+    if is_behind_small_mtu(groups) {
         return None;
     }
     let directory = groups.directory();

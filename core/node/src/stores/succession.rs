@@ -1,6 +1,6 @@
 //! Lets a node whose first pool was replaced take over the data pools of its predecessor.
 //!
-//! Invariants: the data pools are not written to, so the former first pool can return to them; the
+//! Invariants: the data pools' stores are not changed, so the former first pool can return to them; the
 //! successor belongs to their cluster before it opens one; only a data directory with a marker
 //! inherits, and only the pools of one node.
 

@@ -11,8 +11,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hedgerow_admin::AdminClient;
-use hedgerow_disk::{Recovery, Store, StoreError, descriptors};
+use hedgerow_admin::{AdminClient, NewJoinToken};
+use hedgerow_disk::{Recovery, Store, StoreError, Superblock, SuperblockContent, descriptors};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Env, event};
 use hedgerow_protocol::Residence;
@@ -20,7 +20,7 @@ use hedgerow_protocol::Residence;
 use super::list::{self, Listed};
 use super::opening::{HUNG_AFTER, Opened, Opener};
 use super::succession;
-use crate::bootstrap::marker::Marker;
+use crate::bootstrap::marker::{MARKER_FILE, Marker};
 use crate::bootstrap::pools;
 use crate::config::options::Takeover;
 use crate::error::{self, NodeError};
@@ -46,11 +46,13 @@ pub(super) struct Search<'a> {
     /// The pools as the configuration lists them.
     pub(super) configured: Vec<Listed>,
     pub(super) marker: &'a mut Option<Marker>,
+    /// Whether a new id would need a new certificate.
+    pub(super) is_certified: bool,
 }
 
 impl Search<'_> {
     pub(super) async fn open(mut self, takeover: Takeover) -> Result<First, NodeError> {
-        self.recover_lost_marker().await;
+        self.locate_nested().await;
         let Some(marker) = self.marker.clone().filter(|_| takeover != Takeover::Never) else {
             let pools = self.pools(self.marker.as_ref());
             let opened = (self.opener).open(&pools[0], pools.len(), None, self.marker.as_ref());
@@ -96,24 +98,34 @@ impl Search<'_> {
         }
     }
 
-    /// Without a marker, the newest nested first pool on any drive is the present one.
-    async fn recover_lost_marker(&mut self) {
-        if (self.marker.as_ref()).is_some_and(|marker| !marker.cluster.is_empty()) {
-            return;
-        }
+    /// Looks on every drive for the nested first pool, if the marker is lost or names a place where it
+    /// is not: data pools may change their mount points.
+    async fn locate_nested(&mut self) {
         let env = self.env;
-        let names = async |directory: &str| {
-            let listed = env.timeout(HUNG_AFTER / 4, descriptors::list(env, directory));
-            listed.await.ok().and_then(Result::ok).unwrap_or_default()
-        };
-        let mut drives = names("").await;
+        let known = (self.marker.as_ref()).filter(|marker| !marker.cluster.is_empty());
+        match known.map(|marker| marker.first_pool.as_deref()) {
+            Some(None) => return,
+            Some(Some(directory)) if !is_absent(env, directory).await => return,
+            _ => {}
+        }
+        let mut drives = names(env, "").await;
         drives.extend(self.configured.iter().map(|it| it.directory().to_owned()));
-        let listings = join_all(drives.iter().map(|drive| names(drive))).await;
-        let paths = drives.iter().zip(listings).flat_map(|(drive, names)| {
-            names.into_iter().map(move |name| format!("{drive}/{name}"))
-        });
-        let numbered = paths.filter_map(|path| Some((takeover_number(&path)?, path)));
-        if let Some((_, newest)) = numbered.max() {
+        let found = join_all(drives.iter().map(|drive| nested_pools(env, drive))).await;
+        let mut found = Vec::from_iter(found.into_iter().flatten());
+        match known {
+            Some(marker) => found.retain(|(_, it)| marker.nodes().last() == Some(&it.node)),
+            None if found.is_empty() => {}
+            // A first pool at its configured place is the present one, unless these have replaced it.
+            None => {
+                let first = succession::read(env, self.configured[0].directory()).await;
+                let owner = first.as_ref().map(succession::owner_in);
+                found.retain(|(_, it)| owner.is_none_or(|owner| owner == succession::owner_in(it)));
+            }
+        }
+        if let Some((newest, _)) = found
+            .into_iter()
+            .max_by_key(|(path, _)| takeover_number(path))
+        {
             self.marker.get_or_insert_default().first_pool = Some(newest);
         }
     }
@@ -127,7 +139,7 @@ impl Search<'_> {
         let (env, opener) = (self.env, self.opener);
         let configured = self.configured.clone();
         let mut opening = pin!(async {
-            check_not_foreign(env, &pools[0], &configured, marker).await?;
+            check_is_own(env, &pools[0], &configured, marker).await?;
             opener
                 .open(&pools[0], pools.len(), None, Some(marker))
                 .await
@@ -150,12 +162,16 @@ impl Search<'_> {
     async fn take_over(&mut self, before: &Marker, cause: &str) -> Result<First, String> {
         let (env, former) = (self.env, self.pools(Some(before)).remove(0));
         let hosts = self.hosts(before, former.drive()).await?;
-        await_majority(
-            env,
-            pools::contacts(self.opener.config(), Some(before)),
-            before,
-        )
-        .await?;
+        let contacts = pools::contacts(self.opener.config(), Some(before));
+        let client = await_majority(env, contacts, before).await?;
+        if self.is_certified {
+            let token = client
+                .create_join_token(NewJoinToken {
+                    lifetime_seconds: Some(1),
+                })
+                .await;
+            token.map_err(|error| format!("no other node can sign a new certificate ({error})"))?;
+        }
         let mut marker = before.clone();
         if std::mem::take(&mut marker.first_drive_removed) {
             marker.remove_pool(former.drive());
@@ -197,6 +213,12 @@ impl Search<'_> {
         pools.retain(|pool| pool.drive() != lost);
         let look = async |pool: &Listed| {
             let content = succession::read(env, pool.directory()).await?;
+            // Without its journal's device a pool cannot open, and a new journal would go to the
+            // file system beneath that mount point.
+            if let Some(flash) = pool.settings().journal_directory {
+                let journal = format!("{flash}/store-{:016x}", content.store.0);
+                names(env, &journal).await.first()?;
+            }
             let free = env.disk().free_bytes(pool.directory()).await.ok()?;
             let names = descriptors::list(env, pool.directory()).await.ok()?;
             let taken = names.iter().filter_map(|name| takeover_number(name)).max();
@@ -240,7 +262,34 @@ fn first(configured: Vec<Listed>, (store, recovery): (Store, Recovery)) -> First
     }
 }
 
-/// A full drive is not lost, and an operator who restores an old image has to decide what follows.
+async fn names(env: &Env, directory: &str) -> Vec<String> {
+    let listed = env.timeout(HUNG_AFTER / 4, descriptors::list(env, directory));
+    listed.await.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+/// Whether the drive answers that `directory` has no store.
+async fn is_absent(env: &Env, directory: &str) -> bool {
+    let exists = env.timeout(HUNG_AFTER / 4, Superblock::exists(env, directory));
+    matches!(exists.await, Ok(Ok(false)))
+}
+
+/// The first pools inside the data pool on `drive` that have taken that pool over.
+async fn nested_pools(env: &Env, drive: &str) -> Vec<(String, SuperblockContent)> {
+    let mut found = Vec::new();
+    for name in names(env, drive).await {
+        let path = format!("{drive}/{name}");
+        if takeover_number(&path).is_some()
+            && let Some(content) = succession::read(env, &path).await
+            && let Some(host) = succession::read(env, drive).await
+            && succession::owner_in(&content) == host.node
+        {
+            found.push((path, content));
+        }
+    }
+    found
+}
+
+/// A full drive is not lost.
 fn is_lost(error: &NodeError) -> bool {
     use hedgerow_disk::superblock::SuperblockError::Disk;
     use hedgerow_env::DiskError::NoSpace;
@@ -261,14 +310,22 @@ fn takeover_number(path: &str) -> Option<u32> {
     name.strip_prefix(NAME_PREFIX)?.parse().ok()
 }
 
-/// Refuses another node's first pool among this node's data pools. If all drives are another
+/// Refuses to create a nested first pool anew, which only a takeover may, and to open another
+/// node's first pool among this node's data pools. If all drives are another
 /// node's, that node has moved to this server.
-async fn check_not_foreign(
+async fn check_is_own(
     env: &Env,
     first: &Listed,
     configured: &[Listed],
     marker: &Marker,
 ) -> Result<(), NodeError> {
+    if first.is_nested() && is_absent(env, first.directory()).await {
+        return Err(NodeError::PoolMissing(format!(
+            "the first pool {} is missing: mount its drive. If all drives were replaced, delete \
+             `first_pool` from {MARKER_FILE}",
+            first.directory()
+        )));
+    }
     let found = succession::read(env, first.directory()).await;
     let found = found.filter(|content| content.cluster.is_some());
     let Some(found) = found.filter(|it| Some(succession::owner_in(it)) != marker.pool_owner())
@@ -290,14 +347,18 @@ async fn check_not_foreign(
 
 /// Waits until the root and every shard answer through one of `contacts`. This node does not listen
 /// yet, so they then have a majority without it.
-async fn await_majority(env: &Env, contacts: Vec<String>, marker: &Marker) -> Result<(), String> {
-    if active(Mutant::TakeoverWithoutMajority) {
-        return Ok(());
-    }
+async fn await_majority(
+    env: &Env,
+    contacts: Vec<String>,
+    marker: &Marker,
+) -> Result<AdminClient, String> {
     if contacts.is_empty() {
         return Err("no other node is known".into());
     }
     let client = AdminClient::new(env.clone(), contacts).map_err(|error| error.to_string())?;
+    if active(Mutant::TakeoverWithoutMajority) {
+        return Ok(client);
+    }
     let mut why = "no other node answers".to_owned();
     let waiting = async {
         loop {
@@ -315,5 +376,6 @@ async fn await_majority(env: &Env, contacts: Vec<String>, marker: &Marker) -> Re
         }
     };
     let waited = env.timeout(MAJORITY_TIMEOUT, waiting).await;
-    waited.map_err(|_| format!("the metadata has no majority without this node ({why})"))
+    waited.map_err(|_| format!("the metadata has no majority without this node ({why})"))?;
+    Ok(client)
 }

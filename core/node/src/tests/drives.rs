@@ -87,6 +87,31 @@ async fn each_drive_takes_over_from_the_other_and_a_former_first_pool_never_star
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_nested_first_pool_is_found_at_another_mount_point_and_not_created_anew() {
+    let (cluster, [n1, n2, n3]) = with_takeover().await;
+    let disk = cluster.kill(2, n2);
+    disk.fail_syncs(Some("pool-0"));
+    let n2 = cluster.start(2, disk).await;
+    let (successor, disk) = (n2.id(), cluster.kill(2, n2));
+    disk.fail_syncs(None);
+    empty(&disk, "pool-0").await;
+    for path in disk.paths("pool-1/") {
+        disk.rename(&path, &path.replacen("pool-1", "pool-0", 1))
+            .await
+            .unwrap();
+    }
+    let n2 = cluster.start(2, disk).await;
+    assert_eq!(n2.id(), successor);
+    assert_eq!(directories(&n1, "n2").await[0], "pool-0/system-1");
+
+    cluster.kill(3, n3);
+    let disk = cluster.kill(2, n2);
+    empty(&disk, "pool-0").await;
+    assert!(cluster.try_start(2, disk.clone()).await.is_err());
+    assert_eq!(disk.paths("pool-0/"), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_first_pool_is_kept_while_the_metadata_needs_it() {
     let (cluster, [n1, n2, n3]) = with_takeover().await;
     let (session, former) = (written(&n1).await, n2.id());

@@ -417,6 +417,14 @@ async fn an_operator_gets_a_key_only_with_the_manifest_of_a_disk_backup() {
     assert_eq!(opened.unwrap_err().code, ErrorCode::Forbidden);
     let rewrapped = operator.wrap_backup_key("db", Some(wrapped.clone())).await;
     assert_eq!(rewrapped.unwrap_err().code, ErrorCode::Forbidden);
+    let metadata = hedgerow_admin::METADATA_BACKUP;
+    assert!(operator.wrap_backup_key(metadata, None).await.is_err());
+    let (of_metadata, _) = front.admin().wrap_backup_key(metadata, None).await.unwrap();
+    assert!(
+        of_metadata
+            .0
+            .ends_with(&hedgerow_admin::METADATA_KEY_SUFFIX)
+    );
     operator.check_backup_key("id", wrapped).await.unwrap();
 }
 

@@ -156,15 +156,17 @@ async fn lost_ranges(
 fn unplaced(work: &Work<'_>, disk: &KeptDisk) -> Option<String> {
     let record = &disk.rules.record;
     let containers = work.unplaced.iter().filter(|it| it.disk == record.disk);
-    let offset = |it: &ContainerId| ByteCount(u64::from(it.index.0) * record.container_bytes);
-    let offsets = Vec::from_iter(containers.map(|it| offset(it).to_string()));
-    (!offsets.is_empty()).then(|| {
+    let indices = Vec::from_iter(containers.map(|it| u64::from(it.index.0)));
+    let offset = |index: u64| ByteCount(index * record.container_bytes);
+    let runs = indices.chunk_by(|one, next| one + 1 == *next);
+    let runs = runs.map(|run| format!("{} to {}", offset(run[0]), offset(run[run.len() - 1] + 1)));
+    let runs = Vec::from_iter(runs.take(DISK_RANGES_MAX));
+    (!runs.is_empty()).then(|| {
         format!(
             "Some surviving writes to {} cannot be placed, because an earlier release trimmed their \
-             blobs. Older data may show in the {} from each of these offsets: {}.",
+             blobs. Older data may show from {}.",
             record.name,
-            ByteCount(record.container_bytes),
-            crate::root::absence::listed(&offsets)
+            runs.join(", from ")
         )
     })
 }

@@ -123,6 +123,11 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Kms(KmsRequest::Status | KmsRequest::Rotate { .. } | KmsRequest::Rewrap { .. }) => {
             Allowed::Admins
         }
+        R::Kms(KmsRequest::WrapBackupKey { disk, .. })
+            if disk == hedgerow_admin::METADATA_BACKUP =>
+        {
+            Allowed::Admins
+        }
         // Whoever may run a backup reads the disk's plaintext anyway.
         R::Kms(
             KmsRequest::WrapBackupKey { earlier: None, .. }
