@@ -3,7 +3,8 @@
 //! The root's leader posts, and records in the root what it has delivered, so that its successor
 //! continues from there. If the root has no leader, each of its replicas says so by itself.
 //!
-//! Invariant: a change is posted until it is accepted, so a receiver may get one twice.
+//! Invariant: a change is posted until it is accepted, so a receiver may get one twice. A mail
+//! is accepted once one recipient is. The others are recorded as the delivery's error.
 
 mod mail;
 mod message;
@@ -16,6 +17,7 @@ use hedgerow_admin::{AdminClient, AdminError, Alert, AlertKind, Severity};
 use hedgerow_env::{BoxFuture, Env, Instant, event};
 use hedgerow_protocol::{Principal, WebhookDelivery, WebhookRecord, WebhookUrl};
 
+use self::mail::Refusal;
 use self::message::{Message, bounded, has_changed, keys};
 use crate::{Host, RootRole};
 
@@ -50,10 +52,12 @@ fn notify_boxed(
         let mut notifier = Notifier {
             client: AdminClient::local(env.clone(), host.clone(), Principal::local()),
             answered_at: env.now(),
+            mailed_at: env.now(),
             env,
             name,
             receiver,
             failed: None,
+            refusals: Vec::new(),
             url: None,
             cluster: String::new(),
             previous: Vec::new(),
@@ -76,6 +80,10 @@ struct Notifier {
     receiver: Receiver,
     /// The last attempt to mail, if it failed: where to, when and why.
     failed: Option<(WebhookUrl, Instant, String)>,
+    /// The recipients that lack the last accepted mail.
+    refusals: Vec<Refusal>,
+    /// When that mail was last tried.
+    mailed_at: Instant,
     /// The webhook and the cluster's id as last read, for when the root cannot be asked.
     url: Option<WebhookUrl>,
     cluster: String,
@@ -124,14 +132,17 @@ impl Notifier {
         let WebhookRecord { url, delivery, .. } = record;
         let is_due =
             delivery.delivered_at.is_none() || has_changed(&delivery.firing, &previous, &firing);
-        if role != RootRole::Leader || !is_due {
+        if role != RootRole::Leader {
             return Ok(());
+        }
+        if !is_due {
+            return self.retry_deferred(url, delivery, &alerts).await;
         }
         let after = match self.post(&url, &delivery.firing, &alerts).await {
             Ok(()) => WebhookDelivery {
                 delivered_at: Some(self.env.wall()),
                 firing,
-                error: None,
+                error: mail::describe(&self.refusals),
             },
             Err(error) if delivery.error.as_ref() == Some(&error) => return Ok(()),
             Err(error) => {
@@ -150,6 +161,38 @@ impl Notifier {
             Receiver::Webhook => self.client.note_delivery(url, after).await,
             Receiver::Mail => self.client.note_mail(url, after).await,
         }
+    }
+
+    /// Mails the present alerts to the recipients that the server refused for the time being.
+    async fn retry_deferred(
+        &mut self,
+        url: WebhookUrl,
+        delivery: WebhookDelivery,
+        alerts: &[Alert],
+    ) -> Result<(), AdminError> {
+        let deferred = self.refusals.iter().filter(|it| it.is_transient);
+        let deferred = Vec::from_iter(deferred.map(|it| it.address.clone()));
+        // The record has another error after a change of the settings, or another leader's mail.
+        if deferred.is_empty()
+            || delivery.error != mail::describe(&self.refusals)
+            || self.env.now().since(self.mailed_at) < MAIL_RETRY_PAUSE
+        {
+            return Ok(());
+        }
+        let message = Message::new(&self.cluster, &self.name, self.env.wall(), &[], alerts);
+        let sent = mail::send(&self.env, &url, Some(&deferred), &message).await;
+        self.mailed_at = self.env.now();
+        let Ok(outcome) = sent else {
+            return Ok(());
+        };
+        self.refusals.retain(|it| !it.is_transient);
+        self.refusals.extend(outcome.refusals);
+        let error = mail::describe(&self.refusals);
+        if error == delivery.error {
+            return Ok(());
+        }
+        let after = WebhookDelivery { error, ..delivery };
+        self.client.note_mail(url, after).await
     }
 
     async fn report_outage(&mut self) {
@@ -195,11 +238,23 @@ impl Notifier {
         {
             return Err(error.clone());
         }
-        let sent = mail::send(&self.env, url, &message).await;
+        let sent = mail::send(&self.env, url, None, &message).await;
+        let sent = sent.and_then(|outcome| self.note_outcome(outcome));
         self.failed = sent
             .clone()
             .err()
             .map(|error| (url.clone(), self.env.now(), error));
         sent
+    }
+
+    /// Fails if the server refused every recipient.
+    fn note_outcome(&mut self, outcome: mail::Outcome) -> Result<(), String> {
+        match mail::describe(&outcome.refusals) {
+            Some(error) if !outcome.is_accepted => return Err(error),
+            Some(error) => event!(self.env, Warn, "alerts", "not mailed to all: {error}"),
+            None => {}
+        }
+        (self.refusals, self.mailed_at) = (outcome.refusals, self.env.now());
+        Ok(())
     }
 }
