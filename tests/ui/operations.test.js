@@ -49,6 +49,10 @@ test("a login gets the highest role of its groups, and signing out revokes it", 
   const sessions = () => ask("token list").tokens.map(({ name, role }) => [name.slice(0, 8), role]);
   await page.goto(`${origin}/oidc/callback?code=stolen&state=other`);
   await page.getByText("began in another browser").waitFor();
+  // Behind a load balancer, these failures of others would come from the users' own address.
+  for (let failures = 0; failures < 10; failures += 1) {
+    await page.evaluate(async () => (await fetch("/oidc/callback")).text());
+  }
   await logIn("eve");
   await page.getByText("None of your groups has a role here").waitFor();
   await logIn("bob");
@@ -76,18 +80,21 @@ test("the command line takes a credential that the browser has made", async () =
 test("mail says why it fails, and arrives with the right password", async () => {
   await visit("alerts", "Alerts");
   await button("Set up mail").click();
-  await dialog.getByLabel("Recipients").fill("ops@example.org, on+call@example.org");
+  await dialog.getByLabel("Recipients").fill("ops@example.org, left@a.test, on+call@example.org");
   await dialog.getByLabel("Sender").fill("cluster@example.org");
   await dialog.getByLabel("SMTP server").fill(mailServer);
   await dialog.getByLabel("User").fill("cluster");
   await dialog.getByLabel("Password").fill("wrong");
   await button("Save").click();
   await page.getByText(/The last delivery failed.*Not you/).waitFor();
+  const { findings } = JSON.parse(servers.doctor());
+  assert.match(findings.find(({ check }) => check === "alerts").message, /by mail.*Not you/);
   await button("Change mail").click();
   await dialog.getByLabel("Password").fill(servers.MAIL_PASSWORD);
   await button("Save").click();
   await until(() => inbox.length > 0);
   assert.deepEqual(inbox[0].to, ["ops@example.org", "on+call@example.org"]);
+  await until(() => /refused left@a.test/.test(ask("alert mail").error));
   const shown = hedgerow("alert mail --json") + hedgerow("audit --json");
   assert.doesNotMatch(shown, /wrong|p%40ss|p@ss/);
 });

@@ -23,6 +23,15 @@ export function hedgerow(line) {
   return execFileSync(PROGRAM, line.split(" "), { env, encoding: "utf8", cwd: FOLDER });
 }
 
+/** Returns the report as JSON text, whatever the exit code. */
+export function doctor() {
+  try {
+    return hedgerow("doctor --json");
+  } catch (error) {
+    return error.stdout;
+  }
+}
+
 async function listen(server, listener = server) {
   server.listen(0, "127.0.0.1");
   await once(listener, "listening");
@@ -65,6 +74,8 @@ export function startMailServer(inbox) {
     disableReverseLookup: true,
     onAuth: ({ password }, _, done) =>
       password === MAIL_PASSWORD ? done(null, { user: "cluster" }) : done(new Error("Not you")),
+    onRcptTo: ({ address }, _, done) =>
+      done(address.startsWith("left@") ? new Error("No such user") : null),
     onData: async (stream, { envelope }, done) => {
       const text = Buffer.concat(await stream.toArray()).toString();
       inbox.push({ to: envelope.rcptTo.map(({ address }) => address), text });

@@ -2,7 +2,8 @@
 //! user's groups.
 //!
 //! Invariants: a login is finished only in the browser that began it; the browser learns only the
-//! class of a failure, and the log its cause.
+//! class of a failure, and the log its cause; failures block no login, since all users behind a
+//! load balancer have one address, and a callback has no secret that could be guessed.
 //! Does not: follow changes of a user's groups before the next login, or log out at the provider.
 
 mod config;
@@ -27,6 +28,7 @@ use hedgerow_protocol::Principal;
 use serde_json::json;
 use tokio::sync::Semaphore;
 
+use self::config::NoGroups;
 pub use self::config::OidcConfig;
 pub use self::provider::is_secure_url;
 use self::provider::{Attempt, Error, Provider};
@@ -46,6 +48,7 @@ struct Oidc {
     provider: Provider,
     host: Arc<dyn Host>,
     turns: Semaphore,
+    /// Limits the lines that one address adds to the log.
     failures: Mutex<FailedLogins>,
 }
 
@@ -101,15 +104,6 @@ async fn callback(
     Query(query): Query<BTreeMap<String, String>>,
     headers: HeaderMap,
 ) -> Response {
-    let wait = oidc
-        .failures()
-        .wait(source.network(), oidc.provider.env.now());
-    if wait.is_some() {
-        return oidc.redirect(
-            &format!("{}/#login-error=limit", oidc.provider.config.public_url),
-            "",
-        );
-    }
     match Box::pin(oidc.finish(source, query, &headers)).await {
         Ok(secret) => oidc.redirect(
             &format!("{}/#token={secret}", oidc.provider.config.public_url),
@@ -205,9 +199,19 @@ impl Oidc {
         let claims = self
             .ask(Box::pin(self.provider.claims(attempt, code)))
             .await?;
-        let groups = config.groups(&claims).unwrap_or_default();
+        let (user, claim) = (&claims["sub"], &config.groups_claim);
+        let groups = config.groups(&claims).map_err(|cause| {
+            let class = match cause {
+                NoGroups::Withheld => "provider",
+                NoGroups::Missing | NoGroups::Unverified(_) => "role",
+            };
+            (
+                class,
+                format!("{user} has no usable claim {claim}: {cause}"),
+            )
+        })?;
         let Some(role) = config.role(&groups).cloned() else {
-            let (user, claim, groups) = (&claims["sub"], &config.groups_claim, groups.join(", "));
+            let groups = groups.join(", ");
             return Err((
                 "role",
                 format!("{user} has no role; its claim {claim} has: {groups:.500}"),

@@ -16,13 +16,14 @@ use hedgerow_http::client::{HttpClient, Transport};
 use http_body_util::Full;
 use hyper::header;
 use openidconnect::core::{
-    CoreAuthenticationFlow, CoreClient, CoreGenderClaim, CoreProviderMetadata,
+    CoreAuthenticationFlow, CoreClient, CoreGenderClaim, CoreIdToken, CoreIdTokenVerifier,
+    CoreProviderMetadata,
 };
 use openidconnect::{
     AdditionalClaims, AsyncHttpClient, AuthorizationCode, ClientId, ClientSecret, CsrfToken,
     EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest, HttpResponse, IssuerUrl, Nonce,
     OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
-    TokenResponse as _,
+    SubjectIdentifier, TokenResponse as _,
 };
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
@@ -31,6 +32,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::OidcConfig;
+use super::config::NoGroups;
 
 /// Of a discovery document, a set of keys or a token with many groups.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -117,14 +119,12 @@ impl Provider {
         let exchange = exchange.set_pkce_verifier(PkceCodeVerifier::new(attempt.verifier));
         let tokens = exchange.request_async(self).await?;
         let token = tokens.id_token().ok_or("the provider sent no ID token")?;
-        let subject = token
-            .claims(&client.id_token_verifier(), &Nonce::new(attempt.nonce))?
-            .subject()
-            .clone();
+        let (verifier, nonce) = (client.id_token_verifier(), Nonce::new(attempt.nonce));
+        let subject = verify(token, verifier, &nonce, &self.config.client_id)?;
         let text = token.to_string();
         let payload = URL_SAFE_NO_PAD.decode(text.split('.').nth(1).unwrap_or_default())?;
         let claims: Value = serde_json::from_slice(&payload)?;
-        if self.config.groups(&claims).is_some() || client.user_info_url().is_none() {
+        if self.config.groups(&claims).is_ok() || client.user_info_url().is_none() {
             return Ok(claims);
         }
         // Core 5.4 lets a provider keep what scopes ask for out of the ID token.
@@ -132,7 +132,10 @@ impl Provider {
         let info = request
             .request_async::<OtherClaims, _, CoreGenderClaim>(self)
             .await?;
-        Ok(serde_json::to_value(info)?)
+        let info = serde_json::to_value(info)?;
+        // The two are never merged: one's `email_verified` says nothing of the other's address.
+        let lacks_claim = self.config.groups(&info) == Err(NoGroups::Missing);
+        Ok(if lacks_claim { claims } else { info })
     }
 
     fn transport(&self, uri: &hyper::Uri) -> Result<Transport, Error> {
@@ -180,6 +183,22 @@ impl Provider {
     }
 }
 
+/// Checks an ID token (Core 3.1.3.7), and returns its subject. Further audiences, such as Zitadel's
+/// project, are trusted only if `azp` says that the token was issued to this client.
+fn verify(
+    token: &CoreIdToken,
+    verifier: CoreIdTokenVerifier<'_>,
+    nonce: &Nonce,
+    client_id: &str,
+) -> Result<SubjectIdentifier, Error> {
+    let claims = token.claims(&verifier.set_other_audience_verifier_fn(|_| true), nonce)?;
+    let is_shared = claims.audiences().iter().any(|it| it.as_str() != client_id);
+    if is_shared && claims.authorized_party().map(|it| it.as_str()) != Some(client_id) {
+        return Err("the ID token has other audiences, and its azp is not this client".into());
+    }
+    Ok(claims.subject().clone())
+}
+
 /// Whether `url` is one of HTTPS, or of HTTP on this machine.
 #[must_use]
 pub fn is_secure_url(url: &str) -> bool {
@@ -198,5 +217,57 @@ impl<'c> AsyncHttpClient<'c> for Provider {
 
     fn call(&'c self, request: HttpRequest) -> Self::Future {
         Box::pin(async move { self.fetch(request).await.map_err(std::io::Error::other) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openidconnect::core::CoreJsonWebKeySet;
+    use serde_json::json;
+
+    use super::*;
+
+    /// Whether a token with these further claims passes every check but that of its signature.
+    fn is_accepted(more: &Value) -> bool {
+        let issuer = "https://id.example.org";
+        let mut claims = json!({
+            "iss": issuer, "sub": "1", "aud": "hedgerow", "nonce": "n",
+            "iat": 1, "exp": 9_999_999_999_u64,
+        });
+        for (name, value) in more.as_object().unwrap() {
+            claims[name] = value.clone();
+        }
+        let parts = [json!({ "alg": "RS256" }), claims];
+        let [header, payload] = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
+        let token: CoreIdToken = format!("{header}.{payload}.c2ln").parse().unwrap();
+        let verifier = CoreIdTokenVerifier::new_public_client(
+            ClientId::new("hedgerow".into()),
+            IssuerUrl::new(issuer.into()).unwrap(),
+            CoreJsonWebKeySet::new(Vec::new()),
+        );
+        let verifier = verifier.insecure_disable_signature_check();
+        verify(&token, verifier, &Nonce::new("n".into()), "hedgerow").is_ok()
+    }
+
+    #[test]
+    fn the_tokens_of_okta_auth0_and_zitadel_are_accepted() {
+        for claims in [
+            json!({ "updated_at": 1_766_487_547 }),
+            json!({ "updated_at": "2025-12-23T10:59:07.841Z" }),
+            json!({ "aud": ["hedgerow", "project"], "azp": "hedgerow" }),
+        ] {
+            assert!(is_accepted(&claims), "{claims}");
+        }
+    }
+
+    #[test]
+    fn a_token_that_was_issued_to_another_client_is_refused() {
+        for claims in [
+            json!({ "aud": ["hedgerow", "other"], "azp": "other" }),
+            json!({ "aud": ["hedgerow", "other"] }),
+            json!({ "aud": "other", "azp": "hedgerow" }),
+        ] {
+            assert!(!is_accepted(&claims), "{claims}");
+        }
     }
 }
