@@ -8,6 +8,7 @@ mod format_mark;
 mod iscsi;
 pub(crate) mod mounts;
 mod multipath;
+mod multipath_config;
 mod overlay;
 pub(crate) mod sysfs;
 

@@ -3,13 +3,12 @@
 //! Invariant: it changes only the maps of the drivers' own disks, and never the configuration.
 
 use super::command::Tool;
+use super::multipath_config;
 use super::sysfs::Map;
 use crate::error::{Kind, Result};
 
 /// What the UUIDs of multipathd's maps begin with. The disk's WWID follows.
 const UUID_PREFIX: &str = "mpath-";
-/// How `multipathd show config` prints the section of `multipath.conf`.
-const VENDOR: &str = "vendor \"HEDGEROW\"";
 
 pub(super) struct Multipath {
     multipath: Tool,
@@ -29,12 +28,14 @@ impl Multipath {
         Map::over(path, UUID_PREFIX)
     }
 
-    /// Fails unless multipathd runs and has a section for Hedgerow. Its defaults fail I/O 5 s after
-    /// the last path is lost, which is worse than a single path that waits for its node.
+    /// Fails unless multipathd runs, has a device section for Hedgerow, and does not blacklist it.
+    /// Its defaults fail I/O 5 s after the last path is lost, which is worse than a single path
+    /// that waits for its node.
     pub(super) async fn check_configured(&self) -> Result<()> {
-        match self.multipathd.output(&["show", "config"]).await? {
-            config if config.contains(VENDOR) => Ok(()),
-            _ => Err(Kind::Host.because("multipathd has no section for the vendor HEDGEROW")),
+        let config = self.multipathd.output(&["show", "config"]).await?;
+        match multipath_config::obstacle(&config) {
+            Some(obstacle) => Err(Kind::Host.because(obstacle)),
+            None => Ok(()),
         }
     }
 
