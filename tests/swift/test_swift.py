@@ -83,11 +83,15 @@ def keystone():
     server.shutdown()
 
 
+def run_command(key, url, *arguments):
+    login = ["-A", f"{url}/auth/v1.0", "-U", f"acme:{key['id']}", "-K", key["secret"]]
+    command = [sys.executable, "-m", "swiftclient.shell", *login, "--retries=0", *arguments]
+    subprocess.run(command, check=True)
+
+
 def test_the_command_uploads_downloads_and_deletes_a_tree_with_large_objects(key, both):
     def swift(url, *arguments):
-        login = ["-A", f"{url}/auth/v1.0", "-U", f"acme:{key['id']}", "-K", key["secret"]]
-        command = [sys.executable, "-m", "swiftclient.shell", *login, "--retries=0", *arguments]
-        subprocess.run(command, check=True)
+        run_command(key, url, *arguments)
 
     noise = random.Random(1).randbytes
     files = {"tree/static": noise(5 * MIB), "tree/a b/ü+%41": b"text", "tree/empty": b""}
@@ -214,6 +218,20 @@ def test_versions_outlive_overwrites_and_deletes(both):
     url = f"{URLS[0]}/v1/AUTH_acme/versioned/a"
     answers = [requests.get(it, timeout=30) for it in [url, f"{url}?{oldest}"]]
     assert [answer.status_code for answer in answers] == [200, 401]
+
+
+def test_the_command_leaves_the_segments_of_older_versions(key, both):
+    first, _ = both
+    first.put_container("images", {"X-Versions-Enabled": "true"})
+    versions = {}
+    for data in [b"a" * 1500, b"b" * 1600]:
+        pathlib.Path("image").write_bytes(data)
+        run_command(key, URLS[0], "upload", "--use-slo", "-S", "1024", "images", "image")
+        versions[first.head_object("images", "image")["x-object-version-id"]] = data
+    run_command(key, URLS[0], "delete", "images", "image")
+    assert status_of(first.head_object, "images", "image") == 404
+    for version, data in versions.items():
+        assert first.get_object("images", "image", query_string=f"version-id={version}")[1] == data
 
 
 def test_keystone_gives_each_project_its_tenant(both, keystone):

@@ -39,6 +39,9 @@ pub(super) async fn get(session: &Session, place: Place<'_>) -> Result<Response>
     response.set("accept-ranges", "bytes");
     if let Some(id) = &source.version {
         response.set(versions::HEADER, id);
+        if source.is_kept {
+            versions::protect_segments(request, id, &mut response);
+        }
     }
     // Swift quotes only the tags that are not the MD5 of the content.
     if source.is_large {

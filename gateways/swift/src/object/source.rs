@@ -36,6 +36,8 @@ pub(super) struct Source {
     pub(super) is_large: bool,
     /// Its id, unless its container has never had versioning.
     pub(super) version: Option<String>,
+    /// The version outlives an overwrite or a delete.
+    pub(super) is_kept: bool,
     content: Content,
 }
 
@@ -67,6 +69,7 @@ impl Source {
             content_type: content_type(&head).into(),
             is_large: false,
             version: versions::id_in(&bucket, &head),
+            is_kept: versions::is_kept(&bucket, &head),
             content: Content::Own(bucket, download),
             head,
         };

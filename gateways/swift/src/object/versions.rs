@@ -11,6 +11,7 @@ use super::Place;
 use crate::auth::{Caller, Level};
 use crate::error::{Error, Result};
 use crate::names::Tenant;
+use crate::request::Request;
 use crate::response::{self, Headers as _, Response};
 use crate::session::{Access, Session};
 
@@ -28,6 +29,28 @@ pub(crate) fn id(stamp: Stamp, is_null: bool) -> String {
 
 pub(super) fn id_in(bucket: &Bucket, head: &ObjectHead) -> Option<String> {
     (bucket.config().versioning != Versioning::Off).then(|| id(head.stamp, head.is_null))
+}
+
+/// Whether this version outlives an overwrite or a delete of its object.
+pub(super) fn is_kept(bucket: &Bucket, head: &ObjectHead) -> bool {
+    match bucket.config().versioning {
+        Versioning::Off => false,
+        Versioning::Suspended => !head.is_null,
+        Versioning::Enabled => true,
+    }
+}
+
+/// Keeps clients from deleting the segments of a version that is kept.
+///
+/// In OpenStack's Swift a versioned object is a symbolic link, and python-swiftclient relies on
+/// that. An upload leaves the old segments if the object has a `Content-Location`. A delete leaves
+/// them if the link itself, which `symlink=get` asks for, is no manifest.
+pub(super) fn protect_segments(request: &Request, id: &str, response: &mut Response) {
+    response.set("content-location", format!("?version-id={id}"));
+    if request.parameter("symlink") == Some("get") && request.parameter("version-id").is_none() {
+        response.headers_mut().remove("x-static-large-object");
+        response.headers_mut().remove("x-object-manifest");
+    }
 }
 
 pub(crate) fn parse(id: &str) -> Result<VersionChoice> {

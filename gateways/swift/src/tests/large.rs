@@ -1,5 +1,7 @@
 //! Static and dynamic large objects.
 
+use hedgerow_protocol::Versioning;
+
 use super::{Site, User};
 use crate::text::md5_hex;
 
@@ -154,4 +156,28 @@ async fn the_segments_of_a_locked_manifest_are_not_deleted_with_it() {
     let line = "DELETE /box/large?multipart-manifest=delete";
     owner.check(line, &[], "", 403).await;
     assert_eq!(owner.get("/box/large").await, "abc");
+}
+
+#[tokio::test]
+async fn a_client_is_told_to_leave_the_segments_of_a_version_that_is_kept() {
+    let (site, owner) = Site::new().await;
+    owner.put("/box/a", "abc").await;
+    put_manifest(&owner, "static", r#"[{"path": "box/a"}]"#, 201).await;
+    let manifest = [("x-object-manifest", "box/a")];
+    owner.check("PUT /box/dynamic", &manifest, "", 201).await;
+    for (versioning, is_kept) in [(Versioning::Off, false), (Versioning::Enabled, true)] {
+        (site.cluster.state().buckets.get_mut("box").unwrap().config).versioning = versioning;
+        for (name, mark) in [
+            ("static", "x-static-large-object"),
+            ("dynamic", "x-object-manifest"),
+        ] {
+            let line = format!("HEAD /box/{name}");
+            let head = owner.check(&line, &[], "", 200).await;
+            assert_eq!(head.headers.contains_key("content-location"), is_kept);
+            assert!(head.headers.contains_key(mark));
+            let line = format!("{line}?symlink=get");
+            let link = owner.check(&line, &[], "", 200).await;
+            assert_eq!(link.headers.contains_key(mark), !is_kept);
+        }
+    }
 }
