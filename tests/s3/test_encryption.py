@@ -59,6 +59,32 @@ def test_only_the_clients_key_opens_its_object(s3, bucket):
         swift().get_object(bucket, "k")
 
 
+def test_only_the_clients_key_shows_the_checksums_of_parts(s3, bucket):
+    def begin(**algorithm):
+        at = {"Bucket": bucket, "Key": "k"}
+        at["UploadId"] = s3.create_multipart_upload(**at, **algorithm, **OWN)["UploadId"]
+        part = s3.upload_part(**at, PartNumber=1, Body=b"guess", ChecksumAlgorithm="SHA256", **OWN)
+        assert s3.list_parts(**at, **OWN)["Parts"][0]["ChecksumSHA256"] == part["ChecksumSHA256"]
+        plain = {"PartNumber": 1, "ETag": part["ETag"]}
+        summed = plain | {"ChecksumSHA256": part["ChecksumSHA256"]}
+        return at, {"Parts": [plain]}, {"Parts": [summed]}
+
+    at, plain, summed = begin(ChecksumAlgorithm="SHA256")
+    for key in [{}, OTHER]:
+        with refused("InvalidRequest"):
+            s3.list_parts(**at, **key)
+        with refused("InvalidRequest"):
+            s3.complete_multipart_upload(**at, MultipartUpload=plain, **key)
+    assert "ChecksumSHA256" in s3.complete_multipart_upload(**at, MultipartUpload=summed, **OWN)
+    assert "ChecksumSHA256" not in s3.complete_multipart_upload(**at, MultipartUpload=summed)
+
+    at, plain, summed = begin()
+    assert "ChecksumSHA256" not in s3.list_parts(**at)["Parts"][0]
+    with refused("InvalidRequest"):
+        s3.complete_multipart_upload(**at, MultipartUpload=summed)
+    s3.complete_multipart_upload(**at, MultipartUpload=plain)
+
+
 def test_no_copy_that_cannot_ask_for_encryption_loses_it(s3, bucket):
     at = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**at, Body=b"x", **MODES["kms"])

@@ -1,6 +1,6 @@
 //! The small notations of S3: percent-encoding, dates, entity tags, version ids and wildcards.
 
-use chrono::DateTime;
+use chrono::{DateTime, NaiveDateTime, Utc, Weekday};
 use hedgerow_env::WallTime;
 use hedgerow_protocol::{Stamp, VersionChoice};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -9,6 +9,8 @@ use s3s::dto::{Timestamp, TimestampFormat};
 use crate::error::Result;
 
 pub(crate) const DAY_MS: u64 = 86_400_000;
+/// The basic format of ISO 8601, in which Signature Version 4 has its time.
+pub(crate) const BASIC_TIME: &str = "%Y%m%dT%H%M%SZ";
 
 /// All but the unreserved characters of RFC 3986, and `/`.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
@@ -53,8 +55,39 @@ fn wall(milliseconds: i64) -> WallTime {
 }
 
 pub(crate) fn parse_http_date(text: &str) -> Option<WallTime> {
-    let time = DateTime::parse_from_rfc2822(text).ok()?;
-    Some(wall(time.timestamp_millis()))
+    Some(wall(http_time(text)?.timestamp_millis()))
+}
+
+/// The time in a signed request's `Date` or `x-amz-date`: an HTTP date, or one of ISO 8601.
+pub(crate) fn parse_request_time(text: &str) -> Option<DateTime<Utc>> {
+    let basic = || {
+        Some(
+            NaiveDateTime::parse_from_str(text, BASIC_TIME)
+                .ok()?
+                .and_utc(),
+        )
+    };
+    let extended = || Some(DateTime::parse_from_rfc3339(text).ok()?.to_utc());
+    http_time(text).or_else(basic).or_else(extended)
+}
+
+/// Reads the three forms of RFC 9110 5.6.7, the zones of RFC 2822, Go's `UTC` and Java's
+/// `GMT+00:00`. As in S3, the weekday is not compared with the date.
+fn http_time(text: &str) -> Option<DateTime<Utc>> {
+    let date = match text.split_once([',', ' ']) {
+        Some((weekday, rest)) if weekday.parse::<Weekday>().is_ok() => rest,
+        _ => text,
+    };
+    let date = date.trim().replace("UTC", "GMT");
+    let zoned = DateTime::parse_from_rfc2822(&date)
+        .or_else(|_| DateTime::parse_from_str(&date, "%d %b %Y %H:%M:%S GMT%:z"));
+    if let Ok(time) = zoned {
+        return Some(time.to_utc());
+    }
+    ["%d-%b-%y %H:%M:%S GMT", "%b %e %H:%M:%S %Y"]
+        .into_iter()
+        .find_map(|format| NaiveDateTime::parse_from_str(&date, format).ok())
+        .map(|time| time.and_utc())
 }
 
 pub(crate) fn parse_rfc3339(text: &str) -> Option<WallTime> {
@@ -159,5 +192,30 @@ mod tests {
             parse_http_date(&http_date(time)),
             Some(WallTime(time.0 - 123))
         );
+    }
+
+    #[test]
+    fn a_date_is_read_in_every_form_that_clients_send() {
+        let seconds = |text| parse_request_time(text).map(|time| time.timestamp());
+        for text in [
+            "Sun, 06 Nov 1994 08:49:37 GMT",
+            "Sun, 06 Nov 1994 08:49:37 UTC",
+            "Sun, 06 Nov 1994 08:49:37 +0000",
+            "Sun, 6 Nov 1994 10:49:37 +0200",
+            "Sun, 06 Nov 1994 08:49:37 GMT+00:00",
+            "Mon, 06 Nov 1994 08:49:37 GMT",
+            "06 Nov 1994 08:49:37 GMT",
+            "Sunday, 06-Nov-94 08:49:37 GMT",
+            "Sun Nov  6 08:49:37 1994",
+        ] {
+            assert_eq!(seconds(text), Some(784_111_777), "{text}");
+            assert_eq!(parse_http_date(text), Some(WallTime(784_111_777_000)));
+        }
+        for text in ["19941106T084937Z", "1994-11-06T08:49:37.000Z"] {
+            assert_eq!(seconds(text), Some(784_111_777), "{text}");
+        }
+        for text in ["", "Bad Date", "Sun,", "Sun, 31 Nov 1994 08:49:37 GMT"] {
+            assert_eq!(seconds(text), None, "{text}");
+        }
     }
 }

@@ -73,7 +73,8 @@ impl Payload {
             payload.sha256 = hash.map(|hash| (Sha256::new(), hash.to_ascii_lowercase()));
             return Ok(payload);
         };
-        let chain = match (encoding, &call.signed, request.header("x-amz-date")) {
+        let time = crate::signature::signing_time(request);
+        let chain = match (encoding, &call.signed, time.as_deref()) {
             ("UNSIGNED-PAYLOAD-TRAILER", ..) => None,
             (
                 "AWS4-HMAC-SHA256-PAYLOAD" | "AWS4-HMAC-SHA256-PAYLOAD-TRAILER",

@@ -151,8 +151,24 @@ pub(super) fn write_upload(upload: &Upload, owner: &Account, xml: &mut Xml) {
     }
 }
 
+/// Checks the client's key (SSE-C), and returns whether the request may learn the upload's
+/// checksums, which would confirm a guess of the plaintext.
+///
+/// As in S3, the key is optional unless the upload has a checksum algorithm. A request that
+/// `names_checksums` needs it too, since the answer tells whether they are right.
+fn check_key(access: &Access<'_>, upload: &Upload, names_checksums: bool) -> Result<bool> {
+    let key = encryption::of_part(access, upload)?;
+    let is_optional = key.is_none() && !names_checksums && Plan::of(upload).is_none();
+    match (access.bucket).check_customer_key(&upload.attributes, key.as_ref()) {
+        Ok(()) => Ok(true),
+        Err(_) if is_optional => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
 pub(super) async fn parts(access: &Access<'_>) -> Result<Response> {
     let (request, upload) = (access.request, access.upload().await?);
+    let shows_checksums = check_key(access, &upload, false)?;
     let after = request.parsed_parameter("part-number-marker")?.unwrap_or(0);
     let limit = request
         .parsed_parameter("max-parts")?
@@ -179,7 +195,7 @@ pub(super) async fn parts(access: &Access<'_>) -> Result<Response> {
                 .text("LastModified", part.modified)
                 .text("ETag", text::quoted(&part.etag))
                 .text("Size", part.size);
-            for checksum in Checksum::of_note(&part.note) {
+            for checksum in Checksum::of_note(&part.note).filter(|_| shows_checksums) {
                 xml.text(&checksum.element(), &checksum.value);
             }
         });
@@ -255,6 +271,7 @@ fn etag_of(listed: &[Listed]) -> String {
 pub(super) async fn complete(access: &Access<'_>, body: Payload) -> Result<Response> {
     let (request, upload) = (access.request, access.upload_to_complete().await?);
     let listed = read_list(body).await?;
+    let key = encryption::customer_key(request, encryption::CUSTOMER)?;
     let id = request.upload().ok_or(ObjectError::NoSuchUpload)?;
     // Without the upload, the holder answers a repeated completion as it did the first.
     let notes = match &upload {
@@ -282,7 +299,9 @@ pub(super) async fn complete(access: &Access<'_>, body: Payload) -> Result<Respo
         .text("Bucket", access.name())
         .text("Key", &head.key)
         .text("ETag", text::quoted(&head.etag));
-    if let Some(checksum) = Checksum::of_object(&head.attributes) {
+    // A repeated completion has no upload against which its key was checked.
+    let opened = (access.bucket).check_customer_key(&head.attributes, key.as_ref());
+    if let Some(checksum) = Checksum::of_object(&head.attributes).filter(|_| opened.is_ok()) {
         xml.text(&checksum.element(), &checksum.value)
             .text("ChecksumType", checksum.kind());
     }
@@ -299,12 +318,9 @@ async fn notes_of(
     upload: &Upload,
     listed: &[Listed],
 ) -> Result<Vec<(String, String)>> {
-    // As in S3, a client's key is optional here.
-    if let Some(key) = encryption::of_part(access, upload)? {
-        access
-            .bucket
-            .check_customer_key(&upload.attributes, Some(&key))?;
-    }
+    let names_checksums = Checksum::of_request(access.request)?.is_some()
+        || listed.iter().any(|part| !part.checksums.is_empty());
+    check_key(access, upload, names_checksums)?;
     let parts = stored_parts(access, upload, listed).await?;
     let checksum = verify(access.request, upload, &parts)?;
     let checksum = checksum.map(|checksum| (checksum::NOTE.into(), checksum.to_string()));

@@ -12,7 +12,7 @@ use hedgerow_protocol::AccessKeyRecord;
 use hyper::Uri;
 use subtle::ConstantTimeEq as _;
 
-pub(crate) use self::v4::{ALGORITHM, SigningKey, authenticate_for, look_up};
+pub(crate) use self::v4::{ALGORITHM, SigningKey, authenticate_for, look_up, signing_time};
 use crate::error::Result;
 use crate::gateway::Gateway;
 use crate::request::Request;

@@ -4,7 +4,6 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use chrono::DateTime;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use hyper::Uri;
 use sha1::Sha1;
@@ -13,7 +12,7 @@ use super::{ALGORITHM, Signed, access_key, check_any, check_skew, now};
 use crate::error::Result;
 use crate::gateway::Gateway;
 use crate::request::Request;
-use crate::routes;
+use crate::{routes, text};
 
 /// What a presigned URL has beside its operation's parameters. botocore repeats the last two headers.
 pub(crate) const PARAMETERS: [&str; 5] = [
@@ -130,9 +129,7 @@ fn header_claim<'a>(request: &'a Request, header: &'a str, now: i64) -> Result<C
         refuse!(InvalidArgument, "expected AWS KEY:SIGNATURE");
     };
     let (date, own_date) = (request.header("date"), request.header("x-amz-date"));
-    let time = own_date
-        .or(date)
-        .and_then(|it| DateTime::parse_from_rfc2822(it).ok());
+    let time = own_date.or(date).and_then(text::parse_request_time);
     let Some(time @ 0..) = time.map(|time| time.timestamp()) else {
         refuse!(
             AccessDenied,

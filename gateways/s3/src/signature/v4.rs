@@ -24,7 +24,8 @@ struct Claim<'a> {
     credential: &'a str,
     headers: &'a str,
     signature: &'a str,
-    time: &'a str,
+    /// In the basic format of ISO 8601.
+    time: String,
     /// The body's SHA-256, or the word that stands for it.
     payload: &'a str,
     /// The life of a presigned URL.
@@ -87,7 +88,7 @@ fn canonical_rest(request: &Request, claim: &Claim<'_>) -> String {
 }
 
 fn check_time(claim: &Claim<'_>, scope: &str, now: i64) -> Result {
-    let Ok(time) = NaiveDateTime::parse_from_str(claim.time, "%Y%m%dT%H%M%SZ") else {
+    let Ok(time) = NaiveDateTime::parse_from_str(&claim.time, text::BASIC_TIME) else {
         refuse!(AccessDenied, "X-Amz-Date must be like 20260102T030405Z");
     };
     if claim.time.split('T').next() != scope.split('/').next() {
@@ -102,6 +103,15 @@ fn check_time(claim: &Claim<'_>, scope: &str, now: i64) -> Result {
         Some(_) => check_skew(age.min(0)),
         None => check_skew(age),
     }
+}
+
+/// The time in the strings to sign: `x-amz-date`, or else `Date` in that header's format.
+pub(crate) fn signing_time(request: &Request) -> Option<String> {
+    if let Some(time) = request.header("x-amz-date") {
+        return Some(time.into());
+    }
+    let time = text::parse_request_time(request.header("date")?)?;
+    Some(time.format(text::BASIC_TIME).to_string())
 }
 
 fn header_claim<'a>(request: &'a Request, header: &'a str) -> Result<Claim<'a>> {
@@ -126,7 +136,8 @@ fn header_claim<'a>(request: &'a Request, header: &'a str) -> Result<Claim<'a>> 
         credential,
         headers,
         signature,
-        time: required("x-amz-date")?,
+        time: signing_time(request)
+            .ok_or_else(|| error!(InvalidRequest, "the header x-amz-date is missing"))?,
         payload: required("x-amz-content-sha256")?,
         expires_seconds: None,
     })
@@ -153,7 +164,7 @@ fn presigned_claim(request: &Request) -> Result<Claim<'_>> {
         credential: field("X-Amz-Credential")?,
         headers: field("X-Amz-SignedHeaders")?,
         signature: field("X-Amz-Signature")?,
-        time: field("X-Amz-Date")?,
+        time: field("X-Amz-Date")?.into(),
         payload: "UNSIGNED-PAYLOAD",
         expires_seconds: Some(seconds),
     })

@@ -26,6 +26,20 @@ async fn a_signature_covers_key_time_and_headers() {
 }
 
 #[tokio::test]
+async fn version_4_takes_its_time_from_date_without_x_amz_date() {
+    let s3 = Fixture::new();
+    for (date, outcome) in [
+        ("Thu, 01 Jan 1970 00:00:00 GMT", "200"),
+        ("19700101T000000Z", "200"),
+        ("Thu, 01 Jan 1970 00:16:00 GMT", "403 RequestTimeTooSkewed"),
+        ("soon", "400 InvalidRequest"),
+    ] {
+        let put = s3.by("OWNER", "PUT /box/k").header("date", date);
+        put.gets(outcome).await;
+    }
+}
+
+#[tokio::test]
 async fn an_unsigned_amz_header_is_refused() {
     let s3 = Fixture::new();
     s3.by("OWNER", "PUT /box/secret").gets("200").await;
@@ -63,8 +77,12 @@ async fn version_2_covers_time_headers_and_every_subresource() {
     assert_eq!(s3.keys(), [""; 0]);
     link(60, headers).gets("200").await;
 
-    for (time, outcome) in [("00:14", "200"), ("00:16", "403 RequestTimeTooSkewed")] {
-        let date = format!("Thu, 01 Jan 1970 {time}:00 GMT");
+    for (time, outcome) in [
+        ("00:14:00 GMT", "200"),
+        ("00:14:00 UTC", "200"),
+        ("00:16:00 GMT", "403 RequestTimeTooSkewed"),
+    ] {
+        let date = format!("Thu, 01 Jan 1970 {time}");
         let signature = sign("owner", &format!("GET\n\n\n{date}\n/box/k"));
         let hosted = s3
             .by("", "GET /k")

@@ -172,10 +172,14 @@ impl Draft<'_> {
         Self { key: "", ..self }
     }
 
-    /// Signs the headers.
+    /// Signs the headers. It adds `x-amz-date` unless there is a `date`.
     pub(super) fn signed(self, seconds_ago: i64) -> Self {
         let when = time_and_scope(seconds_ago);
-        let draft = self.header("x-amz-date", &when.0);
+        let draft = if self.headers.contains_key("date") {
+            self
+        } else {
+            self.header("x-amz-date", &when.0)
+        };
         let authorization = format!(
             "{ALGORITHM} Credential={}/{}, SignedHeaders={}, Signature={}",
             draft.key,
