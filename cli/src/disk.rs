@@ -9,6 +9,8 @@ mod damage;
 mod export;
 mod image_decoder;
 mod image_format;
+mod image_length;
+mod image_limits;
 mod image_source;
 mod image_target;
 mod import;

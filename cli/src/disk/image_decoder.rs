@@ -1,12 +1,12 @@
 //! Turns a compressed file or a virtual disk's file into a raw image, with the usual programs.
 //!
 //! Invariants: each result is a sparse temporary file without a name, so nothing is left behind; a
-//! program gets no path but those of our open files.
+//! program gets no path but those of our open files; decoding stops at the [`ImageLimits`].
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Read, Seek as _};
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::Mutex;
@@ -14,17 +14,22 @@ use std::sync::Mutex;
 use anyhow::{Context as _, bail, ensure};
 
 use super::image_format::{Format, HEAD_BYTES};
+use super::image_length::{self, CUT};
+use super::image_limits::ImageLimits;
 
 /// Zeros of this size become a hole.
 const BLOCK_BYTES: usize = 64 << 10;
 /// Of a program's error output.
 const MESSAGE_BYTES_MAX: u64 = 1000;
+/// `qemu-img info` prints about 1 kB.
+const INFO_BYTES_MAX: u64 = 1 << 20;
 const FORCE: &str = "--raw imports its bytes as they are";
 
 /// Decodes one image. It blocks.
 pub(super) struct Decoder {
     /// Makes the names of its files unique.
     nonce: u64,
+    limits: ImageLimits,
     progress: Mutex<String>,
 }
 
@@ -59,10 +64,21 @@ fn path_of(file: &File) -> String {
     format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())
 }
 
+fn qemu_img(arguments: &[&str], driver: &str, file: &File) -> Command {
+    let mut command = Command::new("qemu-img");
+    command.args(arguments).args(["-f", driver, &path_of(file)]);
+    command.stdin(Stdio::null());
+    command
+}
+
 impl Decoder {
-    pub(super) fn new(nonce: u64) -> Self {
+    pub(super) fn new(nonce: u64, limits: ImageLimits) -> Self {
         let progress = Mutex::new("reading the image".into());
-        Self { nonce, progress }
+        Self {
+            nonce,
+            limits,
+            progress,
+        }
     }
 
     /// One line for people.
@@ -89,6 +105,7 @@ impl Decoder {
         match format_of(&file)? {
             Format::Raw => {}
             Format::Virtual(driver) => {
+                self.limits.check_size(self.virtual_size(&file, driver)?)?;
                 self.check(&file, driver)?;
                 file = self.convert(&file, driver)?;
                 formats.push(driver);
@@ -147,8 +164,10 @@ impl Decoder {
                 }
                 if block.iter().any(|byte| *byte != 0) {
                     (raw.write_all_at(&block, offset)).with_context(cannot_write)?;
+                    self.check_room(&raw)?;
                 }
                 offset += block.len() as u64;
+                self.limits.check_size(offset)?;
                 // The program shares the file's position.
                 let percent = file.stream_position()? / size.div_ceil(100).max(1);
                 self.show(format!("decompressing with {program}: {percent} %"));
@@ -158,29 +177,57 @@ impl Decoder {
         Ok(raw)
     }
 
-    /// qemu reads what lies beyond the end of a file as zeros, so a cut image would convert.
-    fn check(&self, file: &File, driver: &str) -> anyhow::Result<()> {
-        const CORRUPT: i32 = 2;
-        self.show(format!("checking the {driver} image"));
-        let mut command = Command::new("qemu-img");
-        command.args(["check", "-q", "-f", driver, &path_of(file)]);
-        let status = command.stdin(Stdio::null()).stderr(Stdio::null()).status();
-        // The conversion reports any other failure.
-        ensure!(
-            !status.is_ok_and(|status| status.code() == Some(CORRUPT)),
-            "it is damaged or cut short: `qemu-img check` has the details"
-        );
+    /// Fails once the temporary file `raw` is too large for the cluster or for its directory.
+    fn check_room(&self, raw: &File) -> anyhow::Result<()> {
+        let data_bytes = raw.metadata()?.blocks().saturating_mul(512);
+        self.limits.check_data(data_bytes)?;
+        let space = rustix::fs::fstatvfs(raw)?;
+        let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
+        // A file system without a size reports no free blocks either.
+        let is_full = space.f_blocks > 0 && ImageLimits::fills_directory(data_bytes, free_bytes);
+        ensure!(!is_full, "out of space: {}", cannot_write());
         Ok(())
+    }
+
+    fn virtual_size(&self, file: &File, driver: &str) -> anyhow::Result<u64> {
+        let mut info = Vec::new();
+        let mut command = qemu_img(&["info", "--output=json"], driver, file);
+        self.run(&mut command, |output| {
+            output.take(INFO_BYTES_MAX).read_to_end(&mut info)?;
+            Ok(())
+        })?;
+        let info: serde_json::Value = serde_json::from_slice(&info)?;
+        (info["virtual-size"].as_u64()).context("qemu-img does not report its size")
+    }
+
+    /// Refuses an image that would convert with zeros in place of missing data.
+    fn check(&self, file: &File, driver: &str) -> anyhow::Result<()> {
+        // Consistent; leaked clusters, which lose no data; a format without a check (qemu-img(1)).
+        const HARMLESS: [i32; 3] = [0, 3, 63];
+        self.show(format!("checking the {driver} image"));
+        let mut command = qemu_img(&["check", "-q"], driver, file);
+        let code = command.stderr(Stdio::null()).status()?.code();
+        ensure!(
+            code.is_some_and(|code| HARMLESS.contains(&code)),
+            "{CUT}: `qemu-img check` has the details"
+        );
+        if driver == "qcow2" {
+            image_length::check_qcow2(file)?;
+        }
+        let file_bytes = file.metadata()?.len();
+        let mut command = qemu_img(&["map", "--output=json"], driver, file);
+        self.run(&mut command, |map| {
+            image_length::check_map(BufReader::new(map), file_bytes)
+        })
     }
 
     fn convert(&self, file: &File, driver: &str) -> anyhow::Result<File> {
         let raw = self.temporary()?;
-        let mut command = Command::new("qemu-img");
-        command.args(["convert", "-p", "-f", driver, "-O", "raw"]);
-        command.args([path_of(file), path_of(&raw)]);
-        self.run(command.stdin(Stdio::null()), |output| {
+        let mut command = qemu_img(&["convert", "-p", "-O", "raw"], driver, file);
+        self.run(command.arg(path_of(&raw)), |output| {
             // Each report is like "    (12.34/100%)\r".
             for report in BufReader::new(output).split(b'\r') {
+                self.check_room(&raw)?;
                 let report = String::from_utf8_lossy(&report?).into_owned();
                 if let Some((percent, _)) = report.trim_start_matches([' ', '(']).split_once('.') {
                     self.show(format!("converting from {driver}: {percent} %"));

@@ -110,6 +110,20 @@ impl ImageSource {
         let data = data.into();
         Ok(Some(Extent { offset, data }))
     }
+
+    /// The bytes in sectors that are not all zeros. Stops reading once they exceed `bytes_max`.
+    pub(super) fn count_data(&self, bytes_max: u64) -> io::Result<u64> {
+        let (mut offset, mut data_bytes) = (0, 0);
+        while data_bytes <= bytes_max
+            && let Some(extent) = self.next_extent(offset, self.size_bytes)?
+        {
+            let sectors = extent.data.chunks(512);
+            let filled = sectors.filter(|sector| sector.iter().any(|byte| *byte != 0));
+            data_bytes += filled.map(|sector| sector.len() as u64).sum::<u64>();
+            offset = extent.end();
+        }
+        Ok(data_bytes)
+    }
 }
 
 #[cfg(test)]
@@ -137,6 +151,8 @@ mod tests {
         assert_eq!((last.offset, last.data.len()), (far, 4096));
         assert_eq!(last.data, [&b"last"[..], &[0; 4092]].concat());
         assert_eq!(next(last.end()), None);
+        assert_eq!(source.count_data(u64::MAX).unwrap(), 512 + 4);
+        assert_eq!(source.count_data(1).unwrap(), 512);
     }
 
     #[test]

@@ -4,17 +4,19 @@
 //! is killed, the disk's description says that it is incomplete.
 
 use std::cell::Cell;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use clap::Args;
 use futures_util::stream;
-use hedgerow_admin::{Disk, IncompleteDisk};
-use hedgerow_env::ByteCount;
+use hedgerow_admin::{AdminError, Disk, DiskSpec, ErrorCode, IncompleteDisk};
+use hedgerow_env::{ByteCount, parse_byte_count};
+use hedgerow_protocol::{Policy, check_disk_name};
 use serde_json::json;
 
 use super::image_decoder::Decoder;
+use super::image_limits::ImageLimits;
 use super::image_source::ImageSource;
 use super::schedule::{self, ScheduleFlags};
 use super::{DiskFlags, print_created};
@@ -32,6 +34,9 @@ pub(crate) struct ImportDisk {
     /// Import the bytes as they are, even if they look like qcow2, VMDK, VHDX, a compressed file or an archive
     #[arg(long)]
     raw: bool,
+    /// Refuse a compressed file or a virtual disk that expands to more than this
+    #[arg(long, value_name = "SIZE", default_value = "2TiB", value_parser = parse_byte_count)]
+    max_size: ByteCount,
     #[command(flatten)]
     flags: DiskFlags,
     #[command(flatten)]
@@ -40,13 +45,21 @@ pub(crate) struct ImportDisk {
 
 pub(super) async fn run(session: &Session, options: ImportDisk) -> anyhow::Result<()> {
     let (client, path) = (&session.client, options.file.display());
-    let source = open(session, &options).await;
-    let source = Arc::new(source.with_context(|| format!("cannot import {path}"))?);
-    let (image_bytes, block_size) = (source.size_bytes, options.flags.block_size(session).await?);
+    // Decoding can take hours, so whatever does not need the image is checked first.
+    check_name(session, &options.name).await?;
+    let block_size = options.flags.block_size(session).await?;
+    let mut spec = options.flags.into_spec(options.name, 0)?;
+    let schedule = options.schedule.checked(session, None).await?;
+    let limits = ImageLimits {
+        size_bytes: options.max_size.0,
+        room_bytes: room_bytes(session, &spec).await,
+    };
+    let source = open(session, &options.file, options.raw, limits).await;
+    let source = source.with_context(|| format!("cannot import {path}"))?;
+    let image_bytes = source.size_bytes;
     // The cluster refuses a block size of 0.
     let size_bytes = image_bytes.next_multiple_of(block_size.max(1).into());
-    let spec = options.flags.into_spec(options.name, size_bytes)?;
-    let schedule = options.schedule.checked(session, None).await?;
+    spec.size_bytes = size_bytes;
 
     process::catch_stop_signals();
     let creating = client.create_incomplete_disk(spec, "import");
@@ -81,19 +94,64 @@ pub(super) async fn run(session: &Session, options: ImportDisk) -> anyhow::Resul
     Ok(())
 }
 
-async fn open(session: &Session, options: &ImportDisk) -> anyhow::Result<ImageSource> {
-    let file = ImageSource::open_file(&options.file)?;
-    if options.raw {
-        return ImageSource::new(file);
+async fn check_name(session: &Session, name: &str) -> Result<(), AdminError> {
+    check_disk_name(name).map_err(|why| AdminError::new(ErrorCode::Invalid, why))?;
+    match session
+        .wait("checking the name", session.client.find_disk(name))
+        .await
+    {
+        Ok(_) => Err(AdminError::new(
+            ErrorCode::Exists,
+            format!("a disk called {name:?} exists"),
+        )),
+        Err(error) if error.code == ErrorCode::NotFound => Ok(()),
+        Err(error) => Err(error),
     }
-    let decoder = Arc::new(Decoder::new(session.env.random("import").bits()));
-    let own = Arc::clone(&decoder);
-    let decoding = session.env.blocking("decode", move || own.decode(file));
-    let (file, formats) = session.show(|| decoder.progress(), decoding).await?;
-    if !formats.is_empty() && !session.options.json {
-        eprintln!("Decoded from {}.", formats.join(" and "));
+}
+
+/// An upper bound on the data that the new disk can store. `None` if the cluster does not tell, or
+/// if the data may shrink when it is stored.
+async fn room_bytes(session: &Session, spec: &DiskSpec) -> Option<u64> {
+    let may_shrink = spec.compression == Some(true) || spec.deduplication == Some(true);
+    if may_shrink || spec.class.is_some() {
+        return None;
     }
-    ImageSource::new(file)
+    let mut policy = Policy::of_new_disk();
+    policy.replication_factor = spec.replication_factor.unwrap_or(policy.replication_factor);
+    let status = session
+        .wait("checking the room", session.client.status())
+        .await;
+    // A write succeeds once a quorum of its copies fits.
+    (status.ok()?.available_bytes?).checked_div(policy.write_quorum().into())
+}
+
+async fn open(
+    session: &Session,
+    path: &Path,
+    is_raw: bool,
+    limits: ImageLimits,
+) -> anyhow::Result<Arc<ImageSource>> {
+    let mut file = ImageSource::open_file(path)?;
+    if !is_raw {
+        let decoder = Arc::new(Decoder::new(session.env.random("import").bits(), limits));
+        let own = Arc::clone(&decoder);
+        let decoding = session.env.blocking("decode", move || own.decode(file));
+        let (decoded, formats) = session.show(|| decoder.progress(), decoding).await?;
+        if !formats.is_empty() && !session.options.json {
+            eprintln!("Decoded from {}.", formats.join(" and "));
+        }
+        file = decoded;
+    }
+    let source = Arc::new(ImageSource::new(file)?);
+    if let Some(room_bytes) = limits.room_bytes.filter(|room| *room < source.size_bytes) {
+        let own = Arc::clone(&source);
+        let counting = session
+            .env
+            .blocking("import", move || own.count_data(room_bytes));
+        let line = || "measuring the image's data".into();
+        limits.check_data(session.show(line, counting).await?)?;
+    }
+    Ok(source)
 }
 
 /// Returns how many bytes were written.

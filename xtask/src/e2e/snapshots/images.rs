@@ -71,6 +71,9 @@ fn decodes(site: &Site, folder: &Path) -> anyhow::Result<()> {
         "qemu-img convert -O qcow2 small small.qcow2",
         "qemu-img convert -O vmdk -o subformat=streamOptimized small small.vmdk",
         "qemu-img convert -O vhdx small small.vhdx",
+        "qemu-img convert -O vmdk small small.sparse",
+        "qemu-img convert -O vdi small small.vdi",
+        "qemu-img create -f qcow2 vast 1P",
         "qemu-img create -f qcow2 -F raw -b small overlay",
         "xz -0k small.qcow2",
         "gzip -k small",
@@ -78,21 +81,33 @@ fn decodes(site: &Site, folder: &Path) -> anyhow::Result<()> {
     ] {
         run(line)?;
     }
-    for name in ["small.qcow2.xz", "small.vmdk", "small.vhdx", "small.gz"] {
+    for name in [
+        "small.qcow2.xz",
+        "small.vmdk",
+        "small.vhdx",
+        "small.vdi",
+        "small.gz",
+    ] {
         import(name)?;
         let disk = site.nbd(name);
         run(&format!("qemu-img compare -f raw -F raw small {disk}"))?;
     }
-    for kind in ["gz", "qcow2"] {
+    // `qemu-img check` accepts a file that ends within its last cluster.
+    for kind in ["gz", "qcow2", "sparse", "vdi"] {
         let whole = std::fs::read(folder.join(format!("small.{kind}")))?;
-        let cut = &whole[..whole.len() / 4 * 3];
+        let cut = &whole[..whole.len() - 4096];
         std::fs::write(folder.join(format!("cut.{kind}")), cut)?;
     }
+    // The name is checked before the file is opened.
+    site.refuses("disk import absent small.gz", "\"exists\"")?;
     for (name, cause) in [
         ("overlay", "names another file"),
         ("archive", "it is an archive"),
+        ("vast", "--max-size"),
         ("cut.gz", "gzip failed"),
         ("cut.qcow2", "cut short"),
+        ("cut.sparse", "cut short"),
+        ("cut.vdi", "cut short"),
     ] {
         let refusal = format!("{:?}", import(name).err());
         ensure!(refusal.contains(cause), "{name}: {refusal}");
