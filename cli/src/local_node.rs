@@ -1,5 +1,6 @@
 //! The node that is configured on this machine, which commands talk to by default.
 
+use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -68,7 +69,17 @@ pub(crate) fn addresses() -> anyhow::Result<String> {
         let path = path.display();
         format!("{path} cannot be read: run `hedgerow doctor`, or name a node with --connect")
     };
-    let text = std::fs::read_to_string(&path).with_context(unusable)?;
+    let text = std::fs::read_to_string(&path).map_err(|error| {
+        let advice = match error.kind() {
+            ErrorKind::PermissionDenied => format!(
+                "this account may not read {}: name a node with --connect or HEDGEROW_CONNECT, or \
+                 run `chmod 644` on the file if it holds no secret",
+                path.display()
+            ),
+            _ => unusable(),
+        };
+        anyhow::Error::new(error).context(advice)
+    })?;
     // The parser's error would quote a line, which may hold a secret.
     let file = toml::from_str::<Addresses>(&text)
         .ok()

@@ -1,6 +1,7 @@
 //! A [`Store`] in a directory of this machine.
 //!
-//! Invariants: a file gets its name only after fsync; only the owner may read what is created.
+//! Invariants: a file gets its name only after fsync; only the owner may read what is created; what
+//! root creates belongs to the repository's owner, whose later backups must read and delete it.
 //! Does not: create the directory's parent, so that it never fills a missing mount's place.
 
 #![expect(
@@ -10,7 +11,9 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{
+    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown, lchown,
+};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -56,6 +59,12 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     (path.parent()).map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
+/// The user who owns the marker, or else the directory `root`.
+fn owner(root: &Path) -> Option<u32> {
+    let found = fs::symlink_metadata(root.join(MARKER)).or_else(|_| fs::metadata(root));
+    found.ok().map(|metadata| metadata.uid())
+}
+
 /// Creates `folder`, and those above it up to `root`.
 fn create_folder(folder: &Path, root: &Path) -> io::Result<()> {
     if folder.is_dir() {
@@ -70,13 +79,19 @@ fn create_folder(folder: &Path, root: &Path) -> io::Result<()> {
             folder.display()
         ))),
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
-        _ => sync_parent(folder),
+        Err(_) => sync_parent(folder),
+        Ok(()) => {
+            // Only root can give a file away, and only root needs to.
+            lchown(folder, owner(root), None).ok();
+            sync_parent(folder)
+        }
     }
 }
 
-fn write(path: &Path, temporary: &Path, contents: &[u8]) -> io::Result<()> {
+fn write(path: &Path, temporary: &Path, contents: &[u8], owner: Option<u32>) -> io::Result<()> {
     let mut options = OpenOptions::new();
     let mut file = (options.write(true).create_new(true).mode(0o600)).open(temporary)?;
+    fchown(&file, owner, None).ok();
     let written = (file.write_all(contents))
         .and_then(|()| file.sync_all())
         .and_then(|()| fs::rename(temporary, path));
@@ -128,7 +143,7 @@ impl Store for Directory {
                 return Err(io::Error::other(format!("the repository {GONE}")));
             }
             create_folder(path.parent().unwrap_or(&root), &root)?;
-            write(path, &temporary, &contents)
+            write(path, &temporary, &contents, owner(&root))
         })
     }
 
@@ -144,5 +159,25 @@ impl Store for Directory {
 
     fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Vec<Listed>>> {
         self.run("list", folder, list)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_root_writes_belongs_to_the_owner_of_the_repository() {
+        let root = std::env::temp_dir().join(format!("hedgerow-owner-{}", std::process::id()));
+        fs::create_dir(&root).unwrap();
+        // Any other user keeps the directory, and owns the new files anyway.
+        lchown(&root, Some(4321), None).ok();
+        let (folder, file) = (root.join("chunks/ab"), root.join("chunks/ab/file"));
+        create_folder(&folder, &root).unwrap();
+        write(&file, &folder.join("temporary"), b"data", owner(&root)).unwrap();
+        let paths = [&root, &root.join("chunks"), &folder, &file];
+        let owners = paths.map(|path| path.metadata().unwrap().uid());
+        fs::remove_dir_all(&root).unwrap();
+        assert_eq!(owners, [owners[0]; 4]);
     }
 }

@@ -103,11 +103,8 @@ pub(super) async fn run(
     site.mode = cluster_mode(&ticket, &site, logging).await?;
     site.mark_as_joined()?;
     replace_file(&site.credential, &credential, MODE_SECRET)?;
-    create_file(
-        config,
-        &with_mode(&layout.render(&seeds, &capacities)?, site.mode)?,
-        MODE_SECRET,
-    )?;
+    let text = with_mode(&layout.render(&seeds, &capacities)?, site.mode)?;
+    super::setup::create_config(config, &text)?;
     std::fs::remove_file(site.pending_key())?;
     Ok(Outcome::of(&site)?.then_start())
 }

@@ -270,6 +270,12 @@ fn found(
     })
 }
 
+/// Writes a new node's configuration. It holds no secret, and the command line of every account on
+/// the server reads the node's address from it.
+pub(super) fn create_config(path: &Path, text: &str) -> Result<(), PkiError> {
+    create_file(path, text, MODE_PUBLIC)
+}
+
 pub(super) async fn init(
     config: &Path,
     layout: &Layout,
@@ -285,7 +291,7 @@ pub(super) async fn init(
     check_absent(founding_paths(&site))?;
     let text = with_mode(&layout.render(&[], &capacities)?, TlsMode::Required)?;
     let node = site.identify(logging).await?;
-    found(&site, node, || Ok(create_file(config, &text, MODE_SECRET)?))?;
+    found(&site, node, || Ok(create_config(config, &text)?))?;
     let mut outcome = Outcome::of(&site)?.founded(&site).then_start();
     if let Some(api) = site.api.take() {
         let is_wildcard = host_of(&api)
@@ -411,4 +417,20 @@ pub(super) async fn reissue(
         MODE_SECRET,
     )?;
     Ok(Outcome::of(&site)?.then_start())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+
+    #[test]
+    fn every_account_can_read_a_new_configuration() {
+        let path = std::env::temp_dir().join(format!("hedgerow-config-{}", std::process::id()));
+        create_config(&path, "name = 'n1'").unwrap();
+        let mode = path.metadata().unwrap().mode() & 0o777;
+        std::fs::remove_file(&path).unwrap();
+        assert_eq!(mode, 0o644);
+    }
 }
