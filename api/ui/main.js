@@ -6,11 +6,12 @@ import { html } from "./lib/html.js";
 import { session, startSession } from "./lib/session.js";
 import { useStore } from "./lib/store.js";
 import { isPlugIn, startPlugIn } from "./lib/vsphere.js";
-import { Login } from "./pages/login.js";
+import { Login, Unavailable } from "./pages/login.js";
 
 function App() {
-  const { identity, checking, error } = useStore(session);
+  const { identity, checking, error, unavailable } = useStore(session);
   if (identity) return html`<${Shell} key=${identity.name} identity=${identity} />`;
+  if (unavailable) return html`<${Unavailable} />`;
   return html`<${Login} checking=${checking} error=${error} />`;
 }
 

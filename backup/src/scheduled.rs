@@ -109,8 +109,9 @@ impl Attempt<'_> {
             && !repository.exists().await?
         {
             return Err(BackupError::Store(format!(
-                "{} held {id}, but this node finds no repository there. Mount its file system, or \
-                 begin a new one with `hedgerow backup create --full`",
+                "{} held {id}, but this node finds no repository there. `hedgerow doctor` \
+                 names such nodes. Mount its file system, or begin a new one with `hedgerow \
+                 backup create --full`",
                 repository.location()
             )));
         }

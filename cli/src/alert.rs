@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{Alert, Mail, MailSettings, Webhook};
+use hedgerow_admin::{Alert, AlertKind, ErrorCode, Mail, MailSettings, Severity, Webhook};
 use serde_json::json;
 
 use crate::client::Session;
@@ -107,12 +107,21 @@ pub(crate) fn run(
         let (client, in_json) = (&session.client, session.options.json);
         match command {
             AlertCommand::List => {
-                let alerts = session.wait("reading the alerts", client.alerts()).await?;
+                let (alerts, outcome) =
+                    match session.wait("reading the alerts", client.alerts()).await {
+                        Ok(alerts) => (alerts, Ok(())),
+                        Err(error) if error.code == ErrorCode::Unavailable => {
+                            (vec![no_quorum()], Err(error))
+                        }
+                        Err(error) => return Err(error.into()),
+                    };
                 match in_json {
                     true => say!("{}", render::json(&json!({ "alerts": alerts }))),
                     false if alerts.is_empty() => say!("no alerts"),
                     false => say!("{}", table(&alerts)),
                 }
+                // Without a quorum the list is incomplete, and the exit code says so.
+                outcome?;
             }
             AlertCommand::Mail(options) => {
                 let mail = mail(session, options).await?;
@@ -150,6 +159,17 @@ pub(crate) fn run(
         }
         Ok(())
     })
+}
+
+/// The root group cannot report its own outage.
+fn no_quorum() -> Alert {
+    let message = "no majority of the metadata nodes answers, so other alerts are unknown";
+    Alert::new(
+        AlertKind::NoQuorum,
+        Severity::Critical,
+        "root",
+        message.into(),
+    )
 }
 
 pub(crate) fn table(alerts: &[Alert]) -> String {

@@ -61,7 +61,7 @@ impl Key {
             Self::RebuildAfter => "how long a node is down before it is rebuilt elsewhere",
             Self::BackgroundRate => "the limit on each node's background work",
             Self::Rebalance => "whether data moves to even out the pools",
-            Self::SplitAfter => "how many blobs a shard holds before it is split",
+            Self::SplitAfter => "how many rows of metadata a shard holds before it is split",
             Self::TierWindow => "the period over which a container's requests are counted",
             Self::TierHotRequests => "the requests in a window that move a container to flash",
             Self::TierColdAfter => "how long a container is hardly used before it moves to hdd",
@@ -183,12 +183,12 @@ pub(crate) fn rate(text: &str) -> Result<u64, String> {
     }
 }
 
-/// A number of blobs; `k` and `M` are decimal.
+/// A number of rows; `k` and `M` are decimal.
 fn count(text: &str) -> Result<u64, String> {
     let plain = text.trim().replace('_', "");
     let (number, unit) = duration::split(&plain, |c| c.is_ascii_digit() || c == '.');
     let unit = match unit.trim() {
-        "" | "blobs" if !number.contains('.') => Some(1),
+        "" | "rows" | "blobs" if !number.contains('.') => Some(1),
         "k" | "K" => Some(1_000),
         "m" | "M" => Some(1_000_000),
         _ => None,
@@ -196,7 +196,7 @@ fn count(text: &str) -> Result<u64, String> {
     let count = unit.and_then(|unit| duration::scaled(number, unit));
     count
         .filter(|count| *count < u64::MAX)
-        .ok_or_else(|| format!("{text:?} is not a number of blobs such as 4M, or `never`"))
+        .ok_or_else(|| format!("{text:?} is not a number of rows such as 4M, or `never`"))
 }
 
 fn invalid(message: String) -> AdminError {

@@ -148,7 +148,8 @@ fn outlook(status: &ClusterStatus) -> [(&'static str, String); 4] {
     let (outlook, unknown) = (&status.outlook, || "unknown".to_owned());
     let usable = status.usable_bytes.map(|left| {
         let (all, copies) = (size(outlook.usable_capacity_bytes), outlook.copies);
-        format!("{} left of {all}, with {copies} copies", ByteCount(left))
+        let noun = if copies == 1 { "copy" } else { "copies" };
+        format!("{} left of {all}, with {copies} {noun}", ByteCount(left))
     });
     let provisioned = status.savings.map(|it| {
         let note = outlook.overcommit_percent.map(|percent| match percent {
@@ -167,6 +168,9 @@ fn outlook(status: &ClusterStatus) -> [(&'static str, String); 4] {
     let rebuild = outlook
         .can_rebuild
         .map(|_| match &outlook.rebuild_obstacle {
+            Some(_) if outlook.lacks_only_spare_node => {
+                "loses no data; its copies are rebuilt once it is replaced".into()
+            }
             Some(obstacle) => format!("could not be rebuilt: {obstacle}"),
             None => "could be rebuilt".into(),
         });

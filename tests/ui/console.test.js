@@ -286,12 +286,29 @@ step("the dashboard tells of an overcommit, and the history has the writes", asy
   await api("POST", "/disks", { name: "vast", size_bytes: 2 ** 50 });
   await visit("", "Dashboard");
   const room = page.getByRole("region", { name: "Room left" });
-  await room.getByText("Cannot be rebuilt").waitFor();
+  const { outlook } = await (await api("GET", "/status")).json();
+  const verdict = outlook.lacks_only_spare_node ? "Loses no data" : "Cannot be rebuilt";
+  await room.getByText(verdict).waitFor();
   await room.getByText("Overcommitted").waitFor({ timeout: 150_000 });
   await visit(`disks/${DISK}`, DISK);
   await page.getByRole("radio", { name: "Hour" }).check();
   const chart = page.getByRole("region", { name: "IOPS" }).filter({ hasText: "Peak" });
   await chart.getByRole("definition").last().getByText(/[1-9]/).waitFor({ timeout: 150_000 });
+});
+
+step("without a quorum the dashboard is critical, and a reload waits for the cluster", async () => {
+  await visit("", "Dashboard");
+  const requests = /\/api\/v1\/(status|whoami)$/;
+  const json = { code: "unavailable", detail: "g0: unavailable" };
+  await page.route(requests, (route) => route.fulfill({ status: 503, json }));
+  const health = page.getByRole("region", { name: "Health" });
+  await health.getByText("no majority of its metadata nodes").waitFor();
+  await page.reload();
+  await page.getByRole("heading", { name: "The cluster is unavailable" }).waitFor();
+  await page.unroute(requests);
+  await health.waitFor();
+  // The browser logs each refusal.
+  for (const problem of problems.splice(0)) assert.match(problem, /503/);
 });
 
 step("the master key is rotated", async () => {

@@ -22,29 +22,39 @@ function trend({ growth_bytes_per_day: growth, trend_seconds: span, seconds_unti
     return html`<${Stat} label="Trend" value=${UNKNOWN} detail="No history yet" />`;
   }
   const pace = `${growth < 0 ? "−" : "+"}${bytes(Math.abs(growth))} a day`;
+  const noForecast = growth > 0 ? "No forecast yet" : "No growth";
   return html`<${Stat} label=${left == null ? "Trend" : "Full in"}
-    value=${left == null ? "No growth" : capitalise(roughly(left))}
+    value=${left == null ? noForecast : capitalise(roughly(left))}
     detail="${pace} over the last ${roughly(span)}" />`;
+}
+
+/** @param {Api.Outlook} outlook */
+function lostNode({ can_rebuild: can, rebuild_obstacle: obstacle, lacks_only_spare_node: isSafe }) {
+  if (isSafe) {
+    return html`<${Stat} label="A lost node" value="Loses no data"
+      detail="Its copies are rebuilt once it is replaced" />`;
+  }
+  const verdict = can ? "Can be rebuilt" : html`<span class="toned warn">Cannot be rebuilt</span>`;
+  const reason = obstacle ?? (can && "the other nodes have room for its copies");
+  return html`<${Stat} label="A lost node" value=${can == null ? UNKNOWN : verdict}
+    detail=${reason && capitalise(reason)} />`;
 }
 
 /** @param {Api.ClusterStatus} status */
 export function outlookFigures({ usable_bytes: left, outlook, savings }) {
-  const { usable_capacity_bytes: all, overcommit_percent: promised, can_rebuild: can } = outlook;
+  const { usable_capacity_bytes: all, overcommit_percent: promised } = outlook;
   const isOver = promised != null && promised > 100;
   const ratio = promised == null ? UNKNOWN : `${(promised / 100).toFixed(2)} ×`;
-  const verdict = can ? "Can be rebuilt" : html`<span class="toned warn">Cannot be rebuilt</span>`;
-  const reason = outlook.rebuild_obstacle ?? (can && "the other nodes have room for its copies");
   return html`<section class="columns stats" aria-label="Room left">
     <${Stat} label="Usable space"
       value=${html`${bytes(left)} <span class="muted nowrap">left</span>`}
-      detail=${all != null && `Of ${bytes(all)}, with ${outlook.copies} copies`}>
+      detail=${all != null && `Of ${bytes(all)}, with ${plural(outlook.copies, "copy", "copies")}`}>
       <${Meter} label="Usable space taken" percent=${all ? (1 - (left ?? 0) / all) * 100 : 0} />
     <//>
     ${trend(outlook)}
     <${Stat} label=${isOver ? "Overcommitted" : "Provisioned"}
       value=${html`<span class=${isOver ? "toned warn" : undefined}>${ratio}</span>`}
       detail=${savings && `${bytes(savings.provisioned_bytes)} of disks on ${bytes(all)}`} />
-    <${Stat} label="A lost node" value=${can == null ? UNKNOWN : verdict}
-      detail=${reason && capitalise(reason)} />
+    ${lostNode(outlook)}
   </section>`;
 }

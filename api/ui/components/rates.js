@@ -76,7 +76,7 @@ function pastCharts({ start, step_seconds: step, read, write, used_bytes: used }
     ${
       latest !== undefined &&
       html`<${Chart} title="Raw space" times=${times} format=${format.bytes} floor=${2 ** 30} binary
-        series=${[{ label: "Used", values: used, current: latest }]} caption="Latest" />`
+        series=${[{ label: "Live data", values: used, current: latest }]} caption="Latest" />`
     }
     ${
       read.iops.every((value) => value === null) &&

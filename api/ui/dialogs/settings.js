@@ -30,7 +30,7 @@ export function settingTexts({
     rebuild: duration(rest.rebuild_after_ms / 1000),
     rate: rate == null ? "Unlimited" : throughput(rate),
     rebalance: rest.rebalance ? "On" : "Off",
-    split: blobs == null ? "Never" : `${count(blobs)} blobs`,
+    split: blobs == null ? "Never" : `${count(blobs)} rows`,
     window: duration(rest.tier_window_ms / 1000),
     hot: `${count(rest.tier_hot_requests)} requests`,
     cold: duration(rest.tier_cold_after_ms / 1000),
@@ -77,7 +77,7 @@ export function EditSettings({ settings, defaults }) {
     <${QuantityField} label="Background work on each node" placeholder="Unlimited"
       ...${bind("rate")}
       hint="Default: ${usual.rate}." />
-    <${TextField} label="Split a shard after this many blobs" inputmode="numeric"
+    <${TextField} label="Split a shard after this many rows" inputmode="numeric"
       pattern="[0-9]{1,15}"
       placeholder="Never" hint="Default: ${usual.split}." ...${bind("split")} />
     <${Checkbox} label="Rebalance" hint="Moves data to even out the pools."

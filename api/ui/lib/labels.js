@@ -31,6 +31,12 @@ export const PLACEMENTS = {
 /** @type {Record<Api.Residence, string>} */
 export const RESIDENCES = { hdd: "HDD", flash: "Flash", auto: "Auto" };
 
+/**
+ * A disk's residence is a preference: without such pools its data is on the other kind.
+ * @type {Record<Api.Residence, string>}
+ */
+export const RESIDENCE_POLICIES = { hdd: "Prefers HDD", flash: "Prefers flash", auto: "Auto" };
+
 /** @type {Record<Api.Encryption, string>} */
 export const CIPHERS = {
   none: "Off",
@@ -77,7 +83,7 @@ export function nodeStatus(node) {
 
 /** @param {Api.Policy} policy */
 export function copiesSummary({ replication_factor: copies, residence }) {
-  return `${plural(copies, "copy", "copies")} · ${RESIDENCES[residence]}`;
+  return `${plural(copies, "copy", "copies")} · ${RESIDENCE_POLICIES[residence]}`;
 }
 
 /** @param {Api.Policy} policy */

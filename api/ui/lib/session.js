@@ -2,13 +2,22 @@
 //
 // Invariant: a token from a login link leaves the address and the history before any request.
 
-import { get, rejection, token } from "./api.js";
+import { get, hasCode, rejection, token } from "./api.js";
 import { failureText, logOut } from "./oidc.js";
 import { load, save } from "./storage.js";
 import { Store } from "./store.js";
 
 /** @import * as Api from "hedgerow-api" */
-/** @typedef {{ identity?: Api.Identity, checking?: boolean, error?: string }} Session */
+/**
+ * @typedef {object} Session
+ * @property {Api.Identity} [identity]
+ * @property {boolean} [checking]
+ * @property {string} [error]
+ * @property {boolean} [unavailable] the cluster cannot check the token now
+ */
+
+/** Between two attempts to sign in while the cluster is unavailable. */
+const RETRY_MS = 5000;
 
 export const session = new Store(/** @type {Session} */ ({}));
 
@@ -49,6 +58,15 @@ export async function signIn(secret, remember = false) {
   if (!/^[!-~]+$/.test(secret)) return signOut("That is not a token.");
   token.set(secret);
   session.set({ checking: true });
+  await checkToken(secret, remember);
+}
+
+/**
+ * @param {string} secret
+ * @param {boolean} remember
+ */
+async function checkToken(secret, remember) {
+  if (token.value !== secret) return;
   try {
     const identity = await get("/whoami");
     if (token.value !== secret) return;
@@ -56,7 +74,10 @@ export async function signIn(secret, remember = false) {
     session.set({ identity });
   } catch (error) {
     // The server is away or busy. A stored token is kept, so that a reload tries it again.
-    if (token.value === secret) session.set({ error: /** @type {Error} */ (error).message });
+    if (token.value !== secret) return;
+    const unavailable = hasCode(error, "unavailable");
+    session.set({ error: /** @type {Error} */ (error).message, unavailable });
+    if (unavailable) setTimeout(() => void checkToken(secret, remember), RETRY_MS);
   }
 }
 

@@ -8,7 +8,7 @@ import { withCommands } from "../components/prose.js";
 import { RateCharts, useRates } from "../components/rates.js";
 import { savingsFigures } from "../components/savings.js";
 import { Empty, Loaded } from "../components/states.js";
-import { path } from "../lib/api.js";
+import { hasCode, path } from "../lib/api.js";
 import { bytes, capitalise, count, plural, rate, throughput } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { HEALTH, nodeStatus } from "../lib/labels.js";
@@ -38,7 +38,16 @@ function more(section, label) {
   return html`<a class="small" href=${link(section)}>${label}</a>`;
 }
 
-/** @param {Api.ClusterStatus} status */
+/** The cluster cannot report the loss of its own quorum, and its last status no longer holds. */
+const NO_QUORUM = {
+  health: /** @type {const} */ ("critical"),
+  warnings: [
+    "the cluster gives no status, because no majority of its metadata nodes answers",
+    "start the nodes that are down; `hedgerow doctor` names them",
+  ],
+};
+
+/** @param {Pick<Api.ClusterStatus, "health" | "warnings">} status */
 function health({ health: verdict, warnings }) {
   const { tone, label } = HEALTH[verdict];
   const lines = (/** @type {string[]} */ list) =>
@@ -159,6 +168,12 @@ function ClusterDashboard() {
     outlookFigures(data),
     figures(data),
   ];
+  if (hasCode(status.error, "unavailable")) {
+    return html`<${Page} title="Dashboard">
+      ${health(NO_QUORUM)}
+      ${rates.data && html`<${RateCharts} rates=${rates} />`}
+    <//>`;
+  }
   if (!status.data) {
     return html`<${Page} title="Dashboard" actions=${addDiskButton()}>
       <${Card}><${Loaded} resource=${status} /><//>

@@ -33,7 +33,7 @@ export function Mount({ disk: { urls, share } }) {
       urls.length > 1 &&
       html`<${SelectField} label="Proxy" ...${bind("url")} value=${url}
       options=${urls.map((one) => [one, endpointOf(one).portal])}
-      hint="Connect all hosts of a share to the same proxy." />`
+      hint="Hosts can mount a share through any proxy." />`
     }
     <${Copyable} label="the mount command" text=${commands.get(values.client)} />
     <p class="muted small">

@@ -23,7 +23,7 @@ import { bytes, capitalise, count, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import {
   PLACEMENTS,
-  RESIDENCES,
+  RESIDENCE_POLICIES,
   diskStatus,
   qosSummary,
   serviceFacts,
@@ -275,7 +275,7 @@ function settings({ policy, access, qos, clients, ...disk }) {
       ["Replication factor", policy.replication_factor],
       ["Replication policy", PLACEMENTS[policy.placement]],
       disk.data_centres.length > 0 && ["Data centres", disk.data_centres.join(", ")],
-      ["Residence", RESIDENCES[policy.residence]],
+      ["Residence", RESIDENCE_POLICIES[policy.residence]],
       !!disk.tiers && ["Data is on", tierSummary(disk.tiers)],
       ...serviceFacts(policy),
       ["Local snapshots", disk.schedule ? scheduleSummary(disk.schedule) : "No schedule"],

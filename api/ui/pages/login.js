@@ -45,3 +45,18 @@ export function Login({ checking, error }) {
     </div>
   </main>`;
 }
+
+/** Takes the login form's place while the cluster cannot check a token. */
+export function Unavailable() {
+  return html`<main class="login">
+    <div class="brand">Hedgerow</div>
+    <div class="card">
+      <h1>The cluster is unavailable</h1>
+      <${Notice} tone="bad">
+        No majority of its metadata nodes answers, so reads and writes may fail or stall.
+      <//>
+      <p class="muted">Start the nodes that are down. This page continues by itself.</p>
+      <${Copyable} label="the command that names them" text="hedgerow doctor" />
+    </div>
+  </main>`;
+}

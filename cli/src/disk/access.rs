@@ -118,7 +118,12 @@ fn read_secret(user: &str, path: &Path) -> std::io::Result<String> {
 fn first_line(input: impl BufRead) -> std::io::Result<String> {
     let mut line = String::new();
     input.take(SECRET_LINE_BYTES_MAX).read_line(&mut line)?;
-    Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+    let secret = line.trim_end_matches(['\r', '\n']);
+    // An editor does not show it, so the host would be given another secret.
+    if secret.ends_with(char::is_whitespace) {
+        return Err(std::io::Error::other("it ends in white space: remove that"));
+    }
+    Ok(secret.to_owned())
 }
 
 #[cfg(test)]
@@ -130,6 +135,17 @@ mod tests {
         assert_eq!(list(&["Any".into()]), Ok(vec!["Any".into()]));
         assert_eq!(list(&[String::new()]), Ok(vec![String::new()]));
         assert!(list(&["any".into(), "10.0.0.1".into()]).is_err());
+    }
+
+    #[test]
+    fn a_secret_that_ends_in_white_space_is_refused() {
+        for line in [
+            "a long secret  \n",
+            "a long secret\t\r\n",
+            "a long secret\u{a0}",
+        ] {
+            assert!(first_line(line.as_bytes()).is_err(), "{line:?}");
+        }
     }
 
     #[test]

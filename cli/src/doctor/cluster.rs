@@ -143,7 +143,9 @@ fn cure(kind: AlertKind) -> &'static str {
         K::KeyUnavailable => "bring the key service or file back; see `hedgerow kms status`",
         K::PoolFailed => "check the drive, and reopen or replace the pool: `hedgerow pool --help`",
         K::NearlyFull => "delete or trim disks and snapshots, or add a pool or a node",
-        K::BackupFailed => "mend what the message names; the backup is retried",
+        K::BackupFailed => {
+            "mend what the message names; the alert ends when a later backup succeeds"
+        }
         K::BackupOverdue => {
             "mend what `hedgerow backup schedule list` names, or back up less often"
         }
@@ -201,7 +203,16 @@ pub(super) fn of_status(status: &ClusterStatus, disks: &[DiskDetails]) -> Vec<Fi
         let cure = "add a target and a schedule: `hedgerow backup schedule --help`";
         findings.push(warning("backups", "no backup is scheduled", cure));
     }
-    if let Some(obstacle) = &status.outlook.rebuild_obstacle {
+    if status.held {
+        let message = "the recovery is not finished: no disk is backed up on its schedule, no \
+                       snapshot expires, and no space is freed";
+        let cure = "check the data, and then run `hedgerow recover finish`";
+        findings.push(warning("backups", message, cure));
+    }
+    // Three nodes with three copies are a supported cluster, not a risk to cure.
+    if let Some(obstacle) = &status.outlook.rebuild_obstacle
+        && !status.outlook.lacks_only_spare_node
+    {
         let message = format!("a lost node could not be rebuilt: {obstacle}");
         findings.push(warning(
             "data",

@@ -4,12 +4,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
+use hedgerow_admin::AdminClient;
 use hedgerow_env::{BoxFuture, Instant, StreamKind};
 use hedgerow_node::{Inspector, Node};
-use hedgerow_protocol::{FEATURE_LEVEL, HostReport, InspectedPeer, Inspection, NodeRecord};
+use hedgerow_protocol::{
+    FEATURE_LEVEL, HostReport, InspectedPeer, Inspection, InspectionFinding as Finding, NodeRecord,
+    Principal, Roles,
+};
 
-use super::{redact, server, warning};
+use super::server::Checker;
+use super::{redact, server, targets, warning};
+use crate::api::NodeHost;
 use crate::{log, process_metrics};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -75,6 +81,19 @@ impl Process {
         join_all(looks).await
     }
 
+    /// Only proxies run scheduled backups.
+    async fn backup_targets(&self) -> Vec<Finding> {
+        let topology = self.node.groups().directory().topology();
+        let is_own_proxy =
+            |node: &NodeRecord| node.name == self.name && node.roles.contains(Roles::PROXY);
+        if !topology.nodes.iter().any(is_own_proxy) {
+            return Vec::new();
+        }
+        let (env, host) = (self.node.env(), Arc::new(NodeHost(self.node.clone())));
+        let client = AdminClient::local(env.clone(), host, Principal::local());
+        targets::check(env, &client, &self.name).await
+    }
+
     async fn files(&self) -> Vec<(String, String)> {
         let env = self.node.env();
         let metrics = env
@@ -126,7 +145,7 @@ impl Inspector for Process {
                 let peers = self.peers().await;
                 let members = peers.iter().map(|peer| peer.address.clone()).collect();
                 let findings = match self.config.clone() {
-                    Some(config) => server::check(env, config, members).await,
+                    Some(config) => server::check(env, Checker::Node, config, members).await,
                     None => Vec::new(),
                 };
                 (peers, findings)
@@ -138,7 +157,9 @@ impl Inspector for Process {
                     Vec::new()
                 }
             };
-            let ((peers, mut findings), files) = join(checks, files).await;
+            let targets = Box::pin(self.backup_targets());
+            let ((peers, mut findings), files, of_targets) = join3(checks, files, targets).await;
+            findings.extend(of_targets);
             if let Some(reason) = self.node.waits_for() {
                 let message = format!("{name} does not serve yet: {reason}");
                 findings.push(warning(

@@ -1,14 +1,17 @@
 //! `hedgerow doctor` and `hedgerow support-bundle`.
 //!
-//! Each node checks itself (`inspector`, `server`), and the command compares their answers (`cluster`).
+//! Each node checks itself (`inspector`, `server`, `targets`), and the command compares their
+//! answers (`cluster`).
 //! Invariant: both work with whatever answers, down to no node at all.
 
 mod bundle;
 mod cluster;
+mod delivery;
 mod inspector;
 mod redact;
 mod server;
 mod survey;
+mod targets;
 
 use anyhow::bail;
 use futures_util::future::LocalBoxFuture;
@@ -23,7 +26,7 @@ use crate::out::say;
 use crate::render::{self, printable};
 
 /// The checks, in the order in which they are shown.
-const CHECKS: [&str; 10] = [
+const CHECKS: [&str; 11] = [
     "reachability",
     "configuration",
     "clocks",
@@ -34,6 +37,7 @@ const CHECKS: [&str; 10] = [
     "exports",
     "backups",
     "data",
+    "alerts",
 ];
 
 fn broken(check: &str, message: impl Into<String>, cure: impl Into<String>) -> Finding {
@@ -68,6 +72,28 @@ pub(crate) fn run(session: &Session) -> LocalBoxFuture<'_, anyhow::Result<()>> {
     })
 }
 
+/// Has every node check the named backup target `name`. Returns a warning for each node that did
+/// not answer.
+///
+/// # Errors
+/// Some node cannot use the target.
+pub(crate) async fn check_target(session: &Session, name: &str) -> anyhow::Result<Vec<String>> {
+    let (survey, subject) = (Survey::of_nodes(session).await, targets::subject(name));
+    let findings = survey
+        .nodes
+        .iter()
+        .flat_map(|node| &node.inspection.findings);
+    let faults = Vec::from_iter(findings.filter(|it| it.message.starts_with(&subject)));
+    if let Some(first) = faults.first() {
+        let messages = Vec::from_iter(faults.iter().map(|it| &*it.message));
+        bail!("{}\n{}", messages.join("\n"), first.cure);
+    }
+    let unchecked = |(address, error): &(String, _)| {
+        format!("the node at {address} has not checked the target: {error}")
+    };
+    Ok(survey.silent.iter().map(unchecked).collect())
+}
+
 /// `ok`, `warning`, `broken`, or `unknown` if it could not be done in full.
 fn verdict(survey: &Survey, check: &str) -> &'static str {
     let findings = survey.findings.iter().filter(|it| it.check == check);
@@ -83,12 +109,11 @@ fn is_whole(survey: &Survey, check: &str) -> bool {
     let Some(status) = &survey.status else {
         return false;
     };
-    let has_all = status
-        .nodes
-        .iter()
-        .all(|node| node.replaced_by.is_some() || survey.has(&node.name));
+    // A node that is down is a finding of its own, and says nothing against the nodes that run.
+    let is_down = |name: &&str| status.silent_nodes.iter().any(|silent| silent == name);
+    let has_all = survey.unchecked_nodes().iter().all(is_down);
     match check {
-        "backups" | "data" => true,
+        "backups" | "data" | "alerts" => true,
         "keys" => has_all && survey.has_checked_keys,
         _ => has_all,
     }
@@ -102,6 +127,7 @@ fn to_json(survey: &Survey) -> Value {
     json!({
         "ok": survey.findings.iter().all(|it| !it.is_broken),
         "checks": Value::from_iter(CHECKS.map(|check| (check, verdict(survey, check)))),
+        "unchecked_nodes": survey.unchecked_nodes(),
         "findings": Vec::from_iter(survey.findings.iter().map(finding)),
     })
 }
@@ -118,6 +144,10 @@ fn text(survey: &Survey) -> String {
             lines.push(format!("         - {}", printable(&finding.message)));
             lines.push(format!("           cure: {}", printable(&finding.cure)));
         }
+    }
+    let unchecked = survey.unchecked_nodes().join(", ");
+    if !unchecked.is_empty() {
+        lines.push(format!("\nNot checked: {}", printable(&unchecked)));
     }
     lines.join("\n")
 }

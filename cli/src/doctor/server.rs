@@ -1,6 +1,6 @@
 //! The checks of one server's configuration, and of the files and file systems that it names.
 //!
-//! Invariant: a finding quotes nothing of a file's contents.
+//! Invariant: a finding quotes no value from a file.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -33,13 +33,26 @@ const UNFIT_FILE_SYSTEMS: [(u32, &str, &str); 7] = [
     (0x794c_7630, "overlayfs", "goes with its container"),
 ];
 
+/// Who runs the checks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Checker {
+    Node,
+    /// The command line, whose account may lack permissions that the node has.
+    Command,
+}
+
 /// `members` are the RPC addresses of the cluster's nodes, if they are known.
-pub(super) async fn check(env: &Env, config: PathBuf, members: Vec<String>) -> Vec<Finding> {
+pub(super) async fn check(
+    env: &Env,
+    checker: Checker,
+    config: PathBuf,
+    members: Vec<String>,
+) -> Vec<Finding> {
     let (now, shown) = (env.wall(), config.display().to_string());
     let checking = env.blocking("doctor", move || {
         match config_file::read_without_snitch(&config) {
             Ok(file) => all(&file, &members, now),
-            Err(error) => vec![unreadable(&error)],
+            Err(error) => vec![unreadable(&error, checker)],
         }
     });
     env.timeout(CHECK_TIMEOUT, checking)
@@ -54,11 +67,21 @@ pub(super) async fn check(env: &Env, config: PathBuf, members: Vec<String>) -> V
         })
 }
 
-fn unreadable(error: &anyhow::Error) -> Finding {
-    // The parser's further lines quote the file.
+fn unreadable(error: &anyhow::Error, checker: Checker) -> Finding {
+    // The parser's further lines quote the file, and only then give the cause.
     let text = format!("{error:#}");
-    let message = redact::log(text.lines().take(1));
+    let mut line = text.lines().next().unwrap_or_default().to_owned();
+    if let Some(syntax) = error.downcast_ref::<toml::de::Error>() {
+        line = format!("{line}: {}", syntax.message().replace('\n', "; "));
+    }
+    let message = redact::log(std::iter::once(line.as_str()));
     let message = message.trim_end();
+    // The errors of files that the configuration names are only text.
+    let denied = std::io::Error::from(rustix::io::Errno::ACCESS).to_string();
+    if checker == Checker::Command && line.contains(&denied) {
+        let cure = "this account cannot check it: run this as the node's user";
+        return warning("configuration", message, cure);
+    }
     broken(
         "configuration",
         message,
@@ -296,4 +319,29 @@ fn listeners(file: &NodeFile) -> Vec<Finding> {
         }
     }
     findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_syntax_error_has_its_cause_but_no_value() {
+        let message = |text| {
+            let error = config_file::parse_in(text, Path::new("/")).unwrap_err();
+            unreadable(&error.context("node.toml"), Checker::Node).message
+        };
+        let missing = message("seeds = []");
+        assert!(missing.ends_with("missing field `name`"), "{missing}");
+        for text in ["name = 12345", "name = x12345"] {
+            assert!(!message(text).contains("12345"), "{}", message(text));
+        }
+    }
+
+    #[test]
+    fn a_file_that_only_the_command_cannot_read_is_not_broken() {
+        let error = anyhow::Error::new(std::io::Error::from(rustix::io::Errno::ACCESS));
+        assert!(unreadable(&error, Checker::Node).is_broken);
+        assert!(!unreadable(&error, Checker::Command).is_broken);
+    }
 }

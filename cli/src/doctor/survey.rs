@@ -9,7 +9,8 @@ use hedgerow_admin::{AdminClient, AdminError, ClusterStatus, DiskDetails, DiskFi
 use hedgerow_env::Env;
 use hedgerow_protocol::{Inspection, InspectionFinding as Finding};
 
-use super::{broken, cluster, server, warning};
+use super::server::Checker;
+use super::{broken, cluster, delivery, server, warning};
 use crate::client::Session;
 use crate::local_node;
 
@@ -86,6 +87,23 @@ impl Survey {
         survey
     }
 
+    /// Only the nodes' own checks.
+    pub(super) async fn of_nodes(session: &Session) -> Self {
+        let mut survey = Self::default();
+        let asking = survey.ask_nodes(session, session.addresses.clone(), false);
+        session
+            .show(|| "asking each node".into(), Box::pin(asking))
+            .await;
+        survey
+    }
+
+    /// The cluster's nodes that have not checked themselves.
+    pub(super) fn unchecked_nodes(&self) -> Vec<&str> {
+        let nodes = self.status.iter().flat_map(|status| &status.nodes);
+        let nodes = nodes.filter(|node| node.replaced_by.is_none() && !self.has(&node.name));
+        nodes.map(|node| &*node.name).collect()
+    }
+
     pub(super) fn has(&self, name: &str) -> bool {
         self.nodes.iter().any(|node| node.inspection.name == name)
     }
@@ -121,8 +139,21 @@ impl Survey {
     async fn check_this_server(&mut self, session: &Session) {
         let is_silent = |own: &String| self.silent.iter().any(|(address, _)| address == own);
         if session.is_local && session.addresses.first().is_none_or(is_silent) {
-            let checking = server::check(&session.env, local_node::config_path(), Vec::new());
+            let checking = server::check(
+                &session.env,
+                Checker::Command,
+                local_node::config_path(),
+                Vec::new(),
+            );
             self.findings.extend(checking.await);
+        }
+        if session.addresses.is_empty() {
+            let message = "no node was asked, because the configuration gave no address";
+            self.findings.push(broken(
+                "reachability",
+                message,
+                "name a node with --connect",
+            ));
         }
     }
 
@@ -151,6 +182,7 @@ impl Survey {
         self.findings
             .extend(cluster::of_status(&status, &self.disks));
         self.status = Some(status);
+        self.findings.extend(delivery::check(&session.client).await);
         // It needs the role admin. The alerts have a key service that fails.
         if let Ok(kms) = session.client.kms_status().await {
             self.findings.extend(cluster::keys(&kms));

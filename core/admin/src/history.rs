@@ -8,7 +8,8 @@ use hedgerow_protocol::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{AdminClient, AdminError, Pool};
+use crate::outlook::live_bytes;
+use crate::{AdminClient, AdminError, ClusterStatus, Pool};
 
 /// How far a history goes back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -35,7 +36,8 @@ pub struct History {
     pub read: HistorySeries,
     /// Writes.
     pub write: HistorySeries,
-    /// The cluster's raw space in use at each step's end. All `null` for a disk or a tenant.
+    /// The cluster's live data at each step's end, with all of its copies. All `null` for a disk
+    /// or a tenant.
     pub used_bytes: Vec<Option<u64>>,
     /// The same of its free space.
     pub available_bytes: Vec<Option<u64>>,
@@ -90,6 +92,18 @@ impl History {
     }
 }
 
+/// The space to record, if every pool with data has reported. Only live data counts as used: the
+/// journal and the metadata replicas of a node that joins are no growth.
+pub(crate) fn space_sample(status: &ClusterStatus) -> Option<SpaceSample> {
+    let is_empty = |pool: &Pool| !pool.holds_data || pool.containers == Some(0);
+    let is_whole = (status.pools.iter()).all(|pool| pool.used_bytes.is_some() || is_empty(pool));
+    let pools = status.pools.iter().filter(|pool| pool.holds_data);
+    Some(SpaceSample {
+        used_bytes: pools.filter_map(live_bytes).fold(0, u64::saturating_add),
+        available_bytes: status.available_bytes.filter(|_| is_whole)?,
+    })
+}
+
 impl AdminClient {
     /// The history of the cluster, or of one disk. A tenant gets that of its own disks.
     ///
@@ -115,18 +129,7 @@ impl AdminClient {
     /// # Errors
     /// `NeedsUpgrade` below feature level 16, or no answer.
     pub async fn record_history(&self) -> Result<(), AdminError> {
-        let status = self.status().await?;
-        let is_empty = |pool: &Pool| !pool.holds_data || pool.containers == Some(0);
-        let is_whole =
-            (status.pools.iter()).all(|pool| pool.used_bytes.is_some() || is_empty(pool));
-        let space = status
-            .used_bytes
-            .zip(status.available_bytes)
-            .filter(|_| is_whole);
-        let space = space.map(|(used_bytes, available_bytes)| SpaceSample {
-            used_bytes,
-            available_bytes,
-        });
+        let space = space_sample(&self.status().await?);
         self.monitoring(MonitoringRequest::Sample(space))
             .await
             .map(drop)

@@ -14,6 +14,10 @@ use utoipa::ToSchema;
 use crate::{ClusterStatus, Pool};
 
 const DAY_MS: i128 = 86_400_000;
+/// A shorter history would extrapolate one burst of writes.
+const FORECAST_HISTORY_MS_MIN: u64 = 3_600_000;
+/// With fewer nodes the metadata loses its majority together with a node.
+const SURVIVING_NODES_MIN: usize = 3;
 
 /// The cluster's space in bytes of one copy, at the default policy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
@@ -29,11 +33,14 @@ pub struct Outlook {
     pub can_rebuild: Option<bool>,
     /// Why not.
     pub rebuild_obstacle: Option<String>,
+    /// Whether the cluster survives the loss of a node, but has no spare node to rebuild on.
+    pub lacks_only_spare_node: bool,
     /// How fast the data has grown; negative if it has shrunk.
     pub growth_bytes_per_day: Option<i64>,
     /// The time over which that was measured: a week, or what history there is.
     pub trend_seconds: Option<u64>,
-    /// Until `usable_bytes` are gone at that rate; `null` without growth.
+    /// Until `usable_bytes` are gone at that rate; `null` without growth, or with less than an
+    /// hour of history.
     pub seconds_until_full: Option<u64>,
 }
 
@@ -51,7 +58,7 @@ fn fitting(room: &[u64], copies: usize) -> u64 {
     (0..copies).map(shared).min().unwrap_or(0)
 }
 
-fn live_bytes(pool: &Pool) -> Option<u64> {
+pub(crate) fn live_bytes(pool: &Pool) -> Option<u64> {
     pool.space
         .as_ref()
         .map(|space| space.live_bytes)
@@ -117,7 +124,16 @@ impl ClusterStatus {
         });
         let policy = Policy::default();
         let nodes = u8::try_from(free.len()).unwrap_or(u8::MAX);
-        let copies = nodes.clamp(policy.write_quorum(), policy.replication_factor);
+        // A cluster of one node can hold only disks with one copy.
+        let is_single = by_node(self, |_| Some(0)).len() == 1;
+        let least = if is_single { 1 } else { policy.write_quorum() };
+        let copies = nodes.clamp(least, policy.replication_factor);
+        let most = replication_factors
+            .last()
+            .unwrap_or(&policy.replication_factor);
+        let lacks_only_spare_node = replication_factors.first() != Some(&1)
+            && sizes.len() == usize::from(*most)
+            && sizes.len() >= SURVIVING_NODES_MIN;
         let obstacle = rebuild_obstacle(self, &sizes, replication_factors);
         self.usable_bytes = Some(fitting(&free, copies.into()));
         self.outlook = Outlook {
@@ -125,6 +141,7 @@ impl ClusterStatus {
             usable_capacity_bytes: Some(fitting(&sizes, copies.into())),
             can_rebuild: Some(obstacle.is_none()),
             rebuild_obstacle: obstacle,
+            lacks_only_spare_node,
             ..Outlook::default()
         };
     }
@@ -151,6 +168,7 @@ impl ClusterStatus {
         outlook.trend_seconds = outlook.growth_bytes_per_day.map(|_| ms / 1000);
         let pace = growth
             .and_then(|bytes| u64::try_from(bytes).ok())
+            .filter(|_| ms >= FORECAST_HISTORY_MS_MIN)
             .zip(self.usable_bytes);
         outlook.seconds_until_full = pace.and_then(|(growth, left)| ratio(left, 86_400, growth));
     }

@@ -74,6 +74,9 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         let open = "may write open\n           cure: name the hosts";
         server.diagnose(0, &["ok       clocks", open, "no backup is scheduled"])
     })?;
+    step("every node checks a new backup target", || {
+        add_target(&server)
+    })?;
     step("a bundle has every node's files", || {
         let parts = [
             "nodes/node-3/config.json",
@@ -93,24 +96,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     })?;
     step(
         "commands find another node, and both work without a quorum",
-        || {
-            nodes[0].kill()?;
-            server.ask("status --wait")?;
-            server.ask(&format!(
-                "status --connect {},{}",
-                nodes[0].address, nodes[2].address
-            ))?;
-            nodes[1].kill()?;
-            server.diagnose(
-                1,
-                &["node-2 at 127.0.0.1", "gives no status", "unknown  backups"],
-            )?;
-            server.bundle(
-                "one.tar.gz",
-                &["nodes/node-3/metrics.txt", "this-server/config.json"],
-                &secrets,
-            )
-        },
+        || lose_two(&server, nodes, &secrets),
     )?;
     step("and without any node", || {
         nodes[2].kill()?;
@@ -131,7 +117,50 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
             Ok(())
         })?;
     }
-    Ok("5 diagnoses and 3 bundles".into())
+    Ok("6 diagnoses and 3 bundles".into())
+}
+
+fn add_target(server: &Server<'_>) -> anyhow::Result<()> {
+    let add = format!(
+        "backup target add far {}/absent/backups",
+        server.0.display()
+    );
+    let ended = collected(&mut server.command(&add))?;
+    let is_refused = !ended.status.success() && ended.text.contains("unusable on node-3");
+    ensure!(is_refused, "{}", ended.text);
+    server.ask(&format!("{add} --no-check")).map(drop)
+}
+
+fn lose_two(server: &Server<'_>, nodes: &mut [Node], secrets: &[&str]) -> anyhow::Result<()> {
+    nodes[0].kill()?;
+    server.ask("status --wait")?;
+    server.ask(&format!(
+        "status --connect {},{}",
+        nodes[0].address, nodes[2].address
+    ))?;
+    server.diagnose(
+        1,
+        &[
+            "ok       clocks",
+            "far is unusable on node-2",
+            "Not checked: node-1",
+        ],
+    )?;
+    nodes[1].kill()?;
+    // Each command waits for the quorum until it times out, so they run together.
+    let mut list = server.command("alert list");
+    let listing = std::thread::spawn(move || collected(&mut list));
+    server.diagnose(
+        1,
+        &["node-2 at 127.0.0.1", "gives no status", "unknown  backups"],
+    )?;
+    let alerts = listing.join().expect("it does not panic")?.text;
+    ensure!(alerts.contains("no_quorum"), "{alerts}");
+    server.bundle(
+        "one.tar.gz",
+        &["nodes/node-3/metrics.txt", "this-server/config.json"],
+        secrets,
+    )
 }
 
 fn start(server: &Server<'_>) -> anyhow::Result<Cluster> {

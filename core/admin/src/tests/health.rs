@@ -153,7 +153,11 @@ fn the_outlook_tells_what_fits_and_for_how_long() {
     };
     assert_eq!(
         [of(1, 0), of(2, 0), of(3, 30)].map(facts),
-        [(0, false), (120, false), (90, false)]
+        [(120, false), (120, false), (90, false)]
+    );
+    assert_eq!(
+        [2, 3, 4].map(|nodes| of(nodes, 0).outlook.lacks_only_spare_node),
+        [false, true, false]
     );
     assert_eq!([of(4, 90), of(4, 93)].map(facts), [(40, true), (36, false)]);
 
@@ -175,6 +179,42 @@ fn the_outlook_tells_what_fits_and_for_how_long() {
     assert_eq!(outlook.usable_capacity_bytes, Some(120 * GIB));
     assert_eq!(outlook.growth_bytes_per_day, Some(10 << 30));
     assert_eq!(outlook.seconds_until_full, Some(9 * 86_400));
+}
+
+#[test]
+fn journals_and_metadata_are_no_growth() {
+    let mut status = status(|_| ());
+    for pool in &mut status.pools {
+        pool.space = Some(crate::PoolSpace {
+            live_bytes: 5,
+            metadata_bytes: 15,
+            journal_bytes: 80,
+            reserve_bytes: 0,
+            reclaimable_bytes: 0,
+        });
+    }
+    let sample = crate::history::space_sample(&status).unwrap();
+    assert_eq!(sample.used_bytes, 3 * 5);
+}
+
+#[test]
+fn minutes_of_history_give_no_forecast() {
+    let mut status = status(|_| ());
+    let at = |minute: u64| {
+        let space = hedgerow_protocol::SpaceSample {
+            used_bytes: minute * 3,
+            available_bytes: 0,
+        };
+        (WallTime(minute * 60_000), space)
+    };
+    for (minutes, forecast) in [(59, None), (60, Some(700 * 60))] {
+        status.look_ahead(Some(hedgerow_protocol::SpaceTrend {
+            first: at(0),
+            last: at(minutes),
+            extensions: Extensions::default(),
+        }));
+        assert_eq!(status.outlook.seconds_until_full, forecast);
+    }
 }
 
 #[test]
