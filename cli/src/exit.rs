@@ -6,16 +6,18 @@
 //!
 //! Invariant: a lock is released only after the last call that it protects has ended.
 
+use std::collections::BTreeMap;
 use std::os::fd::{AsRawFd as _, RawFd};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hedgerow_disk::os::OsDisk;
-use hedgerow_env::{Instant, Level};
+use hedgerow_env::{Disk as _, Env, Instant, Level};
 use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
 
@@ -33,6 +35,10 @@ const RESTARTS_MAX: u32 = 2;
 const HUNG_AFTER: Duration = Duration::from_secs(2);
 /// Between two starts of a child that fails, as in the packaged unit.
 const RESPAWN_PAUSE: Duration = Duration::from_secs(5);
+/// For files to be closed.
+const CLOSE_POLLS: u32 = 10;
+/// A node that is stopping is given up when a drive has answered nothing for this long.
+const STOP_PATIENCE: Duration = Duration::from_secs(8);
 const POLL: Duration = Duration::from_millis(20);
 
 /// When the node started. Unset in a process that runs no node.
@@ -100,6 +106,16 @@ pub(crate) async fn drive_failure() {
     drop(FAILED.acquire().await);
 }
 
+/// Awaits the node's `stop`, unless a drive hangs meanwhile. The stores are then left as a crash would.
+pub(crate) async fn unless_hung(env: &Env, stop: impl Future<Output = ()>) {
+    let mut stop = std::pin::pin!(stop);
+    while env.timeout(STOP_PATIENCE / 4, stop.as_mut()).await.is_err() {
+        if (DISK.get()).is_some_and(|disk| disk.is_stalled("", STOP_PATIENCE)) {
+            return;
+        }
+    }
+}
+
 /// Stops `runtime`. Returns only if no restart is due, or with the exit code of the restarted node.
 pub(crate) fn finish(runtime: Runtime) -> Option<ExitCode> {
     let hung = hung_disk();
@@ -144,8 +160,14 @@ fn hung_disk() -> Option<&'static OsDisk> {
 
 /// Frees the node's ports, and then its data directory, for another process.
 fn release(disk: &OsDisk) {
-    close_descriptors(disk.lock_descriptor());
+    let (sockets, files) = descriptors(disk.lock_descriptor());
+    close(&sockets);
     disk.release();
+    // So that the other drives can be unmounted. Closing a file on the drive that hangs may hang too.
+    for numbers in files.into_values() {
+        drop(std::thread::Builder::new().spawn(move || close(&numbers)));
+    }
+    (0..CLOSE_POLLS).for_each(|_| pause());
     let text = "this process cannot end yet; only the drive that hangs stays locked";
     log::note(Level::Warn, "node", text);
 }
@@ -155,25 +177,39 @@ fn pause() {
     std::thread::sleep(POLL);
 }
 
-/// Closes every socket and file but the standard streams and `lock`. Each number stays taken by a
-/// descriptor that fails every call, since other threads still use these numbers.
+/// The process's network sockets, and its files by the directory that has them, without the standard
+/// streams and `lock`. The reactor panics without its own descriptors, which are neither.
+fn descriptors(lock: RawFd) -> (Vec<RawFd>, BTreeMap<PathBuf, Vec<RawFd>>) {
+    let (mut sockets, mut files) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    for entry in std::fs::read_dir("/proc/self/fd")
+        .into_iter()
+        .flatten()
+        .flatten()
+    {
+        let number = entry.file_name().to_str().and_then(|it| it.parse().ok());
+        let Some(number) = number.filter(|number| *number > 2 && *number != lock) else {
+            continue;
+        };
+        let target = std::fs::read_link(entry.path()).unwrap_or_default();
+        match target.parent().filter(|_| target.is_absolute()) {
+            Some(directory) if directory.starts_with("/proc") => {}
+            Some(directory) => files.entry(directory.to_owned()).or_default().push(number),
+            None => sockets.extend(is_network_socket(number).then_some(number)),
+        }
+    }
+    (sockets, files)
+}
+
+/// Each number stays taken by a descriptor that fails every call, since other threads still use it.
 #[expect(unsafe_code, reason = "the standard library has no dup3")]
-fn close_descriptors(lock: RawFd) {
+fn close(numbers: &[RawFd]) {
     let mut options = std::fs::OpenOptions::new();
-    let useless = options.read(true).custom_flags(libc::O_PATH).open("/");
-    let (Ok(useless), Ok(entries)) = (useless, std::fs::read_dir("/proc/self/fd")) else {
+    let Ok(useless) = options.read(true).custom_flags(libc::O_PATH).open("/") else {
         return;
     };
-    for entry in Vec::from_iter(entries.flatten()) {
-        let number = entry.file_name().to_str().and_then(|it| it.parse().ok());
-        // The reactor panics without its own descriptors, which are anonymous or Unix sockets.
-        let target = std::fs::read_link(entry.path()).unwrap_or_default();
-        if let Some(number) = number.filter(|number| *number > 2 && *number != lock)
-            && (target.is_absolute() || is_network_socket(number))
-        {
-            // SAFETY: both numbers stay open descriptors, so their owners' calls fail cleanly.
-            unsafe { libc::dup3(useless.as_raw_fd(), number, libc::O_CLOEXEC) };
-        }
+    for number in numbers {
+        // SAFETY: both numbers stay open descriptors, so their owners' calls fail cleanly.
+        unsafe { libc::dup3(useless.as_raw_fd(), *number, libc::O_CLOEXEC) };
     }
 }
 

@@ -125,7 +125,7 @@ async fn run_node(
     node.leave_pair().await;
     drop(server);
     gateway::stop(gateways).await;
-    node.shutdown().await;
+    exit::unless_hung(&env, node.shutdown()).await;
     Ok(())
 }
 

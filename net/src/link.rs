@@ -147,7 +147,7 @@ impl Link {
             },
             outgoing: sender,
             keep_alive: Mutex::new(keep_alive),
-            probe_bytes: stream.writer.segment_bytes().filter(|_| handler.probes()),
+            probe_bytes: mtu::probe_bytes(&*stream.writer).filter(|_| handler.probes()),
             awaits_probe: AtomicBool::new(false),
             handler,
         });

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{Instant, NodeId, Stream, StreamKind, event};
+use hedgerow_env::{Instant, NodeId, Stream, StreamKind, StreamWriter, event};
 
 use crate::frame::{Decoder, HEADER_BYTES, Header, Kind, RequestId, body_checksum};
 use crate::handshake::Agreement;
@@ -36,6 +36,12 @@ const OVERHEAD_BYTES: u32 = 40 + 32 + 22;
 const ECHO_MARGIN: Duration = Duration::from_millis(500);
 /// A path is measured at most this often, and a result counts for three times as long.
 const MEASURE_PERIOD: Duration = Duration::from_secs(4);
+
+/// The body with which a ping fills exactly one packet of `writer`. A virtual link passes a write of
+/// several packets as a whole, whatever its MTU.
+pub(crate) fn probe_bytes(writer: &dyn StreamWriter) -> Option<u32> {
+    (writer.segment_bytes()?).checked_sub(u32::try_from(HEADER_BYTES).expect("64 bytes"))
+}
 
 /// A ping or a pong with a body of about `bytes`.
 pub(crate) fn padded(kind: Kind, session: u64, request: RequestId, bytes: usize) -> Outgoing {
@@ -135,7 +141,7 @@ async fn measure(own: &Inner, peer: Peer) -> Option<u32> {
     let began = env.now();
     let (agreement, mut stream, mut decoder) = greet(&client, &peer).await?;
     let patience = env.now().since(began) + ECHO_MARGIN;
-    let full_bytes = stream.writer.segment_bytes()?;
+    let full_bytes = probe_bytes(&*stream.writer)?;
     let overhead = OVERHEAD_BYTES + u32::try_from(HEADER_BYTES).expect("64 bytes");
     let sizes = USUAL_MTUS.map(|mtu| (mtu, mtu - overhead));
     let sizes = sizes.into_iter().filter(|(_, bytes)| *bytes < full_bytes);

@@ -172,8 +172,8 @@ fn replicas(report: &HealthReport) -> Option<Finding> {
 fn unready(report: &HealthReport) -> Option<Finding> {
     let nodes = CatchingUp::unready_in(&report.conditions().extensions).0;
     let text = format!(
-        "the metadata on {} is not ready to vote, or its node is starting: stop no other node \
-         meanwhile",
+        "{} cannot stand in for another node (a metadata replica does not vote yet, the node is \
+         starting, or some node does not reach it): stop no other node meanwhile",
         nodes.join(", ")
     );
     (!nodes.is_empty()).then_some((Health::Degraded, text))

@@ -120,6 +120,12 @@ impl Drives {
         let Some(pool) = self.stores.to_add(directory, settings).await? else {
             return Ok(());
         };
+        if self.stores.has_first_pool_in(directory) {
+            return Err(format!(
+                "{directory} holds the node's metadata, and cannot be opened anew beside it: restart \
+                 the node, or move the metadata with `hedgerow pool remove`"
+            ));
+        }
         if let Some(failed) = self.stores.take_store(directory) {
             self.close(failed).await;
         }

@@ -289,7 +289,7 @@ impl Node {
         let watching = watch::watch_peers(
             inner.env.clone(),
             inner.groups.clone(),
-            Arc::clone(&inner.stores),
+            (Arc::clone(&inner.stores), Arc::clone(&inner.running)),
             inner.config.scale.drivers(1).down_after,
         );
         inner.env.spawn("watch-peers", watching);

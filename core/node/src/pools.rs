@@ -33,7 +33,9 @@ async fn report_one(env: &Env, pool: &Pool, stores: &Stores) -> PoolReport {
         residence: pool.residence,
         capacity_bytes: pool.capacity_bytes,
         used_bytes: space.map(|space| space.used_bytes()),
-        available_bytes: space.map(|space| space.available_bytes),
+        // A first pool inside another takes no blobs, and that one keeps room for its metadata.
+        available_bytes: (space.map(|space| space.available_bytes))
+            .filter(|_| pool.capacity_bytes > 0),
         file_system_bytes,
         failure,
         extensions: Extensions::default(),

@@ -293,6 +293,10 @@ impl Stores {
         pools[1..].iter().find(is_host)?.store().cloned()
     }
 
+    pub(crate) fn has_first_pool_in(&self, directory: &str) -> bool {
+        self.configured[0].drive() == directory
+    }
+
     /// Whether a takeover has created the first pool.
     pub(crate) fn has_taken_over(&self) -> bool {
         self.configured[0].is_nested()

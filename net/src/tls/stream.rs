@@ -254,7 +254,9 @@ impl StreamWriter for TlsWriter {
     }
 
     fn segment_bytes(&self) -> Option<u32> {
-        self.inner.segment_bytes()
+        /// A record's header, content type and tag (RFC 8446 5.2).
+        const RECORD_BYTES: u32 = 5 + 1 + 16;
+        self.inner.segment_bytes()?.checked_sub(RECORD_BYTES)
     }
 }
 

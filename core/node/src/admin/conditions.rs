@@ -52,7 +52,30 @@ fn is_key_service(condition: &Condition) -> bool {
     condition.cause == ConditionCause::KEY && condition.disk.is_none()
 }
 
+/// Both ends of a path report each other. The fault is at the node that most others report.
+fn keep_likeliest_mtu(conditions: &mut Vec<Condition>) {
+    let mut reports = BTreeMap::<String, usize>::new();
+    for condition in conditions
+        .iter()
+        .filter(|one| one.cause == ConditionCause::MTU)
+    {
+        *reports.entry(condition.node.clone()).or_default() += 1;
+    }
+    let most = reports.values().max();
+    conditions.retain(|one| one.cause != ConditionCause::MTU || reports.get(&one.node) == most);
+}
+
 impl Surveyed {
+    /// A node other than `name` that the rest cannot count on, since large packets to it are lost.
+    pub(super) fn narrow_path_beside(&self, name: &str) -> Option<&str> {
+        let mut narrow = (self.of_nodes.iter()).filter(|one| one.cause == ConditionCause::MTU);
+        let is_named = narrow.clone().any(|one| one.node == name);
+        narrow
+            .next()
+            .filter(|_| !is_named)
+            .map(|one| one.node.as_str())
+    }
+
     fn new(replies: Vec<(Roles, Option<NodeConditions>)>) -> Self {
         let proxies = replies.iter().filter(|one| one.0.contains(Roles::PROXY));
         let proxies: Vec<_> = proxies.map(|(_, report)| report.as_ref()).collect();
@@ -79,6 +102,7 @@ impl Surveyed {
         for condition in of_nodes.iter_mut().filter(|one| is_key_service(one)) {
             condition.is_critical &= !some_has_keys;
         }
+        keep_likeliest_mtu(&mut of_nodes);
         // Several leaders may report the same node.
         let mut seen = BTreeSet::new();
         of_nodes.retain(|one| seen.insert((one.cause, one.node.clone())));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hedgerow_disk::testing::{ProcessDisk, World};
+use hedgerow_env::ClusterId;
 
 use super::*;
 use crate::bootstrap::marker::{MARKER_FILE, MARKER_OF_JOINED};

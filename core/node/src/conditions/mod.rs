@@ -35,6 +35,8 @@ pub(crate) struct Conditions {
     lag: Mutex<LagWatch>,
     /// Those of buckets whose key is lost. Only the root's leader looks for them.
     pub(crate) buckets: Mutex<Vec<Condition>>,
+    /// The watched nodes that do not answer this one.
+    pub(crate) silent_peers: Mutex<Vec<hedgerow_env::NodeId>>,
     /// Those of the compactor of detached disks.
     pub(crate) recoveries: OnceLock<Arc<Stalls>>,
 }
@@ -95,6 +97,11 @@ pub(crate) fn report(
     lag::catching_up(positions).attach_to(&mut report.extensions);
     let awaited = (replicas.iter()).flat_map(|replica| readiness::awaited_by(&**replica, &view));
     let mut unready = Vec::from_iter(awaited);
+    // Two nodes that only reach a third cannot do without it.
+    let silent = locked(&own.silent_peers).clone();
+    let silent = silent.iter().filter_map(|node| view.record(*node));
+    let cut_off = silent.filter(|peer| view.liveness_of(peer) == Liveness::Up);
+    unready.extend(cut_off.map(|peer| peer.name.clone()));
     let is_starting = record.roles.contains(Roles::HBLOCK) && running.hblock().is_none();
     if is_starting || readiness::lacks_replica(record.node, &groups.directory().table(), &replicas)
     {

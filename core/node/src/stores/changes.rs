@@ -76,7 +76,7 @@ impl Stores {
         if pool.failure().is_none() && !pool.listed.is_draining {
             return Err("it is in service: drain it first".into());
         }
-        if self.configured[0].drive() == directory {
+        if self.has_first_pool_in(directory) {
             return self.leave_first_drive().await.map(|()| None);
         }
         let mut pools = self.listed();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use hedgerow_admin::{AlertKind, Health, PoolState};
 use hedgerow_disk::testing::FaultDisk;
 use hedgerow_env::{Disk as _, HaltReason, OpenMode};
+use hedgerow_ports::OperationTag;
 use hedgerow_protocol::PoolChange;
 
 use super::cluster::{A_WHILE, Cluster, Machine};
@@ -84,6 +85,37 @@ async fn each_drive_takes_over_from_the_other_and_a_former_first_pool_never_star
     cluster.env.sleep(A_WHILE).await;
     assert_eq!(health(&n1).await, Health::Ok);
     check(&session).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn inherited_copies_take_reads_and_writes_while_another_node_is_down() {
+    let (cluster, [n1, n2, n3]) = with_takeover().await;
+    let (admin, session) = (n1.admin(), written(&n1).await);
+    admin
+        .change_pool("n2", "pool-0", PoolChange::Drain)
+        .await
+        .unwrap();
+    admin
+        .wait_until_pool_drained("n2", "pool-0", |_, _| {})
+        .await
+        .unwrap();
+    let disk = cluster.kill(2, n2);
+    disk.fail_syncs(Some("pool-0"));
+    let _n2 = cluster.start(2, disk).await;
+    admin
+        .change_pool("n2", "pool-0", PoolChange::Remove)
+        .await
+        .unwrap();
+    cluster.env.sleep(A_WHILE).await;
+    assert_eq!(health(&n1).await, Health::Ok);
+
+    cluster.kill(3, n3);
+    check(&session).await;
+    let write = session
+        .device
+        .write(0, vec![7; 4096].into(), OperationTag(99));
+    let written = cluster.env.timeout(A_WHILE, write).await;
+    assert!(matches!(written, Ok(Ok(()))), "{written:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -259,5 +291,5 @@ async fn health_is_ok_only_when_a_lost_replica_votes_again() {
     }
     cluster.kill(1, n1);
     cluster.env.sleep(A_WHILE).await;
-    assert_eq!(n3.admin().status().await.unwrap().silent_groups, []);
+    assert_eq!(n3.admin().status().await.unwrap().silent_groups, [0_u32; 0]);
 }

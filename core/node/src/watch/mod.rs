@@ -23,6 +23,7 @@ use hedgerow_protocol::{
     WatchReport,
 };
 
+use crate::roles::Running;
 use crate::stores::Stores;
 use clocks::{Clocks, Heard};
 use watcher::{Answer, Watcher};
@@ -89,7 +90,7 @@ async fn round(
 pub(crate) async fn watch_peers(
     env: Env,
     groups: GroupClient,
-    stores: Arc<Stores>,
+    (stores, running): (Arc<Stores>, Arc<Running>),
     down_after: Duration,
 ) {
     let mut watcher = Watcher::new(stores.node, down_after);
@@ -111,6 +112,11 @@ pub(crate) async fn watch_peers(
         if let Some(report) = watcher.observe(env.now(), &view, &answers, &own) {
             send(&env, &groups, report);
         }
+        *running
+            .conditions
+            .silent_peers
+            .lock()
+            .expect("no panic under this lock") = watcher.silent();
     }
 }
 

@@ -85,6 +85,12 @@ impl Watcher {
         watched.map(|one| &records[one.position]).collect()
     }
 
+    /// The watched nodes that have not answered for half of the time-out.
+    pub(super) fn silent(&self) -> Vec<NodeId> {
+        let silent = (self.watched.iter()).filter(|(_, one)| one.silence >= self.down_after / 2);
+        silent.map(|(node, _)| *node).collect()
+    }
+
     /// Takes in the answers of the [`Watcher::peers`] of `view`, and returns the report to send.
     /// When the last difference ends, one empty report withdraws it.
     pub(super) fn observe(

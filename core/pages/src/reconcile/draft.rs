@@ -41,6 +41,29 @@ impl<'a> Draft<'a> {
         self.cluster.stores.is_up(member.store)
     }
 
+    /// Whether `member` names another node than the one that has its store now. Proxies cannot reach it.
+    pub(super) fn has_moved(&self, member: &Member) -> bool {
+        self.store(member)
+            .is_some_and(|store| store.node != member.node)
+    }
+
+    /// Gives each member the node that has its store now, unless that node would get two writable ones.
+    pub(super) fn follow_moved_stores(&mut self) {
+        for at in 0..self.members.len() {
+            let member = self.members[at];
+            let Some(store) = self.store(&member).filter(|_| self.has_moved(&member)) else {
+                continue;
+            };
+            let may_share = |other: &Member| {
+                self.container.may_share_node && !(member.is_writable() && other.is_writable())
+            };
+            let mut on_node = self.members.iter().filter(|other| other.node == store.node);
+            if on_node.all(may_share) {
+                self.members[at].node = store.node;
+            }
+        }
+    }
+
     pub(super) fn writable(&self) -> Vec<Member> {
         self.members
             .iter()

@@ -59,6 +59,7 @@ pub(super) struct Plan {
 
 pub(super) fn plan(cluster: &Cluster, rules: &Rules, container: &Container) -> Plan {
     let mut draft = Draft::new(cluster, rules, container);
+    draft.follow_moved_stores();
     draft.shrink();
     if draft.has_source() {
         draft.repair();
@@ -142,7 +143,10 @@ impl<'a> Draft<'a> {
             return (!active(Mutant::RebuildSkipsFailed)).then_some(Fault::Failed);
         }
         let store = self.store(member)?;
-        if store.is_draining {
+        if self.has_moved(member) {
+            // Its new node has a writable member already.
+            Some(Fault::Failed)
+        } else if store.is_draining {
             Some(Fault::Draining)
         } else if self.may_move() && !self.rules.allows(store) {
             Some(Fault::OutsideDataCentres)

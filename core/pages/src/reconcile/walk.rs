@@ -160,10 +160,12 @@ impl Walk {
         self.shared.entry(disk).or_default().has_references = true;
     }
 
-    /// Whether `member` is up, and not about to go down for maintenance.
+    /// Whether `member` is up at the node that it names, and not about to go down for maintenance.
     fn is_dependable(&self, member: &Member) -> bool {
         let store = self.cluster.stores.get(member.store);
-        store.is_some_and(|store| store.is_up() && !store.in_maintenance)
+        store.is_some_and(|store| {
+            store.is_up() && store.node == member.node && !store.in_maintenance
+        })
     }
 
     /// Whether the writable members that `answer` can take a write: W of them and, if `spans`, in

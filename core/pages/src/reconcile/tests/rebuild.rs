@@ -253,3 +253,17 @@ fn a_removed_store_is_forgotten_in_bounded_steps() {
     }));
     assert!(forget::has_rows(&world.shard, store(1)).unwrap());
 }
+
+#[test]
+fn a_member_follows_its_store_to_another_node_unless_that_has_a_member() {
+    let nodes = |world: &World| Vec::from_iter(world.placement(0).writable().map(|it| it.node.0));
+    for (to, copied) in [(4, false), (2, true)] {
+        let mut world = three_and(1);
+        let moved = std::mem::take(&mut world.record(3).stores);
+        world.record(to).stores.extend(moved);
+        world.settle();
+        assert_eq!(BTreeSet::from_iter(nodes(&world)), [1, 2, 4].into());
+        assert_eq!(world.copied > 0, copied);
+        assert_eq!(world.live_copies(), [3, 3, 3]);
+    }
+}
