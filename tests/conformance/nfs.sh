@@ -122,6 +122,32 @@ nfs_hold() {
     sleep infinity > /dev/null 2>&1 &
 }
 
+# nfs_abandon FOLDER: ends the program of nfs_hold and its mount, whose server does not answer.
+nfs_abandon() {
+    pkill -KILL -x sleep
+    sleep 2
+    timeout 60 umount -c -f "$1" || umount -c -l "$1"
+}
+
+# nfs_hold_to_write FILE: locks it, and writes to it when nfs_write_held asks for that.
+nfs_hold_to_write() {
+    mkfifo /tmp/asked
+    exec 3> "$1"
+    flock 3
+    (
+        read -r < /tmp/asked
+        dd if=/etc/hosts conv=fsync status=none >&3 && echo written || echo failed
+    ) > /tmp/answer 2>&1 &
+    sleep infinity > /dev/null 2>&1 &
+}
+
+# Linux fails the write with EIO if the lock was lost.
+nfs_write_held() {
+    echo > /tmp/asked
+    until [ -s /tmp/answer ]; do sleep 1; done
+    same written "$(< /tmp/answer)"
+}
+
 # nfs_lock_conflicts ONE OTHER: two mounts that share nothing but the server.
 nfs_lock_conflicts() {
     local waiter

@@ -67,6 +67,14 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("fsfreeze", "util-linux"),
     ("ip", "iproute2"),
     ("nft", "nftables"),
+    // The servers of the runbooks, and their package.
+    ("systemctl", "systemd"),
+    ("sudo", "sudo"),
+    ("ssh", "openssh-client"),
+    ("sshd", "openssh-server"),
+    ("pgrep", "procps"),
+    ("strip", "binutils"),
+    ("dpkg-shlibdeps", "dpkg-dev"),
 ];
 
 pub(crate) const QEMU: &str = "qemu-utils";

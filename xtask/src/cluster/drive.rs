@@ -29,9 +29,17 @@ pub(crate) struct Drive {
 impl Drive {
     /// Makes a new file system in the file `image`, and mounts it.
     pub(super) fn mount(image: &Path, mount_point: &Path) -> anyhow::Result<Self> {
+        Self::mount_sized(image, mount_point, IMAGE_BYTES)
+    }
+
+    pub(super) fn mount_sized(
+        image: &Path,
+        mount_point: &Path,
+        bytes: u64,
+    ) -> anyhow::Result<Self> {
         // The loop device of a former drive may still have the old file open.
         drop(std::fs::remove_file(image));
-        File::create_new(image)?.set_len(IMAGE_BYTES)?;
+        File::create_new(image)?.set_len(bytes)?;
         std::fs::create_dir_all(mount_point)?;
         let options = "-q -t ext4 -T largefile -J size=16 -E lazy_itable_init,lazy_journal_init";
         expected(system("mke2fs").args(options.split(' ')).arg(image))?;

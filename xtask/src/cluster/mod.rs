@@ -19,6 +19,7 @@ mod network;
 mod node;
 mod plan;
 mod ports;
+mod server;
 mod status;
 mod wait;
 
@@ -38,6 +39,7 @@ pub(crate) use self::network::{Switch, ip};
 pub(crate) use self::node::Node;
 pub(crate) use self::plan::Plan;
 pub(crate) use self::ports::free_ports;
+pub(crate) use self::server::{SHARED, Server, User};
 pub(crate) use self::status::{list, url_of, whole};
 pub(crate) use self::wait::{
     CONVERGE_TIMEOUT, START_TIMEOUT, STOP_TIMEOUT, wait_for, wait_until, wait_while_running,

@@ -6,8 +6,12 @@
 use std::process::Command;
 use std::time::Duration;
 
+use anyhow::ensure;
+use serde_json::{Value, json};
+
 use super::guest::Guest;
 use super::lab::{HOSTS, Lab};
+use crate::cluster::list;
 use crate::e2e::image;
 use crate::run::expected;
 
@@ -18,6 +22,8 @@ const TREE: &str = "core/pages";
 const IMAGE_BYTES: u64 = 48 << 20;
 /// Long enough for another node to take a share over.
 const DOWN_TIME: Duration = Duration::from_secs(10);
+/// Longer than a grace period.
+const REBOOT_TIME: Duration = Duration::from_secs(110);
 const RESTARTS: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -136,6 +142,41 @@ pub(super) fn locks(lab: &mut Lab) -> anyhow::Result<()> {
     Version::V4.mount(&mut guest, &source(1, SHARE), "/mnt1")?;
     guest.run("nfs_is_locked /mnt1/held")?;
     guest.run("nfs_start_services restarted; flock -w 60 /mnt1/held true")
+}
+
+/// A host whose node has died mounts through another, and is not blocked by its own lock.
+pub(super) fn remount(lab: &mut Lab) -> anyhow::Result<()> {
+    let mut guest = mounted(lab, Version::V3)?;
+    guest.run("nfs_hold /mnt/held")?;
+    check_listed(lab, "/held", "held")?;
+    lab.kill(0)?;
+    guest.run("nfs_abandon /mnt")?;
+    Version::V3.mount(&mut guest, &source(1, SHARE), "/mnt1")?;
+    guest.run("flock -n /mnt1/held true")?;
+    let left = lab.ask(&format!("share locks {SHARE}"))?;
+    ensure!(left["locks"] == json!([]), "{left}");
+    Ok(())
+}
+
+fn check_listed(lab: &Lab, path: &str, state: &str) -> anyhow::Result<()> {
+    let listed = lab.ask(&format!("share locks {SHARE}"))?;
+    let is_it = |lock: &Value| lock["path"] == path && lock["state"] == state;
+    ensure!(list(&listed, "locks").iter().any(is_it), "{listed}");
+    Ok(())
+}
+
+/// A program keeps its lock through a long reboot of its node, while others work in the share.
+pub(super) fn reboot(lab: &mut Lab) -> anyhow::Result<()> {
+    let mut guest = mounted(lab, Version::V4)?;
+    guest.run("nfs_hold_to_write /mnt/held")?;
+    Version::V4.mount(&mut guest, &source(1, SHARE), "/mnt1")?;
+    lab.kill(0)?;
+    guest.run("nfs_hold /mnt1/other")?;
+    std::thread::sleep(REBOOT_TIME);
+    check_listed(lab, "/held", "dormant")?;
+    lab.start_again(0)?;
+    guest.run("nfs_write_held; nfs_is_locked /mnt1/held")?;
+    check_listed(lab, "/held", "held")
 }
 
 /// A mount that is idle with a lock keeps it through its node's restart, and holds nothing else back.

@@ -131,6 +131,38 @@ pub(crate) fn make(programs: &Path, out: &Path) -> anyhow::Result<Packages> {
     Ok(packages)
 }
 
+/// Writes a Debian package with only `program` and what the node needs, quickly, to `out`.
+pub(crate) fn make_node_package(program: &Path, out: &Path) -> anyhow::Result<PathBuf> {
+    require_tools()?;
+    let stage = out.join(".hedgerow-stage");
+    let usr = stage.join("deb/usr");
+    fs::create_dir_all(usr.join("bin"))?;
+    expected(
+        Command::new("strip")
+            .arg("-o")
+            .args([&usr.join("bin/hedgerow"), program]),
+    )?;
+    for (from, to) in COPIED
+        .iter()
+        .filter(|(from, _)| from.starts_with("packaging/"))
+    {
+        write(&usr.join(to), fs::read(repository::root().join(from))?)?;
+    }
+    let units = stage_for_prefix(&usr, "/usr", "vendor-completions")?;
+    let architecture = stage_control(&stage, &units)?;
+    expected(
+        Command::new("chmod")
+            .args(["-R", "u=rwX,go=rX,a-s"])
+            .arg(&stage),
+    )?;
+    let deb = out.join(format!("hedgerow_{VERSION}_{architecture}.deb"));
+    let mut dpkg = Command::new("dpkg-deb");
+    dpkg.args(["--root-owner-group", "-Znone", "--build", "deb"]);
+    expected(dpkg.arg(&deb).current_dir(&stage))?;
+    fs::remove_dir_all(stage)?;
+    Ok(deb)
+}
+
 fn write(path: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
     fs::create_dir_all(path.parent().context("a file has a folder")?)?;
     fs::write(path, content).with_context(|| path.display().to_string())

@@ -11,6 +11,12 @@ use crate::jepsen;
 
 /// What every change has to pass. Long ones come first, so that the workers finish together.
 pub(super) const USUAL: &[Scenario] = &[
+    Scenario::new("runbooks", secure::runbooks::tell)
+        .claims("the manual's commands for keys, backups, drives, upgrades and nodes work as written")
+        .covers("xtask/src/e2e/secure/ xtask/src/cluster/server.rs tests/runbooks/ packaging/ \
+             cli/src/pki/ docs/operations/install.md docs/operations/nodes.md \
+             docs/operations/drives.md docs/operations/backup.md docs/operations/encryption.md \
+             docs/operations/recovery.md"),
     Scenario::new("suites", suites::tell)
         .claims("the suites of iscsi-test-cu pass")
         .covers("xtask/src/e2e/suites.rs gateways/iscsi/ tests/iscsi-suites.toml core/ports/"),
@@ -49,6 +55,9 @@ pub(super) const USUAL: &[Scenario] = &[
         .claims("a secured cluster loses two of three servers, and the runbook brings all of it back")
         .covers("xtask/src/e2e/secure/ cli/src/recover core/node/src/recover core/pages/src/recover \
              docs/operations/recovery.md"),
+    Scenario::new("secure-running", secure::tell_running)
+        .claims("the manual's commands secure a plaintext cluster node by node")
+        .covers("xtask/src/e2e/secure/ cli/src/pki/ docs/operations/install.md"),
     Scenario::new("backup", backup::tell)
         .claims("full, incremental and resumed backups restore in a second cluster; damaged ones do not")
         .covers("xtask/src/e2e/backup/ backup/ cli/src/backup gateways/http/ \
@@ -186,9 +195,6 @@ pub(super) const LONG: &[Scenario] = &[
     Scenario::new("vsphere", drivers::vsphere)
         .claims("the plug-in is registered and datastores are added, in govmomi's simulator")
         .covers("integrations/vsphere/ tests/vsphere/"),
-    Scenario::new("secure-running", secure::tell_running)
-        .claims("the manual's commands secure a plaintext cluster node by node")
-        .covers("xtask/src/e2e/secure/"),
     Scenario::new("checks-servers", checks::servers::tell)
         .claims("`jepsen run` finds tgt and SeaweedFS valid, and invalid once they lose writes")
         .covers("xtask/src/e2e/checks/servers.rs").needs(Tool::SeaweedFs),

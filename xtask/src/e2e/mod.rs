@@ -65,6 +65,7 @@ use clap::builder::PossibleValuesParser;
 
 use self::runner::Runner;
 pub(crate) use self::scenario::Scenario;
+pub(crate) use self::secure::pages::Manual;
 use crate::{ci, repository};
 
 /// `cargo xtask e2e`.

@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use super::manual::Servers;
 use super::{on_servers, wait_for_key};
-use crate::cluster::{CONVERGE_TIMEOUT, wait_for};
+use crate::cluster::User;
 use crate::e2e::{image, step};
 
-/// The first server also serves NFS and S3, and has the master key.
+/// The first server also serves NFS and S3 and has a key service, and so do those that join.
 const SECTIONS: &str = "hedgerow kms keygen /etc/hedgerow/master.keys
 printf '%s\\n' '[kms]' 'file = \"/etc/hedgerow/master.keys\"' '[nfs]' 'listen = \"10.0.0.1:12049\"' \\
     '[s3]' 'listen = \"10.0.0.1:19000\"' 'https = false' >> /etc/hedgerow/node.toml";
@@ -21,7 +21,7 @@ const RCLONE: &str = "rclone --s3-provider Other --s3-env-auth --s3-endpoint htt
 
 pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
     std::fs::write(folder.join("noise"), image::noise(69, 8 << 20))?;
-    on_servers(folder, |servers| {
+    on_servers(folder, "disaster", |servers| {
         step("three servers hold a disk, a share and a bucket", || {
             fill(servers)
         })?;
@@ -37,19 +37,16 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
         step("the runbook recovers the cluster", || recover(servers))?;
         step("the survivor alone serves all data", || compare(servers))?;
         step("a lost node that returns stops", || {
-            let ended = servers.spawn(2)?.finish(CONVERGE_TIMEOUT).err();
-            let ended = ended.context("it ended with success")?.to_string();
-            ensure!(
-                ended.contains("exit status: 78") && ended.contains("hedgerow recover"),
-                "{ended}"
-            );
+            let printed = servers.start_removed(2)?;
+            ensure!(printed.contains("hedgerow recover"), "{printed}");
             Ok(())
         })?;
         step(
             "two empty servers join, and the recovery is finished",
             || {
                 for server in [2, 3] {
-                    servers.run(server, "rm -r /var/lib/hedgerow /etc/hedgerow/*")?;
+                    servers.erase(server, true)?;
+                    servers.run(server, "rm /etc/hedgerow/node.toml")?;
                     servers.follow("Further nodes", server)?;
                 }
                 let status = servers.wait_until_whole()?;
@@ -58,8 +55,7 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
                     "{status}"
                 );
                 servers.follow("Finish", 2)?;
-                let is_healthy = |status: &Value| (status["health"] == "ok").then_some(());
-                wait_for(|| servers.ask("status"), is_healthy)
+                servers.wait_until_healthy()
             },
         )?;
         step("all data is equal, and can be written", || {
@@ -69,7 +65,10 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
                 &format!("qemu-io -f raw -c 'write -P 7 0 1M' -c 'read -P 7 0 1M' {DISK}"),
             )?;
             servers
-                .run(1, &format!("{RCLONE} copyto ../noise :s3:photos/later"))
+                .run(
+                    1,
+                    &format!("{RCLONE} copyto /srv/test/noise :s3:photos/later"),
+                )
                 .map(drop)
         })
     })
@@ -79,20 +78,26 @@ fn fill(servers: &mut Servers) -> anyhow::Result<()> {
     servers.follow("The first node", 2)?;
     servers.run(1, SECTIONS)?;
     servers.restart(1)?;
+    for server in [2, 3] {
+        let copy = "sudo install -m 600 -o hedgerow /dev/stdin /etc/hedgerow/master.keys";
+        let copy = format!("sudo cat /etc/hedgerow/master.keys | ssh node-{server} {copy}");
+        servers.run_as(User::Administrator, 1, &copy)?;
+    }
     servers.follow("Further nodes", 2)?;
     servers.follow("Further nodes", 3)?;
     servers.wait_until_whole()?;
     wait_for_key(servers)?;
     servers.ask("disk create db 8MiB --encryption")?;
-    servers.ask("disk create files 1GiB --type nfs --export 127.0.0.0/8,no-root-squash")?;
+    servers.ask("disk create files 1GiB --type nfs --export 10.0.0.0/24,no-root-squash")?;
     servers.ask("bucket create photos")?;
+    servers.run_as(User::Root, 1, "chown hedgerow /mnt/backups")?;
     let key = servers.ask("key create test")?;
     let script = format!(
         "export AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={}
-        qemu-img convert -n -f raw -O raw ../noise {DISK}
-        hedgerow backup metadata create ./backups
-        nfs-cp ../noise {FILE}
-        {RCLONE} copyto ../noise :s3:photos/cat",
+        qemu-img convert -n -f raw -O raw /srv/test/noise {DISK}
+        hedgerow backup metadata create /mnt/backups
+        nfs-cp /srv/test/noise {FILE}
+        {RCLONE} copyto /srv/test/noise :s3:photos/cat",
         key["id"], key["secret"]
     );
     servers.run(1, &script)?;
@@ -107,9 +112,12 @@ fn recover(servers: &mut Servers) -> anyhow::Result<()> {
         "--lost node-2,node-3",
     )?;
     // The backup is older than the replicas, but is decrypted and checked all the same.
-    servers.ask("recover plan --lost node-2,node-3 --metadata-backup ./backups")?;
+    servers.follow("With a backup of the metadata", 2)?;
     servers.follow("Plan and apply", 2)?;
+    servers.interrupt()?;
     servers.follow("Start the survivors", 2)?;
+    let doctor = servers.run(1, "hedgerow doctor || true")?;
+    ensure!(doctor.contains("hedgerow recover finish"), "{doctor}");
     let report = servers.ask("recover report")?;
     let disks = report["recovery"]["disks"].as_array().context("no disks")?;
     let is_whole = |disk: &Value| disk["lost_bytes"] == 0 && disk["verdict"] == "possibly stale";
@@ -119,9 +127,9 @@ fn recover(servers: &mut Servers) -> anyhow::Result<()> {
 
 fn compare(servers: &Servers) -> anyhow::Result<()> {
     let script = format!(
-        "qemu-img compare -f raw -F raw ../noise {DISK}
-        nfs-cat {FILE} | cmp - ../noise
-        {RCLONE} cat :s3:photos/cat | cmp - ../noise"
+        "qemu-img compare -f raw -F raw /srv/test/noise {DISK}
+        nfs-cat {FILE} | cmp - /srv/test/noise
+        {RCLONE} cat :s3:photos/cat | cmp - /srv/test/noise"
     );
     servers.run(1, &script).map(drop)
 }

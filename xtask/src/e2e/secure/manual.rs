@@ -1,113 +1,97 @@
-//! Three servers on loopback, on which the shell blocks of the installation manual are run.
+//! [`Servers`]: the manual's servers, on which its commands are run as its reader would.
 //!
-//! Invariant: a block runs as it is written, but for addresses, directories and the placeholder
-//! `TOKEN`. `sudo` runs its command as the present user, and `systemctl` runs the `ExecStart` of the
-//! package's unit.
+//! Invariant: a command runs as it is written, but for the placeholder `TOKEN` and the number of the
+//! server that is the example. It runs under an ordinary account, with the real `sudo`, and the node
+//! under systemd with the package's unit.
 
-use std::net::TcpListener;
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
+use super::pages::{Line, Manual};
 use crate::cluster::logs::Log;
-use crate::cluster::{CONVERGE_TIMEOUT, program, wait_for, whole};
-use crate::repository;
-use crate::run::{Background, collected, expected, limited};
+use crate::cluster::{
+    CONVERGE_TIMEOUT, SHARED, Server, Switch, User, program, wait_for, wait_until, whole,
+};
+use crate::dist;
+use crate::run::{Background, collected};
 
 pub(super) const SERVERS: [usize; 3] = [1, 2, 3];
-
-const MANUAL: &str = "docs/operations/install.md";
-const RUNBOOKS: [&str; 2] = ["docs/operations/nodes.md", "docs/operations/recovery.md"];
-const UNIT: &str = "packaging/hedgerow.service";
-/// RPC, iSCSI and the API, as the manual has them.
-const PORTS: [u16; 3] = [7100, 3260, 7480];
-const SUDO: &str = r#"sudo() { if [ "$1" = -u ]; then shift 2; fi; "$@"; }"#;
+/// The manual's network. The test's own clients are on it too.
+const SWITCH: Switch = Switch {
+    name: "storage",
+    network: [10, 0, 0],
+};
+/// The server that the manual takes for any other than the first.
+const EXAMPLE: usize = 2;
 
 pub(super) struct Servers {
     folder: PathBuf,
-    manual: String,
-    /// Server N has the address `127.0.2.{decade}N`.
-    decade: u32,
-    nodes: [Option<Background>; 3],
-    /// The newest join token that a block printed.
+    manual: Manual,
+    /// A command that the manual runs in a terminal of its own, and its server.
+    foreground: Option<(usize, Background)>,
+    servers: BTreeMap<usize, Server>,
+    followed: BTreeSet<Line>,
+    /// The newest join token that a command printed.
     token: String,
 }
 
-/// The shell blocks between `heading` and the next heading.
-fn blocks<'a>(manual: &'a str, heading: &str) -> Vec<&'a str> {
-    let section = manual.split(&format!("## {heading}\n")).nth(1);
-    let section = section.and_then(|rest| rest.split("\n##").next());
-    let opened = section.unwrap_or_default().split("```sh\n").skip(1);
-    opened.filter_map(|rest| rest.split("```").next()).collect()
-}
-
 impl Servers {
+    /// Three servers with the package and a drive each.
     pub(super) fn new(folder: &Path) -> anyhow::Result<Self> {
-        let is_free = |decade: &u32| {
-            let hosts = SERVERS.map(|server| format!("127.0.2.{decade}{server}"));
-            (hosts.iter()).all(|host| {
-                PORTS
-                    .iter()
-                    .all(|port| TcpListener::bind((&host[..], *port)).is_ok())
-            })
-        };
-        let read = |page| std::fs::read_to_string(repository::root().join(page));
-        // Two runs on one machine start their search at different addresses.
-        let mut decades = (0..24).map(|step| 1 + (std::process::id() + step) % 24);
-        for server in SERVERS {
-            std::fs::create_dir_all(folder.join(format!("{server}/etc")))?;
-        }
-        Ok(Self {
+        SWITCH.create()?;
+        dist::make_node_package(&program(), folder)?;
+        // Stories pass files from one server's account to another's.
+        std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o1777))?;
+        let mut servers = Self {
             folder: folder.to_owned(),
-            manual: read(MANUAL)? + &read(RUNBOOKS[0])? + &read(RUNBOOKS[1])?,
-            decade: decades
-                .find(is_free)
-                .context("the manual's ports are in use on loopback")?,
-            nodes: [None, None, None],
+            manual: Manual::read()?,
+            foreground: None,
+            servers: BTreeMap::new(),
+            followed: BTreeSet::new(),
             token: String::new(),
-        })
+        };
+        SERVERS
+            .into_iter()
+            .try_for_each(|number| servers.add(number))?;
+        Ok(servers)
     }
 
-    /// `text` with the addresses of these servers and the directories of `server`.
-    pub(super) fn local(&self, server: usize, text: &str) -> String {
-        let home = self.folder.join(server.to_string());
-        text.replace("10.0.0.", &format!("127.0.2.{}", self.decade))
-            .replace("/etc/hedgerow", &home.join("etc").to_string_lossy())
-            .replace("/var/lib/hedgerow", &home.join("data").to_string_lossy())
-            .replace("/usr/bin/hedgerow", &program().to_string_lossy())
+    /// Boots a server, and installs Hedgerow on it.
+    pub(super) fn add(&mut self, number: usize) -> anyhow::Result<()> {
+        let mut server = Server::boot(&self.folder, number, SWITCH)?;
+        server.plug_in("/dev/sdb1")?;
+        server.run(User::Administrator, &format!("ln -s {SHARED}/*.deb ."))?;
+        self.servers.insert(number, server);
+        self.follow_on("Install", number).map(drop)
     }
 
-    /// A shell on `server` that runs `script`. Exported variables last from one to the next.
-    pub(super) fn shell(&self, server: usize, script: &str) -> Command {
-        let home = self.folder.join(server.to_string());
-        let script = self.local(server, script);
-        let script =
-            format!("{SUDO}\n[ ! -f exported ] || . ./exported\n{script}\nexport -p > exported");
-        let path = std::env::var("PATH").unwrap_or_default();
-        let mut command = limited(CONVERGE_TIMEOUT, "sh");
-        command
-            .args(["-ec", &script])
-            .current_dir(&home)
-            .env_clear()
-            .env("HOME", &home)
-            .env("HEDGEROW_CONFIG", home.join("etc/node.toml"));
-        command.env(
-            "PATH",
-            format!("{}:{path}", program().with_file_name("").display()),
-        );
-        command
+    pub(super) fn server(&mut self, number: usize) -> &mut Server {
+        self.servers
+            .get_mut(&number)
+            .expect("the story has added it")
     }
 
-    /// Runs `script`, which must succeed, on `server`.
+    /// Fails unless all commands of the sections that are this scenario's have been run.
+    pub(super) fn check_all_followed(&self, scenario: &str) -> anyhow::Result<()> {
+        (self.manual).check_all_ran(scenario, |line| self.followed.contains(line))
+    }
+
+    /// Runs `script`, which must succeed, as the node's user.
     pub(super) fn run(&self, server: usize, script: &str) -> anyhow::Result<String> {
-        expected(&mut self.shell(server, script))
+        self.run_as(User::Service, server, script)
     }
 
-    /// Runs `script`, which must fail and name `cause`, on `server`.
+    pub(super) fn run_as(&self, user: User, server: usize, script: &str) -> anyhow::Result<String> {
+        self.servers[&server].run(user, script)
+    }
+
+    /// Runs `script`, which must fail and name `cause`, as the node's user.
     pub(super) fn refused(&self, server: usize, script: &str, cause: &str) -> anyhow::Result<()> {
-        let finished = collected(&mut self.shell(server, script))?;
+        let finished = collected(&mut self.servers[&server].shell(User::Service, script))?;
         let is_refused = !finished.status.success() && finished.text.contains(cause);
         ensure!(
             is_refused,
@@ -118,7 +102,7 @@ impl Servers {
         Ok(())
     }
 
-    /// What `hedgerow ARGUMENTS --json` prints on the first server, where the operator works.
+    /// What `hedgerow ARGUMENTS --json` prints on the first server.
     pub(super) fn ask(&self, arguments: &str) -> anyhow::Result<Value> {
         let text = self.run(1, &format!("hedgerow --log error {arguments} --json"))?;
         serde_json::from_str(&text).context(text)
@@ -136,52 +120,71 @@ impl Servers {
         )
     }
 
-    /// Runs the blocks below `heading`, each on the server that its first line names. The manual
-    /// shows node 2 as an example; `other` takes its place. Returns what the blocks printed.
-    pub(super) fn follow(&mut self, heading: &str, other: usize) -> anyhow::Result<String> {
-        let blocks: Vec<String> = blocks(&self.manual, heading)
-            .into_iter()
-            .map(Into::into)
-            .collect();
-        ensure!(
-            !blocks.is_empty(),
-            "the manual has no commands below {heading:?}"
-        );
-        let mut printed = String::new();
-        for mut block in blocks {
-            for name in ["node-", "rack-", "10.0.0."] {
-                block = block.replace(&format!("{name}2"), &format!("{name}{other}"));
-            }
-            let server = SERVERS
-                .into_iter()
-                .find(|one| block.starts_with(&format!("# on node-{one}")));
-            let server = server.with_context(|| format!("no server is named in {block}"))?;
-            for line in block.replace("\\\n", " ").lines().skip(1) {
-                printed += &self.follow_line(server, line)?;
-            }
-        }
-        Ok(printed)
+    pub(super) fn wait_until_healthy(&self) -> anyhow::Result<()> {
+        wait_for(
+            || self.ask("status"),
+            |status| (status["health"] == "ok").then_some(()),
+        )
     }
 
-    fn follow_line(&mut self, server: usize, line: &str) -> anyhow::Result<String> {
-        if line.starts_with("sudo systemctl stop ") {
-            return self.stop(server).map(|()| String::new());
+    pub(super) fn lines(&self, heading: &str) -> anyhow::Result<Vec<Line>> {
+        self.manual.lines(heading)
+    }
+
+    /// Runs the commands below `heading`, each on the server that its block names or else on the
+    /// first. `other` takes the place of node 2. Returns what they printed.
+    pub(super) fn follow(&mut self, heading: &str, other: usize) -> anyhow::Result<String> {
+        self.follow_lines(&self.lines(heading)?, other)
+    }
+
+    /// As [`Servers::follow`], for some of a section's commands.
+    pub(super) fn follow_lines(&mut self, lines: &[Line], other: usize) -> anyhow::Result<String> {
+        let follow = |line: &Line| match line.server {
+            Some(EXAMPLE) => self.follow_line(line, other, other),
+            named => self.follow_line(line, named.unwrap_or(1), other),
+        };
+        lines.iter().map(follow).collect()
+    }
+
+    /// Runs the commands below `heading`, which are for each server, on `server`.
+    pub(super) fn follow_on(&mut self, heading: &str, server: usize) -> anyhow::Result<String> {
+        let lines = self.lines(heading)?;
+        lines
+            .iter()
+            .map(|line| self.follow_line(line, server, EXAMPLE))
+            .collect()
+    }
+
+    /// Runs one command on `server`, with `other` in the place of node 2.
+    pub(super) fn follow_line(
+        &mut self,
+        line: &Line,
+        server: usize,
+        other: usize,
+    ) -> anyhow::Result<String> {
+        self.followed.insert(line.clone());
+        let mut text = line.text.replace(" TOKEN", &format!(" {}", self.token));
+        for name in ["node-", "rack-", "10.0.0."] {
+            text = text.replace(&format!("{name}{EXAMPLE}"), &format!("{name}{other}"));
         }
-        // As with systemd, the first node's next command runs before it listens.
-        if line.starts_with("sudo systemctl enable ") && server == 1 {
-            self.nodes[0] = Some(self.spawn(1)?);
-            return Ok(String::new());
-        }
-        if line.starts_with("sudo systemctl ") {
-            return self.restart(server).map(|()| String::new());
-        }
-        if line.ends_with(" --recovery") {
-            let mut node = self.spawn_with(server, &["--recovery"])?;
+        if text.ends_with(" --recovery") {
+            let mut node = self.start_in_terminal(server, &text)?;
             node.wait_line("ready node", CONVERGE_TIMEOUT)?;
-            self.nodes[server - 1] = Some(node);
+            self.foreground = Some((server, node));
             return Ok(String::new());
         }
-        let printed = self.run(server, &line.replace(" TOKEN", &format!(" {}", self.token)))?;
+        // The manual itself has to wait for the first node's first start.
+        let starts = ["start ", "restart "]
+            .into_iter()
+            .chain((server != 1).then_some("enable "));
+        let is_start = starts
+            .into_iter()
+            .any(|verb| text.starts_with(&format!("sudo systemctl {verb}")));
+        let served = self.times_served(server);
+        let printed = self.run_as(User::Administrator, server, &text)?;
+        if is_start {
+            wait_until(|| Ok(self.times_served(server) > served))?;
+        }
         if let Some(token) = printed
             .split_whitespace()
             .find(|word| word.starts_with("hrj1_"))
@@ -191,42 +194,86 @@ impl Servers {
         Ok(printed)
     }
 
+    /// Starts a command of the administrator that runs until she has done something else.
+    pub(super) fn start_in_terminal(
+        &self,
+        server: usize,
+        text: &str,
+    ) -> anyhow::Result<Background> {
+        let mut command =
+            self.servers[&server].shell(User::Administrator, &format!("exec 2>&1; {text}"));
+        Log::new(&self.folder, "terminal")?.start(text, &mut command)
+    }
+
+    /// Counts `line` as run by the story itself.
+    pub(super) fn note_followed(&mut self, line: &Line) {
+        self.followed.insert(line.clone());
+    }
+
+    /// Presses Ctrl-C at the node that runs in recovery mode.
+    pub(super) fn interrupt(&mut self) -> anyhow::Result<()> {
+        let (server, mut node) = self
+            .foreground
+            .take()
+            .context("nothing runs in a terminal")?;
+        self.run_as(User::Root, server, "pkill -INT -x hedgerow")?;
+        node.finish(CONVERGE_TIMEOUT)
+    }
+
     /// The newest join token that the manual's commands printed.
     pub(super) fn token(&self) -> &str {
         &self.token
     }
 
-    /// Starts the node of `server`, without waiting for it or keeping it.
-    pub(super) fn spawn(&self, server: usize) -> anyhow::Result<Background> {
-        self.spawn_with(server, &[])
+    fn times_served(&self, server: usize) -> usize {
+        self.servers[&server]
+            .node_log()
+            .matches("serving node")
+            .count()
     }
 
-    fn spawn_with(&self, server: usize, flags: &[&str]) -> anyhow::Result<Background> {
-        let unit = std::fs::read_to_string(repository::root().join(UNIT))?;
-        let unit = unit
-            .lines()
-            .find_map(|line| line.strip_prefix("ExecStart="));
-        let mut words = unit
-            .context("no ExecStart")?
-            .split(' ')
-            .map(|word| self.local(server, word));
-        let mut command = Command::new(words.next().unwrap_or_default());
-        let name = format!("node-{server}");
-        Log::new(&self.folder, &name)?.start(&name, command.args(words).args(flags))
+    fn systemctl(&self, server: usize, verb: &str) -> anyhow::Result<String> {
+        self.run_as(User::Root, server, &format!("systemctl {verb} hedgerow"))
+    }
+
+    /// Starts a node that must end with the exit code of a removed one, and returns what it printed.
+    pub(super) fn start_removed(&self, server: usize) -> anyhow::Result<String> {
+        let before = self.servers[&server].node_log().len();
+        self.systemctl(server, "start")?;
+        self.wait_until_removed(server)?;
+        Ok(self.servers[&server].node_log().split_off(before))
+    }
+
+    /// Waits until the node has ended with that code, and systemd has left it so.
+    pub(super) fn wait_until_removed(&self, server: usize) -> anyhow::Result<()> {
+        wait_until(|| {
+            let shown = self.systemctl(server, "show -p ActiveState -p ExecMainStatus")?;
+            Ok(shown.contains("ActiveState=failed") && shown.contains("ExecMainStatus=78"))
+        })
     }
 
     /// Stops the node of `server` in order, if it runs.
     pub(super) fn stop(&mut self, server: usize) -> anyhow::Result<()> {
-        if let Some(mut node) = self.nodes[server - 1].take() {
-            let status = node.stop("TERM", CONVERGE_TIMEOUT)?;
-            ensure!(status.success(), "{status}{}", node.tail());
-        }
+        self.systemctl(server, "stop")?;
+        let result = self.systemctl(server, "show -P Result")?;
+        ensure!(
+            result.trim() == "success",
+            "node-{server} has stopped with {result}"
+        );
         Ok(())
     }
 
-    /// `kill -9`.
+    /// Ends the node as a loss of power does.
     pub(super) fn kill(&mut self, server: usize) -> anyhow::Result<()> {
-        (self.nodes[server - 1].take().context("it is not running")?).kill()
+        self.systemctl(server, "kill -s KILL")?;
+        self.systemctl(server, "stop").map(drop)
+    }
+
+    /// Empties the node's drive, and with `is_total` its data directory too.
+    pub(super) fn erase(&self, server: usize, is_total: bool) -> anyhow::Result<()> {
+        let top = if is_total { "" } else { "pool-0" };
+        let find = format!("find /var/lib/hedgerow/{top} -mindepth 1 ! -name pool-0 -delete");
+        self.run_as(User::Root, server, &find).map(drop)
     }
 
     /// Restarts the node of `server`, and waits until it serves.
@@ -237,11 +284,14 @@ impl Servers {
 
     /// Starts these nodes together, and waits until they serve.
     pub(super) fn start_all(&mut self, servers: &[usize]) -> anyhow::Result<()> {
-        let started: anyhow::Result<Vec<_>> = servers.iter().map(|one| self.spawn(*one)).collect();
-        for (server, mut node) in servers.iter().zip(started?) {
-            node.wait_line("serving node", CONVERGE_TIMEOUT)?;
-            self.nodes[server - 1] = Some(node);
+        let served = Vec::from_iter(servers.iter().map(|one| (*one, self.times_served(*one))));
+        for server in servers {
+            self.systemctl(*server, "start")?;
         }
-        Ok(())
+        wait_until(|| {
+            Ok(served
+                .iter()
+                .all(|(server, count)| self.times_served(*server) > *count))
+        })
     }
 }

@@ -3,31 +3,35 @@
 
 pub(super) mod disaster;
 mod manual;
-mod runbooks;
+pub(super) mod pages;
+mod rejoin;
+pub(super) mod runbooks;
 
 use std::path::Path;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use serde_json::Value;
 
 use self::manual::{SERVERS, Servers};
 use super::{qemu, step};
-use crate::cluster::{CONVERGE_TIMEOUT, url_of, wait_for};
+use crate::cluster::{SHARED, url_of, wait_for};
 
 const JOIN: &str = "hedgerow cluster join --config /etc/hedgerow/node.toml";
 const NODE_CREDENTIAL: &str = "/var/lib/hedgerow/tls/node.pem";
 
 fn on_servers(
     folder: &Path,
+    scenario: &str,
     story: fn(&mut Servers) -> anyhow::Result<()>,
 ) -> anyhow::Result<String> {
-    let mut servers = Servers::new(folder)?;
+    let mut servers = step("three servers get the package", || Servers::new(folder))?;
     story(&mut servers)?;
+    servers.check_all_followed(scenario)?;
     Ok("3 nodes".into())
 }
 
 pub(super) fn tell_new(folder: &Path) -> anyhow::Result<String> {
-    on_servers(folder, |servers| {
+    on_servers(folder, "secure", |servers| {
         step("the first node is set up", || {
             servers.follow("The first node", 2)
         })?;
@@ -53,11 +57,11 @@ pub(super) fn tell_new(folder: &Path) -> anyhow::Result<String> {
         })?;
         step(
             "certificates from the future are accepted and replaced",
-            || runbooks::future_certificates(servers),
+            || rejoin::future_certificates(servers),
         )?;
         step(
             "the first node rejoins after losing its pool, or everything",
-            || runbooks::first_node_replaced(servers),
+            || rejoin::first_node_replaced(servers),
         )?;
         step("a certificate renews without the first node", || {
             renewal(servers)
@@ -66,19 +70,13 @@ pub(super) fn tell_new(folder: &Path) -> anyhow::Result<String> {
             removal(servers)
         })?;
         step("the disk reads back", || {
-            qemu::io(
-                &url.replace(
-                    &servers.local(1, "10.0.0.1:"),
-                    &servers.local(1, "10.0.0.2:"),
-                ),
-                &["read -P 7 0 1M"],
-            )
+            qemu::io(&url.replace("10.0.0.1:", "10.0.0.2:"), &["read -P 7 0 1M"])
         })
     })
 }
 
 pub(super) fn tell_running(folder: &Path) -> anyhow::Result<String> {
-    on_servers(folder, |servers| {
+    on_servers(folder, "secure-running", |servers| {
         let url = step("a plaintext cluster has a disk", || {
             start_plaintext(servers)?;
             servers.follow("A first disk", 2)?;
@@ -250,13 +248,7 @@ fn removal(servers: &Servers) -> anyhow::Result<()> {
         &format!("hedgerow cluster join-token | {JOIN} -"),
         "was removed",
     )?;
-    let ended = servers
-        .spawn(1)?
-        .finish(CONVERGE_TIMEOUT)
-        .err()
-        .context("it ended with success")?;
-    ensure!(ended.to_string().contains("exit status: 78"), "{ended}");
-    Ok(())
+    servers.start_removed(1).map(drop)
 }
 
 /// With small journals, which each of the many restarts reads.
@@ -269,16 +261,23 @@ fn start_plaintext(servers: &mut Servers) -> anyhow::Result<()> {
              seeds = ['10.0.0.1:7100', '10.0.0.2:7100', '10.0.0.3:7100']\n\
              pool = [{{ directory = 'pool-0', capacity = '100GiB' }}]\n\
              iscsi.listen = '10.0.0.{server}:3260'\n\
-             test = {{ control = '/etc/hedgerow', small_stores = true }}\n"
+             test = {{ control = '/var/lib/hedgerow', small_stores = true }}\n"
         );
-        std::fs::write(
-            servers.local(server, "/etc/hedgerow/node.toml"),
-            servers.local(server, &text),
+        servers.run(
+            server,
+            &format!("cat > /etc/hedgerow/node.toml <<END\n{text}END"),
         )?;
     }
     servers.start_all(&SERVERS)?;
     servers.run(1, "export HEDGEROW_CONNECT=10.0.0.1:7100")?;
     servers.wait_until_whole().map(drop)
+}
+
+/// Copies the authority's key to where every server finds it, and returns that path.
+fn share_authority(servers: &Servers) -> anyhow::Result<String> {
+    let path = format!("{SHARED}/authority.pem");
+    servers.run(1, &format!("cp /var/lib/hedgerow/tls/authority.pem {path}"))?;
+    Ok(path)
 }
 
 /// With a join token, and with the authority's key file; and the guard against a step back.
@@ -293,7 +292,7 @@ fn recovery(servers: &mut Servers) -> anyhow::Result<()> {
     let back = "sed s/required/permissive/ /etc/hedgerow/node.toml > back.toml
         hedgerow node --config back.toml";
     servers.refused(3, back, "must be \"required\"")?;
-    let key = servers.local(1, "/var/lib/hedgerow/tls/authority.pem");
+    let key = share_authority(servers)?;
     let reissue =
         format!("hedgerow cluster reissue --config /etc/hedgerow/node.toml --authority '{key}'");
     let token = servers.ask("cluster join-token --connect 10.0.0.2:7100")?["token"].to_string();

@@ -1,71 +1,210 @@
-//! A secured cluster's ways back: from certificates that a wrong clock signed, and from the loss of
-//! the first node's storage.
+//! A year of a secured cluster, by the manual: keys, backups, drives, an upgrade, and nodes that come
+//! and go.
 
-use anyhow::ensure;
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::manual::{SERVERS, Servers};
-use super::{NODE_CREDENTIAL, wait_for_key};
-use crate::cluster::wait_for;
+use super::on_servers;
+use crate::cluster::{CONVERGE_TIMEOUT, User, list, wait_for, wait_until};
+use crate::e2e::{qemu, step};
 
-/// Signs the node's certificate again with the key in `$AUTHORITY`, for three months of 2099.
-const POSTDATE: &str = "mkdir postdate; cd postdate; : > index; openssl rand -hex 8 > serial
-printf '%s\\n' '[ca]' default_ca=own '[own]' database=index serial=serial new_certs_dir=. \
-    default_md=sha256 policy=any copy_extensions=copy '[any]' commonName=supplied > ca.cnf
-openssl x509 -x509toreq -in $NODE -key $NODE -copy_extensions copy -out request.pem
-openssl ca -batch -notext -config ca.cnf -cert $AUTHORITY -keyfile $AUTHORITY -in request.pem \
-    -startdate 20990101000000Z -enddate 20990401000000Z -out future.pem
-{ openssl pkey -in $NODE; cat future.pem; openssl x509 -in $AUTHORITY; } > node.pem
-cat node.pem > $NODE; cd ..";
+const GATEWAYS: &str = r#"printf '%s\n' '[nfs]' 'listen = "10.0.0.1"' '[s3]' 'listen = "10.0.0.1:7900"' \
+    'region = "north"' >> /etc/hedgerow/node.toml"#;
+const UPGRADE_SCRIPT: &str = "printf '#!/bin/sh\\nsudo dpkg -i hedgerow_*.deb && sudo systemctl restart hedgerow\\n' \
+    > upgrade-and-restart; chmod +x upgrade-and-restart";
 
-pub(super) fn future_certificates(servers: &mut Servers) -> anyhow::Result<()> {
-    wait_for_key(servers)?;
-    let authority = servers.local(1, "/var/lib/hedgerow/tls/authority.pem");
-    let trusted = servers.local(1, "/etc/hedgerow/ca.pem");
-    let verify = format!("openssl verify -CAfile '{trusted}' {NODE_CREDENTIAL}");
-    for server in SERVERS {
-        servers.stop(server)?;
-        let files = format!("NODE={NODE_CREDENTIAL} AUTHORITY='{authority}'");
-        servers.run(server, &format!("{files}\n{POSTDATE}"))?;
-        servers.refused(server, &verify, "not yet valid")?;
-    }
-    servers.start_all(&SERVERS)?;
-    for server in SERVERS {
-        let verified = || servers.run(server, &verify).map(|_| Value::Null);
-        wait_for(verified, |_| Some(()))?;
-    }
-    servers.wait_until_whole().map(drop)
+fn url(server: usize, disk: &str) -> String {
+    format!("iscsi://10.0.0.{server}:3260/iqn.2026-11.io.hedgerow:{disk}/0")
 }
 
-pub(super) fn first_node_replaced(servers: &mut Servers) -> anyhow::Result<()> {
-    let cluster = servers.ask("status")?["cluster"].clone();
-    let start = "hedgerow node --config /etc/hedgerow/node.toml";
-    let authority = "cp /var/lib/hedgerow/tls/authority.pem /etc/hedgerow/node.toml .";
-    servers.run(1, authority)?;
-    for lost in ["/var/lib/hedgerow/pool-0/*", "/var/lib/hedgerow/*"] {
-        servers.stop(1)?;
-        // Each time with the configuration of `cluster init`, whose only seed is the node itself.
-        servers.run(1, &format!("rm -r {lost}; cp node.toml /etc/hedgerow/"))?;
-        if lost.contains("pool-0") {
-            // It remembers the other nodes, and exchanges its certificate by itself.
-            servers.start_all(&[1])?;
-        } else {
-            servers.refused(1, start, "`hedgerow cluster join`")?;
-            let reissue = "hedgerow cluster reissue --config node.toml --authority authority.pem";
-            servers.refused(1, reissue, "`hedgerow cluster join`")?;
-            servers.follow("Rejoin with an empty first pool", 2)?;
-        }
-        let replaced = |status: &Value| {
-            let mut nodes = status["nodes"].as_array()?.iter();
-            let old = nodes.find(|node| node["replaced_by"].is_string())?;
-            // Until then some group still counts the old node, and the next loss costs its quorum.
-            (status["health"] == "ok").then_some(old["id"].as_str()?.to_owned())
-        };
-        let old = wait_for(|| servers.ask("status"), replaced)?;
-        let remove = format!("cluster remove {old}");
-        wait_for(|| servers.ask(&remove), |_| Some(()))?;
-        let status = servers.wait_until_whole()?;
-        ensure!(status["cluster"] == cluster, "a second cluster: {status}");
+pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
+    on_servers(folder, "runbooks", |servers| {
+        step(
+            "nodes join with the first one's gateways and key service",
+            || join(servers),
+        )?;
+        step("the master key is rotated", || rotate(servers))?;
+        step("backups run by hand and on a schedule", || back_up(servers))?;
+        step("a drive is added and replaced", || drives(servers))?;
+        step("a node has its maintenance, and a shard is split", || {
+            servers.follow("Settings", 2)?;
+            servers.follow("Maintenance", 2)?;
+            servers.follow("Split a shard", 2).map(drop)
+        })?;
+        step("the cluster is upgraded", || upgrade(servers))?;
+        step("a fourth node is drained, and another one is lost", || {
+            leave(servers)
+        })?;
+        step("the encrypted disk and its restored copy read back", || {
+            qemu::io(&url(3, "db-1"), &["read -P 7 0 1M"])?;
+            qemu::io(&url(2, "db-1-restored"), &["read -P 7 0 1M"])
+        })
+    })
+}
+
+/// The servers whose addresses `disk show` offers for the encrypted disk.
+fn offered(servers: &Servers) -> anyhow::Result<Vec<usize>> {
+    let shown = servers.ask("disk show db-1")?.to_string();
+    Ok(Vec::from_iter(
+        (1..=4).filter(|server| shown.contains(&url(*server, "db-1"))),
+    ))
+}
+
+fn has_alert(servers: &Servers, kind: &str, subject: &str) -> anyhow::Result<bool> {
+    let status = servers.ask("status")?;
+    let is_it = |alert: &Value| alert["kind"] == kind && alert["subject"] == subject;
+    Ok(list(&status, "alerts").iter().any(is_it))
+}
+
+fn copy_keys(servers: &mut Servers, server: usize) -> anyhow::Result<()> {
+    let lines = servers.lines("Set up a key file")?;
+    let copy = lines.iter().find(|line| line.text.contains(" ssh "));
+    servers
+        .follow_line(copy.context("no command copies the file")?, 1, server)
+        .map(drop)
+}
+
+fn join(servers: &mut Servers) -> anyhow::Result<()> {
+    servers.follow("The first node", 2)?;
+    servers.run(1, GATEWAYS)?;
+    // This gives node-2 the key file, and node-3 none.
+    servers.follow("Set up a key file", 2)?;
+    servers.follow("Further nodes", 2)?;
+    let printed = servers.follow("Further nodes", 3)?;
+    ensure!(
+        printed.contains("Copy /etc/hedgerow/master.keys from node-"),
+        "{printed}"
+    );
+    for node in list(&servers.wait_until_whole()?, "nodes") {
+        let gateways = &node["host"]["gateways"];
+        ensure!(
+            *gateways == serde_json::json!(["iscsi", "nfs", "s3"]),
+            "{node}"
+        );
     }
+    servers.run(3, "grep north /etc/hedgerow/node.toml")?;
+    let lines = servers.lines("Encryption")?;
+    servers.follow_lines(&lines[..1], 2)?;
+    qemu::io(&url(1, "db-1"), &["write -P 7 0 1M"])?;
+    wait_until(|| has_alert(servers, "key_unavailable", "node-3"))?;
+    ensure!(offered(servers)? == [1, 2]);
+    copy_keys(servers, 3)?;
+    servers.wait_until_healthy()?;
+    ensure!(offered(servers)? == SERVERS);
+    servers.follow_lines(&lines[1..], 2).map(drop)
+}
+
+fn rotate(servers: &mut Servers) -> anyhow::Result<()> {
+    let before = servers.ask("kms status")?["master_key"].clone();
+    let lines = servers.lines("Rotate the master key")?;
+    let [refused, copy, repeated] = &lines[..] else {
+        anyhow::bail!("the runbook has other steps: {lines:?}");
+    };
+    let error = servers
+        .follow_line(refused, 1, 2)
+        .err()
+        .context("it was not refused")?;
+    ensure!(format!("{error:#}").contains("node-3"), "{error:#}");
+    servers.follow_line(copy, 1, 2)?;
+    servers.follow_line(copy, 1, 3)?;
+    servers.follow_line(repeated, 1, 2)?;
+    ensure!(servers.ask("kms status")?["master_key"] != before);
     Ok(())
+}
+
+fn back_up(servers: &mut Servers) -> anyhow::Result<()> {
+    let add = "hedgerow backup target add offsite";
+    servers.refused(
+        1,
+        &format!("{add} /mnt/nosuch/dir"),
+        "on node-3, /mnt/nosuch",
+    )?;
+    servers.refused(
+        1,
+        &format!("{add} /mnt/backups"),
+        "cannot write to /mnt/backups",
+    )?;
+    servers.refused(
+        1,
+        &format!("{add} /var/lib/hedgerow/own"),
+        "does not see the same repository",
+    )?;
+    for server in SERVERS {
+        servers.follow_on("The owner of a directory", server)?;
+        servers.wait_until_healthy()?;
+    }
+    // The schedules then share a repository and its chunks with what root has written.
+    servers.follow("Backing up", 2)?;
+    servers.follow("Through the REST API and the web UI", 2)?;
+    servers.follow("On a schedule", 2)?;
+    let has_run = |schedules: &Value| {
+        let all = list(schedules, "schedules");
+        let has_backup = |it: &&Value| it["last_good"].is_object();
+        (all.iter().filter(has_backup).count() >= 2).then_some(())
+    };
+    wait_for(|| servers.ask("backup schedule list"), has_run)?;
+    servers.follow("Back the metadata up", 2)?;
+    servers.wait_until_healthy()
+}
+
+fn drives(servers: &mut Servers) -> anyhow::Result<()> {
+    servers.server(2).plug_in("/dev/sdc1")?;
+    servers.follow("Add a drive", 2)?;
+    servers.server(2).plug_in("/dev/sdd1")?;
+    servers.follow("Replace a drive", 2)?;
+    let listed = servers.follow("Drives", 2)?;
+    ensure!(listed.contains("pool-7"), "{listed}");
+    servers.wait_until_healthy()
+}
+
+fn upgrade(servers: &mut Servers) -> anyhow::Result<()> {
+    for server in SERVERS {
+        servers.run_as(User::Administrator, server, UPGRADE_SCRIPT)?;
+    }
+    for line in servers.lines("Upgrade")? {
+        if !line.text.contains("--roll") || line.text.contains("--exec") {
+            servers.follow_line(&line, 1, 2)?;
+            continue;
+        }
+        let mut roll = servers.start_in_terminal(1, &line.text)?;
+        for _ in SERVERS {
+            let named = roll.wait_line("restart node-", CONVERGE_TIMEOUT)?;
+            let server = named.get(..1).context("no number")?.parse()?;
+            servers.run_as(User::Administrator, server, "./upgrade-and-restart")?;
+        }
+        roll.finish(CONVERGE_TIMEOUT)?;
+        servers.note_followed(&line);
+    }
+    servers.wait_until_healthy()
+}
+
+fn join_fourth(servers: &mut Servers) -> anyhow::Result<()> {
+    servers.follow("Further nodes", 4)?;
+    servers.wait_until_healthy()
+}
+
+fn leave(servers: &mut Servers) -> anyhow::Result<()> {
+    servers.add(4)?;
+    copy_keys(servers, 4)?;
+    join_fourth(servers)?;
+    servers.follow("Drain and remove a node", 2)?;
+    servers.wait_until_removed(4)?;
+    servers.erase(4, true)?;
+    servers.run(4, "rm /etc/hedgerow/node.toml")?;
+    join_fourth(servers)?;
+
+    // Its containers are spread over all nodes.
+    servers.ask("disk create single 32GiB --replication-factor 1")?;
+    let writes = Vec::from_iter((0..32).map(|gib| format!("write {gib}G 4k")));
+    qemu::io(
+        &url(1, "single"),
+        &Vec::from_iter(writes.iter().map(String::as_str)),
+    )?;
+    servers.kill(4)?;
+    wait_until(|| has_alert(servers, "data_unavailable", "single"))?;
+    servers.follow("Some data has no copy", 2)?;
+    wait_until(|| has_alert(servers, "data_lost", "single"))
 }
