@@ -109,6 +109,20 @@ impl Repository {
         Box::pin(async move { Ok(self.id().await?.is_some()) })
     }
 
+    /// Its id, which is the same wherever the same repository is reached. If it `creates`, a target
+    /// without a repository gets an empty one.
+    ///
+    /// # Errors
+    /// As [`Repository::exists`].
+    pub async fn identify(&self, creates: bool) -> Result<Option<String>> {
+        match self.id().await? {
+            None if creates => Ok(Some(
+                Box::pin(self.new_id(&crate::Progress::default())).await?,
+            )),
+            id => Ok(id),
+        }
+    }
+
     pub(crate) async fn require(&self) -> Result<()> {
         let absent = || format!("{} is not a backup repository", self.location);
         let id = self.id().await?;

@@ -58,6 +58,19 @@ pub(crate) struct NodeFile {
     pub(crate) test: Option<TestSection>,
 }
 
+impl NodeFile {
+    /// The client protocols that the node serves, by the names of their tables.
+    pub(crate) fn protocols(&self) -> Vec<&'static str> {
+        let of_node = [
+            self.node.iscsi.as_ref().map(|_| "iscsi"),
+            self.node.nbd.as_ref().map(|_| "nbd"),
+            self.options.nfs.as_ref().map(|_| "nfs"),
+        ];
+        let of_objects = self.gateways.iter().map(|gateway| gateway.protocol.name());
+        of_node.into_iter().flatten().chain(of_objects).collect()
+    }
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {

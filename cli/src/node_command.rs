@@ -68,6 +68,7 @@ async fn run_node(
     let name = file.node.name.clone();
     let env = node_env(&file, logging)?;
     warn_of_secrets(&env, path, &file);
+    let protocols = file.protocols();
     let env = crate::kms::with_key_service(env, file.kms);
     let tls = (file.tls.map(|config| NodeTls::load(&env, config))).transpose()?;
     let env = tls.as_ref().map_or(env, NodeTls::env);
@@ -84,7 +85,7 @@ async fn run_node(
     };
     tls::report(&node, tls.as_ref());
     node.set_disk_metrics(file.disk_metrics);
-    crate::doctor::install_inspector(&node, &name, Some(path));
+    crate::doctor::install_inspector(&node, &name, Some((path, protocols)));
     if recovery {
         return wait_in_recovery_mode(&node, &name, in_json).await;
     }

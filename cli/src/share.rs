@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{AdminError, DiskDetails, DiskFilter, Export};
+use hedgerow_admin::{AdminError, DiskDetails, DiskFilter, Export, FileLock};
 use serde_json::json;
 
 use crate::client::Session;
@@ -45,6 +45,11 @@ pub(crate) enum ShareCommand {
         #[arg(value_name = "RANGE", required = true)]
         ranges: Vec<String>,
     },
+    /// List the locks that hosts hold in a share, or may reclaim
+    Locks {
+        /// The share's name
+        name: String,
+    },
 }
 
 /// Runs a share command.
@@ -58,6 +63,7 @@ pub(crate) fn run(
         let client = &session.client;
         let details = match command {
             ShareCommand::List { tenant } => return list(session, tenant).await,
+            ShareCommand::Locks { name } => return locks(session, &name).await,
             ShareCommand::Exports { name } => show(session, &name).await?,
             ShareCommand::Export { name, exports } => {
                 let seen = show(session, &name).await?;
@@ -100,6 +106,51 @@ async fn list(session: &Session, tenant: Option<String>) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+async fn locks(session: &Session, name: &str) -> anyhow::Result<()> {
+    let listing = session.client.share_locks(name);
+    let list = session.wait("listing locks", listing).await?;
+    match list.locks.as_slice() {
+        _ if session.options.json => say!("{}", render::json(&list)),
+        [] => say!("No file is locked."),
+        locks => say!("{}", locks_table(locks)),
+    }
+    if list.truncated {
+        eprintln!(
+            "warning: there are more locks than these {}",
+            list.locks.len()
+        );
+    }
+    Ok(())
+}
+
+fn locks_table(locks: &[FileLock]) -> String {
+    let columns =
+        ["HOST", "NODE", "NFS", "STATE", "TYPE", "BYTES", "FILE"].map(|name| Left(name, 0));
+    let row = |lock: &FileLock| {
+        [
+            match (&lock.address, &lock.host_name) {
+                (Some(address), Some(name)) => format!("{address} ({name})"),
+                (address, _) => address.clone().unwrap_or("-".into()),
+            },
+            lock.node.clone().unwrap_or("-".into()),
+            format!("v{}", lock.nfs_version),
+            lock.state.into(),
+            if lock.exclusive { "write" } else { "read" }.into(),
+            match (lock.first_byte, lock.last_byte) {
+                (None, _) => "-".into(),
+                (Some(first), None) => format!("{first}-end"),
+                (Some(first), Some(last)) => format!("{first}-{last}"),
+            },
+            match (&lock.path, lock.inode) {
+                (Some(path), _) => path.clone(),
+                (None, Some(inode)) => format!("(inode {inode})"),
+                (None, None) => "(any file)".into(),
+            },
+        ]
+    };
+    render::table(columns, locks.iter().map(row))
 }
 
 fn table(shares: &[DiskDetails]) -> String {

@@ -84,6 +84,8 @@ struct NewBackupTarget {
     url: String,
     /// Required for S3.
     s3: Option<NewS3Access>,
+    /// `false` adds it even if some proxy node cannot use it.
+    check: Option<bool>,
 }
 
 /// How to reach an S3 service.
@@ -121,7 +123,7 @@ impl From<NewS3Access> for S3Access {
 
 /// Add a backup target
 ///
-/// For admins. The target is not contacted; listing its backups tests it.
+/// For admins. Every proxy node tries the target first, and one may create its repository.
 #[utoipa::path(
     post, path = "/backup-targets", tag = "backups", params(IdempotencyKey),
     request_body = NewBackupTarget,
@@ -132,9 +134,19 @@ async fn add_backup_target(
     request: Keyed<NewBackupTarget>,
 ) -> Result<Response, Problem> {
     let adding = request.once(caller, |attempt| async move {
-        let NewBackupTarget { name, url, s3 } = attempt.body;
+        let NewBackupTarget {
+            name,
+            url,
+            s3,
+            check,
+        } = attempt.body;
         let s3 = s3.map(S3Access::from);
         Target::new(&url, s3.clone())?;
+        if check != Some(false) {
+            (attempt.client)
+                .check_backup_target(name.clone(), url.clone(), s3.clone())
+                .await?;
+        }
         let adding = (attempt.client).add_backup_target(name, url, s3, Some(attempt.nonce));
         let target = adding.await?;
         Ok(Located::created("backup-targets", &target.name, &target))

@@ -9,7 +9,6 @@ use super::location::Location;
 use crate::client::Session;
 use crate::out::say;
 use crate::render::{self, Column};
-use crate::{doctor, failure};
 
 /// `hedgerow backup target ...`
 #[derive(Subcommand, Debug)]
@@ -44,11 +43,14 @@ pub(super) async fn run(session: &Session, command: TargetCommand) -> anyhow::Re
         } => {
             let (url, s3) = location.parts()?;
             Target::new(&url, s3.clone()).map_err(super::failure)?;
+            if !no_check {
+                let checking = client.check_backup_target(name.clone(), url.clone(), s3.clone());
+                for warning in session.wait("checking the target", checking).await? {
+                    eprintln!("warning: {}", render::printable(&warning));
+                }
+            }
             let adding = client.add_backup_target(name, url, s3, None);
             let target = session.wait("adding the target", adding).await?;
-            if !no_check {
-                check_or_remove(session, &target.name).await?;
-            }
             (json!({ "target": target }), table(&[target]))
         }
         TargetCommand::List => {
@@ -67,25 +69,6 @@ pub(super) async fn run(session: &Session, command: TargetCommand) -> anyhow::Re
         false => say!("{text}"),
     }
     Ok(())
-}
-
-/// Nodes can check only a target that the cluster has, so a faulty one is added and removed again.
-async fn check_or_remove(session: &Session, name: &str) -> anyhow::Result<()> {
-    let fault = match doctor::check_target(session, name).await {
-        Ok(warnings) => {
-            for warning in warnings {
-                eprintln!("warning: {}", render::printable(&warning));
-            }
-            return Ok(());
-        }
-        Err(fault) => fault,
-    };
-    let removing = session.client.remove_backup_target(name);
-    let note = match session.wait("removing the target", removing).await {
-        Ok(_) => "it was not added, but --no-check adds it".to_owned(),
-        Err(error) => format!("it was added, and could not be removed: {error}"),
-    };
-    Err(failure::with_note(fault, &note))
 }
 
 fn table(targets: &[BackupTarget]) -> String {

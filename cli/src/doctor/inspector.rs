@@ -9,8 +9,8 @@ use hedgerow_admin::AdminClient;
 use hedgerow_env::{BoxFuture, Instant, StreamKind};
 use hedgerow_node::{Inspector, Node};
 use hedgerow_protocol::{
-    FEATURE_LEVEL, HostReport, InspectedPeer, Inspection, InspectionFinding as Finding, NodeRecord,
-    Principal, Roles,
+    BackupTargetRecord, FEATURE_LEVEL, HostReport, InspectedPeer, Inspection,
+    InspectionFinding as Finding, NodeRecord, Principal, Roles, TargetProbe,
 };
 
 use super::server::Checker;
@@ -29,17 +29,20 @@ struct Process {
     node: Node,
     name: String,
     config: Option<PathBuf>,
+    protocols: Option<Vec<&'static str>>,
     started: Instant,
     processors: u32,
 }
 
-/// A node of `hedgerow dev` has no `config`.
-pub(crate) fn install(node: &Node, name: &str, config: Option<&Path>) {
+/// `config` is its file, and the client protocols in it. A node of `hedgerow dev` has none.
+pub(crate) fn install(node: &Node, name: &str, config: Option<(&Path, Vec<&'static str>)>) {
+    let (config, protocols) = config.unzip();
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     node.install_inspector(Arc::new(Process {
         node: node.clone(),
         name: name.into(),
         config: config.map(Path::to_owned),
+        protocols,
         started: node.env().now(),
         processors: processors.try_into().unwrap_or(u32::MAX),
     }));
@@ -126,7 +129,7 @@ impl Inspector for Process {
         let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let resident_kib =
             resident.and_then(|it| it.split_whitespace().next()?.parse::<u64>().ok());
-        HostReport {
+        let mut report = HostReport {
             version: env!("CARGO_PKG_VERSION").into(),
             feature_level: FEATURE_LEVEL,
             uptime_seconds: self.node.env().now().since(self.started).as_secs(),
@@ -135,7 +138,19 @@ impl Inspector for Process {
             processors: self.processors,
             resident_bytes: resident_kib.map(|kib| kib << 10),
             ..HostReport::default()
+        };
+        if let Some(protocols) = &self.protocols {
+            report.set_gateways(protocols);
         }
+        report
+    }
+
+    fn probe_target(
+        &self,
+        target: BackupTargetRecord,
+        creates: bool,
+    ) -> Option<BoxFuture<'_, TargetProbe>> {
+        Some(Box::pin(targets::probe(self.node.env(), target, creates)))
     }
 
     fn inspect(&self, with_files: bool) -> BoxFuture<'_, Inspection> {

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 pub(crate) use self::bundle::run as bundle;
 pub(crate) use self::inspector::install as install_inspector;
+pub(crate) use self::redact::HIDDEN;
 use self::survey::Survey;
 use crate::client::Session;
 use crate::out::say;
@@ -70,28 +71,6 @@ pub(crate) fn run(session: &Session) -> LocalBoxFuture<'_, anyhow::Result<()>> {
             count => bail!("{} found", render::count(count as u64, "fault")),
         }
     })
-}
-
-/// Has every node check the named backup target `name`. Returns a warning for each node that did
-/// not answer.
-///
-/// # Errors
-/// Some node cannot use the target.
-pub(crate) async fn check_target(session: &Session, name: &str) -> anyhow::Result<Vec<String>> {
-    let (survey, subject) = (Survey::of_nodes(session).await, targets::subject(name));
-    let findings = survey
-        .nodes
-        .iter()
-        .flat_map(|node| &node.inspection.findings);
-    let faults = Vec::from_iter(findings.filter(|it| it.message.starts_with(&subject)));
-    if let Some(first) = faults.first() {
-        let messages = Vec::from_iter(faults.iter().map(|it| &*it.message));
-        bail!("{}\n{}", messages.join("\n"), first.cure);
-    }
-    let unchecked = |(address, error): &(String, _)| {
-        format!("the node at {address} has not checked the target: {error}")
-    };
-    Ok(survey.silent.iter().map(unchecked).collect())
 }
 
 /// `ok`, `warning`, `broken`, or `unknown` if it could not be done in full.

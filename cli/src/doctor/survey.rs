@@ -87,16 +87,6 @@ impl Survey {
         survey
     }
 
-    /// Only the nodes' own checks.
-    pub(super) async fn of_nodes(session: &Session) -> Self {
-        let mut survey = Self::default();
-        let asking = survey.ask_nodes(session, session.addresses.clone(), false);
-        session
-            .show(|| "asking each node".into(), Box::pin(asking))
-            .await;
-        survey
-    }
-
     /// The cluster's nodes that have not checked themselves.
     pub(super) fn unchecked_nodes(&self) -> Vec<&str> {
         let nodes = self.status.iter().flat_map(|status| &status.nodes);

@@ -1,17 +1,16 @@
 //! A node's check of the named backup targets, for `doctor` and `backup target add`.
 //!
-//! Invariant: nothing is written to a target.
-//! Does not: tell whether all nodes see the same directory while it holds no scheduled backup.
+//! Invariant: `doctor` writes nothing to a target.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use futures_util::future::join_all;
 use hedgerow_admin::AdminClient;
 use hedgerow_backup::{Repository, Target};
 use hedgerow_env::Env;
-use hedgerow_protocol::InspectionFinding as Finding;
+use hedgerow_protocol::{BackupTargetRecord, InspectionFinding as Finding, TargetProbe};
 use rustix::fs::Access;
 
 use super::warning;
@@ -19,14 +18,9 @@ use super::warning;
 /// Without a quorum the targets are unknown, and the node's other findings must not wait for them.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// A hung mount or S3 service must not hang the checks.
-const TARGET_TIMEOUT: Duration = Duration::from_secs(8);
+const TARGET_TIMEOUT: Duration = Duration::from_secs(6);
 const CURE: &str = "every proxy node must reach it. Mount a directory on each, give it to the \
                     node's user, and add it to ReadWritePaths with `systemctl edit hedgerow`";
-
-/// How a finding about the target `name` begins.
-pub(super) fn subject(name: &str) -> String {
-    format!("the backup target {name} is unusable on ")
-}
 
 /// `client` acts as the node `node`, in whose process this runs.
 pub(super) async fn check(env: &Env, client: &AdminClient, node: &str) -> Vec<Finding> {
@@ -38,12 +32,19 @@ pub(super) async fn check(env: &Env, client: &AdminClient, node: &str) -> Vec<Fi
     for name in targets.into_iter().map(|target| target.name) {
         let has_backups = used.contains(&name);
         checks.push(async move {
-            let probing = Box::pin(probe(env, client, &name, has_backups));
-            let problem = match env.timeout(TARGET_TIMEOUT, probing).await {
-                Ok(result) => format!("{:#}", result.err()?),
-                Err(_) => "it does not answer".into(),
+            let record = env.timeout(LIST_TIMEOUT, client.open_backup_target(&name));
+            let problem = match Box::pin(probe(env, record.await.ok()?.ok()?, false)).await {
+                TargetProbe::Unusable(problem) => problem,
+                TargetProbe::Reached {
+                    repository: None, ..
+                } if has_backups => {
+                    "it lacks the backups that were made to it, so it is not mounted or not shared"
+                        .into()
+                }
+                TargetProbe::Reached { write_error, .. } => write_error?,
+                _ => return None,
             };
-            let message = format!("{}{node}: {problem}", subject(&name));
+            let message = format!("the backup target {name} is unusable on {node}: {problem}");
             Some(warning("backups", message, CURE))
         });
     }
@@ -57,36 +58,46 @@ async fn used_targets(client: &AdminClient) -> Vec<String> {
     used.map(|it| it.schedule.target).collect()
 }
 
-async fn probe(
-    env: &Env,
-    client: &AdminClient,
-    name: &str,
-    has_backups: bool,
-) -> anyhow::Result<()> {
-    let record = client.open_backup_target(name).await?;
-    if !Target::is_s3(&record.url) {
-        let path = PathBuf::from(&record.url);
-        env.blocking("doctor", move || check_directory(&path))
-            .await?;
+/// Reads the id of the target's repository. If it `creates`, a target without one gets one.
+pub(super) async fn probe(env: &Env, target: BackupTargetRecord, creates: bool) -> TargetProbe {
+    let probing = async {
+        let mut write_error = None;
+        if !Target::is_s3(&target.url) {
+            let path = PathBuf::from(&target.url);
+            write_error = env
+                .blocking("doctor", move || check_directory(&path))
+                .await?;
+        }
+        let repository = Repository::new(env.clone(), &Target::new(&target.url, target.s3)?);
+        let repository = match (
+            repository
+                .identify(creates && write_error.is_none())
+                .await?,
+            &write_error,
+        ) {
+            (None, Some(error)) => bail!("{error}"),
+            (id, _) => id,
+        };
+        Ok(TargetProbe::Reached {
+            repository,
+            write_error,
+        })
+    };
+    match env.timeout(TARGET_TIMEOUT, Box::pin(probing)).await {
+        Ok(found) => found.unwrap_or_else(|error| TargetProbe::Unusable(format!("{error:#}"))),
+        Err(_) => TargetProbe::Unusable("it cannot be reached, or does not answer".into()),
     }
-    let repository = Repository::new(env.clone(), &Target::new(&record.url, record.s3)?);
-    ensure!(
-        repository.exists().await? || !has_backups,
-        "{} lacks the backups that were made to it, so it is not mounted or not shared",
-        repository.location()
-    );
-    Ok(())
 }
 
-/// The first backup creates the directory, but not its parent.
-fn check_directory(path: &Path) -> anyhow::Result<()> {
+/// Returns why it is only readable. A new repository creates the directory, but not its parent.
+fn check_directory(path: &Path) -> anyhow::Result<Option<String>> {
     let parent = path.parent().filter(|_| !path.exists());
     let path = parent.unwrap_or(path);
     let shown = path.display();
     let metadata = path.metadata().with_context(|| shown.to_string())?;
     ensure!(metadata.is_dir(), "{shown} is not a directory");
-    rustix::fs::access(path, Access::WRITE_OK | Access::EXEC_OK)
-        .with_context(|| format!("the node cannot write to {shown}"))
+    let error = rustix::fs::access(path, Access::WRITE_OK | Access::EXEC_OK).err();
+    Ok(error.map(|error| format!("the node cannot write to {shown}: {error}")))
 }
 
 #[cfg(test)]

@@ -17,7 +17,8 @@ use hedgerow_pki::{Certificate, MODE_SECRET, PrivateKey, create_file, read_pem, 
 use hedgerow_protocol::TlsMode;
 
 use super::config_text::with_mode;
-use super::layout::Layout;
+use super::inherit;
+use super::layout::{Layout, host_of};
 use super::setup::Outcome;
 use super::site::{Site, mode_of, node_credential};
 use crate::production::{Logging, wall};
@@ -101,12 +102,18 @@ pub(super) async fn run(
         site.node.advertise
     );
     site.mode = cluster_mode(&ticket, &site, logging).await?;
+    let env = crate::tls::credential_env(logging, &site.pending_key())?;
+    let mut others = seeds.clone();
+    others.retain(|seed| *seed != site.node.advertise);
+    let models = inherit::configurations(&env, &others).await;
+    let directory = config.parent().unwrap_or(Path::new("."));
+    let advice = inherit::complete(&mut layout, &models, host_of(&site.node.listen), directory);
     site.mark_as_joined()?;
     replace_file(&site.credential, &credential, MODE_SECRET)?;
     let text = with_mode(&layout.render(&seeds, &capacities)?, site.mode)?;
     super::setup::create_config(config, &text)?;
     std::fs::remove_file(site.pending_key())?;
-    Ok(Outcome::of(&site)?.then_start())
+    Ok(Outcome::of(&site)?.then_each(advice).then_start())
 }
 
 async fn certify_existing(

@@ -2,6 +2,7 @@
 //!
 //! Does not: check values. The text is parsed like any other configuration before it is written.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -11,6 +12,8 @@ use hedgerow_node::{NbdConfig, NfsConfig, check_address};
 const RPC_PORT: u16 = 7100;
 const ISCSI_PORT: u16 = 3260;
 const API_PORT: u16 = 7480;
+const S3_PORT: u16 = 7900;
+const SWIFT_PORT: u16 = 7980;
 const DATA_DIRECTORY_DEFAULT: &str = "/var/lib/hedgerow";
 
 /// A new node.
@@ -43,15 +46,27 @@ pub(crate) struct Layout {
     /// Its iSCSI portal, or `off` [default: port 3260 of --listen's host]
     #[arg(long, value_name = "HOST[:PORT]")]
     iscsi: Option<String>,
-    /// Its NBD server; the port is 10809 by default [default: off]
+    /// Its NBD server, or `off`; the port is 10809 by default [default: as the other nodes]
     #[arg(long, value_name = "HOST[:PORT]")]
     nbd: Option<String>,
-    /// Its NFS server; the port is 2049 by default [default: off]
+    /// Its NFS server, or `off`; the port is 2049 by default [default: as the other nodes]
     #[arg(long, value_name = "HOST[:PORT]")]
     nfs: Option<String>,
+    /// Its S3 gateway, or `off`; the port is 7900 by default [default: as the other nodes]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    s3: Option<String>,
+    /// Its Swift gateway, or `off`; the port is 7980 by default [default: as the other nodes]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    swift: Option<String>,
+    /// Its file of master keys, or `off`; `init` creates a missing one [default: as the other nodes]
+    #[arg(long, value_name = "FILE")]
+    kms: Option<PathBuf>,
     /// Its REST API and web UI, or `off` [default: port 7480 of --listen's host]
     #[arg(long, value_name = "HOST[:PORT]")]
     api: Option<String>,
+    /// The tables that `join` has taken from other nodes, as TOML. An empty one is left out.
+    #[arg(skip)]
+    pub(super) inherited: BTreeMap<&'static str, String>,
 }
 
 /// One `--pool`.
@@ -85,7 +100,7 @@ pub(super) fn host_of(address: &str) -> &str {
 }
 
 /// Adds `port` to a bare host. Anything else is returned as it is, to be checked later.
-fn with_port(address: &str, port: u16) -> String {
+pub(super) fn with_port(address: &str, port: u16) -> String {
     let completed = match address.parse::<std::net::Ipv6Addr>() {
         Ok(_) => format!("[{address}]:{port}"),
         Err(_) => format!("{address}:{port}"),
@@ -126,6 +141,58 @@ impl Layout {
         }
     }
 
+    /// The key file that `--kms` names.
+    pub(super) fn key_file(&self) -> anyhow::Result<Option<PathBuf>> {
+        let file = self.kms.as_deref().filter(|file| *file != Path::new("off"));
+        Ok(file.map(std::path::absolute).transpose()?)
+    }
+
+    /// Each table with a listener: its name, its option, its usual port, and whether it is on by default.
+    fn listeners(&self) -> [(&'static str, Option<&str>, u16, bool); 6] {
+        [
+            ("iscsi", self.iscsi.as_deref(), ISCSI_PORT, true),
+            ("nbd", self.nbd.as_deref(), NbdConfig::DEFAULT_PORT, false),
+            ("nfs", self.nfs.as_deref(), NfsConfig::DEFAULT_PORT, false),
+            ("s3", self.s3.as_deref(), S3_PORT, false),
+            ("swift", self.swift.as_deref(), SWIFT_PORT, false),
+            ("api", self.api.as_deref(), API_PORT, true),
+        ]
+    }
+
+    /// The tables that no option describes.
+    pub(super) fn open_tables(&self) -> Vec<&'static str> {
+        let listeners = self.listeners().into_iter();
+        let listeners = listeners.filter_map(|(table, given, ..)| given.is_none().then_some(table));
+        listeners
+            .chain(self.kms.is_none().then_some("kms"))
+            .collect()
+    }
+
+    /// The tables of the gateways, the API and the key service, for a node on `host`.
+    fn render_services(&self, host: &str) -> anyhow::Result<String> {
+        let mut text = String::new();
+        for (table, given, port, is_default) in self.listeners() {
+            let is_default = is_default && !self.inherited.contains_key(table);
+            if let Some(address) = given
+                .or(is_default.then_some(host))
+                .filter(|it| *it != "off")
+            {
+                text += &format!(
+                    "\n[{table}]\nlisten = {}\n",
+                    quoted(&with_port(address, port))
+                );
+            }
+        }
+        if let Some(file) = self.key_file()? {
+            let file = file.to_str().context("--kms is not UTF-8")?;
+            text += &format!("\n[kms]\nfile = {}\n", quoted(file));
+        }
+        for table in self.inherited.values().filter(|table| !table.is_empty()) {
+            text += &format!("\n{table}");
+        }
+        Ok(text)
+    }
+
     /// The configuration file. Without `seeds` the node is its own only seed, and founds a cluster.
     /// `capacities` has the default for each pool, in GiB.
     pub(super) fn render(&self, seeds: &[String], capacities: &[u64]) -> anyhow::Result<String> {
@@ -164,26 +231,7 @@ impl Layout {
             text += &format!("\n[[pool]]\n{}", pair("directory", pool.directory));
             text += &(pair("residence", pool.residence) + &pair("capacity", &capacity));
         }
-        let host = host_of(&listen);
-        for (table, address, port) in [
-            ("iscsi", self.iscsi.as_deref().unwrap_or(host), ISCSI_PORT),
-            (
-                "nbd",
-                self.nbd.as_deref().unwrap_or("off"),
-                NbdConfig::DEFAULT_PORT,
-            ),
-            (
-                "nfs",
-                self.nfs.as_deref().unwrap_or("off"),
-                NfsConfig::DEFAULT_PORT,
-            ),
-            ("api", self.api.as_deref().unwrap_or(host), API_PORT),
-        ] {
-            if address != "off" {
-                text += &format!("\n[{table}]\n{}", pair("listen", &with_port(address, port)));
-            }
-        }
-        Ok(text)
+        Ok(text + &self.render_services(host_of(&listen))?)
     }
 }
 

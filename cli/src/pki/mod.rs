@@ -7,6 +7,7 @@
 mod config_text;
 mod credentials;
 mod enrolment;
+mod inherit;
 mod join;
 mod layout;
 mod renewal;

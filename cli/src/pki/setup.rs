@@ -88,6 +88,10 @@ impl Outcome {
         self
     }
 
+    pub(super) fn then_each(self, descriptions: Vec<String>) -> Self {
+        (descriptions.into_iter()).fold(self, |outcome, text| outcome.then(text, None))
+    }
+
     pub(super) fn then_start(self) -> Self {
         let command = format!("hedgerow node --config {}", shell_word(&self.config));
         self.then(
@@ -291,8 +295,21 @@ pub(super) async fn init(
     check_absent(founding_paths(&site))?;
     let text = with_mode(&layout.render(&[], &capacities)?, TlsMode::Required)?;
     let node = site.identify(logging).await?;
+    let mut advice = Vec::new();
+    if let Some(path) = layout.key_file()? {
+        let file = hedgerow_kms::KeyFile::new(&path);
+        (file.create(&client_env(logging)).and_then(|_| file.names()))
+            .map_err(crate::kms::file_failure)?;
+        advice.push(format!(
+            "Keep a copy of {} outside the cluster: without it, encrypted data and stored secrets are lost.",
+            path.display()
+        ));
+    }
     found(&site, node, || Ok(create_config(config, &text)?))?;
-    let mut outcome = Outcome::of(&site)?.founded(&site).then_start();
+    let mut outcome = Outcome::of(&site)?
+        .founded(&site)
+        .then_each(advice)
+        .then_start();
     if let Some(api) = site.api.take() {
         let is_wildcard = host_of(&api)
             .parse()

@@ -126,6 +126,38 @@ impl AdminClient {
         Ok(self.one_target(request).await?.into())
     }
 
+    /// Has every proxy node try a target before it is added, and returns the warnings. One of them
+    /// may create its repository.
+    ///
+    /// # Errors
+    /// `Invalid` if some node cannot use it, `Forbidden`, or no answer.
+    pub async fn check_backup_target(
+        &self,
+        name: String,
+        url: String,
+        s3: Option<S3Access>,
+    ) -> Result<Vec<String>, AdminError> {
+        let target = BackupTargetRecord {
+            name,
+            nonce: 0,
+            url,
+            s3,
+            created: WallTime(0),
+            extensions: Extensions::default(),
+        };
+        match self
+            .call_backup(BackupRequest::CheckTarget(Box::new(target)))
+            .await
+        {
+            Ok(BackupReply::Warnings(warnings)) => Ok(warnings),
+            Ok(other) => Err(unexpected(other)),
+            Err(error) if error.code == crate::ErrorCode::NeedsUpgrade => Ok(vec![
+                "the target is not checked, since the cluster runs an earlier release".into(),
+            ]),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Forgets a target. Its backups stay where they are.
     ///
     /// # Errors

@@ -63,6 +63,7 @@ pub(crate) fn assess(
     findings.extend(protection(status));
     findings.extend(healing.and_then(unreported_shards));
     findings.extend(plaintext(&status.nodes));
+    findings.extend(lacking_gateways(&status.nodes));
     findings.extend(status.nodes.iter().filter_map(client_cache));
     findings.extend(level(report.feature_level));
     findings.sort_by_key(|(health, _)| std::cmp::Reverse(*health));
@@ -394,6 +395,25 @@ fn oversized(pool: &Pool) -> Option<Finding> {
         ByteCount(size)
     );
     (pool.capacity_bytes > size).then_some((Health::Ok, text))
+}
+
+/// A proxy that lacks what all others serve may be meant so, and does not lower the verdict.
+fn lacking_gateways(nodes: &[Node]) -> Vec<Finding> {
+    let proxies = nodes.iter().filter(|node| node.roles.contains(&"proxy"));
+    let proxies =
+        proxies.filter_map(|node| Some((&node.name, node.host.as_ref()?.gateways.as_ref()?)));
+    let proxies = Vec::from_iter(proxies);
+    let finding = |(name, own): &(&String, &Vec<String>)| {
+        let mut others = proxies.iter().filter(|(other, _)| other != name);
+        let mut lacked = others.next().filter(|_| proxies.len() > 2)?.1.clone();
+        lacked.retain(|it| !own.contains(it) && others.clone().all(|(_, its)| its.contains(it)));
+        let tables = Vec::from_iter(lacked.iter().map(|it| format!("[{it}]"))).join(", ");
+        let text = format!(
+            "node {name} lacks {tables} in its configuration, which all other proxies have"
+        );
+        (!lacked.is_empty()).then_some((Health::Ok, text))
+    };
+    proxies.iter().filter_map(finding).collect()
 }
 
 fn unreported(pools: &[Pool]) -> Option<Finding> {

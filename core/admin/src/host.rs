@@ -20,11 +20,15 @@ pub struct NodeHost {
     pub processors: u32,
     /// The memory of its process.
     pub resident_bytes: Option<u64>,
+    /// The client protocols that it is configured for: `iscsi`, `nbd`, `nfs`, `s3` and `swift`. Null
+    /// if it does not say.
+    pub gateways: Option<Vec<String>>,
 }
 
 impl From<HostReport> for NodeHost {
     fn from(report: HostReport) -> Self {
         Self {
+            gateways: report.gateways(),
             version: report.version,
             feature_level: report.feature_level,
             uptime_seconds: report.uptime_seconds,

@@ -26,6 +26,7 @@ mod history;
 mod host;
 mod kms;
 mod lifecycle;
+mod locks;
 mod mail;
 mod metrics;
 mod outlook;
@@ -73,6 +74,7 @@ pub use kms::{
     METADATA_KEY_SUFFIX, MasterKeyUse, RotationSpec,
 };
 pub use lifecycle::NodeLifecycle;
+pub use locks::{FileLock, FileLocks};
 pub use mail::{Mail, MailSecurity, MailSettings};
 pub use metrics::*;
 pub use outlook::Outlook;

@@ -443,6 +443,8 @@ catalogue! {
     QuotaIgnoredOnSnapshot = "quota-ignored-on-snapshot",
     /// A grace period holds back no lock.
     GraceIgnoresClaims = "grace-ignores-claims",
+    /// An absent client may still reclaim a lock that another has had meanwhile.
+    DormantClaimKept = "dormant-claim-kept",
     /// A gateway does not notice that a share in which its client has state has a new holder.
     HolderChangeUnnoticed = "holder-change-unnoticed",
     /// A lock of NFSv3 is not stored.

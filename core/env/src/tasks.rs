@@ -55,7 +55,7 @@ pub trait Tasks: Send + Sync {
     }
 
     /// Stops this node: nothing of it acts afterwards. In production the process exits when the
-    /// node is alone in it.
+    /// node is alone in it. After a failed disk it closes the disk instead, and may restart the node.
     fn halt(&self, reason: HaltReason);
 }
 

@@ -4,8 +4,8 @@ use std::sync::{Arc, OnceLock};
 
 use hedgerow_env::BoxFuture;
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, HostReport, Inspection, MonitoringReply, MonitoringRequest,
-    Principal, RefusalKind, Role, decode,
+    AdminReply, AdminRequest, BackupTargetRecord, HostReport, Inspection, MonitoringReply,
+    MonitoringRequest, Principal, RefusalKind, Role, TargetProbe, decode,
 };
 
 /// Looks at a node from outside its [`hedgerow_env::Env`].
@@ -14,6 +14,14 @@ pub trait Inspector: Send + Sync {
     fn host(&self) -> HostReport;
     /// Runs the checks of `hedgerow doctor` that need this node.
     fn inspect(&self, with_files: bool) -> BoxFuture<'_, Inspection>;
+    /// Looks at a backup target, and if it `creates`, gives it a repository. `None` if it cannot.
+    fn probe_target(
+        &self,
+        _target: BackupTargetRecord,
+        _creates: bool,
+    ) -> Option<BoxFuture<'_, TargetProbe>> {
+        None
+    }
 }
 
 pub(crate) type InspectorSlot = Arc<OnceLock<Arc<dyn Inspector>>>;

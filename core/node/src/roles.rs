@@ -16,7 +16,7 @@ use hedgerow_pages::service::{GroupService, Replicas};
 use hedgerow_pages::shard::ShardMachine;
 use hedgerow_pages::{GroupReplica, Machine};
 use hedgerow_protocol::{
-    Export, GroupMember, GroupRecord, MemberId, NodeRecord, NodeReply, ROOT_GROUP, Roles,
+    DiskRecord, GroupMember, GroupRecord, MemberId, NodeRecord, NodeReply, ROOT_GROUP, Roles,
     RootCommand, RootOutcome, SERVICE_GROUP,
 };
 use hedgerow_proxy::{ClientCacheConfig, Compactor, Proxy, Volumes};
@@ -454,7 +454,7 @@ impl Running {
     }
 
     /// The disks that this node exports, with one URL for each gateway; only those of `names`.
-    pub(crate) fn exports(&self, names: Option<&[String]>) -> Vec<Export> {
+    pub(crate) fn exports(&self, names: Option<&[String]>) -> Vec<(DiskRecord, String)> {
         let gateways = self.gateways();
         gateways.iter().flat_map(|one| one.exports(names)).collect()
     }

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, Instant, Phase};
 use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
-    ClockReport, FEATURE_LEVEL, NodeRecord, NodeReply, NodeRequest, PoolReport, PoolScrub,
-    RecoveryAnswer, RecoveryCall, ScrubAction, SecretsKeyReply, SecretsKeyRequest, SecurityReport,
-    ShardTable, decode, encode, protocol_version_of,
+    ClockReport, DiskRecord, Encryption, Export, FEATURE_LEVEL, NodeRecord, NodeReply, NodeRequest,
+    PoolReport, PoolScrub, RecoveryAnswer, RecoveryCall, ScrubAction, SecretsKeyReply,
+    SecretsKeyRequest, SecurityReport, ShardTable, decode, encode, protocol_version_of,
 };
 use tokio::sync::Notify;
 
@@ -171,6 +171,7 @@ impl NodeService {
             NodeRequest::Scrub(action) => self.scrub(action).await,
             NodeRequest::Clients => NodeReply::Clients(self.running.clients()),
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
+            NodeRequest::ProbeTarget { target, creates } => self.probe(*target, creates).await,
             NodeRequest::Recovery(call) => Box::pin(self.recovery(*call)).await,
         }
     }
@@ -188,6 +189,21 @@ impl NodeService {
             (None, ..) => Err("it is not in recovery mode".into()),
         };
         answer.map_or_else(NodeReply::Refused, |it| NodeReply::Recovery(it.into()))
+    }
+
+    async fn probe(
+        &self,
+        target: hedgerow_protocol::BackupTargetRecord,
+        creates: bool,
+    ) -> NodeReply {
+        let probing = self
+            .inspector
+            .get()
+            .and_then(|it| it.probe_target(target, creates));
+        match probing {
+            Some(probing) => NodeReply::Target(probing.await),
+            None => NodeReply::Refused("it is starting".into()),
+        }
     }
 
     async fn change(&self, directory: String, change: hedgerow_protocol::PoolChange) -> NodeReply {
@@ -265,7 +281,20 @@ impl NodeService {
 
     async fn exports(&self, names: Option<&[String]>) -> NodeReply {
         self.running.refresh_exports().await;
-        NodeReply::Exports(self.running.exports(names))
+        let has_service = self.env.key_service().is_ok();
+        let has_keys = has_service && !self.running.conditions.lacks_master_key();
+        // An attached disk keeps its keys through an outage of the key service.
+        let is_readable = |disk: &DiskRecord| {
+            let is_here = disk
+                .attachments
+                .iter()
+                .any(|it| it.session.node == self.record.node);
+            disk.policy.encryption == Encryption::None || has_keys || (has_service && is_here)
+        };
+        let exports = self.running.exports(names).into_iter();
+        let readable = exports.filter(|(disk, _)| is_readable(disk));
+        let export = |(DiskRecord { disk, .. }, url)| Export { disk, url };
+        NodeReply::Exports(readable.map(export).collect())
     }
 
     async fn scrub(&self, action: ScrubAction) -> NodeReply {

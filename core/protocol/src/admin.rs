@@ -246,6 +246,8 @@ pub enum AdminRequest {
     BackupSchedules(Box<crate::BackupScheduleRequest>),
     /// History, inspection and mail. Since protocol version 18.
     Monitoring(Box<crate::MonitoringRequest>),
+    /// The locks of the share of this name. Protocol version 19.
+    ShareLocks(String),
 }
 
 impl AdminRequest {
@@ -282,6 +284,7 @@ impl AdminRequest {
             Self::ChangePool { .. } => 15,
             Self::Recovery(_) | Self::Damage(_) | Self::BackupSchedules(_) => 16,
             Self::Monitoring(_) => 18,
+            Self::ShareLocks(_) | Self::Backup(crate::BackupRequest::CheckTarget(_)) => 19,
             Self::Kms(
                 crate::KmsRequest::OpenDiskBackupKey { .. }
                 | crate::KmsRequest::CheckBackupKey { .. },
@@ -332,6 +335,7 @@ impl AdminRequest {
         matches!(
             self,
             Self::ListDisks
+                | Self::ShareLocks(_)
                 | Self::Scrub {
                     action: crate::ScrubAction::Follow { .. } | crate::ScrubAction::Latest,
                     ..
@@ -536,6 +540,8 @@ pub enum AdminReply {
     BackupSchedules(Box<crate::BackupScheduleReply>),
     /// To `Monitoring`.
     Monitoring(Box<crate::MonitoringReply>),
+    /// To `ShareLocks`.
+    ShareLocks(crate::ShareLocks),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

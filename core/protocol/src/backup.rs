@@ -124,6 +124,24 @@ pub enum BackupRequest {
         /// What it is doing, or how it ended.
         message: String,
     },
+    /// Have every proxy node try a target that is not added yet; answered
+    /// [`BackupReply::Warnings`]. One may create its repository. RPC version 19.
+    CheckTarget(Box<BackupTargetRecord>),
+}
+
+/// What one node has found at a target.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum TargetProbe {
+    /// It can read the target.
+    Reached {
+        /// The id of the repository there, if there is one.
+        repository: Option<String>,
+        /// Why it can only restore from it.
+        write_error: Option<String>,
+    },
+    /// It cannot use the target, for this reason.
+    Unusable(String),
 }
 
 impl BackupRequest {
@@ -143,6 +161,8 @@ pub enum BackupReply {
     Targets(Vec<BackupTargetRecord>),
     /// A task as it is stored now.
     Task(Box<TaskRecord>),
+    /// The target is usable, with these reservations.
+    Warnings(Vec<String>),
 }
 
 envelope! { BackupTargetRecord = 130 v 1 }

@@ -146,8 +146,23 @@ pub struct NodeConditions {
     pub has_key_service: bool,
     /// At most [`CONDITIONS_MAX`], and one for each disk.
     pub conditions: Vec<Condition>,
-    /// Later fields: [`CatchingUp`].
+    /// Later fields: [`CatchingUp`] and [`NodeConditions::has_gateways`].
     pub extensions: Extensions,
+}
+
+impl NodeConditions {
+    const TAG_GATEWAYS: u16 = 125;
+
+    /// Whether it says that it serves disks or shares to hosts.
+    #[must_use]
+    pub fn has_gateways(&self) -> bool {
+        self.extensions.get(Self::TAG_GATEWAYS) == Some(&[1])
+    }
+
+    /// Sets [`NodeConditions::has_gateways`].
+    pub fn set_has_gateways(&mut self, has_gateways: bool) {
+        (self.extensions).set(Self::TAG_GATEWAYS, vec![has_gateways.into()]);
+    }
 }
 
 /// The conditions of all nodes that answered.

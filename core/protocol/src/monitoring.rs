@@ -168,7 +168,7 @@ impl Traffic {
 /// Raw space, while every pool has reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpaceSample {
-    /// As in the cluster's status.
+    /// The live data of all pools, without journals and metadata.
     pub used_bytes: u64,
     /// The same.
     pub available_bytes: u64,
@@ -250,11 +250,25 @@ pub struct HostReport {
     pub processors: u32,
     /// Of the process.
     pub resident_bytes: Option<u64>,
-    /// Later fields; none is defined.
+    /// Later fields: [`HostReport::gateways`].
     pub extensions: Extensions,
 }
 
 impl HostReport {
+    const TAG_GATEWAYS: u16 = 124;
+
+    /// The client protocols that the node is configured for, such as `nfs`; `None` if it does not say.
+    #[must_use]
+    pub fn gateways(&self) -> Option<Vec<String>> {
+        let text = str::from_utf8(self.extensions.get(Self::TAG_GATEWAYS)?).ok()?;
+        Some(text.split_whitespace().map(Into::into).collect())
+    }
+
+    /// Sets [`HostReport::gateways`].
+    pub fn set_gateways(&mut self, names: &[&str]) {
+        (self.extensions).set(Self::TAG_GATEWAYS, names.join(" ").into_bytes());
+    }
+
     /// Puts it into the first of a node's reports.
     pub fn attach_to(&self, pools: &mut [PoolReport]) {
         if let Some(first) = pools.first_mut() {

@@ -112,6 +112,13 @@ pub enum NodeRequest {
     },
     /// A step of a recovery, or of a dump. Since protocol version 16.
     Recovery(Box<crate::RecoveryCall>),
+    /// Look at a backup target; answered [`NodeReply::Target`]. Since protocol version 19.
+    ProbeTarget {
+        /// The target.
+        target: Box<crate::BackupTargetRecord>,
+        /// Create its repository, if it has none.
+        creates: bool,
+    },
 }
 
 impl NodeRequest {
@@ -128,11 +135,13 @@ impl NodeRequest {
             Self::Holder(_) => 7,
             Self::Kms(_) => 10,
             Self::Keyed(_) => 10,
+            Self::Share(call) if matches!(call.action, crate::ShareAction::Locks) => 19,
             Self::Share(_) => 11,
             Self::Path(_) => 12,
             Self::Conditions | Self::SecretsKey(_) => 13,
             Self::ChangePool { .. } => 15,
             Self::Recovery(_) => 16,
+            Self::ProbeTarget { .. } => 19,
             _ => 1,
         }
     }
@@ -236,6 +245,8 @@ pub enum NodeReply {
     SecretsKey(crate::SecretsKeyReply),
     /// To `Recovery`.
     Recovery(Box<crate::RecoveryAnswer>),
+    /// To `ProbeTarget`.
+    Target(crate::TargetProbe),
 }
 
 envelope! {

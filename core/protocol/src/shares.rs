@@ -7,11 +7,13 @@
 mod admin;
 mod export;
 mod forward;
+mod locks;
 mod root;
 mod shape;
 
 pub use self::admin::*;
 pub use self::export::*;
 pub use self::forward::*;
+pub use self::locks::*;
 pub use self::root::*;
 pub use self::shape::*;

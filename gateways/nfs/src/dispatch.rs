@@ -60,13 +60,14 @@ impl Dispatcher {
     ) -> Arc<Self> {
         let peers = Arc::<Peers>::default();
         let v4 = v4::Server::new(env, Arc::clone(&shares));
+        let nlm = nlm::Server::new(env, Arc::clone(&shares), Arc::clone(&v4));
         let this = Arc::new(Self {
             metrics: Metrics::new(env),
             peers: Arc::clone(&peers),
             account: env.client_memory().account_for_peers(),
             ports: Ports { nfs, portmapper },
-            mount: mount::Server::new(env, Arc::clone(&shares), peers),
-            nlm: nlm::Server::new(env, Arc::clone(&shares), Arc::clone(&v4)),
+            mount: mount::Server::new(env, Arc::clone(&shares), peers, Arc::clone(&nlm.remounts)),
+            nlm,
             v3: v3::Server::new(env, Arc::clone(&shares)),
             v4,
             shares,

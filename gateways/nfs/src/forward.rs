@@ -8,7 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, VirtualDiskId};
 use hedgerow_namespace::files::{
-    FileError, FileSystem, Forwarded, ForwardedService, RemoteHolder, Route, ShareService,
+    FileError, FileSystem, Forwarded, ForwardedService, RemoteHolder, Route, ShareLock,
+    ShareService,
 };
 
 use crate::dispatch::{Dispatcher, SMALL_REPLY_BYTES};
@@ -123,6 +124,14 @@ fn decode_call(head: &mut Decoder, arguments: Bytes) -> Result<(Peer, Call, usiz
 }
 
 impl ForwardedService for Dispatcher {
+    fn has_served(&self, client: std::net::IpAddr) -> bool {
+        self.peers.has_seen(client)
+    }
+
+    fn locks(&self, share: VirtualDiskId, limit: usize) -> Option<Vec<ShareLock>> {
+        self.v4.locks(share, limit)
+    }
+
     fn serve(
         self: Arc<Self>,
         files: FileSystem,

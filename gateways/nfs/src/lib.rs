@@ -29,3 +29,4 @@ pub mod xdr;
 
 pub use peers::SOURCE_CONNECTIONS_MAX;
 pub use server::{CONNECTIONS_MAX, NfsConfig, NfsServer, Portmapper, ServerError};
+pub use v4::stored_locks;

@@ -13,6 +13,7 @@ use hedgerow_namespace::files::{Export, FileError, FileKind, Route, Share, Share
 use crate::dispatch::SMALL_REPLY_BYTES;
 use crate::exports::admit;
 use crate::forward::{forward, route};
+use crate::nlm::Remounts;
 use crate::peers::Peers;
 use crate::rpc::{AUTH_SYS, Call, Peer, Rejection};
 use crate::v3::Status;
@@ -36,15 +37,22 @@ pub(crate) struct Server {
     env: Env,
     shares: Arc<dyn ShareService>,
     peers: Arc<Peers>,
+    remounts: Arc<Remounts>,
     mounts: Mutex<BTreeSet<(IpAddr, VirtualDiskId)>>,
 }
 
 impl Server {
-    pub(crate) fn new(env: &Env, shares: Arc<dyn ShareService>, peers: Arc<Peers>) -> Self {
+    pub(crate) fn new(
+        env: &Env,
+        shares: Arc<dyn ShareService>,
+        peers: Arc<Peers>,
+        remounts: Arc<Remounts>,
+    ) -> Self {
         Self {
             env: env.clone(),
             shares,
             peers,
+            remounts,
             mounts: Mutex::default(),
         }
     }
@@ -95,9 +103,12 @@ impl Server {
         let status = match wait.retry(|| self.resolve(peer, call, path)).await {
             Ok((share, results)) => {
                 let is_mounted = results.clone().u32() == Ok(Status::Ok as u32);
-                let mut mounts = self.mounts();
-                if is_mounted && !peer.is_forwarded() && mounts.len() < MOUNTS_MAX {
-                    mounts.insert((peer.address, share));
+                if is_mounted && !peer.is_forwarded() {
+                    self.remounts.report(peer, share);
+                    let mut mounts = self.mounts();
+                    if mounts.len() < MOUNTS_MAX {
+                        mounts.insert((peer.address, share));
+                    }
                 }
                 output.fixed(&results.rest());
                 return;

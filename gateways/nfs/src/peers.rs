@@ -16,6 +16,9 @@ pub const SOURCE_CONNECTIONS_MAX: usize = 256;
 /// NFSv3 has no sessions, so a client counts as a share's user for this long after a call.
 pub(crate) const USE_LIFETIME: Duration = Duration::from_secs(30);
 
+/// Addresses that are remembered. Beyond that, every address counts as seen.
+const SEEN_MAX: usize = 16_384;
+
 /// When one connection last used each share. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Uses(Arc<Mutex<BTreeMap<VirtualDiskId, Instant>>>);
@@ -30,29 +33,43 @@ impl Uses {
     }
 }
 
-/// By source address and connection number.
 #[derive(Default)]
-pub(crate) struct Peers(Mutex<BTreeMap<(IpAddr, u64), Uses>>);
+pub(crate) struct Peers {
+    /// By source address and connection number.
+    connections: Mutex<BTreeMap<(IpAddr, u64), Uses>>,
+    /// Every address that has ever connected.
+    seen: Mutex<BTreeSet<IpAddr>>,
+}
 
 impl Peers {
     /// Adds `peer`, unless its address has too many connections.
     pub(crate) fn add(&self, peer: &Peer) -> bool {
-        let (mut all, address) = (locked(&self.0), peer.address);
+        let (mut all, address) = (locked(&self.connections), peer.address);
         let has_room =
             all.range((address, 0)..=(address, u64::MAX)).count() < SOURCE_CONNECTIONS_MAX;
         if has_room {
             all.insert((address, peer.connection), peer.uses.clone());
         }
+        let mut seen = locked(&self.seen);
+        if seen.len() < SEEN_MAX {
+            seen.insert(address);
+        }
         has_room
     }
 
+    /// Whether `address` may have connected since the server started.
+    pub(crate) fn has_seen(&self, address: IpAddr) -> bool {
+        let seen = locked(&self.seen);
+        seen.len() >= SEEN_MAX || seen.contains(&address)
+    }
+
     pub(crate) fn remove(&self, peer: &Peer) {
-        locked(&self.0).remove(&(peer.address, peer.connection));
+        locked(&self.connections).remove(&(peer.address, peer.connection));
     }
 
     /// The client at `address` has unmounted `share`, or with `None` all shares.
     pub(crate) fn unmounted(&self, address: IpAddr, share: Option<VirtualDiskId>) {
-        for (_, uses) in locked(&self.0).range((address, 0)..=(address, u64::MAX)) {
+        for (_, uses) in locked(&self.connections).range((address, 0)..=(address, u64::MAX)) {
             locked(&uses.0).retain(|used, _| share.is_some_and(|share| share != *used));
         }
     }
@@ -60,7 +77,7 @@ impl Peers {
     /// Each share with each address that uses it.
     pub(crate) fn users(&self, now: Instant) -> BTreeSet<(VirtualDiskId, IpAddr)> {
         let mut users = BTreeSet::new();
-        for ((address, _), uses) in &*locked(&self.0) {
+        for ((address, _), uses) in &*locked(&self.connections) {
             let uses = locked(&uses.0);
             let recent = uses.iter().filter(|(_, at)| now < **at + USE_LIFETIME);
             users.extend(recent.map(|(share, _)| (*share, *address)));

@@ -70,6 +70,28 @@ pub trait ShareService: Send + Sync {
     fn tenure(&self) -> u64 {
         0
     }
+
+    /// What has become of the gateway `former`, for a `client` that now calls through `present`.
+    fn former_gateway(
+        &self,
+        _former: u64,
+        _present: u64,
+        _client: IpAddr,
+    ) -> BoxFuture<'static, FormerGateway> {
+        Box::pin(std::future::ready(FormerGateway::InUse))
+    }
+}
+
+/// A gateway through which a client has taken a lock, seen from another that the client calls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FormerGateway {
+    /// The client may still have a mount through it.
+    InUse,
+    /// It is down, or has not heard from the client since its restart.
+    Left,
+    /// The other gateway is the same node under a new id.
+    Replaced,
 }
 
 /// Where the requests for a share are executed.
@@ -105,6 +127,16 @@ pub struct Forwarded {
 pub trait ForwardedService: Send + Sync {
     /// Answers `request` from `files`. The future is run to its end.
     fn serve(self: Arc<Self>, files: FileSystem, request: Forwarded) -> Answer<Forwarded>;
+
+    /// Whether `client` may have connected since the gateway started.
+    fn has_served(&self, _client: IpAddr) -> bool {
+        true
+    }
+
+    /// Up to `limit` locks of `share`. `None` if only its records have any.
+    fn locks(&self, _share: VirtualDiskId, _limit: usize) -> Option<Vec<super::ShareLock>> {
+        None
+    }
 }
 
 /// A share, as a gateway needs to know it.

@@ -59,6 +59,10 @@ impl AdminService {
                 let added = self.add_backup_target(*target).await?;
                 BackupReply::Targets(vec![without_secrets(added)])
             }
+            BackupRequest::CheckTarget(target) => {
+                check_label("backup target", &target.name, "").map_err(AdminError::invalid)?;
+                BackupReply::Warnings(Box::pin(self.check_target(*target)).await?)
+            }
             BackupRequest::RemoveTarget { name } => {
                 self.backup_target(&name).await?;
                 let schedules = self.scheduled_backups().await?.schedules;

@@ -14,13 +14,17 @@ use hedgerow_protocol::{
 use crate::admin::AdminService;
 use crate::conditions::worst_of_each_disk;
 
+/// A node, and its report if it has answered.
+type Answer<'a> = (&'a NodeRecord, Option<NodeConditions>);
+
 /// The conditions of the nodes that are up.
 pub(super) struct Surveyed {
     /// Worst first.
     of_nodes: Vec<Condition>,
     of_disks: BTreeMap<VirtualDiskId, Condition>,
-    /// Set if every proxy that is up has said that it has no key service.
-    unconfigured: Option<Condition>,
+    /// Of each proxy that has no key service, or a critical one for all if none has any. They matter
+    /// only to encrypted disks.
+    unconfigured: Vec<Condition>,
     catching_up: Vec<String>,
     unready: Vec<String>,
 }
@@ -40,16 +44,37 @@ impl AdminService {
         })
     }
 
-    async fn conditions_of(&self, node: &NodeRecord) -> (Roles, Option<NodeConditions>) {
+    async fn conditions_of<'a>(&self, node: &'a NodeRecord) -> Answer<'a> {
         match self.ask_node(node, &NodeRequest::Conditions).await {
-            Some(NodeReply::Conditions(report)) => (node.roles, Some(*report)),
-            _ => (node.roles, None),
+            Some(NodeReply::Conditions(report)) => (node, Some(*report)),
+            _ => (node, None),
         }
     }
 }
 
 fn is_key_service(condition: &Condition) -> bool {
     condition.cause == ConditionCause::KEY && condition.disk.is_none()
+}
+
+/// A proxy that did not answer is given the benefit of the doubt.
+fn without_key_service(proxies: &[&Answer<'_>]) -> Vec<Condition> {
+    let detail = KeyError::NotConfigured.to_string();
+    let is_lacking = |report: &NodeConditions| !report.has_key_service;
+    let lacking = proxies
+        .iter()
+        .filter(|(_, report)| report.as_ref().is_some_and(is_lacking));
+    if !proxies.is_empty() && lacking.clone().count() == proxies.len() {
+        return vec![Condition::new(ConditionCause::KEY, "", 0, &detail)];
+    }
+    // One that serves no client has no use for the keys.
+    let serving =
+        lacking.filter(|(_, report)| report.as_ref().is_some_and(NodeConditions::has_gateways));
+    let warning = |(node, _): &&Answer<'_>| {
+        let mut condition = Condition::new(ConditionCause::KEY, &node.name, 0, &detail);
+        condition.is_critical = false;
+        condition
+    };
+    serving.map(warning).collect()
 }
 
 /// Both ends of a path report each other. The fault is at the node that most others report.
@@ -76,13 +101,12 @@ impl Surveyed {
             .map(|one| one.node.as_str())
     }
 
-    fn new(replies: Vec<(Roles, Option<NodeConditions>)>) -> Self {
-        let proxies = replies.iter().filter(|one| one.0.contains(Roles::PROXY));
+    fn new(replies: Vec<Answer<'_>>) -> Self {
+        let proxies = replies
+            .iter()
+            .filter(|one| one.0.roles.contains(Roles::PROXY));
+        let unconfigured = without_key_service(&Vec::from_iter(proxies.clone()));
         let proxies: Vec<_> = proxies.map(|(_, report)| report.as_ref()).collect();
-        // One that did not answer is given the benefit of the doubt.
-        let may_be_configured =
-            |report: &Option<&NodeConditions>| report.is_none_or(|report| report.has_key_service);
-        let is_unconfigured = !proxies.is_empty() && !proxies.iter().any(may_be_configured);
         let has_keys = |report: &&NodeConditions| {
             let mut conditions = report.conditions.iter();
             report.has_key_service && !conditions.any(|one| is_key_service(one) && one.is_critical)
@@ -108,14 +132,12 @@ impl Surveyed {
         of_nodes.retain(|one| seen.insert((one.cause, one.node.clone())));
         of_nodes.sort_by(|a, b| (a.rank(), &a.node).cmp(&(b.rank(), &b.node)));
         let of_disks = worst_of_each_disk(of_disks).into_iter();
-        let detail = KeyError::NotConfigured.to_string();
         Self {
             catching_up,
             unready,
             of_nodes,
             of_disks: (of_disks.filter_map(|one| Some((one.disk.as_ref()?.0, one)))).collect(),
-            unconfigured: is_unconfigured
-                .then(|| Condition::new(ConditionCause::KEY, "", 0, &detail)),
+            unconfigured,
         }
     }
 
@@ -123,7 +145,7 @@ impl Surveyed {
     pub(super) fn of_disk(&self, record: &DiskRecord) -> Option<&Condition> {
         let keys = || {
             let failing = self.of_nodes.iter().find(|one| is_key_service(one));
-            failing.or(self.unconfigured.as_ref())
+            failing.or(self.unconfigured.first())
         };
         let keys = is_encrypted(record).then(keys).flatten();
         let both = self.of_disks.get(&record.disk).into_iter().chain(keys);

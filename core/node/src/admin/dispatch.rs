@@ -90,6 +90,7 @@ impl AdminService {
             R::ListShards => self.list_shards().await,
             R::ShowSplit => Ok(Reply::Split(self.split_under_way().await?)),
             R::SplitShard { group, epoch } => self.split_shard(group, epoch).await,
+            R::ShareLocks(name) => Ok(Reply::ShareLocks(self.share_locks(owner, &name).await?)),
 
             // Nodes.
             R::ReportNode { node } => self.report_node(&node).await,

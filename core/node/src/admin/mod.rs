@@ -6,6 +6,7 @@
 mod access;
 mod alerts;
 mod backup;
+mod backup_check;
 mod backup_schedules;
 mod buckets;
 mod conditions;

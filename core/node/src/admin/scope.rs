@@ -152,6 +152,7 @@ impl AdminService {
             | R::Buckets(_)
             | R::Metrics(_)
             | R::Paths(_)
+            | R::ShareLocks(_)
             | R::Snapshots(_)
             | R::ReportSavings { disk: Some(_) } => Ok(()),
             R::Monitoring(it) if matches!(**it, MonitoringRequest::History { .. }) => Ok(()),

@@ -8,15 +8,17 @@ use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{TenantId, VirtualDiskId};
+use hedgerow_env::{NodeId, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     AdminReply, BucketRef, DiskEdit, DiskEntry, DiskRecord, HolderReply, LEASE_WAIT_MS,
     LEVEL_FILES, NewDisk, NodeRequest, RefusalKind, RestoreStep, RootAnswer, RootCommand,
     RootOutcome, RootQuery, SHARE_ADDRESS_BYTES, ShareAction, ShareCall, ShareCommand, ShareEdit,
-    ShareQuery, ShareShape, ShareStatus, ShareSummary, TRANSFER_BYTES_MAX, check_share_size,
+    ShareLocks, ShareQuery, ShareShape, ShareStatus, ShareSummary, TRANSFER_BYTES_MAX,
+    check_share_size,
 };
 
 use super::disks::no_such_disk;
+use super::scope::owns;
 use super::snapshots::Holder;
 use super::{AdminError, AdminService, GROUP_TIMEOUT, unexpected, unexpected_answer};
 
@@ -228,6 +230,47 @@ impl AdminService {
             | HolderReply::Unknown(text) => Err(text),
             _ => Ok(()),
         }
+    }
+
+    /// The locks of the share `name`, which must be `owner`'s.
+    pub(super) async fn share_locks(
+        &self,
+        owner: Option<TenantId>,
+        name: &str,
+    ) -> Result<ShareLocks, AdminError> {
+        let mut listed = self.groups.disk_entries(Some(name), GROUP_TIMEOUT).await?;
+        let entry = listed.entries.pop().filter(|one| owns(owner, &one.record));
+        let entry = entry.ok_or_else(|| no_such_disk(name))?;
+        if !entry.options.is_share() {
+            return Err(AdminError::invalid(format!("{name} is not a share")));
+        }
+        let mut holder = self.holder_of(&entry.record).await?;
+        let failed = |text| format!("the locks of share {name}: {text}");
+        let mut list = match self
+            .call_share(&mut holder, ShareAction::Locks, CALL_TIMEOUT)
+            .await
+        {
+            HolderReply::Locks(list) => list,
+            HolderReply::Gone => return Err(no_such_disk(name)),
+            HolderReply::Refused(text) => {
+                return Err(AdminError::Refused(RefusalKind::OTHER, failed(text)));
+            }
+            HolderReply::TryAgain(text) | HolderReply::Unknown(text) => {
+                return Err(AdminError::TryAgain(failed(text)));
+            }
+            _ => return Err(unexpected_answer()),
+        };
+        let view = self.groups.directory().view();
+        for lock in &mut list.locks {
+            let node = NodeId(lock.gateway);
+            let removed = || view.state.removed_node(node).map(|row| &row.name);
+            lock.node = view
+                .record(node)
+                .map(|it| &it.name)
+                .or_else(removed)
+                .cloned();
+        }
+        Ok(list)
     }
 
     /// Takes one step of the restore of the share `seen`.

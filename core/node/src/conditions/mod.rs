@@ -41,6 +41,13 @@ pub(crate) struct Conditions {
     pub(crate) recoveries: OnceLock<Arc<Stalls>>,
 }
 
+impl Conditions {
+    /// Whether the node's key service fails for the current master key.
+    pub(crate) fn lacks_master_key(&self) -> bool {
+        (locked(&self.keys).condition("")).is_some_and(|condition| condition.is_critical)
+    }
+}
+
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no panic under this lock")
 }
@@ -92,6 +99,7 @@ pub(crate) fn report(
     all.sort_by_key(Condition::rank);
     let mut report = NodeConditions::default();
     (report.has_key_service, report.conditions) = (env.key_service().is_ok(), all);
+    report.set_has_gateways(!running.gateways().is_empty());
     let (view, replicas) = (groups.directory().view(), running.replicas());
     let positions = (replicas.iter()).flat_map(|replica| lag::positions(&**replica, &view));
     lag::catching_up(positions).attach_to(&mut report.extensions);

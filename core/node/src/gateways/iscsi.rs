@@ -13,7 +13,7 @@ use hedgerow_iscsi::{
     TargetCatalog, TargetDescription, target_name,
 };
 use hedgerow_ports::{OpenError, Peer};
-use hedgerow_protocol::{DiskChap, Export, is_wrapped_secret};
+use hedgerow_protocol::{DiskChap, DiskRecord, is_wrapped_secret};
 use hedgerow_proxy::{SecretKeys, VolumeCatalog, Volumes};
 
 use super::{Gateway, catalog, reachable};
@@ -82,14 +82,11 @@ impl Gateway for Portal {
         &self.address
     }
 
-    fn exports(&self, names: Option<&[String]>) -> Vec<Export> {
+    fn exports(&self, names: Option<&[String]>) -> Vec<(DiskRecord, String)> {
         let records = self.catalog.narrowed(names).records().into_iter();
         let exports = records.filter_map(|record| {
             let target = target_name(&record.name).ok()?;
-            Some(Export {
-                disk: record.disk,
-                url: format!("{SERVICE}://{}/{target}/0", self.address),
-            })
+            Some((record, format!("{SERVICE}://{}/{target}/0", self.address)))
         });
         exports.collect()
     }

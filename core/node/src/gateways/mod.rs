@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use hedgerow_env::{Env, VirtualDiskId};
-use hedgerow_protocol::Export;
+use hedgerow_protocol::DiskRecord;
 use hedgerow_proxy::{VolumeCatalog, Volumes};
 
 use crate::config::{Exports, NodeConfig};
@@ -28,7 +28,7 @@ pub(crate) trait Gateway: Send + Sync {
     fn address(&self) -> &str;
 
     /// The disks that it exports now, each with its URL; with `names`, only those.
-    fn exports(&self, names: Option<&[String]>) -> Vec<Export>;
+    fn exports(&self, names: Option<&[String]>) -> Vec<(DiskRecord, String)>;
 
     /// Waits up to `timeout` until `exports` is up to date, unless [`Volumes`] sees to that.
     fn refresh(&self, _timeout: Duration) -> BoxFuture<'_, ()> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use hedgerow_env::{Env, event};
 use hedgerow_nbd::NbdServer;
-use hedgerow_protocol::{DiskRecord, Export};
+use hedgerow_protocol::DiskRecord;
 use hedgerow_proxy::{VolumeCatalog, Volumes};
 
 use super::{Gateway, catalog, reachable};
@@ -51,10 +51,10 @@ impl Gateway for NbdGateway {
         &self.address
     }
 
-    fn exports(&self, names: Option<&[String]>) -> Vec<Export> {
-        let export = |record: DiskRecord| Export {
-            disk: record.disk,
-            url: format!("{SERVICE}://{}/{}", self.address, record.name),
+    fn exports(&self, names: Option<&[String]>) -> Vec<(DiskRecord, String)> {
+        let export = |record: DiskRecord| {
+            let url = format!("{SERVICE}://{}/{}", self.address, record.name);
+            (record, url)
         };
         self.catalog
             .narrowed(names)

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use hedgerow_env::{Env, VirtualDiskId, event};
 use hedgerow_nfs::{NfsServer, ServerError};
-use hedgerow_protocol::Export;
+use hedgerow_protocol::DiskRecord;
 
 use super::{Gateway, reachable};
 use crate::config::NodeConfig;
@@ -79,12 +79,12 @@ impl Gateway for NfsGateway {
         &self.address
     }
 
-    fn exports(&self, names: Option<&[String]>) -> Vec<Export> {
+    fn exports(&self, names: Option<&[String]>) -> Vec<(DiskRecord, String)> {
         let mut shares = self.shares.exported();
         shares.retain(|share| names.is_none_or(|names| names.contains(&share.name)));
-        let exports = shares.iter().map(|share| Export {
-            disk: share.id,
-            url: format!("{SERVICE}://{}/{}", self.address, share.name),
+        let exports = shares.into_iter().map(|share| {
+            let url = format!("{SERVICE}://{}/{}", self.address, share.name);
+            (share, url)
         });
         exports.collect()
     }

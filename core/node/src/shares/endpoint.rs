@@ -127,6 +127,10 @@ impl ShareEndpoint {
                     Err(_) => Err(ShareForwardReply::Unknown),
                 }
             }
+            ShareForward::HasServed(client) => {
+                let has_served = client.parse().ok().is_none_or(|it| gateway.has_served(it));
+                Ok((ShareForwardReply::HasServed(has_served), Bytes::new()))
+            }
             _ => Err(not_here()),
         }
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_env::{Env, Instant, NodeId, VirtualDiskId, event};
 use hedgerow_namespace::files::{
-    FileCaches, FileCounters, FileError, FileSystem, RemoteHolder, Route,
+    FileCaches, FileCounters, FileError, FileSystem, ForwardedService, RemoteHolder, Route,
 };
 use hedgerow_net::Peer;
 use hedgerow_protocol::{
@@ -102,6 +102,8 @@ struct State {
     /// When the next warning may be logged.
     quiet_until: Instant,
     is_stopping: bool,
+    /// This node's NFS server, which has the locks.
+    gateway: Option<Weak<dyn ForwardedService>>,
 }
 
 pub(super) struct Holder {
@@ -145,6 +147,10 @@ impl Holder {
 
     pub(super) fn holding(&self, disk: VirtualDiskId) -> Option<Arc<Holding>> {
         self.state().held.get(&disk).cloned()
+    }
+
+    pub(super) fn set_gateway(&self, gateway: Weak<dyn ForwardedService>) {
+        self.state_mut().gateway = Some(gateway);
     }
 
     fn holdings(&self) -> Vec<Arc<Holding>> {
@@ -231,6 +237,10 @@ impl Holder {
         };
         match action {
             ShareAction::Restore { step, data } => holding.restore(step, data).await,
+            ShareAction::Locks => {
+                let gateway = self.state().gateway.as_ref().and_then(Weak::upgrade);
+                holding.locks(gateway).await
+            }
             ShareAction::Visit | ShareAction::Release => holding.visit().await,
         }
     }

@@ -12,7 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::select;
 use hedgerow_env::{Env, Instant, event};
-use hedgerow_namespace::files::{FileCaches, FileCounters, FileError, FileSystem};
+use hedgerow_namespace::files::{
+    FileCaches, FileCounters, FileError, FileSystem, ForwardedService,
+};
 use hedgerow_protocol::{
     HolderReply, QosLimits, RefusalKind, RestoreStep, RootAnswer, RootCommand, RootOutcome,
     RootQuery, RootRefusal, ShareCommand, ShareQuery, ShareReport, ShareUsage,
@@ -234,6 +236,16 @@ impl Holding {
         };
         match files.statistics().await {
             Ok(_) => HolderReply::Done,
+            Err(error) => HolderReply::TryAgain(error.to_string()),
+        }
+    }
+
+    pub(super) async fn locks(&self, gateway: Option<Arc<dyn ForwardedService>>) -> HolderReply {
+        let Some(files) = &self.files else {
+            return HolderReply::Refused("it is being restored".into());
+        };
+        match super::locks::list(&self.env, files, gateway).await {
+            Ok(locks) => HolderReply::Locks(locks),
             Err(error) => HolderReply::TryAgain(error.to_string()),
         }
     }

@@ -12,7 +12,9 @@ use std::time::Duration;
 use hedgerow_env::{Env, Instant, NodeId, VirtualDiskId};
 use hedgerow_namespace::files::{FileError, FileHandle, Share};
 use hedgerow_net::GroupClient;
-use hedgerow_protocol::{DedicatedProxies, DiskEntries, DiskEntry, DiskState, QosLimits};
+use hedgerow_protocol::{
+    DedicatedProxies, DiskEntries, DiskEntry, DiskRecord, DiskState, QosLimits,
+};
 use hedgerow_proxy::Proxy;
 
 use super::holder::Holder;
@@ -32,6 +34,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Known {
     /// Without exports unless `is_exported`.
     pub(super) share: Arc<Share>,
+    record: DiskRecord,
     pub(super) root: FileHandle,
     pub(super) size_bytes: u64,
     pub(super) qos: QosLimits,
@@ -56,6 +59,14 @@ impl Listed {
 
     pub(super) fn exported(&self) -> Vec<Arc<Share>> {
         self.exported.values().cloned().collect()
+    }
+
+    pub(super) fn exported_records(&self) -> Vec<DiskRecord> {
+        let known = self
+            .exported
+            .values()
+            .filter_map(|share| self.get(share.id));
+        known.map(|known| known.record.clone()).collect()
     }
 
     pub(super) fn exported_as(&self, name: &str) -> Option<Arc<Share>> {
@@ -233,6 +244,7 @@ impl Listing {
                 name: record.name.clone(),
                 exports: exports.unwrap_or_default(),
             }),
+            record: record.clone(),
             root: FileHandle::root_in(record.disk, shape.epoch()),
             size_bytes: shape.size_bytes,
             qos: rules.map(|rules| rules.qos).unwrap_or_default(),

@@ -5,16 +5,17 @@
 //! slots to its holder.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_env::metrics::Counter;
 use hedgerow_env::{Env, NodeId, VirtualDiskId};
-use hedgerow_namespace::files::{FileError, Forwarded, RemoteHolder};
+use hedgerow_namespace::files::{FileError, FormerGateway, Forwarded, RemoteHolder};
 use hedgerow_net::{CallError, CallOptions, Directory, Message, Peer, RefusalCode, ServiceId};
 use hedgerow_protocol::{
-    LEVEL_FORWARDING, SERVICE_SHARES, ShareForward, ShareForwardReply, decode, encode,
+    LEVEL_FORWARDING, Liveness, SERVICE_SHARES, ShareForward, ShareForwardReply, decode, encode,
     protocol_version_of,
 };
 use hedgerow_proxy::Proxy;
@@ -105,6 +106,39 @@ impl Relay {
         let slots = Semaphore::new(self.share_slots() as usize);
         hints.insert(share, (holder, Arc::new(slots)));
         Some(holder)
+    }
+
+    /// What has become of the node `former`, for a `client` that now calls through `present`.
+    pub(super) async fn fate_of(
+        &self,
+        former: NodeId,
+        present: NodeId,
+        client: IpAddr,
+    ) -> FormerGateway {
+        let view = self.directory.view();
+        let name_of = |node| {
+            let removed = || view.state.removed_node(node).map(|row| &row.name);
+            view.record(node)
+                .map(|record| &record.name)
+                .or_else(removed)
+        };
+        match view.node_liveness(former) {
+            // It is a pair, whose address moves to a node that is up.
+            Liveness::Unknown => FormerGateway::InUse,
+            Liveness::Up => {
+                let question = ShareForward::HasServed(client.to_string());
+                let message = Message::new(encode(&question), "");
+                // A node that has just died is still listed as up.
+                match self.call(former, message, PROBE_TIMEOUT).await.0 {
+                    ShareForwardReply::HasServed(false) | ShareForwardReply::Unavailable(_) => {
+                        FormerGateway::Left
+                    }
+                    _ => FormerGateway::InUse,
+                }
+            }
+            _ if name_of(former) == name_of(present) => FormerGateway::Replaced,
+            _ => FormerGateway::Left,
+        }
     }
 
     fn share_slots(&self) -> u32 {

@@ -71,7 +71,7 @@ async fn target_names_compare_without_case() {
     let session = log_in(&stage, "iqn.x:me", &target.to_uppercase()).await;
     session.unwrap().geometry().await.unwrap();
     assert_eq!(
-        portal.exports(None)[0].url,
+        portal.exports(None)[0].1,
         format!("iscsi://{ADVERTISED}/{target}/0")
     );
 }

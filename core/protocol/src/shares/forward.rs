@@ -25,6 +25,9 @@ pub enum ShareForward {
         /// For the gateway.
         head: Bytes,
     },
+    /// Asks whether the client with this IP address has connected since the node started. RPC
+    /// version 19.
+    HasServed(String),
 }
 
 /// The reply to a [`ShareForward`].
@@ -39,6 +42,8 @@ pub enum ShareForwardReply {
     Unavailable(String),
     /// It may have been executed.
     Unknown,
+    /// To [`ShareForward::HasServed`].
+    HasServed(bool),
 }
 
 envelope! { ShareForward = 346 v 1, ShareForwardReply = 347 v 1 }

@@ -72,4 +72,6 @@ pub enum HolderReply {
     Unknown(String),
     /// A step of flattening was taken.
     Flattened(crate::FlattenStep),
+    /// The locks of a share.
+    Locks(crate::ShareLocks),
 }

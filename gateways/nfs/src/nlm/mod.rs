@@ -6,6 +6,7 @@
 //! Does not: call a client back, or serve the asynchronous procedures and DOS shares.
 
 pub(crate) mod monitor;
+mod remounts;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,6 +18,8 @@ use hedgerow_env::{Backoff, Env};
 use hedgerow_namespace::files::{FileError, FileHandle, FileKind, FileSystem, Route, ShareService};
 
 use self::monitor::Monitors;
+use self::remounts::MOUNTED;
+pub(crate) use self::remounts::Remounts;
 use crate::dispatch::{Failure, SMALL_REPLY_BYTES};
 use crate::exports::{Admitted, admit};
 use crate::forward::{forward, route};
@@ -108,6 +111,7 @@ pub(crate) struct Server {
     shares: Arc<dyn ShareService>,
     state: Arc<v4::Server>,
     monitors: Monitors,
+    pub(crate) remounts: Arc<Remounts>,
     turns: Mutex<BTreeMap<(FileHandle, NlmOwner), Weak<Turn>>>,
 }
 
@@ -115,6 +119,7 @@ impl Server {
     pub(crate) fn new(env: &Env, shares: Arc<dyn ShareService>, state: Arc<v4::Server>) -> Self {
         Self {
             env: env.clone(),
+            remounts: Remounts::new(env, Arc::clone(&shares), Arc::clone(&state)),
             shares,
             state,
             monitors: Monitors::default(),
@@ -129,6 +134,10 @@ impl Server {
         output: &mut Encoder,
     ) -> Result<(), Failure> {
         let procedure = call.procedure;
+        if let Some(files) = peer.held.as_ref().filter(|_| procedure == MOUNTED) {
+            let noted = self.remounts.tell_holder(peer, files.root().share).await;
+            return noted.map_err(|_| Failure::Disconnect);
+        }
         let status = match procedure {
             0 | FREE_ALL => return Ok(()),
             TEST | LOCK | NM_LOCK | SHARE => DENIED_NOLOCKS,
@@ -170,6 +179,7 @@ impl Server {
         };
         let turn = self.turn(file, &request.owner);
         let _turn = turn.lock().await;
+        self.remounts.reported(peer.address, file.share).await;
         let (mut pauses, give_up) = (BLOCK_PAUSES, self.env.now() + BLOCK_TIME);
         loop {
             let attempt = || self.attempt((peer, call), request, (file, range));
@@ -251,6 +261,7 @@ impl Server {
                     state,
                     is_monitored: self.monitors.confirms(&self.env, address, state).await,
                     could_write: !admitted.is_read_only,
+                    has_remounted: false,
                 };
                 self.state.nlm_lock(files, lock, host).await
             }

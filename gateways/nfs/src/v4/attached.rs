@@ -1,7 +1,7 @@
 //! [`Attached`]: a share's file system together with its opens and locks, and their records.
 //!
 //! Invariants: I/O under a stateid goes to the attachment that issued it. The share stays attached
-//! while it has a record. One task at a time writes records.
+//! while it has a record that is not dormant. One task at a time writes records.
 
 use std::sync::Mutex;
 
@@ -38,7 +38,7 @@ impl Attached {
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut ShareState) -> T) -> T {
         let (state, in_use) = &mut *self.state.lock().expect(super::NO_PANIC);
         let result = change(state);
-        if state.records.is_empty() {
+        if !state.needs_attachment() {
             *in_use = None;
         } else if in_use.is_none() {
             *in_use = Some(self.files.keep_attached());

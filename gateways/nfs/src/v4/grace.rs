@@ -1,7 +1,9 @@
 //! [`Grace`]: who may reclaim what in one share, now and after a restart (RFC 8881 8.4.2, 8.4.3).
 //!
 //! A client's record has its *claims*: the files in which it may hold a lock or deny others. A grace
-//! period holds back only what could conflict with those. docs/protocol/nfs4.md has the format.
+//! period holds back only what could conflict with those. After it an absent client's record is
+//! *dormant*: it holds nothing back, and loses a claim when another client locks that file.
+//! docs/protocol/nfs4.md has the format.
 //! Invariant: a client's record has a claim before the client gets that state, and loses it before
 //! another client gets state that the first could still believe to hold.
 
@@ -23,6 +25,8 @@ pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(90);
 pub(super) const CLAIM_LINGER: Duration = Duration::from_secs(2);
 /// A record with more files claims the whole share.
 pub(super) const CLAIMED_FILES_MAX: usize = 200;
+/// Of one share. Each open and each lock looks at all of them.
+const DORMANT_MAX: usize = 256;
 const KEY_PREFIX: &[u8] = b"nfs4/";
 
 /// The kinds of claims, as bits.
@@ -30,6 +34,8 @@ pub(super) const READ_LOCK: u8 = 1;
 pub(super) const WRITE_LOCK: u8 = 2;
 pub(super) const DENIAL: u8 = 4;
 const EVERYTHING: u8 = READ_LOCK | WRITE_LOCK | DENIAL;
+/// Marks a dormant record, among the kinds of every file. A release that ignores it awaits the client.
+const DORMANT: u8 = 0x80;
 
 /// A number of a file, and one kind.
 pub(super) type Claim = (u64, u8);
@@ -81,6 +87,21 @@ impl Claims {
         }
     }
 
+    /// Drops `kinds` in a file, or with `None` in all. Returns whether any was claimed.
+    fn remove(&mut self, file: Option<u64>, kinds: u8) -> bool {
+        if file.is_some() && self.kinds(file) & kinds == 0 {
+            return false;
+        }
+        self.everywhere &= !kinds;
+        self.files.retain(|number, claimed| {
+            if file.is_none_or(|file| file == *number) {
+                *claimed &= !kinds;
+            }
+            *claimed != 0
+        });
+        true
+    }
+
     fn encode(&self) -> Bytes {
         if self.files.len() > CLAIMED_FILES_MAX {
             let kinds = (self.files.values()).fold(self.everywhere, |all, one| all | one);
@@ -109,6 +130,25 @@ impl Claims {
     }
 }
 
+/// The record of a client that has yet to reclaim.
+#[derive(Debug, Default)]
+struct Absent {
+    claims: Claims,
+    /// The end of its grace period. `None` once it is dormant.
+    until: Option<Instant>,
+}
+
+/// What becomes of the claims of a client id that ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Departure {
+    /// The client is shown a restart, and gets a grace period.
+    Awaited,
+    /// It has fallen silent. Its record becomes dormant.
+    Silent,
+    /// It has no locks any more.
+    Final,
+}
+
 /// A client id that has a record.
 #[derive(Debug)]
 struct Present {
@@ -119,6 +159,7 @@ struct Present {
     has_moved: bool,
     has_reclaimed: bool,
     /// It has not finished reclaiming in time, and must not come back for the rest after a restart.
+    /// Only for a record without claims.
     is_late: bool,
 }
 
@@ -127,24 +168,26 @@ struct Present {
 pub(super) struct Grace {
     /// Whether records have claims. Without, each claims everything.
     has_claims: bool,
-    /// Who may reclaim what, and until when. The grace period lasts while there is anybody.
-    awaited: BTreeMap<Claimant, (Claims, Instant)>,
+    /// Who may reclaim what. The grace period lasts while any of them is not dormant.
+    absent: BTreeMap<Claimant, Absent>,
     present: BTreeMap<ClientId, Present>,
 }
 
 impl Grace {
     /// Begins with the records that an earlier holder left.
     pub(super) fn new(records: &Records, has_claims: bool, now: Instant) -> Self {
-        let awaited = records
+        let absent = records
             .stored(KEY_PREFIX)
             .into_iter()
             .filter_map(|(key, value)| {
-                let awaited = (Claims::decode(value), now + GRACE_PERIOD);
-                Some((Claimant::decode(key)?, awaited))
+                let mut claims = Claims::decode(value);
+                let until = (claims.everywhere & DORMANT == 0).then(|| now + GRACE_PERIOD);
+                claims.everywhere &= EVERYTHING;
+                Some((Claimant::decode(key)?, Absent { claims, until }))
             });
         Self {
             has_claims,
-            awaited: awaited.collect(),
+            absent: absent.collect(),
             present: BTreeMap::new(),
         }
     }
@@ -162,26 +205,59 @@ impl Grace {
     }
 
     pub(super) fn is_active(&self) -> bool {
-        !self.awaited.is_empty()
+        self.absent.values().any(|absent| absent.until.is_some())
     }
 
     /// Whether one of `kinds` may yet be reclaimed in `file`, or with `None` in any file.
     pub(super) fn holds_back(&self, file: Option<FileHandle>, kinds: u8) -> bool {
-        let claims = |(claims, _): &(Claims, _)| claims.kinds(file.map(number_of)) & kinds != 0;
-        self.awaited.values().any(claims) && !active(Mutant::GraceIgnoresClaims)
+        let mut awaited = self.absent.values().filter(|it| it.until.is_some());
+        awaited.any(|it| it.claims.kinds(file.map(number_of)) & kinds != 0)
+            && !active(Mutant::GraceIgnoresClaims)
     }
 
-    fn awaited_of(&self, owner: ClientOwner) -> impl Iterator<Item = (Claimant, &Claims)> {
+    /// Takes `kinds` in `file` from the dormant records, since a conflicting lock is to be granted.
+    pub(super) fn forfeit(&mut self, records: &mut Records, file: FileHandle, kinds: u8) {
+        let mut changed = Vec::new();
+        for (claimant, absent) in &mut self.absent {
+            let is_forfeit = absent.until.is_none() && !active(Mutant::DormantClaimKept);
+            if is_forfeit && absent.claims.remove(Some(number_of(file)), kinds) {
+                changed.push(*claimant);
+            }
+        }
+        for claimant in changed {
+            self.store(records, claimant, true);
+        }
+    }
+
+    /// Each claim of a lock by an absent client: its gateway, the file or `None` for all, the
+    /// kinds, and whether it holds others back.
+    pub(super) fn claimed_locks(&self) -> impl Iterator<Item = (u64, Option<u64>, u8, bool)> {
+        let all = self.absent.iter().flat_map(|(claimant, absent)| {
+            let files = absent.claims.files.iter();
+            let files = files.map(|(file, kinds)| (Some(*file), *kinds));
+            (files.chain([(None, absent.claims.everywhere)]))
+                .map(|(file, kinds)| (claimant.gateway, file, kinds, absent.until.is_some()))
+        });
+        all.filter(|(_, _, kinds, _)| kinds & (READ_LOCK | WRITE_LOCK) != 0)
+    }
+
+    fn absent_of(&self, owner: ClientOwner) -> impl Iterator<Item = (Claimant, &Absent)> {
         let [first, last] = [0, u64::MAX].map(|gateway| Claimant { owner, gateway });
-        let all = self.awaited.range(first..=last);
-        all.map(|(claimant, (claims, _))| (*claimant, claims))
+        let all = self.absent.range(first..=last);
+        all.map(|(claimant, absent)| (*claimant, absent))
+    }
+
+    /// Whether the client has a record at its own gateway, or its host is awaited at any.
+    pub(super) fn expects(&self, lease: &Lease) -> bool {
+        let own = self.claimant(lease);
+        (self.absent_of(lease.owner)).any(|(claimant, it)| claimant == own || it.until.is_some())
     }
 
     /// Whether `owner` may reclaim an open, or else what needs `claim`.
     pub(super) fn awaits(&self, owner: ClientOwner, claim: Option<Claim>) -> bool {
         let has =
             |claims: &Claims| claim.is_none_or(|(file, it)| claims.kinds(Some(file)) & it != 0);
-        self.awaited_of(owner).any(|(_, claims)| has(claims))
+        self.absent_of(owner).any(|(_, absent)| has(&absent.claims))
     }
 
     /// Gives the client a record, with `claim`.
@@ -197,7 +273,7 @@ impl Grace {
             !self.present.contains_key(&lease.client),
         );
         let has_reclaimed = lease.has_reclaimed();
-        let has_moved = !has_reclaimed && !self.awaited.contains_key(&claimant);
+        let has_moved = !has_reclaimed && !self.absent.contains_key(&claimant);
         let present = self.present.entry(lease.client).or_insert(Present {
             claimant,
             claims: BTreeMap::new(),
@@ -223,11 +299,11 @@ impl Grace {
                 self.store(records, own, false);
             }
         }
-        let all = self.awaited_of(lease.owner).map(|(claimant, _)| claimant);
+        let all = self.absent_of(lease.owner).map(|(claimant, _)| claimant);
         for claimant in Vec::from_iter(all) {
             if claimant == own || claimant.gateway == 0 {
-                self.awaited.remove(&claimant);
-            } else if let Some((claims, _)) = self.awaited.get_mut(&claimant) {
+                self.absent.remove(&claimant);
+            } else if let Some(Absent { claims, .. }) = self.absent.get_mut(&claimant) {
                 // The rest may be another mount's to reclaim.
                 (claims.files).retain(|file, _| taken_over.iter().all(|(it, _)| it != file));
             }
@@ -235,23 +311,33 @@ impl Grace {
         }
     }
 
-    /// The client id has no state any more. If it `may_reclaim`, its claims are awaited.
+    /// The client id has no state any more.
     pub(super) fn leave(
         &mut self,
         records: &mut Records,
         client: ClientId,
-        may_reclaim: bool,
+        departure: Departure,
         now: Instant,
     ) {
         let Some(present) = self.present.remove(&client) else {
             return;
         };
-        if may_reclaim && !present.is_late {
-            let (claims, end) = self.awaited.entry(present.claimant).or_default();
-            claims.add(present.claims.into_keys());
-            *end = now + GRACE_PERIOD;
+        let (claimant, claims) = (present.claimant, present.claims.into_keys());
+        match departure {
+            Departure::Awaited if !present.is_late => {
+                let absent = self.absent.entry(claimant).or_default();
+                absent.claims.add(claims);
+                absent.until = Some(now + GRACE_PERIOD);
+            }
+            Departure::Silent if claimant.gateway != 0 => {
+                let absent = self.absent.entry(claimant).or_default();
+                absent
+                    .claims
+                    .add(claims.filter(|(_, kind)| *kind != DENIAL));
+            }
+            _ => {}
         }
-        self.store(records, present.claimant, true);
+        self.store(records, claimant, true);
     }
 
     /// Drops the claims that have had no state for a while. `held` tells those of a client's state.
@@ -278,27 +364,53 @@ impl Grace {
 
     /// Stops waiting for those whose time is over. Returns how many they are.
     pub(super) fn sweep(&mut self, records: &mut Records, now: Instant) -> usize {
-        let late = self.awaited.iter().filter(|(_, (_, end))| *end <= now);
-        let late: Vec<_> = late.map(|(claimant, _)| *claimant).collect();
+        let mut late = Vec::new();
+        for (claimant, absent) in &mut self.absent {
+            if absent.until.take_if(|until| *until <= now).is_some() {
+                // Opens are not recorded, so nothing could take a denial away later.
+                absent.claims.remove(None, DENIAL);
+                late.push(*claimant);
+            }
+        }
         for claimant in &late {
-            self.awaited.remove(claimant);
-            for present in self.present.values_mut() {
-                present.is_late |= present.claimant == *claimant && !present.has_reclaimed;
+            if claimant.gateway == 0 {
+                self.absent.remove(claimant);
+                for present in self.present.values_mut() {
+                    present.is_late |= present.claimant == *claimant && !present.has_reclaimed;
+                }
             }
             self.store(records, *claimant, true);
         }
+        self.drop_excess(records);
         late.len()
     }
 
+    /// Keeps the dormant records that claim the most.
+    fn drop_excess(&mut self, records: &mut Records) {
+        let dormant = self.absent.iter().filter(|(_, it)| it.until.is_none());
+        let weighed = |(claimant, it): (&Claimant, &Absent)| {
+            (it.claims.everywhere, it.claims.files.len(), *claimant)
+        };
+        let mut dormant = Vec::from_iter(dormant.map(weighed));
+        dormant.sort();
+        for (.., claimant) in dormant.into_iter().rev().skip(DORMANT_MAX) {
+            self.absent.remove(&claimant);
+            self.store(records, claimant, true);
+        }
+    }
+
     fn store(&self, records: &mut Records, claimant: Claimant, is_urgent: bool) {
-        let mut all = self
-            .awaited
-            .get(&claimant)
-            .map(|(claims, _)| claims.clone());
+        let absent = self.absent.get(&claimant);
+        let mut all = absent.map(|absent| absent.claims.clone());
+        let mut is_dormant = absent.is_some_and(|absent| absent.until.is_none());
         for present in self.present.values() {
             if present.claimant == claimant && !present.is_late {
                 (all.get_or_insert_default()).add(present.claims.keys().copied());
+                is_dormant = false;
             }
+        }
+        if let Some(claims) = all.as_mut().filter(|_| is_dormant) {
+            claims.everywhere |= DORMANT;
         }
         let value = all.map(|claims| match claimant.gateway {
             0 => Bytes::from_static(&[1]),

@@ -189,7 +189,7 @@ impl Server {
         }
     }
 
-    /// Drops a guest's state for good.
+    /// Drops a guest's state, without a grace period.
     pub(super) fn end_guest(&self, share: VirtualDiskId, lease: &Lease) {
         lease.end();
         if let Some(share) = self.find_attached(share) {

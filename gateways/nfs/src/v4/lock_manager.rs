@@ -1,14 +1,14 @@
 //! What the lock manager of NFSv3 does with the state of a share, and the check of its hosts.
 //!
-//! Invariant: a lock has no lease. It ends when it is unlocked, when its host has restarted, or when
-//! the operator has taken the host's access away.
+//! Invariant: a lock has no lease. It ends when it is unlocked, when its host has restarted or wants it
+//! through a new mount, or when the operator has taken the host's access away.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use hedgerow_env::event;
-use hedgerow_namespace::files::{FileError, FileSystem};
+use hedgerow_namespace::files::{FileError, FileSystem, FormerGateway};
 
 use super::Server;
 use super::attached::Attached;
@@ -16,6 +16,7 @@ use super::ranges::ByteLock;
 use super::state::{Denied, NlmHost, NlmLock, NlmOwner};
 use super::wire::Status;
 use crate::nlm::monitor;
+use crate::rpc::Peer;
 
 /// Status monitors that are asked at the same time.
 const ASKED_AT_ONCE: usize = 16;
@@ -61,6 +62,7 @@ impl Server {
         lock: NlmLock<'_>,
     ) -> Result<(), NlmRefusal> {
         let share = self.attach(files).await?;
+        self.follow_host(&share, lock).await;
         refuse((self.grant(&share, |state| state.nlm_test(lock, self.env.now()))).await?)
     }
 
@@ -71,6 +73,7 @@ impl Server {
         host: NlmHost,
     ) -> Result<(), NlmRefusal> {
         let share = self.attach(files).await?;
+        self.follow_host(&share, lock).await;
         refuse((self.grant(&share, |state| state.nlm_lock(lock, host, self.env.now()))).await?)?;
         // The lock may stand in memory, so the client must ask until it knows.
         share.save().await.map_err(|_| NlmRefusal::Unavailable)
@@ -84,8 +87,45 @@ impl Server {
         let share = self.attach(files).await?;
         // A holder whose lease has lapsed would not know a lock that its successor has granted.
         (share.files.attributes(share.files.root()).await).map_err(Status::from)?;
+        self.follow_host(&share, lock).await;
         self.grant(&share, |state| state.nlm_unlock(lock)).await?;
         share.save().await.map_err(|_| NlmRefusal::Unavailable)
+    }
+
+    /// `peer` has mounted the share. Marks its locks at the gateways that do not serve it any more.
+    pub(crate) async fn nlm_mounted(
+        &self,
+        files: FileSystem,
+        peer: &Peer,
+    ) -> Result<(), FileError> {
+        let unavailable = |_| FileError::Unavailable("the share's locks cannot be read".into());
+        let (share, address) = (self.attach(files).await.map_err(unavailable)?, peer.address);
+        let gateways = share.change(|state| state.nlm_gateways_of(address));
+        for former in gateways.into_iter().filter(|it| *it != peer.gateway) {
+            let fate = self.shares.former_gateway(former, peer.gateway, address);
+            if fate.await == FormerGateway::Left {
+                share.change(|state| state.nlm_note_remount(address, former));
+            }
+        }
+        Ok(())
+    }
+
+    /// Deals with the locks that the caller's host has in the file through gateways that it has left.
+    async fn follow_host(&self, share: &Attached, lock @ (file, owner, _): NlmLock<'_>) {
+        for former in share.change(|state| state.nlm_other_gateways(lock)) {
+            let fate = (self.shares).former_gateway(former, owner.gateway, owner.address);
+            match fate.await {
+                FormerGateway::Replaced => share.change(|state| state.nlm_inherit(owner, former)),
+                FormerGateway::Left
+                    if share.change(|state| state.nlm_release_left(lock, former)) =>
+                {
+                    let (id, address) = (file.share, owner.address);
+                    let text = "released a lock of an earlier mount through another node";
+                    event!(self.env, Info, "nfs", "{id}: {address}: {text}");
+                }
+                _ => {}
+            }
+        }
     }
 
     /// Whether the owner holds a part of the range, and whether it holds the whole lock.

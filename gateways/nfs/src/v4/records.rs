@@ -31,10 +31,6 @@ impl Records {
         self.stored.iter().filter_map(strip).collect()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.stored.is_empty() && self.unsaved.is_empty()
-    }
-
     pub(super) fn has_room_for(&self, key: &[u8]) -> bool {
         self.stored.contains_key(key)
             || self.unsaved.contains_key(key)

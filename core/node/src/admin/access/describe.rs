@@ -205,7 +205,7 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::Pairs(request) => return describe_pairs(request),
         R::Paths(hedgerow_protocol::PathRequest::ClearReservations { disk, .. }) =>
             on_disk("disk.clear-reservations", disk),
-        R::Paths(_) => return None,
+        R::Paths(_) | R::ShareLocks(_) => return None,
         R::Snapshots(request) => return describe_snapshots(request),
         R::Backup(request) => return describe_backup(request),
         R::Buckets(request) => return describe_buckets(request),
@@ -437,9 +437,13 @@ fn describe_backup(request: &BackupRequest) -> Option<Description> {
     use BackupRequest as R;
     match request {
         R::ListTargets | R::OpenTarget { .. } | R::Report { .. } => None,
-        R::AddTarget(target) => {
+        R::AddTarget(target) | R::CheckTarget(target) => {
+            let action = match request {
+                R::AddTarget(_) => "backup-target.add",
+                _ => "backup-target.check",
+            };
             let endpoint = target.s3.as_ref().and_then(|s3| s3.endpoint.as_ref());
-            let description = Description::named("backup-target.add", &target.name);
+            let description = Description::named(action, &target.name);
             Some((description.with("url", &target.url)).given("endpoint", endpoint))
         }
         R::RemoveTarget { name } => Some(Description::named("backup-target.remove", name)),

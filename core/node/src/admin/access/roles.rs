@@ -67,6 +67,8 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::ReportSavings { disk: Some(_) } => Allowed::Everyone,
         R::Paths(request) if request.is_read_only() => Allowed::Everyone,
         R::Paths(_) => Allowed::OperatorsAndTenants,
+        // The names of files are data.
+        R::ShareLocks(_) => Allowed::OperatorsAndTenants,
         R::CreateDisk { .. }
         | R::CreateDiskWithOptions { .. }
         | R::CreateDiskInDataCentres { .. }
@@ -212,9 +214,11 @@ fn allowed_backup(request: &BackupRequest) -> Allowed {
         R::ListTargets => Allowed::Viewers,
         R::Start { .. } => Allowed::Operators,
         // A target is a path on the nodes, or an address that they contact.
-        R::AddTarget(_) | R::RemoveTarget { .. } | R::OpenTarget { .. } | R::Report { .. } => {
-            Allowed::Admins
-        }
+        R::AddTarget(_)
+        | R::CheckTarget(_)
+        | R::RemoveTarget { .. }
+        | R::OpenTarget { .. }
+        | R::Report { .. } => Allowed::Admins,
     }
 }
 
@@ -348,6 +352,7 @@ mod tests {
             ("ao t", R::Paths(hedgerow_protocol::PathRequest::ClearReservations {
                 name: name(), disk: hedgerow_env::VirtualDiskId(1), version: 1, nonce: 1,
             })),
+            ("ao t", R::ShareLocks(name())),
             ("aov ", R::Pairs(hedgerow_protocol::PairRequest::List)),
             ("ao  ", R::Pairs(hedgerow_protocol::PairRequest::Failover { pair: name(), epoch: 1 })),
             ("a   ", R::Kms(KmsRequest::Status)),

@@ -4,6 +4,7 @@
 //! its client's budget, and a stateid works only for its own client and file.
 //! Does not: check permissions, or store anything (`attached.rs`). Locks are advisory.
 
+mod listing;
 mod nlm;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,7 @@ use hedgerow_namespace::files::{FileHandle, OpenFile};
 use self::nlm::NlmLocks;
 pub(crate) use self::nlm::{NlmHost, NlmLock, NlmOwner};
 use super::budget::Charge;
-use super::grace::{Claim, DENIAL, Grace, READ_LOCK, WRITE_LOCK, number_of};
+use super::grace::{Claim, DENIAL, Departure, Grace, READ_LOCK, WRITE_LOCK, number_of};
 use super::lease::Lease;
 use super::ranges::{ByteLock, LockedRanges};
 use super::records::Records;
@@ -147,6 +148,11 @@ fn claim_of(lock: ByteLock) -> u8 {
     if lock.is_write { WRITE_LOCK } else { READ_LOCK }
 }
 
+/// The kinds of claims that could conflict with `lock`.
+fn conflicting_claims(lock: ByteLock) -> u8 {
+    WRITE_LOCK | if lock.is_write { READ_LOCK } else { 0 }
+}
+
 struct File {
     states: BTreeMap<u64, State>,
     _kept: Arc<OpenFile>,
@@ -203,8 +209,9 @@ impl ShareState {
             self.supersede(lease, now);
         }
         let is_new = !self.holders.contains_key(&lease.client);
+        let has_grace = || self.grace.is_active() || self.grace.awaits(lease.owner, None);
         let refusal = match is_reclaim {
-            true if lease.has_reclaimed() || !self.grace.is_active() => Some(Status::NO_GRACE),
+            true if lease.has_reclaimed() || !has_grace() => Some(Status::NO_GRACE),
             true if !self.grace.awaits(lease.owner, claim) => Some(Status::RECLAIM_BAD),
             false if !lease.has_reclaimed() => Some(Status::GRACE),
             _ if is_new && !self.records.has_room_for(&self.grace.key(lease)) => {
@@ -235,7 +242,7 @@ impl ShareState {
         let all = self.holders.values().map(|holder| &holder.lease);
         let (own, others): (Vec<_>, Vec<_>) = (all.filter(|it| it.owner == lease.owner).cloned())
             .partition(|former| former.gateway == lease.gateway);
-        let has_moved = own.is_empty() && !self.grace.awaits(lease.owner, None);
+        let has_moved = own.is_empty() && !self.grace.expects(lease);
         for former in if has_moved { others } else { own } {
             former.end();
             self.drop_client(former.client, true, now);
@@ -252,8 +259,7 @@ impl ShareState {
 
     /// The same for a lock.
     pub(super) fn check_lock_grace(&self, file: FileHandle, lock: ByteLock) -> Result<(), Refusal> {
-        let conflicting = WRITE_LOCK | if lock.is_write { READ_LOCK } else { 0 };
-        match self.grace.holds_back(Some(file), conflicting) {
+        match self.grace.holds_back(Some(file), conflicting_claims(lock)) {
             true => Err(Status::GRACE.into()),
             false => Ok(()),
         }
@@ -457,6 +463,9 @@ impl ShareState {
             Some(denied) => return Ok(Err(denied)),
             None => {}
         }
+        if !request.is_reclaim {
+            (self.grace).forfeit(&mut self.records, file, conflicting_claims(wanted));
+        }
         let claim = Some((number_of(file), claim_of(wanted)));
         self.admit(asking.lease, request.is_reclaim, claim, asking.now)?;
         let existing = (self.states(file))
@@ -512,13 +521,27 @@ impl ShareState {
         self.holders.contains_key(&client)
     }
 
-    /// Drops all state of a client. If it `may_reclaim` that, a grace period begins.
+    /// Whether the share has to stay attached to this node.
+    pub(super) fn needs_attachment(&self) -> bool {
+        !self.holders.is_empty()
+            || self.has_nlm_locks()
+            || !self.records.is_saved()
+            || self.grace.is_active()
+    }
+
+    /// Drops all state of a client. If it `may_reclaim` that, a grace period begins. A client that
+    /// has only fallen silent keeps a dormant record.
     pub(super) fn drop_client(&mut self, client: ClientId, may_reclaim: bool, now: Instant) {
-        let Some(Holder { states, .. }) = self.holders.remove(&client) else {
+        let Some(Holder { states, lease, .. }) = self.holders.remove(&client) else {
             return;
         };
-        let may_reclaim = may_reclaim && !states.is_empty();
-        (self.grace).leave(&mut self.records, client, may_reclaim, now);
+        let departure = match may_reclaim {
+            _ if states.is_empty() => Departure::Final,
+            true => Departure::Awaited,
+            false if lease.is_expired(now) => Departure::Silent,
+            false => Departure::Final,
+        };
+        (self.grace).leave(&mut self.records, client, departure, now);
         for (serial, file) in states {
             self.remove_from_file(file, serial);
         }

@@ -9,9 +9,9 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use hedgerow_env::Instant;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_namespace::files::{FileHandle, RECORDS_MAX, RequestId};
+use hedgerow_namespace::files::{FileHandle, RECORDS_MAX, RequestId, ShareLock};
 
-use super::{Denied, Refusal, ShareState};
+use super::{Denied, Refusal, ShareState, conflicting_claims, listing};
 use crate::forward::decode_address;
 use crate::v4::ranges::{ByteLock, LockedRanges};
 use crate::v4::records::Records;
@@ -39,6 +39,10 @@ pub(crate) struct NlmOwner {
 impl NlmOwner {
     /// The longest host name.
     pub(crate) const NAME_BYTES_MAX: usize = 255;
+
+    fn is_on_host_of(&self, other: &Self) -> bool {
+        (self.address, &self.name) == (other.address, &other.name)
+    }
 }
 
 /// A client's host when it took a lock.
@@ -50,6 +54,8 @@ pub(crate) struct NlmHost {
     pub(crate) is_monitored: bool,
     /// Its export allowed writes.
     pub(crate) could_write: bool,
+    /// It has since mounted through another gateway, while the lock's own did not serve it.
+    pub(crate) has_remounted: bool,
 }
 
 /// What a call names.
@@ -85,6 +91,9 @@ fn encode(file: FileHandle, owner: &NlmOwner, (host, ranges): &Holding) -> Bytes
     for lock in ranges.iter() {
         output.u64(lock.first).u64(lock.last).bool(lock.is_write);
     }
+    if host.has_remounted {
+        output.bool(true);
+    }
     output.into_bytes()
 }
 
@@ -96,10 +105,11 @@ fn decode(input: &mut Decoder) -> Result<(FileHandle, NlmOwner, Holding), XdrErr
         gateway: input.u64()?,
         process: input.u32()?,
     };
-    let host = NlmHost {
+    let mut host = NlmHost {
         state: input.u32()?,
         is_monitored: input.bool()?,
         could_write: input.bool()?,
+        has_remounted: false,
     };
     let mut ranges = LockedRanges::default();
     for _ in 0..input.count(RANGES_MAX)? {
@@ -109,6 +119,7 @@ fn decode(input: &mut Decoder) -> Result<(FileHandle, NlmOwner, Holding), XdrErr
             is_write: input.bool()?,
         });
     }
+    host.has_remounted = input.bool().unwrap_or(false);
     Ok((file.ok_or(XdrError::Undefined)?, owner, (host, ranges)))
 }
 
@@ -131,6 +142,21 @@ impl NlmLocks {
 
     pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.all().map(|(_, owner, _)| owner.address)
+    }
+
+    pub(super) fn described(&self) -> impl Iterator<Item = ShareLock> {
+        let holdings = self.files.iter().flat_map(|(file, owners)| {
+            (owners.iter()).map(|(owner, (_, ranges))| (file.inode, owner, ranges))
+        });
+        holdings.flat_map(|(inode, owner, ranges)| {
+            ranges.iter().map(move |lock| {
+                let mut described = listing::describe(inode, owner.gateway, *lock);
+                described.address = Some(owner.address.to_string());
+                described.host_name = Some(String::from_utf8_lossy(&owner.name).into_owned());
+                described.nfs_version = 3;
+                described
+            })
+        })
     }
 
     /// The first lock that keeps `own`, or with `None` a client of NFSv4, from getting `wanted`.
@@ -195,12 +221,11 @@ impl ShareState {
         host: NlmHost,
         now: Instant,
     ) -> Result<Option<Denied>, Refusal> {
-        self.nlm_release(|other, its| {
-            (other.address, &other.name) == (owner.address, &owner.name) && its.state < host.state
-        });
+        self.nlm_release(|other, its| other.is_on_host_of(owner) && its.state < host.state);
         if let Some(denied) = self.nlm_test(lock, now)? {
             return Ok(Some(denied));
         }
+        (self.grace).forfeit(&mut self.records, file, conflicting_claims(wanted));
         if !self.records.allow_grant(|| None) {
             return Err(Refusal::Unsaved);
         }
@@ -239,6 +264,86 @@ impl ShareState {
         };
         let held = |(_, it): &Holding| (it.conflict(any).is_some(), it.with(lock) == *it);
         self.nlm.get(file, owner).map(held).unwrap_or_default()
+    }
+
+    /// The other gateways through which the owner's host has locks in the file.
+    pub(in crate::v4) fn nlm_other_gateways(&self, (file, owner, _): NlmLock<'_>) -> BTreeSet<u64> {
+        let owners = self
+            .nlm
+            .files
+            .get(&file)
+            .into_iter()
+            .flat_map(BTreeMap::keys);
+        let own = owners.filter(|other| other.is_on_host_of(owner));
+        let gateways = own.map(|other| other.gateway);
+        gateways.filter(|it| *it != owner.gateway).collect()
+    }
+
+    /// The gateways through which `address` has locks.
+    pub(in crate::v4) fn nlm_gateways_of(&self, address: IpAddr) -> BTreeSet<u64> {
+        let own = self
+            .nlm
+            .all()
+            .filter(|(_, owner, _)| owner.address == address);
+        own.map(|(_, owner, _)| owner.gateway).collect()
+    }
+
+    /// `address` has mounted anew, and its mount through `gateway` does not work.
+    pub(in crate::v4) fn nlm_note_remount(&mut self, address: IpAddr, gateway: u64) {
+        for (file, owners) in &mut self.nlm.files {
+            let is_left = |owner: &NlmOwner| (owner.address, owner.gateway) == (address, gateway);
+            for (owner, holding) in owners.iter_mut().filter(|(owner, _)| is_left(owner)) {
+                holding.0.has_remounted = true;
+                let value = Some(encode(*file, owner, holding));
+                self.records.set(key_of(*file, owner), value, false);
+            }
+        }
+    }
+
+    /// Releases the locks in the way that the owner's host has left at a mount through `gateway`.
+    /// Returns whether there were any.
+    pub(in crate::v4) fn nlm_release_left(
+        &mut self,
+        (file, owner, wanted): NlmLock<'_>,
+        gateway: u64,
+    ) -> bool {
+        let holdings = self.nlm.files.get(&file).into_iter().flatten();
+        let left = holdings.filter(|(other, (host, ranges))| {
+            host.has_remounted
+                && other.is_on_host_of(owner)
+                && other.gateway == gateway
+                && ranges.conflict(wanted).is_some()
+        });
+        let left = Vec::from_iter(left.map(|(other, (host, _))| (other.clone(), *host)));
+        for (other, host) in &left {
+            let nothing = (*host, LockedRanges::default());
+            self.nlm.set(&mut self.records, file, other, nothing);
+        }
+        !left.is_empty()
+    }
+
+    /// The owner's gateway has replaced `former`: the host's mount and its locks are the same.
+    pub(in crate::v4) fn nlm_inherit(&mut self, owner: &NlmOwner, former: u64) {
+        let all = self.nlm.all();
+        let own = all.filter(|(_, it, _)| it.is_on_host_of(owner) && it.gateway == former);
+        for (file, old, host) in
+            Vec::from_iter(own.map(|(file, it, host)| (file, it.clone(), host)))
+        {
+            let new = NlmOwner {
+                gateway: owner.gateway,
+                ..old.clone()
+            };
+            let holdings = [&old, &new]
+                .into_iter()
+                .filter_map(|it| self.nlm.get(file, it));
+            let locks = holdings.flat_map(|(_, ranges)| ranges.iter());
+            let ranges = locks.fold(LockedRanges::default(), |all, lock| all.with(*lock));
+            if ranges.len() <= RANGES_MAX {
+                let nothing = (host, LockedRanges::default());
+                self.nlm.set(&mut self.records, file, &new, (host, ranges));
+                self.nlm.set(&mut self.records, file, &old, nothing);
+            }
+        }
     }
 
     pub(in crate::v4) fn has_nlm_locks(&self) -> bool {

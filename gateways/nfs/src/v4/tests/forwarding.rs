@@ -113,7 +113,21 @@ async fn a_lock_outlives_its_gateway_and_a_move_to_another() {
     nodes.world.pass(GRACE_PERIOD, [&mut b]).await;
     assert_eq!(try_lock(&mut b, &root, "file").await, Status::OK);
     reconnect(&mut a).await;
-    assert_eq!(reclaim(&mut a, &file).await, Err(Status::NO_GRACE));
+    assert_eq!(reclaim(&mut a, &file).await, Err(Status::RECLAIM_CONFLICT));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_nobody_wants_outlives_any_absence_of_its_gateway() {
+    let mut nodes = Gateways::new();
+    let (mut a, mut b) = (nodes.mount(1, "a").await, nodes.mount(0, "b").await);
+    let root = nodes.world.root;
+    let file = hold(&mut a, &root, "file").await;
+    nodes.restart(1, &mut a);
+    nodes.world.pass(10 * GRACE_PERIOD, [&mut b]).await;
+    reconnect(&mut a).await;
+    reclaim(&mut a, &file).await.unwrap();
+    a.complete_reclaim().await;
+    assert_eq!(try_lock(&mut b, &root, "file").await, Status::DENIED);
 }
 
 #[tokio::test(start_paused = true)]

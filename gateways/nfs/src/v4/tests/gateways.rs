@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
-use hedgerow_env::{NodeId, VirtualDiskId};
+use hedgerow_env::{BoxFuture, NodeId, VirtualDiskId};
 use hedgerow_namespace::files::{
-    FileError, FileHandle, FileSystem, Forwarded, ForwardedService, MemoryShares, RemoteHolder,
-    Reply, Route, Share, ShareService,
+    FileError, FileHandle, FileSystem, FormerGateway, Forwarded, ForwardedService, MemoryShares,
+    RemoteHolder, Reply, Route, Share, ShareService,
 };
 
 use super::World;
@@ -26,6 +26,8 @@ pub(super) struct Cluster {
     pub(super) is_below_level_15: bool,
     /// Of the last two nodes, if they are a pair.
     pub(super) tenure: Option<u64>,
+    /// Of the gateways that are not in use.
+    pub(super) fates: BTreeMap<u64, FormerGateway>,
 }
 
 /// One node's view.
@@ -106,6 +108,16 @@ impl ShareService for Node {
         } else {
             self.id
         }
+    }
+
+    fn former_gateway(
+        &self,
+        former: u64,
+        _: u64,
+        _: std::net::IpAddr,
+    ) -> BoxFuture<'static, FormerGateway> {
+        let fate = self.cluster.lock().unwrap().fates.get(&former).copied();
+        Box::pin(std::future::ready(fate.unwrap_or(FormerGateway::InUse)))
     }
 
     fn tenure(&self) -> u64 {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join;
 use hedgerow_env::{Env, StreamKind};
-use hedgerow_namespace::files::Export;
+use hedgerow_namespace::files::{Export, FormerGateway};
 
 use super::BOTH;
 use super::gateways::Gateways;
@@ -104,6 +104,24 @@ impl<'a> Process<'a> {
         let mut results = Decoder::new(output.into_bytes());
         assert_eq!(results.opaque(8).unwrap(), "cookie");
         Some(results)
+    }
+
+    async fn mount(&self) {
+        let mut path = Encoder::new();
+        path.opaque(b"/home");
+        let call = Call {
+            xid: 1,
+            program: program::MOUNT,
+            version: 3,
+            procedure: crate::mount::MNT,
+            user: Some(User::default()),
+            header_bytes: 60,
+            arguments: path.into_bytes(),
+        };
+        let (node, mut output) = (&self.nodes.nodes[self.node], Encoder::new());
+        let peer = Peer::new([192, 0, 2, self.host].into(), node.shares.gateway_id());
+        let mounting = node.call(&peer, &call, SMALL_REPLY_BYTES, &mut output);
+        mounting.await.unwrap();
     }
 
     async fn call(&self, procedure: u32, range: (u64, u64)) -> u32 {
@@ -247,4 +265,42 @@ async fn malformed_and_excessive_locks_are_refused() {
     nodes.cluster.lock().unwrap().is_below_level_15 = false;
     a.file = "no handle".into();
     assert_eq!(a.call(LOCK, (0, 1)).await, 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_its_own_host_takes_a_lock_that_it_has_left_at_a_dead_node() {
+    let nodes = Gateways::new();
+    let old = Process::new(&nodes, 1, 10).await;
+    let (new, stranger) = (old.other(2, 10), old.other(2, 11));
+    assert_eq!(old.call(LOCK, (0, 1)).await, GRANTED);
+    new.mount().await;
+    assert_eq!(new.call(LOCK, (0, 1)).await, DENIED);
+    (nodes.cluster.lock().unwrap().fates).insert(2, FormerGateway::Left);
+    // Both mounts were in use together, so the first may go on when its node returns.
+    assert_eq!(new.call(LOCK, (0, 1)).await, DENIED);
+    new.mount().await;
+    stranger.mount().await;
+    assert_eq!(new.call(LOCK, (1, 1)).await, GRANTED);
+    assert_eq!(stranger.call(LOCK, (0, 1)).await, DENIED);
+    assert_eq!(new.call(LOCK, (0, 1)).await, GRANTED);
+    assert_eq!(new.call(UNLOCK, (0, 0)).await, GRANTED);
+    nodes.move_to(2);
+    assert_eq!(stranger.call(LOCK, (0, 1)).await, GRANTED);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_is_kept_and_unlocked_through_the_node_that_replaces_its_gateway() {
+    let nodes = Gateways::new();
+    let before = Process::new(&nodes, 1, 10).await;
+    let (after, stranger) = (before.other(2, 10), before.other(2, 11));
+    assert_eq!(before.call(LOCK, (0, 2)).await, GRANTED);
+    (nodes.cluster.lock().unwrap().fates).insert(2, FormerGateway::Replaced);
+    assert_eq!(after.call(UNLOCK, (0, 1)).await, GRANTED);
+    nodes.move_to(2);
+    assert_eq!(stranger.call(LOCK, (0, 1)).await, GRANTED);
+    assert_eq!(stranger.call(LOCK, (1, 1)).await, DENIED);
+    let listed = nodes.nodes[2].v4.locks(nodes.world.share, 9).unwrap();
+    let listed = listed.iter().map(|it| (it.address.as_deref(), it.range));
+    let wanted = [("192.0.2.10", (1, 1)), ("192.0.2.11", (0, 0))];
+    assert!(listed.eq(wanted.map(|(address, range)| (Some(address), Some(range)))));
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hedgerow_namespace::files::{Export, FileHandle, ShareService as _};
+use hedgerow_namespace::files::{Export, FileHandle, LockState, ShareService as _};
 
 use super::client::*;
 use super::{BOTH, DENYING_WRITES, World};
@@ -195,6 +195,37 @@ async fn a_client_that_has_unmounted_or_has_nothing_to_reclaim_is_not_awaited() 
         .await
         .check(&new_open(&world.root), Status::OK)
         .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_absent_client_keeps_each_lock_until_another_takes_it() {
+    let mut world = World::new();
+    let (mut a, root) = (world.mount("a").await, world.root);
+    let kept = hold(&mut a, &root, "kept").await;
+    let taken = hold(&mut a, &root, "taken").await;
+    world.restart([]);
+    let mut b = world.mount("b").await;
+    assert_eq!(try_lock(&mut b, &root, "taken").await, Status::GRACE);
+    world.pass(GRACE_PERIOD, [&mut b]).await;
+
+    // The next holder does not wait for it again.
+    world.restart([]);
+    let mut b = world.mount("b").await;
+    let (_, id) = b.create(&root, "taken", BOTH).await;
+    b.state(&taken, lock(id, "locker", (0, 1), false))
+        .await
+        .unwrap();
+    b.check(&[put(&taken), close(id)], Status::OK).await;
+    world.pass(RECORD_LINGER, [&mut b]).await;
+    let files = world.shares.open(world.share).await.unwrap();
+    assert!(files.is_idle(), "a dormant record keeps the share attached");
+    let listed = crate::stored_locks(&world.env, &files, 9).await.unwrap();
+    assert!(listed.iter().map(|it| it.state).eq([LockState::Dormant]));
+
+    world.restart([&mut a]);
+    reconnect(&mut a).await;
+    assert_eq!(reclaim(&mut a, &taken).await, Err(Status::RECLAIM_BAD));
+    reclaim(&mut a, &kept).await.unwrap();
 }
 
 /// The second edge condition of RFC 8881 8.4.3.

@@ -1,0 +1,137 @@
+//! Checks a backup target from every proxy node, before it is added.
+//!
+//! Equal paths need not be one directory. So one node creates the repository, and the others must
+//! find the same id.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use hedgerow_net::Peer;
+use hedgerow_protocol::{
+    BackupTargetRecord, Liveness, NodeRecord, NodeReply, NodeRequest, Roles, TargetProbe,
+};
+
+use super::{AdminError, AdminService};
+
+/// Longer than a node waits for a target. Two in a row fit the client's time-out of 20 s.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
+const DIRECTORY_CURE: &str = "Mount the same directory on every proxy node, give it to the node's \
+    user, and add it to ReadWritePaths with `systemctl edit hedgerow`";
+const S3_CURE: &str = "Check the endpoint, the bucket and the key";
+
+/// A node's name, and what it has found if it has answered.
+type Found<'a> = (&'a str, Option<TargetProbe>);
+
+impl AdminService {
+    /// Returns the warnings.
+    pub(super) async fn check_target(
+        &self,
+        target: BackupTargetRecord,
+    ) -> Result<Vec<String>, AdminError> {
+        let (topology, view) = (self.topology().await?, self.groups.directory().view());
+        let proxies = (topology.nodes.iter()).filter(|node| node.roles.contains(Roles::PROXY));
+        let proxies = proxies.filter(|node| view.liveness_of(node) != Liveness::Failed);
+        let (up, down): (Vec<_>, Vec<_>) =
+            proxies.partition(|node| view.liveness_of(node) == Liveness::Up);
+        let mut found = Vec::new();
+        if let Some((first, others)) = up.split_first() {
+            found.push(self.probe(first, &target, !others.is_empty()).await);
+            found
+                .extend(join_all(others.iter().map(|node| self.probe(node, &target, false))).await);
+        }
+        found.extend(down.into_iter().map(|node| (node.name.as_str(), None)));
+        judge(found).map_err(|faults| {
+            let cure = if target.s3.is_some() {
+                S3_CURE
+            } else {
+                DIRECTORY_CURE
+            };
+            let (url, faults) = (&target.url, faults.join("; "));
+            AdminError::invalid(format!(
+                "{url} is not added: {faults}. {cure}, or use --no-check"
+            ))
+        })
+    }
+
+    async fn probe<'a>(
+        &self,
+        node: &'a NodeRecord,
+        target: &BackupTargetRecord,
+        creates: bool,
+    ) -> Found<'a> {
+        let (peer, target) = (
+            Peer::new(node.address.clone(), node.node),
+            Box::new(target.clone()),
+        );
+        let request = NodeRequest::ProbeTarget { target, creates };
+        match self
+            .groups
+            .node_request(&peer, &request, PROBE_TIMEOUT)
+            .await
+        {
+            Some(NodeReply::Target(probe)) => (&node.name, Some(probe)),
+            _ => (&node.name, None),
+        }
+    }
+}
+
+/// The warnings, or else the faults.
+fn judge(found: Vec<Found<'_>>) -> Result<Vec<String>, Vec<String>> {
+    let (mut warnings, mut faults, mut first) = (Vec::new(), Vec::new(), None);
+    for (node, probe) in found {
+        match probe {
+            Some(TargetProbe::Unusable(why)) => faults.push(format!("on {node}, {why}")),
+            Some(TargetProbe::Reached {
+                repository,
+                write_error,
+            }) => {
+                let (other, id) = first.get_or_insert_with(|| (node, repository.clone()));
+                if *id != repository {
+                    faults.push(format!(
+                        "{node} does not see the same repository as {other}"
+                    ));
+                }
+                warnings.extend(write_error.map(|why| format!("{node} can only restore: {why}")));
+            }
+            _ => warnings.push(format!("{node} has not checked the target")),
+        }
+    }
+    if faults.is_empty() {
+        Ok(warnings)
+    } else {
+        Err(faults)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_node_that_answers_must_see_the_same_repository() {
+        let sees = |id: Option<&str>| {
+            let (repository, write_error) = (id.map(Into::into), None);
+            Some(TargetProbe::Reached {
+                repository,
+                write_error,
+            })
+        };
+        let with = |third| {
+            judge(vec![
+                ("a", sees(Some("1"))),
+                ("b", sees(Some("1"))),
+                ("c", third),
+            ])
+        };
+        assert_eq!(with(sees(Some("1"))), Ok(Vec::new()));
+        assert_eq!(with(None), Ok(vec!["c has not checked the target".into()]));
+        for other in [None, Some("2")] {
+            let fault = "c does not see the same repository as a";
+            assert_eq!(with(sees(other)), Err(vec![fault.into()]));
+        }
+        assert_eq!(
+            with(Some(TargetProbe::Unusable("x".into()))),
+            Err(vec!["on c, x".into()])
+        );
+    }
+}
