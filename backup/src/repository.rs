@@ -123,6 +123,17 @@ impl Repository {
         }
     }
 
+    /// Makes the target cease to be a repository, unless a backup was ever begun there.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn discard_if_empty(&self) -> Result<()> {
+        match self.store.list(crate::catalog::BACKUPS).await?.is_empty() {
+            true => self.store.delete(MARKER).await,
+            false => Ok(()),
+        }
+    }
+
     pub(crate) async fn require(&self) -> Result<()> {
         let absent = || format!("{} is not a backup repository", self.location);
         let id = self.id().await?;

@@ -95,6 +95,8 @@ struct File {
     timing: Option<Timing>,
     tls: Option<TlsTable>,
     kms: Option<kms::KmsTable>,
+    #[serde(default)]
+    inherited: Inherited,
     cache: Option<cache::CacheTable>,
     disk_metrics: Option<bool>,
     memory: Option<Spanned<tuning::Size>>,
@@ -102,6 +104,32 @@ struct File {
     tuning: tuning::TuningTable,
     #[cfg(feature = "testing")]
     test: Option<TestSection>,
+}
+
+/// What `cluster join` has taken from other nodes. Each table yields to one of its name in the file.
+#[derive(Deserialize, Default)]
+#[serde(deny_unknown_fields)]
+struct Inherited {
+    nbd: Option<Nbd>,
+    nfs: Option<nfs::NfsTable>,
+    s3: Option<gateways::S3Table>,
+    swift: Option<gateways::SwiftTable>,
+    kms: Option<kms::KmsTable>,
+}
+
+impl File {
+    fn parse(text: &str) -> Result<Self, toml::de::Error> {
+        let mut file: Self = toml::from_str(text)?;
+        let inherited = std::mem::take(&mut file.inherited);
+        Ok(Self {
+            nbd: file.nbd.or(inherited.nbd),
+            nfs: file.nfs.or(inherited.nfs),
+            s3: file.s3.or(inherited.s3),
+            swift: file.swift.or(inherited.swift),
+            kms: file.kms.or(inherited.kms),
+            ..file
+        })
+    }
 }
 
 #[derive(Deserialize, Clone, Copy)]
@@ -246,7 +274,7 @@ pub(crate) fn parse_in(text: &str, directory: &Path) -> anyhow::Result<NodeFile>
 }
 
 fn parse_as(text: &str, directory: &Path, edit: fn(&mut File)) -> anyhow::Result<NodeFile> {
-    let mut file: File = toml::from_str(text)?;
+    let mut file = File::parse(text)?;
     edit(&mut file);
     let mut places = Places {
         text,

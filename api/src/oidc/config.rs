@@ -72,7 +72,12 @@ impl OidcConfig {
         let groups = match claims.get(name).or_else(nested) {
             Some(Value::Array(groups)) => groups.iter().filter_map(Value::as_str).collect(),
             // Zitadel's roles are the keys of an object.
-            Some(Value::Object(groups)) => groups.keys().map(String::as_str).collect(),
+            Some(Value::Object(groups)) => {
+                let granted = groups
+                    .iter()
+                    .filter(|(_, it)| it.is_object() || **it == true);
+                granted.map(|(name, _)| name.as_str()).collect()
+            }
             Some(Value::String(single)) => vec![single.as_str()],
             // Core 5.6.2.
             _ if claims["_claim_names"].get(name).is_some() => return Err(NoGroups::Withheld),

@@ -142,13 +142,15 @@ async fn add_backup_target(
         } = attempt.body;
         let s3 = s3.map(S3Access::from);
         Target::new(&url, s3.clone())?;
+        let mut warnings = Vec::new();
         if check != Some(false) {
-            (attempt.client)
+            warnings = (attempt.client)
                 .check_backup_target(name.clone(), url.clone(), s3.clone())
                 .await?;
         }
         let adding = (attempt.client).add_backup_target(name, url, s3, Some(attempt.nonce));
-        let target = adding.await?;
+        let mut target = adding.await?;
+        target.warnings = warnings;
         Ok(Located::created("backup-targets", &target.name, &target))
     });
     adding.await

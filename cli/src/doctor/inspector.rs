@@ -148,9 +148,9 @@ impl Inspector for Process {
     fn probe_target(
         &self,
         target: BackupTargetRecord,
-        creates: bool,
+        step: hedgerow_protocol::ProbeStep,
     ) -> Option<BoxFuture<'_, TargetProbe>> {
-        Some(Box::pin(targets::probe(self.node.env(), target, creates)))
+        Some(Box::pin(targets::probe(self.node.env(), target, step)))
     }
 
     fn inspect(&self, with_files: bool) -> BoxFuture<'_, Inspection> {

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use hedgerow_admin::AdminClient;
 use hedgerow_backup::{Repository, Target};
 use hedgerow_env::Env;
-use hedgerow_protocol::{BackupTargetRecord, InspectionFinding as Finding, TargetProbe};
+use hedgerow_protocol::{BackupTargetRecord, InspectionFinding as Finding, ProbeStep, TargetProbe};
 use rustix::fs::Access;
 
 use super::warning;
@@ -33,7 +33,9 @@ pub(super) async fn check(env: &Env, client: &AdminClient, node: &str) -> Vec<Fi
         let has_backups = used.contains(&name);
         checks.push(async move {
             let record = env.timeout(LIST_TIMEOUT, client.open_backup_target(&name));
-            let problem = match Box::pin(probe(env, record.await.ok()?.ok()?, false)).await {
+            let problem = match Box::pin(probe(env, record.await.ok()?.ok()?, ProbeStep::Read))
+                .await
+            {
                 TargetProbe::Unusable(problem) => problem,
                 TargetProbe::Reached {
                     repository: None, ..
@@ -58,8 +60,8 @@ async fn used_targets(client: &AdminClient) -> Vec<String> {
     used.map(|it| it.schedule.target).collect()
 }
 
-/// Reads the id of the target's repository. If it `creates`, a target without one gets one.
-pub(super) async fn probe(env: &Env, target: BackupTargetRecord, creates: bool) -> TargetProbe {
+/// Takes `step` at the target, and returns the id of its repository.
+pub(super) async fn probe(env: &Env, target: BackupTargetRecord, step: ProbeStep) -> TargetProbe {
     let probing = async {
         let mut write_error = None;
         if !Target::is_s3(&target.url) {
@@ -69,17 +71,16 @@ pub(super) async fn probe(env: &Env, target: BackupTargetRecord, creates: bool) 
                 .await?;
         }
         let repository = Repository::new(env.clone(), &Target::new(&target.url, target.s3)?);
-        let repository = match (
-            repository
-                .identify(creates && write_error.is_none())
-                .await?,
-            &write_error,
-        ) {
-            (None, Some(error)) => bail!("{error}"),
-            (id, _) => id,
-        };
+        let (mut id, mut is_new) = (repository.identify(false).await?, false);
+        match (step, &id, &write_error) {
+            (_, None, Some(error)) => bail!("{error}"),
+            (ProbeStep::Create, None, _) => (id, is_new) = (repository.identify(true).await?, true),
+            (ProbeStep::Discard, ..) => repository.discard_if_empty().await?,
+            _ => {}
+        }
         Ok(TargetProbe::Reached {
-            repository,
+            repository: id,
+            is_new,
             write_error,
         })
     };

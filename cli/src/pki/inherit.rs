@@ -4,12 +4,14 @@
 //! Invariants: no table is written that would keep the node from starting, or that lacks a
 //! restriction of its original; what is left out is reported.
 
-use std::net::{SocketAddr, TcpListener};
+use std::io::ErrorKind;
+use std::net::{IpAddr, TcpListener};
 use std::path::Path;
 use std::time::Duration;
 
 use hedgerow_admin::AdminClient;
 use hedgerow_env::Env;
+use hedgerow_node::{NbdConfig, NfsConfig};
 use serde_json::{Value, json};
 
 use super::layout::{Layout, host_of, with_port};
@@ -47,45 +49,61 @@ pub(super) fn complete(
         advice.push(text.into());
     }
     for name in layout.open_tables() {
-        let Some(model) = models.iter().find(|model| model[name].is_object()) else {
+        let of = |model| Some((model, table_of(model, name)?.clone()));
+        let Some((model, mut table)) = models.iter().find_map(of) else {
             continue;
         };
         let node = model["name"].as_str().unwrap_or_default();
-        let mut table = model[name].clone();
         let adapted = match name {
-            "kms" => adapt_keys(&table, directory).map(|missing| {
-                advice.extend(
-                    missing
-                        .map(|file| format!("Copy {file} from {node}, with its owner and mode.")),
-                );
+            "kms" => missing_key_files(&table, directory).map(|missing| {
+                let copy = |files| format!("Copy {files} from {node}, with its owner and mode.");
+                advice.extend(missing.map(copy));
             }),
-            _ => adapt_listener(
-                &mut table,
-                name,
-                (host, model.get("pair").is_some()),
-                directory,
-            ),
+            _ => adapt_listener(&mut table, name, (host, model))
+                .and_then(|()| check_options(&table, model, directory)),
         };
-        let text = |()| toml::to_string(&json!({ name: table })).map_err(|error| error.to_string());
-        match adapted.and_then(text) {
-            Ok(text) => drop(layout.inherited.insert(name, text)),
-            Err(why) => {
-                // The API is as safe without its options. A portal without its CHAP is not.
-                if name != "api" {
-                    layout.inherited.insert(name, String::new());
-                }
-                advice.push(format!(
-                    "Copy [{name}] from the configuration of {node} by hand: {why}."
-                ));
-            }
+        if let Err(why) = &adapted {
+            advice.push(format!(
+                "Copy [{name}] from the configuration of {node} by hand: {why}."
+            ));
         }
+        let tables = match (name, adapted) {
+            ("iscsi" | "api", Ok(())) => json!({ name: table }),
+            // A script may add such a table after `join`, and TOML allows no table twice.
+            (_, Ok(())) => json!({ "inherited": { name: table } }),
+            // The API is as safe without its options. A portal without its CHAP is not.
+            ("api", Err(_))
+                if is_loopback(host_of(table["listen"].as_str().unwrap_or_default()))
+                    && !is_loopback(host) =>
+            {
+                json!({ "api": { "listen": table["listen"] } })
+            }
+            ("api", Err(_)) => continue,
+            ("iscsi", Err(_)) if table["chap_user"].is_null() && table["exports"].is_null() => {
+                continue;
+            }
+            (_, Err(_)) => json!({}),
+        };
+        layout
+            .inherited
+            .insert(name, toml::to_string(&tables).unwrap_or_default());
     }
     advice
 }
 
+fn table_of<'a>(model: &'a Value, name: &str) -> Option<&'a Value> {
+    [&model[name], &model["inherited"][name]]
+        .into_iter()
+        .find(|table| table.is_object())
+}
+
+fn is_loopback(host: &str) -> bool {
+    host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
 /// Returns the files that the key service needs and this server lacks. A node starts without them,
 /// and raises an alert until they are there.
-fn adapt_keys(table: &Value, directory: &Path) -> Result<Option<String>, String> {
+fn missing_key_files(table: &Value, directory: &Path) -> Result<Option<String>, String> {
     check_secrets(table)?;
     let kmip = ["ca", "certificate", "private_key"].map(|key| &table["kmip"][key]);
     let files = kmip
@@ -99,48 +117,71 @@ fn adapt_keys(table: &Value, directory: &Path) -> Result<Option<String>, String>
     Ok((!missing.is_empty()).then(|| missing.join(", ")))
 }
 
+/// Gives the listener the address that corresponds to the model's on this `host`.
 fn adapt_listener(
     table: &mut Value,
     name: &str,
-    (host, is_paired): (&str, bool),
-    directory: &Path,
+    (host, model): (&str, &Value),
 ) -> Result<(), String> {
-    check_secrets(table)?;
-    check_files(table, directory)?;
-    let usual = if name == "nfs" {
-        hedgerow_node::NfsConfig::DEFAULT_PORT
-    } else {
-        hedgerow_node::NbdConfig::DEFAULT_PORT
+    let usual = match name {
+        "nfs" => NfsConfig::DEFAULT_PORT,
+        _ => NbdConfig::DEFAULT_PORT,
     };
     let theirs = with_port(table["listen"].as_str().unwrap_or_default(), usual);
     let port = theirs
         .rsplit_once(':')
         .and_then(|(_, port)| port.parse().ok());
-    let port = port.ok_or("its address is not understood")?;
-    // A pair listens everywhere only for its virtual address. Loopback is for a reverse proxy.
-    let ip = theirs.parse().map(|address: SocketAddr| address.ip());
-    let is_loopback = |host: &str| {
-        host.parse()
-            .is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
-    };
-    let is_kept = ip.is_ok_and(|ip| {
-        ip.is_unspecified() && !is_paired || ip.is_loopback() && !is_loopback(host)
-    });
-    let own = with_port(if is_kept { host_of(&theirs) } else { host }, port);
-    match TcpListener::bind(&own) {
-        Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
-            return Err(format!("{own} is in use"));
+    let (their_host, port) = (
+        host_of(&theirs),
+        port.ok_or("its address is not understood")?,
+    );
+    let is_everywhere = their_host
+        .parse()
+        .is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    let own = match their_host {
+        _ if their_host == host_of(model["listen"].as_str().unwrap_or_default()) => host,
+        // A pair listens everywhere only for its virtual address.
+        _ if is_everywhere && model["pair"].is_object() => host,
+        _ if is_everywhere || is_loopback(their_host) => their_host,
+        _ => {
+            return Err(format!(
+                "it listens at {their_host}, on another network than RPC"
+            ));
         }
-        _ => table["listen"] = own.into(),
+    };
+    let own = with_port(own, port);
+    if TcpListener::bind(&own).is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
+        return Err(format!("{own} is in use"));
     }
+    table["listen"] = own.into();
     let keys = table.as_object_mut().expect("it is a table");
-    keys.retain(|key, _| key != "advertise" && key != "portmapper_address");
+    // The default portmapper suits a server with or without rpcbind.
+    keys.retain(|key, value| {
+        key != "advertise" && key != "portmapper_address" && (key != "portmapper" || value == "off")
+    });
     Ok(())
+}
+
+/// Refuses a table that does not hold for another node as it is.
+fn check_options(table: &Value, model: &Value, directory: &Path) -> Result<(), String> {
+    let host = host_of(model["listen"].as_str().unwrap_or_default());
+    let names_node = |url: &str| {
+        let authority = url.split('/').nth(2).unwrap_or_default();
+        let first_label = authority.split(['.', ':']).next();
+        host_of(authority) == host || first_label == model["name"].as_str()
+    };
+    let urls = [&table["public_url"], &table["oidc"]["public_url"]];
+    if urls.into_iter().filter_map(Value::as_str).any(names_node) {
+        return Err("its public_url is that node's".into());
+    }
+    check_secrets(table).and_then(|()| check_files(table, directory))
 }
 
 fn check_secrets(value: &Value) -> Result<(), String> {
     match value {
-        Value::String(text) if text == HIDDEN => Err("it holds a secret".into()),
+        Value::String(text) if text == HIDDEN => {
+            Err("it holds a secret, so run `chmod 600` on the file first".into())
+        }
         Value::Array(items) => items.iter().try_for_each(check_secrets),
         Value::Object(table) => table.values().try_for_each(check_secrets),
         _ => Ok(()),
@@ -168,11 +209,13 @@ mod tests {
     fn a_table_is_copied_whole_or_left_out_with_advice() {
         let model = json!({
             "name": "n1",
+            "listen": "192.0.2.1:7100",
+            "nbd": { "listen": "198.51.100.1" },
             "iscsi": { "listen": "192.0.2.1:3260", "chap_user": "u", "chap_secret": HIDDEN },
             "nfs": { "listen": "192.0.2.1", "advertise": "203.0.113.1", "exports": ["a"] },
-            "s3": { "listen": "192.0.2.1:9000", "region": "north" },
+            "inherited": { "s3": { "listen": "192.0.2.1:9000", "region": "north" } },
             "swift": { "listen": "192.0.2.1:7980", "certificate": "own.pem" },
-            "api": { "listen": "192.0.2.1:7480", "theme": "own.css" },
+            "api": { "listen": "127.0.0.9:7480", "theme": "own.css" },
             "kms": { "file": "master.keys" },
         });
         let mut layout = Layout::default();
@@ -181,18 +224,25 @@ mod tests {
         let text = layout.render(&[], &[90]).unwrap();
         let own: Value = toml::from_str(&text).unwrap();
         assert_eq!(
-            own["nfs"],
+            own["inherited"]["nfs"],
             json!({ "listen": "192.0.2.2:2049", "exports": ["a"] })
         );
         assert_eq!(
-            own["s3"],
+            own["inherited"]["s3"],
             json!({ "listen": "192.0.2.2:9000", "region": "north" })
         );
-        assert_eq!(own["api"], json!({ "listen": "192.0.2.2:7480" }));
-        assert_eq!(own["kms"], json!({ "file": "master.keys" }));
-        assert!(own["iscsi"].is_null() && own["swift"].is_null(), "{text}");
+        assert_eq!(own["api"], json!({ "listen": "127.0.0.9:7480" }));
+        assert_eq!(own["inherited"]["kms"], json!({ "file": "master.keys" }));
+        assert!(
+            own["iscsi"].is_null() && own["inherited"]["swift"].is_null(),
+            "{text}"
+        );
+        let overridden = text + "[nfs]\nlisten = '192.0.2.2:1'\n";
+        let parsed = crate::config_file::parse_in(&overridden, Path::new("/nowhere"));
+        assert!(parsed.is_ok_and(|file| file.options.nfs.unwrap().listen.ends_with(":1")));
         let causes = [
             "a secret",
+            "another network",
             "/nowhere/own.pem",
             "own.css",
             "Copy /nowhere/master.keys",

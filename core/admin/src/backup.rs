@@ -28,6 +28,10 @@ pub struct BackupTarget {
     pub access_key_id: Option<String>,
     /// When it was added (RFC 3339).
     pub created_at: String,
+    /// Only in the answer that adds it: the nodes that have not checked it, or can only restore.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub warnings: Vec<String>,
 }
 
 impl From<BackupTargetRecord> for BackupTarget {
@@ -40,6 +44,7 @@ impl From<BackupTargetRecord> for BackupTarget {
             name: record.name,
             url: record.url,
             created_at: record.created.to_string(),
+            warnings: Vec::new(),
         }
     }
 }

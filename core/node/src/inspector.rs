@@ -14,11 +14,11 @@ pub trait Inspector: Send + Sync {
     fn host(&self) -> HostReport;
     /// Runs the checks of `hedgerow doctor` that need this node.
     fn inspect(&self, with_files: bool) -> BoxFuture<'_, Inspection>;
-    /// Looks at a backup target, and if it `creates`, gives it a repository. `None` if it cannot.
+    /// Takes one step of the check of a backup target. `None` if it cannot.
     fn probe_target(
         &self,
         _target: BackupTargetRecord,
-        _creates: bool,
+        _step: hedgerow_protocol::ProbeStep,
     ) -> Option<BoxFuture<'_, TargetProbe>> {
         None
     }

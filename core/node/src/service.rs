@@ -171,7 +171,7 @@ impl NodeService {
             NodeRequest::Scrub(action) => self.scrub(action).await,
             NodeRequest::Clients => NodeReply::Clients(self.running.clients()),
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
-            NodeRequest::ProbeTarget { target, creates } => self.probe(*target, creates).await,
+            NodeRequest::ProbeTarget { target, step } => self.probe(*target, step).await,
             NodeRequest::Recovery(call) => Box::pin(self.recovery(*call)).await,
         }
     }
@@ -194,12 +194,12 @@ impl NodeService {
     async fn probe(
         &self,
         target: hedgerow_protocol::BackupTargetRecord,
-        creates: bool,
+        step: hedgerow_protocol::ProbeStep,
     ) -> NodeReply {
         let probing = self
             .inspector
             .get()
-            .and_then(|it| it.probe_target(target, creates));
+            .and_then(|it| it.probe_target(target, step));
         match probing {
             Some(probing) => NodeReply::Target(probing.await),
             None => NodeReply::Refused("it is starting".into()),

@@ -129,6 +129,18 @@ pub enum BackupRequest {
     CheckTarget(Box<BackupTargetRecord>),
 }
 
+/// What a node does at a target that is being checked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ProbeStep {
+    /// Read the id of its repository.
+    Read,
+    /// The same, after creating the repository if there is none.
+    Create,
+    /// Remove a repository that has no backup: the target is refused.
+    Discard,
+}
+
 /// What one node has found at a target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -137,6 +149,8 @@ pub enum TargetProbe {
     Reached {
         /// The id of the repository there, if there is one.
         repository: Option<String>,
+        /// It has just created that repository.
+        is_new: bool,
         /// Why it can only restore from it.
         write_error: Option<String>,
     },

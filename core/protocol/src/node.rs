@@ -116,8 +116,8 @@ pub enum NodeRequest {
     ProbeTarget {
         /// The target.
         target: Box<crate::BackupTargetRecord>,
-        /// Create its repository, if it has none.
-        creates: bool,
+        /// What to do there.
+        step: crate::ProbeStep,
     },
 }
 

@@ -1,5 +1,5 @@
-//! Somebody puts disks into the wrong machines: two nodes start with each other's data disk. Neither may serve what
-//! is on it, nor write there; with the disks where they belong both go on as before.
+//! Somebody puts disks into the wrong machines: two nodes start with each other's data disk. Both run without it;
+//! with the disks where they belong both go on as before.
 
 use std::time::Duration;
 
@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::world::{Crash, DiskIndex, FaultAction, NodeIndex, World};
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, pool_directory};
 use super::convergence::converge;
 use super::failure::Failure;
+use super::healing;
 use super::run::{LOOK_PAUSE, nanoseconds};
 
 /// A node has looked at its disks by then.
@@ -26,24 +27,26 @@ pub struct MixUp {
     pub disk: DiskIndex,
 }
 
-/// Exchanges the disks, waits until both nodes refuse to run like that, and puts the disks back.
+/// Exchanges the disks, waits until both nodes run without them, and puts the disks back.
 ///
 /// # Errors
-/// One of them runs.
+/// One of them opens the disk, or does not start.
 pub(super) async fn mix_up(world: &World, cluster: &Cluster, one: &MixUp) -> Result<(), Failure> {
     exchange(world, one);
     for node in one.nodes {
         let give_up = world.now_ns() + nanoseconds(NOTICE_TIMEOUT);
-        while !refuses(world, cluster, node)? {
+        while !has_left_out(world, cluster, node, one.disk)? {
             if world.now_ns() >= give_up {
-                let text = format!("node {node} runs with {} of another", one.disk);
-                return Err(Failure::correctness("mix-up", text));
+                let text = format!("node {node} does not start beside {} of another", one.disk);
+                return Err(Failure::liveness("mix-up", text));
             }
             world.sleep(LOOK_PAUSE).await;
         }
     }
     exchange(world, one);
-    converge(world, cluster).await
+    converge(world, cluster).await?;
+    // Copies on the two disks were being rebuilt meanwhile.
+    healing::await_rest(world, cluster).await.map(drop)
 }
 
 fn exchange(world: &World, one: &MixUp) {
@@ -59,11 +62,27 @@ fn exchange(world: &World, one: &MixUp) {
     }
 }
 
-fn refuses(world: &World, cluster: &Cluster, node: NodeIndex) -> Result<bool, Failure> {
+fn has_left_out(
+    world: &World,
+    cluster: &Cluster,
+    node: NodeIndex,
+    disk: DiskIndex,
+) -> Result<bool, Failure> {
     match world.halted(node) {
-        Some(HaltReason::CannotServe(_)) => Ok(true),
-        Some(HaltReason::RolledBack(_)) if cluster.is_deeply_damaged(node) => Ok(true),
-        Some(reason) => Err(Failure::crash("halt", format!("node {node}: {reason}"))),
-        None => Ok(false),
+        Some(HaltReason::CannotServe(_) | HaltReason::RolledBack(_))
+            if cluster.is_deeply_damaged(node) =>
+        {
+            return Ok(true);
+        }
+        Some(reason) => return Err(Failure::crash("halt", format!("node {node}: {reason}"))),
+        None => {}
     }
+    let Some(running) = cluster.node(node) else {
+        return Ok(false);
+    };
+    if (running.stores().iter()).any(|store| store.directory() == pool_directory(disk)) {
+        let text = format!("node {node} has opened {disk} of another node");
+        return Err(Failure::correctness("mix-up", text));
+    }
+    Ok(true)
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_net::Peer;
 use hedgerow_protocol::{
-    BackupTargetRecord, Liveness, NodeRecord, NodeReply, NodeRequest, Roles, TargetProbe,
+    BackupTargetRecord, Liveness, NodeRecord, NodeReply, NodeRequest, ProbeStep, Roles, TargetProbe,
 };
 
 use super::{AdminError, AdminService};
@@ -35,12 +35,23 @@ impl AdminService {
             proxies.partition(|node| view.liveness_of(node) == Liveness::Up);
         let mut found = Vec::new();
         if let Some((first, others)) = up.split_first() {
-            found.push(self.probe(first, &target, !others.is_empty()).await);
-            found
-                .extend(join_all(others.iter().map(|node| self.probe(node, &target, false))).await);
+            found.push(self.probe(first, &target, ProbeStep::Create).await);
+            let reads = others
+                .iter()
+                .map(|node| self.probe(node, &target, ProbeStep::Read));
+            found.extend(join_all(reads).await);
         }
+        let is_new = matches!(
+            found.first(),
+            Some((_, Some(TargetProbe::Reached { is_new: true, .. })))
+        );
         found.extend(down.into_iter().map(|node| (node.name.as_str(), None)));
-        judge(found).map_err(|faults| {
+        let verdict = judge(found);
+        if is_new && verdict.is_err() {
+            // Below a missing mount it would later take backups unnoticed.
+            self.probe(up[0], &target, ProbeStep::Discard).await;
+        }
+        verdict.map_err(|faults| {
             let cure = if target.s3.is_some() {
                 S3_CURE
             } else {
@@ -57,13 +68,13 @@ impl AdminService {
         &self,
         node: &'a NodeRecord,
         target: &BackupTargetRecord,
-        creates: bool,
+        step: ProbeStep,
     ) -> Found<'a> {
         let (peer, target) = (
             Peer::new(node.address.clone(), node.node),
             Box::new(target.clone()),
         );
-        let request = NodeRequest::ProbeTarget { target, creates };
+        let request = NodeRequest::ProbeTarget { target, step };
         match self
             .groups
             .node_request(&peer, &request, PROBE_TIMEOUT)
@@ -78,12 +89,14 @@ impl AdminService {
 /// The warnings, or else the faults.
 fn judge(found: Vec<Found<'_>>) -> Result<Vec<String>, Vec<String>> {
     let (mut warnings, mut faults, mut first) = (Vec::new(), Vec::new(), None);
+    let (mut readers, mut has_writer) = (Vec::new(), false);
     for (node, probe) in found {
         match probe {
             Some(TargetProbe::Unusable(why)) => faults.push(format!("on {node}, {why}")),
             Some(TargetProbe::Reached {
                 repository,
                 write_error,
+                ..
             }) => {
                 let (other, id) = first.get_or_insert_with(|| (node, repository.clone()));
                 if *id != repository {
@@ -91,10 +104,16 @@ fn judge(found: Vec<Found<'_>>) -> Result<Vec<String>, Vec<String>> {
                         "{node} does not see the same repository as {other}"
                     ));
                 }
-                warnings.extend(write_error.map(|why| format!("{node} can only restore: {why}")));
+                has_writer |= write_error.is_none();
+                readers.extend(write_error.map(|why| format!("{node} can only restore: {why}")));
             }
             _ => warnings.push(format!("{node} has not checked the target")),
         }
+    }
+    // A target that no node can write may be meant for restores.
+    match has_writer {
+        true => faults.extend(readers),
+        false => warnings.extend(readers),
     }
     if faults.is_empty() {
         Ok(warnings)
@@ -113,6 +132,7 @@ mod tests {
             let (repository, write_error) = (id.map(Into::into), None);
             Some(TargetProbe::Reached {
                 repository,
+                is_new: false,
                 write_error,
             })
         };

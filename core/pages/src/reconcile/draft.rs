@@ -49,6 +49,12 @@ impl<'a> Draft<'a> {
 
     /// Gives each member the node that has its store now, unless that node would get two writable ones.
     pub(super) fn follow_moved_stores(&mut self) {
+        let home = |member: &Member| self.store(member).map_or(member.node, |store| store.node);
+        let homes = Vec::from_iter(self.members.iter().map(home));
+        // All at once, since two stores may have changed places.
+        if (1..homes.len()).all(|at| !homes[..at].contains(&homes[at])) {
+            (self.members.iter_mut().zip(homes)).for_each(|(member, home)| member.node = home);
+        }
         for at in 0..self.members.len() {
             let member = self.members[at];
             let Some(store) = self.store(&member).filter(|_| self.has_moved(&member)) else {

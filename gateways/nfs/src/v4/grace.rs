@@ -89,6 +89,11 @@ impl Claims {
 
     /// Drops `kinds` in a file, or with `None` in all. Returns whether any was claimed.
     fn remove(&mut self, file: Option<u64>, kinds: u8) -> bool {
+        if self.files.len() > CLAIMED_FILES_MAX {
+            // As it is stored. One file less would not change the record.
+            let files = std::mem::take(&mut self.files).into_values();
+            self.everywhere = files.fold(self.everywhere, |all, one| all | one);
+        }
         if file.is_some() && self.kinds(file) & kinds == 0 {
             return false;
         }
@@ -138,6 +143,13 @@ struct Absent {
     until: Option<Instant>,
 }
 
+impl Absent {
+    /// A client that has moved to another gateway leaves a dormant record without claims.
+    fn is_expected(&self) -> bool {
+        self.until.is_some() || self.claims.everywhere != 0 || !self.claims.files.is_empty()
+    }
+}
+
 /// What becomes of the claims of a client id that ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Departure {
@@ -158,8 +170,8 @@ struct Present {
     /// It reclaims under the record of another gateway, as behind a load balancer.
     has_moved: bool,
     has_reclaimed: bool,
-    /// It has not finished reclaiming in time, and must not come back for the rest after a restart.
-    /// Only for a record without claims.
+    /// It has lost claims before it finished reclaiming. Its own are not stored until then, since a
+    /// record of many files claims all.
     is_late: bool,
 }
 
@@ -225,6 +237,7 @@ impl Grace {
             }
         }
         for claimant in changed {
+            self.note_late(claimant);
             self.store(records, claimant, true);
         }
     }
@@ -250,7 +263,8 @@ impl Grace {
     /// Whether the client has a record at its own gateway, or its host is awaited at any.
     pub(super) fn expects(&self, lease: &Lease) -> bool {
         let own = self.claimant(lease);
-        (self.absent_of(lease.owner)).any(|(claimant, it)| claimant == own || it.until.is_some())
+        (self.absent_of(lease.owner))
+            .any(|(claimant, it)| claimant == own && it.is_expected() || it.until.is_some())
     }
 
     /// Whether `owner` may reclaim an open, or else what needs `claim`.
@@ -273,7 +287,8 @@ impl Grace {
             !self.present.contains_key(&lease.client),
         );
         let has_reclaimed = lease.has_reclaimed();
-        let has_moved = !has_reclaimed && !self.absent.contains_key(&claimant);
+        let has_moved =
+            !has_reclaimed && !self.absent.get(&claimant).is_some_and(Absent::is_expected);
         let present = self.present.entry(lease.client).or_insert(Present {
             claimant,
             claims: BTreeMap::new(),
@@ -375,14 +390,18 @@ impl Grace {
         for claimant in &late {
             if claimant.gateway == 0 {
                 self.absent.remove(claimant);
-                for present in self.present.values_mut() {
-                    present.is_late |= present.claimant == *claimant && !present.has_reclaimed;
-                }
+                self.note_late(*claimant);
             }
             self.store(records, *claimant, true);
         }
         self.drop_excess(records);
         late.len()
+    }
+
+    fn note_late(&mut self, claimant: Claimant) {
+        for present in self.present.values_mut() {
+            present.is_late |= present.claimant == claimant && !present.has_reclaimed;
+        }
     }
 
     /// Keeps the dormant records that claim the most.

@@ -62,7 +62,7 @@ impl Server {
         lock: NlmLock<'_>,
     ) -> Result<(), NlmRefusal> {
         let share = self.attach(files).await?;
-        self.follow_host(&share, lock).await;
+        self.follow_host(&share, lock, false).await;
         refuse((self.grant(&share, |state| state.nlm_test(lock, self.env.now()))).await?)
     }
 
@@ -73,7 +73,7 @@ impl Server {
         host: NlmHost,
     ) -> Result<(), NlmRefusal> {
         let share = self.attach(files).await?;
-        self.follow_host(&share, lock).await;
+        self.follow_host(&share, lock, true).await;
         refuse((self.grant(&share, |state| state.nlm_lock(lock, host, self.env.now()))).await?)?;
         // The lock may stand in memory, so the client must ask until it knows.
         share.save().await.map_err(|_| NlmRefusal::Unavailable)
@@ -87,7 +87,7 @@ impl Server {
         let share = self.attach(files).await?;
         // A holder whose lease has lapsed would not know a lock that its successor has granted.
         (share.files.attributes(share.files.root()).await).map_err(Status::from)?;
-        self.follow_host(&share, lock).await;
+        self.follow_host(&share, lock, false).await;
         self.grant(&share, |state| state.nlm_unlock(lock)).await?;
         share.save().await.map_err(|_| NlmRefusal::Unavailable)
     }
@@ -104,20 +104,28 @@ impl Server {
         for former in gateways.into_iter().filter(|it| *it != peer.gateway) {
             let fate = self.shares.former_gateway(former, peer.gateway, address);
             if fate.await == FormerGateway::Left {
-                share.change(|state| state.nlm_note_remount(address, former));
+                share.change(|state| state.nlm_mark(address, former, true));
             }
         }
         Ok(())
     }
 
     /// Deals with the locks that the caller's host has in the file through gateways that it has left.
-    async fn follow_host(&self, share: &Attached, lock @ (file, owner, _): NlmLock<'_>) {
+    /// Only a call that `takes` the lock releases any.
+    async fn follow_host(
+        &self,
+        share: &Attached,
+        lock @ (file, owner, _): NlmLock<'_>,
+        takes: bool,
+    ) {
+        // The mount through this gateway is in use after all.
+        share.change(|state| state.nlm_mark(owner.address, owner.gateway, false));
         for former in share.change(|state| state.nlm_other_gateways(lock)) {
             let fate = (self.shares).former_gateway(former, owner.gateway, owner.address);
             match fate.await {
                 FormerGateway::Replaced => share.change(|state| state.nlm_inherit(owner, former)),
                 FormerGateway::Left
-                    if share.change(|state| state.nlm_release_left(lock, former)) =>
+                    if takes && share.change(|state| state.nlm_release_left(lock, former)) =>
                 {
                     let (id, address) = (file.share, owner.address);
                     let text = "released a lock of an earlier mount through another node";

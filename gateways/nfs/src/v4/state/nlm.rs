@@ -288,14 +288,15 @@ impl ShareState {
         own.map(|(_, owner, _)| owner.gateway).collect()
     }
 
-    /// `address` has mounted anew, and its mount through `gateway` does not work.
-    pub(in crate::v4) fn nlm_note_remount(&mut self, address: IpAddr, gateway: u64) {
+    /// Notes whether `address` has replaced its mount through `gateway` with another.
+    pub(in crate::v4) fn nlm_mark(&mut self, address: IpAddr, gateway: u64, has_remounted: bool) {
         for (file, owners) in &mut self.nlm.files {
             let is_left = |owner: &NlmOwner| (owner.address, owner.gateway) == (address, gateway);
             for (owner, holding) in owners.iter_mut().filter(|(owner, _)| is_left(owner)) {
-                holding.0.has_remounted = true;
-                let value = Some(encode(*file, owner, holding));
-                self.records.set(key_of(*file, owner), value, false);
+                if std::mem::replace(&mut holding.0.has_remounted, has_remounted) != has_remounted {
+                    let value = Some(encode(*file, owner, holding));
+                    self.records.set(key_of(*file, owner), value, false);
+                }
             }
         }
     }

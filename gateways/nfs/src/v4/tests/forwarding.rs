@@ -131,6 +131,20 @@ async fn a_lock_that_nobody_wants_outlives_any_absence_of_its_gateway() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lock_outlives_a_move_back_to_an_earlier_gateway() {
+    let mut nodes = Gateways::new();
+    let mut a = nodes.mount(1, "a").await;
+    let file = hold(&mut a, &nodes.world.root, "file").await;
+    for node in [2, 1] {
+        nodes.restart(node, &mut a);
+        reconnect(&mut a).await;
+        reclaim(&mut a, &file).await.unwrap();
+        a.complete_reclaim().await;
+        nodes.world.pass(2 * GRACE_PERIOD, [&mut a]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_host_that_mounts_through_two_nodes_reclaims_through_each() {
     let nodes = Gateways::new();
     let mut mounts = [nodes.mount(1, "host").await, nodes.mount(2, "host").await];

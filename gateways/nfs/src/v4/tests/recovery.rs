@@ -228,6 +228,21 @@ async fn an_absent_client_keeps_each_lock_until_another_takes_it() {
     reclaim(&mut a, &kept).await.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_silent_client_with_very_many_locks_cannot_reclaim_one_that_was_taken() {
+    let mut world = World::new();
+    let (mut a, mut b, root) = (world.mount("a").await, world.mount("b").await, world.root);
+    let taken = hold(&mut a, &root, "taken").await;
+    for number in 0..=CLAIMED_FILES_MAX {
+        hold(&mut a, &root, &number.to_string()).await;
+    }
+    world.pass(GRACE_PERIOD, [&mut b]).await;
+    hold(&mut b, &root, "taken").await;
+    world.restart([&mut a]);
+    reconnect(&mut a).await;
+    assert_eq!(reclaim(&mut a, &taken).await, Err(Status::RECLAIM_BAD));
+}
+
 /// The second edge condition of RFC 8881 8.4.3.
 #[tokio::test(start_paused = true)]
 async fn a_client_that_missed_one_grace_period_cannot_reclaim_in_the_next() {
