@@ -132,6 +132,8 @@ classes! {
     Bursts = "bursts",
     /// Small pools are 60 to 95 % live and are overwritten several times, with snapshots that rotate.
     Aged = "aged",
+    /// A running node's drive dies, is swapped or leaves, or its links drop large packets; then health is relied on.
+    Incidents = "incidents",
 }
 
 impl Class {
@@ -186,6 +188,7 @@ impl Class {
                 | Self::SmallLimits
                 | Self::Bursts
                 | Self::Aged
+                | Self::Incidents
         )
     }
 }

@@ -8,7 +8,7 @@ use hedgerow_disk::Store;
 use hedgerow_env::{BlobName, Env, GroupId, HaltReason, StoreId, Tuning, event};
 use hedgerow_node::{
     Exports, GroupTiming, IscsiConfig, NbdConfig, NfsConfig, Node, NodeConfig, NodeOptions,
-    PoolConfig, StoreScale,
+    PoolConfig, StoreScale, Takeover,
 };
 use hedgerow_protocol::{Location, Residence};
 
@@ -19,7 +19,7 @@ use crate::oracles::logs::Logs;
 use crate::oracles::openings::{self, Openings};
 use crate::oracles::references::References;
 use crate::oracles::staging::StagedWrites;
-use crate::world::{DiskIndex, NBD_PORT, NodeIndex, NodeSpec, Strike, World};
+use crate::world::{DiskIndex, FaultAction, NBD_PORT, NodeIndex, NodeSpec, Strike, World};
 
 use super::asked_copies::AskedCopies;
 use super::caches;
@@ -85,6 +85,8 @@ pub(crate) struct Rescue {
     pub(crate) in_recovery_mode: BTreeSet<NodeIndex>,
     /// These have that node as their only seed.
     pub(crate) seeds: BTreeMap<NodeIndex, NodeIndex>,
+    /// Whether another drive takes over from a lost first pool, as in production.
+    pub(crate) takeover: Takeover,
 }
 
 /// What was done to disks until now, and which were lost.
@@ -347,6 +349,19 @@ impl Cluster {
         damage.lost.extend(disks);
     }
 
+    /// A drive of a running node is lost with all that it held.
+    pub(super) fn note_pulled(&self, node: NodeIndex, disk: DiskIndex) {
+        let mut damage = self.damage();
+        damage.survival.strikes(&FaultAction::WipeDisk(node));
+        damage.lost.push((node, disk));
+    }
+
+    /// Whether nothing may have damaged any copy.
+    pub(super) fn is_unharmed(&self) -> bool {
+        let damage = self.damage();
+        damage.survival.damaged().is_empty() && damage.rotten.is_empty() && damage.lost.is_empty()
+    }
+
     /// Every copy that permanent losses took has been made again.
     pub(super) fn note_repair(&self) {
         self.damage().survival.repair();
@@ -595,6 +610,7 @@ impl Cluster {
         };
         let mut options = NodeOptions::default();
         options.recovery = self.rescue().in_recovery_mode.contains(&index);
+        options.takeover = self.rescue().takeover;
         options.client_cache = caches::config(&env, &self.0.plan, self.0.agents.is_some());
         options.nfs = (self.0.plan.files).then(|| NfsConfig::new(self.nfs_address(index)));
         options.pair = super::hosts::pair_of(&self.0.plan, index);

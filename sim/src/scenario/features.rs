@@ -28,11 +28,12 @@ const FEATURES: [(&str, Test); 12] = [
 ];
 
 /// What befalls a cluster that has them.
-const CIRCUMSTANCES: [(&str, Test); 5] = [
+const CIRCUMSTANCES: [(&str, Test); 6] = [
     ("large-io", |plan| plan.large_io),
     ("small-limits", |plan| !plan.knobs.is_empty()),
     ("bursts", |plan| plan.bursts),
     ("permanent-loss", |plan| !plan.losses.is_empty()),
+    ("incidents", |plan| plan.incidents.is_some()),
     ("rolling-upgrade", |plan| plan.release != Release::Newest),
 ];
 

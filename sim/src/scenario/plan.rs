@@ -14,6 +14,7 @@ use crate::world::{DiskIndex, LatencyMatrix, NodeIndex, TimedFault};
 use super::additions::{self, Addition};
 use super::aged::{self, Aged};
 use super::classes::Class;
+use super::incidents::{self, Incidents};
 use super::large_io;
 use super::last_disk::{self, LastDisk};
 use super::losses::{self, Loss};
@@ -239,6 +240,9 @@ pub struct Plan {
     /// Pools are small, and one more disk fills them.
     #[serde(default)]
     pub aged: Option<Aged>,
+    /// What befalls one node's drives and links in the end.
+    #[serde(default)]
+    pub incidents: Option<Incidents>,
 }
 
 /// The fewest copies whose write quorum is that of `copies`.
@@ -310,6 +314,7 @@ impl Plan {
             knobs: Knobs::default(),
             bursts: false,
             aged: None,
+            incidents: None,
         }
     }
 
@@ -562,6 +567,7 @@ impl Plan {
             super::hosts::draw(&mut stream(seed, 251), self, wanted);
             super::bursts::draw(&mut stream(seed, 261), self, wanted);
             super::pool_changes::draw(&mut stream(seed, 291), self);
+            incidents::draw(&mut stream(seed, 301), self, wanted);
         }
         self.tuning = Some(tuning::draw(&mut stream(seed, 201), self));
         if is_mixed {

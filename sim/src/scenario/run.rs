@@ -239,6 +239,8 @@ fn config(script: &Script) -> WorldConfig {
     let mut config = WorldConfig::new(script.plan.seed);
     config.time_limit = RUN_TIMEOUT;
     config.latency = script.plan.latency.unwrap_or_default();
+    let incidents = script.plan.incidents.as_ref();
+    config.network.segment_bytes = incidents.and_then(super::Incidents::segment_bytes);
     config
 }
 
@@ -383,6 +385,10 @@ async fn phases(
     objects.judge().await?;
     snapshots.judge().await?;
     use_anew(world, cluster, plan, &operators).await?;
+    if let Some(incidents) = &plan.incidents {
+        journal.begins(world, "incidents");
+        return incidents.run(cluster, agents).await;
+    }
     restore(cluster, agents, journal, image).await
 }
 

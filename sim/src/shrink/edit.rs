@@ -164,6 +164,8 @@ pub enum Feature {
     Outage,
     /// Nobody puts disks into the wrong machines.
     MixUp,
+    /// No drive or link of one node fails in the end.
+    Incidents,
     /// No pool is flash, and no disk asks for that.
     Flash,
     /// No pool keeps anything on flash.
@@ -307,6 +309,7 @@ impl Feature {
             Self::Losses(count) => plan.losses.truncate(count),
             Self::Outage => plan.outage = None,
             Self::MixUp => plan.mix_up = None,
+            Self::Incidents => plan.incidents = None,
             Self::LargeIo => plan.large_io = false,
             Self::Nbd => plan.nbd = false,
             Self::Management => plan.management = false,
@@ -497,6 +500,8 @@ fn fewer_disks(script: &mut Script, count: u16) {
         delete_orphans(faults);
     }
     plan.mix_up.take_if(|mix_up| !is_there(mix_up.disk));
+    plan.incidents
+        .take_if(|it| !it.disks().all(is_there) || pools < 2);
     script.strikes.retain(|strike| match strike {
         Strike::Disk(id, _) => {
             let mount = id.disk.split_once("/pool-");

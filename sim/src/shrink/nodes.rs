@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::scenario::Script;
+use crate::scenario::{Incidents, Script};
 use crate::world::{FaultAction, FaultNumber, NodeIndex, Strike, TimedFault};
 
 /// How the simulated cluster names a node's first disk; the names of the others follow after a slash.
@@ -93,6 +93,10 @@ fn put_what_comes_last(script: &mut Script, home: impl Fn(NodeIndex) -> Option<N
             .nodes
             .retain_mut(|node| renumber(node, home) && away.insert(*node));
         away.is_empty() || away.len() == count
+    });
+    plan.incidents.take_if(|incidents| {
+        let Incidents { node, stopped, .. } = incidents;
+        !(renumber(node, home) && renumber(stopped, home) && node != stopped)
     });
     plan.mix_up.take_if(|mix_up| {
         let [one, other] = &mut mix_up.nodes;
@@ -211,6 +215,7 @@ fn named(script: &Script) -> Vec<NodeIndex> {
     named.extend(plan.abandonment.map(|abandonment| abandonment.node));
     named.extend(plan.restoration.map(|restoration| restoration.node));
     named.extend(plan.outage.iter().flat_map(|outage| &outage.nodes).copied());
+    named.extend(plan.incidents.iter().flat_map(|it| [it.node, it.stopped]));
     named.extend(plan.mix_up.iter().flat_map(|mix_up| mix_up.nodes));
     let operations = script.operations.iter().flatten();
     named.extend(operations.map(|operation| operation.node));

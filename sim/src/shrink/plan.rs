@@ -300,6 +300,7 @@ fn shapes() -> Vec<Vec<Edit>> {
         vec![Edit::Plain(Feature::Losses(1))],
         vec![Edit::Plain(Feature::Outage)],
         vec![Edit::Plain(Feature::MixUp)],
+        vec![Edit::Plain(Feature::Incidents)],
         vec![Edit::Plain(Feature::LastDisk)],
         vec![Edit::Plain(Feature::Flash)],
         vec![Edit::Plain(Feature::SplitPools)],

@@ -37,6 +37,7 @@ impl Size {
         let later = [
             plan.outage.is_some(),
             plan.mix_up.is_some(),
+            plan.incidents.is_some(),
             plan.abandonment.is_some(),
             plan.restoration.is_some(),
             plan.last_disk.is_some(),

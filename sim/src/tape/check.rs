@@ -110,6 +110,9 @@ fn check_what_comes_last(plan: &Plan) -> Result<(), TapeError> {
         let at_ns = restoration.image_at_ns;
         within(&format!("{place}.image_at_ns"), at_ns, 0, TIME_NS_MAX)?;
     }
+    if let Some(problem) = plan.incidents.as_ref().and_then(|it| it.problem(plan)) {
+        return Err(TapeError::field("plan.incidents", problem));
+    }
     if let Some(mix_up) = &plan.mix_up {
         let place = "plan.mix_up";
         let [one, other] = mix_up.nodes;

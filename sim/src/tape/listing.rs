@@ -95,6 +95,13 @@ fn describe_end(plan: &Plan, text: &mut String) {
             &format!("once the cluster has healed, {}", loss.text()),
         );
     }
+    for line in plan
+        .incidents
+        .iter()
+        .flat_map(|incidents| incidents.lines())
+    {
+        push(text, &line);
+    }
     if let Some(mix_up) = &plan.mix_up {
         let ([one, other], disk) = (mix_up.nodes, mix_up.disk);
         let what = format!("then nodes {one} and {other} start with {disk} of each other");
@@ -546,6 +553,9 @@ fn rules_words(rules: &LinkRules) -> String {
     }
     if rules.bytes_per_second > 0 {
         words.push(format!("{} bytes/s", rules.bytes_per_second));
+    }
+    if rules.packet_bytes > 0 {
+        words.push(format!("no packet above {} bytes", rules.packet_bytes));
     }
     words.join(", ")
 }

@@ -251,10 +251,36 @@ impl Connection {
         }
     }
 
+    /// What the link to end `to` is for `packet`. One that is too large is retransmitted in vain.
+    fn state_for(&self, world: &World, to: EndIndex, packet: &Packet) -> LinkState {
+        let rules = world.link(self.node(1 - to), self.node(to));
+        let is_too_large =
+            |parts: &[Bytes]| (1..size_of(parts) as u64).contains(&rules.packet_bytes);
+        match (rules.state, packet) {
+            (LinkState::Open, Packet::Data(parts, _))
+                if self.kind == StreamKind::Rpc && is_too_large(parts) =>
+            {
+                LinkState::Clogged
+            }
+            (state, _) => state,
+        }
+    }
+
+    /// Whether the first packet that waits for end `to` cannot pass yet.
+    fn is_stuck(&self, world: &World, to: EndIndex) -> bool {
+        let ends = self.lock();
+        let first = ends[to].stalled.front().unwrap_or(&Packet::Finish);
+        self.state_for(world, to, first) != LinkState::Open
+    }
+
+    pub(super) fn segment_bytes(&self) -> Option<u32> {
+        self.spec.segment_bytes
+    }
+
     /// A packet reaches the link's far side: it may still find the link cut.
     fn arrive(self: &Arc<Self>, world: &World, to: EndIndex, packet: Packet) {
         let (from_node, to_node) = (self.node(1 - to), self.node(to));
-        let state = world.link(from_node, to_node).state;
+        let state = self.state_for(world, to, &packet);
         let waits = !self.lock()[to].stalled.is_empty();
         if state != LinkState::Open {
             world.blocked(from_node, to_node);
@@ -284,9 +310,8 @@ impl Connection {
         let connection = Arc::clone(self);
         world.call_at(world.now_ns() + self.spec.give_up_ns, move |world| {
             connection.lock()[to].giving_up = false;
-            let (from_node, to_node) = (connection.node(1 - to), connection.node(to));
             let unheard = connection.incarnations[to].is_over();
-            if unheard || world.link(from_node, to_node).state != LinkState::Open {
+            if unheard || connection.is_stuck(world, to) {
                 connection.lock()[to].stalled.clear();
                 connection.break_end(world, 1 - to, "connection timed out");
             }
@@ -303,7 +328,7 @@ impl Connection {
         let at_ns = world.with_link(from_node, to_node, |link| link.control(now_ns));
         let connection = Arc::clone(self);
         world.call_at(at_ns, move |world| {
-            while world.link(from_node, to_node).state == LinkState::Open {
+            while !connection.is_stuck(world, to) {
                 let Some(packet) = connection.lock()[to].stalled.pop_front() else {
                     break;
                 };

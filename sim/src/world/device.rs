@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::World;
+use super::bays::Bays;
 use super::cached_file::{SECTOR_BYTES, Survival};
 use super::disk_faults::{DiskArea, DiskFaults, HESITATION, StandingFaults, SyncMode};
 use super::faults::{DiskCall, DiskCallId, DiskFault};
@@ -80,6 +81,7 @@ pub(super) struct Device {
 pub(super) struct DeviceState {
     pub(super) files: FileSystem,
     pub(super) written: WrittenPlaces,
+    pub(super) bays: Bays,
     wrong: StandingFaults,
     /// All of `wrong` together.
     faults: DiskFaults,
@@ -131,6 +133,7 @@ impl Device {
             state: Mutex::new(DeviceState {
                 files: FileSystem::new(spec.capacity_bytes),
                 written: WrittenPlaces::default(),
+                bays: Bays::default(),
                 wrong: StandingFaults::default(),
                 faults: DiskFaults::default(),
                 channels: vec![0; usize::from(spec.channels.max(1))],
@@ -211,7 +214,7 @@ impl Device {
         let bytes = u64::try_from(length).expect("a length fits 64 bits");
         let base_ns = self.spec.read_ns + self.pages_ns(bytes);
         let (done_ns, work_ns) = self.serve(&mut state, world.now_ns(), base_ns, rng);
-        let fails = state.faults.lost || fault == Some(DiskFault::Error);
+        let fails = state.has_lost(handle) || fault == Some(DiskFault::Error);
         let file = state.files.file(handle.file);
         let result = if fails || !file.is_readable(offset, length) {
             Err(state.fail(&handle.path, "read", "input/output error"))
@@ -257,7 +260,7 @@ impl Device {
         let now_ns = world.now_ns();
         let (done_ns, work_ns) = self.serve(&mut state, now_ns, base_ns, rng);
         let at_ns = if immediate { now_ns } else { done_ns };
-        if state.faults.lost {
+        if state.has_lost(handle) {
             let result = Err(state.fail(&handle.path, "write", "no such device"));
             return Taken {
                 done_ns,
@@ -357,7 +360,7 @@ impl Device {
         let now_ns = world.now_ns();
         let (done_ns, work_ns) = self.serve(&mut state, now_ns, self.spec.write_ns, rng);
         let at_ns = if immediate { now_ns } else { done_ns };
-        let result = if state.faults.lost || fault == Some(DiskFault::Error) {
+        let result = if state.has_lost(handle) || fault == Some(DiskFault::Error) {
             Err(state.fail(&handle.path, "resize", "input/output error"))
         } else {
             let fits = state.files.resize(handle.file, length, at_ns);
@@ -381,6 +384,7 @@ impl Device {
         let base_ns = self.spec.sync_ns + self.pages_ns(dirty);
         let (done_ns, work_ns) = self.serve(&mut state, now_ns, base_ns, rng);
         let (failed, lied) = state.sync_outcome(fault);
+        let failed = failed || state.has_lost(handle);
         let error = failed.then(|| state.fail(&handle.path, "sync", "input/output error"));
         let fault = if lied {
             Some(DiskFault::Phantom)
@@ -419,7 +423,8 @@ impl Device {
         let (rng, fault) = self.draw(world, &mut state, key, DiskCall::Name);
         let now_ns = world.now_ns();
         let (done_ns, work_ns) = self.serve(&mut state, now_ns, self.spec.write_ns, rng);
-        let result = if state.faults.lost || fault == Some(DiskFault::Error) {
+        let is_lost = state.faults.lost || state.bays.is_empty_at(path);
+        let result = if is_lost || fault == Some(DiskFault::Error) {
             Err(state.fail(path, operation, "input/output error"))
         } else {
             // Names change at once; only a directory sync begun later covers them.
@@ -458,7 +463,9 @@ impl Device {
 
     /// Opens a file at once.
     pub(super) fn open(&self, world: &World, path: &str, mode: OpenMode) -> Taken<Handle> {
+        let is_misled = self.lock().bays.misleads(path);
         self.names(world, path, "open", |files, now_ns| {
+            let mode = if is_misled { OpenMode::Existing } else { mode };
             let file = files.open(path, mode, now_ns)?;
             Ok(Handle {
                 file,
@@ -474,7 +481,7 @@ impl Device {
 
     pub(super) fn length(&self, handle: &Handle) -> Result<u64, DiskError> {
         let mut state = self.lock();
-        if state.faults.lost {
+        if state.has_lost(handle) {
             return Err(state.fail(&handle.path, "length", "no such device"));
         }
         Ok(state.files.file(handle.file).length())
@@ -507,6 +514,7 @@ impl Device {
     pub(super) fn process_ended(&self) {
         let mut state = self.lock();
         state.files.close_all();
+        state.bays.process_ended();
         state.stuck.clear();
     }
 
@@ -661,6 +669,10 @@ impl DeviceState {
             operation,
             reason: reason.to_owned(),
         }
+    }
+
+    fn has_lost(&self, handle: &Handle) -> bool {
+        self.faults.lost || self.bays.has_pulled(handle.file)
     }
 
     fn full_unless(&mut self, fits: bool, path: &str) -> Result<(), DiskError> {

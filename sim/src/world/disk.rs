@@ -139,6 +139,11 @@ impl NodeEnv {
 }
 
 impl Disk for NodeEnv {
+    fn forget(&self, directory: &str) {
+        let directory = plain(directory);
+        self.device(&directory).lock().bays.forget(&directory);
+    }
+
     fn open(
         &self,
         path: &str,

@@ -20,7 +20,7 @@ use super::coverage::FaultKind;
 use super::device::Device;
 use super::disk_faults::{DiskArea, DiskFaults, StandingFaults};
 use super::faults::FaultNumber;
-use super::file_system::{FileSystem, plain};
+use super::file_system::{FileSystem, is_below, plain};
 use super::lifecycle::Crash;
 use super::topology::{NodeIndex, NodeSpec};
 use super::trace::EventKind;
@@ -104,11 +104,7 @@ impl NodeDisks {
 
     /// The disk on which a plain path lies.
     pub(super) fn holding(&self, path: &str) -> &Arc<Device> {
-        let lies_below = |mount: &String| {
-            let rest = path.strip_prefix(mount.as_str());
-            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
-        let mounted = self.mounts.iter().position(lies_below);
+        let mounted = self.mounts.iter().position(|mount| is_below(path, mount));
         &self.devices[mounted.map_or(0, |position| position + 1)]
     }
 

@@ -103,8 +103,14 @@ pub(super) fn plain(path: &str) -> String {
     parts.join("/")
 }
 
-fn parent(path: &str) -> &str {
+pub(super) fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(directory, _)| directory)
+}
+
+/// Whether the plain `path` is `directory` or lies in it.
+pub(super) fn is_below(path: &str, directory: &str) -> bool {
+    let rest = path.strip_prefix(directory);
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 fn allocated(length: u64) -> u64 {
@@ -236,6 +242,50 @@ impl FileSystem {
         let path = path.to_owned();
         self.change_names(NameChange::Remove { path, file }, completes_ns);
         Ok(())
+    }
+
+    /// Removes everything below `directory`, durably. Returns the paths and their files.
+    pub(super) fn take_out(&mut self, directory: &str) -> Vec<(String, FileId)> {
+        let taken = Vec::from_iter(
+            self.names
+                .extract_if(.., |path, _| is_below(path, directory)),
+        );
+        taken.iter().for_each(|(_, file)| self.unlink(*file));
+        self.durable_names
+            .retain(|path, _| !is_below(path, directory));
+        (self.pending_names).retain(|pending| !is_below(pending.change.directory(), directory));
+        self.collect();
+        taken
+    }
+
+    /// Copies of the files below `directory`.
+    pub(super) fn copy_out(&self, directory: &str) -> Vec<(String, CachedFile)> {
+        let below = self
+            .names
+            .iter()
+            .filter(|(path, _)| is_below(path, directory));
+        below
+            .map(|(path, file)| (path.clone(), self.files[file].file.clone()))
+            .collect()
+    }
+
+    /// Adds files whose names are free, durably.
+    pub(super) fn put_in(&mut self, files: Vec<(String, CachedFile)>) {
+        for (path, file) in files {
+            self.used_bytes += allocated(file.length());
+            let (handles, linked) = (0, true);
+            self.files.insert(
+                self.next_file,
+                Entry {
+                    file,
+                    handles,
+                    linked,
+                },
+            );
+            self.names.insert(path.clone(), self.next_file);
+            self.durable_names.insert(path, self.next_file);
+            self.next_file += 1;
+        }
     }
 
     pub(super) fn list(&self, directory: &str) -> Vec<String> {

@@ -62,13 +62,27 @@ pub struct LinkRules {
     pub jitter_ns: u64,
     /// Bandwidth; zero means unlimited.
     pub bytes_per_second: u64,
+    /// A longer write on an Rpc stream is never delivered, nor anything behind it, as with a wrong
+    /// MTU; zero means unlimited.
+    #[serde(skip_serializing_if = "is_unlimited")]
+    pub packet_bytes: u64,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
+fn is_unlimited(limit: &u64) -> bool {
+    *limit == 0
+}
+
+/// The lower of two limits, of which zero is none.
+fn lower(one: u64, other: u64) -> u64 {
+    let limits = [one, other].into_iter().filter(|limit| *limit > 0);
+    limits.min().unwrap_or(0)
 }
 
 impl LinkRules {
     /// Both at once: the worse of each pair of rates and states, and the sum of the delays.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
-        let bandwidth = [self.bytes_per_second, other.bytes_per_second];
         Self {
             state: self.state.max(other.state),
             loss_ppm: self.loss_ppm.max(other.loss_ppm),
@@ -79,11 +93,8 @@ impl LinkRules {
             corrupt_ppm: self.corrupt_ppm.max(other.corrupt_ppm),
             delay_ns: self.delay_ns.saturating_add(other.delay_ns),
             jitter_ns: self.jitter_ns.saturating_add(other.jitter_ns),
-            bytes_per_second: bandwidth
-                .into_iter()
-                .filter(|rate| *rate > 0)
-                .min()
-                .unwrap_or(0),
+            bytes_per_second: lower(self.bytes_per_second, other.bytes_per_second),
+            packet_bytes: lower(self.packet_bytes, other.packet_bytes),
         }
     }
 }
@@ -285,7 +296,9 @@ impl World {
             link.rules = standing.fold(link.set, |rules, other| rules.and(*other));
             (before, link.rules)
         });
-        if before.state != LinkState::Open && rules.state == LinkState::Open {
+        let was_blocked =
+            before.state != LinkState::Open || before.packet_bytes != rules.packet_bytes;
+        if was_blocked && rules.state == LinkState::Open {
             self.release_link(from, to);
         }
         if before != rules {

@@ -6,6 +6,7 @@
 //! it enters the [trace](TraceSummary). One world lives on one OS thread of its own.
 //! Does not: know anything of Hedgerow beyond the seams.
 
+mod bays;
 mod cached_file;
 mod chronicle;
 mod clock;

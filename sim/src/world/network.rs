@@ -52,6 +52,8 @@ pub struct NetworkSpec {
     pub give_up_ns: u64,
     /// Reads that return less than they could.
     pub short_read_ppm: u32,
+    /// The payload of a full packet. Nodes probe their paths only if there is one.
+    pub segment_bytes: Option<u32>,
 }
 
 impl Default for NetworkSpec {
@@ -60,6 +62,7 @@ impl Default for NetworkSpec {
             window_bytes: 1 << 20,
             give_up_ns: 15_000_000_000,
             short_read_ppm: 20_000,
+            segment_bytes: None,
         }
     }
 }
@@ -514,6 +517,10 @@ impl StreamReader for SimReader {
 struct SimWriter(Half);
 
 impl StreamWriter for SimWriter {
+    fn segment_bytes(&self) -> Option<u32> {
+        self.0.connection.segment_bytes()
+    }
+
     fn write(&mut self, parts: Vec<Bytes>) -> BoxFuture<'_, Result<(), NetworkError>> {
         let half = &self.0;
         Box::pin(async move {

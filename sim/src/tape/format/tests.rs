@@ -11,7 +11,7 @@ fn tape() -> Tape {
     let mut plan = Plan::draw(7);
     plan.additions.clear();
     plan.operators.clear();
-    plan.mix_up = None;
+    (plan.mix_up, plan.incidents) = (None, None);
     plan.nodes = 5;
     plan.hot_blocks = 10;
     plan.clients = 2;
@@ -141,7 +141,7 @@ fn mistakes_are_named_with_their_place() {
         r#""loss""#,
         "plan.faults[1]: unknown field `loss`, expected one of `state`, `loss_ppm`, \
          `duplicate_ppm`, `duplicate_ns`, `reorder_ppm`, `reorder_ns`, `corrupt_ppm`, `delay_ns`, \
-         `jitter_ns`, `bytes_per_second`",
+         `jitter_ns`, `bytes_per_second`, `packet_bytes`",
     );
     check(
         r#""number": 3"#,
