@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use futures_util::future::{Either, select};
 use hedgerow_admin::{AdminClient, Task, TaskState};
 use hedgerow_backup::{
-    Backup, BackupError, BackupOptions, ExpiryRule, NewBackup, Progress, Repository, Target,
+    Backup, BackupError, BackupOptions, ExpiryRule, NewBackup, Progress, Repository,
 };
 use hedgerow_env::{Backoff, Env, event};
 use hedgerow_protocol::{BACKUP_REPORT_INTERVAL_MS, BackupAction, TaskPhase};
@@ -143,8 +143,7 @@ impl BackupJobs {
 
     async fn repository(&self, name: &str) -> Result<Repository, BackupError> {
         let record = self.own.open_backup_target(name).await?;
-        let target = Target::new(&record.url, record.s3)?;
-        Ok(Repository::new(self.env.clone(), &target))
+        Repository::of_record(self.env.clone(), record)
     }
 
     /// The backups at a target, if `client` may see it. One that was never used has none.

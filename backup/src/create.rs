@@ -245,6 +245,9 @@ impl Repository {
                  system, or add --full to begin a new one"
             )));
         }
+        if found.is_none() && !is_full {
+            self.refuse_if_expected()?;
+        }
         let warning = former.map(|label| {
             format!(
                 "{label} was backed up to another repository at {at}. If that is given up, run \

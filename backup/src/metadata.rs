@@ -172,6 +172,7 @@ impl Repository {
             let (key, wrapped) = client.wrap_backup_key(METADATA_BACKUP, None).await?;
             let cipher = Arc::new(Cipher::new(&key, wrapped));
             if !self.exists().await? {
+                self.refuse_if_expected()?;
                 self.new_id(progress).await?;
             }
             // The id is a letter and 32 digits.

@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hedgerow_admin::BackupTarget;
 use hedgerow_env::{BoxFuture, Env};
+use hedgerow_protocol::BackupTargetRecord;
 use serde::{Deserialize, Serialize};
 
 use crate::cipher::plain_length;
@@ -44,6 +46,8 @@ pub struct Repository {
     pub(crate) is_directory: bool,
     /// How the id of a repository that is created here begins. So a hold tells where its backup went.
     pub(crate) location_digits: String,
+    /// It is known to exist, so its absence means a missing mount.
+    is_expected: bool,
 }
 
 impl Repository {
@@ -59,7 +63,36 @@ impl Repository {
             store: store::open(&env, target),
             location: target.to_string(),
             is_directory: matches!(target.0, Place::Directory(_)),
+            is_expected: false,
             env,
+        }
+    }
+
+    /// The repository of a named target.
+    ///
+    /// # Errors
+    /// As [`Target::new`].
+    pub fn of_record(env: Env, record: BackupTargetRecord) -> Result<Self> {
+        let is_expected = BackupTarget::expects_repository(&record);
+        Ok(Self::new(env, &Target::new(&record.url, record.s3)?).expected(is_expected))
+    }
+
+    /// If it `is_expected`, only a full backup of a disk may create it.
+    #[must_use]
+    pub fn expected(mut self, is_expected: bool) -> Self {
+        self.is_expected |= is_expected;
+        self
+    }
+
+    /// Call it when no repository was found, before one is created.
+    pub(crate) fn refuse_if_expected(&self) -> Result<()> {
+        match self.is_expected {
+            true => Err(BackupError::not_found(format!(
+                "{} had a repository, and has none now. Mount its file system, or begin a new one \
+                 with `hedgerow backup create --full`",
+                self.location
+            ))),
+            false => Ok(()),
         }
     }
 

@@ -14,7 +14,7 @@ use hedgerow_protocol::{BackupJob, BackupOutcome, BackupScheduleReply, BackupSub
 
 use crate::{
     Backup, BackupError, BackupOptions, BackupState, ExpiryRule, NewBackup, Progress, Repository,
-    Result, Target,
+    Result,
 };
 
 /// Before the first request for work, and after one that has failed.
@@ -100,13 +100,23 @@ impl Attempt<'_> {
         }
     }
 
+    /// A backup that this or another schedule has made at the target.
+    async fn earlier_backup(&self) -> Result<Option<String>> {
+        if let Some((id, _)) = &self.job.record.last_good {
+            return Ok(Some(id.clone()));
+        }
+        let schedules = self.client.scheduled_backups(None).await?.into_iter();
+        let mut here = schedules.filter(|it| it.schedule.target == self.job.schedule.target);
+        Ok(here.find_map(|it| it.last_good))
+    }
+
     /// Sets `good` before it deletes old backups.
     async fn work(&self, good: &mut Option<(String, WallTime)>) -> Result<()> {
         let (client, schedule, progress) = (self.client, &self.job.schedule, &self.progress);
         let record = client.open_backup_target(&schedule.target).await?;
-        let repository = Repository::new(self.env.clone(), &Target::new(&record.url, record.s3)?);
-        if let Some((id, _)) = &self.job.record.last_good
-            && !repository.exists().await?
+        let repository = Repository::of_record(self.env.clone(), record)?;
+        if !repository.exists().await?
+            && let Some(id) = self.earlier_backup().await?
         {
             return Err(BackupError::Store(format!(
                 "{} held {id}, but this node finds no repository there. `hedgerow doctor` \

@@ -231,8 +231,9 @@ impl Runner {
         let line = || format!("looking for the target {name}");
         let error = match progress::shown(&self.env, line, Box::pin(asking)).await {
             Ok(named) => {
-                let target = location.named(named)?;
-                return Ok((Repository::new(self.env.clone(), &target), None));
+                let (is_expected, target) = (named.has_repository, location.named(named)?);
+                let repository = Repository::new(self.env.clone(), &target);
+                return Ok((repository.expected(is_expected), None));
             }
             Err(error) => error,
         };

@@ -77,7 +77,7 @@ pub(crate) enum DiskCommand {
         /// The name of any of them
         name: String,
     },
-    /// Create a disk from a raw image. Holes and blocks of zeros take no space
+    /// Create a disk from an image. Holes and blocks of zeros take no space
     Import(import::ImportDisk),
     /// Write a disk or a snapshot to a sparse raw image. The disk may be in use
     Export(export::ExportDisk),

@@ -185,6 +185,8 @@ fn outlook(status: &ClusterStatus) -> [(&'static str, String); 4] {
             let end = outlook
                 .seconds_until_full
                 .map(|left| format!("; full in {}", roughly(left)));
+            let is_early = growth > 0 && seconds < 3600;
+            let end = end.or_else(|| is_early.then(|| "; a forecast needs an hour".into()));
             format!(
                 "{sign}{rate} a day over the last {}{}",
                 roughly(seconds),

@@ -55,6 +55,7 @@ pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     plan.objects = false;
     plan.files = false;
     (plan.clustered, plan.pair) = (false, false);
+    (plan.incidents, plan.disaster) = (None, None);
     plan.release = Release::default();
     plan.tunables = None;
     (plan.knobs, plan.bursts, plan.aged) = Default::default();

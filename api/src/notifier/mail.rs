@@ -12,7 +12,7 @@ use hyper::http::uri::Authority;
 use lettre::message::header::ContentType;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, TlsParameters};
-use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
+use lettre::transport::smtp::commands::{Data, Mail, Rcpt, Rset};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::transport::smtp::response::{Response, Severity};
 use lettre::transport::smtp::{SMTP_PORT, SUBMISSION_PORT, SUBMISSIONS_PORT};
@@ -25,6 +25,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 const QUIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Of a server's reply, which is stored and shown.
 const ERROR_CHARACTERS_MAX: usize = 300;
+
+const SECURITY_HINT: &str = "Check that --security fits the port";
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -68,7 +70,7 @@ pub(super) async fn send(
         let mail = compose(&settings, message, id)?.formatted();
         let mut smtp = connect(env, &settings).await?;
         let recipients = only.unwrap_or(&settings.to);
-        let outcome = transact(&mut smtp, &settings.from, recipients, &mail).await;
+        let outcome = deliver(&mut smtp, &settings.from, recipients, &mail).await;
         Ok::<_, Error>((smtp, outcome))
     };
     let outcome = match env.timeout(SEND_TIMEOUT, Box::pin(sending)).await {
@@ -77,7 +79,10 @@ pub(super) async fn send(
             outcome
         }
         Ok(Err(error)) => Err(error),
-        Err(_) => return Err(format!("no answer within {} s", SEND_TIMEOUT.as_secs())),
+        Err(_) => {
+            let seconds = SEND_TIMEOUT.as_secs();
+            return Err(format!("no answer within {seconds} s. {SECURITY_HINT}"));
+        }
     };
     outcome.map_err(|error| shortened(&error.to_string()))
 }
@@ -117,8 +122,14 @@ async fn connect(env: &Env, settings: &MailSettings) -> Result<AsyncSmtpConnecti
         _ => (SUBMISSION_PORT, None, tls?),
     };
     let address = (host, server.port_u16().unwrap_or(port));
-    let mut smtp =
-        AsyncSmtpConnection::connect_tokio1(address, None, &hello, implicit_tls, None).await?;
+    let connecting = AsyncSmtpConnection::connect_tokio1(address, None, &hello, implicit_tls, None);
+    let mut smtp = connecting.await.map_err(|error| match error.to_string() {
+        // rustls has read a greeting in plain text.
+        text if text.contains("InvalidContentType") => {
+            format!("the server does not begin with TLS. {SECURITY_HINT}")
+        }
+        text => text,
+    })?;
     if let Some(tls) = start_tls {
         smtp.starttls(tls, &hello).await?;
     }
@@ -127,6 +138,46 @@ async fn connect(env: &Env, settings: &MailSettings) -> Result<AsyncSmtpConnecti
         smtp.auth(DEFAULT_MECHANISMS, &credentials).await?;
     }
     Ok(smtp)
+}
+
+/// Some servers accept every recipient, and then refuse the mail because of one. Each then gets
+/// a transaction of its own.
+async fn deliver(
+    smtp: &mut AsyncSmtpConnection,
+    from: &str,
+    recipients: &[String],
+    mail: &[u8],
+) -> Result<Outcome, Error> {
+    let is_permanent = |error: &Error| {
+        let reply = error.downcast_ref::<lettre::transport::smtp::Error>();
+        reply.is_some_and(lettre::transport::smtp::Error::is_permanent)
+    };
+    let first_error = match transact(smtp, from, recipients, mail).await {
+        Err(error) if recipients.len() > 1 && is_permanent(&error) => error,
+        outcome => return outcome,
+    };
+    let mut refusals = Vec::new();
+    for address in recipients {
+        let attempt = async {
+            smtp.command(Rset).await?;
+            transact(smtp, from, std::slice::from_ref(address), mail).await
+        };
+        match attempt.await {
+            Ok(outcome) => refusals.extend(outcome.refusals),
+            Err(error) => refusals.push(Refusal {
+                address: address.clone(),
+                is_transient: !is_permanent(&error),
+                reply: error.to_string(),
+            }),
+        }
+    }
+    match refusals.len() < recipients.len() {
+        true => Ok(Outcome {
+            is_accepted: true,
+            refusals,
+        }),
+        false => Err(first_error),
+    }
 }
 
 /// One mail transaction (RFC 5321 3.3). lettre's own does not tell which recipients were refused.
@@ -201,7 +252,8 @@ mod tests {
 
     use super::*;
 
-    /// Serves one session, and returns its commands. It knows no `left@`, and defers `grey@`.
+    /// Serves one session, and returns its commands. It knows no `left@`, defers `grey@`, and refuses
+    /// any mail with `late@` after its data.
     async fn serve(listener: TcpListener) -> Vec<String> {
         let (reader, mut writer) = listener.accept().await.unwrap().0.into_split();
         let (mut lines, mut commands) = (BufReader::new(reader).lines(), Vec::new());
@@ -211,7 +263,14 @@ mod tests {
                 "DATA" => {
                     writer.write_all(b"354 go on\r\n").await.unwrap();
                     while lines.next_line().await.unwrap().unwrap() != "." {}
-                    "250 queued\r\n"
+                    let mut own = commands
+                        .iter()
+                        .rev()
+                        .take_while(|it: &&String| it.starts_with("RCPT"));
+                    match own.any(|it| it.contains("<late@")) {
+                        true => "554 no such mailbox\r\n",
+                        false => "250 queued\r\n",
+                    }
                 }
                 line if line.contains("<left@") => "550 user unknown\r\n",
                 line if line.contains("<grey@") => "451 try later\r\n",
@@ -250,6 +309,17 @@ mod tests {
         let (retry, commands) = mail_to(all, Some(&["grey@x.test".to_owned()])).await;
         assert!(!retry.is_accepted);
         assert_eq!(commands[2..], ["RCPT TO:<grey@x.test>", "QUIT"]);
+    }
+
+    #[tokio::test]
+    async fn a_refusal_after_the_data_is_traced_to_its_recipient() {
+        let (outcome, _) = mail_to("to=late@x.test&to=ops@x.test", None).await;
+        assert!(outcome.is_accepted);
+        let text = describe(&outcome.refusals).unwrap();
+        assert!(
+            text.starts_with("the server refused late@x.test: "),
+            "{text}"
+        );
     }
 
     #[test]

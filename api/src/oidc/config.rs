@@ -61,6 +61,11 @@ pub(super) enum NoGroups {
     Withheld,
 }
 
+/// Some providers send a boolean as text.
+pub(super) fn is_true(value: &Value) -> bool {
+    value.as_bool() == Some(true) || value == "true"
+}
+
 impl OidcConfig {
     /// The values of the claim `groups_claim`.
     pub(super) fn groups<'a>(&self, claims: &'a Value) -> Result<Vec<&'a str>, NoGroups> {
@@ -83,8 +88,6 @@ impl OidcConfig {
             _ if claims["_claim_names"].get(name).is_some() => return Err(NoGroups::Withheld),
             _ => return Err(NoGroups::Missing),
         };
-        // Some providers send a boolean as text.
-        let is_true = |value: &Value| value.as_bool() == Some(true) || value == "true";
         match PROOFS.into_iter().find(|(claim, _)| claim == name) {
             Some((_, proof)) if !is_true(&claims[proof]) => Err(NoGroups::Unverified(proof)),
             _ => Ok(groups),
@@ -97,7 +100,13 @@ impl OidcConfig {
         let is_keycloak = self.issuer.contains("/realms/");
         let roles = groups.iter().filter_map(|group| {
             let relative = group.strip_prefix('/').filter(|_| is_keycloak);
-            (self.roles.get(*group)).or_else(|| self.roles.get(relative?))
+            let in_other_case = || {
+                let mut roles = self.roles.iter().filter(|_| self.groups_claim == "email");
+                Some(roles.find(|(name, _)| name.eq_ignore_ascii_case(group))?.1)
+            };
+            (self.roles.get(*group))
+                .or_else(|| self.roles.get(relative?))
+                .or_else(in_other_case)
         });
         roles.min_by_key(|(role, tenant)| (*role as u8, tenant))
     }
@@ -136,6 +145,12 @@ mod tests {
             roles: BTreeMap::from([("admins".into(), (RoleName::Admin, None))]),
             ..OidcConfig::default()
         }
+    }
+
+    #[test]
+    fn only_addresses_match_in_any_case() {
+        assert!(reading("email").role(&["Admins"]).is_some());
+        assert!(reading("groups").role(&["Admins"]).is_none());
     }
 
     #[test]

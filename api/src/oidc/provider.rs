@@ -179,8 +179,15 @@ impl Provider {
         if response.body().len() > RESPONSE_BYTES_MAX {
             return Err("the provider's answer is larger than 1 MiB".into());
         }
-        Ok(response.map(Vec::from))
+        Ok(response.map(|body| without_lifetime(&body).unwrap_or_else(|| body.into())))
     }
+}
+
+/// A token response without its `expires_in`, if that is text, as from Entra ID's first version. It is not used.
+fn without_lifetime(body: &[u8]) -> Option<Vec<u8>> {
+    let mut response: Map<String, Value> = serde_json::from_slice(body).ok()?;
+    response.remove("expires_in").filter(Value::is_string)?;
+    serde_json::to_vec(&response).ok()
 }
 
 /// Checks an ID token (Core 3.1.3.7), and returns its subject. Further audiences, such as Zitadel's
@@ -247,6 +254,13 @@ mod tests {
         );
         let verifier = verifier.insecure_disable_signature_check();
         verify(&token, verifier, &Nonce::new("n".into()), "hedgerow").is_ok()
+    }
+
+    #[test]
+    fn a_lifetime_in_text_is_left_out() {
+        let body = without_lifetime(br#"{"expires_in": "3599", "a": 1}"#);
+        assert_eq!(body.unwrap(), br#"{"a":1}"#);
+        assert_eq!(without_lifetime(br#"{"expires_in": 3599}"#), None);
     }
 
     #[test]

@@ -29,6 +29,7 @@ fn affixes(claims: &Value) -> (String, String) {
     let text = |key: &str| claims[key].as_str().filter(|text| !text.is_empty());
     let user = ["preferred_username", "email", "sub"]
         .into_iter()
+        .filter(|key| *key != "email" || super::config::is_true(&claims["email_verified"]))
         .find_map(text);
     let allowed = |it: char| {
         if it.is_ascii_alphanumeric() || "-_.@".contains(it) {
@@ -88,8 +89,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_verified_address_names_a_session() {
+        for (is_verified, prefix) in [(true, "oidc.boss@x.test."), (false, "oidc.7.")] {
+            let claims = serde_json::json!({ "sub": "7", "email": "boss@x.test", "email_verified": is_verified });
+            assert_eq!(affixes(&claims).0, prefix);
+        }
+    }
+
+    #[test]
     fn any_user_gets_a_valid_name_of_its_own() {
-        let of = |sub| affixes(&serde_json::json!({ "sub": sub, "email": "ü/\n".repeat(99) }));
+        let of = |sub| {
+            affixes(&serde_json::json!({ "sub": sub, "preferred_username": "ü/\n".repeat(99) }))
+        };
         let (prefix, suffix) = of("1");
         assert_ne!(suffix, of("2").1);
         hedgerow_protocol::check_token_name(&format!("{prefix}abcdef{suffix}")).unwrap();

@@ -23,13 +23,17 @@ const NAMES_FILE: Format = Format::Refused(
      trust it, convert it with `qemu-img convert -O raw`",
 );
 
+const WEB_PAGE: Format = Format::Refused(
+    "it is an HTML or XML page, such as a failed download leaves: download it again",
+);
+
 const VHD: Format = Format::Refused(
     "it is a VHD image, whose size programs disagree on. Convert it with `qemu-img convert -O raw`, \
      and check the size",
 );
 
 /// The offset and the bytes of each signature.
-const SIGNATURES: [(usize, &[u8], Format); 18] = [
+const SIGNATURES: [(usize, &[u8], Format); 19] = [
     (0, b"QFI\xfb", Format::Virtual("qcow2")),
     (0, b"KDMV", Format::Virtual("vmdk")),
     (0, b"vhdxfile", Format::Virtual("vhdx")),
@@ -42,6 +46,8 @@ const SIGNATURES: [(usize, &[u8], Format); 18] = [
     (0, b"\x28\xb5\x2f\xfd", Format::Compressed("zstd")),
     // A skippable frame (RFC 8878 3.1.2), with which pzstd begins.
     (0, b"\x50\x2a\x4d\x18", Format::Compressed("zstd")),
+    // The default properties of `lzma`, with a dictionary of 8 MiB.
+    (0, b"\x5d\0\0\x80\0", Format::Compressed("xz")),
     (4, b"1AY&SY", Format::Compressed("bzip2")),
     (0, b"\x04\x22\x4d\x18", Format::Compressed("lz4")),
     (257, b"ustar\0", ARCHIVE),
@@ -59,9 +65,22 @@ impl Format {
             signatures.find(|(at, magic, _)| head.get(*at..at + magic.len()) == Some(magic));
         match found.map_or(Self::Raw, |(_, _, format)| *format) {
             Self::Virtual(driver) if names_another_file(driver, head) => NAMES_FILE,
+            Self::Raw if is_web_page(head) => WEB_PAGE,
             format => format,
         }
     }
+}
+
+fn is_web_page(head: &[u8]) -> bool {
+    let text = head
+        .strip_prefix(b"\xef\xbb\xbf")
+        .unwrap_or(head)
+        .trim_ascii_start();
+    let begins = |tag: &[u8]| {
+        text.get(..tag.len())
+            .is_some_and(|it| it.eq_ignore_ascii_case(tag))
+    };
+    begins(b"<!doctype html") || begins(b"<html") || begins(b"<?xml")
 }
 
 /// `qemu-img` itself refuses a VHDX or VDI that has a parent.
@@ -85,6 +104,17 @@ fn names_another_file(driver: &str, head: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_page_of_a_failed_download_is_no_raw_image() {
+        for page in [
+            "\u{feff}\r\n<!DOCTYPE HTML>",
+            "<html lang=en>",
+            "<?xml version=\"1.0\"?><Error>",
+        ] {
+            assert_eq!(Format::of(page.as_bytes()), WEB_PAGE);
+        }
+    }
 
     fn head(parts: &[(usize, &[u8])]) -> Format {
         let mut head = vec![0; HEAD_BYTES];

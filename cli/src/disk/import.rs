@@ -87,7 +87,10 @@ pub(super) async fn run(session: &Session, options: ImportDisk) -> anyhow::Resul
         let all = json!({ "disk": details, "image_bytes": image_bytes, "data_bytes": data_bytes });
         say!("{}", render::json(&all));
     } else {
-        let (data, image) = (ByteCount(data_bytes), ByteCount(image_bytes));
+        let (data, image) = (
+            ByteCount(data_bytes.min(image_bytes)),
+            ByteCount(image_bytes),
+        );
         eprintln!("Imported {image}, of which {data} is data.");
         print_created(session, &details);
     }
@@ -116,13 +119,13 @@ async fn room_bytes(session: &Session, spec: &DiskSpec) -> Option<u64> {
     if may_shrink || spec.class.is_some() {
         return None;
     }
-    let mut policy = Policy::of_new_disk();
-    policy.replication_factor = spec.replication_factor.unwrap_or(policy.replication_factor);
-    let status = session
-        .wait("checking the room", session.client.status())
-        .await;
-    // A write succeeds once a quorum of its copies fits.
-    (status.ok()?.available_bytes?).checked_div(policy.write_quorum().into())
+    let copies = (spec.replication_factor).unwrap_or(Policy::of_new_disk().replication_factor);
+    let asking = session.wait("checking the room", session.client.status());
+    let status = asking.await.ok()?;
+    match copies >= status.outlook.copies {
+        true => status.usable_bytes,
+        false => status.available_bytes?.checked_div(copies.into()),
+    }
 }
 
 async fn open(

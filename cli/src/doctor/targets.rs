@@ -29,23 +29,22 @@ pub(super) async fn check(env: &Env, client: &AdminClient, node: &str) -> Vec<Fi
     };
     let used = env.timeout(LIST_TIMEOUT, used_targets(client)).await;
     let (used, mut checks) = (used.unwrap_or_default(), Vec::new());
-    for name in targets.into_iter().map(|target| target.name) {
-        let has_backups = used.contains(&name);
+    for target in targets {
+        let name = target.name;
+        let has_backups = target.has_repository || used.contains(&name);
         checks.push(async move {
             let record = env.timeout(LIST_TIMEOUT, client.open_backup_target(&name));
-            let problem = match Box::pin(probe(env, record.await.ok()?.ok()?, ProbeStep::Read))
-                .await
-            {
-                TargetProbe::Unusable(problem) => problem,
-                TargetProbe::Reached {
-                    repository: None, ..
-                } if has_backups => {
-                    "it lacks the backups that were made to it, so it is not mounted or not shared"
-                        .into()
-                }
-                TargetProbe::Reached { write_error, .. } => write_error?,
-                _ => return None,
-            };
+            let problem =
+                match Box::pin(probe(env, record.await.ok()?.ok()?, ProbeStep::Read)).await {
+                    TargetProbe::Unusable(problem) => problem,
+                    TargetProbe::Reached {
+                        repository: None, ..
+                    } if has_backups => {
+                        "it lacks its repository, so it is not mounted or not shared".into()
+                    }
+                    TargetProbe::Reached { write_error, .. } => write_error?,
+                    _ => return None,
+                };
             let message = format!("the backup target {name} is unusable on {node}: {problem}");
             Some(warning("backups", message, CURE))
         });

@@ -64,7 +64,7 @@ pub(super) fn complete(
         };
         if let Err(why) = &adapted {
             advice.push(format!(
-                "Copy [{name}] from the configuration of {node} by hand: {why}."
+                "Copy [{name}] from the configuration of {node} by hand, with this node's address in any `listen`: {why}."
             ));
         }
         let tables = match (name, adapted) {

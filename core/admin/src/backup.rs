@@ -28,16 +28,30 @@ pub struct BackupTarget {
     pub access_key_id: Option<String>,
     /// When it was added (RFC 3339).
     pub created_at: String,
+    /// The directory had a repository when it was added, so a backup that finds none is refused.
+    pub has_repository: bool,
     /// Only in the answer that adds it: the nodes that have not checked it, or can only restore.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub warnings: Vec<String>,
 }
 
+impl BackupTarget {
+    /// The tag of [`BackupTarget::has_repository`] in a record's extensions. Its value is empty.
+    pub const HAS_REPOSITORY_TAG: u16 = 1;
+
+    /// [`BackupTarget::has_repository`] of a record.
+    #[must_use]
+    pub fn expects_repository(record: &BackupTargetRecord) -> bool {
+        record.extensions.get(Self::HAS_REPOSITORY_TAG).is_some()
+    }
+}
+
 impl From<BackupTargetRecord> for BackupTarget {
     fn from(record: BackupTargetRecord) -> Self {
         let s3 = record.s3.as_ref();
         Self {
+            has_repository: Self::expects_repository(&record),
             endpoint: s3.and_then(|s3| s3.endpoint.clone()),
             region: s3.map(|s3| s3.region.clone()),
             access_key_id: s3.map(|s3| s3.access_key_id.clone()),

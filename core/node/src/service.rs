@@ -154,11 +154,7 @@ impl NodeService {
                 NodeReply::Kms(Box::pin(answer).await)
             }
             NodeRequest::Heartbeat { .. } => NodeReply::Alive,
-            NodeRequest::Vitals => NodeReply::Vitals(crate::watch::vitals(
-                &self.env,
-                &self.stores,
-                &self.directory,
-            )),
+            NodeRequest::Vitals => self.vitals(),
             NodeRequest::Health => NodeReply::Healthy {
                 damaged: self.running.damaged(),
             },
@@ -174,6 +170,14 @@ impl NodeService {
             NodeRequest::ProbeTarget { target, step } => self.probe(*target, step).await,
             NodeRequest::Recovery(call) => Box::pin(self.recovery(*call)).await,
         }
+    }
+
+    fn vitals(&self) -> NodeReply {
+        NodeReply::Vitals(crate::watch::vitals(
+            &self.env,
+            &self.stores,
+            &self.directory,
+        ))
     }
 
     async fn recovery(&self, call: RecoveryCall) -> NodeReply {

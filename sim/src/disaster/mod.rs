@@ -7,6 +7,7 @@
 
 mod operator;
 mod oracle;
+mod plan;
 mod share;
 #[cfg(test)]
 mod tests;
@@ -20,45 +21,15 @@ use hedgerow_node::Node;
 use hedgerow_protocol::{DumpPage, RecoveryReport};
 
 use self::oracle::{Claims, Differences, Proof};
+pub use self::plan::Disaster;
 use self::workload::History;
 use crate::oracles::invariants;
-use crate::scenario::{Cluster, Failure, Plan, Tunables};
+use crate::scenario::{Class, Cluster, Failure, Plan};
 use crate::world::{Crash, FaultAction, NodeIndex, World, WorldConfig, run_in_world};
 
 /// Machines that take the place of lost ones. As many nodes as a group has replicas can be lost.
 const SPARES: u16 = 3;
 const SECOND: Duration = Duration::from_secs(1);
-
-/// What a seed draws beside its operations.
-#[derive(Debug, Clone, Copy)]
-struct Disaster {
-    nodes: u16,
-    /// Of the three replicas of one group. With one, the cluster keeps its quorum.
-    victims: usize,
-    /// The survivors are cut off for the last operations.
-    is_isolated: bool,
-    /// The metadata is dumped halfway, and the recovery is given that dump.
-    has_dump: bool,
-    /// The victims keep their disks, and are started again.
-    victims_return: bool,
-    /// The workload may split a shard. Only tests turn this off.
-    may_split: bool,
-}
-
-impl Disaster {
-    fn draw(random: &mut Random) -> Self {
-        let victims = [1, 2, 2, 2, 3, 3][random.index(6)];
-        let nodes = [3, 4, 5][random.index(3)];
-        Self {
-            nodes: if victims == 2 { nodes } else { nodes.max(4) },
-            victims,
-            is_isolated: victims > 1 && random.chance(1, 2),
-            has_dump: random.chance(1, 2),
-            victims_return: victims > 1 && random.chance(1, 2),
-            may_split: true,
-        }
-    }
-}
 
 /// The world of one run, as its operator has it.
 struct Site {
@@ -227,7 +198,7 @@ impl Site {
             let surviving = self.survive_recovery(&mut history, &victims, &dump, random);
             surviving.await?.1
         };
-        Ok(format!("{:?}: {differences}", self.disaster))
+        Ok(format!("{}: {differences}", self.disaster.summary()))
     }
 
     /// Accepts the loss of one node, checks the listed damage, and resumes service.
@@ -283,65 +254,62 @@ impl Site {
 /// # Errors
 /// What an oracle has found.
 pub fn run(seed: u64, print: bool) -> Result<String, Failure> {
-    let mut random = Random::from_seed(seed);
-    let (disaster, drawn) = (Disaster::draw(&mut random), Plan::draw(seed));
-    let plan = Plan {
-        seed,
-        pools: drawn.pools.min(2),
-        shards: drawn.shards.min(4),
-        knobs: drawn.knobs,
-        tuning: drawn.tuning,
-        ..Plan::plain()
-    };
-    run_on_site(plan, disaster, print, |site| site.run(random))
+    let plan = Plan::draw_with(seed, &[Class::Recover]);
+    let disaster = plan.disaster.expect("the class was asked for");
+    in_world(seed, print, move |world| async move {
+        disaster.strike(&world, &plan).await
+    })
 }
 
-/// Starts the nodes of `disaster` as `plan` configures them, and runs `scenario` as the operator.
-fn run_on_site<T, F>(
-    plan: Plan,
-    disaster: Disaster,
+fn in_world<T, F>(
+    seed: u64,
     print: bool,
-    scenario: impl FnOnce(Site) -> F + Send + 'static,
+    scenario: impl FnOnce(World) -> F + Send + 'static,
 ) -> Result<T, Failure>
 where
     T: Send + 'static,
-    F: Future<Output = Result<T, Failure>> + Send + 'static,
+    F: Future<Output = Result<T, Failure>> + 'static,
 {
-    let plan = Plan {
-        nodes: disaster.nodes + SPARES,
-        racks: disaster.nodes + SPARES,
-        objects: true,
-        tunables: Some(Tunables {
-            group_replicas: 3,
-            ..Tunables::USUAL
-        }),
-        ..plan
-    };
     let config = WorldConfig {
         print,
-        ..WorldConfig::new(plan.seed)
+        ..WorldConfig::new(seed)
     };
-    let ran = run_in_world(config, move |world| async move {
-        let cluster = Cluster::start_small(&world, &plan, SPARES);
+    let ran = run_in_world(config, scenario);
+    ran.map_err(|failure| Failure::crash("panic", failure.message))?
+        .value
+}
+
+impl Disaster {
+    /// Starts the nodes of `plan`, lives through the disaster, and returns a line about it.
+    pub(crate) async fn strike(self, world: &World, plan: &Plan) -> Result<String, Failure> {
+        let random = Random::from_seed(plan.seed);
+        self.on_site(world, plan, |site| site.run(random)).await
+    }
+
+    /// Starts the nodes of `plan`, and runs `scenario` as the operator.
+    async fn on_site<T, F>(
+        self,
+        world: &World,
+        plan: &Plan,
+        scenario: impl FnOnce(Site) -> F + Send + 'static,
+    ) -> Result<T, Failure>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Failure>> + Send + 'static,
+    {
+        let cluster = Cluster::start_small(world, plan, SPARES);
         let env = world.env(cluster.machine()).expect("it never fails");
         let site = Site {
-            members: (0..disaster.nodes).map(NodeIndex).collect(),
+            members: (0..self.nodes).map(NodeIndex).collect(),
             env: env.clone(),
-            world,
+            world: world.clone(),
             cluster,
-            disaster,
+            disaster: self,
         };
         let (answer, result) = tokio::sync::oneshot::channel();
         env.spawn("operator", async move {
-            drop(answer.send(Box::pin(scenario(site)).await))
+            drop(answer.send(Box::pin(scenario(site)).await));
         });
         result.await.expect("nothing ends the operator")
-    });
-    let verdict = ran
-        .map_err(|failure| Failure::crash("panic", failure.message))?
-        .value;
-    verdict.map_err(|failure| Failure {
-        text: format!("{}; {disaster:?}", failure.text),
-        ..failure
-    })
+    }
 }

@@ -141,6 +141,15 @@ impl std::fmt::Display for Differences {
     }
 }
 
+fn words(tag: Option<u64>) -> String {
+    match tag {
+        None => "unknown data".to_owned(),
+        Some(NOTHING) => "zeros".to_owned(),
+        Some(LOST) => "an error".to_owned(),
+        Some(tag) => format!("write {tag}"),
+    }
+}
+
 /// Reads everything, and makes what it finds the history's truth. Returns how much has differed.
 pub(super) async fn judge(
     site: &Site,
@@ -165,14 +174,15 @@ pub(super) async fn judge(
             }
         }
         for cell in 0..volume.cells.len() {
-            let what = format!("reading cell {cell} of {label}");
+            let what = format!("reading {}", volume.place(cell));
             let found = site.until(&what, || volume.read(site, node, cell)).await?;
             let known = &volume.cells[cell];
             let wrong = |cause| {
-                Failure::correctness(
-                    "report",
-                    format!("{what}: {found:?} for {known:?}: {cause}"),
-                )
+                let (place, expected) = (volume.place(cell), &known.possible);
+                let expected = Vec::from_iter(expected.iter().map(|tag| words(Some(*tag))));
+                let (found, expected) = (words(found), expected.join(" or "));
+                let text = format!("{place} read {found}, and should hold {expected}: {cause}");
+                Failure::correctness("report", text)
             };
             let tag = found.ok_or_else(|| wrong("that was never written there"))?;
             claims

@@ -53,7 +53,9 @@ where
         bed.fill("small").await;
         Box::pin(scenario(bed)).await
     };
-    run_on_site(plan, disaster, false, run).unwrap();
+    let plan = disaster.plan(&plan);
+    let on_site = move |world| async move { disaster.on_site(&world, &plan, run).await };
+    in_world(0, false, on_site).unwrap();
 }
 
 impl Bed {

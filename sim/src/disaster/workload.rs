@@ -30,6 +30,10 @@ const BUCKET: &str = "photos";
 /// On every node, and no block of it is written twice: its blobs alone tell its contents.
 pub(super) const LOG: &str = "log";
 
+/// Its cells are far apart, and a write fills all the space between them: up to 1 MiB.
+const LARGE: &str = "large";
+const LARGE_CELL_BLOCKS: u64 = 32;
+
 /// A block, an object or a file.
 #[derive(Debug, Clone)]
 pub(super) struct Cell {
@@ -80,8 +84,33 @@ impl Volume {
         self.is_bucket() || self.is_share()
     }
 
+    /// `cell` as a user would name it.
+    pub(super) fn place(&self, cell: usize) -> String {
+        let label = self.label();
+        match (self.is_bucket(), self.is_share()) {
+            (true, _) => format!("object {cell} of bucket {label}"),
+            (_, true) => format!("file {cell} of share {label}"),
+            _ => format!("block {} of disk {label}", self.offset(cell) / BLOCK_BYTES),
+        }
+    }
+
+    fn cell_blocks(&self) -> u64 {
+        if self.name == LARGE {
+            LARGE_CELL_BLOCKS
+        } else {
+            1
+        }
+    }
+
+    /// Where a write to `cell` begins.
+    fn start(&self, cell: usize) -> u64 {
+        let within = (cell % RUN) as u64 * self.cell_blocks() * BLOCK_BYTES;
+        (cell / RUN) as u64 * self.container_bytes + within
+    }
+
+    /// The block of `cell` that is read.
     pub(super) fn offset(&self, cell: usize) -> u64 {
-        (cell / RUN) as u64 * self.container_bytes + (cell % RUN) as u64 * BLOCK_BYTES
+        self.start(cell) + (cell as u64 * 13 % self.cell_blocks()) * BLOCK_BYTES
     }
 
     /// The tag that `cell` shows through `node`: `Ok(None)` for contents that were never written there.
@@ -126,8 +155,9 @@ impl Volume {
         first: usize,
         tags: Vec<u64>,
     ) -> Result<(), String> {
-        let (name, offset, is_bucket) = (self.name.clone(), self.offset(first), self.is_bucket());
-        let own = tags.clone();
+        let (name, offset, is_bucket) = (self.name.clone(), self.start(first), self.is_bucket());
+        let blocks = usize::try_from(self.cell_blocks()).expect("few");
+        let own = Vec::from_iter(tags.iter().flat_map(|tag| [*tag].repeat(blocks)));
         let work = move |node| async move {
             match is_bucket {
                 true => put(&node, first, own[0]).await.map_err(text),
@@ -291,6 +321,7 @@ impl History {
             (LOG, nodes, 3),
             ("shared", 2, 2),
             ("secret", 3, 2),
+            (LARGE, nodes, 2),
         ];
         for (name, copies, containers) in disks {
             let spec = DiskSpec {

@@ -134,6 +134,8 @@ classes! {
     Aged = "aged",
     /// A running node's drive dies, is swapped or leaves, or its links drop large packets; then health is relied on.
     Incidents = "incidents",
+    /// Nodes are destroyed for good, and an operator accepts the loss or runs `recover`.
+    Recover = "recover",
 }
 
 impl Class {
@@ -189,6 +191,7 @@ impl Class {
                 | Self::Bursts
                 | Self::Aged
                 | Self::Incidents
+                | Self::Recover
         )
     }
 }

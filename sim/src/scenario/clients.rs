@@ -54,6 +54,8 @@ pub struct Agents {
 }
 
 struct State {
+    /// The blocks that the last read of the whole disk found to hold data.
+    mapped_blocks: u64,
     designated: NodeIndex,
     /// Until when a former holder goes on; others release the disk when the designation moves.
     goes_on_until_ns: BTreeMap<NodeIndex, u64>,
@@ -84,6 +86,7 @@ impl Agents {
             journal: journal.clone(),
             turned: Notify::new(),
             state: Mutex::new(State {
+                mapped_blocks: 0,
                 designated: NodeIndex(0),
                 goes_on_until_ns: BTreeMap::new(),
                 recovering: false,
@@ -328,6 +331,11 @@ impl Agents {
     /// Looks at the disks that operators make.
     pub(super) fn with_others<T>(&self, act: impl FnOnce(&mut BTreeMap<u32, OtherDisk>) -> T) -> T {
         self.with(|state| act(&mut state.others))
+    }
+
+    /// The blocks that the last read of the whole disk found to hold data.
+    pub(super) fn mapped_blocks(&self) -> u64 {
+        self.with(|state| state.mapped_blocks)
     }
 
     /// Whether clients are to work.
@@ -746,13 +754,14 @@ pub(super) async fn read_all(
     goes_on: bool,
 ) -> bool {
     let process = fresh_process(agents);
-    let mut complete = true;
+    let (mut complete, mut mapped_blocks) = (true, 0);
     for operation in reads_of_all(&agents.plan) {
         let id = agents.begin(process, operation.recorded());
         let (offset, length) = agents.range(&operation);
         match disk.read(offset, length).await {
             Ok(bytes) => {
                 let tags = agents.tags(env, &operation, &bytes);
+                mapped_blocks += tags.iter().filter(|tag| **tag != 0).count() as u64;
                 agents.finish(id, Outcome::Ok(Some(tags)));
             }
             Err(_) => {
@@ -764,5 +773,6 @@ pub(super) async fn read_all(
             }
         }
     }
+    agents.with(|state| state.mapped_blocks = mapped_blocks);
     complete
 }

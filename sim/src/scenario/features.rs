@@ -28,13 +28,18 @@ const FEATURES: [(&str, Test); 12] = [
 ];
 
 /// What befalls a cluster that has them.
-const CIRCUMSTANCES: [(&str, Test); 6] = [
+const CIRCUMSTANCES: [(&str, Test); 5] = [
     ("large-io", |plan| plan.large_io),
     ("small-limits", |plan| !plan.knobs.is_empty()),
     ("bursts", |plan| plan.bursts),
     ("permanent-loss", |plan| !plan.losses.is_empty()),
-    ("incidents", |plan| plan.incidents.is_some()),
     ("rolling-upgrade", |plan| plan.release != Release::Newest),
+];
+
+/// What excludes some features.
+const EXCLUSIVE_CLASSES: [(&str, Test); 2] = [
+    ("incidents", |plan| plan.incidents.is_some()),
+    ("recover", |plan| plan.disaster.is_some()),
 ];
 
 /// How many of some plans have each feature.
@@ -51,7 +56,12 @@ impl FeatureCounts {
     /// Counts them.
     #[must_use]
     pub fn of(plans: impl Iterator<Item = Plan>) -> Self {
-        let all = || FEATURES.iter().chain(&CIRCUMSTANCES);
+        let all = || {
+            FEATURES
+                .iter()
+                .chain(&CIRCUMSTANCES)
+                .chain(&EXCLUSIVE_CLASSES)
+        };
         let mut counts = Self {
             each: all().map(|(name, _)| (*name, 0)).collect(),
             combined: 0,

@@ -65,6 +65,7 @@ mod place_nemesis;
 mod plan;
 mod pool_changes;
 mod power_scenarios;
+mod recount;
 mod repairs;
 mod requests;
 mod residences;

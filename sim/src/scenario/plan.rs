@@ -9,6 +9,7 @@ use hedgerow_env::{Random, Tuning};
 use hedgerow_protocol::{PlacementRule, Policy};
 use serde::{Deserialize, Serialize};
 
+use crate::disaster::Disaster;
 use crate::world::{DiskIndex, LatencyMatrix, NodeIndex, TimedFault};
 
 use super::additions::{self, Addition};
@@ -38,6 +39,8 @@ use super::{
     tuning,
 };
 
+/// Of so many seeds, one has the class `recover`.
+const DISASTER_ONE_IN: u64 = 16;
 /// The longest pauses of clients. Few seeds are in a hurry: such a one costs as much as three others and finds
 /// what two of them find.
 const PAUSES_MS: [u64; 6] = [10, 50, 50, 100, 100, 200];
@@ -243,6 +246,9 @@ pub struct Plan {
     /// What befalls one node's drives and links in the end.
     #[serde(default)]
     pub incidents: Option<Incidents>,
+    /// Nodes are destroyed. This takes the place of the usual workloads, faults and phases.
+    #[serde(default)]
+    pub disaster: Option<Disaster>,
 }
 
 /// The fewest copies whose write quorum is that of `copies`.
@@ -315,6 +321,7 @@ impl Plan {
             bursts: false,
             aged: None,
             incidents: None,
+            disaster: None,
         }
     }
 
@@ -447,6 +454,16 @@ impl Plan {
     /// The plan of `seed`, with the `wanted` classes of faults for certain.
     #[must_use]
     pub fn draw_with(seed: u64, wanted: &[Class]) -> Self {
+        let plan = Self::draw_usual(seed, wanted);
+        // It excludes all other classes, so it yields to whatever is wanted.
+        let is_drawn = wanted.is_empty() && seed % DISASTER_ONE_IN == 13;
+        match is_drawn || wanted.contains(&Class::Recover) {
+            true => Disaster::draw(&mut stream(seed, 311)).plan(&plan),
+            false => plan,
+        }
+    }
+
+    fn draw_usual(seed: u64, wanted: &[Class]) -> Self {
         let mut shape = stream(seed, 1);
         let mut disk = stream(seed, 2);
         let mut policy = draw_policy(&mut disk);

@@ -153,6 +153,18 @@ struct Told {
     coverage: Coverage,
 }
 
+impl Told {
+    fn new(world: &World, verdict: Result<(), Failure>, excused: Option<Failure>) -> Self {
+        Self {
+            ended_ns: world.now_ns(),
+            verdict,
+            excused,
+            strikes: world.take_strikes(),
+            coverage: world.coverage(),
+        }
+    }
+}
+
 /// Runs `plan` in a new world.
 #[must_use]
 pub fn run_plan(plan: &Plan, recording: Recording, print: bool) -> Report {
@@ -257,10 +269,15 @@ pub async fn run_within(script: Script) -> Result<(), Failure> {
 /// Beyond what is survivable the system may stop; what clients saw until then is judged all the same.
 async fn live(world: &World, script: &Script, journal: &Journal) -> Told {
     let plan = &script.plan;
-    let agents = Agents::new(world, plan, journal);
     for strike in &script.strikes {
         world.script(strike.clone());
     }
+    if let Some(disaster) = plan.disaster {
+        journal.begins(world, "disaster");
+        let verdict = disaster.strike(world, plan).await.map(drop);
+        return Told::new(world, verdict, None);
+    }
+    let agents = Agents::new(world, plan, journal);
     let cluster = Cluster::start(world, plan, Arc::clone(&agents));
     cluster.expect_damage(&script.strikes);
     let outcome = phases(world, script, &cluster, &agents, journal).await;
@@ -280,13 +297,7 @@ async fn live(world: &World, script: &Script, journal: &Journal) -> Told {
         }
         outcome => (outcome, None),
     };
-    Told {
-        ended_ns: world.now_ns(),
-        verdict,
-        excused,
-        strikes: world.take_strikes(),
-        coverage: world.coverage(),
-    }
+    Told::new(world, verdict, excused)
 }
 
 /// No client was told anything wrong so far.
@@ -460,6 +471,7 @@ async fn judge(
     };
     oracles::copies::check(world, cluster, &disks, lost_disks, patience).await?;
     oracles::blobs::check(world, cluster, &disks, seen).await?;
+    super::recount::check(cluster, agents.mapped_blocks()).await?;
     no_invariant_broke(world, cluster).await?;
     cluster.staged().check()
 }

@@ -20,18 +20,32 @@ use super::Tape;
 #[must_use]
 pub fn describe(tape: &Tape) -> String {
     let plan = &tape.script.plan;
-    let mut text = shape(plan);
+    let mut text = plan
+        .disaster
+        .map_or_else(|| shape(plan), |it| it.text() + &plan.knobs.text());
     if let Some(mutant) = &tape.mutant {
         push(&mut text, &format!("mutant: {mutant}"));
     }
     for strike in &tape.script.strikes {
         push(&mut text, &format!("struck: {}", strike_words(strike)));
     }
-    push(&mut text, "   time s  where  what");
+    if plan.disaster.is_none() {
+        describe_events(tape, &mut text);
+    }
+    if let Some(failure) = &tape.failure {
+        let (kind, oracle) = (failure.kind.word(), &failure.oracle);
+        push(&mut text, &format!("{kind}, {oracle}: {}", failure.text));
+    }
+    text
+}
+
+fn describe_events(tape: &Tape, text: &mut String) {
+    let plan = &tape.script.plan;
+    push(text, "   time s  where  what");
     for fault in &plan.formation {
         let (place, what) = action_words(&fault.action);
         let what = format!("{what} (while the cluster forms)");
-        push(&mut text, &line(fault.at_ns, &place, &what));
+        push(text, &line(fault.at_ns, &place, &what));
     }
     let mut events: Vec<(u64, String, String)> = Vec::new();
     for fault in &plan.faults {
@@ -61,30 +75,25 @@ pub fn describe(tape: &Tape) -> String {
     events.push((end_ns, String::new(), "every fault ends".into()));
     events.sort_by_key(|(at_ns, ..)| *at_ns);
     for (at_ns, place, what) in events {
-        push(&mut text, &line(at_ns, &place, &what));
+        push(text, &line(at_ns, &place, &what));
     }
     if let Some(outage) = &plan.outage {
-        push(&mut text, &format!("then for a while {}", outage.text()));
+        push(text, &format!("then for a while {}", outage.text()));
     }
     if let Some(count) = plan.other_operations
         && plan.operators.iter().any(|one| one.creates().is_some())
     {
         push(
-            &mut text,
+            text,
             &format!("operations on each disk that an operator makes: {count}"),
         );
     }
     match (&tape.script.operations, tape.script.service) {
-        (None, _) => push(&mut text, "clients do what the seed draws"),
+        (None, _) => push(text, "clients do what the seed draws"),
         (Some(_), 0) => {}
-        (Some(_), wanted) => push(&mut text, &format!("then {wanted} operations must succeed")),
+        (Some(_), wanted) => push(text, &format!("then {wanted} operations must succeed")),
     }
-    describe_end(plan, &mut text);
-    if let Some(failure) = &tape.failure {
-        let (kind, oracle) = (failure.kind.word(), &failure.oracle);
-        push(&mut text, &format!("{kind}, {oracle}: {}", failure.text));
-    }
-    text
+    describe_end(plan, text);
 }
 
 /// What comes when clients were served.

@@ -292,6 +292,18 @@ impl World {
         all.chosen(only).iter().any(|device| device.faults().lost)
     }
 
+    /// The size of all files below `directory`.
+    pub(crate) fn bytes_below(&self, node: NodeIndex, directory: &str) -> u64 {
+        let machine = self.node(node);
+        let files = &mut machine.disks.holding(directory).lock().files;
+        let mut paths = files.paths();
+        paths.retain(|path| super::file_system::is_below(path, directory));
+        let lengths = paths
+            .iter()
+            .filter_map(|path| Some(files.named(path)?.length()));
+        lengths.sum()
+    }
+
     /// Flips a bit of a file on the medium; false when nothing was ever written there.
     pub fn rot(&self, node: NodeIndex, path: &str, offset: u64, bit: u32) -> bool {
         let path = plain(path);

@@ -113,6 +113,10 @@ impl AdminService {
         check_extensions(&target.extensions)?;
         check_label("backup target", &target.name, "").map_err(AdminError::invalid)?;
         target.created = self.env.wall();
+        if target.s3.is_none() && Box::pin(self.has_repository(&target)).await? {
+            let tag = hedgerow_admin::BackupTarget::HAS_REPOSITORY_TAG;
+            target.extensions.set(tag, Vec::new());
+        }
         self.wrap_given(&mut target).await?;
         if encode(&target).len() > RECORD_VALUE_BYTES_MAX {
             return Err(AdminError::invalid(format!(

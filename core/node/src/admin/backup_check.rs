@@ -64,6 +64,26 @@ impl AdminService {
         })
     }
 
+    /// Whether a proxy node finds a repository at `target`.
+    pub(super) async fn has_repository(
+        &self,
+        target: &BackupTargetRecord,
+    ) -> Result<bool, AdminError> {
+        let (topology, view) = (self.topology().await?, self.groups.directory().view());
+        let mut proxies = (topology.nodes.iter()).filter(|node| node.roles.contains(Roles::PROXY));
+        let Some(node) = proxies.find(|node| view.liveness_of(node) == Liveness::Up) else {
+            return Ok(false);
+        };
+        let (_, found) = self.probe(node, target, ProbeStep::Read).await;
+        Ok(matches!(
+            found,
+            Some(TargetProbe::Reached {
+                repository: Some(_),
+                ..
+            })
+        ))
+    }
+
     async fn probe<'a>(
         &self,
         node: &'a NodeRecord,

@@ -243,7 +243,9 @@ impl AdminService {
         disk: VirtualDiskId,
         revision: u64,
         protected: Option<bool>,
+        extensions: &hedgerow_protocol::Extensions,
     ) -> Result<AdminReply, AdminError> {
+        super::check_extensions(extensions)?;
         let mut options = self.entry(disk).await?.options;
         options.protected = protected.unwrap_or(options.protected);
         let protected = options.protected;

@@ -10,7 +10,7 @@ use hedgerow_protocol::{AdminReply as Reply, AdminRequest, AdminRequest as R, Pr
 
 use super::create::Creation;
 use super::disks::new_disk;
-use super::{AdminError, AdminService, check_extensions};
+use super::{AdminError, AdminService};
 use crate::control::Pending;
 
 /// A `match` whose arms are the bodies of separate boxed futures. Evaluates to a [`Pending`].
@@ -69,10 +69,8 @@ impl AdminService {
             R::ResizeDisk { name, size_bytes } => self.resize_named(owner, &name, size_bytes).await,
             R::ResizeSeenDisk { disk, from_bytes, generation, size_bytes } =>
                 self.resize_seen(owner, disk, (from_bytes, generation), size_bytes).await,
-            R::SetDiskOptions { disk, revision, protected, extensions } => {
-                check_extensions(&extensions)?;
-                self.set_options(disk, revision, protected).await
-            },
+            R::SetDiskOptions { disk, revision, protected, extensions } =>
+                self.set_options(disk, revision, protected, &extensions).await,
             R::SetPolicy(change) => self.set_policy(change).await,
             R::AdmitClients { disk, clients } => self.admit(disk, clients).await,
             R::DeleteDisk { name } => self.delete_named(caller, &name).await,

@@ -122,28 +122,25 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Damage(request) => allowed_damage(request),
         R::Recovery(request) => allowed_recovery(request),
         R::Buckets(request) => allowed_buckets(request),
-        R::Kms(KmsRequest::Status | KmsRequest::Rotate { .. } | KmsRequest::Rewrap { .. }) => {
-            Allowed::Admins
-        }
-        R::Kms(KmsRequest::WrapBackupKey { disk, .. })
-            if disk == hedgerow_admin::METADATA_BACKUP =>
-        {
-            Allowed::Admins
-        }
-        // Whoever may run a backup reads the disk's plaintext anyway.
-        R::Kms(
-            KmsRequest::WrapBackupKey { earlier: None, .. }
-            | KmsRequest::OpenDiskBackupKey { .. }
-            | KmsRequest::CheckBackupKey { .. },
-        ) => Allowed::Operators,
-        // The key may be that of a metadata backup, which holds the authority's key.
-        R::Kms(KmsRequest::WrapBackupKey { .. } | KmsRequest::OpenBackupKey { .. }) => {
-            Allowed::Admins
-        }
+        R::Kms(request) => allowed_kms(request),
         R::Alerts(AlertsRequest::ShowWebhook) => Allowed::Viewers,
         R::Alerts(AlertsRequest::SetWebhook(_) | AlertsRequest::NoteDelivery { .. }) => {
             Allowed::Admins
         }
+    }
+}
+
+fn allowed_kms(request: &KmsRequest) -> Allowed {
+    use KmsRequest as R;
+    match request {
+        R::Status | R::Rotate { .. } | R::Rewrap { .. } => Allowed::Admins,
+        R::WrapBackupKey { disk, .. } if disk == hedgerow_admin::METADATA_BACKUP => Allowed::Admins,
+        // Whoever may run a backup reads the disk's plaintext anyway.
+        R::WrapBackupKey { earlier: None, .. }
+        | R::OpenDiskBackupKey { .. }
+        | R::CheckBackupKey { .. } => Allowed::Operators,
+        // The key may be that of a metadata backup, which holds the authority's key.
+        R::WrapBackupKey { .. } | R::OpenBackupKey { .. } => Allowed::Admins,
     }
 }
 

@@ -176,7 +176,7 @@ async fn a_lease_runs_at_the_clients_gateway_and_ends_with_the_clients_restart()
     assert_eq!(try_lock(&mut b, &root, "file").await, Status::OK);
     nodes.world.pass(Duration::from_secs(4), [&mut b]).await;
     reconnect(&mut a).await;
-    assert_eq!(reclaim(&mut a, &file).await, Err(Status::NO_GRACE));
+    assert_eq!(reclaim(&mut a, &file).await, Err(Status::RECLAIM_CONFLICT));
     a.complete_reclaim().await;
 
     b.verifier += 1;

@@ -1,0 +1,96 @@
+//! [`Disaster`]: what a seed of the class `recover` draws, and what its tape says.
+
+use hedgerow_env::Random;
+use serde::{Deserialize, Serialize};
+
+use super::SPARES;
+use crate::scenario::{Plan, Tunables};
+
+/// Which nodes are destroyed, and what the operator has at hand. The seed draws the operations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Disaster {
+    /// Without the spares.
+    pub(super) nodes: u16,
+    /// Of the three replicas of one group. With one, the cluster keeps its quorum.
+    pub(super) victims: usize,
+    /// The survivors are cut off for the last operations.
+    pub(super) is_isolated: bool,
+    /// The metadata is dumped halfway, and the recovery is given that dump.
+    pub(super) has_dump: bool,
+    /// The victims keep their disks, and are started again.
+    pub(super) victims_return: bool,
+    /// The workload may split a shard. Only tests turn this off.
+    pub(super) may_split: bool,
+}
+
+impl Disaster {
+    pub(crate) fn draw(random: &mut Random) -> Self {
+        let victims = [1, 2, 2, 2, 3, 3][random.index(6)];
+        let nodes = [3, 4, 5][random.index(3)];
+        Self {
+            nodes: if victims == 2 { nodes } else { nodes.max(4) },
+            victims,
+            is_isolated: victims > 1 && random.chance(1, 2),
+            has_dump: random.chance(1, 2),
+            victims_return: victims > 1 && random.chance(1, 2),
+            may_split: true,
+        }
+    }
+
+    /// Its plan, with the pools, shards, limits and tuning of `usual`.
+    pub(crate) fn plan(self, usual: &Plan) -> Plan {
+        Plan {
+            seed: usual.seed,
+            nodes: self.nodes + SPARES,
+            racks: self.nodes + SPARES,
+            pools: usual.pools.min(2),
+            shards: usual.shards.min(4),
+            objects: true,
+            tunables: Some(Tunables {
+                group_replicas: 3,
+                ..Tunables::USUAL
+            }),
+            knobs: usual.knobs.clone(),
+            tuning: usual.tuning,
+            disaster: Some(self),
+            ..Plan::plain()
+        }
+    }
+
+    /// Why a tape cannot have it with `plan`.
+    pub(crate) fn problem(self, plan: &Plan) -> Option<&'static str> {
+        let fewest = if self.victims == 2 { 3 } else { 4 };
+        if !(1..=3).contains(&self.victims) || !(fewest..=5).contains(&self.nodes) {
+            return Some("it needs 1 to 3 victims among 4 or 5 nodes, or 2 among 3");
+        }
+        if self.victims == 1 && (self.is_isolated || self.victims_return) {
+            return Some("`is_isolated` and `victims_return` need 2 or 3 victims");
+        }
+        let text =
+            "beside it only `seed`, `pools` (1 or 2), `shards`, `knobs` and `tuning` may be edited";
+        (*plan != self.plan(plan)).then_some(text)
+    }
+
+    pub(super) fn summary(self) -> String {
+        let circumstances = [
+            (self.is_isolated, ", after the others were cut off"),
+            (self.has_dump, ", with a metadata backup"),
+            (self.victims_return, ", and come back later"),
+        ];
+        let circumstances = circumstances.iter().filter(|(holds, _)| *holds);
+        let circumstances: String = circumstances.map(|(_, text)| *text).collect();
+        format!(
+            "{} of {} nodes are destroyed{circumstances}",
+            self.victims, self.nodes
+        )
+    }
+
+    /// In words, for whoever reads a tape.
+    pub(crate) fn text(self) -> String {
+        format!(
+            "clients write to disks, a bucket and a share; then {}\n",
+            self.summary()
+        )
+    }
+}

@@ -1,0 +1,159 @@
+//! The oracle `usage`: at rest, the first disk's usage and the cluster's room agree with a recount.
+//!
+//! The recount takes mapped blocks from the clients' final reads, blobs from the stores, and file
+//! sizes from the simulated drives.
+//! Does not: judge a cluster with a damaged drive, whose stores may hold what they cannot read.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use hedgerow_admin::{AdminClient, ClusterStatus, Pool};
+use hedgerow_disk::Store;
+
+use super::clients::DISK;
+use super::cluster::Cluster;
+use super::failure::Failure;
+use super::run::nanoseconds;
+use crate::world::NodeIndex;
+
+const ORACLE: &str = "usage";
+/// Figures are sampled, and background work changes them for a while.
+const TIMEOUT: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// `mapped_blocks` of the first disk have read as something other than zeros.
+pub(super) async fn check(cluster: &Cluster, mapped_blocks: u64) -> Result<(), Failure> {
+    if !cluster.is_unharmed() || !cluster.is_upgraded() {
+        return Ok(());
+    }
+    let mapped_bytes = mapped_blocks * u64::from(cluster.plan().policy.block_size);
+    let (site, (answer, verdict)) = (cluster.clone(), tokio::sync::oneshot::channel());
+    cluster.spawn("recount", async move {
+        drop(answer.send(until_equal(&site, mapped_bytes).await));
+    });
+    let verdict = verdict.await.expect("nothing ends the operator's machine");
+    verdict.map_err(|text| Failure::correctness(ORACLE, text))
+}
+
+async fn until_equal(cluster: &Cluster, mapped_bytes: u64) -> Result<(), String> {
+    let world = cluster.world();
+    let env = world.env(cluster.machine()).expect("it never fails");
+    let running = cluster.nodes().into_iter().map(|(index, _)| index);
+    let members = running.filter(|index| !cluster.is_gone(*index));
+    let addresses = members.map(|index| cluster.address(index)).collect();
+    let client = AdminClient::new(env, addresses).expect("a client does not listen");
+    let give_up_ns = world.now_ns() + nanoseconds(TIMEOUT);
+    loop {
+        match compare(cluster, &client, mapped_bytes).await {
+            Err(_) if world.now_ns() < give_up_ns => world.sleep(PAUSE).await,
+            verdict => return verdict,
+        }
+    }
+}
+
+async fn compare(cluster: &Cluster, client: &AdminClient, mapped_bytes: u64) -> Result<(), String> {
+    let disk = client.show_disk(DISK).await.map_err(|it| it.message)?;
+    if disk.used_bytes != Some(mapped_bytes) {
+        return Err(format!(
+            "`disk show` says that {:?} bytes are used, and clients read {mapped_bytes} bytes of data",
+            disk.used_bytes
+        ));
+    }
+    let status = client.status().await.map_err(|it| it.message)?;
+    for (index, node) in cluster.nodes() {
+        for store in cluster.stores_of(index, &node) {
+            let id = Some(format!("{:016x}", store.id().0));
+            let pool = status.pools.iter().find(|pool| pool.id == id);
+            if let Some(pool) = pool.filter(|pool| pool.holds_data) {
+                let place = |text| format!("{} of node {index}: {text}", store.directory());
+                compare_pool(cluster, (index, &store), pool).map_err(place)?;
+            }
+        }
+    }
+    // Compression and deduplication store less than is mapped, and encryption more.
+    let stored_bytes = disk.stored_bytes.unwrap_or_default().min(mapped_bytes);
+    compare_live(&status, stored_bytes)?;
+    compare_room(&status)
+}
+
+/// The payload of all blobs of a store, with their dead grains.
+fn payload_bytes(store: &Store) -> u64 {
+    let (mut after, mut bytes) = (None, 0);
+    loop {
+        let page = store.blobs(after, usize::MAX);
+        let Some(last) = page.last() else {
+            return bytes;
+        };
+        after = Some(*last);
+        let lengths = page.iter().filter_map(|name| store.blob_length(*name));
+        bytes += lengths.map(u64::from).sum::<u64>();
+    }
+}
+
+fn compare_pool(
+    cluster: &Cluster,
+    (index, store): (NodeIndex, &Store),
+    pool: &Pool,
+) -> Result<(), String> {
+    let (Some(space), Some(available)) = (&pool.space, pool.available_bytes) else {
+        // Below some feature level nodes do not report it.
+        return Ok(());
+    };
+    let (live, payload) = (space.live_bytes, payload_bytes(store));
+    if live > payload {
+        return Err(format!(
+            "`status` counts {live} bytes of live data, and its blobs have only {payload}"
+        ));
+    }
+    let files = cluster.world().bytes_below(index, store.directory());
+    let room = (pool.capacity_bytes + space.reclaimable_bytes).saturating_sub(files);
+    if available > room {
+        return Err(format!(
+            "`status` says that {available} bytes are available, and its files leave only {room}"
+        ));
+    }
+    let counted = live + space.metadata_bytes + space.journal_bytes + space.reserve_bytes;
+    match counted + available > pool.capacity_bytes {
+        true if available > 0 => Err(format!(
+            "{space:?} and {available} available bytes exceed its capacity"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The pools hold at least one copy of `stored_bytes`.
+fn compare_live(status: &ClusterStatus, stored_bytes: u64) -> Result<(), String> {
+    let pools = status.pools.iter().filter(|pool| pool.holds_data);
+    let live = pools.map(|pool| Some(pool.space.as_ref()?.live_bytes));
+    match live.sum::<Option<u64>>() {
+        Some(live) if live < stored_bytes => Err(format!(
+            "the pools count {live} bytes of live data, and clients read {stored_bytes}"
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn compare_room(status: &ClusterStatus) -> Result<(), String> {
+    let pools = || status.pools.iter().filter(|pool| pool.holds_data);
+    let mut free = BTreeMap::<&str, u64>::new();
+    for pool in pools().filter(|pool| !pool.draining) {
+        *free.entry(&pool.node).or_default() += pool.available_bytes.unwrap_or_default();
+    }
+    let available = free.values().sum();
+    if status.available_bytes != Some(available) {
+        return Err(format!(
+            "`status` says that {:?} bytes are available, and its pools have {available}",
+            status.available_bytes
+        ));
+    }
+    // No node takes two copies of a byte.
+    let copies = u64::from(status.outlook.copies);
+    let fits =
+        |bytes: u64| free.values().map(|room| bytes.min(*room)).sum::<u64>() >= bytes * copies;
+    match status.usable_bytes {
+        Some(usable) if fits(usable) && !fits(usable + 1) => Ok(()),
+        usable => Err(format!(
+            "`status` says that {usable:?} more bytes fit in {copies} copies, and the nodes have {free:?} available"
+        )),
+    }
+}
