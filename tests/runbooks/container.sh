@@ -34,6 +34,7 @@ mount_root() {
     mount -t sysfs -o ro none sys
     mount -t tmpfs -o mode=755 none dev
     cp -a /dev/{null,zero,full,random,urandom,tty} dev
+    ln -s pts/ptmx dev/ptmx
     mount -t tmpfs -o mode=755 none run
     mount -t tmpfs none tmp
     mkdir -p srv/test mnt/backups "$folder/backups"
@@ -45,6 +46,8 @@ mount_root() {
 remove_services() {
     rm -rf etc/systemd/system/* usr/lib/systemd/system-generators \
         {usr/,}lib/systemd/system/*.{wants,requires} {etc,var/lib}/hedgerow
+    # Without package lists and triggers for manual pages, apt takes a second and not five.
+    rm -rf var/lib/apt/lists/* etc/apt/sources.list* var/lib/man-db/auto-update
     : > etc/fstab
     printf '[Unit]\nDefaultDependencies=no\n' | tee etc/systemd/system/{sysinit,basic}.target > /dev/null
     mkdir -p etc/systemd/system/hedgerow.service.d

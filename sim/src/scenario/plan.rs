@@ -39,8 +39,8 @@ use super::{
     tuning,
 };
 
-/// Of so many seeds, one has the class `recover`.
-const DISASTER_ONE_IN: u64 = 16;
+/// Of so many seeds, one has the class `recover`, and one asks for `incidents`.
+const EXCLUSIVE_ONE_IN: u64 = 16;
 /// The longest pauses of clients. Few seeds are in a hurry: such a one costs as much as three others and finds
 /// what two of them find.
 const PAUSES_MS: [u64; 6] = [10, 50, 50, 100, 100, 200];
@@ -454,10 +454,14 @@ impl Plan {
     /// The plan of `seed`, with the `wanted` classes of faults for certain.
     #[must_use]
     pub fn draw_with(seed: u64, wanted: &[Class]) -> Self {
+        // These exclude other classes, so they yield to whatever is wanted.
+        let wanted = match (wanted, seed % EXCLUSIVE_ONE_IN) {
+            ([], 1) => &[Class::Incidents],
+            ([], 13) => &[Class::Recover],
+            _ => wanted,
+        };
         let plan = Self::draw_usual(seed, wanted);
-        // It excludes all other classes, so it yields to whatever is wanted.
-        let is_drawn = wanted.is_empty() && seed % DISASTER_ONE_IN == 13;
-        match is_drawn || wanted.contains(&Class::Recover) {
+        match wanted.contains(&Class::Recover) {
             true => Disaster::draw(&mut stream(seed, 311)).plan(&plan),
             false => plan,
         }
@@ -467,6 +471,7 @@ impl Plan {
         let mut shape = stream(seed, 1);
         let mut disk = stream(seed, 2);
         let mut policy = draw_policy(&mut disk);
+        incidents::fit_policy(&mut policy, wanted);
         let aged = aged::draw_shape(seed, &mut policy, wanted);
         let replication_factor = policy.replication_factor;
         let usual = draw_shape(&mut shape, replication_factor);

@@ -126,7 +126,7 @@ fn add_target(server: &Server<'_>) -> anyhow::Result<()> {
         server.0.display()
     );
     let ended = collected(&mut server.command(&add))?;
-    let is_refused = !ended.status.success() && ended.text.contains("unusable on node-3");
+    let is_refused = !ended.status.success() && ended.text.contains("on node-3, ");
     ensure!(is_refused, "{}", ended.text);
     server.ask(&format!("{add} --no-check")).map(drop)
 }

@@ -158,10 +158,13 @@ fn a_replaced_first_pool_takes_over_the_pools_of_its_predecessor_and_no_others()
         // Also the successor's successor.
         for _ in 0..2 {
             machine.remove("pool-0");
-            match machine.start(MOUNTED, false) {
-                Ok(started) => assert_eq!((started, is_taken), ((2, None), true)),
-                Err(refusal) => assert!(refusal.contains("belongs to") && !is_taken, "{refusal}"),
-            }
+            let (pools, obstacle) = machine.start(MOUNTED, false).unwrap();
+            // Another's pool is left out, and does not stop the node.
+            assert_eq!(
+                (pools, obstacle.is_none()),
+                (1 + usize::from(is_taken), is_taken)
+            );
+            assert_eq!(machine.log().contains("belongs to"), !is_taken);
         }
     }
 }

@@ -11,6 +11,7 @@ mod operator;
 use std::sync::Arc;
 
 use hedgerow_env::Random;
+use hedgerow_protocol::Policy;
 use serde::{Deserialize, Serialize};
 
 use self::operator::Operator;
@@ -59,6 +60,13 @@ pub struct Incidents {
     pub list: Vec<Incident>,
     /// The node that is killed whenever health has become `ok`.
     pub stopped: NodeIndex,
+}
+
+/// The policy must survive the loss of a drive and then of a node.
+pub(super) fn fit_policy(policy: &mut Policy, wanted: &[Class]) {
+    if wanted.contains(&Class::Incidents) {
+        policy.replication_factor = policy.replication_factor.clamp(3, 4);
+    }
 }
 
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {

@@ -142,7 +142,7 @@ fn back_up(servers: &mut Servers) -> anyhow::Result<()> {
     servers.follow("On a schedule", 2)?;
     let has_run = |schedules: &Value| {
         let all = list(schedules, "schedules");
-        let has_backup = |it: &&Value| it["last_good"].is_object();
+        let has_backup = |it: &&Value| it["last_good"].is_string();
         (all.iter().filter(has_backup).count() >= 2).then_some(())
     };
     wait_for(|| servers.ask("backup schedule list"), has_run)?;
