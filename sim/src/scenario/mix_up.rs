@@ -33,6 +33,8 @@ pub struct MixUp {
 /// One of them opens the disk, or does not start.
 pub(super) async fn mix_up(world: &World, cluster: &Cluster, one: &MixUp) -> Result<(), Failure> {
     exchange(world, one);
+    // Until a node has begun to start, the cluster still shows its former process.
+    world.sleep(LOOK_PAUSE).await;
     for node in one.nodes {
         let give_up = world.now_ns() + nanoseconds(NOTICE_TIMEOUT);
         while !has_left_out(world, cluster, node, one.disk)? {

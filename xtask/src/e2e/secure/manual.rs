@@ -164,6 +164,8 @@ impl Servers {
     ) -> anyhow::Result<String> {
         self.followed.insert(line.clone());
         let mut text = line.text.replace(" TOKEN", &format!(" {}", self.token));
+        // The reader would be asked at her terminal.
+        text = text.replace("--accept-loss", "--accept-loss --yes");
         for name in ["node-", "rack-", "10.0.0."] {
             text = text.replace(&format!("{name}{EXAMPLE}"), &format!("{name}{other}"));
         }

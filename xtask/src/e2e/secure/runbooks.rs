@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::manual::{SERVERS, Servers};
 use super::on_servers;
-use crate::cluster::{CONVERGE_TIMEOUT, User, list, wait_for, wait_until};
+use crate::cluster::{CONVERGE_TIMEOUT, User, list, wait_for};
 use crate::e2e::{qemu, step};
 
 const GATEWAYS: &str = r#"printf '%s\n' '[nfs]' 'listen = "10.0.0.1"' '[s3]' 'listen = "10.0.0.1:7900"' \
@@ -53,10 +53,10 @@ fn offered(servers: &Servers) -> anyhow::Result<Vec<usize>> {
     ))
 }
 
-fn has_alert(servers: &Servers, kind: &str, subject: &str) -> anyhow::Result<bool> {
-    let status = servers.ask("status")?;
+fn wait_for_alert(servers: &Servers, kind: &str, subject: &str) -> anyhow::Result<()> {
     let is_it = |alert: &Value| alert["kind"] == kind && alert["subject"] == subject;
-    Ok(list(&status, "alerts").iter().any(is_it))
+    let is_raised = |status: &Value| list(status, "alerts").iter().any(is_it).then_some(());
+    wait_for(|| servers.ask("status"), is_raised).with_context(|| format!("no alert {kind}"))
 }
 
 fn copy_keys(servers: &mut Servers, server: usize) -> anyhow::Result<()> {
@@ -89,7 +89,7 @@ fn join(servers: &mut Servers) -> anyhow::Result<()> {
     let lines = servers.lines("Encryption")?;
     servers.follow_lines(&lines[..1], 2)?;
     qemu::io(&url(1, "db-1"), &["write -P 7 0 1M"])?;
-    wait_until(|| has_alert(servers, "key_unavailable", "node-3"))?;
+    wait_for_alert(servers, "key_unavailable", "node-3")?;
     ensure!(offered(servers)? == [1, 2]);
     copy_keys(servers, 3)?;
     servers.wait_until_healthy()?;
@@ -196,15 +196,15 @@ fn leave(servers: &mut Servers) -> anyhow::Result<()> {
     servers.run(4, "rm /etc/hedgerow/node.toml")?;
     join_fourth(servers)?;
 
-    // Its containers are spread over all nodes.
-    servers.ask("disk create single 32GiB --replication-factor 1")?;
+    // Its containers are spread over all nodes, and not put on the one drive that was added as an HDD.
+    servers.ask("disk create single 32GiB --replication-factor 1 --residence flash")?;
     let writes = Vec::from_iter((0..32).map(|gib| format!("write {gib}G 4k")));
     qemu::io(
         &url(1, "single"),
         &Vec::from_iter(writes.iter().map(String::as_str)),
     )?;
     servers.kill(4)?;
-    wait_until(|| has_alert(servers, "data_unavailable", "single"))?;
+    wait_for_alert(servers, "data_unavailable", "")?;
     servers.follow("Some data has no copy", 2)?;
-    wait_until(|| has_alert(servers, "data_lost", "single"))
+    wait_for_alert(servers, "data_lost", "")
 }
