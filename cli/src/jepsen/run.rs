@@ -1,10 +1,12 @@
 //! `hedgerow jepsen run`: gives the harness the production seams, and prints its verdict.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
 use hedgerow_env::{BoxFuture, Env, Level, Random, Seeds as _, WallTime};
-use hedgerow_jepsen::run::{NEMESES, Results, VerdictName};
+use hedgerow_jepsen::report;
+use hedgerow_jepsen::run::{FaultRecord, NEMESES, Results, VerdictName};
 use hedgerow_jepsen_harness::{Host, Options};
 
 use crate::out::say;
@@ -108,11 +110,14 @@ fn tell(options: &Options, results: &Results, folder: &Path) {
         counts.info,
         results.coverage.succeeded_under_faults
     );
+    // A simulated run that was cut short has no records of its faults.
+    let faults = report::read_faults(folder).unwrap_or_default();
     for (name, tally) in &results.coverage.faults {
         say!(
-            "faults      {name}: {} of {} struck",
+            "faults      {name}: {} of {} struck{}",
             tally.struck,
-            tally.asked
+            tally.asked,
+            victims(&faults, name)
         );
     }
     for incident in &results.incidents {
@@ -120,4 +125,22 @@ fn tell(options: &Options, results: &Results, folder: &Path) {
     }
     say!("seed        {}, {:.0} s", results.seed, results.duration_s);
     say!("folder      {}", folder.display());
+}
+
+/// The nodes that the nemesis `kind` struck, such as `: node-1 (3 times), node-4`.
+fn victims(faults: &[FaultRecord], kind: &str) -> String {
+    let struck = (faults.iter()).filter(|fault| fault.struck && fault.kind == kind);
+    let mut counts = BTreeMap::<_, u64>::new();
+    for node in struck.flat_map(|fault| &fault.nodes) {
+        // By length first, so that node-10 follows node-9.
+        *counts.entry((node.len(), node)).or_default() += 1;
+    }
+    let names = Vec::from_iter(counts.into_iter().map(|((_, node), count)| match count {
+        1 => node.clone(),
+        _ => format!("{node} ({count} times)"),
+    }));
+    match names.is_empty() {
+        true => String::new(),
+        false => format!(": {}", names.join(", ")),
+    }
 }

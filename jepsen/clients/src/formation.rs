@@ -8,13 +8,17 @@ use hedgerow_jepsen::run::workload::BlockPlan;
 use hedgerow_net::admin::{self, AskError};
 use hedgerow_net::{CallError, Rpc};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, NodeState, PlacementRule, Policy, PolicyChange, SetPolicy,
+    AdminReply, AdminRequest, DiskEdit, NodeState, PlacementRule, Policy, PolicyChange, SetPolicy,
+    ShareEdit, TenancyReply, TenancyRequest,
 };
 
 /// A cluster forms within seconds; a busy machine takes longer.
 const FORM_TIMEOUT: Duration = Duration::from_secs(90);
 /// Pause between questions to a cluster that is not ready.
 const ASK_PAUSE: Duration = Duration::from_millis(250);
+
+/// Far more than the records of any test take.
+const SHARE_BYTES: u64 = 1 << 30;
 
 /// A cluster that is asked through one of its nodes.
 pub(crate) struct Formation<'a> {
@@ -78,6 +82,39 @@ impl Formation<'_> {
                 Ok(AdminReply::Disk(_)) => return self.span_data_centres(name).await,
                 Ok(AdminReply::Refused(text)) => return failed(text),
                 other if self.env.now() >= give_up => return failed(format!("{other:?}")),
+                _ => self.env.sleep(ASK_PAUSE).await,
+            }
+        }
+    }
+
+    /// Creates the share of a workload, with copies in any data centre.
+    pub(crate) async fn create_share(
+        &self,
+        name: &str,
+        replication_factor: u8,
+        services: crate::Services,
+    ) -> Result<(), TargetError> {
+        let mut edit = Box::<DiskEdit>::default();
+        edit.policy.replication_factor = Some(replication_factor);
+        edit.data_centres = Some(Vec::new());
+        edit.set_services(&services.edit());
+        edit.set_share(&ShareEdit::default());
+        let request = AdminRequest::Tenancy(TenancyRequest::CreateDisk {
+            nonce: self.env.random("share-nonce").bits(),
+            name: name.into(),
+            size_bytes: SHARE_BYTES,
+            edit,
+        });
+        let give_up = self.env.now() + FORM_TIMEOUT;
+        loop {
+            match admin::ask(self.rpc, self.address, &request).await {
+                Ok(AdminReply::Tenancy(reply)) if matches!(*reply, TenancyReply::Disk(_)) => {
+                    return Ok(());
+                }
+                other if self.env.now() >= give_up => {
+                    return Err(TargetError(format!("creating the share: {other:?}")));
+                }
+                // A cluster that has just formed may not have reached its feature level yet.
                 _ => self.env.sleep(ASK_PAUSE).await,
             }
         }

@@ -100,11 +100,17 @@ const WRONG_ANSWERS: usize = 4;
 
 impl WrongAnswers {
     fn note(&self, request: impl Debug, error: &CommandError) {
-        let mut known = self.0.lock().expect("no panic under this lock");
-        if is_wrong(error) && known.len() < WRONG_ANSWERS {
-            known.push(format!(
+        if is_wrong(error) {
+            self.add(format!(
                 "a well-formed request got a wrong answer: {request:?}: {error}"
             ));
+        }
+    }
+
+    pub(crate) fn add(&self, text: String) {
+        let mut known = self.0.lock().expect("no panic under this lock");
+        if known.len() < WRONG_ANSWERS {
+            known.push(text);
         }
     }
 

@@ -14,6 +14,7 @@ mod iscsi;
 mod operator;
 mod registers;
 mod services;
+mod shares;
 mod snapshots;
 
 use std::sync::Arc;
@@ -31,12 +32,13 @@ use disks::{DiskClient, DiskClients};
 use formation::Formation;
 pub use operator::Operator;
 pub use services::Services;
+pub use shares::ShareClients;
 
 use iscsi::{BlockClient, BlockClients, Portals, WrongAnswers};
 use registers::RegisterClient;
 use snapshots::{SnapshotClient, SnapshotClients};
 
-/// The disk of the workloads `block`, `snapshot` and `cas-register`.
+/// The disk of the workloads `block`, `snapshot` and `cas-register`, and the share of `share`.
 pub const DISK: &str = "jepsen";
 
 /// Copies of each block, where there are nodes for them.
@@ -158,9 +160,10 @@ impl Clients {
                 replication_factor,
                 services,
             })),
-            WorkloadPlan::S3(_) => Err(TargetError(
-                "the workload s3 needs real processes".to_owned(),
-            )),
+            WorkloadPlan::S3(_) | WorkloadPlan::Share(_) => Err(TargetError(format!(
+                "the workload {} needs real processes",
+                workload.name()
+            ))),
         }
     }
 

@@ -23,7 +23,7 @@ const STOP_POLL: Duration = Duration::from_millis(50);
 const PEER_PORT: u16 = 7100;
 /// Where they answer clients there.
 const CLIENT_PORT: u16 = 3260;
-const S3_PORT: u16 = 9000;
+const GATEWAY_PORT: u16 = 9000;
 
 /// Where the nodes of a cluster are.
 pub(crate) struct Places {
@@ -33,8 +33,8 @@ pub(crate) struct Places {
     pub(crate) advertised: Vec<String>,
     /// Where it listens for clients.
     pub(crate) clients: Vec<String>,
-    /// Where it listens for S3 clients, if the test has any.
-    pub(crate) s3: Vec<String>,
+    /// Where it listens for S3 or NFS clients, if the test has any.
+    pub(crate) gateways: Vec<String>,
 }
 
 /// Whether an end that nobody asked for is a defect.
@@ -97,19 +97,19 @@ impl Cluster {
             return Ok(Places {
                 advertised: listen.clone(),
                 clients: at(CLIENT_PORT).map(address).collect(),
-                s3: at(S3_PORT).map(address).collect(),
+                gateways: at(GATEWAY_PORT).map(address).collect(),
                 listen,
             });
         }
         let count = usize::from(count);
         let free = os::free_addresses(3 * count)?;
         let (listen, others) = free.split_at(count);
-        let (clients, s3) = others.split_at(count);
+        let (clients, gateways) = others.split_at(count);
         Ok(Places {
             advertised: self.proxies(listen).await?,
             listen: listen.to_vec(),
             clients: clients.to_vec(),
-            s3: s3.to_vec(),
+            gateways: gateways.to_vec(),
         })
     }
 

@@ -76,7 +76,8 @@ pub struct Options {
     /// How unevenly keys and blocks are chosen, 0 to 95 [default: 30]
     #[arg(long, value_parser = clap::value_parser!(u32).range(..=95))]
     pub(crate) skew: Option<u32>,
-    /// Number of keys or names in the workloads cas-register, disk-lifecycle and s3 [default: 5]
+    /// Number of keys or names in the workloads cas-register, disk-lifecycle, s3 and share
+    /// [default: 5]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) keys: Option<u32>,
     /// Number of rarely used blocks, in addition to the few contended ones [default: 7]
@@ -109,8 +110,8 @@ pub struct Options {
     /// Block size in bytes: 512, 4096 or 65536 [default: random]
     #[arg(long)]
     pub(crate) block_size: Option<u32>,
-    /// Give the disks or the bucket these data services, separated by commas. A plan does not
-    /// record them
+    /// Give the disks, the bucket or the share these data services, separated by commas. A plan
+    /// does not record them
     #[arg(long, value_enum, value_name = "LIST", value_delimiter = ',')]
     pub(crate) services: Vec<ServiceName>,
     /// Run this plan.json instead of generating a plan; --seed varies the clients' operations
@@ -176,6 +177,7 @@ pub(crate) enum WorkloadName {
     Snapshot,
     S3,
     Clones,
+    Share,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -104,6 +104,7 @@ fn workload(options: &Options, random: &mut Random) -> WorkloadPlan {
         }
         WorkloadName::CasRegister => WorkloadPlan::CasRegister(registers),
         WorkloadName::S3 => WorkloadPlan::S3(registers),
+        WorkloadName::Share => WorkloadPlan::Share(registers),
         WorkloadName::DiskLifecycle => WorkloadPlan::DiskLifecycle(LifecyclePlan {
             names: options.keys.unwrap_or(KEYS),
         }),
@@ -128,6 +129,7 @@ fn check_workload(options: &Options) -> anyhow::Result<()> {
         WorkloadName::Clones => ([&about_keys[..], &about_blocks[2..]].concat(), "clones"),
         WorkloadName::CasRegister => (about_blocks.to_vec(), "cas-register"),
         WorkloadName::S3 => (about_blocks.to_vec(), "s3"),
+        WorkloadName::Share => (about_blocks.to_vec(), "share"),
         WorkloadName::DiskLifecycle => {
             let foreign = [&about_blocks[..], &about_choice[..]];
             (foreign.concat(), "disk-lifecycle")

@@ -17,10 +17,10 @@ use hedgerow_jepsen::run::workload::WorkloadPlan;
 use hedgerow_jepsen::run::{
     Client, Fault, Incident, Struck, Target, TargetError, TestPlan, data_centre_of, node_name,
 };
-use hedgerow_jepsen_clients::{Clients, Ends, Operator, Services, await_cluster};
+use hedgerow_jepsen_clients::{Clients, Ends, Operator, Services, ShareClients, await_cluster};
 use hedgerow_net::{Rpc, admin};
 
-use crate::cluster::{Cluster, IsDefect};
+use crate::cluster::{Cluster, IsDefect, Places};
 use crate::control::Control;
 use crate::damage::damage;
 use crate::namespaces::Namespaces;
@@ -67,23 +67,27 @@ struct Ready {
     drains: bool,
 }
 
-/// The clients of the workload. Those over HTTP are apart, since the simulator cannot run them.
+/// The clients of the workload. Those of S3 and NFS are apart: `--target sim` lacks them.
 enum Users {
     Disks(Clients),
     S3(S3Clients),
+    Share(ShareClients),
 }
 
 impl Ready {
     fn disk_clients(&self) -> Option<&Clients> {
         match &self.clients {
             Users::Disks(clients) => Some(clients),
-            Users::S3(_) => None,
+            Users::S3(_) | Users::Share(_) => None,
         }
     }
 
     fn wrong_answers(&self) -> Vec<Incident> {
-        self.disk_clients()
-            .map_or_else(Vec::new, Clients::wrong_answers)
+        match &self.clients {
+            Users::Disks(clients) => clients.wrong_answers(),
+            Users::S3(_) => Vec::new(),
+            Users::Share(clients) => clients.wrong_answers(),
+        }
     }
 }
 
@@ -105,8 +109,7 @@ impl Processes {
         let places = self.cluster.places(plan.all_nodes()).await?;
         let (addresses, portals) = (&places.listen, &places.clients);
         std::fs::create_dir_all(self.place.folder.join("logs"))?;
-        let has_s3 = matches!(plan.workload, WorkloadPlan::S3(_));
-        let (services, sections) = (self.place.services, self.prepare_services()?);
+        let sections = self.prepare_services()?;
         let (mut nodes, mut controls) = (Vec::new(), Vec::new());
         for number in 0..plan.all_nodes() {
             let at = usize::from(number);
@@ -114,10 +117,9 @@ impl Processes {
             let ends = (addresses[at].as_str(), portals[at].as_str());
             let seeds = places.advertised.split_at(usize::from(plan.nodes)).0;
             let names = (places.advertised[at].as_str(), seeds);
-            let mut text = self.configuration(plan, number, ends, names, &control) + &sections;
-            if has_s3 {
-                text = format!("{text}\n[s3]\nlisten = {:?}\n", places.s3[at]);
-            }
+            let text = self.configuration(plan, number, ends, names, &control)
+                + &sections
+                + &gateway_section(&plan.workload, &places.gateways[at]);
             let start = self.configure(number, &text)?;
             nodes.push(if number < plan.nodes {
                 self.cluster.process(number, start)
@@ -127,25 +129,8 @@ impl Processes {
             controls.push(control);
         }
         self.cluster.start(nodes).await?;
-        let ends: Vec<Ends> = addresses
-            .iter()
-            .zip(portals)
-            .map(|(rpc, portal)| Ends {
-                rpc: rpc.clone(),
-                portal: portal.clone(),
-            })
-            .collect();
+        let clients = self.prepare_clients(plan, &places).await?;
         let env = &self.cluster.env;
-        let clients = if has_s3 {
-            await_cluster(env, &self.rpc, &addresses[0], plan.nodes).await?;
-            let endpoints = &places.s3[..usize::from(plan.nodes)];
-            let node = (&self.rpc, addresses[0].as_str());
-            Users::S3(S3Clients::prepare(env, node, endpoints, services).await?)
-        } else {
-            let ends = (&ends[..], plan.spares);
-            let clients = Clients::prepare_with(env, &self.rpc, ends, &plan.workload, services);
-            Users::Disks(clients.await?)
-        };
         let operator = Operator::new(env.clone(), self.rpc.clone(), addresses.clone());
         let ready = Ready {
             clients,
@@ -159,6 +144,31 @@ impl Processes {
             bail!("a target is set up once");
         }
         Ok(())
+    }
+
+    /// Waits for the cluster, and creates what the workload uses.
+    async fn prepare_clients(&self, plan: &TestPlan, places: &Places) -> anyhow::Result<Users> {
+        let (env, services) = (&self.cluster.env, self.place.services);
+        let node = (&self.rpc, places.listen[0].as_str());
+        let gateways = &places.gateways[..usize::from(plan.nodes)];
+        Ok(match &plan.workload {
+            WorkloadPlan::S3(_) => {
+                await_cluster(env, node.0, node.1, plan.nodes).await?;
+                Users::S3(S3Clients::prepare(env, node, gateways, services).await?)
+            }
+            WorkloadPlan::Share(records) => {
+                let size = (plan, records.keys);
+                Users::Share(ShareClients::prepare(env, node, gateways, size, services).await?)
+            }
+            workload => {
+                let ends = (places.listen.iter().zip(&places.clients)).map(|(rpc, portal)| Ends {
+                    rpc: rpc.clone(),
+                    portal: portal.clone(),
+                });
+                let ends = (&Vec::from_iter(ends)[..], plan.spares);
+                Users::Disks(Clients::prepare_with(env, &self.rpc, ends, workload, services).await?)
+            }
+        })
     }
 
     fn configuration(
@@ -429,6 +439,17 @@ impl Processes {
     }
 }
 
+/// The section of a node's configuration that the workload needs beside `[iscsi]`.
+fn gateway_section(workload: &WorkloadPlan, address: &str) -> String {
+    match workload {
+        WorkloadPlan::S3(_) => format!("\n[s3]\nlisten = {address:?}\n"),
+        WorkloadPlan::Share(_) => {
+            format!("\n[nfs]\nlisten = {address:?}\nexports = \"all\"\nportmapper = \"off\"\n")
+        }
+        _ => String::new(),
+    }
+}
+
 fn has(plan: &TestPlan, wanted: impl Fn(&Fault) -> bool) -> bool {
     plan.faults.iter().any(|timed| wanted(&timed.fault))
 }
@@ -499,6 +520,7 @@ impl Target for Processes {
         match &self.ready().clients {
             Users::Disks(clients) => clients.client(process),
             Users::S3(clients) => clients.client(process),
+            Users::Share(clients) => clients.client(process),
         }
     }
 

@@ -86,6 +86,9 @@ fn check_possible(host: &dyn Host, options: &Options, plan: &TestPlan) -> anyhow
             if matches!(plan.workload, WorkloadPlan::S3(_)) {
                 bail!("HTTP is not simulated: use --target processes for --workload s3");
             }
+            if matches!(plan.workload, WorkloadPlan::Share(_)) {
+                bail!("--workload share is for --target processes; seeds have the class `files`");
+            }
             let asked = options.mutant.as_deref();
             asked.map_or(Ok(()), |name| {
                 sim::check_mutant(options.program.as_deref(), name)

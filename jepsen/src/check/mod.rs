@@ -22,6 +22,7 @@ mod repeatable;
 pub mod search;
 mod set_full;
 mod sets;
+mod share;
 mod snapshot;
 pub mod spec;
 pub mod specs;

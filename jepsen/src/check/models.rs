@@ -12,7 +12,7 @@ use super::objects::{
 };
 use super::translate::{Interner, counter_op, elements, kv_op, mutex_op, queue_op, register_op};
 use super::translate::{set_op, text_op};
-use super::{Verdict, append, registers, snapshot};
+use super::{Verdict, append, registers, share, snapshot};
 use crate::history::{self, HistoryError, Value};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -85,10 +85,12 @@ pub enum Model {
     Block,
     /// Blocks, `:snapshot id` and `:read-snapshot [id first count [tag ..]]`.
     Snapshot,
+    /// `:lock [owner mode]`, `:unlock owner`, `:write [owner v]` and `:read owner`, by `:key`.
+    Share,
 }
 
 /// All models and their names.
-const NAMES: [(&str, Model); 11] = [
+const NAMES: [(&str, Model); 12] = [
     ("register", Model::Register),
     ("cas-register", Model::CasRegister),
     ("multi-register", Model::MultiRegister),
@@ -100,6 +102,7 @@ const NAMES: [(&str, Model); 11] = [
     ("append", Model::Append),
     ("block", Model::Block),
     ("snapshot", Model::Snapshot),
+    ("share", Model::Share),
 ];
 
 impl Model {
@@ -221,6 +224,10 @@ impl Model {
                 takes_none(initial, "none: blocks begin as zeros")?;
                 verdict(objects, snapshot::prepare, snapshot::judge)
             }
+            Self::Share => {
+                takes_none(initial, "none: records begin as nil")?;
+                share::check(objects)
+            }
         }
     }
 
@@ -231,6 +238,7 @@ impl Model {
             Self::MultiRegister | Self::Append => transaction_pair,
             Self::Block | Self::Snapshot => block_pair,
             Self::Kv | Self::Mutex | Self::Set | Self::Counter | Self::Queue => any_pair,
+            Self::Share => |_, _| false,
         }
     }
 }

@@ -171,12 +171,20 @@ pub fn read_history(path: &Path) -> Result<History, ReportError> {
 /// Some of the run's files are missing or not what they should be.
 pub fn read_again(dir: &Path) -> Result<(TestPlan, Vec<String>), ReportError> {
     let plan = read_whole(dir, PLAN_FILE)?;
-    let records = read_whole::<Vec<FaultRecord>>(dir, FAULTS_FILE)?;
+    let records = read_faults(dir)?;
     let history = read_history_of(dir)?;
     again(&plan, &records, &history).map_err(|why| ReportError::Again {
         path: dir.to_owned(),
         why,
     })
+}
+
+/// What became of the faults of the run in `dir`.
+///
+/// # Errors
+/// Its `faults.json` is missing or not what it should be.
+pub fn read_faults(dir: &Path) -> Result<Vec<FaultRecord>, ReportError> {
+    read_whole(dir, FAULTS_FILE)
 }
 
 fn read_whole<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<T, ReportError> {

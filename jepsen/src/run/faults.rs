@@ -1,5 +1,7 @@
 //! Faults as data: what is done to which nodes or links, from when until when.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::fault_proxy::LinkRules;
@@ -139,6 +141,31 @@ impl Fault {
         nodes.sort_unstable();
         nodes.dedup();
         nodes
+    }
+
+    /// The names of the nodes that it strikes, for reports. Those of a partition are the nodes that
+    /// lose the most peers. Faulty links strike the one node that they all touch, if there is one.
+    pub(super) fn victims(&self) -> Vec<String> {
+        let mut nodes = self.nodes();
+        match self {
+            Self::Partition { groups, .. } => {
+                let reach = |node: &u16| {
+                    let own = groups.iter().filter(|group| group.contains(node));
+                    own.flatten().collect::<BTreeSet<_>>().len()
+                };
+                let least = nodes.iter().map(reach).min();
+                nodes.retain(|node| Some(reach(node)) == least);
+            }
+            Self::Links { links, .. } => {
+                let is_hub =
+                    |node: &u16| (links.iter()).all(|link| link.from == *node || link.to == *node);
+                if nodes.iter().any(is_hub) {
+                    nodes.retain(is_hub);
+                }
+            }
+            _ => {}
+        }
+        nodes.into_iter().map(node_name).collect()
     }
 
     /// The same with two nodes in each other's places, if it strikes processes or links.
@@ -297,7 +324,7 @@ pub struct FaultRecord {
     pub until_ns: Option<u64>,
     /// The nemesis that it belongs to.
     pub kind: String,
-    /// The nodes' names.
+    /// The names of the nodes that it is aimed at; of a partition, those that lose the most peers.
     pub nodes: Vec<String>,
     /// What was done, and the evidence or the reason why it did not strike.
     pub text: String,
@@ -308,6 +335,18 @@ pub struct FaultRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_partition_strikes_the_nodes_that_it_cuts_off() {
+        let victims = |groups: &[&[u16]]| {
+            let groups = groups.iter().map(|group| group.to_vec()).collect();
+            let shape = String::new();
+            Fault::Partition { shape, groups }.victims().join(" ")
+        };
+        assert_eq!(victims(&[&[3], &[0, 1, 2, 4]]), "node-4");
+        assert_eq!(victims(&[&[0, 2, 3], &[4, 1]]), "node-2 node-5");
+        assert_eq!(victims(&[&[0, 1], &[1, 2]]), "node-1 node-3");
+    }
 
     #[test]
     fn an_aimed_fault_is_about_the_node_that_clients_use() {

@@ -151,7 +151,7 @@ async fn phases(shared: &Shared, plan: &TestPlan) -> (Vec<FaultRecord>, Option<N
             event!(env, Warn, "jepsen", "cut short: {why}");
             // Clients end, and whatever faults wait for is waited for no more.
             drop(whole);
-            strikes.cut_short();
+            strikes.cut_short().await;
             heal(shared).await;
             Some(None)
         }

@@ -17,7 +17,7 @@ use super::target::Operation;
 use crate::history::{Event, EventKind, History, Process, Value, edn};
 
 /// Functions that workloads have.
-const FUNCTIONS: [&str; 7] = [
+const FUNCTIONS: [&str; 9] = [
     "read",
     "list",
     "write",
@@ -25,6 +25,8 @@ const FUNCTIONS: [&str; 7] = [
     "cas",
     "snapshot",
     "read-snapshot",
+    "lock",
+    "unlock",
 ];
 /// A client may be gone before a millisecond is over, and has no patience beyond the plan's most.
 const LIMIT_MS: RangeInclusive<u64> = 0..=*bounds::TIMEOUT_MS.end();

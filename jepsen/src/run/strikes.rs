@@ -9,14 +9,16 @@ use futures_util::future::join_all;
 use hedgerow_env::{Instant, event};
 
 use super::clients::Shared;
-use super::faults::{FaultRecord, TimedFault, node_name};
+use super::faults::{Fault, FaultRecord, TimedFault};
 use super::target::Struck;
 
 /// How far a fault has come.
-#[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Waiting,
-    Striking,
+    /// The target is beginning or ending it.
+    Changing,
+    /// It has begun, as aimed.
+    Striking(Fault),
     Over,
 }
 
@@ -36,7 +38,7 @@ impl<'a> Strikes<'a> {
             at_ns: zero_ns + timed.at_ms * 1_000_000,
             until_ns: None,
             kind: timed.kind.clone(),
-            nodes: timed.fault.nodes().into_iter().map(node_name).collect(),
+            nodes: timed.fault.victims(),
             text: timed.fault.text(),
             struck: false,
         };
@@ -61,21 +63,30 @@ impl<'a> Strikes<'a> {
         records.iter().map(|(_, record)| record.clone()).collect()
     }
 
-    /// Notes that the test ends now: what is on ends, and what is not on never begins.
-    pub(super) fn cut_short(&self) {
+    /// The test ends now: what is on ends, with its evidence, and what is not on never begins.
+    pub(super) async fn cut_short(&self) {
+        for (number, fault) in self.stop() {
+            self.end(number, &fault).await;
+        }
+    }
+
+    /// Closes every record, and returns the faults that are on.
+    fn stop(&self) -> Vec<(usize, Fault)> {
         let now_ns = self.shared.recorder.now_ns();
         let mut records = self.records.lock().expect("no panic under this lock");
-        for (stage, record) in records.iter_mut() {
-            match stage {
+        let mut striking = Vec::new();
+        for (number, (stage, record)) in records.iter_mut().enumerate() {
+            match std::mem::replace(stage, Stage::Over) {
                 Stage::Waiting => record.text.push_str("; not begun: the test was cut short"),
-                Stage::Striking => {
+                Stage::Striking(fault) => striking.push((number, fault)),
+                Stage::Changing => {
                     record.until_ns = Some(now_ns);
                     record.text.push_str("; the test was cut short");
                 }
                 Stage::Over => {}
             }
-            *stage = Stage::Over;
         }
+        striking
     }
 
     async fn strike(&self, number: usize, timed: &TimedFault) {
@@ -84,9 +95,9 @@ impl<'a> Strikes<'a> {
         env.sleep_until(at(timed.at_ms)).await;
         let fault = timed.aimed(self.shared.target.used_node());
         event!(env, Info, "nemesis", "begin {}", fault.text());
-        self.note(number, Stage::Striking, |record, now_ns| {
+        self.note(number, Stage::Changing, |record, now_ns| {
             record.at_ns = now_ns;
-            record.nodes = fault.nodes().into_iter().map(node_name).collect();
+            record.nodes = fault.victims();
             record.text = fault.text();
         });
         if let Err(error) = self.shared.target.begin(&fault).await {
@@ -95,8 +106,15 @@ impl<'a> Strikes<'a> {
                 record.text.push_str(&format!("; not begun: {error}"));
             });
         }
+        self.note(number, Stage::Striking(fault.clone()), |_, _| {});
         env.sleep_until(at(timed.until_ms)).await;
-        let struck = self.shared.target.end(&fault).await;
+        self.note(number, Stage::Changing, |_, _| {});
+        self.end(number, &fault).await;
+    }
+
+    async fn end(&self, number: usize, fault: &Fault) {
+        let env = &self.shared.env;
+        let struck = self.shared.target.end(fault).await;
         let (struck, evidence) = match struck {
             Struck::Yes(evidence) => (true, evidence),
             Struck::No(why) => (false, format!("did not strike: {why}")),

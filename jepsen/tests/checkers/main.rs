@@ -4,4 +4,5 @@ mod block_history;
 mod check_command;
 mod foreign_histories;
 mod history_forms;
+mod share;
 mod workloads;

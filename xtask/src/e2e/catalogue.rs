@@ -87,6 +87,10 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("jepsen-s3", |folder| jepsen::OBJECTS.tell(folder))
         .claims("objects stay linearizable while nodes restart")
         .covers("core/namespace/ gateways/s3/"),
+    Scenario::new("jepsen-share", checks::share::tell)
+        .claims("NFS locks and writes outlive a share's holder, and two holders of a lock are found")
+        .covers("xtask/src/e2e/checks/share.rs jepsen/clients/src/shares/ jepsen/src/check/share.rs \
+             gateways/nfs/ core/node/src/shares"),
     Scenario::new("tenants", tenants::tell)
         .claims("masking, dedicated proxies, CHAP for each disk and QoS limits hold for real clients")
         .covers("xtask/src/e2e/tenants.rs core/pages/src/root/tenancy core/node/src/gateways/"),

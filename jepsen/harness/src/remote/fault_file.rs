@@ -24,6 +24,7 @@ pub(super) enum Action {
     Pause,
     Resume,
     Cut,
+    Dropped,
     Heal,
 }
 
@@ -33,7 +34,7 @@ impl Action {
     }
 }
 
-/// An action on a node; for `Cut` and `Heal`, on what it receives from `peer`.
+/// An action on a node; for `Cut`, `Dropped` and `Heal`, on what it receives from `peer`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Step {
     pub(super) node: u16,
@@ -47,9 +48,15 @@ impl Step {
         let action = match self.action {
             Action::Kill | Action::Stop | Action::Start => Action::Start,
             Action::Pause | Action::Resume => Action::Resume,
-            Action::Cut | Action::Heal => Action::Heal,
+            Action::Cut | Action::Dropped | Action::Heal => Action::Heal,
         };
         Self { action, ..self }
+    }
+
+    /// The step that asks whether this cut has dropped a packet; `None` if it is no cut.
+    pub(super) fn probe(self) -> Option<Self> {
+        let action = Action::Dropped;
+        (self.action == Action::Cut).then_some(Self { action, ..self })
     }
 }
 
@@ -136,6 +143,13 @@ impl FaultFile {
         })
     }
 
+    /// The steps that show whether `fault` has dropped a packet, if it cuts links and the file has
+    /// a command for each.
+    pub(super) fn probes(&self, fault: &Fault) -> Option<Vec<Step>> {
+        let probe = |step: Step| step.probe().filter(|probe| self.command(*probe).is_ok());
+        self.steps(fault)?.into_iter().map(probe).collect()
+    }
+
     /// The shell command of `step`.
     pub(super) fn command(&self, step: Step) -> anyhow::Result<&str> {
         let node = &self.nodes[usize::from(step.node)];
@@ -188,7 +202,8 @@ impl FaultFile {
                     timed.kind
                 );
             };
-            for step in steps.iter().flat_map(|step| [*step, step.undoing()]) {
+            let probes = self.probes(&timed.fault).into_iter().flatten();
+            for step in (steps.iter().flat_map(|step| [*step, step.undoing()])).chain(probes) {
                 used.insert((step.node, step.action), self.command(step)?);
             }
             let [from, to] = [timed.at_ms, timed.until_ms].map(|ms| ms as f64 / 1000.0);
@@ -198,7 +213,7 @@ impl FaultFile {
             let (name, host) = (&node.name, node.host.as_ref().unwrap_or(&node.name));
             writeln!(text, "{} (NODE={name} HOST={host}):", node_name(number))?;
             for ((_, action), command) in used.iter().filter(|(key, _)| key.0 == number) {
-                writeln!(text, "  {:<7}{command}", action.key())?;
+                writeln!(text, "  {:<6} {command}", action.key())?;
             }
         }
         Ok(text)

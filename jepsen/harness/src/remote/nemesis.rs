@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use futures_util::future::join_all;
 use hedgerow_env::{Env, event};
-use hedgerow_jepsen::run::Fault;
+use hedgerow_jepsen::run::{Fault, Struck};
 use tokio::sync::Mutex;
 
 use super::fault_file::{FaultFile, Step};
@@ -72,8 +72,37 @@ impl Nemesis {
         self.env.to_the_end("fault", running).await
     }
 
-    pub(super) async fn end(self: &Arc<Self>, fault: &Fault) -> anyhow::Result<()> {
-        self.end_lane(Self::lane(fault)).await
+    /// Undoes `fault`, and says whether it struck.
+    pub(super) async fn end(self: &Arc<Self>, fault: &Fault) -> Struck {
+        // First, since healing a link removes its counter.
+        let struck = self.evidence(fault).await;
+        match self.end_lane(Self::lane(fault)).await {
+            Ok(()) => struck,
+            Err(error) => Struck::No(format!("it could not be undone: {error:#}")),
+        }
+    }
+
+    async fn evidence(self: &Arc<Self>, fault: &Fault) -> Struck {
+        let Some(probes) = self.file.probes(fault) else {
+            let steps = self.file.steps(fault).into_iter().flatten();
+            let nodes = BTreeSet::from_iter(steps.map(|step| usize::from(step.node)));
+            let names = self.file.names().enumerate();
+            let names = names.filter_map(|(node, name)| nodes.contains(&node).then_some(name));
+            let names = Vec::from_iter(names).join(", ");
+            let doubt = match Self::lane(fault) {
+                0 => "",
+                _ => "; without a command `dropped` it is not known whether packets were dropped",
+            };
+            return Struck::Yes(format!("its commands succeeded on {names}{doubt}"));
+        };
+        let this = Arc::clone(self);
+        let probing = async move { this.run_all(&probes).await };
+        let outcomes = self.env.to_the_end("fault", probing).await;
+        let dropping = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
+        match (dropping.count(), outcomes.len()) {
+            (0, links) => Struck::No(format!("none of its {links} links dropped a packet")),
+            (count, links) => Struck::Yes(format!("{count} of its {links} links dropped packets")),
+        }
     }
 
     async fn end_lane(self: &Arc<Self>, lane: usize) -> anyhow::Result<()> {

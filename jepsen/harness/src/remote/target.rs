@@ -219,12 +219,7 @@ impl Target for Remote {
     }
 
     fn end<'a>(&'a self, fault: &'a Fault) -> BoxFuture<'a, Struck> {
-        Box::pin(async move {
-            match self.nemesis.end(fault).await {
-                Ok(()) => Struck::Yes("its commands succeeded".to_owned()),
-                Err(error) => Struck::No(format!("it could not be undone: {error:#}")),
-            }
-        })
+        Box::pin(self.nemesis.end(fault))
     }
 
     fn has_defect(&self) -> BoxFuture<'_, bool> {

@@ -25,9 +25,21 @@ class Run {
     this.index();
     this.readLogs(sections);
     this.faults = meta.faults.map(([from, to, kind, nodes, text, struck]) =>
-      ({ from, to: to === null ? shape.end : to, open: to === null, kind, nodes, text, struck }))
-      .concat(this.nemesis());
-    this.kinds = [...new Set(this.faults.map((fault) => fault.kind))];
+      ({ from, to: to ?? (struck ? shape.end : from), open: to === null, kind, nodes, text, struck }))
+      .concat(this.nemesis()).sort((a, b) => a.from - b.from);
+    this.faultRows = this.arrangeFaults();
+  }
+  // Rows by node, or by kind where a fault names no node. Faults that overlap get a row each.
+  arrangeFaults() {
+    const rows = [];
+    for (const fault of this.faults) {
+      for (const name of fault.nodes.length ? fault.nodes : [fault.kind]) {
+        const free = rows.find((row) => row.name === name && row.faults.at(-1).to <= fault.from);
+        if (free) free.faults.push(fault);
+        else rows.push({ name, faults: [fault] });
+      }
+    }
+    return rows.sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
   }
   // Long operations begin far before the window that they reach into: the latest end of each block
   // of operations says which blocks can be skipped.
@@ -115,12 +127,12 @@ class Run {
 
 let run, view, lanes;
 
-// Faults behind a plot.
+// The faults that struck, behind a plot.
 const shade = (context, strip, x = (time) => strip.x(time)) => {
   context.globalAlpha = +H.color("shade");
   for (const fault of run.faults) {
     const [from, to] = [x(fault.from), x(fault.to)];
-    if (to < H.GUTTER || from > strip.width) continue;
+    if (!fault.struck || to < H.GUTTER || from > strip.width) continue;
     context.fillStyle = H.faultColor(fault.kind);
     context.fillRect(from, 0, Math.max(1, to - from), strip.high);
   }
@@ -152,48 +164,51 @@ const drawMinimap = (context, strip, x) => {
   for (const at of run.witness) context.fillRect(x(run.start[at]) - 1, 0, 2, strip.high);
 };
 
+// A row for each node, with the faults that were aimed at it. One that did not strike is an outline.
 const faultStrip = () => new H.Strip({
-  height: 6 + 17 * Math.max(1, Math.min(run.kinds.length, 7)), title: null,
-  contentHeight: () => 6 + 17 * run.kinds.length,
+  height: 6 + 17 * Math.max(1, Math.min(run.faultRows.length, 12)), title: null,
+  contentHeight: () => 6 + 17 * run.faultRows.length,
   draw(context, strip) {
     context.fillStyle = H.color("dim");
-    if (!run.kinds.length) context.fillText("no faults", 8, strip.high / 2);
-    const y = (fault) => 3 + 17 * run.kinds.indexOf(fault.kind) - strip.scrollTop;
-    run.kinds.forEach((kind, row) => {
-      context.fillText(kind.slice(0, 15), 8, 11 + 17 * row - strip.scrollTop);
-    });
-    strip.clipped(context, () => {
-      for (const fault of run.faults) {
-        const from = strip.x(fault.from);
-        const width = Math.max(3, strip.x(fault.to) - from);
-        if (from + width < H.GUTTER || from > strip.width) continue;
-        context.fillStyle = context.strokeStyle = H.faultColor(fault.kind);
-        context.globalAlpha = fault.struck ? 0.85 : 0.25;
-        context.fillRect(from, y(fault), width, 14);
-        context.globalAlpha = 1;
-        if (!fault.struck) context.strokeRect(from + 0.5, y(fault) + 0.5, width - 1, 13);
-        if (width > 40) {
-          context.save();
-          context.beginPath();
-          context.rect(from, y(fault), width - 3, 14);
-          context.clip();
-          context.fillStyle = fault.struck ? H.color("panel") : H.color("text");
-          context.fillText(`${fault.nodes.join(" ")} ${fault.text}`, Math.max(from, H.GUTTER) + 4, y(fault) + 8);
-          context.restore();
-        }
+    if (!run.faultRows.length) context.fillText("no faults", 8, strip.high / 2);
+    run.faultRows.forEach(({ name, faults }, row) => {
+      const y = 3 + 17 * row - strip.scrollTop;
+      if (!row || run.faultRows[row - 1].name !== name) {
+        context.fillStyle = H.color("soft");
+        if (row) context.fillRect(0, y - 2, strip.width, 1);
+        context.fillStyle = H.color("dim");
+        context.fillText(name.slice(0, 15), 8, y + 8);
       }
+      strip.clipped(context, () => faults.forEach((fault) => strip.drawFault(context, fault, y)));
     });
-    strip.y = y;
+  },
+  drawFault(context, fault, y) {
+    const from = this.x(fault.from);
+    const width = Math.max(3, this.x(fault.to) - from);
+    if (from + width < H.GUTTER || from > this.width) return;
+    context.fillStyle = context.strokeStyle = H.faultColor(fault.kind);
+    if (fault.struck) context.fillRect(from, y, width, 14);
+    else context.strokeRect(from + 0.5, y + 0.5, width - 1, 13);
+    if (width < 20) return;
+    context.save();
+    context.beginPath();
+    context.rect(from, y, width - 3, 14);
+    context.clip();
+    context.fillStyle = H.color(fault.struck ? "panel" : "dim");
+    const label = fault.nodes.length ? fault.kind : fault.text;
+    context.fillText(fault.struck ? label : `${label}: did not strike`, Math.max(from, H.GUTTER) + 4, y + 8);
+    context.restore();
   },
   hover(x, y) {
     const fault = this.find(x, y);
     if (!fault) return null;
     const until = fault.open ? "not ended" : `for ${H.length(fault.to - fault.from)}`;
     return [H.el("b", {}, `${fault.kind} ${fault.nodes.join(", ")}`), `\n${fault.text}\n`,
-      H.el("span.dim", {}, `${H.moment(fault.from)}, ${until}${fault.struck ? "" : "; it had no effect"}`)];
+      H.el("span.dim", {}, `${H.moment(fault.from)}, ${until}${fault.struck ? "" : "; not counted as a fault"}`)];
   },
   find(x, y) {
-    return run.faults.find((fault) => this.y && y >= this.y(fault) && y < this.y(fault) + 15 &&
+    const row = run.faultRows[Math.floor((y - 2 + this.scrollTop) / 17)];
+    return row?.faults.find((fault) =>
       x >= this.x(fault.from) - 2 && x <= Math.max(this.x(fault.to), this.x(fault.from) + 3) + 2);
   },
   click(x, y) {

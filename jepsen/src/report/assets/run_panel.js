@@ -194,6 +194,15 @@ const operationsPane = () => {
     ["ok", "fail", "info"].map(word), H.el("label", {}, within, " only in the window")), list.root];
 };
 
+const faultsPane = () => {
+  if (!run.faults.length) return H.el("div.scroll", {}, "This run has no faults.");
+  const row = (fault) => H.el("tr", { onclick: () => view.show(fault.from, fault.to) },
+    H.el("td", {}, H.moment(fault.from, run.shape.unit_ns ? 1e8 / run.shape.unit_ns : 1)),
+    H.el("td", {}, H.el("span.tag." + (fault.struck ? "ok" : "plain"), {}, fault.struck ? "struck" : "not counted")),
+    H.el("td.mono", {}, H.el("b", {}, `${fault.kind} ${fault.nodes.join(", ")}`), H.el("div", {}, fault.text)));
+  return H.el("div.scroll", {}, H.el("table.facts.operations", {}, run.faults.map(row)));
+};
+
 const logsPane = () => {
   const { nodes, count, left_out, timed } = run.meta.logs;
   if (!count) return H.el("div.scroll", {}, "This run has no logs.");
@@ -274,7 +283,8 @@ const start = async () => {
   stage.add(rateStrip());
   lanes = stage.add(laneStrip());
   stage.root.append(detailBar());
-  const panel = H.panel([["Verdict", verdictPane()], ["Operations", operationsPane()], ["Logs", logsPane()]]);
+  const panel = H.panel([["Verdict", verdictPane()], ["Operations", operationsPane()], ["Faults", faultsPane()],
+    ["Logs", logsPane()]]);
   const results = meta.results || {};
   const [ok, fail, info] = run.shape.endings;
   const fact = (name, value) => (value || value === 0 ? H.el("span.fact", {}, name + " ", H.el("b", {}, String(value))) : null);

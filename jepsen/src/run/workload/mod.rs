@@ -8,6 +8,7 @@ mod clones;
 mod disk_change;
 mod lifecycle;
 mod registers;
+mod share;
 mod snapshot;
 
 use hedgerow_env::Random;
@@ -40,6 +41,8 @@ pub enum WorkloadPlan {
     S3(RegisterPlan),
     /// Requests to disks of random policies, which are snapshotted, cloned and reverted meanwhile.
     Clones(BlockPlan),
+    /// Registers that are records in the files of a share, and are written under byte-range locks.
+    Share(RegisterPlan),
 }
 
 /// Hands out a test's operations.
@@ -65,6 +68,7 @@ impl WorkloadPlan {
             Self::Snapshot(_) => "snapshot",
             Self::S3(_) => "s3",
             Self::Clones(_) => "clones",
+            Self::Share(_) => "share",
         }
     }
 
@@ -74,6 +78,7 @@ impl WorkloadPlan {
         match self {
             Self::Block(_) | Self::Clones(_) => (Model::Block, None),
             Self::Snapshot(_) => (Model::Snapshot, None),
+            Self::Share(_) => (Model::Share, None),
             Self::CasRegister(_) | Self::DiskLifecycle(_) | Self::S3(_) => {
                 (Model::CasRegister, None)
             }
@@ -87,7 +92,7 @@ impl WorkloadPlan {
     pub fn check(&self) -> Result<(), PlanError> {
         match self {
             Self::Block(plan) | Self::Snapshot(plan) => plan.check(),
-            Self::CasRegister(plan) | Self::S3(plan) => plan.check(),
+            Self::CasRegister(plan) | Self::S3(plan) | Self::Share(plan) => plan.check(),
             Self::DiskLifecycle(plan) => plan.check(),
             Self::Clones(plan) => clones::check(plan),
         }
@@ -102,11 +107,11 @@ impl WorkloadPlan {
             Self::CasRegister(plan) | Self::S3(plan) => plan.takes(operation),
             Self::DiskLifecycle(plan) => plan.takes(operation),
             Self::Snapshot(plan) => snapshot::takes(plan, operation),
-            Self::Clones(_) => Err(PlanError(
-                "the operations of the workload clones depend on earlier answers, and cannot be \
-                 replayed; --plan repeats its faults"
-                    .to_owned(),
-            )),
+            Self::Clones(_) | Self::Share(_) => Err(PlanError(format!(
+                "the operations of the workload {} depend on earlier answers, and cannot be \
+                 replayed; --plan repeats its faults",
+                self.name()
+            ))),
         }
     }
 
@@ -128,6 +133,7 @@ impl WorkloadPlan {
             Self::Snapshot(plan) => Box::new(snapshot::SnapshotGenerator::new(plan)),
             Self::S3(plan) => Box::new(registers::Registers::with_listings(*plan)),
             Self::Clones(plan) => Box::new(clones::CloneGenerator::new(plan)),
+            Self::Share(plan) => Box::new(share::ShareGenerator::new(*plan)),
         }
     }
 }

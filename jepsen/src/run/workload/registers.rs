@@ -22,14 +22,14 @@ pub(super) const LIST: Operation = Operation {
 /// Where keys can be listed, one read in so many is a listing.
 const LISTING_ONE_IN: u64 = 5;
 
-/// The workloads `cas-register` and `s3`.
+/// The workloads `cas-register`, `s3` and `share`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RegisterPlan {
     /// How many keys.
     pub keys: u32,
     /// Of 100 operations, how many are reads; the others are writes and compare-and-sets, half
-    /// each.
+    /// each. In `share` they are locks, and what is done under a lock is not counted.
     pub reads_percent: u32,
     /// How unevenly keys are chosen, 0 to 95.
     pub skew: u32,

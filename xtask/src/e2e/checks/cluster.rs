@@ -46,6 +46,13 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
             || site.interrupt(workload, signal),
         )?;
     }
+    step("a partition that dropped nothing is no fault", || {
+        let text = std::fs::read_to_string(folder.join("faults.toml"))?;
+        let text = text.replace("heal =", "dropped = 'false'\nheal =");
+        std::fs::write(folder.join("open.toml"), text)?;
+        let faults = "--nemesis isolate --faults open.toml --allow-faults --time 14";
+        ends(&mut site.test(faults), 3, "no fault of isolate struck")
+    })?;
     step(
         "a fault that cannot be undone is named, and the test is not valid",
         || {

@@ -2,6 +2,7 @@
 
 pub(super) mod cluster;
 pub(super) mod servers;
+pub(super) mod share;
 
 use std::net::TcpStream;
 use std::path::Path;
