@@ -54,7 +54,7 @@ impl Step {
     }
 
     /// The step that asks whether this cut has dropped a packet; `None` if it is no cut.
-    pub(super) fn probe(self) -> Option<Self> {
+    fn probe(self) -> Option<Self> {
         let action = Action::Dropped;
         (self.action == Action::Cut).then_some(Self { action, ..self })
     }
@@ -143,11 +143,9 @@ impl FaultFile {
         })
     }
 
-    /// The steps that show whether `fault` has dropped a packet, if it cuts links and the file has
-    /// a command for each.
+    /// The steps that show whether `fault` has dropped a packet; `None` if it cuts no link.
     pub(super) fn probes(&self, fault: &Fault) -> Option<Vec<Step>> {
-        let probe = |step: Step| step.probe().filter(|probe| self.command(*probe).is_ok());
-        self.steps(fault)?.into_iter().map(probe).collect()
+        self.steps(fault)?.into_iter().map(Step::probe).collect()
     }
 
     /// The shell command of `step`.
@@ -202,9 +200,15 @@ impl FaultFile {
                     timed.kind
                 );
             };
-            let probes = self.probes(&timed.fault).into_iter().flatten();
-            for step in (steps.iter().flat_map(|step| [*step, step.undoing()])).chain(probes) {
+            for step in steps.iter().flat_map(|step| [*step, step.undoing()]) {
                 used.insert((step.node, step.action), self.command(step)?);
+            }
+            for probe in self.probes(&timed.fault).into_iter().flatten() {
+                let missing = "(none, so no partition will count as a fault)";
+                used.insert(
+                    (probe.node, probe.action),
+                    self.command(probe).unwrap_or(missing),
+                );
             }
             let [from, to] = [timed.at_ms, timed.until_ms].map(|ms| ms as f64 / 1000.0);
             writeln!(text, "  {from:6.1} to {to:6.1} s  {}", timed.fault.text())?;

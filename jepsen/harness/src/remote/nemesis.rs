@@ -89,12 +89,11 @@ impl Nemesis {
             let names = self.file.names().enumerate();
             let names = names.filter_map(|(node, name)| nodes.contains(&node).then_some(name));
             let names = Vec::from_iter(names).join(", ");
-            let doubt = match Self::lane(fault) {
-                0 => "",
-                _ => "; without a command `dropped` it is not known whether packets were dropped",
-            };
-            return Struck::Yes(format!("its commands succeeded on {names}{doubt}"));
+            return Struck::Yes(format!("its commands succeeded on {names}"));
         };
+        if let Some(error) = (probes.iter()).find_map(|probe| self.file.command(*probe).err()) {
+            return Struck::No(format!("no drop was seen, since {error}"));
+        }
         let this = Arc::clone(self);
         let probing = async move { this.run_all(&probes).await };
         let outcomes = self.env.to_the_end("fault", probing).await;

@@ -13,9 +13,9 @@ use crate::run::target::{Completion, Operation};
 
 /// One lock in so many is shared.
 const SHARED_ONE_IN: u64 = 4;
-/// One operation of a holder in so many is its unlock, so that most locks are held when a fault
-/// strikes.
-const UNLOCK_ONE_IN: u64 = 4;
+/// One operation of a holder in so many is its unlock; each lock draws one of these. A lock that a
+/// failover has lost shows only if its holder keeps it until another client asks.
+const UNLOCK_ONE_IN: [u64; 4] = [2, 3, 4, 20];
 /// One access under an exclusive lock in so many is a read.
 const READ_ONE_IN: u64 = 3;
 
@@ -25,6 +25,7 @@ struct Hold {
     owner: i64,
     key: i64,
     is_exclusive: bool,
+    unlock_one_in: u64,
     /// An access has failed, so the lock may be lost.
     must_unlock: bool,
 }
@@ -62,7 +63,7 @@ impl ShareGenerator {
 
     fn under_lock(&mut self, random: &mut Random, hold: Hold) -> Operation {
         let owner = Value::Int(hold.owner);
-        if hold.must_unlock || random.chance(1, UNLOCK_ONE_IN) {
+        if hold.must_unlock || random.chance(1, hold.unlock_one_in) {
             operation("unlock", hold.key, owner)
         } else if !hold.is_exclusive || random.chance(1, READ_ONE_IN) {
             operation("read", hold.key, owner)
@@ -92,6 +93,7 @@ impl Generator for ShareGenerator {
             owner,
             key,
             is_exclusive,
+            unlock_one_in: UNLOCK_ONE_IN[random.index(UNLOCK_ONE_IN.len())],
             must_unlock: false,
         };
         self.holds.insert(process, hold);

@@ -8,7 +8,7 @@ use super::{ends, run};
 use crate::e2e::step;
 use crate::run::{collected, set_up};
 
-const TEST: &str = "--workload share --nodes 3 --keys 3 --seed 1";
+const TEST: &str = "--workload share --nodes 3 --keys 3 --seed 7";
 /// The exit codes of a test that has no verdict.
 const NO_VERDICT: [Option<i32>; 2] = [Some(2), Some(3)];
 
@@ -16,7 +16,7 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
     let valid = step("locks and writes outlive the share's holder", || {
         let finished = collected(&mut run(
             folder,
-            &format!("{TEST} --time 14 --nemesis kill"),
+            &format!("{TEST} --time 12 --nemesis kill"),
         ))?;
         let (status, text) = (finished.status, finished.text);
         // The share is created through node-1, which therefore holds it.
