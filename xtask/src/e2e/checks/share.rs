@@ -16,7 +16,7 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
     let valid = step("locks and writes outlive the share's holder", || {
         let finished = collected(&mut run(
             folder,
-            &format!("{TEST} --time 12 --nemesis kill"),
+            &format!("{TEST} --time 10 --nemesis restart"),
         ))?;
         let (status, text) = (finished.status, finished.text);
         // The share is created through node-1, which therefore holds it.
