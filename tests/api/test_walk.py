@@ -312,7 +312,9 @@ def test_a_drain_can_be_cancelled():
     drain = admin.expect(202, "POST", "/nodes/node-3/drain")
     assert [task["id"] for task in admin.get("/tasks?state=running")["items"]] == [drain.body["id"]]
     admin.refused(422, "invalid", "DELETE", "/nodes/node-3?dry_run=true")
-    admin.expect(204, "DELETE", "/nodes/node-3/drain")
+    # The root's leader may be moving off the node, and the answer then asks for a retry.
+    cancel = wait_for(lambda: admin.send("DELETE", "/nodes/node-3/drain"), lambda it: it.status != 503)
+    assert cancel.status == 204, cancel.body
     assert admin.finish(drain)["state"] == "cancelled"
 
 

@@ -44,7 +44,8 @@ class Secured:
     def store_secrets(self):
         (FOLDER / "chap").touch(0o600)
         (FOLDER / "chap").write_text(CHAP)
-        self.cli(f"disk create db 1MiB --encryption --chap-user vm --chap-secret-file {FOLDER}/chap")
+        chap = f"--chap-user vm --chap-secret-file {FOLDER}/chap"
+        self.cli(f"disk create db 1MiB --replication-factor 1 --encryption {chap}")
         self.cli(f"alert webhook set http://{free_address()}/{WEBHOOK_KEY}")
         pem = (FOLDER / "node/tls/authority.pem").read_text().splitlines()
         keys = (FOLDER / "master.keys").read_text().split()

@@ -159,7 +159,7 @@ async fn a_first_backup_does_not_replace_the_repository_of_a_named_target() {
     let mut rig = Rig::new(M);
     rig.write_chunks(1);
     let target = crate::Target::new(rig.root.to_str().unwrap(), None).unwrap();
-    rig.repository = Repository::new(rig.repository.env.clone(), &target).expected(true);
+    rig.repository = crate::Repository::new(rig.repository.env.clone(), &target).expected(true);
     let refusal = rig.try_back_up("db", false).await.unwrap_err().to_string();
     assert!(refusal.contains("Mount its file system"), "{refusal}");
     assert_eq!(rig.repository.exists().await, Ok(false));

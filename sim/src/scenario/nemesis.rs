@@ -123,7 +123,6 @@ pub(super) const CUT: LinkRules = LinkRules {
     delay_ns: 0,
     jitter_ns: 0,
     bytes_per_second: 0,
-    packet_bytes: 0,
 };
 
 /// Everything waits.

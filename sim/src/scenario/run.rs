@@ -251,8 +251,6 @@ fn config(script: &Script) -> WorldConfig {
     let mut config = WorldConfig::new(script.plan.seed);
     config.time_limit = RUN_TIMEOUT;
     config.latency = script.plan.latency.unwrap_or_default();
-    let incidents = script.plan.incidents.as_ref();
-    config.network.segment_bytes = incidents.and_then(super::Incidents::segment_bytes);
     config
 }
 
@@ -269,6 +267,13 @@ pub async fn run_within(script: Script) -> Result<(), Failure> {
 /// Beyond what is survivable the system may stop; what clients saw until then is judged all the same.
 async fn live(world: &World, script: &Script, journal: &Journal) -> Told {
     let plan = &script.plan;
+    if let Some(bytes) = plan
+        .incidents
+        .as_ref()
+        .and_then(super::Incidents::segment_bytes)
+    {
+        world.set_segment_bytes(bytes);
+    }
     for strike in &script.strikes {
         world.script(strike.clone());
     }

@@ -563,9 +563,6 @@ fn rules_words(rules: &LinkRules) -> String {
     if rules.bytes_per_second > 0 {
         words.push(format!("{} bytes/s", rules.bytes_per_second));
     }
-    if rules.packet_bytes > 0 {
-        words.push(format!("no packet above {} bytes", rules.packet_bytes));
-    }
     words.join(", ")
 }
 

@@ -253,10 +253,10 @@ impl Connection {
 
     /// What the link to end `to` is for `packet`. One that is too large is retransmitted in vain.
     fn state_for(&self, world: &World, to: EndIndex, packet: &Packet) -> LinkState {
-        let rules = world.link(self.node(1 - to), self.node(to));
-        let is_too_large =
-            |parts: &[Bytes]| (1..size_of(parts) as u64).contains(&rules.packet_bytes);
-        match (rules.state, packet) {
+        let (from, to) = (self.node(1 - to), self.node(to));
+        let limit = world.with_link(from, to, |link| link.packet_bytes_max);
+        let is_too_large = |parts: &[Bytes]| limit.is_some_and(|max| size_of(parts) as u64 > max);
+        match (world.link(from, to).state, packet) {
             (LinkState::Open, Packet::Data(parts, _))
                 if self.kind == StreamKind::Rpc && is_too_large(parts) =>
             {
@@ -271,10 +271,6 @@ impl Connection {
         let ends = self.lock();
         let first = ends[to].stalled.front().unwrap_or(&Packet::Finish);
         self.state_for(world, to, first) != LinkState::Open
-    }
-
-    pub(super) fn segment_bytes(&self) -> Option<u32> {
-        self.spec.segment_bytes
     }
 
     /// A packet reaches the link's far side: it may still find the link cut.

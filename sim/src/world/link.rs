@@ -12,6 +12,7 @@ use super::World;
 use super::faults::{FaultNumber, Faults, MessageFault, MessageId};
 use super::seeds::Rng;
 use super::topology::{Latency, NodeIndex};
+use super::trace::EventKind;
 
 /// Extra delay of the second copy of a doubled message, at most, unless the rules say more.
 const DUPLICATE_DELAY_NS: u64 = 20_000_000;
@@ -62,27 +63,13 @@ pub struct LinkRules {
     pub jitter_ns: u64,
     /// Bandwidth; zero means unlimited.
     pub bytes_per_second: u64,
-    /// A longer write on an Rpc stream is never delivered, nor anything behind it, as with a wrong
-    /// MTU; zero means unlimited.
-    #[serde(skip_serializing_if = "is_unlimited")]
-    pub packet_bytes: u64,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
-fn is_unlimited(limit: &u64) -> bool {
-    *limit == 0
-}
-
-/// The lower of two limits, of which zero is none.
-fn lower(one: u64, other: u64) -> u64 {
-    let limits = [one, other].into_iter().filter(|limit| *limit > 0);
-    limits.min().unwrap_or(0)
 }
 
 impl LinkRules {
     /// Both at once: the worse of each pair of rates and states, and the sum of the delays.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
+        let bandwidth = [self.bytes_per_second, other.bytes_per_second];
         Self {
             state: self.state.max(other.state),
             loss_ppm: self.loss_ppm.max(other.loss_ppm),
@@ -93,8 +80,11 @@ impl LinkRules {
             corrupt_ppm: self.corrupt_ppm.max(other.corrupt_ppm),
             delay_ns: self.delay_ns.saturating_add(other.delay_ns),
             jitter_ns: self.jitter_ns.saturating_add(other.jitter_ns),
-            bytes_per_second: lower(self.bytes_per_second, other.bytes_per_second),
-            packet_bytes: lower(self.packet_bytes, other.packet_bytes),
+            bytes_per_second: bandwidth
+                .into_iter()
+                .filter(|rate| *rate > 0)
+                .min()
+                .unwrap_or(0),
         }
     }
 }
@@ -128,6 +118,8 @@ pub(super) struct Link {
     /// What stands besides until it is ended.
     standing: BTreeMap<FaultNumber, LinkRules>,
     pub(super) tally: LinkTally,
+    /// A longer write on an RPC stream is never delivered, nor anything behind it.
+    pub(super) packet_bytes_max: Option<u64>,
     latency: Latency,
     rng: Rng,
     sent: u64,
@@ -154,6 +146,7 @@ impl Link {
             set: LinkRules::default(),
             standing: BTreeMap::new(),
             tally: LinkTally::default(),
+            packet_bytes_max: None,
             latency,
             rng,
             sent: 0,
@@ -288,6 +281,20 @@ impl World {
         });
     }
 
+    /// Has a directed link drop longer packets, as with a wrong MTU. `None` lifts the limit.
+    pub(crate) fn limit_packets(&self, from: NodeIndex, to: NodeIndex, bytes: Option<u64>) {
+        let link = format!("the link to {}", self.node(to).spec.name);
+        let text = match bytes {
+            Some(bytes) => format!("{link} drops packets above {bytes} bytes"),
+            None => format!("{link} passes large packets again"),
+        };
+        self.record_text(EventKind::Fault, Some(from), [0; 3], text);
+        self.with_link(from, to, |link| link.packet_bytes_max = bytes);
+        if self.link(from, to).state == LinkState::Open {
+            self.release_link(from, to);
+        }
+    }
+
     fn change_link(&self, from: NodeIndex, to: NodeIndex, change: impl FnOnce(&mut Link)) {
         let (before, rules) = self.with_link(from, to, |link| {
             let before = link.rules;
@@ -296,9 +303,7 @@ impl World {
             link.rules = standing.fold(link.set, |rules, other| rules.and(*other));
             (before, link.rules)
         });
-        let was_blocked =
-            before.state != LinkState::Open || before.packet_bytes != rules.packet_bytes;
-        if was_blocked && rules.state == LinkState::Open {
+        if before.state != LinkState::Open && rules.state == LinkState::Open {
             self.release_link(from, to);
         }
         if before != rules {

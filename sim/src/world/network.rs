@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
@@ -52,8 +52,6 @@ pub struct NetworkSpec {
     pub give_up_ns: u64,
     /// Reads that return less than they could.
     pub short_read_ppm: u32,
-    /// The payload of a full packet. Nodes probe their paths only if there is one.
-    pub segment_bytes: Option<u32>,
 }
 
 impl Default for NetworkSpec {
@@ -62,7 +60,6 @@ impl Default for NetworkSpec {
             window_bytes: 1 << 20,
             give_up_ns: 15_000_000_000,
             short_read_ppm: 20_000,
-            segment_bytes: None,
         }
     }
 }
@@ -70,6 +67,7 @@ impl Default for NetworkSpec {
 /// The state of the network.
 pub(super) struct NetworkState {
     spec: NetworkSpec,
+    segment_bytes: OnceLock<u32>,
     /// `links[from][to]`.
     links: Mutex<Vec<Vec<Link>>>,
     listeners: Mutex<BTreeMap<(NodeIndex, u16), Arc<Listening>>>,
@@ -109,6 +107,7 @@ impl NetworkState {
     pub(super) fn new(spec: NetworkSpec) -> Self {
         Self {
             spec,
+            segment_bytes: OnceLock::new(),
             links: Mutex::default(),
             listeners: Mutex::default(),
             connections: Mutex::default(),
@@ -152,6 +151,11 @@ impl NetworkState {
 }
 
 impl World {
+    /// Gives RPC streams a full packet's payload, once. Nodes probe their paths only if they have one.
+    pub(crate) fn set_segment_bytes(&self, bytes: u32) {
+        self.0.network.segment_bytes.get_or_init(|| bytes);
+    }
+
     pub(super) fn with_link<T>(
         &self,
         from: NodeIndex,
@@ -518,7 +522,7 @@ struct SimWriter(Half);
 
 impl StreamWriter for SimWriter {
     fn segment_bytes(&self) -> Option<u32> {
-        self.0.connection.segment_bytes()
+        self.0.world.0.network.segment_bytes.get().copied()
     }
 
     fn write(&mut self, parts: Vec<Bytes>) -> BoxFuture<'_, Result<(), NetworkError>> {

@@ -14,15 +14,13 @@ use crate::scenario::cluster::{Cluster, pool_directory};
 use crate::scenario::failure::Failure;
 use crate::scenario::plan::Move;
 use crate::scenario::run::{LOOK_PAUSE, SERVE_TIMEOUT, nanoseconds, no_invariant_broke};
-use crate::world::{DiskIndex, FaultAction, FaultNumber, LinkRules, NodeIndex};
+use crate::world::{DiskIndex, NodeIndex};
 
 const ORACLE: &str = "incidents";
 /// For a fault to be reported, a command to be accepted, or copies to be rebuilt.
 const TIMEOUT: Duration = Duration::from_secs(150);
 /// A cluster that is not ok by then has a lasting warning, such as a policy that it cannot meet.
 const CALM_TIMEOUT: Duration = Duration::from_secs(20);
-/// Above the numbers of all drawn faults.
-const FIRST_FAULT_NUMBER: u32 = 1_000_000;
 
 pub(super) struct Operator {
     pub(super) cluster: Cluster,
@@ -201,17 +199,9 @@ impl Operator {
             .indexes()
             .into_iter()
             .filter(|index| *index != node);
-        let links = others.flat_map(|other| [(node, other), (other, node)]);
-        let links = Vec::from_iter((FIRST_FAULT_NUMBER..).map(FaultNumber).zip(links));
-        let rules = LinkRules {
-            packet_bytes: NARROW_SEGMENT_BYTES,
-            ..LinkRules::default()
-        };
-        for (number, (from, to)) in &links {
-            world.apply(&FaultAction::Begin(
-                *number,
-                Box::new(FaultAction::Link(*from, *to, rules)),
-            ));
+        let links = Vec::from_iter(others.flat_map(|other| [(node, other), (other, node)]));
+        for (from, to) in &links {
+            world.limit_packets(*from, *to, Some(NARROW_SEGMENT_BYTES));
         }
         let blamed = |status: &ClusterStatus| {
             let alerts = status
@@ -227,8 +217,8 @@ impl Operator {
         self.until("the alert mtu_mismatch names only that node", names_it)
             .await?;
         self.expect_service(ORACLE, &[node]).await?;
-        for (number, _) in links {
-            world.apply(&FaultAction::End(number));
+        for (from, to) in links {
+            world.limit_packets(from, to, None);
         }
         Ok(())
     }

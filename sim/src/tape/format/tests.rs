@@ -141,7 +141,7 @@ fn mistakes_are_named_with_their_place() {
         r#""loss""#,
         "plan.faults[1]: unknown field `loss`, expected one of `state`, `loss_ppm`, \
          `duplicate_ppm`, `duplicate_ns`, `reorder_ppm`, `reorder_ns`, `corrupt_ppm`, `delay_ns`, \
-         `jitter_ns`, `bytes_per_second`, `packet_bytes`",
+         `jitter_ns`, `bytes_per_second`",
     );
     check(
         r#""number": 3"#,

@@ -249,6 +249,26 @@ impl ShareState {
         }
     }
 
+    /// The same for a client that moves again within a grace period, which [`Self::supersede`] takes
+    /// for a second mount. It is told by a lock of the same lock owner that it could not reclaim.
+    fn supersede_lock(&mut self, asking: Asking<'_>, owner: &[u8], wanted: ByteLock) {
+        let (lease, claim) = (asking.lease, (number_of(asking.file), claim_of(wanted)));
+        let is_awaited = self.grace.awaits(lease.owner, Some(claim));
+        let former = self.states(asking.file).find_map(|(_, state)| {
+            let Kind::Lock { ranges, .. } = &state.kind else {
+                return None;
+            };
+            let is_own = state.lease.owner == lease.owner && state.owner[..] == *owner;
+            let is_in_the_way = !is_awaited || ranges.conflict(wanted).is_some();
+            (is_own && state.lease.client != lease.client && is_in_the_way)
+                .then(|| Arc::clone(&state.lease))
+        });
+        if let Some(former) = former {
+            former.end();
+            self.drop_client(former.client, true, asking.now);
+        }
+    }
+
     /// Fails while an open of `file`, or with `None` of any file, could conflict with a reclaim.
     pub(super) fn check_grace(&self, file: Option<FileHandle>, deny: u32) -> Result<(), Refusal> {
         match self.grace.holds_back(file, DENIAL) || (deny != 0 && self.grace.is_active()) {
@@ -457,6 +477,9 @@ impl ShareState {
             == 0
         {
             return Err(Status::OPENMODE.into());
+        }
+        if request.is_reclaim && !asking.lease.has_reclaimed() {
+            self.supersede_lock(asking, &owner, wanted);
         }
         match self.test_lock(asking, &owner, wanted)? {
             Some(_) if request.is_reclaim => return Err(Status::RECLAIM_CONFLICT.into()),

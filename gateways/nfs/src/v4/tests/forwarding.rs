@@ -145,6 +145,23 @@ async fn a_lock_outlives_a_move_back_to_an_earlier_gateway() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lock_outlives_several_moves_within_a_grace_period() {
+    let mut nodes = Gateways::new();
+    let (mut a, mut b) = (nodes.mount(1, "a").await, nodes.mount(0, "b").await);
+    let root = nodes.world.root;
+    let file = hold(&mut a, &root, "file").await;
+    for node in [2, 1, 2] {
+        nodes.restart(node, &mut a);
+        reconnect(&mut a).await;
+        reclaim(&mut a, &file).await.unwrap();
+        a.complete_reclaim().await;
+        nodes.world.pass(LEASE / 6, [&mut a, &mut b]).await;
+    }
+    nodes.world.pass(2 * GRACE_PERIOD, [&mut a, &mut b]).await;
+    assert_eq!(try_lock(&mut b, &root, "file").await, Status::DENIED);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_host_that_mounts_through_two_nodes_reclaims_through_each() {
     let nodes = Gateways::new();
     let mut mounts = [nodes.mount(1, "host").await, nodes.mount(2, "host").await];
