@@ -6,7 +6,7 @@
 //! Invariants: a manifest is written only after all that it refers to is durable; whatever is read
 //! is checked against its hash before it is used; chunks are deleted only under the exclusive lock;
 //! a backup of an encrypted disk is encrypted, under a key that it carries wrapped.
-//! Does not: print, or run in the simulator.
+//! Does not: print.
 
 mod access;
 mod bucket;

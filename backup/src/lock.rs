@@ -175,7 +175,7 @@ impl Repository {
             mode,
             work: work.to_owned(),
             refreshed_ms: 0,
-            process: Process::own(),
+            process: self.is_shared.then(Process::own).flatten(),
         };
         loop {
             file.refreshed_ms = self.env.cluster_time().estimate.0;

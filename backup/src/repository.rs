@@ -44,6 +44,8 @@ pub struct Repository {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) location: String,
     pub(crate) is_directory: bool,
+    /// Other processes may use it, so a lock names its own.
+    pub(crate) is_shared: bool,
     /// How the id of a repository that is created here begins. So a hold tells where its backup went.
     pub(crate) location_digits: String,
     /// It is known to exist, so its absence means a missing mount.
@@ -63,6 +65,22 @@ impl Repository {
             store: store::open(&env, target),
             location: target.to_string(),
             is_directory: matches!(target.0, Place::Directory(_)),
+            is_expected: false,
+            is_shared: true,
+            env,
+        }
+    }
+
+    /// An empty repository that ends with this value. It reaches the world only through `env`, so it
+    /// runs in the simulator.
+    #[must_use]
+    pub fn in_memory(env: Env, name: &str) -> Self {
+        Self {
+            location_digits: hex::encode(&Hash::of(name.as_bytes()).0[..4]),
+            store: Arc::new(store::Memory::default()),
+            location: format!("memory:{name}"),
+            is_directory: false,
+            is_shared: false,
             is_expected: false,
             env,
         }

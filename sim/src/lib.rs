@@ -5,7 +5,8 @@
 //! `oracles` judge; `tape` writes runs down, `shrink` makes tapes smaller, `compare` finds where two
 //! runs differ, `timeline` shows one; `from_test` takes tests of real processes over, `target`
 //! runs them as they are; `coverage` shows which faults struck during what; `measures` times
-//! rebuilds and stalls; `disaster` destroys nodes for good, and recovers the cluster.
+//! rebuilds and stalls; `disaster` destroys nodes for good, and recovers the cluster; `sent` records
+//! which requests a run sends.
 //! Invariant: the same plan gives the same trace.
 
 // Whether a client's future is `Send` depends on a node's whole path of an admin request.
@@ -25,6 +26,7 @@ pub mod from_test;
 pub mod measures;
 pub mod oracles;
 pub mod scenario;
+pub mod sent;
 pub mod shrink;
 pub mod tape;
 pub mod target;

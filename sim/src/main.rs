@@ -128,6 +128,9 @@ struct Run {
     /// Print which mutants' places the run came to, for the sweep: with any other it goes the same way
     #[arg(long, hide = true)]
     reached: bool,
+    /// Print which requests, commands and operations the run sent, for the sweep
+    #[arg(long, hide = true)]
+    sent: bool,
     #[command(flatten)]
     html: html::Html,
 }
@@ -195,6 +198,8 @@ const TAPE: &str = "tape: ";
 const COVERAGE: &str = "coverage: ";
 /// What the line with the mutants whose places a run came to begins with.
 const REACHED: &str = "reached: ";
+/// What the line with the requests that a run sent begins with.
+const SENT: &str = "sent: ";
 
 /// A mutant by its name; a tape may have one that this program does not know.
 fn known(mutant: Option<&str>) -> Result<Option<mutants::Mutant>, ExitCode> {
@@ -274,6 +279,9 @@ impl Run {
         let mutant = self.mutant.as_deref();
         let script = Script::from(plan);
         let _before = mutants::take_reached();
+        if self.sent {
+            hedgerow_sim::sent::watch();
+        }
         let watch = Stopwatch::start();
         let report = run_fast(&script, self.verbose);
         let taken = watch.taken();
@@ -292,6 +300,9 @@ impl Run {
         self.html.write(&script, &report, &again, mutant);
         if self.coverage {
             say!("{COVERAGE}{}", coverage::line(&report.coverage));
+        }
+        if self.sent {
+            say!("{SENT}{}", hedgerow_sim::sent::take().join(" "));
         }
         if self.reached {
             let names: Vec<_> = reached.iter().map(|mutant| mutant.name()).collect();

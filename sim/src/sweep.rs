@@ -85,6 +85,9 @@ pub(crate) struct Sweep {
     /// Write into the results which mutants' places each seed came to: with any other it goes the same way
     #[arg(long, requires = "json")]
     reached: bool,
+    /// Write into the results which requests, commands and operations each seed sent
+    #[arg(long, requires = "json")]
+    sent: bool,
 }
 
 /// What the threads of a sweep share.
@@ -337,6 +340,9 @@ impl Sweep {
         let mut options = self.kind();
         if self.coverage.is_some() || self.steer {
             options.push("--coverage".to_owned());
+        }
+        if self.sent {
+            options.push("--sent".to_owned());
         }
         if self.reached {
             options.push("--reached".to_owned());

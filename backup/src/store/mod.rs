@@ -5,6 +5,7 @@
 mod bearer;
 mod directory;
 mod http;
+mod memory;
 mod s3;
 mod signature;
 
@@ -14,6 +15,7 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env};
 
 pub use self::bearer::BearerClient;
+pub(crate) use self::memory::Memory;
 pub use self::s3::once::{S3Client, S3ClientError};
 use crate::target::Place;
 use crate::{Result, Target};

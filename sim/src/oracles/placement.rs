@@ -194,6 +194,7 @@ async fn set_draining(
             draining,
         };
         let desk = asked.clone();
+        crate::sent::note_admin(&request);
         match on_node(world, asked, async move { desk.admin(request).await }).await {
             Some(AdminReply::Done) => Ok(()),
             reply => Err(format!("{node}, draining {draining}: {reply:?}")),

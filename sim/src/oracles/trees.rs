@@ -42,7 +42,19 @@ fn zeros(window: &Range<u64>) -> Bytes {
     Bytes::from_static(&ZEROS[..place(window, window.end)])
 }
 
-/// Bytes within one window.
+/// The parts of `range` that lie in windows, as writes of zeros.
+pub(crate) fn zeros_within(range: Range<u64>) -> Vec<Write> {
+    let part = |window: &Range<u64>| {
+        let (start, end) = (place(window, range.start), place(window, range.end));
+        (start < end).then(|| Write {
+            offset: window.start + start as u64,
+            data: zeros(window).slice(start..end),
+        })
+    };
+    WINDOWS.iter().filter_map(part).collect()
+}
+
+/// Bytes within one window. Without any, it only extends its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Write {
     pub(crate) offset: u64,
@@ -71,9 +83,11 @@ pub(crate) struct File {
     pub(crate) target: Bytes,
     /// Of a regular file.
     pub(crate) size: u64,
+    /// The value of its one extended attribute; empty if it has none.
+    pub(crate) xattr: Bytes,
     /// By window; zero beyond the size.
     bytes: [Bytes; WINDOWS.len()],
-    /// Writes in flight, and for ever those of which an unanswered copy may still run.
+    /// Writes in flight, and for ever those of which a copy may still run at a node that the client left.
     pub(crate) loose: Vec<Write>,
 }
 
@@ -85,6 +99,7 @@ impl File {
             handle: None,
             target: Bytes::new(),
             size: 0,
+            xattr: Bytes::new(),
             bytes: WINDOWS.each_ref().map(zeros),
             loose: Vec::new(),
         }
@@ -137,6 +152,10 @@ impl File {
         let (own, found) = (describe(self), describe(seen));
         if own != found {
             return Err(format!("it is {found:?}, not {own:?}"));
+        }
+        if self.xattr != seen.xattr {
+            let (own, found) = (&self.xattr, &seen.xattr);
+            return Err(format!("its extended attribute is {found:?}, not {own:?}"));
         }
         let largest = self.loose.iter().map(Write::end).fold(self.size, u64::max);
         if !(self.size..=largest).contains(&seen.size) {

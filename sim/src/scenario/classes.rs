@@ -120,7 +120,7 @@ classes! {
     Services = "services",
     /// HDD pools have their journals and read caches on flash, and containers move between tiers by use.
     Tiers = "tiers",
-    /// NFSv3 clients keep files in shares that move between nodes, and are snapshotted and cloned.
+    /// NFS clients keep files in shares that move between nodes, and are snapshotted and cloned.
     Files = "files",
     /// Hosts share a clustered disk through every portal, with COMPARE AND WRITE and reservations.
     Clustered = "clustered",

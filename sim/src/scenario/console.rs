@@ -72,6 +72,7 @@ impl Console {
     pub(super) async fn request(&self, request: AdminRequest) -> Option<AdminReply> {
         let node = self.any_node()?;
         let (asked, what) = (node.clone(), format!("{request:?}"));
+        crate::sent::note_admin(&request);
         let reply = async move { asked.admin(request).await };
         let reply = on_node(self.cluster.world(), &node, reply).await;
         self.note(format!("{what}: {reply:?}"));

@@ -11,6 +11,7 @@ mod ambush;
 mod asked_copies;
 mod attendance;
 mod availability;
+mod backups;
 mod ballot_scenarios;
 mod beyond;
 mod bursts;

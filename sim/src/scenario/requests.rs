@@ -65,6 +65,7 @@ impl Console {
             return Answer::Unknown;
         };
         let (asked, coded) = (node.clone(), request.with_error_codes());
+        crate::sent::note_admin(&coded);
         let asking = async move { asked.admin(coded).await };
         let reply = self.run_on(&node, REQUEST_TIMEOUT, asking).await;
         self.note(summary(request, reply.as_ref()));

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use crate::again::{AGAIN, COMMIT};
-use crate::{COUNTS, COVERAGE, REACHED, TAPE, junit};
+use crate::{COUNTS, COVERAGE, REACHED, SENT, TAPE, junit};
 
 /// What came of one seed.
 pub(super) struct Outcome {
@@ -72,6 +72,9 @@ impl Outcome {
             "cpu_s": self.figure("cpu_s"),
             "reached": self.reached(),
         });
+        if let Some(names) = self.line(SENT) {
+            row["sent"] = names.split_whitespace().collect();
+        }
         if self.code != 0 {
             let mut set = |name: &str, value: Value| row[name] = value;
             set("text", json!(self.text()));

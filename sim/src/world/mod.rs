@@ -279,6 +279,7 @@ impl World {
         for part in parts {
             self.look_for_secrets(part, || format!("a message from node {from} to node {to}"));
         }
+        crate::sent::note_message(parts);
         let describe = self.0.config.describe.filter(|_| self.trace().records());
         let checksum = match kind {
             EventKind::Lose => 0,

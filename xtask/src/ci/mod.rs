@@ -10,6 +10,7 @@ pub(crate) mod packages;
 mod processes;
 mod scripts;
 pub(crate) mod seeds;
+mod sent;
 mod summary;
 mod tapes;
 mod unit_tests;

@@ -1,5 +1,6 @@
 //! The simulator's steps: many seeds once, and a few twice to compare their traces.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::Command;
@@ -7,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 
-use super::{PROFILE, Tally};
+use super::{PROFILE, Tally, sent};
 use crate::repository;
 
 /// The seeds that every change has to pass.
@@ -28,6 +29,17 @@ pub(crate) struct Sweep {
     pub(crate) passed: usize,
     /// The failing seeds with the oracles that stopped them, by seed.
     pub(crate) failures: Vec<(u64, String)>,
+    /// With `--sent`: the requests, commands and operations that any seed sent.
+    sent: BTreeSet<String>,
+}
+
+impl Sweep {
+    fn tally(&self) -> Tally {
+        Tally {
+            passed: self.passed,
+            failed: self.failures.len(),
+        }
+    }
 }
 
 /// A sweep of `seeds` on the cores of the machine, with results in `target/NAME.json`.
@@ -73,11 +85,14 @@ fn parse(text: &str) -> anyhow::Result<Sweep> {
     let mut sweep = Sweep {
         passed: 0,
         failures: Vec::new(),
+        sent: BTreeSet::new(),
     };
     for result in results {
         let seed = result["seed"]
             .as_u64()
             .context("seed: a number is expected")?;
+        let names = result["sent"].as_array().into_iter().flatten();
+        (sweep.sent).extend(names.filter_map(Value::as_str).map(str::to_owned));
         match result["exit_code"]
             .as_i64()
             .context("exit_code: a number is expected")?
@@ -93,7 +108,7 @@ fn parse(text: &str) -> anyhow::Result<Sweep> {
 }
 
 /// A sweep without any mutant: tapes and pages of what fails all the same lie in `target/NAME`.
-fn all_pass(name: &str, seeds: Range<u64>, options: &[&str]) -> anyhow::Result<Tally> {
+fn all_pass(name: &str, seeds: Range<u64>, options: &[&str]) -> anyhow::Result<Sweep> {
     let failures = repository::target().join(name);
     if failures.exists() {
         std::fs::remove_dir_all(&failures)?;
@@ -106,13 +121,10 @@ fn all_pass(name: &str, seeds: Range<u64>, options: &[&str]) -> anyhow::Result<T
     if seen != expected {
         bail!("{seen} seeds have results, {expected} were asked for");
     }
-    Ok(Tally {
-        passed: sweep.passed,
-        failed: sweep.failures.len(),
-    })
+    Ok(sweep)
 }
 
-/// Every seed of CI once. Together they must draw every feature.
+/// Every seed of CI once. Together they must draw every feature, and send every request.
 pub(super) fn sweep() -> anyhow::Result<Tally> {
     let seeds = format!("{}..{}", USUAL_SEEDS.start, USUAL_SEEDS.end);
     let mut counting = Command::new(simulator());
@@ -120,22 +132,26 @@ pub(super) fn sweep() -> anyhow::Result<Tally> {
     if !counted.context("hedgerow-sim: is it built?")?.success() {
         bail!("seeds {seeds} do not draw every feature: choose others in xtask/src/ci/seeds.rs");
     }
-    let usual = all_pass("ci-seeds", USUAL_SEEDS, &[])?;
+    let usual = all_pass("ci-seeds", USUAL_SEEDS, &["--sent"])?;
     let aged = all_pass("ci-aged", AGED_SEEDS, &["--with", "aged"])?;
+    // A seed that fails ends early.
+    if usual.failures.is_empty() {
+        sent::check(&usual.sent)?;
+    }
     Ok(Tally {
         passed: usual.passed + aged.passed,
-        failed: usual.failed + aged.failed,
+        failed: usual.failures.len() + aged.failures.len(),
     })
 }
 
 /// The seeds of `--long`.
 pub(super) fn sweep_long() -> anyhow::Result<Tally> {
-    all_pass("ci-seeds", SEEDS, &[])
+    Ok(all_pass("ci-seeds", SEEDS, &[])?.tally())
 }
 
 /// A few seeds twice, each time in a process of its own: the traces are the same.
 pub(super) fn repeat() -> anyhow::Result<Tally> {
-    all_pass("ci-repeat", REPEATED, &["--twice"])
+    Ok(all_pass("ci-repeat", REPEATED, &["--twice"])?.tally())
 }
 
 #[cfg(test)]

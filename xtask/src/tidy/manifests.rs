@@ -139,6 +139,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "hedgerow-sim",
         &[
             CORES,
+            "hedgerow-backup",
             "hedgerow-node",
             "hedgerow-nbd",
             "hedgerow-nfs",

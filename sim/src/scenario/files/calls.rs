@@ -1,4 +1,4 @@
-//! [`Call`] and [`Reply`]: NFSv3 procedures as values, so that a session can repeat and compare
+//! [`Call`] and [`Reply`]: NFS calls as values, so that a session can repeat and compare
 //! them.
 
 use std::fmt;
@@ -36,6 +36,13 @@ pub(super) enum Call {
     Remove(Entry),
     RemoveDirectory(Entry),
     Rename(Entry, Entry),
+    /// Only NFSv4.2 has this and the following.
+    Allocate(FileHandle, Range<u64>),
+    Deallocate(FileHandle, Range<u64>),
+    SeekData(FileHandle, u64),
+    Xattr(FileHandle),
+    /// An empty value removes the attribute.
+    SetXattr(FileHandle, Bytes),
 }
 
 pub(super) fn regular() -> NewFile {
@@ -71,6 +78,11 @@ impl fmt::Display for Call {
             Self::Remove(entry) => write!(out, "REMOVE {}", at(entry)),
             Self::RemoveDirectory(entry) => write!(out, "RMDIR {}", at(entry)),
             Self::Rename(from, to) => write!(out, "RENAME {} {}", at(from), at(to)),
+            Self::Allocate(file, range) => write!(out, "ALLOCATE {} {range:?}", file.inode),
+            Self::Deallocate(file, range) => write!(out, "DEALLOCATE {} {range:?}", file.inode),
+            Self::SeekData(file, offset) => write!(out, "SEEK {} from {offset}", file.inode),
+            Self::Xattr(file) => write!(out, "GETXATTR {}", file.inode),
+            Self::SetXattr(file, value) => write!(out, "SETXATTR {} {value:?}", file.inode),
         }
     }
 }
@@ -86,6 +98,8 @@ pub(super) struct Reply {
     pub(super) entries: Vec<(String, u64)>,
     pub(super) is_end: bool,
     pub(super) verifier: Option<[u8; 8]>,
+    /// Where the next data is, if any follows.
+    pub(super) offset: Option<u64>,
 }
 
 impl Reply {
@@ -111,7 +125,7 @@ impl fmt::Display for Reply {
     }
 }
 
-/// Sends `call` once.
+/// Sends `call` once, in NFSv3.
 pub(super) async fn perform(client: &mut Client, call: &Call) -> Result<Reply, ClientError> {
     let mut reply = Reply::default();
     match call {
@@ -173,6 +187,7 @@ pub(super) async fn perform(client: &mut Client, call: &Call) -> Result<Reply, C
             let renaming = client.rename((from.0, from.1.as_bytes()), (to.0, to.1.as_bytes()));
             reply.changes = <[Wcc; 2]>::from(renaming.await?).into();
         }
+        _ => unreachable!("{call} is sent only in version 4"),
     }
     Ok(reply)
 }

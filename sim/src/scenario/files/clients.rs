@@ -12,7 +12,7 @@ use hedgerow_nfs::client::Status;
 use super::calls::{self, Call, Entry, MODE};
 use super::session::Session;
 use super::workload::Workload;
-use super::{operator, reading, writing};
+use super::{nfs4, operator, overtaking, reading, sparse, writing};
 use crate::oracles::trees::{File, Tree, is_within};
 use crate::scenario::requests::any;
 
@@ -50,7 +50,12 @@ async fn step(session: &mut Session<'_>, random: &mut Random) -> Option<()> {
     };
     let has_room = tree.entries().count() < NAMES_MAX;
     let kinds = [FileKind::Regular, FileKind::Directory, FileKind::Symlink];
-    match random.below(40) {
+    let steps = if session.workload.has_version_4() {
+        48
+    } else {
+        40
+    };
+    match random.below(steps) {
         0..6 if has_room => create(session, tree, kinds[random.index(5) % 3], random).await,
         6 if has_room => link(session, tree, &file, random).await,
         0..9 => {
@@ -66,7 +71,9 @@ async fn step(session: &mut Session<'_>, random: &mut Random) -> Option<()> {
         32..37 => reading::check_file(session, &tree, &file).await,
         37 => reading::check_file(session, &tree, SHARED).await,
         38 => be_refused(session, &tree, random).await,
-        _ => reading::read_tree(session).await,
+        39 => reading::read_tree(session).await,
+        40..47 => sparse::step(session, tree, &file, random).await,
+        _ => overtaking::step(session, tree, &file, random).await,
     }
 }
 
@@ -96,24 +103,37 @@ fn entry(tree: &Tree, path: &str) -> Entry {
 }
 
 /// Makes a call that leads to `tree`, and sometimes repeats it, here or at another node.
-async fn change(
+pub(super) async fn change(
     session: &mut Session<'_>,
     call: Call,
     mut tree: Tree,
     random: &mut Random,
 ) -> Option<()> {
     session.history(|history| history.begin(tree.clone()))?;
-    let reply = session.ask(&call).await?;
+    let is_version_4 = matches!(call, Call::SetXattr(..))
+        || (nfs4::has_both_versions(&call) && session.draw_version_4(random));
+    let reply = session.ask_in_version(&call, is_version_4).await?;
     let created = tree.entries().find(|(_, file)| file.handle.is_none());
-    if let Some(path) = created.map(|(path, _)| path.clone()) {
-        tree.file_mut(&path).handle = Some(reply.handle());
+    let created = created.map(|(path, _)| path.clone());
+    if let Some(path) = created.as_ref().filter(|_| !is_version_4) {
+        tree.file_mut(path).handle = Some(reply.handle());
     }
-    session.history(|history| history.settle(tree))?;
+    session.history(|history| history.settle(tree.clone()))?;
     if random.chance(1, 4) {
         if random.chance(1, 8) {
             operator::move_share(session.workload, &session.view).await;
         }
         session.repeat(&call, &reply).await?;
+    }
+    if is_version_4 && session.has_strays {
+        // A copy may yet undo a later change, and the model has no loose attributes or names.
+        operator::delete(session.workload, session.view.share).await;
+        return None;
+    }
+    if let Some(path) = created.filter(|_| is_version_4) {
+        let found = session.ask(&Call::Lookup(entry(&tree, &path))).await?;
+        tree.file_mut(&path).handle = Some(found.handle());
+        session.history(|history| history.settle(tree))?;
     }
     Some(())
 }

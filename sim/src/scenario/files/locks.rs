@@ -1,13 +1,13 @@
-//! Contests for one byte of a share's common file: two clients of NFSv4.1 and one of NLM, each through
-//! a gateway of its own, while the share changes its holder.
+//! Contests for one byte of a share's common file: two hosts with NFSv4.1 and one with NLM, each
+//! through a gateway of its own, while the share changes its holder. Each host has two lock owners.
 //!
-//! Oracle `file-locks`: no two hold conflicting locks, and a client that is within its lease keeps its
+//! Oracle `file-locks`: no two owners hold conflicting locks, and a client that is within its lease keeps its
 //! lock through every restart and move. One whose lock has gone to another can no longer read under it.
 
 use std::sync::Mutex;
 use std::time::Duration;
 
-use futures_util::future::join4;
+use futures_util::future::{join, join4};
 use hedgerow_env::{Env, Random};
 use hedgerow_namespace::files::FileHandle;
 use hedgerow_nfs::client::Transport;
@@ -15,14 +15,13 @@ use hedgerow_nfs::rpc::program;
 use hedgerow_nfs::xdr::Encoder;
 
 use super::clients::SHARED;
-use super::nfs4::{DENIED, Failed, LOSSES, Lock, Mount};
+use super::mount::{DENIED, Failed, LOSSES, Lock, Mount, OPENMODE, OWNERS};
 use super::operator;
 use super::session::Session;
 use super::workload::{View, Workload};
 use crate::scenario::failure::Failure;
 use crate::scenario::requests::any;
 use crate::scenario::run::nanoseconds;
-use crate::scenario::upgrades::Release;
 
 const ORACLE: &str = "file-locks";
 const PAUSE_MS_MAX: u64 = 8_000;
@@ -32,8 +31,11 @@ const GIVE_UP_TIME: Duration = Duration::from_secs(40);
 /// Less than a lease by any node's clock.
 const ASSURED_TIME: Duration = Duration::from_secs(45);
 const HOLD_MS_MAX: u64 = 1_200;
-/// The contestant that speaks NLM. Its locks have no lease.
+const TURN_MS_MAX: u64 = 500;
+/// The host that speaks NLM. Its locks have no lease.
 const NLM: usize = 2;
+/// A contestant is a lock owner. They are numbered through all hosts.
+const CONTESTANTS: usize = 3 * OWNERS;
 const NLM_LOCK: u32 = 2;
 const NLM_UNLOCK: u32 = 4;
 
@@ -55,14 +57,12 @@ struct Contest<'a> {
     /// The byte, and the clients' names. No other contest has it.
     number: u64,
     began_ns: u64,
-    beliefs: Mutex<[Option<Belief>; 3]>,
+    beliefs: Mutex<[Option<Belief>; CONTESTANTS]>,
 }
 
 pub(super) async fn work(workload: std::sync::Arc<Workload>) {
     let mut random = workload.random("lock contests", 0);
-    while workload.cluster.plan().release == Release::Newest
-        && workload.next_step(&mut random, PAUSE_MS_MAX).await
-    {
+    while workload.has_version_4() && workload.next_step(&mut random, PAUSE_MS_MAX).await {
         Box::pin(contest(&workload, &mut random)).await;
     }
 }
@@ -84,17 +84,17 @@ async fn contest(workload: &Workload, random: &mut Random) -> Option<()> {
     nodes.retain(|(_, node)| node.proxy().is_some() && node.is_active());
     (!nodes.is_empty()).then_some(())?;
     let first = random.index(nodes.len());
-    let gateway = |client: usize| cluster.nfs_address(nodes[(first + client) % nodes.len()].0);
-    let mounts = [0, 1].map(|client| contest.contend(client, gateway(client)));
-    let [one, other] = mounts;
-    join4(
-        one,
-        other,
-        contest.contend_by_nlm(gateway(NLM)),
-        contest.move_share(),
-    )
-    .await;
+    let gateway = |host: usize| cluster.nfs_address(nodes[(first + host) % nodes.len()].0);
+    let [one, other] = [0, 1].map(|host| contest.contend(host, gateway(host)));
+    let by_nlm = |owner| contest.contend_by_nlm(NLM * OWNERS + owner, gateway(NLM));
+    join4(one, other, join(by_nlm(0), by_nlm(1)), contest.move_share()).await;
     Some(())
+}
+
+fn describe(client: usize) -> String {
+    let (host, owner) = (client / OWNERS, client % OWNERS);
+    let protocol = if host == NLM { "NLM" } else { "NFSv4.1" };
+    format!("owner {owner} of host {host} ({protocol})")
 }
 
 impl Contest<'_> {
@@ -108,16 +108,19 @@ impl Contest<'_> {
     }
 
     fn random(&self, client: usize) -> Random {
-        (self.workload).random("locker", self.number * 4 + client as u64)
+        (self.workload).random("locker", self.number * 8 + client as u64)
     }
 
-    fn believe<T>(&self, change: impl FnOnce(&mut [Option<Belief>; 3]) -> T) -> T {
+    fn believe<T>(&self, change: impl FnOnce(&mut [Option<Belief>; CONTESTANTS]) -> T) -> T {
         change(&mut self.beliefs.lock().expect("no panic under this lock"))
     }
 
     fn note(&self, client: usize, text: &str) -> String {
         let (name, number) = (&self.view.name, self.number);
-        let line = format!("{name}, contest {number}, client {client}: {text}");
+        let line = format!(
+            "{name}, lock on byte {number}, {}: {text}",
+            describe(client)
+        );
         self.workload.console.note(line.clone());
         line
     }
@@ -130,12 +133,13 @@ impl Contest<'_> {
     }
 
     fn is_assured(&self, client: usize, belief: Belief) -> bool {
-        client == NLM || self.now_ns() < belief.confirmed_ns + nanoseconds(ASSURED_TIME)
+        client / OWNERS == NLM || self.now_ns() < belief.confirmed_ns + nanoseconds(ASSURED_TIME)
     }
 
     fn granted(&self, client: usize, is_write: bool, asked_ns: u64) {
         self.note(client, if is_write { "locked" } else { "locked to read" });
-        self.workload.count(["lock", "lock", "nlm-lock"][client]);
+        self.workload
+            .count(["lock", "lock", "nlm-lock"][client / OWNERS]);
         let mut beliefs = self.believe(|beliefs| *beliefs);
         let own = Belief {
             is_write,
@@ -145,7 +149,11 @@ impl Contest<'_> {
         for (other, belief) in beliefs.iter_mut().enumerate() {
             if let Some(belief) = belief.as_mut().filter(|it| it.is_write || is_write) {
                 if self.is_assured(other, *belief) && self.is_assured(client, own) {
-                    self.fail(client, &format!("granted against the lock of {other}"));
+                    let other = describe(other);
+                    self.fail(
+                        client,
+                        &format!("granted, though {other} holds a conflicting lock"),
+                    );
                 }
                 belief.is_superseded |= self.is_assured(client, own);
             }
@@ -155,80 +163,104 @@ impl Contest<'_> {
     }
 
     async fn move_share(&self) {
-        let mut random = self.random(3);
+        let mut random = self.random(CONTESTANTS);
         for _ in 0..random.below(3) {
             self.workload.sleep_ms(random.below(2_500)).await;
             operator::release(self.workload, &self.view).await;
         }
     }
 
-    async fn contend(&self, client: usize, gateway: String) {
-        let (name, goes_on) = (format!("{}-{client}", self.number), || {
+    async fn contend(&self, host: usize, gateway: String) {
+        let (name, goes_on) = (format!("{}-{host}", self.number), || {
             self.is_within(GIVE_UP_TIME)
         });
         let mut mount = Mount::new(&self.env, (&gateway, name), self.file, &goes_on);
-        let (mut random, mut result) = (self.random(client), Ok(()));
-        while result.is_ok() && self.is_within(CONTEST_TIME) {
-            self.workload.sleep_ms(random.below(400)).await;
-            result = self.lock_once(client, &mut mount, &mut random).await;
-        }
-        let belief = self.believe(|beliefs| beliefs[client]);
-        match result {
+        match self.take_turns(host, &mut mount).await {
             Err(Failed::Status(status)) if LOSSES.contains(&status) => {
-                if belief.is_some_and(|belief| self.is_assured(client, belief)) {
-                    self.fail(client, &format!("has lost its lock: status {status}"));
+                for client in host * OWNERS..(host + 1) * OWNERS {
+                    let belief = self.believe(|beliefs| beliefs[client].take());
+                    if belief.is_some_and(|belief| self.is_assured(client, belief)) {
+                        self.fail(client, &format!("has lost its lock: status {status}"));
+                    }
                 }
-                self.believe(|beliefs| beliefs[client] = None);
             }
-            Err(failed) => drop(self.note(client, &format!("ends: {failed:?}"))),
+            Err(failed) => drop(self.note(host * OWNERS, &format!("ends: {failed:?}"))),
             Ok(()) => _ = mount.close().await,
         }
     }
 
-    async fn lock_once(
-        &self,
-        client: usize,
-        mount: &mut Mount<'_>,
-        random: &mut Random,
-    ) -> Result<(), Failed> {
-        let (offset, is_write, asked_ns) = (self.number, random.chance(3, 4), self.now_ns());
-        match mount.lock(Lock { offset, is_write }).await {
-            Err(Failed::Status(DENIED)) => return Ok(()),
-            result => result?,
+    /// In each turn one of the host's owners asks for the lock, or releases it.
+    async fn take_turns(&self, host: usize, mount: &mut Mount<'_>) -> Result<(), Failed> {
+        let (mut random, offset) = (self.random(host * OWNERS), self.number);
+        while self.is_within(CONTEST_TIME) {
+            self.workload.sleep_ms(random.below(TURN_MS_MAX)).await;
+            let (owner, is_write) = (random.index(OWNERS), random.chance(1, 2));
+            let (client, asked_ns) = (host * OWNERS + owner, self.now_ns());
+            if mount.holds(owner) {
+                self.unlock(client, mount).await?;
+                continue;
+            }
+            match mount.lock(owner, Lock { offset, is_write }).await {
+                Ok(()) => self.granted(client, is_write, asked_ns),
+                Err(Failed::Status(DENIED)) => self.workload.count("lock-denied"),
+                Err(failed) => return Err(failed),
+            }
         }
-        self.granted(client, is_write, asked_ns);
-        self.workload.sleep_ms(random.below(HOLD_MS_MAX)).await;
+        for owner in 0..OWNERS {
+            if mount.holds(owner) {
+                self.unlock(host * OWNERS + owner, mount).await?;
+            }
+        }
+        mount.downgrade().await?;
+        let is_write = true;
+        match mount.lock(0, Lock { offset, is_write }).await {
+            Ok(()) => self.fail(host * OWNERS, "got a write lock through a read-only open"),
+            Err(Failed::Status(OPENMODE)) => self.workload.count("downgrade"),
+            Err(failed) => return Err(failed),
+        }
+        Ok(())
+    }
+
+    async fn unlock(&self, client: usize, mount: &mut Mount<'_>) -> Result<(), Failed> {
         let belief = self.believe(|beliefs| beliefs[client]);
-        mount.read().await?;
+        mount.read(client % OWNERS).await?;
         if belief.is_some_and(|belief| belief.is_superseded) {
             self.fail(client, "has read under a lock that another has got");
         }
         self.believe(|beliefs| beliefs[client] = None);
         self.note(client, "unlocks");
-        mount.unlock().await
+        mount.unlock(client % OWNERS).await
     }
 
-    async fn contend_by_nlm(&self, gateway: String) {
+    async fn contend_by_nlm(&self, client: usize, gateway: String) {
         let (mut random, mut transport) =
-            (self.random(NLM), Transport::new(&self.env, &gateway, 1));
+            (self.random(client), Transport::new(&self.env, &gateway, 1));
         transport.timeout = GIVE_UP_TIME;
         while self.is_within(CONTEST_TIME) {
             self.workload.sleep_ms(random.below(800)).await;
-            let (is_write, asked_ns) = (random.chance(3, 4), self.now_ns());
-            match self.nlm(&mut transport, NLM_LOCK, is_write).await {
-                Some(0) => self.granted(NLM, is_write, asked_ns),
-                Some(_) => continue,
+            let (is_write, asked_ns) = (random.chance(1, 2), self.now_ns());
+            match self.nlm(&mut transport, (client, NLM_LOCK), is_write).await {
+                Some(0) => {
+                    self.granted(client, is_write, asked_ns);
+                    self.workload.sleep_ms(random.below(HOLD_MS_MAX)).await;
+                    self.believe(|beliefs| beliefs[client] = None);
+                    self.note(client, "unlocks");
+                }
+                // It unlocks all the same, as Linux does after a signal. The other owner's lock stays.
+                Some(_) => {}
                 None => return,
             }
-            self.workload.sleep_ms(random.below(HOLD_MS_MAX)).await;
-            self.believe(|beliefs| beliefs[NLM] = None);
-            self.note(NLM, "unlocks");
-            self.nlm(&mut transport, NLM_UNLOCK, false).await;
+            self.nlm(&mut transport, (client, NLM_UNLOCK), false).await;
         }
     }
 
     /// The status, once a call has been answered.
-    async fn nlm(&self, transport: &mut Transport, procedure: u32, is_write: bool) -> Option<u32> {
+    async fn nlm(
+        &self,
+        transport: &mut Transport,
+        (client, procedure): (usize, u32),
+        is_write: bool,
+    ) -> Option<u32> {
         let mut arguments = Encoder::new();
         arguments.opaque(b"");
         if procedure == NLM_LOCK {
@@ -236,7 +268,9 @@ impl Contest<'_> {
         }
         arguments.opaque(self.number.to_string().as_bytes());
         arguments.opaque(&self.file.to_bytes()).opaque(b"");
-        arguments.u32(1).u64(self.number).u64(1).bool(false).u32(1);
+        let process = 1 + client % OWNERS;
+        arguments.count(process).u64(self.number).u64(1);
+        arguments.bool(false).u32(1);
         while self.is_within(GIVE_UP_TIME) {
             let called = transport.call((program::NLM, 4, procedure), arguments.clone());
             if let Ok(mut results) = called.await {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use hedgerow_env::{Random, VirtualDiskId};
 use hedgerow_namespace::files::{FileKind, NewFile};
 use hedgerow_nfs::client::Status;
+use hedgerow_node::Node;
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskRecord, Extensions, NewClone, ShareEdit, SnapshotRecord,
     SnapshotReply, SnapshotRequest, TenancyReply, TenancyRequest,
@@ -24,6 +25,7 @@ use crate::scenario::requests::{Answer, any};
 use crate::scenario::run::{ASK_TIMEOUT, LOOK_PAUSE};
 use crate::scenario::snapshots::reference;
 use crate::scenario::upgrades::Release;
+use crate::world::NodeIndex;
 
 /// The name of every share begins with this.
 pub(super) const PREFIX: &str = "share-";
@@ -84,13 +86,18 @@ pub(super) async fn move_share(workload: &Workload, view: &View) {
     }
 }
 
-/// Has the share's holder release it, whoever uses it.
-pub(super) async fn release(workload: &Workload, view: &View) -> Option<()> {
-    let seen = workload.share(view, |share| share.verifiers.clone())?;
+/// The node that the root names as the share's holder, if that is running.
+pub(super) async fn holder(workload: &Workload, view: &View) -> Option<(NodeIndex, Node)> {
     let report = workload.console.show(&view.name, view.share).await?;
     let holder = report.view.record.attachments.first()?.session.node;
     let mut nodes = workload.cluster.nodes().into_iter();
-    let (_, node) = nodes.find(|(_, node)| node.id() == holder)?;
+    nodes.find(|(_, node)| node.id() == holder)
+}
+
+/// Has the share's holder release it, whoever uses it.
+pub(super) async fn release(workload: &Workload, view: &View) -> Option<()> {
+    let seen = workload.share(view, |share| share.verifiers.clone())?;
+    let (_, node) = holder(workload, view).await?;
     let (holder, share) = (node.clone(), view.share);
     let asking = async move { holder.release_share(share).await };
     (workload.console.run_on(&node, ASK_TIMEOUT, asking).await?).then_some(())?;
@@ -103,7 +110,12 @@ pub(super) async fn release(workload: &Workload, view: &View) -> Option<()> {
 }
 
 /// Makes a share known, but not yet to clients.
-fn add(workload: &Workload, disk: &DiskRecord, trees: Vec<History>, is_clone: bool) -> View {
+pub(super) fn add(
+    workload: &Workload,
+    disk: &DiskRecord,
+    trees: Vec<History>,
+    is_clone: bool,
+) -> View {
     workload.cluster.asked_copies().created(disk);
     let view = View {
         share: disk.disk,
@@ -120,6 +132,7 @@ fn add(workload: &Workload, disk: &DiskRecord, trees: Vec<History>, is_clone: bo
         is_clone,
         is_busy: true,
         sessions: Arc::default(),
+        idle_clients: Vec::new(),
     };
     workload.with(|state| state.shares.insert(disk.disk, share));
     view
@@ -190,7 +203,7 @@ fn record(workload: &Workload, snapshot: &View) -> Option<SnapshotRecord> {
 }
 
 /// What a clone of `snapshot` begins with.
-fn copies(workload: &Workload, snapshot: &View) -> Option<Vec<History>> {
+pub(super) fn copies(workload: &Workload, snapshot: &View) -> Option<Vec<History>> {
     let copy = |tree: &History| tree.since(tree.mark());
     workload.trees(snapshot, |trees| trees.iter().map(copy).collect())
 }
@@ -205,7 +218,8 @@ pub(super) async fn delete_snapshot(
             known.snapshots.remove(&record.name);
         }
     });
-    let (snapshot, force) = (reference(share, record), false);
+    // A backup may hold it.
+    let (snapshot, force) = (reference(share, record), true);
     let request = SnapshotRequest::Delete { snapshot, force };
     workload.console.snapshots(request).await.done()?;
     workload.count("delete-snapshot");

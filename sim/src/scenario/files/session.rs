@@ -7,20 +7,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hedgerow_env::Random;
 use hedgerow_namespace::files::FileHandle;
-use hedgerow_nfs::client::{CallError, Client, ClientError, Status};
+use hedgerow_nfs::client::{CallError, Client, ClientError, Status, Transport};
 
 use super::calls::{self, Call, Reply};
+use super::channel::REPLY_TIMEOUT;
+use super::nfs4::Client4;
+use super::strays::Stray;
 use super::workload::{View, Workload};
 use crate::oracles::trees::{History, Tree};
 use crate::scenario::failure::Failure;
+use crate::world::NodeIndex;
 
 /// The oracle on what clients are told about files.
 const ORACLE: &str = "files";
 /// The same for a call that was sent before.
 const RETRIES: &str = "file-retries";
-/// Short, so that calls are repeated while their first copies still run.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
 const RETRY_PAUSE_MS: u64 = 300;
 /// After so long at one node, two leases, the clients go to the next.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -30,9 +33,13 @@ pub(super) struct Session<'a> {
     pub(super) view: View,
     /// Which client this is.
     pub(super) number: usize,
-    /// Some call of this step got no reply.
+    /// A copy of some call of this step may still run; see [`Stray`].
     pub(super) has_strays: bool,
     client: Client,
+    /// Taken from the share for the first call in version 4.
+    client_4: Option<Client4>,
+    /// The last call was in version 4.
+    is_version_4: bool,
     /// The transaction id of the last call.
     xid: u32,
     /// When that was first sent.
@@ -40,6 +47,15 @@ pub(super) struct Session<'a> {
     /// The last call was sent more than once.
     is_retry: bool,
     _in_use: Arc<()>,
+}
+
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        let idle = self.client_4.take();
+        if let Some(client) = idle.filter(|client| !client.channel.retransmits) {
+            (self.workload).share(&self.view, |share| share.idle_clients.push(client));
+        }
+    }
 }
 
 impl<'a> Session<'a> {
@@ -54,6 +70,8 @@ impl<'a> Session<'a> {
             number,
             has_strays: false,
             client,
+            client_4: None,
+            is_version_4: false,
             xid: 0,
             sent_ns: 0,
             is_retry: false,
@@ -94,9 +112,23 @@ impl<'a> Session<'a> {
         Some(())
     }
 
-    /// A call that must succeed.
+    /// Whether to send a call in version 4 that both versions have.
+    pub(super) fn draw_version_4(&self, random: &mut Random) -> bool {
+        self.workload.has_version_4() && random.chance(1, 3)
+    }
+
+    /// A call of version 3 that must succeed.
     pub(super) async fn ask(&mut self, call: &Call) -> Option<Reply> {
-        self.take_xid();
+        self.ask_in_version(call, false).await
+    }
+
+    /// A call that must succeed.
+    pub(super) async fn ask_in_version(
+        &mut self,
+        call: &Call,
+        is_version_4: bool,
+    ) -> Option<Reply> {
+        self.begin_call(is_version_4)?;
         match self.send(call, false).await? {
             Ok(reply) => Some(reply),
             Err(status) if self.is_retry => self.fail_as(RETRIES, &format!("{call}: {status:?}")),
@@ -106,7 +138,7 @@ impl<'a> Session<'a> {
 
     /// A call that must fail so. It must fail at any later time too, since a copy may be delayed.
     pub(super) async fn expect_error(&mut self, call: &Call, wanted: Status) -> Option<()> {
-        self.take_xid();
+        self.begin_call(false)?;
         match self.send(call, false).await? {
             Err(status) if status == wanted => Some(()),
             other => self.fail(&format!("{call}: {other:?}, not {wanted:?}")),
@@ -115,7 +147,10 @@ impl<'a> Session<'a> {
 
     /// Sends the last call again as if `first` had been lost, which must be the reply again.
     pub(super) async fn repeat(&mut self, call: &Call, first: &Reply) -> Option<()> {
-        self.client.rpc.disconnect();
+        self.transport().disconnect();
+        if let Some(client) = self.client_4.as_mut().filter(|_| self.is_version_4) {
+            client.channel.retransmits = true;
+        }
         let again = self.send(call, true).await?;
         if again.as_ref() != Ok(first) {
             return self.fail_as(RETRIES, &format!("{call}: {first:?}, and then {again:?}"));
@@ -138,6 +173,51 @@ impl<'a> Session<'a> {
         )
     }
 
+    fn begin_call(&mut self, is_version_4: bool) -> Option<()> {
+        self.is_version_4 = is_version_4;
+        self.take_xid();
+        if is_version_4 {
+            let (workload, cluster) = (self.workload, &self.workload.cluster);
+            let env = cluster.world().env(cluster.machine())?;
+            let idle = || workload.share(&self.view, |share| share.idle_clients.pop())?;
+            let client = self.client_4.take().or_else(idle);
+            let client = client.unwrap_or_else(|| Client4::new(&env));
+            self.client_4.insert(client).begin_call();
+        }
+        Some(())
+    }
+
+    /// That of the last call's version.
+    fn transport(&mut self) -> &mut Transport {
+        match &mut self.client_4 {
+            Some(client) if self.is_version_4 => &mut client.channel.transport,
+            _ => &mut self.client.rpc,
+        }
+    }
+
+    /// Sends `call` to `server` once.
+    async fn attempt(&mut self, call: &Call, server: NodeIndex) -> Result<Reply, ClientError> {
+        let (address, xid) = (self.workload.cluster.nfs_address(server), self.xid);
+        let transport = self.transport();
+        if transport.address != address {
+            transport.disconnect();
+            transport.address = address;
+        }
+        transport.next_xid = xid;
+        let (version, result) = match &mut self.client_4 {
+            Some(client) if self.is_version_4 => {
+                (4, client.perform(call, &format!("client-{xid}")).await)
+            }
+            _ => (3, calls::perform(&mut self.client, call).await),
+        };
+        let (client, name) = (self.number, &self.view.name);
+        let said = (result.as_ref()).map_or_else(ToString::to_string, ToString::to_string);
+        self.workload.console.note(format!(
+            "client {client}, {name} at {server}, xid {xid}: v{version} {call}: {said}"
+        ));
+        result
+    }
+
     fn take_xid(&mut self) {
         self.xid = u32::try_from(self.workload.number()).expect("a run is short");
         self.sent_ns = self.workload.cluster.world().now_ns();
@@ -146,20 +226,20 @@ impl<'a> Session<'a> {
     async fn send(&mut self, call: &Call, is_retry: bool) -> Option<Result<Reply, Status>> {
         let (workload, mut began_ns) = (self.workload, self.workload.cluster.world().now_ns());
         self.is_retry = is_retry;
+        let mut stray: Option<Stray> = None;
         loop {
             self.history(|_| ())?;
             let server = workload.share(&self.view, |share| share.server)?;
-            let (transport, address) = (&mut self.client.rpc, workload.cluster.nfs_address(server));
-            if transport.address != address {
-                transport.disconnect();
-                (transport.address, began_ns) = (address, workload.cluster.world().now_ns());
+            if let Some(left) = stray.take_if(|stray| stray.server != server) {
+                self.has_strays |= left.may_run(&workload.cluster);
+                began_ns = workload.cluster.world().now_ns();
             }
-            transport.next_xid = self.xid;
-            let result = calls::perform(&mut self.client, call).await;
-            let (client, name, xid) = (self.number, &self.view.name, self.xid);
-            let said = (result.as_ref()).map_or_else(ToString::to_string, ToString::to_string);
-            let line = format!("client {client}, {name} at {server}, xid {xid}: {call}: {said}");
-            workload.console.note(line);
+            let new = || Stray::new(&workload.cluster, server, self.is_version_4);
+            let copies = stray.get_or_insert_with(new);
+            let result = self.attempt(call, server).await;
+            if let Err(error) = &result {
+                copies.note(&workload.cluster, error);
+            }
             match result {
                 Ok(reply) => return self.check_verifier(&reply).map(|()| Ok(reply)),
                 // These end a call, so what follows is a new one. Faults fill the nodes' disks.
@@ -169,9 +249,7 @@ impl<'a> Session<'a> {
                     workload.move_on(&self.view, server);
                 }
                 Err(ClientError::Status(status)) => return Some(Err(status)),
-                Err(ClientError::Call(CallError::NoReply(_))) => {
-                    (self.is_retry, self.has_strays) = (true, true);
-                }
+                Err(ClientError::Call(CallError::NoReply(_))) => self.is_retry = true,
                 Err(error) => return self.fail(&format!("{call}: {error}")),
             }
             let waited = Duration::from_nanos(workload.cluster.world().now_ns() - began_ns);

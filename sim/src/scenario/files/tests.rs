@@ -23,6 +23,8 @@ fn without_faults_every_kind_of_step_succeeds() {
         ..Plan::plain()
     };
     let steps = "create link remove rename replace chmod shrink grow write-stable commit read \
-                 read-tree read-snapshot refused repeat move new-verifier snapshot clone";
+                 read-tree read-snapshot refused repeat move new-verifier snapshot clone write-v4 \
+                 allocate deallocate seek set-xattr remove-xattr overtake-write lock nlm-lock \
+                 lock-denied downgrade backup restore";
     step_coverage::check(plan, "file workload", steps);
 }

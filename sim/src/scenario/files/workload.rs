@@ -8,11 +8,13 @@ use hedgerow_env::{ClusterId, Random, VirtualDiskId};
 use hedgerow_node::Node;
 use hedgerow_protocol::SnapshotRecord;
 
+use super::nfs4::Client4;
 use crate::oracles::trees::History;
 use crate::scenario::cluster::Cluster;
 use crate::scenario::console::Console;
 use crate::scenario::operations::identity_seed;
 use crate::scenario::run::nanoseconds;
+use crate::scenario::upgrades::Release;
 use crate::world::NodeIndex;
 
 /// A share, or the snapshot of it with this name.
@@ -38,6 +40,8 @@ pub(super) struct Share {
     pub(super) is_busy: bool,
     /// Every session has a clone.
     pub(super) sessions: Arc<()>,
+    /// The clients of version 4 that no session is using.
+    pub(super) idle_clients: Vec<Client4>,
 }
 
 pub(super) struct Snapshot {
@@ -93,6 +97,11 @@ impl Workload {
             Some(name) => Some(act(&mut share.snapshots.get_mut(name)?.trees)),
             None => Some(act(&mut share.trees)),
         })?
+    }
+
+    /// Whether every node serves NFSv4.2 and locks from the start.
+    pub(super) fn has_version_4(&self) -> bool {
+        self.cluster.plan().release == Release::Newest
     }
 
     /// The shares that clients may use.

@@ -17,7 +17,7 @@ use crate::oracles::trees::{LARGE_WINDOW, Tree, WINDOWS, Write};
 use crate::scenario::contents::Contents;
 
 const STRIPE_BYTES: u64 = 700;
-const BLOCK_BYTES: u64 = 4096;
+pub(super) const BLOCK_BYTES: u64 = 4096;
 /// Unstable writes wait up to so long for their commit, so that faults come between them.
 const COMMIT_DELAY_MS_MAX: u64 = 1_000;
 /// With deduplication, half of the writes have one of so few contents.
@@ -35,7 +35,7 @@ pub(super) fn any_window(random: &mut Random) -> Range<u64> {
     WINDOWS[[0, 0, 0, 0, 1, 1, 2][random.index(7)]].clone()
 }
 
-fn any_write(session: &Session<'_>, path: &str, random: &mut Random) -> Write {
+pub(super) fn any_write(session: &Session<'_>, path: &str, random: &mut Random) -> Write {
     let is_large = session.workload.cluster.plan().large_io && random.chance(1, ONE_IS_LARGE_OF);
     let window = match is_large {
         true => WINDOWS[LARGE_WINDOW].clone(),
@@ -88,6 +88,19 @@ fn settle(session: &Session<'_>, mut tree: Tree, path: &str, writes: &[Write]) -
     session.history(|history| history.settle(tree))
 }
 
+/// Makes a call whose answer says that `writes` are durable.
+pub(super) async fn apply(
+    session: &mut Session<'_>,
+    tree: Tree,
+    path: &str,
+    (call, writes): (&Call, &[Write]),
+    is_version_4: bool,
+) -> Option<()> {
+    begin(session, &tree, path, writes)?;
+    session.ask_in_version(call, is_version_4).await?;
+    settle(session, tree, path, writes)
+}
+
 pub(super) async fn write_stable(
     session: &mut Session<'_>,
     tree: Tree,
@@ -95,11 +108,10 @@ pub(super) async fn write_stable(
     random: &mut Random,
 ) -> Option<()> {
     let writes = [any_write(session, path, random)];
-    begin(session, &tree, path, &writes)?;
     let call = Call::Write(tree.handle(path), writes[0].clone(), Stability::Stable);
-    session.ask(&call).await?;
-    settle(session, tree, path, &writes)?;
-    session.done("write-stable")
+    let is_version_4 = session.draw_version_4(random);
+    apply(session, tree, path, (&call, &writes), is_version_4).await?;
+    session.done(["write-stable", "write-v4"][usize::from(is_version_4)])
 }
 
 /// If the verifier changes before the commit, the client writes again, or has died and does not.

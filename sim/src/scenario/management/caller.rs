@@ -97,6 +97,7 @@ impl Caller {
         let coded = AdminRequest::WithErrorCodes {
             request: encode(&request).to_vec(),
         };
+        crate::sent::note_admin(&coded);
         let (asked, asker, began_ns) = (node.clone(), principal.clone(), world.now_ns());
         let reply = on_node(
             world,

@@ -11,7 +11,7 @@ use hedgerow_protocol::{BucketEntry, LISTED_MAX, ObjectRange};
 
 use super::calls::Session;
 use super::workload::{Kind, Snapshot, Workload};
-use super::{clients, clock_jump, operator, versions};
+use super::{clients, clock_jump, locks, operator, versions};
 use crate::oracles::keys::KEYS;
 use crate::oracles::ranges::{self, Survey};
 use crate::oracles::{blobs, history};
@@ -172,6 +172,9 @@ async fn read(session: Session) -> Option<()> {
     }
     if session.known.kind == Kind::Versioned {
         versions::list(&session).await?;
+    }
+    if session.known.kind == Kind::Locked {
+        locks::check(&session).await?;
     }
     Some(())
 }

@@ -2,17 +2,20 @@
 //!
 //! `clients` run steps on any node: the `calls` on a few shared keys, which the model in
 //! [`keys`](crate::oracles::keys) judges, multipart `uploads`, and the use of `versions`. `operator`
-//! creates, snapshots, clones, reverts and deletes the buckets. `ending` has the steps after the faults.
+//! creates, snapshots, clones, reverts and deletes the buckets, and `backups` restores them. `locks`
+//! tries to remove locked versions. `ending` has the steps after the faults.
 //!
 //! Invariants: a plan without the flag has no bucket and keeps its trace; a change is never repeated;
 //! a bucket or snapshot whose creation has an unknown outcome is not used, and is deleted in the end.
 
+mod backups;
 mod bodies;
 mod calls;
 mod clients;
 mod clock_jump;
 mod encryption;
 mod ending;
+mod locks;
 mod operator;
 mod uploads;
 mod versions;
@@ -23,7 +26,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use futures_util::future::join3;
+use futures_util::future::join5;
 use hedgerow_env::Random;
 
 pub(super) use self::operator::any_settings;
@@ -66,7 +69,15 @@ impl Objects {
         cluster.spawn("objects", async move {
             let clients = (0..CLIENTS).map(|number| clients::work(&running, number));
             let races = operator::race_deletions(&running);
-            join3(all_of(clients), operator::work(&running), races).await;
+            let (locks, backups) = (locks::work(&running), backups::work(&running));
+            join5(
+                all_of(clients),
+                operator::work(&running),
+                races,
+                locks,
+                backups,
+            )
+            .await;
             // Now, since a cluster that has lost too much never comes to the later steps.
             if let Err(failure) = running.check() {
                 running.cluster.alarm().raise(failure);

@@ -10,8 +10,8 @@ use futures_util::future::join;
 use hedgerow_env::{Random, VirtualDiskId};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, BucketConfig, BucketRef, BucketReply, BucketRequest, DiskEdit,
-    DiskRecord, DiskReport, Encryption, ExpiryRule, Extensions, NewBucket, NewClone, ObjectError,
-    ServicesEdit, SnapshotRecord, SnapshotReply, SnapshotRequest, Versioning,
+    DiskRecord, DiskReport, Encryption, ExpiryRule, Extensions, LOCK_DOCUMENT, NewBucket, NewClone,
+    ObjectError, ServicesEdit, SnapshotRecord, SnapshotReply, SnapshotRequest, Versioning,
 };
 
 use super::calls::Session;
@@ -34,6 +34,8 @@ const RACES: u32 = 3;
 const RACE_PAUSE_MS_MAX: u64 = 6_000;
 /// Each side of a race starts up to so late: about as long as the other takes.
 const HEAD_START_MS_MAX: u64 = 30;
+const LOCK_CONFIGURATION: &str = "<ObjectLockConfiguration>\
+    <ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
 
 pub(super) async fn work(workload: &Arc<Workload>) {
     let mut random = workload.random("bucket operator", 0);
@@ -86,7 +88,12 @@ pub(in crate::scenario) fn any_settings(plan: &Plan, random: &mut Random) -> Dis
     edit
 }
 
-fn known(workload: &Workload, disk: &DiskRecord, kind: Kind, image: Option<ImageKey>) -> Known {
+pub(super) fn known(
+    workload: &Workload,
+    disk: &DiskRecord,
+    kind: Kind,
+    image: Option<ImageKey>,
+) -> Known {
     workload.cluster.asked_copies().created(disk);
     Known {
         id: disk.disk,
@@ -130,6 +137,10 @@ pub(super) async fn create(
     let edit = move |config: &mut BucketConfig| {
         match kind {
             Kind::Versioned => config.versioning = Versioning::Enabled,
+            Kind::Locked => {
+                config.versioning = Versioning::Enabled;
+                (config.documents).insert(LOCK_DOCUMENT.into(), LOCK_CONFIGURATION.into());
+            }
             Kind::Plain | Kind::Doomed => config.expiry = vec![rule.clone()],
         }
         Ok::<(), ObjectError>(())
@@ -176,7 +187,8 @@ pub(super) async fn delete_snapshot(
     record: &SnapshotRecord,
 ) -> Option<()> {
     workload.with(|state| state.snapshots.retain(|one| one.record.id != record.id));
-    let (snapshot, force) = (reference(bucket, record), false);
+    // A backup may hold it.
+    let (snapshot, force) = (reference(bucket, record), true);
     let request = SnapshotRequest::Delete { snapshot, force };
     workload.console.snapshots(request).await.done()?;
     workload.count("delete-snapshot");

@@ -26,7 +26,8 @@ fn without_faults_every_kind_of_step_succeeds() {
     let steps = "put put-if precondition-failed get get-range slow-read list delete put-expiring \
                  replace-part complete-upload abort-upload abandon-upload get-version \
                  remove-versions list-versions snapshot clone flatten revert delete-snapshot \
-                 delete-bucket clock-jump";
+                 delete-bucket clock-jump lock-object delete-refused shortening-refused lift-lock \
+                 cover-locked retain-briefly bucket-deletion-refused backup restore";
     step_coverage::check(plan, "object workload", steps);
 }
 

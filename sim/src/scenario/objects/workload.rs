@@ -11,6 +11,7 @@ use hedgerow_protocol::{SnapshotRecord, Stamp};
 use super::ORACLE;
 use super::bodies::Bodies;
 use super::calls::Session;
+use super::locks::Locked;
 use crate::oracles::images::{DiskKey, ImageKey};
 use crate::oracles::keys::Keys;
 use crate::scenario::cluster::Cluster;
@@ -32,6 +33,8 @@ pub(super) enum Kind {
     Versioned,
     /// Its deletion races with writes; other actors leave it alone.
     Doomed,
+    /// It keeps versions, and has object lock; other actors leave it alone.
+    Locked,
 }
 
 /// A bucket that the workload has created.
@@ -73,6 +76,10 @@ pub(super) struct State {
     pub(super) bodies: Bodies,
     pub(super) buckets: BTreeMap<VirtualDiskId, Known>,
     pub(super) snapshots: Vec<Snapshot>,
+    /// The versions that are certainly locked.
+    pub(super) locked: Vec<Locked>,
+    /// The versions that expire when their short retention ends, by key and stamp.
+    pub(super) expiring: Vec<(String, Stamp)>,
     /// How often each kind of step has succeeded.
     pub(super) counts: BTreeMap<&'static str, u64>,
     numbers: u64,
@@ -81,7 +88,8 @@ pub(super) struct State {
 impl State {
     /// The buckets that clients and the operator choose from.
     pub(super) fn shared(&self) -> impl Iterator<Item = &Known> {
-        (self.buckets.values()).filter(|bucket| bucket.kind != Kind::Doomed)
+        (self.buckets.values())
+            .filter(|bucket| matches!(bucket.kind, Kind::Plain | Kind::Versioned))
     }
 }
 

@@ -3,12 +3,13 @@
 //! `operator` changes the family trees of some small disks, which `clients` write and read and
 //! whose snapshots `readers` read. Every block that is read is judged by the model in
 //! [`images`](crate::oracles::images). `first_disk` snapshots the disk of the plan's own clients.
-//! `ending` has the steps after the faults.
+//! `backups` restores snapshots from a repository. `ending` has the steps after the faults.
 //!
 //! Invariants: what the actors do is a function of the seed, so a tape needs one flag for it; a
 //! plan without that flag keeps its trace; an object whose creation has an unknown outcome is not
 //! used, and is deleted in the end.
 
+mod backups;
 mod clients;
 mod duplicates;
 mod ending;
@@ -24,7 +25,7 @@ mod tests;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures_util::future::join4;
+use futures_util::future::join5;
 use hedgerow_env::Random;
 
 pub(super) use self::operator::any_policy;
@@ -64,11 +65,12 @@ impl Snapshots {
         if let Some(workload) = this.workload.clone() {
             let have_stopped = Arc::clone(&this.have_stopped);
             cluster.spawn("snapshots", async move {
-                join4(
+                join5(
                     all_of((0..ACTORS).map(|number| operator::work(&workload, number))),
                     all_of((0..ACTORS).map(|number| clients::work(&workload, number))),
                     readers::work(&workload),
                     first_disk::work(&workload),
+                    backups::work(&workload),
                 )
                 .await;
                 have_stopped.store(true, Ordering::Relaxed);

@@ -27,7 +27,7 @@ fn without_faults_every_kind_of_step_succeeds() {
     };
     let steps = "snapshot snapshot-group snapshot-first-disk clone clone-of-clone write import \
                  read read-snapshot diff flatten revert resize schedule delete-snapshot delete-disk \
-                 change-policy";
+                 change-policy backup restore";
     step_coverage::check(plan, "snapshot workload", steps);
 }
 

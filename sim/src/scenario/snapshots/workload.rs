@@ -223,7 +223,8 @@ impl Workload {
             state.snapshots.remove(&snapshot.id);
             state.of_first_disk.remove(&snapshot.id);
         });
-        let force = false;
+        // A backup may hold it.
+        let force = true;
         let answer = self
             .console
             .snapshots(SnapshotRequest::Delete { snapshot, force });
