@@ -29,6 +29,7 @@ mod link;
 mod mtu;
 pub mod multiplexer;
 mod node;
+pub mod observed;
 mod outbound;
 mod pool;
 mod refusal;

@@ -13,7 +13,7 @@ use crate::node::Inner;
 use crate::pool::PeerKey;
 use crate::{
     CallError, CallOptions, Identity, Lane, Message, NetError, Peer, PeerObserver, RpcConfig,
-    Service, ServiceId,
+    Service, ServiceId, observed,
 };
 
 /// One node's server and client. Clones share everything.
@@ -95,6 +95,7 @@ impl Rpc {
 
     /// Serves `service` from now on, in place of any earlier one of that number.
     pub fn serve(&self, id: ServiceId, service: Arc<dyn Service>) {
+        let service = observed::service(&self.0.env, id, service);
         self.0.serve(id, service);
     }
 
@@ -127,7 +128,16 @@ impl Rpc {
     ) -> BoxFuture<'static, Result<Message, CallError>> {
         let inner = Arc::clone(&self.0);
         let peer = to.clone();
-        Box::pin(async move { inner.call(peer, service, request, options).await })
+        let observed = observed::begin(&inner.env, false, &peer.address, service, &request);
+        let Some(call) = observed else {
+            return Box::pin(inner.call(peer, service, request, options));
+        };
+        Box::pin(async move {
+            let env = inner.env.clone();
+            let outcome = inner.call(peer, service, request, options).await;
+            observed::end(&env, Some(call), &outcome);
+            outcome
+        })
     }
 
     /// The smoothed round-trip time to `node`, if it was measured.

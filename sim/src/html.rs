@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
 use clap::Args;
-use hedgerow_sim::scenario::{Report, Script, run_script};
+use hedgerow_sim::scenario::{Report, Script};
+use hedgerow_sim::story::{self, Story};
 use hedgerow_sim::timeline::{self, Subject};
-use hedgerow_sim::world::Recording;
 
 use crate::again::Again;
 use crate::out::say;
@@ -39,40 +39,37 @@ impl Html {
         ResultFile::open(self.html.as_deref()).map(|_| ())
     }
 
-    /// Writes the page if it is wanted: runs the script again, this time recording everything.
+    /// Writes the page if it is wanted: runs the script again, this time recording everything. Adds the page's
+    /// line to `notes`, and returns the failure's story, which is empty if there was no second run.
     pub(crate) fn write(
         &self,
         script: &Script,
         report: &Report,
         again: &Again<'_>,
         mutant: Option<&str>,
-    ) {
+        notes: &mut Vec<String>,
+    ) -> Story {
+        let mut story = Story::default();
         if self.no_html || (self.html.is_none() && report.verdict.is_ok()) {
-            return;
+            return story;
         }
         let name = again.file_name();
         let usual = || PathBuf::from(format!("hedgerow-sim-{name}.html"));
         let path = self.html.clone().unwrap_or_else(usual);
         limit_cpu(PAGE_CPU_SECONDS);
-        let recorded = panics::located(|| run_script(script, Recording::All, false));
-        let mut remarks = Vec::new();
-        if let Some(excused) = &recorded.excused {
-            remarks.push(format!(
-                "more had struck than is survivable, and the system stopped: {}: {}",
-                excused.oracle, excused.text
-            ));
-        }
-        if let Some(unserved) = &recorded.unserved {
-            remarks.push(format!(
-                "no service was asked for while nodes were away: {unserved}"
-            ));
-        }
+        let recorded = panics::located(|| {
+            let recorded;
+            (recorded, story) = story::record(script);
+            recorded
+        });
+        let mut remarks = remarks(&recorded);
         if recorded.trace_hash != report.trace_hash {
             remarks.push(format!(
-                "this is another run than the one reported: its trace is {:016x}, that one's was \
-                 {:016x}; the code is not deterministic",
+                "the code is not deterministic: the run that was recorded for the timeline has the \
+                 trace {:016x}, and the reported run had {:016x}",
                 recorded.trace_hash, report.trace_hash
             ));
+            notes.extend(remarks.last().cloned());
         }
         let subject = Subject {
             name: again.name(),
@@ -81,17 +78,36 @@ impl Html {
             mutant,
             remarks,
         };
-        let page = timeline::page(script, &recorded, &subject);
+        let page = timeline::page_with_story(script, &recorded, &subject, &story);
         // Whoever cannot write has said so.
         let file = ResultFile::open(Some(&path)).ok().flatten();
         if file.is_some_and(|file| file.replace(&page).is_ok()) {
-            say!("{TIMELINE}{}", path.display());
+            notes.push(format!("{TIMELINE}{}", path.display()));
         }
+        story
     }
+}
+
+/// What a run was excused from, and why.
+pub(crate) fn remarks(report: &Report) -> Vec<String> {
+    let excused = report.excused.iter().map(|failure| {
+        let (oracle, text) = (failure.oracle, &failure.text);
+        format!("excused, since the faults were not survivable: {oracle}: {text}")
+    });
+    let unserved = (report.unserved.iter())
+        .map(|why| format!("availability was not required while nodes were away: {why}"));
+    excused.chain(unserved).collect()
 }
 
 /// Has a failed run write its page in a process of its own, into `folder` or where this one runs, and says where it is.
 pub(crate) fn write_apart(again: &Again<'_>, folder: Option<&Path>) -> Option<PathBuf> {
+    let (path, _) = run_apart(again, folder)?;
+    say!("{TIMELINE}{}", path.display());
+    Some(path)
+}
+
+/// As [`write_apart`], but prints nothing. Returns the page's path, and what that process printed, story included.
+pub(crate) fn run_apart(again: &Again<'_>, folder: Option<&Path>) -> Option<(PathBuf, String)> {
     let folder = folder.unwrap_or(Path::new(""));
     let run = |program: PathBuf| {
         let mut command = Command::new(program);
@@ -108,8 +124,9 @@ pub(crate) fn write_apart(again: &Again<'_>, folder: Option<&Path>) -> Option<Pa
             let text = String::from_utf8_lossy(&output.stdout);
             if let Some(name) = text.lines().find_map(|line| line.strip_prefix(TIMELINE)) {
                 let path = folder.join(name);
-                say!("{TIMELINE}{}", path.display());
-                return Some(path);
+                let line = format!("{TIMELINE}{}", path.display());
+                let text = text.replacen(&format!("{TIMELINE}{name}"), &line, 1);
+                return Some((path, text));
             }
             let errors = String::from_utf8_lossy(&output.stderr);
             errors.lines().next_back().unwrap_or("it passed").to_owned()

@@ -3,10 +3,10 @@
 //!
 //! `world` implements the seams; `scenario` builds clusters, workloads and faults from a seed;
 //! `oracles` judge; `tape` writes runs down, `shrink` makes tapes smaller, `compare` finds where two
-//! runs differ, `timeline` shows one; `from_test` takes tests of real processes over, `target`
-//! runs them as they are; `coverage` shows which faults struck during what; `measures` times
-//! rebuilds and stalls; `disaster` destroys nodes for good, and recovers the cluster; `sent` records
-//! which requests a run sends.
+//! runs differ, `timeline` shows one, `story` explains its failure; `from_test` takes tests of real
+//! processes over, `target` runs them as they are; `coverage` shows which faults struck during what;
+//! `measures` times rebuilds and stalls; `disaster` destroys nodes for good, and recovers the
+//! cluster; `sent` records which requests a run sends.
 //! Invariant: the same plan gives the same trace.
 
 // Whether a client's future is `Send` depends on a node's whole path of an admin request.
@@ -28,6 +28,7 @@ pub mod oracles;
 pub mod scenario;
 pub mod sent;
 pub mod shrink;
+pub mod story;
 pub mod tape;
 pub mod target;
 pub mod timeline;

@@ -1,6 +1,7 @@
 //! `hedgerow-sim`: runs seeds and tapes.
 
 mod again;
+mod console;
 mod determinism;
 mod disasters;
 mod duration;
@@ -30,6 +31,7 @@ use hedgerow_env::mutants;
 use hedgerow_sim::coverage;
 use hedgerow_sim::from_test::plan_of;
 use hedgerow_sim::scenario::{Class, Plan, Report, Script, run_script};
+use hedgerow_sim::story::Story;
 use hedgerow_sim::tape::Tape;
 use hedgerow_sim::world::Recording;
 
@@ -286,29 +288,34 @@ impl Run {
         let report = run_fast(&script, self.verbose);
         let taken = watch.taken();
         let reached = mutants::take_reached();
+        let mut notes = Vec::new();
         if let Some(path) = tape
             && (self.tape_always || report.verdict.is_err())
         {
             let tape = Tape::of_run(&script, &report, env!("HEDGEROW_COMMIT"), mutant);
             // What came of the run is to be said all the same.
-            match ResultFile::write(path, &tape.text()) {
-                Ok(()) => say!("{TAPE}{}", path.display()),
-                Err(error) => say!("no tape: {}: {error}", path.display()),
-            }
+            notes.push(match ResultFile::write(path, &tape.text()) {
+                Ok(()) => format!("{TAPE}{}", path.display()),
+                Err(error) => format!("no tape: {}: {error}", path.display()),
+            });
         }
         let again = self.again(script.plan.seed);
-        self.html.write(&script, &report, &again, mutant);
+        let story = self
+            .html
+            .write(&script, &report, &again, mutant, &mut notes);
         if self.coverage {
-            say!("{COVERAGE}{}", coverage::line(&report.coverage));
+            notes.push(format!("{COVERAGE}{}", coverage::line(&report.coverage)));
         }
         if self.sent {
             say!("{SENT}{}", hedgerow_sim::sent::take().join(" "));
         }
         if self.reached {
             let names: Vec<_> = reached.iter().map(|mutant| mutant.name()).collect();
-            say!("{REACHED}{}", names.join(" "));
+            notes.push(format!("{REACHED}{}", names.join(" ")));
         }
-        finish(&again, &report, taken)
+        // A sweep puts the whole text into its results, and cuts it for its own console.
+        let story = (!self.serve).then_some(&story);
+        finish(&again, &report, taken, notes, story)
     }
 
     /// The plan of the seed, or of the test.
@@ -324,26 +331,27 @@ impl Run {
     }
 }
 
-fn finish(again: &Again<'_>, report: &Report, taken: Taken) -> ExitCode {
+/// Prints `notes` and the verdict. With a `story`, even an empty one, a failure is cut to fit the screen.
+fn finish(
+    again: &Again<'_>,
+    report: &Report,
+    taken: Taken,
+    mut notes: Vec<String>,
+    story: Option<&Story>,
+) -> ExitCode {
     let (counts, closing) = told(&again.name(), report, taken);
-    say!("{counts}");
-    if let Some(excused) = &report.excused {
-        say!(
-            "more had struck than is survivable, and the system stopped: {}: {}",
-            excused.oracle,
-            excused.text
-        );
-    }
-    if let Some(unserved) = &report.unserved {
-        say!("no service was asked for while nodes were away: {unserved}");
-    }
+    notes.push(counts);
+    notes.extend(html::remarks(report).iter().map(|text| console::cut(text)));
+    say!("{}", notes.join("\n"));
     let Err(failure) = &report.verdict else {
         say!("{closing}");
         return ExitCode::SUCCESS;
     };
-    say!("{}: {}", failure.oracle, failure.text);
-    say!("{}", again.how());
-    say!("{closing}");
+    let text = format!("{}: {}", failure.oracle, failure.text);
+    let ending = format!("{}\n{closing}", again.how());
+    let others = notes.len() + ending.lines().count();
+    let cut = story.map(|story| console::failure_lines(&text, story, others).join("\n"));
+    say!("{}\n{ending}", cut.unwrap_or(text));
     ExitCode::from(failure.kind.exit_code())
 }
 

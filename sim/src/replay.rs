@@ -12,7 +12,7 @@ use hedgerow_sim::tape::{Tape, TapeError, Verdict, describe};
 use crate::again::Again;
 use crate::out::{self, say};
 use crate::stopwatch::Stopwatch;
-use crate::{chosen, finish, limit_cpu, plant, run_fast, signals};
+use crate::{chosen, console, finish, limit_cpu, plant, run_fast, signals};
 
 /// `hedgerow-sim replay`
 #[derive(Args, Debug)]
@@ -83,26 +83,25 @@ impl Replay {
             say!("{text}");
             return code.map_or(ExitCode::SUCCESS, |kind| ExitCode::from(kind.exit_code()));
         }
+        let mut notes = Vec::new();
         if report.trace_hash != tape.trace && !self.production_tuning {
-            say!(
+            notes.push(format!(
                 "the trace differs from the recorded one ({:016x}, commit {}): other code, another \
                  mutant, or an edited tape",
-                tape.trace,
-                tape.commit
-            );
+                tape.trace, tape.commit
+            ));
         }
-        self.html.write(&tape.script, &report, &again, mutant);
+        let story = (self.html).write(&tape.script, &report, &again, mutant, &mut notes);
         if let Some(name) = mutant {
-            say!("mutant: {name}; `--mutant none` runs without it");
+            notes.push(format!("mutant: {name}; `--mutant none` runs without it"));
         }
         if let Some(recorded) = missed(&tape, report.verdict.as_ref().err()) {
-            say!(
-                "the recorded failure did not appear: {}: {}",
-                recorded.oracle,
-                recorded.text
-            );
+            let (oracle, text) = (&recorded.oracle, console::cut(&recorded.text));
+            notes.push(format!(
+                "the recorded failure did not appear: {oracle}: {text}"
+            ));
         }
-        finish(&again, &report, taken)
+        finish(&again, &report, taken, notes, Some(&story))
     }
 
     /// Reads the tape, and applies `--production-tuning` to its plan.

@@ -190,8 +190,8 @@ impl Sweep {
             }
             if outcome.code != 0 {
                 progress.failures.fetch_add(1, Ordering::Relaxed);
-                say!("{}", outcome.output.trim_end());
-                self.show(&mut outcome, &progress.pages);
+                let with_story = self.show(&mut outcome, &progress.pages);
+                say!("{}", outcome.for_console(with_story.as_deref()));
             }
             let mut all = progress.outcomes.lock().expect("no panic under this lock");
             let at = all.partition_point(|other| other.seed < outcome.seed);
@@ -296,16 +296,19 @@ impl Sweep {
         }
     }
 
-    /// Has the timeline of a failure written, unless there are enough `pages`.
-    fn show(&self, outcome: &mut Outcome, pages: &AtomicU64) {
+    /// Has the timeline of a failure written, unless there are enough `pages`. Returns what that run printed.
+    fn show(&self, outcome: &mut Outcome, pages: &AtomicU64) -> Option<String> {
         if self.no_html || !outcome.can_be_shown() {
-            return;
+            return None;
         }
         let before = pages.fetch_add(1, Ordering::Relaxed);
-        if self.pages.is_none_or(|pages| before < pages) {
-            outcome.is_shown = true;
-            outcome.page = html::write_apart(&self.again(outcome.seed), self.tapes.as_deref());
+        if self.pages.is_some_and(|pages| before >= pages) {
+            return None;
         }
+        outcome.is_shown = true;
+        let (page, output) = html::run_apart(&self.again(outcome.seed), self.tapes.as_deref())?;
+        outcome.page = Some(page);
+        Some(output)
     }
 
     /// How to get the timelines that were too many.
@@ -394,7 +397,7 @@ impl Sweep {
         let excused = outcomes.iter().filter(|one| one.field("excused").is_some());
         let excused = excused.count();
         if excused > 0 {
-            say!("more had struck {excused} of them than is survivable, and the system stopped");
+            say!("{excused} of them were excused, since their faults were not survivable");
         }
         let mut counts = format!(
             "{} seeds, {} failed, {virtual_s:.0} virtual s in {cpu_s:.1} CPU s",

@@ -1,5 +1,6 @@
 """Server-side encryption of single objects, through every way in and out of a bucket."""
 
+import base64
 import gzip
 import hashlib
 import io
@@ -24,6 +25,13 @@ IN_PARTS = TransferConfig(multipart_threshold=5 * MIB, multipart_chunksize=5 * M
 def is_in_files(folder, text):
     files = (path.read_bytes() for path in Path(folder).rglob("*") if path.is_file())
     return any(text in (gzip.decompress(it) if it[:2] == b"\x1f\x8b" else it) for it in files)
+
+
+def encoded(key):
+    """botocore encodes a client's key and adds its MD5 for most requests, but not for ListParts."""
+    raw = key["SSECustomerKey"].encode()
+    fields = {"SSECustomerKey": raw, "SSECustomerKeyMD5": hashlib.md5(raw).digest()}
+    return key | {name: base64.b64encode(value).decode() for name, value in fields.items()}
 
 
 def set_default(s3, bucket):
@@ -64,18 +72,20 @@ def test_only_the_clients_key_shows_the_checksums_of_parts(s3, bucket):
         at = {"Bucket": bucket, "Key": "k"}
         at["UploadId"] = s3.create_multipart_upload(**at, **algorithm, **OWN)["UploadId"]
         part = s3.upload_part(**at, PartNumber=1, Body=b"guess", ChecksumAlgorithm="SHA256", **OWN)
-        assert s3.list_parts(**at, **OWN)["Parts"][0]["ChecksumSHA256"] == part["ChecksumSHA256"]
+        [listed] = s3.list_parts(**at, **encoded(OWN))["Parts"]
+        assert listed["ChecksumSHA256"] == part["ChecksumSHA256"]
         plain = {"PartNumber": 1, "ETag": part["ETag"]}
         summed = plain | {"ChecksumSHA256": part["ChecksumSHA256"]}
         return at, {"Parts": [plain]}, {"Parts": [summed]}
 
     at, plain, summed = begin(ChecksumAlgorithm="SHA256")
-    for key in [{}, OTHER]:
+    for key in [{}, encoded(OTHER)]:
         with refused("InvalidRequest"):
             s3.list_parts(**at, **key)
         with refused("InvalidRequest"):
             s3.complete_multipart_upload(**at, MultipartUpload=plain, **key)
-    assert "ChecksumSHA256" in s3.complete_multipart_upload(**at, MultipartUpload=summed, **OWN)
+    completed = s3.complete_multipart_upload(**at, MultipartUpload=summed, **encoded(OWN))
+    assert "ChecksumSHA256" in completed
     assert "ChecksumSHA256" not in s3.complete_multipart_upload(**at, MultipartUpload=summed)
 
     at, plain, summed = begin()

@@ -268,7 +268,7 @@ step("a pool is drained and takes data again, and a mistyped drive is refused", 
 });
 
 step("a backup schedule is set, and says why its backup has failed", async () => {
-  await api("POST", "/backup-targets", { name: "far", url: "/dev/null/backups" });
+  await api("POST", "/backup-targets", { name: "far", url: "/dev/null/backups", check: false });
   await visit("backups", "Backups");
   await button("Add schedule").click();
   await dialog.getByLabel("Disk", { exact: true }).selectOption(SHARE);

@@ -126,25 +126,40 @@ fn read_all<'a>(
                 ListStep::Read(key, found) => {
                     let own = own.get(key).map_or(&[][..], Vec::as_slice);
                     let Some(before) = found.strip_suffix(own) else {
-                        return Err((vec![at], "a read misses its own appends".to_owned()));
+                        return Err((
+                            vec![at],
+                            "a transaction's read lacks elements that the transaction had just \
+                             appended"
+                                .to_owned(),
+                        ));
                     };
                     if known
                         .insert(*key, before.len())
                         .is_some_and(|len| len != before.len())
                     {
-                        return Err((vec![at], "two reads in one step differ".to_owned()));
+                        return Err((
+                            vec![at],
+                            "non-repeatable read: one transaction read a list twice and saw \
+                             different contents"
+                                .to_owned(),
+                        ));
                     }
                     let key_number = *key;
                     let key = keys.entry(key_number).or_default();
                     elements_exist(lists, key_number, key, at, found)?;
                     if before.iter().any(|element| key.writers[element] == at) {
-                        let what = "a transaction read what it appended only later";
+                        let what = "a transaction read an element before it appended that element";
                         return Err((vec![at], what.to_owned()));
                     }
                     if !agree(key.longest, found) {
                         let mut hint = vec![at, key.longest_by];
                         hint.extend(found.iter().chain(key.longest).map(|e| key.writers[e]));
-                        return Err((hint, "two reads show different orders".to_owned()));
+                        return Err((
+                            hint,
+                            "incompatible order: two reads show the elements of a list in \
+                             different orders"
+                                .to_owned(),
+                        ));
                     }
                     if found.len() > key.longest.len() {
                         (key.longest, key.longest_by) = (found, at);
@@ -177,7 +192,8 @@ fn own_order(calls: &[Call<ListTxn>], keys: &BTreeMap<u64, Key<'_>>) -> Result<(
                 let reader = keys[&key].longest_by;
                 return Err((
                     vec![at, reader],
-                    "appends of one transaction were reordered".into(),
+                    "a read shows one transaction's appends in another order than it made them"
+                        .into(),
                 ));
             }
         }
@@ -203,14 +219,14 @@ fn elements_exist(
             let what = if lists.aborted.contains(&(key_number, *element)) {
                 "aborted read (G1a): an element of a failed transaction was read"
             } else {
-                "an element was read that nothing had appended"
+                "a read returned an element that no transaction had appended"
             };
             return Err((vec![at], what.to_owned()));
         };
         if !seen.insert(*element) {
             return Err((
                 vec![at, writer],
-                "an element was read twice in one list".to_owned(),
+                "a read returned a list with a duplicate element".to_owned(),
             ));
         }
     }
@@ -348,7 +364,8 @@ fn explain(name: &str, cycle: &[(usize, Edge)], txns: usize) -> Refusal {
     (
         hint,
         format!(
-            "{name}: a cycle of {} transactions, by {}",
+            "{name}: a cycle of {} transactions, each of which must precede the next; the \
+             dependencies are {}",
             kinds.len(),
             kinds.join(", ")
         ),

@@ -90,6 +90,20 @@ pub enum BlockHistoryError {
     },
 }
 
+/// One operation of a [`BlockHistory`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BlockRecord<'a> {
+    /// Its number.
+    pub id: OpId,
+    /// When it began.
+    pub began: u64,
+    /// The request.
+    pub op: &'a BlockOp,
+    /// When and how it ended, if it has.
+    pub end: Option<(u64, &'a Outcome)>,
+}
+
 #[derive(Clone, Debug)]
 struct Entry {
     process: u64,
@@ -199,6 +213,16 @@ impl BlockHistory {
             .zip(&self.entries)
             .filter(|(_, entry)| entry.end.is_none());
         open.map(|(id, _)| OpId(id))
+    }
+
+    /// Every operation, in the order in which they began.
+    pub fn records(&self) -> impl Iterator<Item = BlockRecord<'_>> {
+        (0..).zip(&self.entries).map(|(id, entry)| BlockRecord {
+            id: OpId(id),
+            began: entry.invoke,
+            op: &entry.op,
+            end: entry.end.as_ref().map(|(time, outcome)| (*time, outcome)),
+        })
     }
 
     /// One line for people about an operation, if it exists: process, times, request and ending.

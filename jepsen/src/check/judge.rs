@@ -80,8 +80,8 @@ fn judge<S: Witnessed>(
         // The engines and the verifier share nothing: one of them is wrong, and nobody is accused.
         let ids: Vec<u64> = chosen.iter().map(|&at| calls[at].id).collect();
         return Verdict::Unknown(format!(
-            "a mistake of this checker, please report the history: operations {ids:?} are called \
-             a contradiction, and the verifier finds an order of them"
+            "bug in this checker, please report the history: it rejected operations {ids:?}, but \
+             its verifier found a valid order for them"
         ));
     }
     let weak = spec.weaken(calls, &chosen);
@@ -91,7 +91,7 @@ fn judge<S: Witnessed>(
         Fast::Invalid { explanation, .. } if explanation == whole => explanation,
         Fast::Invalid { explanation, .. } => explanation.replace(
             NOTHING_WROTE,
-            "that was overwritten before, written later, or never written",
+            "that had already been overwritten, had not been written yet, or was never written",
         ),
         Fast::Valid | Fast::NotApplicable => explain(spec, &weak),
     };
@@ -104,11 +104,11 @@ fn judge<S: Witnessed>(
 fn explain<S: Spec>(spec: &S, calls: &[Call<S::Op>]) -> String {
     match search(spec, calls, Limits::default()) {
         SearchAnswer::Stuck { call } => format!(
-            "no order of these operations gives operation {} its answer by the time it ended",
+            "operation {} returned a result that is impossible in every order of these operations",
             calls[call].id
         ),
         SearchAnswer::Linearizable | SearchAnswer::TooLarge(_) => {
-            "no order of these operations explains every answer".to_owned()
+            "no order of these operations produces the results that they returned".to_owned()
         }
     }
 }

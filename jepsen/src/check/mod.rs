@@ -35,7 +35,7 @@ mod zones;
 #[cfg(test)]
 mod agreement_tests;
 
-pub use block::{BlockHistory, BlockHistoryError, BlockOp, OpId, Outcome, ZEROS};
+pub use block::{BlockHistory, BlockHistoryError, BlockOp, BlockRecord, OpId, Outcome, ZEROS};
 pub use checker::{Checker, CheckerError};
 pub use isolation::Consistency;
 pub use models::{Model, ModelError, Objects};

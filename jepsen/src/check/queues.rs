@@ -45,7 +45,7 @@ pub(super) fn check(calls: &[Call<QueueOp>]) -> Fast {
         let Some(enqueue) = element.enqueue else {
             return invalid(
                 vec![at],
-                "an element was dequeued that nothing had enqueued",
+                "a dequeue returned an element that was never enqueued",
             );
         };
         if let Some(earlier) = element.dequeue.replace(at) {
@@ -96,7 +96,7 @@ fn order(calls: &[Call<QueueOp>], elements: Vec<Element>) -> Fast {
             let hint = [first.enqueue, first.dequeue, second.enqueue, second.dequeue];
             return invalid(
                 hint.into_iter().flatten().collect(),
-                "an element overtook one that was enqueued before it",
+                "an element was dequeued ahead of an element that was enqueued earlier",
             );
         }
     }

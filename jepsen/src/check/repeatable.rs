@@ -135,7 +135,10 @@ impl Clip<'_> {
         let op = window.op;
         Err(Witness::new(
             operations,
-            format!("operation {op} lies wholly in a span in which another value was held"),
+            format!(
+                "operation {op} read or wrote one value, though operations before and after it \
+                 show that another value was current the whole time"
+            ),
         ))
     }
 }
@@ -239,8 +242,8 @@ impl<'a> Sweep<'a> {
         Witness::new(
             operations,
             format!(
-                "operation {op} found the value that can be written again and again, but no \
-                 write of it can stand between the last other value and this read"
+                "stale read or lost write: operation {op} read a value that had been \
+                 overwritten, and no operation wrote that value again before the read ended"
             ),
         )
     }

@@ -59,7 +59,9 @@ pub fn search<S: Spec>(spec: &S, calls: &[Call<S::Op>], limits: Limits) -> Searc
         0..=64 => Search::<S, 1>::new(spec, calls, &plan, limits).run(),
         65..=256 => Search::<S, 4>::new(spec, calls, &plan, limits).run(),
         257..=2048 => Search::<S, 32>::new(spec, calls, &plan, limits).run(),
-        more => SearchAnswer::TooLarge(format!("{more} calls were open at once")),
+        more => SearchAnswer::TooLarge(format!(
+            "{more} calls were open at once, and the search handles at most 2048"
+        )),
     }
 }
 
@@ -229,9 +231,15 @@ impl<'a, S: Spec, const N: usize> Search<'a, S, N> {
                 } = self.limits;
                 let id = self.calls[call].id;
                 return SearchAnswer::TooLarge(if self.compared > most_compared {
-                    format!("more than {most_compared} comparisons until call {id} ended")
+                    format!(
+                        "the search reached its limit of {most_compared} comparisons at the end \
+                         of call {id}"
+                    )
                 } else {
-                    format!("more than {most_held} configurations where call {id} ended")
+                    format!(
+                        "the search reached its limit of {most_held} configurations at the end \
+                         of call {id}"
+                    )
                 });
             };
             if next.is_empty() {

@@ -64,7 +64,7 @@ fn judge(values: &Interner, calls: &[Call<SetOp>]) -> Verdict {
         let sent = offered.get(&element).copied();
         if sent.is_none() || sent > first.complete {
             let (id, element) = (first.id, values.value(element));
-            let text = format!("operation {id} read {element}, which nothing had added by then");
+            let text = format!("operation {id} read {element}, which no operation had added yet");
             return invalid(vec![id], text);
         }
     }

@@ -107,7 +107,8 @@ fn levels(
             hint.extend(extra.and_then(|e| adds.get(e)).into_iter().flatten());
             return Err((
                 hint,
-                "two reads each lack something the other found".to_owned(),
+                "two reads of a set that only grows each lack an element that the other returned"
+                    .to_owned(),
             ));
         }
         if is_new {
@@ -118,7 +119,7 @@ fn levels(
             if !adds.contains_key(&element) {
                 return Err((
                     vec![at],
-                    "an element was read that nothing had added".to_owned(),
+                    "a read returned an element that was never added".to_owned(),
                 ));
             }
             placed.first_level.insert(element, level);
@@ -166,8 +167,8 @@ fn ordered(
 fn too_early(at: usize, latest: usize) -> Refusal {
     (
         vec![at, latest],
-        "something was over before a read began that did not see it, or was not even sent when \
-         a read saw it"
+        "a read lacks an element that was added or seen before the read began, or has an element \
+         whose add began after the read ended"
             .to_owned(),
     )
 }

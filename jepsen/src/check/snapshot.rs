@@ -185,7 +185,7 @@ impl Image<'_> {
         }
         let taken_by = self.taken_by.map(|step| step.at as u64);
         let operations = taken_by.into_iter().chain([reader as u64]).collect();
-        let what = "a snapshot was read that had not been taken";
+        let what = "a snapshot was read before it was taken";
         Some(Witness::new(operations, what.to_owned()))
     }
 }
@@ -216,7 +216,9 @@ fn note_read<'a>(
             shown.1 = step.at;
         }
         if known != tag && refusal.is_none() {
-            let what = format!("block {block} of one snapshot was read with two contents");
+            let what = format!(
+                "a snapshot changed: two reads of its block {block} returned different data"
+            );
             let operations = vec![reader as u64, step.at as u64];
             refusal = Some(Witness::new(operations, what));
         }

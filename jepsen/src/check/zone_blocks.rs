@@ -11,7 +11,7 @@ use super::zones::{AFTER_ALL, BEFORE_ALL, Cluster, Mark, NO_OP, Writer, ZoneAnsw
 use crate::hash::FixedMap;
 
 /// How an explanation says that a value came from nowhere.
-pub(super) const NOTHING_WROTE: &str = "that nothing wrote";
+pub(super) const NOTHING_WROTE: &str = "that no operation wrote";
 
 /// A chain of clusters that stands together in every explaining order.
 #[derive(Clone, Debug)]
@@ -153,8 +153,8 @@ impl Blocks {
         let mut operations = self.operations(clusters, one);
         operations.extend(self.operations(clusters, other));
         let explanation = format!(
-            "one value was held both before and after another: {} finished before {} began, and \
-             {} finished before {} began",
+            "stale read or lost write: a value came back after another had replaced it; {} \
+             finished before {} began, and {} finished before {} began",
             named(one.first_finish.0.op),
             named(other.last_start.0.op),
             named(other.first_finish.0.op),
@@ -244,7 +244,10 @@ impl<'a> Chains<'a> {
         }
         Err(invalid(
             vec![writer.op, seen.op],
-            format!("operation {} found a value {NOTHING_WROTE}", writer.op),
+            format!(
+                "the compare-and-set of operation {} matched a value {NOTHING_WROTE}",
+                writer.op
+            ),
         ))
     }
 
@@ -261,7 +264,8 @@ impl<'a> Chains<'a> {
         invalid(
             operations,
             format!(
-                "operations {rival} and {} both replaced the same single value",
+                "lost update: operations {rival} and {} both replaced the same value, which was \
+                 written only once",
                 writer.op
             ),
         )
@@ -332,7 +336,9 @@ impl<'a> Chains<'a> {
         }
         invalid(
             operations,
-            "each of these replaced the value the next one made".to_owned(),
+            "these compare-and-set operations form a cycle: each replaced the value that the \
+             next one wrote"
+                .to_owned(),
         )
     }
 
@@ -400,8 +406,8 @@ fn inversion(
     invalid(
         operations,
         format!(
-            "operation {early} saw the effect of operation {late}, or of one after it, yet \
-             finished before {late} began"
+            "operation {early} finished before operation {late} began, yet it saw the effect of \
+             {late} or of a later operation"
         ),
     )
 }

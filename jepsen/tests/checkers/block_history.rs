@@ -245,7 +245,7 @@ fn a_history_of_blocks_reads_as_events_with_the_same_verdict() {
     };
     assert_eq!(direct.operations, parsed.operations);
     assert!(
-        !direct.explanation.contains("nothing wrote"),
+        !direct.explanation.contains("no operation wrote"),
         "{}",
         direct.explanation
     );

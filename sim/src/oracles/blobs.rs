@@ -101,8 +101,8 @@ async fn strays(cluster: &Cluster, disks: &[DiskRecord]) -> Result<Vec<Stray>, F
                     let is_member = members.any(|member| member.store == store.id());
                     let why = match (named.contains(&name), is_member) {
                         (true, true) => continue,
-                        (true, false) => "the store is no member of its container",
-                        (false, _) => "no entry of the map names it",
+                        (true, false) => "the store is not a member of the blob's container",
+                        (false, _) => "no map entry refers to the blob",
                     };
                     strays.push(Stray {
                         node,
@@ -127,7 +127,7 @@ fn has_left(placement: Option<&Placement>, store: StoreId) -> bool {
 /// The failure, with what the shards say of the first names: it helps whoever looks for the cause.
 async fn leaked(cluster: &Cluster, strays: &[Stray]) -> Failure {
     let mut text = format!(
-        "{} blobs that nothing refers to after {TIMEOUT:?}",
+        "stores still keep {} unreferenced blobs after {TIMEOUT:?}; they should have been deleted",
         strays.len()
     );
     for stray in strays.iter().take(SHOWN) {
@@ -147,7 +147,7 @@ async fn leaked(cluster: &Cluster, strays: &[Stray]) -> Failure {
             other => format!("{other:?}"),
         };
         text.push_str(&format!(
-            "\n  {name} at {store} on node {node}: {why}; its shard says {said}"
+            "\n  blob {name} in {store} on node {node}: {why}; its state in the shard is {said}"
         ));
     }
     Failure::liveness(ORACLE, text)

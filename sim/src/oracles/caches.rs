@@ -27,7 +27,8 @@ pub(crate) async fn check_coherence(index: NodeIndex, node: &Node) -> Result<(),
             "{name}: audited {pages} cached pages and {units} units"
         );
         if let Some(difference) = audit.differences.first() {
-            let text = format!("the cache of {index} is stale for disk {name}: {difference}");
+            let text =
+                format!("the client cache of node {index} is stale for disk {name}: {difference}");
             return Err(Failure::correctness(ORACLE, text));
         }
     }
@@ -51,7 +52,9 @@ pub(crate) async fn check_size(index: NodeIndex, node: &Node, mount: &str) -> Re
     // A write that was given up may land after the cache was loaded again.
     let size = report.size_bytes;
     if bytes > size + size / 8 {
-        let text = format!("the cache of {index} has {bytes} bytes in files, and a size of {size}");
+        let text = format!(
+            "the client cache of node {index} takes {bytes} bytes, though its limit is {size}"
+        );
         return Err(Failure::correctness(ORACLE, text));
     }
     Ok(())

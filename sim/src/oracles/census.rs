@@ -94,7 +94,8 @@ impl Census {
             census.groups.insert(record.group, replica.leadership());
             if record.group != ROOT_GROUP {
                 let found = read_shard(cluster, &*replica).await;
-                let (containers, blobs) = found.ok_or("a shard's leader cannot be read")?;
+                let (containers, blobs) =
+                    found.ok_or("the state of a shard's leader cannot be read")?;
                 census.containers.extend(containers);
                 census.blobs.extend(blobs);
             }
@@ -279,7 +280,7 @@ pub(super) async fn leader(
             }
         }
     }
-    Err(format!("{group} has no leader"))
+    Err(format!("Raft group {group} has no leader"))
 }
 
 async fn read_shard(

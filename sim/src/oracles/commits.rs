@@ -27,6 +27,7 @@ use hedgerow_pages::GroupReplica;
 use hedgerow_pages::shard::inspect::{self, Contents, Held};
 use hedgerow_protocol::{Location, PlacementRule, Policy, ROOT_GROUP, Topology};
 
+use super::place::holders;
 use crate::scenario::{Cluster, Failure};
 use crate::world::World;
 
@@ -89,7 +90,8 @@ impl Commits {
                 let (index, found) = contents_of(world, &*replica).await;
                 if let Some(wrong) = found.miscounted.first() {
                     let text = format!(
-                        "{}: a member lacks what is not counted: {wrong:?}",
+                        "container {}: the shard's count of the blobs that a member lacks is \
+                         wrong: {wrong:?}",
                         wrong.container
                     );
                     return Err(Failure::correctness(ORACLE, text));
@@ -142,7 +144,11 @@ impl Commits {
             epochs.insert(container, held.epoch);
             let stands = self.epochs.get(&container) == Some(&held.epoch);
             if !held.is_marked {
-                let text = format!("{}: its name may be used again", held.name);
+                let text = format!(
+                    "blob {} is committed, but the shard has not marked its sequence as used, so \
+                     it could be committed twice",
+                    held.name
+                );
                 return Err(Failure::correctness(ORACLE, text));
             }
             let policies = (self.policies.iter()).filter(|_| container.disk == FIRST_DISK);
@@ -162,7 +168,11 @@ impl Commits {
             if let Some(why) = is_short(rule)
                 && rules.all(|rule| is_short(rule).is_some())
             {
-                let text = format!("{}: {why}: {held:?}", held.name);
+                let text = format!(
+                    "blob {} is committed {why}\n  {}",
+                    held.name,
+                    holders(&held)
+                );
                 return Err(Failure::correctness(ORACLE, text));
             }
         }
@@ -184,8 +194,9 @@ fn has_quorum(cluster: &Cluster, held: &Held) -> Result<(), Failure> {
         return Ok(());
     }
     let text = format!(
-        "{}: fewer copies than the write quorum: {held:?}",
-        held.name
+        "blob {} is committed with fewer copies than the write quorum\n  {}",
+        held.name,
+        holders(held)
     );
     Err(Failure::correctness(ORACLE, text))
 }
@@ -212,7 +223,7 @@ fn short(
 ) -> Option<&'static str> {
     let needed = usize::from(held.write_quorum);
     if held.holders.len() < needed {
-        return Some("fewer copies than the write quorum");
+        return Some("with fewer copies than the write quorum");
     }
     let domains = |stores: &[StoreId]| -> BTreeSet<(String, String)> {
         let places = stores.iter().filter_map(|store| place(*store));
@@ -220,7 +231,7 @@ fn short(
     };
     let all_known = held.writable.iter().all(|store| place(*store).is_some());
     let spans = all_known && needed >= 2 && domains(&held.writable).len() >= 2;
-    (spans && domains(&held.holders).len() < 2).then_some("every copy in one domain")
+    (spans && domains(&held.holders).len() < 2).then_some("with every copy in one failure domain")
 }
 
 fn location(topology: &Topology, store: StoreId) -> Option<Location> {

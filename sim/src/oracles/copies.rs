@@ -126,14 +126,20 @@ async fn check_container(
         // Shared blobs outlive their disk.
         let owner = disks.iter().find(|disk| disk.disk == container.disk);
         let Some(disk) = owner.or(reader.policy.deduplication.then_some(reader)) else {
-            let text = format!("{container} is referred to, and its disk is gone");
+            let text = format!(
+                "a map still refers to container {container}, though that container's disk is \
+                 gone"
+            );
             return Err(Failure::correctness(ORACLE, text));
         };
         check_policy(cluster, ([disk, reader], disks), *container, placement).await?;
     }
     for (blob, units) in &named.blobs {
         let placement = named.placements.get(&blob.container).ok_or_else(|| {
-            Failure::correctness(ORACLE, format!("{blob}: its container has no placement"))
+            Failure::correctness(
+                ORACLE,
+                format!("a map refers to blob {blob}, but its container has no placement"),
+            )
         })?;
         check_blob(cluster, *blob, units, placement, losses).await?;
         super::plaintext::check_blob(cluster, disks, *blob).await?;
@@ -153,7 +159,7 @@ async fn check_policy(
     let wrong = |text: String| {
         let members = placement.writable().map(|member| member.store);
         let members = place::all_placed(cluster, members);
-        let text = format!("{container} ({placement:?}): {text}: {members}");
+        let text = format!("container {container} breaks its policy: {text}\n  members: {members}");
         Err(Failure::correctness(ORACLE, text))
     };
     let members: Vec<_> = placement.writable().collect();
@@ -165,7 +171,7 @@ async fn check_policy(
         if members.len() < factor(disk) && members.len() < hosts(cluster, disk).await {
             let (members, copies, name) = (members.len(), factor(disk), &disk.name);
             return wrong(format!(
-                "{members} members for the {copies} copies of {name}"
+                "it has only {members} members, though disk {name} asks for {copies} copies"
             ));
         }
     }
@@ -173,12 +179,15 @@ async fn check_policy(
         one.family == container.family || one.policy.deduplication && users[0].policy.deduplication
     };
     let most = disks.iter().filter(may_read).chain(users).map(factor).max();
-    if most.is_some_and(|most| members.len() > most) {
-        return wrong(format!("{} members for {most:?} copies", members.len()));
+    if let Some(most) = most.filter(|most| members.len() > *most) {
+        return wrong(format!(
+            "it has {} members, though no disk asks for more than {most} copies",
+            members.len()
+        ));
     }
     let nodes: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
     if nodes.len() != members.len() {
-        return wrong("two members on one node".into());
+        return wrong("two of its members are on the same node".into());
     }
     Ok(())
 }
@@ -210,7 +219,10 @@ fn no_writable_member_lacks(
             .find(|member| stores.contains(&member.store) && !losses.excuse(member.store))
         {
             let store = place::placed(cluster, member.store);
-            let text = format!("{blob} is listed as lacking at {store} after quiescence");
+            let text = format!(
+                "blob {blob} was never copied to {store}: the cluster is at rest, and the shard \
+                 still lists that copy as missing"
+            );
             return Err(Failure::correctness(ORACLE, text));
         }
     }
@@ -229,8 +241,8 @@ pub(super) async fn read_copy(
         ))
     };
     let (header, mut parts) = match store.read_ranges(blob, &whole).await {
-        Err(ReadError::Missing(_)) => return Err("no copy".to_owned()),
-        read => read.map_err(|error| error.to_string())?,
+        Err(ReadError::Missing(_)) => return Err("the store does not have the blob".to_owned()),
+        read => read.map_err(|error| format!("reading it fails: {error}"))?,
     };
     let header = decode(&header).map_err(|error| error.to_string())?;
     Ok((header, parts.swap_remove(0)))
@@ -245,33 +257,45 @@ async fn check_blob(
 ) -> Result<(), Failure> {
     let wrong = |store: StoreId, text: &str| {
         let store = place::placed(cluster, store);
-        Failure::correctness(ORACLE, format!("{blob} at {store} ({placement:?}): {text}"))
+        let text = format!("blob {blob} should be intact in {store}, but {text}");
+        Failure::correctness(ORACLE, text)
     };
     let members: Vec<StoreId> = placement.writable().map(|member| member.store).collect();
     if members.len() < usize::from(placement.write_quorum) {
-        let text = format!("{blob} ({placement:?}): fewer members than the write quorum");
+        let (count, quorum) = (members.len(), placement.write_quorum);
+        let text =
+            format!("blob {blob} has {count} members, fewer than its write quorum of {quorum}");
         return Err(Failure::correctness(ORACLE, text));
     }
     for member in members.into_iter().filter(|member| !losses.excuse(*member)) {
         let nodes = cluster.nodes();
         let stores = nodes.iter().flat_map(|(_, node)| node.stores());
         let Some(store) = stores.into_iter().find(|store| store.id() == member) else {
-            return Err(wrong(member, "the store is not there"));
+            return Err(wrong(member, "no running node has that store"));
         };
         let (header, payload) = read_copy(&store, blob)
             .await
             .map_err(|text| wrong(member, &text))?;
         for ((unit, expected), needed) in units {
             let Some((offset, length)) = header.unit_range(*unit) else {
-                return Err(wrong(member, "a unit is missing"));
+                return Err(wrong(
+                    member,
+                    "the copy lacks a unit that the map refers to",
+                ));
             };
             let record = header.units[usize::from(*unit)];
             if !record.holds(*needed) {
-                return Err(wrong(member, "a live grain was dropped"));
+                return Err(wrong(
+                    member,
+                    "the store has trimmed data that the map still refers to",
+                ));
             }
             let bytes = &payload[usize::try_from(offset).expect("small")..][..length as usize];
             if record.digest_of(bytes).0 != *expected {
-                return Err(wrong(member, "the digest differs from the map's"));
+                return Err(wrong(
+                    member,
+                    "the copy's bytes do not match the digest in the map",
+                ));
             }
         }
     }

@@ -18,7 +18,10 @@ pub fn check(errors: &[(NodeIndex, String)], cluster: &Cluster) -> Result<(), Fa
         is_lost && !cluster.is_deeply_damaged(*node)
     };
     match errors.iter().find(is_lost) {
-        Some((node, text)) => Err(Failure::correctness(ORACLE, format!("node {node}: {text}"))),
+        Some((node, text)) => Err(Failure::correctness(
+            ORACLE,
+            format!("node {node} lost journal records, though no fault damaged its disk: {text}"),
+        )),
         None => Ok(()),
     }
 }
@@ -40,6 +43,8 @@ pub(super) fn check_incarnation(
     {
         return Ok(());
     }
-    let text = format!("node {node}, whose disk is sound: {store} found damage");
+    let text = format!(
+        "store {store} on node {node} found damaged data, though no fault damaged its disk"
+    );
     Err(Failure::correctness(ORACLE, text))
 }

@@ -40,7 +40,10 @@ impl Drains {
         if after.is_none_or(|after| after.state.index != view.state.index) {
             return Ok(());
         }
-        let text = format!("{node} is called drained, and is a member among {members:?}");
+        let text = format!(
+            "the root reports node {node} as drained, though it is still one of the members \
+             {members:?}"
+        );
         Err(Failure::correctness(ORACLE, text))
     }
 }

@@ -69,7 +69,10 @@ impl Incarnations {
                 false => before.broken_by(&present, |blob| cluster.is_rotten(blob, store)),
             };
             if let Some(why) = forgotten.or(broken) {
-                let text = format!("node {index}: {store}: {why}");
+                let text = format!(
+                    "after a restart, store {store} on node {index} has lost state that it had \
+                     reported as durable: {why}"
+                );
                 return Err(Failure::correctness(ORACLE, text));
             }
         }
@@ -87,7 +90,10 @@ impl Incarnations {
                 let before = before.filter(|_| !cluster.is_deeply_damaged(index));
                 let before = before.filter(|before| !Arc::ptr_eq(before, &present));
                 if let Some(why) = before.and_then(|before| before.broken_by(&present)) {
-                    let text = format!("node {index}: {store}: {why}");
+                    let text = format!(
+                        "after a restart, store {store} on node {index} has lost state that it \
+                         had reported as durable: {why}"
+                    );
                     return Err(Failure::correctness(ORACLE, text));
                 }
             }
@@ -110,7 +116,10 @@ impl Incarnations {
             let may_lose = cluster.is_forgetful(*index);
             let broken = before.and_then(|before| before.broken_by(present, may_lose));
             if let Some(why) = broken {
-                let text = format!("node {index}: {group} {member}: {why}");
+                let text = format!(
+                    "after a restart, replica {member} of Raft group {group} on node {index} has \
+                     lost state that it had reported as durable: {why}"
+                );
                 return Err(Failure::correctness(ORACLE, text));
             }
         }

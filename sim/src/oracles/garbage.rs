@@ -50,9 +50,10 @@ pub async fn check(
     for (container, layer) in containers {
         loop {
             let (left, is_excused) = match garbage_bytes(cluster, container).await? {
-                0 if is_scattered(cluster, container, layer).await? => {
-                    ("blobs to merge".to_owned(), may_not_merge(cluster))
-                }
+                0 if is_scattered(cluster, container, layer).await? => (
+                    "small blobs that should be merged".to_owned(),
+                    may_not_merge(cluster),
+                ),
                 0 => break,
                 bytes => (format!("{bytes} bytes of garbage"), false),
             };
@@ -62,7 +63,10 @@ pub async fn check(
             } else if is_excused && waited >= EXCUSED_MERGE_TIMEOUT {
                 break;
             } else if waited >= TIMEOUT {
-                let text = format!("{container} has {left} after {TIMEOUT:?}");
+                let text = format!(
+                    "compaction did not finish: container {container} still has {left} after \
+                     {TIMEOUT:?}"
+                );
                 return Err(Failure::liveness(ORACLE, text));
             }
             world.sleep(LOOK_PAUSE).await;
@@ -104,7 +108,9 @@ async fn is_scattered(
             Some(ShardReply::Sparse { view, next }) if view.extents.is_empty() => from = next,
             Some(ShardReply::Sparse { .. }) => return Ok(true),
             reply => {
-                let text = format!("{container}: its shard answers {reply:?}");
+                let text = format!(
+                    "asked for the garbage of container {container}, its shard replied {reply:?}"
+                );
                 return Err(Failure::liveness(ORACLE, text));
             }
         }
@@ -118,7 +124,9 @@ async fn garbage_bytes(cluster: &Cluster, container: ContainerId) -> Result<u64,
         let request = ShardRequest::Garbage { container, after };
         let reply = map::ask(cluster, container, request).await;
         let Some(ShardReply::Garbage { count, next }) = reply else {
-            let text = format!("{container}: its shard answers {reply:?}");
+            let text = format!(
+                "asked for the garbage of container {container}, its shard replied {reply:?}"
+            );
             return Err(Failure::liveness(ORACLE, text));
         };
         (bytes, after) = (bytes + count.garbage_bytes, next);

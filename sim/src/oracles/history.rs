@@ -40,7 +40,10 @@ async fn look(cluster: &Cluster) -> Result<(), String> {
     for disk in disks(cluster.world(), cluster).await.map_err(text)? {
         let snapshots = snapshots(cluster, disk.disk).await.map_err(text)?;
         if disk.state != DiskState::Ready && snapshots.is_empty() {
-            return Err(format!("{} is retained without a snapshot", disk.name));
+            return Err(format!(
+                "the deleted disk {} is still retained, though it has no snapshot",
+                disk.name
+            ));
         }
         if let Some(parent) = parent(cluster, disk.disk).await.map_err(text)? {
             *clones.entry(parent).or_default() += 1;
@@ -49,12 +52,17 @@ async fn look(cluster: &Cluster) -> Result<(), String> {
         kept.extend(snapshots.into_iter().map(|record| (record.id, record)));
     }
     if let Some(parent) = clones.keys().find(|parent| !kept.contains_key(parent)) {
-        return Err(format!("{parent:?} has a clone and is gone"));
+        return Err(format!(
+            "snapshot {parent:?} is gone, though it still has a clone"
+        ));
     }
     for (id, record) in &kept {
         let clones = clones.get(id).copied().unwrap_or_default();
         if record.clones != clones || (record.is_deleted && clones == 0) {
-            return Err(format!("{record:?} has {clones} clones"));
+            return Err(format!(
+                "a snapshot has {clones} clones, but its record counts another number, or is \
+                 kept after its deletion without any: {record:?}"
+            ));
         }
     }
     for shard in Census::take(cluster).await?.table.distinct() {
@@ -62,9 +70,14 @@ async fn look(cluster: &Cluster) -> Result<(), String> {
         let read = read_replica(cluster, &*replica, |view| {
             inspect::audit(view).ok().zip(inspect::history(view).ok())
         });
-        let (faults, rows) = read.await.ok_or("a shard's leader cannot be read")?;
+        let (faults, rows) = read
+            .await
+            .ok_or("the state of a shard's leader cannot be read")?;
         if let Some(fault) = faults.first() {
-            return Err(format!("{}: {fault}", shard.group));
+            return Err(format!(
+                "the state of shard {} is inconsistent: {fault}",
+                shard.group
+            ));
         }
         let is_seen = |row: &&inspect::Kept| {
             let disk = layers.get(&(row.family, row.layer));
@@ -73,7 +86,9 @@ async fn look(cluster: &Cluster) -> Result<(), String> {
                 .any(|watermark| row.writer < watermark && watermark <= row.overwriter)
         };
         if let Some(row) = rows.iter().find(|row| !is_seen(row)) {
-            return Err(format!("no snapshot sees {row:?}"));
+            return Err(format!(
+                "a history row was not pruned, though no snapshot needs it: {row:?}"
+            ));
         }
     }
     Ok(())
@@ -83,7 +98,7 @@ async fn look(cluster: &Cluster) -> Result<(), String> {
 pub(crate) async fn has_no_work(cluster: &Cluster) -> Result<(), String> {
     match ask_root(cluster, SnapshotQuery::Flattens).await {
         Ok(SnapshotAnswer::Flattens(clones)) if clones.is_empty() => {}
-        other => return Err(format!("flattening has not ended: {other:?}")),
+        other => return Err(format!("clones are still being flattened: {other:?}")),
     }
     match ask_root(cluster, SnapshotQuery::ShardWork).await {
         Ok(SnapshotAnswer::ShardWork { prunes, reverts })
@@ -91,7 +106,7 @@ pub(crate) async fn has_no_work(cluster: &Cluster) -> Result<(), String> {
         {
             Ok(())
         }
-        other => Err(format!("shards have not finished: {other:?}")),
+        other => Err(format!("shards are still pruning or reverting: {other:?}")),
     }
 }
 
@@ -125,7 +140,7 @@ pub(crate) async fn snapshots(
             has_more,
         } = answer
         else {
-            panic!("the answer to a request for snapshots: {answer:?}");
+            panic!("unexpected reply to a request for snapshots: {answer:?}");
         };
         all.extend(snapshots);
         if !has_more {
@@ -163,7 +178,7 @@ pub(crate) async fn retained(cluster: &Cluster) -> Result<Vec<DiskEntry>, Failur
 async fn entries(cluster: &Cluster, query: SnapshotQuery) -> Result<Vec<DiskEntry>, Failure> {
     match ask_root(cluster, query).await? {
         SnapshotAnswer::Entries(disks) => Ok(disks.entries),
-        other => panic!("the answer to a request for disks: {other:?}"),
+        other => panic!("unexpected reply to a request for disks: {other:?}"),
     }
 }
 

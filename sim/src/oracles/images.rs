@@ -47,6 +47,21 @@ struct Change {
     ended: Option<u64>,
 }
 
+impl std::fmt::Display for Change {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let what = match self.content {
+            Content::Tag(0) => "zeros or absent".to_owned(),
+            Content::Tag(tag) => format!("write {tag}"),
+            Content::Image(ImageKey(number)) => format!("the contents of snapshot {number}"),
+        };
+        let end = self
+            .ended
+            .map(|tick| format!("acknowledged at tick {tick}"));
+        let end = end.unwrap_or_else(|| "outcome unknown".to_owned());
+        write!(formatter, "{what} (begun at tick {}, {end})", self.began)
+    }
+}
+
 #[derive(Debug)]
 struct Image {
     disk: DiskKey,
@@ -143,7 +158,12 @@ impl Images {
         let Image { disk, cut, known } = &self.images[key.0];
         match known.get(&block) {
             Some(before) if *before == tag => return Ok(()),
-            Some(before) => return Err(format!("block {block} was {before} and is {tag} now")),
+            Some(before) => {
+                return Err(format!(
+                    "a snapshot changed: block {block} first read as write {before}, and now as \
+                     write {tag}"
+                ));
+            }
             None => {}
         }
         let (disk, cut) = (*disk, *cut);
@@ -228,10 +248,18 @@ impl Images {
     fn describe(&self, disk: DiskKey, during: &[Range<u64>], block: u64, tag: u64) -> String {
         let changes = || self.changes(disk, block);
         let is_visible = |change: &&Change| self.visible(disk, block, change, during).is_some();
-        let possible: Vec<_> = changes().filter(is_visible).collect();
+        let possible = changes()
+            .filter(is_visible)
+            .map(|change| format!("\n  possible: {change}"));
+        let possible: String = possible.collect();
         let writer = changes().find(|change| tag != 0 && change.content == Content::Tag(tag));
+        let found = match writer {
+            Some(change) => change.to_string(),
+            None if tag == 0 => "zeros or absent".to_owned(),
+            None => format!("data that was never written there (tag {tag})"),
+        };
         format!(
-            "block {block} is {tag} (written by {writer:?}); at {during:?} it is one of {possible:?}"
+            "block {block} reads as {found}, which it cannot hold at ticks {during:?}{possible}"
         )
     }
 }

@@ -13,7 +13,10 @@ pub fn check(errors: &[(NodeIndex, String)], cluster: &Cluster) -> Result<(), Fa
         text.contains("broken invariant") && !cluster.is_deeply_damaged(*node)
     };
     match errors.iter().find(is_broken) {
-        Some((node, text)) => Err(Failure::crash("invariants", format!("node {node}: {text}"))),
+        Some((node, text)) => Err(Failure::crash(
+            "invariants",
+            format!("node {node} logged: {text}"),
+        )),
         None => Ok(()),
     }
 }

@@ -158,7 +158,9 @@ impl Keys {
                 let calls = self.calls(*bucket, key);
                 let why = match search(&Register, &merged(calls.clone()), Limits::default()) {
                     SearchAnswer::Linearizable => continue,
-                    SearchAnswer::TooLarge(why) => format!("the search gave up: {why}"),
+                    SearchAnswer::TooLarge(why) => {
+                        format!("the linearizability checker gave up: {why}")
+                    }
                     SearchAnswer::Stuck { call } => witness(&calls, &calls[call]),
                 };
                 return Err(format!("{name}, key {key}: {why}"));
@@ -204,12 +206,41 @@ fn merged(mut calls: Vec<Call<(Found, Left)>>) -> Vec<Call<(Found, Left)>> {
     calls
 }
 
-/// The call that no order explains, with the last ones that began before its end.
+/// The call that no order explains, with the last ones that began before its end, newest first.
 fn witness(calls: &[Call<(Found, Left)>], stuck: &Call<(Found, Left)>) -> String {
-    let earlier = calls.iter().filter(|call| !stuck.precedes(call));
-    let lines: Vec<String> = earlier.map(|call| format!("{call:?}")).collect();
-    let last = lines[lines.len().saturating_sub(SHOWN)..].join("\n  ");
-    format!("no order explains {stuck:?}\n  {last}")
+    let earlier = calls
+        .iter()
+        .filter(|call| !stuck.precedes(call) && *call != stuck);
+    let lines = earlier
+        .rev()
+        .take(SHOWN)
+        .map(|call| format!("\n  {}", in_words(call)));
+    let (stuck, lines) = (in_words(stuck), lines.collect::<String>());
+    format!("{stuck}, which no order of the requests before it allows:{lines}")
+}
+
+fn in_words(call: &Call<(Found, Left)>) -> String {
+    let found = match call.op.0 {
+        Found::Anything => None,
+        Found::Is(ABSENT) => Some("found no object".to_owned()),
+        Found::Is(tag) => Some(format!("found write {tag}")),
+        Found::IsNot(ABSENT) => Some("found an object".to_owned()),
+        Found::IsNot(tag) => Some(format!("did not find write {tag}")),
+    };
+    let left = match call.op.1 {
+        Left::Unchanged => None,
+        Left::Tag(ABSENT) => Some("deleted the object".to_owned()),
+        Left::Tag(tag) => Some(format!("stored write {tag}")),
+        Left::Image => Some("restored the key from a snapshot".to_owned()),
+    };
+    let what = Vec::from_iter(found.into_iter().chain(left)).join(" and ");
+    match call.complete {
+        Some(end) => format!("a request at ticks {} to {end} {what}", call.invoke),
+        None => format!(
+            "an unanswered request from tick {} may have {what}",
+            call.invoke
+        ),
+    }
 }
 
 #[cfg(test)]

@@ -33,7 +33,8 @@ impl Leaders {
                     self.note(place, leader.member).map_err(|other| {
                         let (group, term) = place;
                         let text = format!(
-                            "{group}, term {term}: {other} leads, and by node {index} {}",
+                            "Raft group {group} has two leaders in term {term}: {other}, and \
+                             according to node {index}, {}",
                             leader.member
                         );
                         Failure::correctness(ORACLE, text)

@@ -16,7 +16,7 @@ pub fn check(errors: &[(NodeIndex, String)]) -> Result<(), Failure> {
     match errors.iter().find(is_lost) {
         Some((node, text)) => Err(Failure::correctness(
             "leases",
-            format!("node {node}: {text}"),
+            format!("node {node} lost a disk while its lease was still valid: {text}"),
         )),
         None => Ok(()),
     }

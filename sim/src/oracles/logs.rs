@@ -46,7 +46,10 @@ impl Logs {
                 continue;
             }
             if let Err(text) = seen.take(steps) {
-                let text = format!("{}, node {node}: {text}", steps.group);
+                let text = format!(
+                    "the replicas of Raft group {} diverged: node {node} {text}",
+                    steps.group
+                );
                 return Err(Failure::correctness(ORACLE, text));
             }
         }
@@ -65,7 +68,8 @@ impl Seen {
             let first = self.appended.entry((steps.group, index, term));
             if *first.or_insert(checksum) != checksum {
                 return Err(format!(
-                    "entry {index} of term {term} says something else than elsewhere"
+                    "appended entry {index} of term {term} with other contents than another \
+                     replica"
                 ));
             }
             if !steps.are_applied {
@@ -77,7 +81,8 @@ impl Seen {
                 Entry::Occupied(place) => {
                     let other = place.get().term;
                     return Err(format!(
-                        "applied entry {index} of term {term}, others that of term {other}"
+                        "applied an entry of term {term} at index {index}, where another replica \
+                         applied a different entry, of term {other}"
                     ));
                 }
             }

@@ -53,7 +53,8 @@ impl Losses {
         }
         let (count, lost, gone) = (gone.len(), self.lost_disks, gone.iter().copied());
         let gone = place::all_placed(cluster, gone);
-        let text = format!("{count} stores are gone, and {lost} disks were lost: {gone}");
+        let text =
+            format!("{count} stores are gone, though faults destroyed only {lost} disks: {gone}");
         Err(Failure::correctness(oracle, text))
     }
 }

@@ -88,7 +88,10 @@ pub(super) async fn used_containers(
         }
         cluster.world().sleep(ROUND_PAUSE).await;
     }
-    Err(format!("{}: its containers are not listed", bucket.name))
+    Err(format!(
+        "no node could list the containers of {}",
+        bucket.name
+    ))
 }
 
 /// `None` unless every shard answers, and none is split meanwhile.
@@ -157,7 +160,8 @@ pub(super) async fn named(
                     ShardReply::View(view) | ShardReply::History(HistoryAnswer::View { view, .. }),
                 ) => named.add(view),
                 _ => {
-                    let text = format!("{container}: its shard does not answer");
+                    let text =
+                        format!("the shard of container {container} does not answer a look-up");
                     return Err(Failure::liveness(oracle, text));
                 }
             }
@@ -181,7 +185,9 @@ async fn locate_foreign(
         let request = ShardRequest::Dedup(DedupQuery::Locate(blobs.to_vec()));
         let reply = ask(cluster, container, request).await;
         let Some(ShardReply::Dedup(DedupAnswer::Located(located))) = reply else {
-            let text = format!("{container}: its shard answers {reply:?}");
+            let text = format!(
+                "asked to locate blobs of container {container}, its shard replied {reply:?}"
+            );
             return Err(Failure::liveness(oracle, text));
         };
         named.add(MapView {

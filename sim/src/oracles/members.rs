@@ -55,7 +55,10 @@ pub async fn check(
         let node = cluster.node(addition.node);
         let mut stores = node.iter().flat_map(|node| node.stores());
         if !stores.any(|store| named.contains(&store.id())) {
-            let text = format!("no new container names added node {}", addition.node);
+            let text = format!(
+                "node {} was added to the cluster, but no new container was placed on it",
+                addition.node
+            );
             return Err(Failure::correctness(ORACLE, text));
         }
     }
@@ -87,7 +90,7 @@ async fn known_to_be_up(
     // A shard's leader places by its own copy, which follows the root's within seconds.
     for (index, node) in cluster.nodes() {
         are_members(&node.groups().directory().topology(), cluster, additions)
-            .map_err(|lack| format!("at node {index}: {lack}"))?;
+            .map_err(|lack| format!("in the topology of node {index}, {lack}"))?;
     }
     Ok(())
 }
@@ -106,7 +109,10 @@ fn are_members(
         let is_member =
             record.is_some_and(|record| record.state == NodeState::Up && !record.stores.is_empty());
         if !is_member {
-            let text = format!("added node {} is no member: {record:?}", addition.node);
+            let text = format!(
+                "the added node {} is not up with a store; its record is {record:?}",
+                addition.node
+            );
             return Err(text);
         }
     }

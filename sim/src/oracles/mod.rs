@@ -1,6 +1,7 @@
 //! What must hold, one file each. Each answers a [`Failure`](crate::scenario::Failure) that says
 //! what was seen. None knows of a plan; some ask the cluster which disks may be damaged, and expect less of those.
 
+pub(crate) mod anomaly;
 pub mod answers;
 pub mod blobs;
 pub(crate) mod caches;

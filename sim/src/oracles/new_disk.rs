@@ -47,7 +47,7 @@ impl NewDisk {
             let (_, node) = node.ok_or("no node runs")?;
             let made = on_node(world, node, self.work(world, node)).await;
             made.flatten()
-                .ok_or_else(|| "no new disk could be used".into())
+                .ok_or_else(|| "a new disk could not be created and written".into())
         })
         .await
     }
@@ -119,7 +119,10 @@ pub(super) async fn eventually<T>(
         match attempt().await {
             Ok(done) => return Ok(done),
             Err(lack) if world.now_ns() >= give_up_ns => {
-                return Err(Failure::liveness(oracle, format!("{lack} in {TIMEOUT:?}")));
+                return Err(Failure::liveness(
+                    oracle,
+                    format!("after waiting {TIMEOUT:?}: {lack}"),
+                ));
             }
             Err(_) => world.sleep(PAUSE).await,
         }

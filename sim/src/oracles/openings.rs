@@ -130,8 +130,8 @@ impl Openings {
                 .filter(|(_, held)| held.holders.contains(&store.id()));
             for (group, held) in counted {
                 let what = match store.contains(held.name) {
-                    false => "no copy",
-                    true if damaged.contains(&held.name) && !misreads => "a damaged copy",
+                    false => "does not have it",
+                    true if damaged.contains(&held.name) && !misreads => "has only a damaged copy",
                     true => continue,
                 };
                 self.lacks.lock().expect("no panic under it").push(Lack {
@@ -172,7 +172,12 @@ impl Openings {
                     what,
                     ..
                 } = lack;
-                let text = format!("node {node}, {store}: {what} of {held:?}");
+                let text = format!(
+                    "the shard counts {store} on node {node} as a holder of blob {}, but after a \
+                     restart that store {what}\n  {}",
+                    held.name,
+                    super::place::holders(&held)
+                );
                 return Err(Failure::correctness(ORACLE, text));
             }
         }

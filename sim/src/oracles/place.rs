@@ -1,6 +1,7 @@
 //! Stores by the nodes that they are on: what an oracle says is to lead to a node.
 
 use hedgerow_env::StoreId;
+use hedgerow_pages::shard::inspect::Held;
 
 use crate::scenario::Cluster;
 
@@ -29,4 +30,11 @@ pub(super) fn placed(cluster: &Cluster, store: StoreId) -> String {
 pub(super) fn all_placed(cluster: &Cluster, stores: impl IntoIterator<Item = StoreId>) -> String {
     let stores = stores.into_iter().map(|store| placed(cluster, store));
     stores.collect::<Vec<_>>().join("; ")
+}
+
+/// Who holds a blob according to its shard, of which members.
+pub(super) fn holders(held: &Held) -> String {
+    let (holders, members) = (&held.holders, &held.writable);
+    let (quorum, epoch) = (held.write_quorum, held.epoch.0);
+    format!("held by {holders:?} of the members {members:?} (write quorum {quorum}, epoch {epoch})")
 }

@@ -132,7 +132,9 @@ async fn known_hosts(world: &World, cluster: &Cluster) -> Result<Hosts, Failure>
             let is_avoided =
                 |store| view.is_suspect(store) || view.store_liveness(store) != Liveness::Up;
             if let Some(store) = stores.find(|store| is_avoided(*store)) {
-                return Err(format!("node {index} still avoids {store}"));
+                return Err(format!(
+                    "node {index} still treats the healthy store {store} as suspect or down"
+                ));
             }
             let known = known_to(&view.topology);
             if known != hosts {
@@ -141,8 +143,8 @@ async fn known_hosts(world: &World, cluster: &Cluster) -> Result<Hosts, Failure>
                     known.map_or_else(|| id.to_string(), |(index, _)| index.to_string())
                 };
                 let wrong = differences(&known, &hosts, name);
-                let what = "takes others for what they are not";
-                return Err(format!("node {index} {what} ({wrong}), still"));
+                let what = "still has an outdated topology";
+                return Err(format!("node {index} {what}: {wrong}"));
             }
         }
         Ok(hosts)
@@ -157,9 +159,9 @@ fn differences(known: &Hosts, present: &Hosts, name: impl Fn(NodeId) -> String) 
         let both = (known.get(&node), present.get(&node));
         let what = match both {
             (known, present) if known == present => return None,
-            (Some(known), Some(present)) => format!("is known as {known:?}, and is {present:?}"),
-            (Some(_), None) => "is known, and is not there".to_owned(),
-            (None, _) => "is not known".to_owned(),
+            (Some(known), Some(present)) => format!("is listed as {known:?}, but is {present:?}"),
+            (Some(_), None) => "is listed, but does not run".to_owned(),
+            (None, _) => "runs, but is not listed".to_owned(),
         };
         Some(format!("{} {what}", name(node)))
     });
@@ -197,7 +199,10 @@ async fn set_draining(
         crate::sent::note_admin(&request);
         match on_node(world, asked, async move { desk.admin(request).await }).await {
             Some(AdminReply::Done) => Ok(()),
-            reply => Err(format!("{node}, draining {draining}: {reply:?}")),
+            reply => Err(format!(
+                "the request to set draining={draining} on node {node} was answered with \
+                 {reply:?}"
+            )),
         }
     })
     .await
@@ -215,7 +220,9 @@ async fn placements_without(
         let placements = placements.map_err(|failure| failure.text)?;
         let has_node = |placement: &Placement| placement.writable().any(|one| one.node == node);
         match placements.values().any(has_node) {
-            true => Err(format!("{node} drains, and nobody takes its place")),
+            true => Err(format!(
+                "node {node} is draining, but no other node has replaced it in a placement"
+            )),
             false => Ok(placements),
         }
     })
@@ -236,7 +243,10 @@ fn judge_all(
         }
         if let Err(wrong) = judge(policy, hosts, placement, before) {
             let rule = (policy.placement, policy.residence);
-            let text = format!("{container} ({rule:?}, {placement:?}): {wrong}");
+            let text = format!(
+                "container {container} is placed against its policy {rule:?}: {wrong}\n  \
+                 {placement:?}"
+            );
             return Err(Failure::correctness(ORACLE, text));
         }
     }
@@ -253,14 +263,20 @@ fn judge(
     for member in placement.writable() {
         let host = hosts.get(&member.node);
         let host = host.filter(|host| host.stores.contains_key(&member.store));
-        let host = host.ok_or_else(|| format!("{} can take no copy", member.store))?;
+        let host = host.ok_or_else(|| {
+            format!(
+                "its member {} is not a store that may take copies",
+                member.store
+            )
+        })?;
         members.push((member, host));
     }
     let nodes: BTreeSet<NodeId> = members.iter().map(|(member, _)| member.node).collect();
     let copies = usize::from(policy.replication_factor);
     if (members.len(), nodes.len()) != (copies, copies) {
         let (members, nodes) = (members.len(), nodes.len());
-        let text = format!("{members} members on {nodes} nodes for {copies} copies");
+        let text =
+            format!("it has {members} members on {nodes} nodes, but should have {copies} copies");
         return Err(text);
     }
     // One that rests has a copy, too.
@@ -279,7 +295,10 @@ fn judge(
         let own = rank(host, host.stores[&member.store]);
         for (node, other) in free.iter().copied().chain([(&member.node, *host)]) {
             if other.stores.values().any(|kind| rank(other, *kind) < own) {
-                let text = format!("{node} ({other:?}) suits better than {member:?} ({host:?})");
+                let text = format!(
+                    "node {node} ({other:?}) fits the policy better than the member {member:?} \
+                     ({host:?})"
+                );
                 return Err(text);
             }
         }

@@ -37,7 +37,11 @@ pub(super) async fn check_blob(
         if let Ok((header, payload)) = super::copies::read_copy(&store, blob).await
             && let Some(unit) = first_unsealed(&header, &payload)
         {
-            let text = format!("{blob} at {}: unit {unit} is not sealed", store.id());
+            let text = format!(
+                "blob {blob} belongs to an encrypted disk, but store {} keeps its unit {unit} \
+                 unencrypted",
+                store.id()
+            );
             return Err(Failure::correctness(ORACLE, text));
         }
     }

@@ -77,7 +77,12 @@ impl Survey {
     /// Oracle `names`: the rows are consistent, and every range that they name is mapped.
     pub(crate) fn check_names(&self) -> Result<(), Failure> {
         let hole = first_outside(&self.named, &self.mapped);
-        let hole = hole.map(|hole| format!("a row names {hole:?}, which is a hole"));
+        let hole = hole.map(|hole| {
+            format!(
+                "an object's data is lost: a row refers to the range {hole:?}, which is not \
+                 mapped"
+            )
+        });
         match self.problems.first().or(hole.as_ref()) {
             Some(text) => Err(Failure::correctness(
                 "names",
@@ -90,7 +95,10 @@ impl Survey {
     /// Succeeds if nothing else is mapped.
     pub(crate) fn has_no_leak(&self) -> Result<(), String> {
         match first_outside(&self.mapped, &self.named) {
-            Some(leak) => Err(format!("{}: no row names {leak:?}", self.label)),
+            Some(leak) => Err(format!(
+                "{}: space is leaked: the range {leak:?} is mapped, but no row refers to it",
+                self.label
+            )),
             None => Ok(()),
         }
     }
@@ -116,7 +124,9 @@ pub(crate) async fn audit_share(
     };
     let mut audit = files::audit(&rows[0]);
     let hole = first_outside(&audit.named, &mapped);
-    let hole = hole.map(|hole| format!("a file has {hole:?}, which is a hole"));
+    let hole = hole.map(|hole| {
+        format!("a file's data is lost: it owns the range {hole:?}, which is not mapped")
+    });
     if let Some(problem) = audit.problems.first().or(hole.as_ref()) {
         let text = format!("{label}: {problem}");
         return Err(Failure::correctness("file-rows", text));
@@ -125,10 +135,14 @@ pub(crate) async fn audit_share(
         audit.named.extend(audit.garbage);
     } else if audit.unfinished > 0 {
         let count = audit.unfinished;
-        return Ok(Err(format!("{label}: {count} files are not freed")));
+        return Ok(Err(format!(
+            "{label}: the space of {count} removed or truncated files has not been freed"
+        )));
     }
     Ok(match first_outside(&mapped, &joined(audit.named)) {
-        Some(leak) => Err(format!("{label}: no file has {leak:?}")),
+        Some(leak) => Err(format!(
+            "{label}: space is leaked: the range {leak:?} is mapped, but no file owns it"
+        )),
         None => Ok(()),
     })
 }
@@ -145,13 +159,17 @@ async fn read(
     let label = (snapshot.as_ref()).map_or(disk.clone(), |name| format!("{disk}@{name}"));
     let answer = history::ask_root(cluster, SnapshotQuery::Named { disk, snapshot }).await;
     let Ok(SnapshotAnswer::Source(Some(source))) = answer else {
-        return Err(format!("{label}: the root answers {answer:?}"));
+        return Err(format!(
+            "asked where to read {label}, the root replied {answer:?}"
+        ));
     };
     let before = rows(cluster, &source, partitions).await?;
     let mapped = mapped(cluster, &source).await?;
     let mut rows = rows(cluster, &source, partitions).await?;
     if rows != before {
-        return Err(format!("{label}: its rows still change"));
+        return Err(format!(
+            "the rows of {label} still change, though its clients have stopped"
+        ));
     }
     if source.disk.policy.encryption != Encryption::None {
         open(cluster, &source, &mut rows, open_row).await?;
@@ -176,7 +194,9 @@ async fn rows(cluster: &Cluster, source: &ReadSource, partitions: u32) -> Result
             }));
             let reply = map::ask(cluster, container, request).await;
             let Some(ShardReply::Rows(RowAnswer::Page(page))) = reply else {
-                return Err(format!("{container}: its shard answers {reply:?}"));
+                return Err(format!(
+                    "asked to read container {container}, its shard replied {reply:?}"
+                ));
             };
             own.extend(page.rows);
             next = page.next;
@@ -202,7 +222,8 @@ async fn open(
             Some(Ok(cipher)) => {
                 for (row, value) in rows.iter_mut().flatten() {
                     let opened = open_row(&cipher, row, value.clone());
-                    *value = opened.map_err(|error| format!("{row:?}: {error}"))?;
+                    *value = opened
+                        .map_err(|error| format!("the row {row:?} cannot be decrypted: {error}"))?;
                 }
                 return Ok(());
             }
@@ -210,7 +231,10 @@ async fn open(
             None => {}
         }
     }
-    Err(format!("the keys of {}: {failure}", source.disk.name))
+    Err(format!(
+        "no node could get the encryption keys of {}: {failure}",
+        source.disk.name
+    ))
 }
 
 /// What reads as data through the views of `source`, be it inherited or not.
@@ -228,7 +252,9 @@ async fn mapped(cluster: &Cluster, source: &ReadSource) -> Result<Ranges, String
             });
             let reply = map::ask(cluster, container, request).await;
             let Some(ShardReply::History(HistoryAnswer::View { view, .. })) = reply else {
-                return Err(format!("{container}: its shard answers {reply:?}"));
+                return Err(format!(
+                    "asked to read container {container}, its shard replied {reply:?}"
+                ));
             };
             for extent in view.extents {
                 let start = base + u64::from(extent.first_block) * BLOCK_BYTES;

@@ -96,7 +96,10 @@ async fn none_freed_early(cluster: &Cluster) -> Result<(), Failure> {
     let mut suspects = unpinned(&first.shared, &second.shared);
     match suspects.find(|pin| third.shared.references.contains_key(pin)) {
         Some(Pin { blob, by }) => {
-            let text = format!("{by} refers to {blob}, which it does not pin");
+            let text = format!(
+                "{by} refers to the deduplicated blob {blob} without pinning it, so the blob may \
+                 be freed while in use"
+            );
             Err(Failure::correctness(ORACLE, text))
         }
         None => Ok(()),
@@ -106,11 +109,16 @@ async fn none_freed_early(cluster: &Cluster) -> Result<(), Failure> {
 /// What is wrong with all shards together, at rest.
 fn judge(shared: &Shared, domain_of: &BTreeMap<VirtualDiskId, DomainId>) -> Result<(), String> {
     if let Some(Pin { blob, by }) = unpinned(shared, shared).next() {
-        return Err(format!("{by} refers to {blob}, which it does not pin"));
+        return Err(format!(
+            "{by} refers to the deduplicated blob {blob} without pinning it, so the blob may be \
+             freed while in use"
+        ));
     }
     let mut pins = shared.pins.iter();
     if let Some(Pin { blob, by }) = pins.find(|pin| !shared.references.contains_key(pin)) {
-        return Err(format!("{by} pins {blob}, and nothing refers through it"));
+        return Err(format!(
+            "a pin is leaked: {by} pins blob {blob}, but no longer refers to it"
+        ));
     }
     for Pin { blob, by } in &shared.pins {
         let (own, other) = (
@@ -118,14 +126,20 @@ fn judge(shared: &Shared, domain_of: &BTreeMap<VirtualDiskId, DomainId>) -> Resu
             shared.domains.get(&blob.container),
         );
         if own != other || own.is_none() {
-            return Err(format!("{by} of {own:?} refers to {blob} of {other:?}"));
+            return Err(format!(
+                "{by} of deduplication domain {own:?} refers to blob {blob} of domain {other:?}"
+            ));
         }
     }
     if let Some(pin) = shared.unpins.first().or(shared.unconfirmed.first()) {
-        return Err(format!("{pin:?} still waits in a queue"));
+        return Err(format!(
+            "{pin:?} is still queued to be confirmed or released"
+        ));
     }
     match shared.queued.first() {
-        Some(blob) => Err(format!("the hooks of {blob} still wait in their queue")),
+        Some(blob) => Err(format!(
+            "the fingerprints of blob {blob} are still queued for the deduplication index"
+        )),
         None => Ok(()),
     }
 }
@@ -152,7 +166,9 @@ impl Shards {
             let read = read_replica(cluster, &*replica, |view| {
                 inspect::shared(view).ok().zip(inspect::audit(view).ok())
             });
-            let (own, own_faults) = read.await.ok_or("a shard's leader cannot be read")?;
+            let (own, own_faults) = read
+                .await
+                .ok_or("the state of a shard's leader cannot be read")?;
             shared.add(own);
             faults.extend(own_faults);
         }

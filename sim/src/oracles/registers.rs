@@ -40,6 +40,30 @@ struct Entry {
     ending: Ending,
 }
 
+impl std::fmt::Display for Entry {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (block, value, began) = (self.block, self.value, self.invoke);
+        let who = match self.host {
+            0 => "a snapshot".to_owned(),
+            key => format!("host {key}"),
+        };
+        let what = match self.access {
+            Access::Read => format!("read {value} from"),
+            Access::Write => format!("wrote {value} to"),
+            Access::Unmap => "unmapped".to_owned(),
+            Access::Swap(expected) => format!("compared with {expected} and wrote {value} to"),
+        };
+        let end = match self.complete.filter(|_| self.ending == Ending::Ok) {
+            Some(tick) => format!("was answered at tick {tick}"),
+            None => "has an unknown outcome".to_owned(),
+        };
+        write!(
+            formatter,
+            "{who} {what} block {block}; it began at tick {began} and {end}"
+        )
+    }
+}
+
 /// The history. Times are ticks of a counter.
 #[derive(Debug, Default)]
 pub(crate) struct Registers {
@@ -147,7 +171,10 @@ impl Registers {
             } else if entry.ending != Ending::Ok && !read.contains(&entry.value) {
                 entry.ending = Ending::Fail;
             } else if entry.invoke > fence {
-                return Err(format!("preempted at {fence}, a host wrote: {entry:?}"));
+                return Err(format!(
+                    "a write took effect though its host had been preempted at tick {fence}: \
+                     {entry}"
+                ));
             } else {
                 entry.complete = Some(entry.complete.map_or(fence, |at| at.min(fence)));
                 entry.ending = Ending::Ok;
@@ -175,7 +202,10 @@ impl Registers {
                     && write.complete < Some(newest)
             };
             if let Some(missed) = writes().find(is_missed) {
-                return Err(format!("a snapshot holds {values:?}, and lacks {missed:?}"));
+                return Err(format!(
+                    "a snapshot is not one point in time: its blocks hold {values:?}, which \
+                     includes a later write but not this one: {missed}"
+                ));
             }
         }
         Ok(())
@@ -189,11 +219,11 @@ fn linearize(entries: &[Entry]) -> Result<(), String> {
     let verdict = Model::CasRegister.check(Some(&Value::Int(0)), &calls);
     match verdict.expect("the model has these functions") {
         Verdict::Valid => Ok(()),
-        Verdict::Unknown(reason) => Err(format!("the checker gave up: {reason}")),
+        Verdict::Unknown(reason) => Err(format!("the linearizability checker gave up: {reason}")),
         Verdict::Invalid(witness) => {
             let named = (0..).zip(&entries);
             let named = named.filter(|(at, _)| witness.operations.contains(at));
-            let lines = named.map(|(at, entry)| format!("\n  {at}: {entry:?}"));
+            let lines = named.map(|(at, entry)| format!("\n  operation {at}: {entry}"));
             Err(witness.explanation.clone() + &lines.collect::<String>())
         }
     }

@@ -65,7 +65,9 @@ pub fn check_losses(errors: &[(NodeIndex, String)], cluster: &Cluster) -> Result
     };
     match errors.iter().find(is_lost) {
         Some((node, text)) => {
-            let text = format!("node {node}, whose disk is sound: {text}");
+            let text = format!(
+                "node {node} gave up a Raft replica, though no fault damaged its disk: {text}"
+            );
             Err(Failure::correctness(ORACLE, text))
         }
         None => Ok(()),
@@ -85,7 +87,7 @@ pub async fn check_groups(
     let give_up_ns = world.now_ns() + u64::try_from(TIMEOUT.as_nanos()).expect("a minute");
     let mut open: BTreeSet<GroupId> = groups(cluster);
     if open.is_empty() {
-        return Err(Failure::liveness(ORACLE, "no node knows a group"));
+        return Err(Failure::liveness(ORACLE, "no node knows of any Raft group"));
     }
     let mut last = String::new();
     while world.now_ns() < give_up_ns {
@@ -94,7 +96,7 @@ pub async fn check_groups(
                 None => {
                     open.remove(&group);
                 }
-                Some(reason) => last = format!("{group}: {reason}"),
+                Some(reason) => last = format!("in {group}, {reason}"),
             }
         }
         if open.is_empty() {
@@ -102,7 +104,10 @@ pub async fn check_groups(
         }
         world.sleep(POLL_INTERVAL).await;
     }
-    let text = format!("{} groups after {TIMEOUT:?}; {last}", open.len());
+    let text = format!(
+        "{} Raft groups have not converged after {TIMEOUT:?}; {last}",
+        open.len()
+    );
     Err(Failure::liveness(ORACLE, text))
 }
 
@@ -150,12 +155,14 @@ async fn compare(
         .flat_map(records)
         .find(|record| record.group == group);
     let Some(record) = record else {
-        return Ok(Some("no table names it".into()));
+        return Ok(Some("no node's shard table lists the group".into()));
     };
     let wanted = members_wanted(cluster);
     if record.members.len() < wanted {
         let count = record.members.len();
-        return Ok(Some(format!("{count} members, {wanted} are wanted")));
+        return Ok(Some(format!(
+            "there are {count} members instead of {wanted}"
+        )));
     }
     let mut seen: Vec<(NodeIndex, u64, Contents)> = Vec::new();
     let mut described = String::new();
@@ -167,7 +174,7 @@ async fn compare(
                     .iter()
                     .any(|one| one.member == replica.member());
             if named && replica.leadership().changes_to.is_some() {
-                return Ok(Some("its voters are being changed".into()));
+                return Ok(Some("a membership change has not finished".into()));
             }
             if named && let Some((applied, contents)) = contents(&*replica).await {
                 seen.push((index, applied, contents));
@@ -181,7 +188,10 @@ async fn compare(
                 let key = first_difference(contents, other_contents);
                 return Err(Failure::correctness(
                     ORACLE,
-                    format!("{group} at index {applied}: nodes {node} and {other}: {key}"),
+                    format!(
+                        "the replicas of Raft group {group} on nodes {node} and {other} have \
+                         both applied index {applied}, but their states differ: {key}"
+                    ),
                 ));
             }
         }
@@ -197,7 +207,7 @@ async fn compare(
         return Ok(None);
     }
     Ok(Some(format!(
-        "{} of {members} members answer, at {indexes:?}{described}",
+        "{} of {members} members answer, and have applied the indexes {indexes:?}{described}",
         seen.len()
     )))
 }
@@ -210,7 +220,7 @@ fn first_difference(one: &Contents, other: &Contents) -> String {
     different.sort();
     different.first().map_or_else(String::new, |key| {
         format!(
-            "key {key:02x?}: {:02x?} and {:02x?}",
+            "key {key:02x?} is {:02x?} on the first and {:02x?} on the second",
             one.get(*key),
             other.get(*key)
         )

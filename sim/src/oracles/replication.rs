@@ -20,7 +20,8 @@ pub(crate) fn judge_all(census: &Census) -> Result<(), String> {
         judge(&census.hosts, wanted, placed).map_err(|wrong| {
             let policy = &wanted.policy;
             format!(
-                "{}: {wrong}; it asks for {} copies, {:?}, {:?}, data centres {:?}; {:?}",
+                "container {} does not meet its policy: {wrong}\n  policy: {} copies, {:?}, \
+                 {:?}, data centres {:?}\n  {:?}",
                 placed.container,
                 policy.replication_factor,
                 policy.placement,
@@ -59,7 +60,7 @@ fn judge(hosts: &[Host], wanted: &Wanted, placed: &Placed) -> Result<(), String>
             continue;
         };
         if placed.lacking.contains(&member.store) {
-            return Err(format!("{} lacks blobs", member.store));
+            return Err(format!("its member {} still lacks blobs", member.store));
         }
         live.push((host, host.stores[&member.store]));
     }
@@ -68,18 +69,26 @@ fn judge(hosts: &[Host], wanted: &Wanted, placed: &Placed) -> Result<(), String>
     let free: Vec<&Host> = (admitted().filter(|host| !nodes.contains(&host.node))).collect();
     if is_blocked(hosts, wanted) {
         return match free.first() {
-            Some(spare) => Err(format!("{} could hold a copy", spare.node)),
+            Some(spare) => Err(format!(
+                "it has too few copies, though node {} could hold one",
+                spare.node
+            )),
             None => Ok(()),
         };
     }
     let copies = usize::from(wanted.policy.replication_factor);
     if (placement.members.len(), nodes.len()) != (copies, copies) {
         let (members, nodes) = (placement.members.len(), nodes.len());
-        return Err(format!("{members} members, writable on {nodes} live nodes"));
+        return Err(format!(
+            "it has {members} members, and is writable on {nodes} live nodes"
+        ));
     }
     for (host, residence) in &live {
         if !wanted.admits(host) {
-            return Err(format!("{} is outside its data centres", host.node));
+            return Err(format!(
+                "its member on node {} is outside the allowed data centres",
+                host.node
+            ));
         }
         let others = live.iter().filter(|(other, _)| other.node != host.node);
         let others: Vec<&Location> = others.map(|(other, _)| &other.place).collect();
@@ -87,7 +96,9 @@ fn judge(hosts: &[Host], wanted: &Wanted, placed: &Placed) -> Result<(), String>
         for other in free.iter().chain([host]) {
             let mut kinds = other.stores.values();
             if kinds.any(|kind| rank(wanted, &other.place, *kind, &others) < own) {
-                return Err(format!("{other:?} suits better than {host:?}"));
+                return Err(format!(
+                    "a copy should move to {other:?}, which fits better than {host:?}"
+                ));
             }
         }
     }

@@ -27,7 +27,11 @@ pub(crate) async fn check(cluster: &Cluster, census: &Census) -> Result<(), Stri
         let asking = async move { groups.replication(group, &view, ASK_TIMEOUT).await };
         match on_node(cluster.world(), &node, asking).await {
             Some(Ok(report)) => reports.push(report),
-            other => return Err(format!("{group} gives no report: {other:?}")),
+            other => {
+                return Err(format!(
+                    "shard {group} did not return its replication report: {other:?}"
+                ));
+            }
         }
     }
     compare_disks(census, &reports)?;
@@ -60,7 +64,10 @@ fn compare_disks(census: &Census, reports: &[ReplicationReport]) -> Result<(), S
     }
     match reported == truth {
         true => Ok(()),
-        false => Err(format!("reported {reported:?}, true {truth:?}")),
+        false => Err(format!(
+            "the shards report wrong figures for the disks\n  reported: {reported:?}\n  counted: \
+             {truth:?}"
+        )),
     }
 }
 
@@ -78,7 +85,10 @@ fn compare_stores(census: &Census, reports: &[ReplicationReport]) -> Result<(), 
     }
     match reported == truth {
         true => Ok(()),
-        false => Err(format!("containers: reported {reported:?}, true {truth:?}")),
+        false => Err(format!(
+            "the shards report wrong numbers of containers for the stores\n  reported: \
+             {reported:?}\n  counted: {truth:?}"
+        )),
     }
 }
 
@@ -99,17 +109,25 @@ fn compare_work(census: &Census, reports: &[ReplicationReport]) -> Result<(), St
     let disks = reports.iter().flat_map(|report| &report.disks);
     for disk in disks.filter(|disk| disk.containers > 0) {
         if lacks_nodes(disk.disk) && disk.blocked_reason.is_none() {
-            return Err(format!("too few nodes run, and it is not said: {disk:?}"));
+            return Err(format!(
+                "too few nodes run for a disk's policy, but it is not reported as blocked: \
+                 {disk:?}"
+            ));
         }
         if is_ideal_disk(disk.disk) && disk.misplaced_bytes + disk.blocked_containers > 0 {
-            return Err(format!("every copy is in its place: {disk:?}"));
+            return Err(format!(
+                "a disk is reported as misplaced or blocked, though every copy is in place: \
+                 {disk:?}"
+            ));
         }
     }
     let activity = reports.iter().flat_map(|report| &report.activities).next();
     let owners = census.containers.iter().map(|placed| placed.container.disk);
     let mut disks = census.disks.keys().copied().chain(owners);
     match activity.filter(|_| disks.all(is_ideal_disk)) {
-        Some(activity) => Err(format!("nothing is left to do: {activity:?}")),
+        Some(activity) => Err(format!(
+            "a repair is reported as running, though every copy is in place: {activity:?}"
+        )),
         None => Ok(()),
     }
 }

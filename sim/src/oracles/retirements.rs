@@ -12,6 +12,7 @@ use hedgerow_pages::shard::inspect::Held;
 use hedgerow_protocol::{ClusterView, Liveness};
 
 use super::openings::held;
+use super::place::holders;
 use crate::scenario::{Cluster, Failure};
 
 const ORACLE: &str = "retirements";
@@ -77,8 +78,13 @@ impl Retirements {
                 && let Some(left) = left_early(earlier, &now, &stores, fewest(&now))
             {
                 let dead = &stores.dead;
-                let text =
-                    format!("{left} left too early: {earlier:?}, then {now:?}; dead {dead:?}");
+                let text = format!(
+                    "store {left} gave up blob {} before enough live members had a copy\n  \
+                         before: {}\n  after: {}\n  dead stores: {dead:?}",
+                    now.name,
+                    holders(earlier),
+                    holders(&now)
+                );
                 return Err(Failure::correctness(ORACLE, text));
             }
             // A replica that lags says nothing new.

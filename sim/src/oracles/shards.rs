@@ -62,14 +62,23 @@ async fn astray(cluster: &Cluster, table: &ShardTable) -> Result<Option<String>,
             let mut own = BTreeSet::new();
             for (key, value) in &contents {
                 let damaged = |error| {
-                    Failure::correctness(ORACLE, format!("{group}: key {key:02x?}: {error}"))
+                    Failure::correctness(
+                        ORACLE,
+                        format!(
+                            "shard {group} has a row that cannot be decoded, key {key:02x?}: \
+                             {error}"
+                        ),
+                    )
                 };
                 own.extend(inspect::floor_of(key).map_err(damaged)?);
                 let home = moving::home_of(key, value).map_err(damaged)?;
                 let Some((family, at)) = home else { continue };
                 let named = table.shard_of(family, at).map(|shard| shard.group);
                 if named != Some(group) {
-                    let text = format!("{group} on node {index}: {key:02x?} is of {named:?}");
+                    let text = format!(
+                        "shard {group} on node {index} keeps a row that belongs to shard \
+                         {named:?}, key {key:02x?}"
+                    );
                     return Ok(Some(text));
                 }
             }
@@ -87,7 +96,8 @@ fn unlike(floors: &Floors) -> Option<String> {
     let mut others = floors.iter();
     let (other, found) = others.find(|(_, floors)| *floors != expected)?;
     Some(format!(
-        "disks with a floor: in {first} {expected:?}, in {other} {found:?}"
+        "shards disagree on which disks have a generation floor: {first} has {expected:?}, and \
+         {other} has {found:?}"
     ))
 }
 
@@ -117,6 +127,6 @@ async fn ended(world: &World, cluster: &Cluster) -> Result<ShardTable, Failure> 
         }
         world.sleep(TIMEOUT / 120).await;
     }
-    let text = format!("after {TIMEOUT:?} a split is under way: {last}");
+    let text = format!("a shard split has not finished after {TIMEOUT:?}: {last}");
     Err(Failure::liveness(ORACLE, text))
 }

@@ -49,7 +49,10 @@ impl StagedWrites {
     pub(crate) fn check(&self) -> Result<(), Failure> {
         match self.0.lock().expect("no panic under this lock").lost() {
             Some(name) => {
-                let text = format!("{name} was acknowledged as staged, and never committed");
+                let text = format!(
+                    "the staged write in blob {name} was acknowledged, but neither its writer \
+                     nor a recovery committed it"
+                );
                 Err(Failure::correctness(ORACLE, text))
             }
             None => Ok(()),
@@ -97,7 +100,9 @@ pub(crate) async fn await_closed(world: &World, cluster: &Cluster) -> Result<(),
                 continue;
             }
             if let Some((container, range)) = open_ranges(world, &*replica).await.first() {
-                return Err(format!("{container}: {range:?} was not closed"));
+                return Err(format!(
+                    "container {container} still has an open range of staged writes: {range:?}"
+                ));
             }
         }
         Ok(())
@@ -115,7 +120,9 @@ pub(crate) async fn unrecoverable(
     let (container, _) = ranges.find(|(_, range)| {
         range_quorum(&range.members, range.write_quorum).is_ok_and(|quorum| quorum.is_met(&is_lost))
     })?;
-    Some(format!("{container}: a quorum of its open range is lost"))
+    Some(format!(
+        "container {container} has lost a quorum of the members of its open staged range"
+    ))
 }
 
 async fn open_ranges(world: &World, replica: &dyn GroupReplica) -> Vec<(ContainerId, StagedRange)> {

@@ -94,12 +94,22 @@ fn start_compactor((node, proxy): &(Node, Proxy), container: ContainerId, random
 
 async fn serve(world: &World, (node, proxy): &(Node, Proxy), round: u8) -> Result<(), Failure> {
     let used = on_node(world, node, use_disk(proxy.clone(), round)).await;
-    used.unwrap_or_else(|| Err(Failure::liveness(ORACLE, "the client hangs")))
+    used.unwrap_or_else(|| {
+        Err(Failure::liveness(
+            ORACLE,
+            "a client's I/O hangs on a disk that compactors are working on",
+        ))
+    })
 }
 
 /// Attaches the disk, checks what earlier rounds left, leaves garbage of its own, and detaches.
 async fn use_disk(proxy: Proxy, round: u8) -> Result<(), Failure> {
-    let wrong = |text: String| Failure::correctness(ORACLE, format!("round {round}: {text}"));
+    let wrong = |text: String| {
+        Failure::correctness(
+            ORACLE,
+            format!("a client raced with compactors, and failed in round {round}: {text}"),
+        )
+    };
     let mut attached = proxy.attach(ORACLE).await;
     // The proxy's idle session may have expired; it begins a new one when it is told so.
     let expired = RootRefusal::LeaseEnded.to_string();
@@ -125,7 +135,7 @@ async fn use_disk(proxy: Proxy, round: u8) -> Result<(), Failure> {
     let (read, changed) = join(disk.read(0, offset), change).await;
     changed.map_err(|error| wrong(error.to_string()))?;
     if read.map_err(|error| wrong(error.to_string()))? != expected {
-        return Err(wrong("the disk's contents have changed".into()));
+        return Err(wrong("the disk no longer holds what was written".into()));
     }
     let detached = proxy.detach(&disk).await;
     detached.map_err(|error| Failure::liveness(ORACLE, error.to_string()))
@@ -151,7 +161,9 @@ async fn no_compactor(cluster: &Cluster, container: ContainerId) -> Result<(), S
             let page = on_node(cluster.world(), &node, read).await.flatten();
             let mut found = page.iter().flat_map(|page| &page.found);
             if found.any(|candidate| candidate.container == container) {
-                return Err(format!("{container} still admits a dead compactor"));
+                return Err(format!(
+                    "container {container} is still fenced for a compactor that has died"
+                ));
             }
         }
     }

@@ -58,7 +58,7 @@ async fn configure(world: &World, cluster: &Cluster, tiers: TierSettings) -> Res
                 return Ok(());
             }
         }
-        Err("the settings of tiering could not be changed".into())
+        Err("the root did not accept new tiering settings".into())
     })
     .await
 }
@@ -125,14 +125,17 @@ async fn burst(world: &World, (node, proxy): &(Node, Proxy), first: u64) -> Resu
         for number in 1..=BURST {
             let read = disk.read(offset, BLOCK_BYTES as u64).await;
             let read = read.map_err(|error| error.to_string())?;
-            assert_eq!(read, data, "container {first} has changed in a move");
+            assert_eq!(
+                read, data,
+                "the data of container {first} changed when it moved between tiers"
+            );
             let written = disk.write(offset + CONTAINER_BYTES, data.clone(), OperationTag(number));
             written.await.map_err(|error| error.to_string())?;
         }
         Ok(())
     };
     let used = on_node(world, node, using).await;
-    used.unwrap_or_else(|| Err("the client hangs".into()))
+    used.unwrap_or_else(|| Err("a client's I/O hangs on a tiered disk".into()))
 }
 
 /// Whether every member of each container is on the kind of pool that is `expected` of it.
@@ -145,13 +148,13 @@ async fn expect(
     for (index, expected) in (0..).zip(expected) {
         let mut all = census.containers.iter();
         let placed = all.find(|one| (one.container.disk, one.container.index.0) == (disk, index));
-        let placed = placed.ok_or_else(|| format!("container {index} is not placed"))?;
+        let placed = placed.ok_or_else(|| format!("container {index} has no placement"))?;
         let kind = |store| host_of(&census.hosts, store).map(|host| host.stores[&store]);
         let members = placed.placement.members.iter();
         let kinds: Vec<_> = members.map(|member| kind(member.store)).collect();
         if kinds.iter().any(|kind| *kind != Some(expected)) {
             return Err(format!(
-                "container {index} is on {kinds:?}, not {expected:?},"
+                "container {index} should be on {expected:?}, but its members are on {kinds:?}"
             ));
         }
     }

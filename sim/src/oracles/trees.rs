@@ -140,7 +140,9 @@ impl File {
                     .iter()
                     .any(|one| one.byte(offset) == Some(*found))
             {
-                return Err(format!("byte {offset} is {found:#04x}, not {own:#04x}"));
+                return Err(format!(
+                    "byte {offset} reads {found:#04x}, but should be {own:#04x}"
+                ));
             }
         }
         Ok(())
@@ -151,7 +153,9 @@ impl File {
         let describe = |file: &Self| (file.kind, file.mode, file.target.clone());
         let (own, found) = (describe(self), describe(seen));
         if own != found {
-            return Err(format!("it is {found:?}, not {own:?}"));
+            return Err(format!(
+                "its type, mode and link target are {found:?}, but should be {own:?}"
+            ));
         }
         if self.xattr != seen.xattr {
             let (own, found) = (&self.xattr, &seen.xattr);
@@ -160,7 +164,9 @@ impl File {
         let largest = self.loose.iter().map(Write::end).fold(self.size, u64::max);
         if !(self.size..=largest).contains(&seen.size) {
             let (size, least) = (seen.size, self.size);
-            return Err(format!("its size is {size}, not {least} to {largest}"));
+            return Err(format!(
+                "its size is {size} bytes, but should be between {least} and {largest}"
+            ));
         }
         (WINDOWS.iter().zip(&seen.bytes))
             .try_for_each(|(window, data)| self.admits_bytes(window.start, data))
@@ -261,11 +267,16 @@ impl Tree {
     pub(crate) fn admits(&self, seen: &Self) -> Result<(), String> {
         if !self.names.keys().eq(seen.names.keys()) {
             let (own, found) = (self.names.keys(), seen.names.keys());
-            return Err(format!("it has {found:?}, not {own:?}"));
+            return Err(format!(
+                "the tree has the paths {found:?}, but should have {own:?}"
+            ));
         }
         for (path, file) in self.entries() {
             if self.names_of(path) != seen.names_of(path) {
-                return Err(format!("{path} has the names {:?}", seen.names_of(path)));
+                return Err(format!(
+                    "{path} has the wrong hard links: {:?}",
+                    seen.names_of(path)
+                ));
             }
             (file.admits(seen.file(path))).map_err(|wrong| format!("{path}: {wrong}"))?;
         }
@@ -332,7 +343,7 @@ impl History {
         };
         let mut entries = present.entries();
         match entries.find(|(path, file)| file.handle != seen.file(path).handle) {
-            Some((path, _)) => Err(format!("{path} has another handle")),
+            Some((path, _)) => Err(format!("the file handle of {path} has changed")),
             None => Ok(()),
         }
     }

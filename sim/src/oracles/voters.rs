@@ -22,14 +22,21 @@ pub(crate) fn judge_all(census: &Census, most: usize) -> Result<(), String> {
         let members = ids(&known.members);
         let recorded = census.table.group(*group).map(|one| ids(&one.members));
         let judged = if known.changes_to.is_some() || known.voters.len() != members.len() {
-            Err("its voters are being changed".into())
+            Err("a membership change has not finished".into())
         } else if recorded.as_ref() != Some(&members) {
-            Err(format!("the table names {recorded:?}"))
+            Err(format!(
+                "the root's table lists other members, {recorded:?}"
+            ))
         } else {
             let stores: Vec<StoreId> = members.iter().map(|member| member.store).collect();
             judge(&census.hosts, &stores, most)
         };
-        judged.map_err(|wrong| format!("{group}: {wrong}; members {:?}", known.members))?;
+        judged.map_err(|wrong| {
+            format!(
+                "Raft group {group}: {wrong}\n  its members are {:?}",
+                known.members
+            )
+        })?;
     }
     Ok(())
 }
@@ -67,12 +74,18 @@ fn judge(hosts: &[Host], voters: &[StoreId], most: usize) -> Result<(), String> 
         .filter(|host| !live.contains(host))
         .collect();
     if let Some(spare) = free.first().filter(|_| live.len() < voters.len()) {
-        return Err(format!("a voter is gone, and {} is spare", spare.node));
+        return Err(format!(
+            "a lost voter was not replaced, though node {} is spare",
+            spare.node
+        ));
     }
     let places: Vec<Location> = pages.iter().map(|host| host.place.clone()).collect();
     let wanted = fewest(&places, most);
     if live.len() < wanted || voters.len() > most {
-        return Err(format!("{} live voters, {wanted} are wanted", live.len()));
+        return Err(format!(
+            "it has {} live voters, but should have {wanted} and no others",
+            live.len()
+        ));
     }
     let centre = |place: &Location| (place.data_centre.clone(), String::new());
     let rack = |place: &Location| (place.data_centre.clone(), place.rack.clone());
@@ -94,7 +107,10 @@ fn judge(hosts: &[Host], voters: &[StoreId], most: usize) -> Result<(), String> 
         };
         if let Some(spare) = free.iter().find(helps) {
             let domain = domain(&crowded.place);
-            return Err(format!("{domain:?} has a majority; {spare:?} is spare"));
+            return Err(format!(
+                "the failure domain {domain:?} holds a majority of its voters, though one could \
+                 move to {spare:?}"
+            ));
         }
     }
     Ok(())

@@ -66,7 +66,7 @@ pub(super) async fn abandon(
         world.restart_if_down(index);
         return Ok(());
     }
-    let text = format!("node {index} could not take the disk within {SERVE_TIMEOUT:?}");
+    let text = format!("node {index} could not attach the disk within {SERVE_TIMEOUT:?}");
     Err(Failure::liveness("service", text))
 }
 

@@ -58,7 +58,7 @@ pub(super) async fn may_be_lost(
     };
     let groups = voters(&present, &places);
     if !groups.contains_key(&ROOT_GROUP) {
-        return Some("no member of the root is there".into());
+        return Some("no member of the root group runs".into());
     }
     for (group, known) in &groups {
         let lost = |voters: &Voters| voters.values().filter(|place| forgets(**place)).count();
@@ -67,12 +67,12 @@ pub(super) async fn may_be_lost(
             let gone = listed(voters.iter().filter(|(_, place)| forgets(**place)));
             let (lost, all) = (lost(voters), voters.len());
             return Some(format!(
-                "{group}: {lost} of its {all} voters are lost: {gone}"
+                "Raft group {group} has lost {lost} of its {all} voters: {gone}"
             ));
         }
         // Two sets of voters must each agree to a change, and one of them may have lost more than it seems.
         if known.len() > 1 && known.iter().any(|voters| lost(voters) > 1) {
-            return Some(format!("{group} changes its members"));
+            return Some(format!("Raft group {group} is in a membership change"));
         }
     }
     let (plan, sites) = (cluster.plan(), Sites::of(cluster, DISK).await);
@@ -92,7 +92,10 @@ pub(super) async fn may_be_lost(
                 holders.all(|store| is_gone(store) || is_rotten(blob.name, store))
             };
             if let Some(blob) = blobs.find(is_lost) {
-                return Some(format!("{}: all who hold it are lost", blob.name));
+                return Some(format!(
+                    "every store that holds blob {} is away or damaged",
+                    blob.name
+                ));
             }
             if staging::is_on(cluster)
                 && let Some(why) =
@@ -130,12 +133,15 @@ pub(super) fn lacks_nodes(
         .map(domain)
         .collect();
     if present.len() < usize::from(policy.write_quorum()) {
-        return Some(format!("{} nodes are there", present.len()));
+        return Some(format!(
+            "only {} nodes remain, fewer than the write quorum",
+            present.len()
+        ));
     }
     // Then whoever is away stays a member, and a write has to reach two domains.
     let keeps_members = present.len() < usize::from(policy.replication_factor);
     let is_apart = keeps_members && domains.len() < 2 && all.len() > 1;
-    is_apart.then(|| "a write reaches one domain alone".into())
+    is_apart.then(|| "the remaining nodes are in one failure domain, and a write needs two".into())
 }
 
 /// Who votes in a group, and where that is, if anybody knows.
@@ -144,7 +150,7 @@ type Voters = BTreeMap<MemberId, Option<NodeIndex>>;
 fn listed<'a>(voters: impl Iterator<Item = (&'a MemberId, &'a Option<NodeIndex>)>) -> String {
     let places = voters.map(|(voter, place)| match place {
         Some(node) => format!("{voter} on {node}"),
-        None => format!("{voter} nowhere"),
+        None => format!("{voter} on no running node"),
     });
     places.collect::<Vec<_>>().join(", ")
 }

@@ -19,6 +19,7 @@ use hedgerow_node::Node;
 use hedgerow_proxy::{IoError, OperationTag, VirtualDisk};
 use tokio::sync::Notify;
 
+use crate::oracles::anomaly::seconds;
 use crate::world::{NodeIndex, World};
 
 use super::contents::{Contents, GARBAGE};
@@ -246,11 +247,17 @@ impl Agents {
         let since = self.begun() - begun;
         let history = self.noted();
         let open: Vec<OpId> = history.open().filter(|id| id.0 >= begun).collect();
-        let first = open.first().and_then(|id| history.describe(*id));
-        let first = first.map_or_else(String::new, |first| format!(", first for {first}"));
+        let first = history.records().find(|one| open.first() == Some(&one.id));
+        let first = first.map_or_else(String::new, |first| {
+            format!(
+                ", the oldest since {}: {:?}",
+                seconds(first.began, 3),
+                first.op
+            )
+        });
         let waiting = open.len();
         format!(
-            "{holder} is to hold the disk; {since} operations began since, {waiting} wait{first}"
+            "clients use node {holder}; {waiting} of their {since} new operations still wait{first}"
         )
     }
 
@@ -259,7 +266,10 @@ impl Agents {
         let number = client.client - ClientId::FIRST_INITIATOR;
         let (node, at) = (client.node, Duration::from_nanos(self.world.now_ns()));
         let seconds = at.as_secs_f64();
-        let answer = format!("initiator {number} at {node}, {seconds:.3} s: {answer}");
+        let answer = format!(
+            "initiator {number} got an invalid answer from node {node} at {seconds:.3} s: \
+             {answer}"
+        );
         self.with(|state| state.wrong_answer.get_or_insert(answer).len());
     }
 
@@ -288,11 +298,7 @@ impl Agents {
     }
 
     fn filling(&self) -> Contents {
-        match self.plan.large_io {
-            _ if self.plan.policy.deduplication => Contents::Shared,
-            true => Contents::Mixed,
-            false => Contents::Compressible,
-        }
+        Contents::of(&self.plan)
     }
 
     /// The least that an initiator offers as its MaxBurstLength.

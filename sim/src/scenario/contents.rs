@@ -6,9 +6,10 @@
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::operations::identity_seed;
+use super::plan::Plan;
 
 /// What a block reads as when its bytes are no content that was ever written.
-pub(super) const GARBAGE: u64 = u64::MAX;
+pub(crate) const GARBAGE: u64 = u64::MAX;
 
 /// Bytes of the header that starts every block. Block sizes are multiples of it.
 const HEADER_BYTES: usize = 16;
@@ -29,6 +30,15 @@ pub(super) enum Contents {
 }
 
 impl Contents {
+    /// How the blocks of the plan's first disk are filled.
+    pub(super) fn of(plan: &Plan) -> Self {
+        match plan.large_io {
+            _ if plan.policy.deduplication => Self::Shared,
+            true => Self::Mixed,
+            false => Self::Compressible,
+        }
+    }
+
     /// The `size` bytes that the write `tag` puts into `block`.
     pub(super) fn block(self, tag: u64, block: u64, size: usize) -> Vec<u8> {
         if self == Self::Shared {

@@ -22,7 +22,7 @@ const CONVERGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Waits until no copy is missing but on disks that are lost.
 pub(crate) async fn converge(world: &World, cluster: &Cluster) -> Result<(), Failure> {
     let give_up = world.now_ns() + nanoseconds(CONVERGE_TIMEOUT);
-    let mut last = String::from("nothing was heard");
+    let mut last = String::from("no shard has answered");
     let mut attendance = Attendance::default();
     let mut halts = BTreeMap::<NodeIndex, HaltReason>::new();
     while world.now_ns() < give_up {
@@ -33,7 +33,7 @@ pub(crate) async fn converge(world: &World, cluster: &Cluster) -> Result<(), Fai
         }
         attendance.look(world, cluster, false);
         if let Some(absentee) = absentee(cluster) {
-            last = format!("{absentee}; last halts: {halts:?}");
+            last = format!("{absentee}; the last reasons for which nodes halted: {halts:?}");
             continue;
         }
         let Some((_, node)) = cluster.nodes().into_iter().next() else {
@@ -49,7 +49,10 @@ pub(crate) async fn converge(world: &World, cluster: &Cluster) -> Result<(), Fai
                 Some((index, other)) => last = format!("node {index} is not known to node {other}"),
             },
             Some(statistics) => {
-                last = format!("{statistics:?}");
+                last = format!(
+                    "{} copies of blobs are still missing",
+                    statistics.incomplete
+                );
                 if cluster.lost_disks() > 0
                     && outsider(cluster).is_none()
                     && lacks_only_what_is_lost(world, cluster).await
@@ -57,12 +60,12 @@ pub(crate) async fn converge(world: &World, cluster: &Cluster) -> Result<(), Fai
                     return Ok(());
                 }
             }
-            None => "some shard does not answer".clone_into(&mut last),
+            None => "a shard does not answer".clone_into(&mut last),
         }
     }
     Err(Failure::liveness(
         "convergence",
-        format!("after {CONVERGE_TIMEOUT:?}: {last}"),
+        format!("the cluster has not healed {CONVERGE_TIMEOUT:?} after the faults: {last}"),
     ))
 }
 

@@ -56,7 +56,12 @@ pub(super) async fn finish(cluster: &Cluster) -> Result<(), Failure> {
     if !server.state().is_exercised {
         return Ok(());
     }
-    let ended = async || demand(server.state().is_at_rest, "the workload has not ended");
+    let ended = async || {
+        demand(
+            server.state().is_at_rest,
+            "the encryption workload has not finished",
+        )
+    };
     console.until(ORACLE, ended).await?;
     console
         .until(ORACLE, async || rotation(&console).await)
@@ -67,7 +72,7 @@ pub(super) async fn finish(cluster: &Cluster) -> Result<(), Failure> {
     let deleted = async || {
         let answer = console.ask(&delete).await;
         let is_gone = matches!(answer, Answer::Refused(RefusalKind::NOT_FOUND));
-        demand(is_gone, "the canary disk is not deleted")
+        demand(is_gone, "the encrypted disk `canary` could not be deleted")
     };
     console.until(ORACLE, deleted).await
 }
@@ -131,7 +136,10 @@ impl Actors {
             let using = use_canary(proxy, random.bits() >> 8);
             let read = self.console.run_on(&node, PATIENCE, using).await.flatten();
             if let Some(block) = read.and_then(|bytes| first_wrong(&bytes)) {
-                let text = format!("block {block} of the canary disk is garbage");
+                let text = format!(
+                    "block {block} of the encrypted disk `canary` read bytes that were never \
+                     written"
+                );
                 cluster.alarm().raise(Failure::correctness(ORACLE, text));
             }
         }
@@ -196,9 +204,11 @@ async fn rotation(console: &Console) -> Result<(), String> {
     let (env, proxy) = (node.env().clone(), node.proxy().ok_or("no proxy runs")?);
     match console.run_on(&node, PATIENCE, rotate(env, proxy)).await {
         Some(Ok(0)) => Ok(()),
-        Some(Ok(left)) => Err(format!("{left} rings are under another master key")),
-        Some(Err(error)) => Err(format!("a rotation fails: {error}")),
-        None => Err("a rotation does not end".into()),
+        Some(Ok(left)) => Err(format!(
+            "after a rotation, {left} key rings are still wrapped by an old master key"
+        )),
+        Some(Err(error)) => Err(format!("rotating the master key fails: {error}")),
+        None => Err("rotating the master key does not finish".into()),
     }
 }
 

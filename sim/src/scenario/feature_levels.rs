@@ -87,7 +87,9 @@ impl LevelOperator<'_> {
         let (disk, name) = (record.disk, &record.name);
         let level = self.entries(name).await.feature_level;
         if self.plan.release == Release::Newest && level != FEATURE_LEVEL {
-            return Err(format!("a new cluster is at feature level {level}"));
+            return Err(format!(
+                "a new cluster is at feature level {level} instead of {FEATURE_LEVEL}"
+            ));
         }
         if identity_seed(self.plan.seed, "protect", [disk.0]).is_multiple_of(2) {
             return Ok(());
@@ -99,17 +101,25 @@ impl LevelOperator<'_> {
                 return Ok(());
             }
             RootOutcome::Disk(_) => {}
-            other => return Err(format!("setting the options of {name}: {other:?}")),
+            other => {
+                return Err(format!(
+                    "setting the options of disk {name} was answered with {other:?}"
+                ));
+            }
         }
         self.set_protection(disk, 1, true).await;
         // As a copy of the first request that the network has delayed.
         self.set_protection(disk, 0, false).await;
         let outcome = self.command(RootCommand::DeleteDisk { disk }).await;
         if !matches!(outcome, RootOutcome::Refused(RootRefusal::Protected { .. })) {
-            return Err(format!("deleting the protected disk {name}: {outcome:?}"));
+            return Err(format!(
+                "deleting the protected disk {name} should be refused, but got {outcome:?}"
+            ));
         }
         if self.entries(name).await.feature_level < LEVEL_DISK_OPTIONS {
-            return Err(format!("{name} got options below their feature level"));
+            return Err(format!(
+                "disk {name} accepted options before the cluster had their feature level"
+            ));
         }
         self.set_protection(disk, 2, false).await;
         Ok(())

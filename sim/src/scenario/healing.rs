@@ -95,7 +95,7 @@ pub(super) async fn await_rest(world: &World, cluster: &Cluster) -> Result<bool,
         match look(cluster, &mut standing).await {
             Ok(is_whole) => return Ok(is_whole),
             Err((oracle, text)) if world.now_ns() >= give_up_ns => {
-                let text = format!("after {TIMEOUT:?}: {text}");
+                let text = format!("healing has not finished after {TIMEOUT:?}: {text}");
                 return Err(Failure::liveness(oracle, text));
             }
             Err(_) => world.sleep(PAUSE).await,
@@ -125,7 +125,10 @@ async fn look(
     replication::judge_all(&census).map_err(blame("replication"))?;
     voters::judge_all(&census, cluster.group_replicas()).map_err(blame("voters"))?;
     if now_ns < *since_ns + nanoseconds(REST) {
-        let text = format!("containers or groups still move: {before:?}, then {epochs:?}");
+        let text = format!(
+            "placements or Raft memberships keep changing\n  before: {before:?}\n  now: \
+             {epochs:?}"
+        );
         return Err(("rest", text));
     }
     let reported = report::check(cluster, &census).await;

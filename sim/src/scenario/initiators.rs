@@ -75,7 +75,10 @@ async fn one(agents: &Arc<Agents>, env: &Env, number: u32) {
                 if let Some(error) = session.failure()
                     && breaks_protocol(&error)
                 {
-                    agents.complain(client(node, number), &format!("a session ended: {error}"));
+                    agents.complain(
+                        client(node, number),
+                        &format!("the session ended with a protocol violation: {error}"),
+                    );
                 }
                 if goes_on {
                     let _told = env.timeout(LOG_OUT_TIMEOUT, session.log_out()).await;
@@ -151,7 +154,7 @@ async fn log_in(
             if is_wrong(&error, false) {
                 agents.complain(
                     client(node, number),
-                    &format!("the disk's geometry: {error}"),
+                    &format!("asking for the disk's size failed: {error}"),
                 );
             }
             None
@@ -319,7 +322,7 @@ fn judge(
     if let Some(Err(error)) = &answer
         && is_wrong(error, operation.deed == Op::Read)
     {
-        let answer = format!("{:?} was answered: {error}", operation.recorded());
+        let answer = format!("{:?} failed with {error}", operation.recorded());
         agents.complain(operation.id(), &answer);
     }
     match answer {
@@ -377,7 +380,7 @@ async fn write_behind(
     {
         let (first, last) = (look.block, look.block + look.count - 1);
         let answer = format!(
-            "blocks {first} to {last} hold {tags:?}: the ordered write was done before the older one"
+            "an ORDERED write overtook an older write: blocks {first} to {last} hold {tags:?}"
         );
         agents.complain(look.id(), &answer);
     }

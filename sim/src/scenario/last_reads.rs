@@ -24,7 +24,7 @@ pub(super) async fn final_reads(
     }
     Err(Failure::liveness(
         "final-reads",
-        format!("not possible within {SERVE_TIMEOUT:?}"),
+        format!("no node could read the whole disk within {SERVE_TIMEOUT:?} after the faults"),
     ))
 }
 

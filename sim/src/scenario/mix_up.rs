@@ -39,7 +39,10 @@ pub(super) async fn mix_up(world: &World, cluster: &Cluster, one: &MixUp) -> Res
         let give_up = world.now_ns() + nanoseconds(NOTICE_TIMEOUT);
         while !has_left_out(world, cluster, node, one.disk)? {
             if world.now_ns() >= give_up {
-                let text = format!("node {node} does not start beside {} of another", one.disk);
+                let text = format!(
+                    "node {node} does not start after its {} was swapped for another node's",
+                    one.disk
+                );
                 return Err(Failure::liveness("mix-up", text));
             }
             world.sleep(LOOK_PAUSE).await;
@@ -76,14 +79,19 @@ fn has_left_out(
         {
             return Ok(true);
         }
-        Some(reason) => return Err(Failure::crash("halt", format!("node {node}: {reason}"))),
+        Some(reason) => {
+            return Err(Failure::crash(
+                "halt",
+                format!("node {node} halted: {reason}"),
+            ));
+        }
         None => {}
     }
     let Some(running) = cluster.node(node) else {
         return Ok(false);
     };
     if (running.stores().iter()).any(|store| store.directory() == pool_directory(disk)) {
-        let text = format!("node {node} has opened {disk} of another node");
+        let text = format!("node {node} uses {disk}, though that disk belongs to another node");
         return Err(Failure::correctness("mix-up", text));
     }
     Ok(true)

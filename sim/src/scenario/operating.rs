@@ -107,7 +107,10 @@ impl Operators {
             if world.now_ns() >= give_up {
                 let doing = self.0.doing.lock().expect("no panic under this lock");
                 let last = self.0.console.last();
-                let text = format!("not done {SERVE_TIMEOUT:?} after service: {doing:?}; {last}");
+                let text = format!(
+                    "operator commands still hang {SERVE_TIMEOUT:?} after I/O resumed: \
+                     {doing:?}; {last}"
+                );
                 return Err(Failure::liveness(ORACLE, text));
             }
             for index in self.0.cluster.indexes() {
@@ -251,7 +254,8 @@ impl Operators {
             .find(|node| node.state == NodeState::Draining)
         {
             Some(node) => {
-                let text = format!("drains, although that was taken back: {node:?}");
+                let text =
+                    format!("a node is still draining, though its drain was cancelled: {node:?}");
                 Err(Failure::correctness(ORACLE, text))
             }
             None => Ok(()),
@@ -272,7 +276,8 @@ impl Operators {
         if let Some(record) =
             record.filter(|one| one.state != NodeState::Draining && !is_replaced(one))
         {
-            let text = format!("drained, and does not drain any more: {record:?}");
+            let text =
+                format!("a node stopped draining, though its drain was not cancelled: {record:?}");
             self.complain(text);
         }
     }
@@ -302,7 +307,9 @@ impl Operators {
                     .filter(|one| one.record.is_some())
                     .map(|one| one.status);
                 if let Some(status) = status.filter(|one| one.failed && one.replaced_by.is_none()) {
-                    self.complain(format!("failed during its maintenance: {status:?}"));
+                    self.complain(format!(
+                        "a node was marked as failed during its maintenance: {status:?}"
+                    ));
                 }
                 break;
             }
@@ -320,7 +327,9 @@ impl Operators {
     async fn set_policy(&self, edit: &PolicyEdit) {
         let refusal = self.0.console.set_policy(DISK, &edit.change()).await;
         if let Some(refusal) = refusal.filter(|_| !edit.may_be_refused()) {
-            self.complain(format!("{edit:?} is refused: {refusal}"));
+            self.complain(format!(
+                "the valid policy change {edit:?} was refused: {refusal}"
+            ));
         }
     }
 

@@ -61,6 +61,13 @@ impl ClientId {
     pub fn tag(self, number: u64) -> u64 {
         ((u64::from(self.node.0) + 1) << 48) | (u64::from(self.client) << 40) | (number + 1)
     }
+
+    /// The node of the client that has made `tag`.
+    pub(crate) fn node_of_tag(tag: u64) -> Option<NodeIndex> {
+        u16::try_from((tag >> 48).checked_sub(1)?)
+            .ok()
+            .map(NodeIndex)
+    }
 }
 
 /// What an operation does to its block.

@@ -32,7 +32,7 @@ use super::run::{LOOK_PAUSE, SERVE_TIMEOUT, nanoseconds, on_node};
 /// The clients of other disks: below those of initiators, and no plan draws so many of a node's own.
 const FIRST_CLIENT: u32 = 96;
 /// Blocks of the first disk have lower numbers than this one's, and each other disk its own range.
-const BLOCKS_OF_A_DISK: u64 = 1 << 32;
+pub(super) const BLOCKS_OF_A_DISK: u64 = 1 << 32;
 /// The longest pause between two operations.
 const PAUSE_MS_MAX: u64 = 120;
 /// The longest pause from so long before the disk is to be deleted, and for a moment afterwards: its client is writing
@@ -282,14 +282,20 @@ pub(super) async fn final_reads(
     for one in others.into_iter().filter(|one| one.stays) {
         let found = records.iter().any(|record| record.name == name(one.number));
         if !found {
-            let text = format!("the disk {} is gone", name(one.number));
+            let text = format!(
+                "disk {} is gone, though it was not deleted",
+                name(one.number)
+            );
             return Err(Failure::correctness("operators", text));
         }
         let give_up = world.now_ns() + nanoseconds(SERVE_TIMEOUT);
         let mut turn = usize::from(one.client.0);
         loop {
             if world.now_ns() >= give_up {
-                let text = format!("disk {}: not possible within {SERVE_TIMEOUT:?}", one.number);
+                let text = format!(
+                    "no node could read all of disk d{} within {SERVE_TIMEOUT:?} after the faults",
+                    one.number
+                );
                 return Err(Failure::liveness("final-reads", text));
             }
             world.sleep(LOOK_PAUSE).await;

@@ -104,7 +104,11 @@ impl Repairs {
         let mut attendance = Attendance::default();
         while self.state().is_at_work {
             if self.world().now_ns() >= give_up_ns {
-                let text = format!("not done in {TIMEOUT:?}: {}", self.console.last());
+                let text = format!(
+                    "the operator's repair of a permanent loss has not finished in {TIMEOUT:?}: \
+                     {}",
+                    self.console.last()
+                );
                 return Err(Failure::liveness(ORACLE, text));
             }
             attend(&self.cluster, &mut attendance).await?;
@@ -272,7 +276,7 @@ impl Repairs {
             }
         };
         if let Some(record) = view.record(node) {
-            let text = format!("a removed node is a member again: {record:?}");
+            let text = format!("a removed node has joined the cluster again: {record:?}");
             (self.cluster.alarm()).raise(Failure::correctness(ORACLE, text));
         }
     }

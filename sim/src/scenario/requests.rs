@@ -96,7 +96,7 @@ impl Console {
     pub(super) async fn snapshots(&self, request: SnapshotRequest) -> Answer<SnapshotReply> {
         match self.retry(&AdminRequest::Snapshots(request)).await {
             Answer::Done(AdminReply::Snapshots(reply)) => Answer::Done(*reply),
-            Answer::Done(other) => panic!("the answer to a request on snapshots: {other:?}"),
+            Answer::Done(other) => panic!("unexpected reply to a request on snapshots: {other:?}"),
             Answer::Refused(kind) => Answer::Refused(kind),
             Answer::Unknown => Answer::Unknown,
         }
@@ -109,7 +109,7 @@ impl Console {
             AdminReply::DiskReport(report) => {
                 Some(*report).filter(|report| report.view.record.disk == id)
             }
-            other => panic!("the answer to a request for a disk: {other:?}"),
+            other => panic!("unexpected reply to a request for a disk: {other:?}"),
         }
     }
 
@@ -128,7 +128,10 @@ impl Console {
             match result {
                 Ok(()) => return Ok(()),
                 Err(lack) if world.now_ns() >= give_up_ns => {
-                    let text = format!("after {STEP_TIMEOUT:?} {lack}; {}", self.last());
+                    let text = format!(
+                        "after waiting {STEP_TIMEOUT:?}: {lack}\n  the last step was: {}",
+                        self.last()
+                    );
                     return Err(Failure::liveness(oracle, text));
                 }
                 Err(_) => world.sleep(STEP_PAUSE).await,

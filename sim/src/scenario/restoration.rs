@@ -54,9 +54,17 @@ pub(super) async fn restore(
                 Some(HaltReason::RolledBack(_)) => break,
                 // The image was taken of a damaged disk: that store serves nobody either.
                 Some(HaltReason::CannotServe(_)) if cluster.is_deeply_damaged(node) => break,
-                Some(reason) => return Err(Failure::crash("halt", format!("{node}: {reason}"))),
+                Some(reason) => {
+                    return Err(Failure::crash(
+                        "halt",
+                        format!("node {node} halted: {reason}"),
+                    ));
+                }
                 None if world.now_ns() >= give_up => {
-                    let text = format!("node {node} runs on an old image since {start} start");
+                    let text = format!(
+                        "node {node} was restored from an old disk image and should have halted, \
+                         but keeps running after {start} start"
+                    );
                     return Err(Failure::correctness(ORACLE, text));
                 }
                 None => {}

@@ -13,7 +13,7 @@ use hedgerow_protocol::{RootCommand, RootOutcome};
 use crate::oracles;
 use crate::oracles::copies::PATIENCE;
 use crate::world::{
-    Chronicle, Coverage, DiskFaults, DiskIndex, FaultAction, NodeIndex, Recording, Strike,
+    CallLog, Chronicle, Coverage, DiskFaults, DiskIndex, FaultAction, NodeIndex, Recording, Strike,
     TimedFault, TraceEvent, World, WorldConfig, run_in_world,
 };
 
@@ -174,6 +174,20 @@ pub fn run_plan(plan: &Plan, recording: Recording, print: bool) -> Report {
 /// Runs `script` in a new world.
 #[must_use]
 pub fn run_script(script: &Script, recording: Recording, print: bool) -> Report {
+    run_keeping(script, recording, print, None)
+}
+
+/// Runs `script` in a new world that records all events, and keeps its RPC calls in `calls`.
+pub(crate) fn run_recorded(script: &Script, calls: CallLog) -> Report {
+    run_keeping(script, Recording::All, false, Some(calls))
+}
+
+fn run_keeping(
+    script: &Script,
+    recording: Recording,
+    print: bool,
+    calls: Option<CallLog>,
+) -> Report {
     let mut config = config(script);
     config.recording = recording;
     config.print = print;
@@ -185,6 +199,7 @@ pub fn run_script(script: &Script, recording: Recording, print: bool) -> Report 
     config.chronicle = journal.chronicle.clone();
     let (planned, kept) = (script.clone(), journal.clone());
     let run = run_in_world(config, move |world| async move {
+        calls.into_iter().for_each(|calls| world.keep_calls(calls));
         live(&world, &planned, &kept).await
     });
     let (told, trace) = match run {
@@ -517,7 +532,7 @@ async fn form(world: &World, plan: &Plan, cluster: &Cluster) -> Result<(), Failu
         }
         for (_, node) in cluster.nodes() {
             if node.groups().directory().shards().is_empty() {
-                "the shards are not there".clone_into(&mut last);
+                "the shards have not been created".clone_into(&mut last);
                 continue;
             }
             let joined = node.groups().directory().topology().nodes.len();
@@ -538,14 +553,14 @@ async fn form(world: &World, plan: &Plan, cluster: &Cluster) -> Result<(), Failu
                     cluster.asked_copies().created_first(&record, plan);
                     return Ok(());
                 }
-                other => last = format!("creating the disk: {other:?}"),
+                other => last = format!("creating the disk was answered with {other:?}"),
             }
         }
         world.sleep(LOOK_PAUSE).await;
     }
     Err(Failure::liveness(
         "formation",
-        format!("no cluster after {FORM_TIMEOUT:?}: {last}"),
+        format!("the cluster did not form in {FORM_TIMEOUT:?}: {last}"),
     ))
 }
 
@@ -720,13 +735,14 @@ async fn serve(
         }
     }
     let succeeded = agents.succeeded() - before;
-    let text = format!("{succeeded} operations succeeded in {SERVE_TIMEOUT:?} after the faults");
+    let text =
+        format!("only {succeeded} operations succeeded in {SERVE_TIMEOUT:?} after the faults");
     let waits = agents.waits(begun);
     Err(match outage.is_none() {
         true => Failure::liveness("service", format!("{text} were healed; {waits}")),
         false => {
             let away = names(&away);
-            let text = format!("{text} had ended, while others were away: {away}; {waits}");
+            let text = format!("{text} had ended, with these nodes still down: {away}; {waits}");
             Failure::liveness("availability", text)
         }
     })
@@ -749,7 +765,10 @@ pub(super) async fn no_invariant_broke(world: &World, cluster: &Cluster) -> Resu
                 cluster.is_deeply_damaged(index),
             )
         {
-            return Err(Failure::crash("halt", format!("node {index}: {reason}")));
+            return Err(Failure::crash(
+                "halt",
+                format!("node {index} halted: {reason}"),
+            ));
         }
     }
     let left = world.take_left();

@@ -132,7 +132,8 @@ impl Waiting {
     fn failure(&self, world: &World, reads: bool) -> Failure {
         let what = if reads { "read" } else { "change" };
         let text = format!(
-            "no {what} succeeded in {:?}, in which nothing else changed; away were: {}; the others can do without them",
+            "no {what} succeeded for {:?}, though no new fault struck and enough nodes were \
+             healthy; the unavailable nodes were: {}",
             Duration::from_nanos(world.now_ns() - self.since_ns),
             names(&self.away)
         );

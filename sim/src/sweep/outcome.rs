@@ -4,10 +4,11 @@
 
 use std::path::PathBuf;
 
+use hedgerow_sim::story::Story;
 use serde_json::{Value, json};
 
 use crate::again::{AGAIN, COMMIT};
-use crate::{COUNTS, COVERAGE, REACHED, SENT, TAPE, junit};
+use crate::{COUNTS, COVERAGE, REACHED, SENT, TAPE, console, junit};
 
 /// What came of one seed.
 pub(super) struct Outcome {
@@ -57,6 +58,22 @@ impl Outcome {
             found => found? + 1,
         };
         Some(&said[at + head.len()..])
+    }
+
+    /// What a sweep prints of a failure: the output of the run that has written its page, if there was one.
+    pub(super) fn for_console(&self, with_story: Option<&str>) -> String {
+        if let Some(output) = with_story {
+            let tape = self.line(TAPE).map(|path| format!("{TAPE}{path}\n"));
+            return tape.unwrap_or_default() + output.trim_end();
+        }
+        let output = self.output.trim_end();
+        let Some(text) = self.field("oracle").zip(self.text()) else {
+            return output.to_owned();
+        };
+        let text = format!("{}: {}", text.0, text.1);
+        let others = output.lines().count().saturating_sub(text.lines().count());
+        let lines = console::failure_lines(&text, &Story::default(), others);
+        output.replacen(&text, &lines.join("\n"), 1)
     }
 
     /// Its row in the results; one that failed says how, where to look and how to repeat it.
@@ -171,6 +188,25 @@ mod tests {
             (&json!("no end"), &json!(command))
         );
         assert_eq!((&row["tape"], &row["page"]), (&Value::Null, &Value::Null));
+    }
+
+    #[test]
+    fn the_results_keep_a_long_text_and_the_console_cuts_it() {
+        let text = "a stray blob\n".repeat(99) + "the last";
+        let said = format!(
+            "tape: a.json\nblobs: {text}\ncommit abc\nagain: run\nseed 7: FAIL liveness oracle=blobs\n"
+        );
+        let failed = outcome(11, &said);
+        assert_eq!(failed.row()["text"], text);
+        let shown = failed.for_console(None);
+        assert!(
+            shown.lines().count() <= 25 && shown.ends_with("oracle=blobs"),
+            "{shown}"
+        );
+        assert_eq!(
+            failed.for_console(Some("a story\n")),
+            "tape: a.json\na story"
+        );
     }
 
     #[test]

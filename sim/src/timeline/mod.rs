@@ -24,10 +24,11 @@ use hedgerow_jepsen::report::page::Page;
 use serde_json::{Value, json};
 
 use crate::scenario::{Plan, Report, Script};
+use crate::story::Story;
 
 use columns::{Budget, Recorded};
 pub use messages::describe;
-use spans::Span;
+pub(crate) use spans::Span;
 
 /// A page can be mailed and opens at once.
 pub const PAGE_BYTES_MAX: usize = 5_000_000;
@@ -60,9 +61,20 @@ pub struct Subject<'a> {
     pub remarks: Vec<String>,
 }
 
-/// The page of a run that was recorded.
+/// The page of a run that was recorded, without a story.
 #[must_use]
 pub fn page(script: &Script, report: &Report, subject: &Subject<'_>) -> String {
+    page_with_story(script, report, subject, &Story::default())
+}
+
+/// The page of a run that was recorded. It opens on `story`.
+#[must_use]
+pub fn page_with_story(
+    script: &Script,
+    report: &Report,
+    subject: &Subject<'_>,
+    story: &Story,
+) -> String {
     let witness = match report.history.check() {
         Verdict::Invalid(witness) => Some(witness),
         Verdict::Valid | Verdict::Unknown(_) => None,
@@ -85,7 +97,7 @@ pub fn page(script: &Script, report: &Report, subject: &Subject<'_>) -> String {
             script,
             report,
             subject,
-            witness.as_ref(),
+            (witness.as_ref(), story),
             (&recorded, budget),
         );
         if html.len() <= PAGE_BYTES_MAX {
@@ -94,6 +106,11 @@ pub fn page(script: &Script, report: &Report, subject: &Subject<'_>) -> String {
         budget.cut(html.len());
     }
     html
+}
+
+/// The faults that struck, in the order of their starts.
+pub(crate) fn faults_of(report: &Report) -> Vec<Span> {
+    spans::spans(&report.applied, &report.stages, end_ns(report))
 }
 
 fn end_ns(report: &Report) -> u64 {
@@ -119,7 +136,7 @@ fn render(
     script: &Script,
     report: &Report,
     subject: &Subject<'_>,
-    witness: Option<&Witness>,
+    (witness, story): (Option<&Witness>, &Story),
     (recorded, budget): (&Recorded<'_>, Budget),
 ) -> String {
     let plan = &script.plan;
@@ -132,7 +149,7 @@ fn render(
         &mut pack,
     );
     let kept = recorded.pack(budget, &mut pack);
-    let faults = spans::spans(&report.applied, &report.stages, end_ns(report));
+    let faults = faults_of(report);
     let faults_left_out = faults.len().saturating_sub(FAULTS_MAX);
     let faults = faults[faults_left_out..].iter().map(Span::json);
     let failure = report.verdict.as_ref().err();
@@ -147,6 +164,7 @@ fn render(
         "kind": failure.map(|failure| failure.kind.word()),
         "oracle": failure.map(|failure| failure.oracle),
         "text": failure.map(|failure| &failure.text),
+        "story": story.json(),
         "excused": report.excused.is_some(),
         "trace": format!("{:016x}", report.trace_hash),
         "events": report.events,
@@ -157,7 +175,6 @@ fn render(
         "stages": report.stages,
         "plan": plan_facts(plan),
         "part": witness.and_then(|witness| witness.part.clone()),
-        "explanation": witness.map(|witness| &witness.explanation),
         "witness": marked,
         "operations": {
             "count": shape.count,
@@ -167,17 +184,9 @@ fn render(
         },
         "kept": kept,
     });
-    let plain = format!(
-        "{}: {}\n{}\n{}\ncommit {}\n",
-        subject.name,
-        failure.map_or("pass", |failure| failure.oracle),
-        failure.map_or("", |failure| &failure.text),
-        subject.command,
-        subject.commit
-    );
     Page {
         title: &format!("{} - hedgerow-sim", subject.name),
-        plain: &plain,
+        plain: &plain(report, subject, story),
         meta: &meta,
         data: &pack,
         style: include_str!("assets/timeline.css"),
@@ -190,6 +199,20 @@ fn render(
         ),
     }
     .render()
+}
+
+/// What a reader without scripts sees.
+fn plain(report: &Report, subject: &Subject<'_>, story: &Story) -> String {
+    let failure = report.verdict.as_ref().err();
+    format!(
+        "{}: {}\n{}\n{}\n{}\ncommit {}\n",
+        subject.name,
+        failure.map_or("pass", |failure| failure.oracle),
+        failure.map_or("", |failure| &failure.text),
+        story.lines(usize::MAX).join("\n"),
+        subject.command,
+        subject.commit
+    )
 }
 
 /// Names and places as the scenario gives them; behind the cluster's nodes the initiators' machine.

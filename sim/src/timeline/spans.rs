@@ -5,6 +5,7 @@
 
 use serde_json::{Value, json};
 
+use crate::oracles::anomaly::seconds;
 use crate::world::{FaultAction, NodeIndex, TimedFault};
 
 use super::faults::{TEXT_MAX, breaks, ends, lasts};
@@ -14,12 +15,12 @@ const HEALED: [&str; 2] = ["nodes away", "healed"];
 
 /// A fault over time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Span {
-    pub(super) from_ns: u64,
+pub(crate) struct Span {
+    pub(crate) from_ns: u64,
     /// The same as `from_ns` for what happens in a moment.
-    pub(super) to_ns: u64,
-    pub(super) kind: &'static str,
-    pub(super) nodes: Vec<NodeIndex>,
+    pub(crate) to_ns: u64,
+    pub(crate) kind: &'static str,
+    pub(crate) nodes: Vec<NodeIndex>,
     /// What happened, each with the nodes that it struck.
     texts: Vec<(Vec<NodeIndex>, String)>,
 }
@@ -29,6 +30,21 @@ impl Span {
     pub(super) fn json(&self) -> Value {
         let nodes: Vec<u16> = self.nodes.iter().map(|node| node.0).collect();
         json!([self.from_ns, self.to_ns, self.kind, nodes, self.text()])
+    }
+
+    /// Its kind, its nodes, what happened, and until when.
+    pub(crate) fn sentence(&self) -> String {
+        let (kind, text) = (self.kind, self.text());
+        let nodes = Vec::from_iter(self.nodes.iter().map(ToString::to_string)).join(" ");
+        let what = match text.as_str() {
+            "" => format!("{kind} of {nodes}"),
+            text if text.contains('#') => format!("{kind}: {text}"),
+            text => format!("{kind} of {nodes}: {text}"),
+        };
+        match self.to_ns > self.from_ns {
+            true => format!("{what}, until {}", seconds(self.to_ns, 3)),
+            false => what,
+        }
     }
 
     /// What happened, in words; where it was not the same to all nodes, with their names.

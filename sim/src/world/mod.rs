@@ -8,6 +8,7 @@
 
 mod bays;
 mod cached_file;
+mod calls;
 mod chronicle;
 mod clock;
 mod connection;
@@ -42,6 +43,7 @@ use hedgerow_env::Random;
 use madsim::time::TimeHandle;
 
 pub use cached_file::{SECTOR_BYTES, Survival};
+pub(crate) use calls::{Call, CallLog};
 pub use chronicle::Chronicle;
 pub use clock::{RATE_BOUND_PPM, wall_time};
 pub use coverage::{Coverage, FaultKind};

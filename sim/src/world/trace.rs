@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex};
 use hedgerow_env::{Events, Level, Phase};
 use serde::{Deserialize, Serialize};
 
+use super::calls::{self, CallLog};
 use super::node::NodeEnv;
 use super::tasks::{self, TaskLabel};
 use super::topology::NodeIndex;
@@ -189,6 +190,8 @@ struct TraceState {
     errors: Vec<(NodeIndex, String)>,
     /// What nodes left to the oracles since somebody asked.
     left: Vec<Left>,
+    /// Where RPC calls are kept, if anywhere.
+    calls: Option<CallLog>,
     frozen: bool,
 }
 
@@ -202,6 +205,7 @@ impl Trace {
             recorded: VecDeque::new(),
             errors: Vec::new(),
             left: Vec::new(),
+            calls: None,
             frozen: false,
         };
         Self {
@@ -275,6 +279,18 @@ impl Trace {
         let mut state = self.state.lock().expect("no panic while tracing");
         if !state.frozen {
             state.left.push(left);
+        }
+    }
+
+    /// Keeps the RPC calls in `calls` from now on.
+    pub(super) fn keep_calls(&self, calls: CallLog) {
+        self.state.lock().expect("no panic while tracing").calls = Some(calls);
+    }
+
+    fn note_call(&self, at_ns: u64, (node, report): Left) {
+        let state = self.state.lock().expect("no panic while tracing");
+        if let Some(calls) = state.calls.as_ref().filter(|_| !state.frozen) {
+            calls.note(at_ns, node, report);
         }
     }
 
@@ -373,6 +389,10 @@ impl Events for NodeEnv {
     }
 
     fn leave(&self, what: Arc<dyn Any + Send + Sync>) {
-        self.world.trace().note_left((self.node.index, what));
+        let (trace, node) = (self.world.trace(), self.node.index);
+        match calls::is_call(&*what) {
+            true => trace.note_call(self.world.now_ns(), (node, what)),
+            false => trace.note_left((node, what)),
+        }
     }
 }

@@ -20,7 +20,12 @@ const ENDINGS: [&str; 7] = [
 const NUMBERED: [(&str, &str, &str, &str); 3] = [
     ("NFSv3", "gateways/nfs/src/v3/wire.rs", "Procedure {", "}"),
     ("NFSv4", "gateways/nfs/src/v4/wire.rs", "Opcode:", "}"),
-    ("NLM", "gateways/nfs/src/nlm/mod.rs", "XdrError};\n\n", "\n\n"),
+    (
+        "NLM",
+        "gateways/nfs/src/nlm/mod.rs",
+        "XdrError};\n\n",
+        "\n\n",
+    ),
 ];
 
 /// Each name that people use, with the one under which the simulator reports it.
@@ -64,7 +69,10 @@ fn defined() -> anyhow::Result<Defined> {
         let list = list.and_then(|(_, rest)| rest.split_once(after));
         let (list, _) = list.with_context(|| format!("{path}: no list after {before:?}"))?;
         for (name, number) in list.lines().filter_map(numbered) {
-            defined.insert(format!("{protocol}::{name}"), format!("{protocol}::{number}"));
+            defined.insert(
+                format!("{protocol}::{name}"),
+                format!("{protocol}::{number}"),
+            );
         }
     }
     Ok(defined)

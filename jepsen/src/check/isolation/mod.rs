@@ -206,8 +206,8 @@ impl Transactions {
         let few = self.only(&chosen, &writers);
         if chosen.len() <= CONFIRMED_MAX && exhaustive::is_valid(level, &few) {
             return Some(Verdict::Unknown(format!(
-                "a mistake of this checker, please report the history: operations {ids:?} are \
-                 called a contradiction, and the verifier finds an order of them"
+                "bug in this checker, please report the history: it rejected operations {ids:?}, \
+                 but its verifier found a valid order for them"
             )));
         }
         let text = anomaly(&chosen).expect("shrinking keeps an anomaly");

@@ -226,7 +226,9 @@ impl<'a> Solver<'a> {
     /// all its other choices hold, and returns the opposite of that one.
     fn learn(&mut self, conflict: usize) -> Result<Next, Refusal> {
         if self.nogoods.len() > NOGOODS_MAX {
-            let why = format!("the search for an order of the writes met {NOGOODS_MAX} dead ends");
+            let why = format!(
+                "the search for an order of the writes gave up after {NOGOODS_MAX} dead ends"
+            );
             return Err(Refusal::TooLarge(why));
         }
         let (mut places, mut causes) = (BTreeSet::from_iter(self.held(conflict)), vec![conflict]);

@@ -120,11 +120,14 @@ impl Read<'_> {
         let write = (self.number, element);
         let text = match self.writers.get(&write) {
             Some(&writer) if writer != self.at => return Ok(writer),
-            Some(_) => "internal: a transaction read its own write before it was made, or twice",
+            Some(_) => {
+                "internal: a transaction read its own write before making it, or saw it twice in \
+                 a list"
+            }
             None if self.txns.aborted.contains(&write) => {
                 "aborted read (G1a): a write of a failed transaction was read"
             }
-            None => "a value was read that nothing had written",
+            None => "a read returned a value that no transaction had written",
         };
         Err(anomaly([self.at], text))
     }
@@ -141,7 +144,7 @@ impl Read<'_> {
                 written.len() - 1
             };
             if !distinct.insert(writer) {
-                let text = "a list has an element twice";
+                let text = "a read returned a list with a duplicate element";
                 return Err(anomaly([self.at, writer], text));
             }
             let Some(rest) = elements.strip_prefix(&written[visible..]) else {
@@ -150,7 +153,10 @@ impl Read<'_> {
                     return Err(anomaly([self.at, writer], INTERMEDIATE));
                 };
                 let text = match self.txns.are_lists {
-                    true => "a list has the appends of a transaction apart, or in another order",
+                    true => {
+                        "a read shows one transaction's appends reordered, or interleaved with \
+                         those of another"
+                    }
                     false => INTERMEDIATE,
                 };
                 return Err(anomaly([self.at, writer, self.writer(stray)?], text));

@@ -151,7 +151,10 @@ fn of_two_maps_only_what_differs_is_told() {
     let told = |known: &Hosts| differences(known, &present, |node| format!("#{}", node.0));
     assert_eq!(told(&present), "");
     let other = told(&hosts(&[2, 3, 4], 1));
-    assert_eq!(other, "#1 is not known; #4 is known, and is not there");
+    assert_eq!(
+        other,
+        "#1 runs, but is not listed; #4 is listed, but does not run"
+    );
     let mut moved = present.clone();
     moved.extend(hosts(&[2], 7));
     let moved = told(&moved);

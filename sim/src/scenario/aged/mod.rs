@@ -125,7 +125,12 @@ async fn await_idle(workload: &Workload) -> Result<(), Failure> {
     while !workload.is_idle() {
         let written = || workload.with(|state| state.written_blocks);
         let before = written();
-        let moves = async || demand(workload.is_idle() || written() > before, "nothing moves");
+        let moves = async || {
+            demand(
+                workload.is_idle() || written() > before,
+                "writes to the aged disk make no progress",
+            )
+        };
         workload.console.until(SERVICE, moves).await?;
     }
     workload.cluster.alarm().check()

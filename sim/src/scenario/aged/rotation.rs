@@ -46,7 +46,7 @@ async fn create(workload: &Workload) -> Option<SnapshotRecord> {
     };
     match workload.console.snapshots(request).await.done()? {
         SnapshotReply::Snapshots(mut made) => Some(made.pop()?.record),
-        other => panic!("the answer to a snapshot's creation: {other:?}"),
+        other => panic!("unexpected reply to creating a snapshot: {other:?}"),
     }
 }
 

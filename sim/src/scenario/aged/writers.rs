@@ -158,7 +158,8 @@ async fn change(workload: &Workload, blocks: Range<u64>, tag: u64) -> bool {
                 let since_ns = *refused_since_ns.get_or_insert(world.now_ns());
                 if world.now_ns() >= since_ns + nanoseconds(SPACE_TIMEOUT) {
                     let text = format!(
-                        "no space, with {live} bytes live in a room of {room}:{}",
+                        "writes keep failing as out of space, though only {live} of {room} \
+                         usable bytes are live:{}",
                         workload.spaces().await
                     );
                     workload.fail("space", text);
@@ -194,7 +195,13 @@ async fn read(workload: &Workload, blocks: Range<u64>) -> Option<()> {
         let at = usize::try_from(block).expect("few blocks");
         let tags = workload.with(|state| [&state.tags[at..=at], &state.loose[at]].concat());
         if !tags.iter().any(|tag| contents(block, *tag) == found) {
-            workload.fail("aged", format!("block {block} is none of {tags:?}"));
+            workload.fail(
+                "aged",
+                format!(
+                    "block {block} of the aged disk does not hold the data of its last write \
+                     (one of the writes {tags:?})"
+                ),
+            );
         }
     }
     Some(())

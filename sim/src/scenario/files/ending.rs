@@ -55,7 +55,12 @@ pub(super) async fn judge(workload: &Arc<Workload>) -> Result<(), Failure> {
 }
 
 async fn await_idle(workload: &Workload) -> Result<(), Failure> {
-    let is_idle = async || demand(workload.is_idle(), "a step has not ended");
+    let is_idle = async || {
+        demand(
+            workload.is_idle(),
+            "an NFS call or a share operation still hangs",
+        )
+    };
     workload.console.until(SERVICE, is_idle).await
 }
 
@@ -132,7 +137,7 @@ async fn tidy(workload: &Workload) -> Result<(), String> {
         let (id, name) = (disk.disk, &disk.name);
         if !workload.with(|state| state.shares.contains_key(&id)) {
             operator::delete(workload, id).await;
-            result = Err(format!("{name} is not deleted"));
+            result = Err(format!("share {name} could not be deleted"));
             continue;
         }
         for record in history::snapshots(cluster, id).await.map_err(text)? {
@@ -140,7 +145,10 @@ async fn tidy(workload: &Workload) -> Result<(), String> {
                 workload.with(|state| state.shares[&id].snapshots.contains_key(&record.name));
             if !record.is_deleted && !is_known {
                 operator::delete_snapshot(workload, name, &record).await;
-                result = Err(format!("{name}@{} is not deleted", record.name));
+                result = Err(format!(
+                    "snapshot {name}@{} could not be deleted",
+                    record.name
+                ));
             }
         }
     }

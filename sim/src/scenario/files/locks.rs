@@ -152,7 +152,7 @@ impl Contest<'_> {
                     let other = describe(other);
                     self.fail(
                         client,
-                        &format!("granted, though {other} holds a conflicting lock"),
+                        &format!("got a lock that conflicts with one held by {other}"),
                     );
                 }
                 belief.is_superseded |= self.is_assured(client, own);
@@ -180,7 +180,10 @@ impl Contest<'_> {
                 for client in host * OWNERS..(host + 1) * OWNERS {
                     let belief = self.believe(|beliefs| beliefs[client].take());
                     if belief.is_some_and(|belief| self.is_assured(client, belief)) {
-                        self.fail(client, &format!("has lost its lock: status {status}"));
+                        self.fail(
+                            client,
+                            &format!("lost its lock while its lease was valid: status {status}"),
+                        );
                     }
                 }
             }
@@ -225,7 +228,10 @@ impl Contest<'_> {
         let belief = self.believe(|beliefs| beliefs[client]);
         mount.read(client % OWNERS).await?;
         if belief.is_some_and(|belief| belief.is_superseded) {
-            self.fail(client, "has read under a lock that another has got");
+            self.fail(
+                client,
+                "could still read under a lock that another client had taken over",
+            );
         }
         self.believe(|beliefs| beliefs[client] = None);
         self.note(client, "unlocks");

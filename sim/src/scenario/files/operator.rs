@@ -150,10 +150,10 @@ pub(super) async fn create(workload: &Workload, random: &mut Random) -> Option<(
     });
     let reply = workload.console.retry(&request).await.done()?;
     let AdminReply::Tenancy(reply) = reply else {
-        panic!("the answer to a share's creation: {reply:?}");
+        panic!("unexpected reply to creating a share: {reply:?}");
     };
     let TenancyReply::Disk(report) = *reply else {
-        panic!("the answer to a share's creation: {reply:?}");
+        panic!("unexpected reply to creating a share: {reply:?}");
     };
     let mut tree = Tree::default();
     tree.create("", File::new(FileKind::Directory, MODE));
@@ -183,7 +183,7 @@ pub(super) async fn snapshot(workload: &Workload, view: &View) -> Option<()> {
     })?;
     let reply = workload.console.snapshots(request).await.done()?;
     let SnapshotReply::Snapshots(mut made) = reply else {
-        panic!("the answer to a snapshot's creation: {reply:?}");
+        panic!("unexpected reply to creating a snapshot: {reply:?}");
     };
     let record = made.pop().expect("a snapshot of each disk").record;
     workload.share(view, |share| {
@@ -241,7 +241,7 @@ pub(super) async fn clone(workload: &Workload, of: &View, random: &mut Random) -
     }));
     let reply = workload.console.snapshots(request).await.done()?;
     let SnapshotReply::Disk(report) = reply else {
-        panic!("the answer to a clone's creation: {reply:?}");
+        panic!("unexpected reply to creating a clone: {reply:?}");
     };
     let view = add(workload, &report.view.record, copies(workload, of)?, true);
     workload.count("clone");

@@ -61,7 +61,9 @@ async fn read_file(
         let reply = session.ask(&call).await?;
         let count = reply.data.len() as u64;
         if count > length || (count < length && !reply.is_end) {
-            return session.fail(&format!("{call}: {count} bytes, and no end of file"));
+            return session.fail(&format!(
+                "{call} returned {count} bytes: too many, or too few without end of file"
+            ));
         }
         let mask = |(at, byte)| {
             if path != SHARED || is_own(session.number, at) {
@@ -89,7 +91,9 @@ async fn list(session: &mut Session<'_>, directory: FileHandle) -> Option<Vec<St
             return Some(names);
         }
     }
-    session.fail(&format!("a listing does not end: {names:?}"))
+    session.fail(&format!(
+        "READDIR never reaches the end of a directory; it has listed {names:?}"
+    ))
 }
 
 /// Reads the client's tree from the root of a new mount.
@@ -124,7 +128,7 @@ pub(super) async fn read_tree(session: &mut Session<'_>) -> Option<()> {
         .find(|(path, count)| seen.links(path) != *count)
     {
         return session.fail(&format!(
-            "{path} has {count} links, not {}",
+            "{path} has a link count of {count}, but {} names",
             seen.links(path)
         ));
     }

@@ -131,8 +131,10 @@ impl<'a> Session<'a> {
         self.begin_call(is_version_4)?;
         match self.send(call, false).await? {
             Ok(reply) => Some(reply),
-            Err(status) if self.is_retry => self.fail_as(RETRIES, &format!("{call}: {status:?}")),
-            Err(status) => self.fail(&format!("{call}: {status:?}")),
+            Err(status) if self.is_retry => {
+                self.fail_as(RETRIES, &format!("{call} failed with {status:?}"))
+            }
+            Err(status) => self.fail(&format!("{call} failed with {status:?}")),
         }
     }
 
@@ -141,7 +143,9 @@ impl<'a> Session<'a> {
         self.begin_call(false)?;
         match self.send(call, false).await? {
             Err(status) if status == wanted => Some(()),
-            other => self.fail(&format!("{call}: {other:?}, not {wanted:?}")),
+            other => self.fail(&format!(
+                "{call} should fail with {wanted:?}, but returned {other:?}"
+            )),
         }
     }
 
@@ -153,7 +157,10 @@ impl<'a> Session<'a> {
         }
         let again = self.send(call, true).await?;
         if again.as_ref() != Ok(first) {
-            return self.fail_as(RETRIES, &format!("{call}: {first:?}, and then {again:?}"));
+            return self.fail_as(
+                RETRIES,
+                &format!("{call} returned {first:?}, but its retransmission returned {again:?}"),
+            );
         }
         self.done("repeat")
     }
@@ -250,7 +257,7 @@ impl<'a> Session<'a> {
                 }
                 Err(ClientError::Status(status)) => return Some(Err(status)),
                 Err(ClientError::Call(CallError::NoReply(_))) => self.is_retry = true,
-                Err(error) => return self.fail(&format!("{call}: {error}")),
+                Err(error) => return self.fail(&format!("{call} failed: {error}")),
             }
             let waited = Duration::from_nanos(workload.cluster.world().now_ns() - began_ns);
             // A pair's address would be at its active member.
@@ -278,7 +285,9 @@ impl<'a> Session<'a> {
         })?;
         match ended_ns.is_none_or(|ended_ns| self.sent_ns <= ended_ns) {
             true => Some(()),
-            false => self.fail(&format!("two attachments have the verifier {verifier:?}")),
+            false => self.fail(&format!(
+                "the write verifier {verifier:?} did not change with the share's holder"
+            )),
         }
     }
 }

@@ -157,7 +157,10 @@ async fn perform(workload: &Workload, link: &Link, block: usize, access: Access)
     workload.with(|state| state.history.fail(number));
     workload.count(step);
     if reply == Reply::Conflict && !workload.with(|state| state.preempted.contains(&link.key)) {
-        let text = format!("host {} is registered, and has a conflict", link.key);
+        let text = format!(
+            "host {} got RESERVATION CONFLICT, though it is registered",
+            link.key
+        );
         workload.fail(RESERVATIONS, text);
     }
     reply

@@ -254,7 +254,8 @@ impl Copier {
         for (slot, found) in slots.zip(bytes?.chunks(contents(0).len())) {
             if let Some(value) = disk.slots.get(&slot).filter(|it| contents(**it) != found) {
                 let (name, found) = (&disk.record.name, &found[..size_of::<i64>()]);
-                let text = format!("{name}: slot {slot} begins {found:02x?}, not {value:#x}");
+                let text =
+                    format!("{name}: slot {slot} should hold {value:#x}, but starts {found:02x?}");
                 self.workload.fail(ORACLE, text);
             }
         }
@@ -271,7 +272,7 @@ impl Copier {
         };
         let reply = self.workload.console.snapshots(request).await.done()?;
         let SnapshotReply::Snapshots(mut made) = reply else {
-            panic!("the answer to a snapshot's creation: {reply:?}");
+            panic!("unexpected reply to creating a snapshot: {reply:?}");
         };
         let taken = (made.pop()?.record, disk.slots.clone());
         let (older, _) = self
@@ -303,7 +304,7 @@ impl Copier {
         }));
         let reply = self.workload.console.snapshots(request).await.done()?;
         let SnapshotReply::Disk(report) = reply else {
-            panic!("the answer to a clone's creation: {reply:?}");
+            panic!("unexpected reply to creating a clone: {reply:?}");
         };
         self.add(report.view.record, slots);
         self.workload.count("clone");

@@ -83,7 +83,10 @@ async fn preempt(
     let (_, keys) = insist(workload, || link.session.read_keys()).await?;
     let keys = BTreeSet::from_iter(keys);
     if !keys.is_superset(&kept) || !keys.is_disjoint(fenced) {
-        let text = format!("the keys are {keys:?}; registered {kept:?}, preempted {fenced:?}");
+        let text = format!(
+            "READ KEYS returned {keys:?}, but should list all of the registered {kept:?} and \
+             none of the preempted {fenced:?}"
+        );
         workload.fail(RESERVATIONS, text);
     }
     let victim = any(random, keys.iter().filter(|key| **key != KEY))?;

@@ -130,7 +130,7 @@ impl Hosts {
 
 /// A wrong answer weighs more than a missing one.
 async fn await_idle(workload: &Workload) -> Result<(), Failure> {
-    let is_idle = async || demand(workload.is_idle(), "a step has not ended");
+    let is_idle = async || demand(workload.is_idle(), "a host's command still hangs");
     let ended = workload.console.until("host-service", is_idle).await;
     workload.with(|state| state.history.check()).and(ended)
 }

@@ -72,7 +72,7 @@ async fn snapshot(workload: &Workload, nonce: u64) -> Option<usize> {
     };
     let reply = workload.console.snapshots(request).await.done()?;
     let SnapshotReply::Snapshots(made) = reply else {
-        panic!("the answer to a snapshot's creation: {reply:?}");
+        panic!("unexpected reply to creating a snapshot: {reply:?}");
     };
     let snapshot = Snapshot {
         reference: reference(DISK, &made[0].record),
@@ -101,7 +101,10 @@ async fn read(workload: &Workload, number: usize) -> Option<()> {
     let values: Vec<i64> = blocks.map(|block| workload.value(block)).collect();
     match &snapshot.values {
         Some(before) if *before == values => {}
-        Some(_) => workload.fail("snapshots", format!("{snapshot:?} now holds {values:?}")),
+        Some(_) => workload.fail(
+            "snapshots",
+            format!("a snapshot changed: {snapshot:?} now reads {values:?}"),
+        ),
         None => workload.with(|state| {
             state.snapshots[number].values = Some(values.clone());
             state.history.snapshot(snapshot.span, values);
@@ -146,7 +149,10 @@ pub(super) async fn watch_pair(workload: Arc<Workload>) {
     while workload.pause(WATCH_PAUSE_MS).await {
         let is_active = |member| (workload.cluster.node(member)).is_some_and(|n| n.is_active());
         if MEMBERS.into_iter().all(is_active) {
-            return workload.fail(PAIR, "both members are active".to_owned());
+            return workload.fail(
+                PAIR,
+                "both members of the pair are active at once".to_owned(),
+            );
         }
     }
 }

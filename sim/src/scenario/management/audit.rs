@@ -75,7 +75,9 @@ pub(super) async fn check(caller: &Caller) {
     loop {
         let page = match caller.access(AccessRequest::Audit(query.clone())).await {
             Ok(AccessReply::Audit(page)) => page,
-            other => return caller.fail("audit", format!("reading the log: {other:?}")),
+            other => {
+                return caller.fail("audit", format!("reading the audit log returned {other:?}"));
+            }
         };
         for (_, entry) in page.entries {
             by_source
@@ -91,7 +93,13 @@ pub(super) async fn check(caller: &Caller) {
     for (source, change) in caller.answered() {
         let entries = by_source.remove(&source).unwrap_or_default();
         if !change.is_explained_by(&entries) {
-            return caller.fail("audit", format!("{change:?} has the entries {entries:?}"));
+            return caller.fail(
+                "audit",
+                format!(
+                    "a change should have one audit entry with its outcome\n  change: \
+                     {change:?}\n  entries: {entries:?}"
+                ),
+            );
         }
     }
 }

@@ -139,7 +139,7 @@ impl Caller {
     ) -> Answer<TenancyReply> {
         match self.insist(role, AdminRequest::Tenancy(request)).await? {
             AdminReply::Tenancy(reply) => Ok(*reply),
-            other => panic!("the answer to a request on tenants: {other:?}"),
+            other => panic!("unexpected reply to a request on tenants: {other:?}"),
         }
     }
 
@@ -149,7 +149,7 @@ impl Caller {
             .await?
         {
             AdminReply::Access(reply) => Ok(*reply),
-            other => panic!("the answer to a request on access: {other:?}"),
+            other => panic!("unexpected reply to a request on access: {other:?}"),
         }
     }
 }

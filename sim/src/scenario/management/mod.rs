@@ -96,7 +96,10 @@ impl Management {
         let mut attendance = Attendance::default();
         while !self.is_done.load(Ordering::Relaxed) {
             if world.now_ns() >= give_up_ns {
-                let text = format!("not done {limit:?} after service: {}", self.caller.last());
+                let text = format!(
+                    "management requests still hang {limit:?} after I/O resumed: {}",
+                    self.caller.last()
+                );
                 return Err(Failure::liveness("management", text));
             }
             world.sleep(LOOK_PAUSE).await;

@@ -86,7 +86,13 @@ pub(super) async fn work(caller: &Caller) {
             .await;
         match created.and(deleted).and(listed) {
             Ok(TenancyReply::Classes(all)) if all.iter().all(|class| class.name != name) => {}
-            other => caller.fail("records", format!("after deleting {name}: {other:?}")),
+            other => caller.fail(
+                "records",
+                format!(
+                    "the class of service {name} should be gone after its deletion, but the \
+                     answer was {other:?}"
+                ),
+            ),
         }
     }
 }

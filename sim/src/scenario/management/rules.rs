@@ -28,7 +28,10 @@ pub(super) async fn work(caller: &Caller, tenants: &[Tenant]) {
         while caller.next_step(&mut random).await {
             let disk = &tenants[random.index(tenants.len())].kept.name;
             if logs_in(caller, &host_of("stranger"), disk, &mut random).await {
-                caller.fail("masking", format!("a stranger logged in to {disk}"));
+                caller.fail(
+                    "masking",
+                    format!("an initiator logged in to {disk}, which is masked from it"),
+                );
             }
         }
     };

@@ -140,14 +140,20 @@ impl Tenant {
     fn judge(&self, caller: &Caller, answer: Answer) -> Vec<DiskRecord> {
         let (name, disks) = (&self.name, shown(answer));
         if let Some(disk) = disks.iter().find(|disk| !disk.name.starts_with(name)) {
-            caller.fail("tenants", format!("{name} sees the disk {}", disk.name));
+            caller.fail(
+                "tenants",
+                format!(
+                    "tenant {name} was shown another tenant's disk, {}",
+                    disk.name
+                ),
+            );
         }
         let sum: u64 = disks.iter().map(|disk| disk.size_bytes).sum();
         let quota = self.quota_bytes.load(Ordering::Relaxed);
         if sum > quota {
             caller.fail(
                 "quota",
-                format!("{name} has {sum} bytes of disks, and a quota of {quota}"),
+                format!("tenant {name} has {sum} bytes of disks, over its quota of {quota}"),
             );
         }
         disks
@@ -172,7 +178,13 @@ impl Tenant {
         {
             Ok(TenancyReply::Tenant(report)) => Some(*report),
             other => {
-                caller.fail("quota", format!("{} is gone: {other:?}", self.name));
+                caller.fail(
+                    "quota",
+                    format!(
+                        "tenant {} is gone, though it was not deleted: {other:?}",
+                        self.name
+                    ),
+                );
                 None
             }
         }
@@ -257,7 +269,11 @@ impl Tenant {
     pub(super) async fn check_and_delete(&self, caller: &Caller) {
         let mut disks = self.disks_with_usage_checked(caller).await;
         if !disks.contains(&self.kept) {
-            let text = format!("{:?} was changed or deleted: {disks:?}", self.kept);
+            let text = format!(
+                "a tenant's disk was changed or deleted, though its owner did neither\n  it was: \
+                 {:?}\n  the disks now: {disks:?}",
+                self.kept
+            );
             // Not `tenants`, which is never excused: a root that lost its majority may forget a disk.
             caller.fail("operators", text);
         }
@@ -284,7 +300,10 @@ impl Tenant {
             {
                 return disks;
             }
-            difference = format!("disks and bytes are {counted:?}, and the usage is {report:?}");
+            difference = format!(
+                "a tenant has {counted:?} disks and bytes, but its usage is reported as \
+                 {report:?}"
+            );
             caller.pause().await;
         }
         caller.fail("quota", difference);

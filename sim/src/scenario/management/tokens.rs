@@ -34,7 +34,12 @@ pub(super) async fn work(caller: &Caller) -> Vec<u64> {
             extensions: Extensions::default(),
         });
         if let Err(refusal) = caller.access(create.clone()).await {
-            caller.fail(ORACLE, format!("{name} is free, and refused: {refusal:?}"));
+            caller.fail(
+                ORACLE,
+                format!(
+                    "creating the token {name} was refused, though the name is free: {refusal:?}"
+                ),
+            );
         }
         let copy = DelayedCopy::of(caller, RecordTable::TOKENS, &name).await;
         if !authenticates(caller, id).await {
@@ -45,7 +50,10 @@ pub(super) async fn work(caller: &Caller) -> Vec<u64> {
         }
         caller.next_step(&mut random).await;
         if let Err(refusal) = caller.access(AccessRequest::RevokeToken { name, id }).await {
-            caller.fail(ORACLE, format!("revoking {id:x}: {refusal:?}"));
+            caller.fail(
+                ORACLE,
+                format!("revoking the token {id:x} was refused: {refusal:?}"),
+            );
         }
         revoked.push(id);
         if let Some(copy) = copy {
@@ -65,7 +73,10 @@ async fn authenticates(caller: &Caller, id: u64) -> bool {
 pub(super) async fn check(caller: &Caller, revoked: &[u64]) {
     for id in revoked {
         if authenticates(caller, *id).await {
-            caller.fail(ORACLE, format!("the revoked token {id:x} authenticates"));
+            caller.fail(
+                ORACLE,
+                format!("the revoked token {id:x} still authenticates"),
+            );
         }
     }
 }

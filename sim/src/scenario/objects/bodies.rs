@@ -100,6 +100,6 @@ impl Bodies {
             body.is_some_and(|body| body.bytes.len() as u64 == head.size && body.etag == head.etag)
         };
         let tag = tag.and_then(|tag| tag.parse().ok()).filter(is_its);
-        tag.ok_or_else(|| format!("nobody wrote {head:?}"))
+        tag.ok_or_else(|| format!("an object's tag, size or ETag matches no PUT: {head:?}"))
     }
 }

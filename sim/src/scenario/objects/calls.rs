@@ -216,7 +216,9 @@ impl Session {
     ) -> Option<()> {
         let head = self.change((key, needs, tag), request, |_| needs).await?;
         if self.identify(&head)? != tag {
-            return self.fail(&format!("writing {tag} is answered with {head:?}"));
+            return self.fail(&format!(
+                "write {tag} was answered with another object's metadata: {head:?}"
+            ));
         }
         if self.known.kind == Kind::Versioned && !self.may_be_reverted() {
             let version = (key, head.stamp, tag);
@@ -298,13 +300,17 @@ impl Session {
             if !rest.starts_with(&data) {
                 let left = rest.len();
                 return self.fail(&format!(
-                    "{range:?} of {tag} differs, {left} before its end"
+                    "reading {range:?} of write {tag} returned wrong bytes, {left} bytes before \
+                     the end"
                 ));
             }
             rest = rest.slice(data.len()..);
         }
         if !rest.is_empty() {
-            return self.fail(&format!("{range:?} of {tag} lacks {} bytes", rest.len()));
+            return self.fail(&format!(
+                "reading {range:?} of write {tag} ended {} bytes early",
+                rest.len()
+            ));
         }
         Some(tag)
     }
@@ -332,7 +338,9 @@ impl Session {
             let found = |key, tag| observe(&self.workload, &self.known, asked, (key, tag));
             for head in &page.entries {
                 let Some(listed) = keys.clone().find(|key| name(*key) == head.key) else {
-                    return self.fail(&format!("a page of the keys {keys:?} has {head:?}"));
+                    return self.fail(&format!(
+                        "a listing of the keys {keys:?} returned another key: {head:?}"
+                    ));
                 };
                 (keys.start..listed).for_each(|key| found(key, ABSENT));
                 found(listed, self.identify(head)?);
@@ -341,7 +349,11 @@ impl Session {
             match page.entries.last() {
                 _ if !page.is_truncated => break keys.for_each(|key| found(key, ABSENT)),
                 Some(last) if page.entries.len() == limit as usize => after = last.key.clone(),
-                _ => return self.fail(&format!("a page of {limit} is not the last: {page:?}")),
+                _ => {
+                    return self.fail(&format!(
+                        "a truncated listing should have {limit} entries: {page:?}"
+                    ));
+                }
             }
         }
         self.done("list")

@@ -48,7 +48,7 @@ async fn put(session: Session) -> Option<()> {
 async fn find_and_delete(session: Session) -> Option<()> {
     let head = session.bucket.head(KEY, VersionChoice::Current).await;
     if matches!(head, Err(ObjectError::NoSuchKey)) {
-        return session.fail("an object has expired by a jump of its holder's clock");
+        return session.fail("an object expired early because its holder's clock jumped");
     }
     session.answer(("head", KEY), head)?;
     let deletion = session.bucket.delete(DeleteObject {

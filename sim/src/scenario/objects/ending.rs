@@ -30,7 +30,7 @@ const RELEASE_AFTER: Duration = Duration::from_secs(20);
 pub(super) async fn finish(workload: &Arc<Workload>) -> Result<(), Failure> {
     let console = &workload.console;
     set_slow_clocks(workload);
-    let stopped = async || demand(workload.is_idle(), "a request has not ended");
+    let stopped = async || demand(workload.is_idle(), "an object request still hangs");
     console.until(SERVICE, stopped).await?;
     come_to_rest(workload).await?;
     clock_jump::outlast(workload).await;
@@ -39,18 +39,18 @@ pub(super) async fn finish(workload: &Arc<Workload>) -> Result<(), Failure> {
     let cloned = async || {
         let Some(bucket) = workload.any_bucket(&mut random) else {
             operator::create(workload, Kind::Plain, &mut random).await;
-            return Err("no bucket is created".into());
+            return Err("no bucket could be created".into());
         };
         if workload.with(|state| state.snapshots.is_empty()) {
             operator::snapshot(workload, bucket).await;
         }
         let oldest = workload.with(|state| state.snapshots.first().cloned());
-        let oldest = oldest.ok_or("no snapshot is taken")?;
+        let oldest = oldest.ok_or("no snapshot could be taken")?;
         let made = operator::clone(workload, &oldest, &mut random).await;
         // A clone that must grant less than its snapshot waits for the end of an upgrade.
         demand(
             made.is_some() || !workload.cluster.is_upgraded(),
-            "no clone is made",
+            "no clone could be made",
         )
     };
     console.until(SERVICE, cloned).await?;
@@ -113,7 +113,7 @@ async fn tidy(workload: &Workload) -> Result<(), String> {
         let (id, name) = (disk.record.disk, &disk.record.name);
         if !workload.with(|state| state.buckets.contains_key(&id)) {
             operator::delete(workload, name, id).await;
-            result = Err(format!("{name} is not deleted"));
+            result = Err(format!("bucket {name} could not be deleted"));
             continue;
         }
         let snapshots = history::snapshots(&workload.cluster, id).await;
@@ -121,7 +121,10 @@ async fn tidy(workload: &Workload) -> Result<(), String> {
             let is_it = |one: &Snapshot| one.record.id == record.id;
             if !record.is_deleted && !workload.with(|state| state.snapshots.iter().any(is_it)) {
                 operator::delete_snapshot(workload, name, &record).await;
-                result = Err(format!("{name}@{} is not deleted", record.name));
+                result = Err(format!(
+                    "snapshot {name}@{} could not be deleted",
+                    record.name
+                ));
             }
         }
     }
@@ -158,7 +161,7 @@ async fn survey(workload: &Workload) -> Result<(), String> {
 
 async fn read_all(workload: &Arc<Workload>) -> Result<(), Failure> {
     for bucket in workload.buckets() {
-        let unread = format!("{} cannot be read", bucket.name);
+        let unread = format!("bucket {} cannot be read", bucket.name);
         let read = async || demand(workload.in_session(&bucket, read).await.is_some(), &unread);
         workload.console.until(SERVICE, read).await?;
     }

@@ -123,10 +123,10 @@ pub(super) async fn create(
     })));
     let reply = workload.console.retry(&request).await.done()?;
     let AdminReply::Buckets(reply) = reply else {
-        panic!("the answer to a bucket's creation: {reply:?}");
+        panic!("unexpected reply to creating a bucket: {reply:?}");
     };
     let BucketReply::Bucket(entry) = *reply else {
-        panic!("the answer to a bucket's creation: {reply:?}");
+        panic!("unexpected reply to creating a bucket: {reply:?}");
     };
     let bucket = known(workload, &entry.disk.record, kind, None);
     let rule = ExpiryRule {
@@ -164,7 +164,7 @@ pub(super) async fn snapshot(workload: &Workload, bucket: Known) -> Option<()> {
     let asked = workload.tick();
     let reply = workload.console.snapshots(request).await.done()?;
     let SnapshotReply::Snapshots(mut made) = reply else {
-        panic!("the answer to a snapshot's creation: {reply:?}");
+        panic!("unexpected reply to creating a snapshot: {reply:?}");
     };
     let record = made.pop().expect("a snapshot of each disk").record;
     let last_tag = workload.number();
@@ -210,7 +210,7 @@ pub(super) async fn clone(workload: &Workload, of: &Snapshot, random: &mut Rando
     }));
     let reply = workload.console.snapshots(request).await.done()?;
     let SnapshotReply::Disk(report) = reply else {
-        panic!("the answer to a clone's creation: {reply:?}");
+        panic!("unexpected reply to creating a clone: {reply:?}");
     };
     let clone = Known {
         versions: of.of.versions.clone(),

@@ -29,7 +29,9 @@ async fn expect(session: &Session, key: &str, version: VersionChoice, tag: u64) 
     match found == tag {
         true => Some(()),
         false if session.may_be_reverted() => None,
-        false => session.fail(&format!("{version:?} of {key} is {found}, not {tag}")),
+        false => session.fail(&format!(
+            "version {version:?} of {key} holds write {found} instead of write {tag}"
+        )),
     }
 }
 
@@ -57,7 +59,9 @@ pub(super) async fn stack(session: &Session, random: &mut Random) -> Option<()> 
     for _ in 0..2 + random.below(2) {
         if random.chance(1, 4) {
             let Some(marker) = delete(VersionChoice::Current).await?.marker else {
-                return session.fail(&format!("deleting {key} leaves no marker"));
+                return session.fail(&format!(
+                    "deleting the versioned key {key} left no delete marker"
+                ));
             };
             stack.push((marker.stamp, ABSENT));
         } else {
@@ -92,16 +96,18 @@ pub(super) async fn list(session: &Session) -> Option<()> {
     let mut stamps = BTreeMap::new();
     for head in page.entries.iter().filter(|head| !head.is_delete_marker) {
         if stamps.insert(session.identify(head)?, head.stamp).is_some() {
-            return session.fail(&format!("one write has made two versions: {head:?}"));
+            return session.fail(&format!("one PUT created two versions: {head:?}"));
         }
     }
     let mut undone = session.known.undone.iter();
     if let Some(kept) = undone.find(|(.., tag)| stamps.contains_key(tag)) {
-        return session.fail(&format!("the version {kept:?} has outlived a revert"));
+        return session.fail(&format!(
+            "version {kept:?} is still listed after a revert undid it"
+        ));
     }
     let mut versions = session.known.versions.iter();
     match versions.find(|(_, stamp, tag)| stamps.get(tag) != Some(stamp)) {
-        Some(lost) => session.fail(&format!("the version {lost:?} is not listed")),
+        Some(lost) => session.fail(&format!("the acknowledged version {lost:?} is not listed")),
         None => session.done("list-versions"),
     }
 }

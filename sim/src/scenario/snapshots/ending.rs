@@ -15,7 +15,12 @@ use crate::scenario::operating::disks;
 use crate::scenario::requests::demand;
 
 pub(super) async fn finish(workload: &Workload, have_stopped: &AtomicBool) -> Result<(), Failure> {
-    let stopped = async || demand(have_stopped.load(Ordering::Relaxed), "an actor is busy");
+    let stopped = async || {
+        demand(
+            have_stopped.load(Ordering::Relaxed),
+            "a client or operator of snapshots still hangs",
+        )
+    };
     until(workload, stopped).await?;
     until(workload, async || end_schedules(workload).await).await?;
     let mut random = workload.random("snapshot ending", 0);
@@ -24,12 +29,12 @@ pub(super) async fn finish(workload: &Workload, have_stopped: &AtomicBool) -> Re
             operator::create_disk(workload, &mut random).await;
         }
         let made = operator::snapshot(workload, known_disks(workload), &mut random).await;
-        demand(made.is_some(), "no snapshot is taken")
+        demand(made.is_some(), "no snapshot could be taken")
     })
     .await?;
     until(workload, async || {
         let made = operator::clone(workload, &mut random).await;
-        demand(made.is_some(), "no clone is made")
+        demand(made.is_some(), "no clone could be made")
     })
     .await?;
     until(workload, async || settle(workload).await).await?;
@@ -84,7 +89,10 @@ fn known_disks(workload: &Workload) -> Vec<Disk> {
 async fn end_schedules(workload: &Workload) -> Result<(), String> {
     workload.with(|state| state.snapshots.retain(|_, one| !one.record.is_scheduled));
     for disk in known_disks(workload) {
-        let report = workload.show(&disk).await.ok_or("a disk is not shown")?;
+        let report = workload
+            .show(&disk)
+            .await
+            .ok_or("a disk's report cannot be fetched")?;
         workload.update(disk.id, |disk| {
             disk.size_bytes = report.view.record.size_bytes
         });
@@ -97,7 +105,7 @@ async fn end_schedules(workload: &Workload) -> Result<(), String> {
         // Also where none is shown: the higher revision refuses a delayed request for one.
         if disk.scheduled_since.is_some() {
             let ended = operator::set_schedule(workload, &disk, None).await;
-            demand(ended.is_some(), "a schedule is not ended")?;
+            demand(ended.is_some(), "a snapshot schedule could not be removed")?;
         }
     }
     Ok(())
@@ -125,16 +133,22 @@ async fn tidy(workload: &Workload, record: &DiskRecord) -> Result<(), String> {
     if name.starts_with(PREFIX) {
         if !workload.with(|state| state.disks.contains_key(&record.disk)) {
             workload.delete_disk(record.disk).await;
-            return Err(format!("{name} is not deleted"));
+            return Err(format!("disk {name} could not be deleted"));
         }
-        demand(record.attachments.is_empty(), "a disk is not released")?;
+        demand(
+            record.attachments.is_empty(),
+            "a disk is still attached, though its clients have left",
+        )?;
     }
     let snapshots = history::snapshots(&workload.cluster, record.disk).await;
     let mut result = Ok(());
     for snapshot in snapshots.map_err(|failure| failure.text)? {
         if !snapshot.is_deleted && !workload.with(|state| state.must_exist(snapshot.id)) {
             workload.delete(reference(name, &snapshot)).await;
-            result = Err(format!("{name}@{} is not deleted", snapshot.name));
+            result = Err(format!(
+                "snapshot {name}@{} could not be deleted",
+                snapshot.name
+            ));
         }
     }
     result

@@ -110,7 +110,10 @@ pub(super) async fn read(workload: &Workload, snapshot: &FirstSnapshot) -> bool 
         Some(before) if before == tags => {}
         Some(before) => {
             let (label, first) = (&snapshot.reference.label, snapshot.blocks.block);
-            let text = format!("{label}: from block {first} it was {before:?} and is {tags:?}");
+            let text = format!(
+                "snapshot {label} changed between two reads from block {first} on\n  first read: \
+                 {before:?}\n  second read: {tags:?}"
+            );
             workload.fail(ORACLE, text);
         }
     }

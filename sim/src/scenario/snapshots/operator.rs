@@ -200,7 +200,7 @@ pub(super) async fn clone(workload: &Workload, random: &mut Random) -> Option<()
     let asked = workload.tick();
     let reply = workload.console.snapshots(request).await.done()?;
     let SnapshotReply::Disk(report) = reply else {
-        panic!("the answer to a clone's creation: {reply:?}");
+        panic!("unexpected reply to creating a clone: {reply:?}");
     };
     workload.cluster.asked_copies().created(&report.view.record);
     // A delayed request may have made another snapshot or disk of that name.
@@ -269,7 +269,7 @@ async fn revert_to(workload: &Workload, disk: &Disk, snapshot: &Snapshot) -> Opt
     let change = workload.with(|state| state.model.begin(disk.key, ALL_BLOCKS, content));
     let mut report = match workload.console.snapshots(request).await {
         Answer::Done(SnapshotReply::Disk(report)) => *report,
-        Answer::Done(other) => panic!("the answer to a revert: {other:?}"),
+        Answer::Done(other) => panic!("unexpected reply to a revert: {other:?}"),
         Answer::Refused(_) => {
             workload.with(|state| state.model.withdraw(change));
             return None;
@@ -340,7 +340,7 @@ async fn schedule(workload: &Workload, random: &mut Random) -> Option<()> {
     };
     let reply = workload.console.snapshots(request).await.done()?;
     let SnapshotReply::Page { snapshots, .. } = reply else {
-        panic!("the answer to a request for snapshots: {reply:?}");
+        panic!("unexpected reply to a request for snapshots: {reply:?}");
     };
     let records = snapshots.into_iter().map(|report| report.record);
     workload.with(|state| {

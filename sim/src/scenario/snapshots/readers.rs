@@ -49,10 +49,16 @@ pub(super) async fn bytes_of(
             workload.count("read-snapshot");
             return Some(bytes);
         }
-        Answer::Done(_) => workload.fail(ORACLE, format!("{label}: not {length} bytes")),
+        Answer::Done(_) => workload.fail(
+            ORACLE,
+            format!("reading snapshot {label} did not return the {length} bytes asked for"),
+        ),
         Answer::Refused(RefusalKind::NOT_FOUND) if workload.with(|state| state.must_exist(id)) => {
             // Not `snapshots`, which is never excused: a root that lost its majority may forget.
-            workload.fail("operators", format!("{label} is gone"));
+            workload.fail(
+                "operators",
+                format!("snapshot {label} is gone, though it was not deleted"),
+            );
         }
         Answer::Refused(_) | Answer::Unknown => {}
     }
@@ -108,7 +114,7 @@ async fn diff(workload: &Workload, snapshot: &Snapshot, random: &mut Random) -> 
         };
         let reply = workload.console.snapshots(request).await.done()?;
         let SnapshotReply::Changes { ranges, next: on } = reply else {
-            panic!("the answer to a diff: {reply:?}");
+            panic!("unexpected reply to a diff: {reply:?}");
         };
         assert!(on.is_none_or(|on| on > offset), "a diff advances");
         all.extend(ranges);
@@ -119,7 +125,12 @@ async fn diff(workload: &Workload, snapshot: &Snapshot, random: &mut Random) -> 
             snapshot.reference().label,
             base.map(|base| base.record.name),
         );
-        workload.fail("diff", format!("{label} from {base:?}: {wrong}: {all:?}"));
+        workload.fail(
+            "diff",
+            format!(
+                "the diff of {label} against {base:?} is wrong: {wrong}\n  its ranges: {all:?}"
+            ),
+        );
     }
     workload.count("diff");
     Some(())
@@ -145,9 +156,15 @@ pub(super) fn judge_diff(
             range.offset <= offset && offset + layout::BLOCK_BYTES <= end(range)
         };
         match ranges.iter().find(covers) {
-            None if old != new => return Err(format!("block {block} was {old} and is {new}")),
+            None if old != new => {
+                return Err(format!(
+                    "it omits block {block}, which changed from write {old} to write {new}"
+                ));
+            }
             Some(range) if range.is_zero && *new != 0 => {
-                return Err(format!("block {block} is {new}, and is called zero"));
+                return Err(format!(
+                    "it reports block {block} as zeros, though it holds write {new}"
+                ));
             }
             _ => {}
         }

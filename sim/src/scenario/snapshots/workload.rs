@@ -214,7 +214,7 @@ impl Workload {
             SnapshotReply::Snapshots(made) => {
                 Some(made.into_iter().map(|one| one.record).collect())
             }
-            other => panic!("the answer to a snapshot's creation: {other:?}"),
+            other => panic!("unexpected reply to creating a snapshot: {other:?}"),
         }
     }
 

@@ -34,27 +34,41 @@ const namedInFailure = () => {
   return buttons;
 };
 
+// Steps that a story shows before the reader asks for all of them.
+const STEPS_AT_FIRST = 24;
+
+// The failure's story, in the order of time. A click on a step moves the diagram and the log there.
+const storySection = () => {
+  const { title, steps } = sim.meta.story;
+  if (!steps.length) return [];
+  const row = ([at, text, kind, rank]) => H.el(`tr.${kind}` + (rank < STEPS_AT_FIRST ? "" : ".minor"),
+    { onclick: () => { view.set(at - 5e6, at + 5e6); sim.select({ kind: "moment", from: at, to: at }); } },
+    H.el("td.mono", {}, `${(at / 1e9).toFixed(4)} s`), H.el("td.dim", {}, kind), H.el("td", {}, sim.named(text)));
+  const table = H.el("table.story", {}, steps.map(row));
+  const more = H.el("button", { onclick: () => { table.classList.add("all"); more.remove(); } }, `show all ${steps.length} steps`);
+  return [H.el("p", {}, H.el("b", {}, title)), table, steps.length > STEPS_AT_FIRST ? H.el("p", {}, more) : ""];
+};
+
 const verdictPane = () => {
   const { meta } = sim;
   const children = meta.remarks.map((remark) => H.el("div.problem", {}, sim.named(remark)));
-  if (meta.kept.messages_left_out) {
-    children.push(H.el("div.problem", {}, `${H.number(meta.kept.messages_left_out)} of ` +
-      `${H.number(meta.kept.messages + meta.kept.messages_left_out)} messages are left out, those furthest from the failure (grey in the strip of the whole run)`));
-  }
   const [headline, ...rest] = sim.named(meta.text || "").split("\n");
-  const content = meta.excused ? "It passes: what the system did not do any more is excused by what had struck." : "Every oracle was content.";
+  const content = meta.excused ? "The run passes: the faults were not survivable, and no client got a wrong answer." : "Every oracle passed.";
   children.push(H.el("div.explanation." + meta.verdict, {}, meta.verdict === "pass"
     ? content : [H.el("b", {}, `${meta.oracle}: `), headline]));
+  const details = rest.length ? H.el("pre", { style: "white-space:pre-wrap;overflow-wrap:anywhere" }, rest.join("\n")) : "";
+  children.push(...storySection(), details);
   if (sim.witness.size) {
-    children.push(H.el("h2", {}, `${meta.part}: ${sim.witness.size} operations that no order explains`),
-      H.el("p", {}, meta.explanation),
+    children.push(H.el("h2", {}, `${meta.part}: the operations that no order explains`),
       H.el("table.facts.operations", {}, [...sim.witness].sort((a, b) => a - b).map(operationRow)),
       H.el("p", {}, H.el("button", { onclick: showFailure }, "show in the timeline"), " ", H.el("kbd", {}, "w")));
     const related = relatedOperations();
     if (related.length) children.push(H.el("h2", {}, "Others that wrote or saw these values"),
       H.el("table.facts.operations", {}, related.map(operationRow)));
-  } else if (rest.length) {
-    children.push(H.el("pre", { style: "white-space:pre-wrap;overflow-wrap:anywhere" }, rest.join("\n")));
+  }
+  if (meta.kept.messages_left_out) {
+    children.push(H.el("div.problem", {}, `${H.number(meta.kept.messages_left_out)} of ` +
+      `${H.number(meta.kept.messages + meta.kept.messages_left_out)} messages are left out, those furthest from the failure (grey in the strip of the whole run)`));
   }
   const named = namedInFailure();
   if (named.length) children.push(H.el("h2", {}, "Messages that name what failed"), H.el("p", {}, named));
@@ -255,6 +269,7 @@ const start = async () => {
   stage.root.append(detailBar());
   const messages = messagesPane();
   const panel = H.panel([[meta.verdict === "fail" ? "Failure" : "Run", verdictPane()], ["Log", logPane()], ["Messages", messages.elements]]);
+  if (meta.story.steps.length) panel.root.style.width = "min(820px, 52vw)";
   panel.root.addEventListener("shown", ({ detail }) => { if (detail === "Messages") messages.refresh(); });
   const fact = (name, value) => H.el("span.fact", {}, name + " ", H.el("b", {}, String(value)));
   const [ok, fail, info] = meta.operations.endings;
