@@ -46,7 +46,7 @@ class Secured:
         (FOLDER / "chap").write_text(CHAP)
         chap = f"--chap-user vm --chap-secret-file {FOLDER}/chap"
         self.cli(f"disk create db 1MiB --replication-factor 1 --encryption {chap}")
-        self.cli(f"alert webhook set http://{free_address()}/{WEBHOOK_KEY}")
+        self.cli(f"alert webhook http://{free_address()}/{WEBHOOK_KEY}")
         pem = (FOLDER / "node/tls/authority.pem").read_text().splitlines()
         keys = (FOLDER / "master.keys").read_text().split()
         self.secrets = {
@@ -142,7 +142,7 @@ def support_bundle(cluster):
     """Even an admin's, since it is sent to others."""
     bundle = FOLDER / "bundle.tar.gz"
     where = ["--connect", cluster.address, "--credential", FOLDER / "credential.pem"]
-    run(os.environ["HEDGEROW"], "doctor", "--bundle", bundle, *where)
+    run(os.environ["HEDGEROW"], "support-bundle", bundle, *where)
     with tarfile.open(bundle) as archive:
         files = [archive.extractfile(member) for member in archive if member.isfile()]
         assert len(files) > 3

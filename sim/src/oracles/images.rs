@@ -12,6 +12,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::ticks::Ticks;
+
 /// A disk of the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DiskKey(usize);
@@ -47,18 +49,28 @@ struct Change {
     ended: Option<u64>,
 }
 
-impl std::fmt::Display for Change {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl Change {
+    fn in_words(&self, ticks: &Ticks) -> String {
         let what = match self.content {
-            Content::Tag(0) => "zeros or absent".to_owned(),
-            Content::Tag(tag) => format!("write {tag}"),
+            Content::Tag(tag) => data_in_words(tag),
             Content::Image(ImageKey(number)) => format!("the contents of snapshot {number}"),
         };
-        let end = self
-            .ended
-            .map(|tick| format!("acknowledged at tick {tick}"));
-        let end = end.unwrap_or_else(|| "outcome unknown".to_owned());
-        write!(formatter, "{what} (begun at tick {}, {end})", self.began)
+        let began = ticks.time(self.began);
+        match self.ended {
+            Some(0) => format!("{what}, from the beginning"),
+            Some(end) => format!(
+                "{what} (begun at {began}, acknowledged at {})",
+                ticks.time(end)
+            ),
+            None => format!("{what} (begun at {began}, outcome unknown)"),
+        }
+    }
+}
+
+fn data_in_words(tag: u64) -> String {
+    match tag {
+        0 => "zeros or absent".to_owned(),
+        tag => format!("write {tag}"),
     }
 }
 
@@ -73,7 +85,7 @@ struct Image {
 /// The model.
 #[derive(Debug, Default)]
 pub(crate) struct Images {
-    now: u64,
+    pub(crate) ticks: Ticks,
     disks: Vec<Vec<Change>>,
     images: Vec<Image>,
     /// When each group of images may have been taken.
@@ -83,8 +95,7 @@ pub(crate) struct Images {
 impl Images {
     /// A time after all events so far.
     pub(crate) fn tick(&mut self) -> u64 {
-        self.now += 1;
-        self.now
+        self.ticks.next()
     }
 
     /// A disk that has had `content` from the beginning.
@@ -159,9 +170,9 @@ impl Images {
         match known.get(&block) {
             Some(before) if *before == tag => return Ok(()),
             Some(before) => {
+                let [before, now] = [*before, tag].map(data_in_words);
                 return Err(format!(
-                    "a snapshot changed: block {block} first read as write {before}, and now as \
-                     write {tag}"
+                    "a snapshot changed: block {block} first read as {before}, and now as {now}"
                 ));
             }
             None => {}
@@ -250,16 +261,18 @@ impl Images {
         let is_visible = |change: &&Change| self.visible(disk, block, change, during).is_some();
         let possible = changes()
             .filter(is_visible)
-            .map(|change| format!("\n  possible: {change}"));
+            .map(|change| format!("\n  it may hold {}", change.in_words(&self.ticks)));
         let possible: String = possible.collect();
         let writer = changes().find(|change| tag != 0 && change.content == Content::Tag(tag));
         let found = match writer {
-            Some(change) => change.to_string(),
+            Some(change) => change.in_words(&self.ticks),
             None if tag == 0 => "zeros or absent".to_owned(),
             None => format!("data that was never written there (tag {tag})"),
         };
+        let from = self.ticks.time(during.first().map_or(0, |span| span.start));
+        let until = self.ticks.time(during.last().map_or(0, |span| span.end));
         format!(
-            "block {block} reads as {found}, which it cannot hold at ticks {during:?}{possible}"
+            "block {block} reads as {found}, which it cannot hold between {from} and {until}{possible}"
         )
     }
 }

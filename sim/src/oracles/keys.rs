@@ -11,6 +11,7 @@ use hedgerow_jepsen::check::search::{Limits, SearchAnswer, search};
 use hedgerow_jepsen::check::spec::{Call, Spec};
 
 use super::images::{ALL_BLOCKS, ChangeKey, Content, DiskKey, ImageKey, Images};
+use super::ticks::Ticks;
 
 /// The keys of each bucket are numbered below this: few, so that calls meet.
 pub(crate) const KEYS: u64 = 5;
@@ -81,7 +82,7 @@ pub(crate) struct Change(ChangeKey, usize);
 /// The model.
 #[derive(Debug, Default)]
 pub(crate) struct Keys {
-    images: Images,
+    pub(crate) images: Images,
     buckets: Vec<(DiskKey, String)>,
     entries: Vec<Entry>,
 }
@@ -161,7 +162,9 @@ impl Keys {
                     SearchAnswer::TooLarge(why) => {
                         format!("the linearizability checker gave up: {why}")
                     }
-                    SearchAnswer::Stuck { call } => witness(&calls, &calls[call]),
+                    SearchAnswer::Stuck { call } => {
+                        witness(&calls, &calls[call], &self.images.ticks)
+                    }
                 };
                 return Err(format!("{name}, key {key}: {why}"));
             }
@@ -207,19 +210,19 @@ fn merged(mut calls: Vec<Call<(Found, Left)>>) -> Vec<Call<(Found, Left)>> {
 }
 
 /// The call that no order explains, with the last ones that began before its end, newest first.
-fn witness(calls: &[Call<(Found, Left)>], stuck: &Call<(Found, Left)>) -> String {
+fn witness(calls: &[Call<(Found, Left)>], stuck: &Call<(Found, Left)>, ticks: &Ticks) -> String {
     let earlier = calls
         .iter()
         .filter(|call| !stuck.precedes(call) && *call != stuck);
     let lines = earlier
         .rev()
         .take(SHOWN)
-        .map(|call| format!("\n  {}", in_words(call)));
-    let (stuck, lines) = (in_words(stuck), lines.collect::<String>());
+        .map(|call| format!("\n  {}", in_words(call, ticks)));
+    let (stuck, lines) = (in_words(stuck, ticks), lines.collect::<String>());
     format!("{stuck}, which no order of the requests before it allows:{lines}")
 }
 
-fn in_words(call: &Call<(Found, Left)>) -> String {
+fn in_words(call: &Call<(Found, Left)>, ticks: &Ticks) -> String {
     let found = match call.op.0 {
         Found::Anything => None,
         Found::Is(ABSENT) => Some("found no object".to_owned()),
@@ -234,12 +237,10 @@ fn in_words(call: &Call<(Found, Left)>) -> String {
         Left::Image => Some("restored the key from a snapshot".to_owned()),
     };
     let what = Vec::from_iter(found.into_iter().chain(left)).join(" and ");
+    let began = ticks.time(call.invoke);
     match call.complete {
-        Some(end) => format!("a request at ticks {} to {end} {what}", call.invoke),
-        None => format!(
-            "an unanswered request from tick {} may have {what}",
-            call.invoke
-        ),
+        Some(end) => format!("a request from {began} to {} {what}", ticks.time(end)),
+        None => format!("an unanswered request of {began} may have {what}"),
     }
 }
 

@@ -40,6 +40,7 @@ pub mod shards;
 pub(crate) mod sites;
 pub(crate) mod staging;
 pub mod takeover;
+mod ticks;
 pub(crate) mod tiers;
 pub(crate) mod trees;
 pub(crate) mod voters;

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hedgerow_jepsen::check::{Model, Verdict};
 use hedgerow_jepsen::history::{Call, Ending, Value};
 
+use super::ticks::Ticks;
 use crate::scenario::Failure;
 
 const ORACLE: &str = "registers";
@@ -40,9 +41,9 @@ struct Entry {
     ending: Ending,
 }
 
-impl std::fmt::Display for Entry {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (block, value, began) = (self.block, self.value, self.invoke);
+impl Entry {
+    fn in_words(&self, ticks: &Ticks) -> String {
+        let (block, value, began) = (self.block, self.value, ticks.time(self.invoke));
         let who = match self.host {
             0 => "a snapshot".to_owned(),
             key => format!("host {key}"),
@@ -54,13 +55,10 @@ impl std::fmt::Display for Entry {
             Access::Swap(expected) => format!("compared with {expected} and wrote {value} to"),
         };
         let end = match self.complete.filter(|_| self.ending == Ending::Ok) {
-            Some(tick) => format!("was answered at tick {tick}"),
+            Some(tick) => format!("was answered at {}", ticks.time(tick)),
             None => "has an unknown outcome".to_owned(),
         };
-        write!(
-            formatter,
-            "{who} {what} block {block}; it began at tick {began} and {end}"
-        )
+        format!("{who} {what} block {block}; it began at {began} and {end}")
     }
 }
 
@@ -68,7 +66,7 @@ impl std::fmt::Display for Entry {
 #[derive(Debug, Default)]
 pub(crate) struct Registers {
     entries: Vec<Entry>,
-    ticks: u64,
+    pub(crate) ticks: Ticks,
     /// When each host's preemption was answered.
     fences: BTreeMap<u64, u64>,
     /// The value of each block in each snapshot.
@@ -77,8 +75,7 @@ pub(crate) struct Registers {
 
 impl Registers {
     pub(crate) fn tick(&mut self) -> u64 {
-        self.ticks += 1;
-        self.ticks
+        self.ticks.next()
     }
 
     /// Returns the operation's number, and the value that it must write.
@@ -145,12 +142,14 @@ impl Registers {
     /// # Errors
     /// One of the two oracles has fired.
     pub(crate) fn check(&self) -> Result<(), Failure> {
-        linearize(&self.entries).map_err(|text| Failure::correctness(ORACLE, text))?;
+        linearize(&self.entries, &self.ticks).map_err(|text| Failure::correctness(ORACLE, text))?;
         (self.snapshots.iter())
             .try_for_each(|values| self.is_one_instant(values))
             .map_err(|text| Failure::correctness(ORACLE, text))?;
-        (self.fenced().and_then(|entries| linearize(&entries)))
-            .map_err(|text| Failure::correctness(RESERVATIONS, text))
+        (self
+            .fenced()
+            .and_then(|entries| linearize(&entries, &self.ticks)))
+        .map_err(|text| Failure::correctness(RESERVATIONS, text))
     }
 
     /// The history in which each write of a preempted host has ended with its preemption.
@@ -172,8 +171,9 @@ impl Registers {
                 entry.ending = Ending::Fail;
             } else if entry.invoke > fence {
                 return Err(format!(
-                    "a write took effect though its host had been preempted at tick {fence}: \
-                     {entry}"
+                    "a write took effect though its host had been preempted at {}: {}",
+                    self.ticks.time(fence),
+                    entry.in_words(&self.ticks)
                 ));
             } else {
                 entry.complete = Some(entry.complete.map_or(fence, |at| at.min(fence)));
@@ -204,7 +204,8 @@ impl Registers {
             if let Some(missed) = writes().find(is_missed) {
                 return Err(format!(
                     "a snapshot is not one point in time: its blocks hold {values:?}, which \
-                     includes a later write but not this one: {missed}"
+                     includes a later write but not this one: {}",
+                    missed.in_words(&self.ticks)
                 ));
             }
         }
@@ -212,7 +213,7 @@ impl Registers {
     }
 }
 
-fn linearize(entries: &[Entry]) -> Result<(), String> {
+fn linearize(entries: &[Entry], ticks: &Ticks) -> Result<(), String> {
     let mut entries = Vec::from_iter(entries.iter().filter(|e| e.ending != Ending::Fail));
     entries.sort_by_key(|entry| entry.invoke);
     let calls: Vec<Call> = (0..).zip(&entries).map(|(at, e)| call(at, e)).collect();
@@ -223,7 +224,8 @@ fn linearize(entries: &[Entry]) -> Result<(), String> {
         Verdict::Invalid(witness) => {
             let named = (0..).zip(&entries);
             let named = named.filter(|(at, _)| witness.operations.contains(at));
-            let lines = named.map(|(at, entry)| format!("\n  operation {at}: {entry}"));
+            let lines =
+                named.map(|(at, entry)| format!("\n  operation {at}: {}", entry.in_words(ticks)));
             Err(witness.explanation.clone() + &lines.collect::<String>())
         }
     }

@@ -148,8 +148,10 @@ impl Class {
     /// Whether a plan has it: in one seed of `one_of`, or because it is wanted.
     pub(super) fn is_due(self, random: &mut Random, one_of: u64, wanted: &[Self]) -> bool {
         let drawn = random.chance(1, one_of);
-        let excludes_incidents =
-            matches!(self, Self::RollingUpgrade | Self::Specialists | Self::Tiers);
+        let excludes_incidents = matches!(
+            self,
+            Self::RollingUpgrade | Self::Specialists | Self::Tiers | Self::ScatteredRot
+        );
         let yields = excludes_incidents && wanted.contains(&Self::Incidents);
         (drawn && !yields) || wanted.contains(&self)
     }

@@ -99,6 +99,8 @@ struct Damage {
     lost: Vec<(NodeIndex, DiskIndex)>,
     /// Blobs of which this store's copy has rotten, while another was whole.
     rotten: BTreeMap<BlobName, StoreId>,
+    /// No operator starts this node again.
+    kept_down: Option<NodeIndex>,
 }
 
 /// In what scenarios differ from tests that processes run, too.
@@ -222,6 +224,7 @@ impl Cluster {
                 known: 0,
                 lost: Vec::new(),
                 rotten: BTreeMap::new(),
+                kept_down: None,
             }),
             releases: Mutex::default(),
             incarnations: Incarnations::default(),
@@ -359,7 +362,17 @@ impl Cluster {
     /// Whether nothing may have damaged any copy.
     pub(super) fn is_unharmed(&self) -> bool {
         let damage = self.damage();
-        damage.survival.damaged().is_empty() && damage.rotten.is_empty() && damage.lost.is_empty()
+        damage.survival.damaged().is_empty() && damage.lost.is_empty()
+    }
+
+    /// Whether scattered rot has struck any copy.
+    pub(super) fn has_rot(&self) -> bool {
+        !self.damage().rotten.is_empty()
+    }
+
+    /// Keeps [`Self::start_again`] from starting this node, or none.
+    pub(super) fn keep_down(&self, node: Option<NodeIndex>) {
+        self.damage().kept_down = node;
     }
 
     /// Every copy that permanent losses took has been made again.
@@ -392,6 +405,9 @@ impl Cluster {
     /// Starts a node that is down. One that refused a damaged store gets empty disks before, as its
     /// message advises.
     pub(super) fn start_again(&self, index: NodeIndex) {
+        if self.damage().kept_down == Some(index) {
+            return;
+        }
         let world = &self.0.world;
         let refused = matches!(
             world.halted(index),

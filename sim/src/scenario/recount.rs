@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hedgerow_admin::{AdminClient, ClusterStatus, Pool};
+use hedgerow_admin::{AdminClient, ClusterStatus, Health, Pool};
 use hedgerow_disk::Store;
 
 use super::clients::DISK;
@@ -20,6 +20,8 @@ const ORACLE: &str = "usage";
 /// Figures are sampled, and background work changes them for a while.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(2);
+/// Except in the tiny pools of the class `aged`, the reserve is below one part in so many.
+const RESERVE_SHARE_MAX: u64 = 4;
 
 /// `mapped_blocks` of the first disk have read as something other than zeros.
 pub(super) async fn check(cluster: &Cluster, mapped_blocks: u64) -> Result<(), Failure> {
@@ -55,8 +57,8 @@ async fn compare(cluster: &Cluster, client: &AdminClient, mapped_bytes: u64) -> 
     let disk = client.show_disk(DISK).await.map_err(|it| it.message)?;
     if disk.used_bytes != Some(mapped_bytes) {
         return Err(format!(
-            "`disk show` says that {:?} bytes are used, and clients read {mapped_bytes} bytes of data",
-            disk.used_bytes
+            "`disk show` says that {} bytes are used, and clients read {mapped_bytes} bytes of data",
+            figure(disk.used_bytes)
         ));
     }
     let status = client.status().await.map_err(|it| it.message)?;
@@ -64,15 +66,24 @@ async fn compare(cluster: &Cluster, client: &AdminClient, mapped_bytes: u64) -> 
         for store in cluster.stores_of(index, &node) {
             let id = Some(format!("{:016x}", store.id().0));
             let pool = status.pools.iter().find(|pool| pool.id == id);
+            let place = |text| format!("{} of node {index}: {text}", store.directory());
+            if pool.is_none() && !cluster.is_gone(index) {
+                return Err(place("`status` does not list it".to_owned()));
+            }
             if let Some(pool) = pool.filter(|pool| pool.holds_data) {
-                let place = |text| format!("{} of node {index}: {text}", store.directory());
                 compare_pool(cluster, (index, &store), pool).map_err(place)?;
             }
         }
     }
     // Compression and deduplication store less than is mapped, and encryption more.
     let stored_bytes = disk.stored_bytes.unwrap_or_default().min(mapped_bytes);
-    compare_live(&status, stored_bytes)?;
+    let is_whole = disk.health == Some(Health::Ok) && !cluster.has_rot();
+    let copies = if is_whole {
+        disk.disk.replication_factor
+    } else {
+        1
+    };
+    compare_live(&status, stored_bytes, copies)?;
     compare_room(&status)
 }
 
@@ -112,7 +123,15 @@ fn compare_pool(
             "`status` says that {available} bytes are available, and its files leave only {room}"
         ));
     }
-    let counted = live + space.metadata_bytes + space.journal_bytes + space.reserve_bytes;
+    let used = live + space.metadata_bytes + space.journal_bytes;
+    let kept = files.max(used) + pool.capacity_bytes / RESERVE_SHARE_MAX;
+    if available + kept < pool.capacity_bytes && cluster.plan().aged.is_none() {
+        return Err(format!(
+            "`status` says that only {available} bytes are available, and its files take {files} of {}",
+            pool.capacity_bytes
+        ));
+    }
+    let counted = used + space.reserve_bytes;
     match counted + available > pool.capacity_bytes {
         true if available > 0 => Err(format!(
             "{space:?} and {available} available bytes exceed its capacity"
@@ -121,13 +140,13 @@ fn compare_pool(
     }
 }
 
-/// The pools hold at least one copy of `stored_bytes`.
-fn compare_live(status: &ClusterStatus, stored_bytes: u64) -> Result<(), String> {
+/// The pools hold at least so many copies of the first disk's `stored_bytes`.
+fn compare_live(status: &ClusterStatus, stored_bytes: u64, copies: u8) -> Result<(), String> {
     let pools = status.pools.iter().filter(|pool| pool.holds_data);
     let live = pools.map(|pool| Some(pool.space.as_ref()?.live_bytes));
     match live.sum::<Option<u64>>() {
-        Some(live) if live < stored_bytes => Err(format!(
-            "the pools count {live} bytes of live data, and clients read {stored_bytes}"
+        Some(live) if live < stored_bytes * u64::from(copies) => Err(format!(
+            "the pools count {live} bytes of live data, and the first disk has {copies} copies of {stored_bytes}"
         )),
         _ => Ok(()),
     }
@@ -142,8 +161,8 @@ fn compare_room(status: &ClusterStatus) -> Result<(), String> {
     let available = free.values().sum();
     if status.available_bytes != Some(available) {
         return Err(format!(
-            "`status` says that {:?} bytes are available, and its pools have {available}",
-            status.available_bytes
+            "`status` says that {} bytes are available, and its pools have {available}",
+            figure(status.available_bytes)
         ));
     }
     // No node takes two copies of a byte.
@@ -153,7 +172,12 @@ fn compare_room(status: &ClusterStatus) -> Result<(), String> {
     match status.usable_bytes {
         Some(usable) if fits(usable) && !fits(usable + 1) => Ok(()),
         usable => Err(format!(
-            "`status` says that {usable:?} more bytes fit in {copies} copies, and the nodes have {free:?} available"
+            "`status` says that {} more bytes fit in {copies} copies, and the nodes have {free:?} available",
+            figure(usable)
         )),
     }
+}
+
+fn figure(bytes: Option<u64>) -> String {
+    bytes.map_or_else(|| "an unknown number of".to_owned(), |it| it.to_string())
 }

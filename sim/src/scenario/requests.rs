@@ -7,7 +7,7 @@ use futures_util::future::{Either, select};
 use hedgerow_env::{Random, VirtualDiskId};
 use hedgerow_node::Node;
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskReport, RefusalKind, SnapshotReply, SnapshotRequest,
+    AdminReply, AdminRequest, DiskReport, RefusalKind, SnapshotRef, SnapshotReply, SnapshotRequest,
 };
 
 use super::attendance::Attendance;
@@ -100,6 +100,21 @@ impl Console {
             Answer::Refused(kind) => Answer::Refused(kind),
             Answer::Unknown => Answer::Unknown,
         }
+    }
+
+    /// Deletes a snapshot, and forces that if it is refused, since a backup may hold it.
+    pub(super) async fn delete_snapshot(&self, snapshot: SnapshotRef) -> Option<()> {
+        for force in [false, true] {
+            let snapshot = snapshot.clone();
+            match self
+                .snapshots(SnapshotRequest::Delete { snapshot, force })
+                .await
+            {
+                Answer::Refused(_) => {}
+                answer => return answer.done().map(drop),
+            }
+        }
+        None
     }
 
     /// The disk as the root has it, unless another has its name by now.

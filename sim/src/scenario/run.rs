@@ -402,14 +402,7 @@ async fn phases(
         serve(world, cluster, agents, journal, service, None).await?;
         come_to_rest(world, cluster, agents, &repairs).await?;
     }
-    if let Some(one) = &plan.mix_up {
-        journal.begins(world, "disks mixed up");
-        mix_up::mix_up(world, cluster, one).await?;
-    }
-    if let Some(abandonment) = &plan.abandonment {
-        journal.begins(world, "disk abandoned");
-        abandonment::abandon(world, cluster, agents, abandonment, &journal.abandoned).await?;
-    }
+    mistreat_disks(plan, cluster, agents, journal).await?;
     journal.begins(world, "judged");
     judge(world, script, cluster, agents, seen).await?;
     files.judge().await?;
@@ -418,9 +411,35 @@ async fn phases(
     use_anew(world, cluster, plan, &operators).await?;
     if let Some(incidents) = &plan.incidents {
         journal.begins(world, "incidents");
-        return incidents.run(cluster, agents).await;
+        let read_others = async || {
+            let disks = operating::disks(world, cluster).await?;
+            other_disks::final_reads(world, cluster, agents, &disks).await?;
+            files.read_all().await?;
+            objects.read_all().await?;
+            snapshots.read_all().await
+        };
+        return incidents.run(cluster, agents, read_others).await;
     }
     restore(cluster, agents, journal, image).await
+}
+
+/// Has nodes start with each other's disks, and a client abandon its disk, if the plan says so.
+async fn mistreat_disks(
+    plan: &Plan,
+    cluster: &Cluster,
+    agents: &Arc<Agents>,
+    journal: &Journal,
+) -> Result<(), Failure> {
+    let world = cluster.world();
+    if let Some(one) = &plan.mix_up {
+        journal.begins(world, "disks mixed up");
+        mix_up::mix_up(world, cluster, one).await?;
+    }
+    if let Some(abandonment) = &plan.abandonment {
+        journal.begins(world, "disk abandoned");
+        abandonment::abandon(world, cluster, agents, abandonment, &journal.abandoned).await?;
+    }
+    Ok(())
 }
 
 /// Gives a node the old image of its disk, if the cluster can do without it.

@@ -21,7 +21,8 @@ pub(super) fn tell(trail: &Trail<'_>, recorded: &[TraceEvent], steps: &mut Steps
         let (request, deed) = match &exchange.what {
             What::Store(store, blob, answer) if is_followed(blob) => {
                 let is_new = answer.is_ok() && holders.insert((*store, blob.header.name));
-                let is_synced = !is_new || has_synced(exchange, recorded);
+                let received_ns = first_received_ns(trail, exchange, blob.header.name);
+                let is_synced = !is_new || has_synced(exchange, received_ns, recorded);
                 let name = trail.blob(blob.header.name);
                 let deed = answer.clone().map(|()| stored(&name, is_new, is_synced));
                 (format!("store {name}"), deed)
@@ -83,7 +84,11 @@ fn add(
             } else {
                 Weight::Notable
             };
-            (server, weight, format!("did not {request}: {why}"))
+            (
+                server,
+                weight,
+                format!("was asked to {request}, and did not confirm it: {why}"),
+            )
         }
         Err(why) => {
             let weight = if is_reading {
@@ -112,9 +117,22 @@ fn stored(name: &str, is_new: bool, is_synced: bool) -> Deed {
     }
 }
 
-/// Whether any fsync ended on the server while it served the call.
-fn has_synced(exchange: &Exchange, recorded: &[TraceEvent]) -> bool {
-    let first = recorded.partition_point(|event| event.at_ns <= exchange.began_ns);
+/// When the server of `call` first got the blob, by this call or an earlier one.
+fn first_received_ns(trail: &Trail<'_>, call: &Exchange, name: BlobName) -> u64 {
+    let brings_it = |one: &&Exchange| match &one.what {
+        What::Store(_, blob, _) | What::Coordinate(_, blob, ..) => {
+            one.server == call.server && blob.header.name == name
+        }
+        What::Fetch(_, fetched, _) => one.caller == call.server && *fetched == name,
+        _ => false,
+    };
+    let calls = trail.exchanges.iter().filter(brings_it);
+    calls.fold(call.began_ns, |first_ns, one| first_ns.min(one.began_ns))
+}
+
+/// Whether any fsync ended on the server between `received_ns` and its answer.
+fn has_synced(exchange: &Exchange, received_ns: u64, recorded: &[TraceEvent]) -> bool {
+    let first = recorded.partition_point(|event| event.at_ns <= received_ns);
     let meanwhile = recorded[first..].iter();
     let mut meanwhile = meanwhile.take_while(|event| event.at_ns <= exchange.at_ns);
     // A recording that was too long has lost its oldest events, and says nothing about them.

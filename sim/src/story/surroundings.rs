@@ -1,6 +1,7 @@
 //! The faults and log lines that belong to a story.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use super::exchanges::What;
 use super::steps::{Kind, Steps, Weight};
@@ -54,6 +55,7 @@ pub(super) fn around(trail: &Trail<'_>, report: &Report, steps: &mut Steps) {
         };
         add_fault(span, weight, steps);
     }
+    add_incidents(report, &trail.during, steps);
     let blobs = Vec::from_iter(trail.blobs.iter().map(ToString::to_string));
     let container = trail.container.to_string();
     let mut prominent = 0..PROMINENT_MAX;
@@ -88,11 +90,26 @@ pub(super) fn before_the_end(report: &Report) -> Steps {
         };
         add_fault(&span, weight, &mut steps);
     }
+    add_incidents(report, &(0..=u64::MAX), &mut steps);
     for (event, _, text) in log(report).filter(|(_, level, _)| *level == "Error") {
         let notable = (Kind::Log, Weight::Notable);
         steps.add(event.at_ns, notable, event.node, format!("logged {text}"));
     }
     steps
+}
+
+/// Adds the faults and steps of incidents, which no plan times, and the warnings since the first.
+fn add_incidents(report: &Report, during: &RangeInclusive<u64>, steps: &mut Steps) {
+    let mut began_ns = u64::MAX;
+    for (event, level, text) in log(report).filter(|(one, ..)| during.contains(&one.at_ns)) {
+        if let Some(step) = text.strip_prefix("incident: ") {
+            began_ns = began_ns.min(event.at_ns);
+            steps.add(event.at_ns, (Kind::Fault, Weight::Essential), None, step);
+        } else if level == "Warn" && began_ns <= event.at_ns {
+            let text = format!("logged {text}");
+            steps.add(event.at_ns, (Kind::Log, Weight::Notable), event.node, text);
+        }
+    }
 }
 
 fn add_fault(span: &Span, weight: Weight, steps: &mut Steps) {

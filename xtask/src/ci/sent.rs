@@ -13,8 +13,19 @@ use crate::repository;
 const EXCUSES: &str = "sim/unsent.toml";
 const PROTOCOL: &str = "core/protocol/src/";
 /// An enum of the protocol whose name ends so asks a node to do something.
-const ENDINGS: [&str; 7] = [
-    "Request", "Command", "Query", "Action", "Call", "Step", "Forward",
+const ENDINGS: [&str; 12] = [
+    "Request",
+    "Command",
+    "Query",
+    "Action",
+    "Call",
+    "Step",
+    "Forward",
+    "PoolChange",
+    "RowChange",
+    "RowRead",
+    "BucketTransfer",
+    "GroupBody",
 ];
 /// The numbered operations: their protocol, their file, and the text before and after their list.
 const NUMBERED: [(&str, &str, &str, &str); 3] = [

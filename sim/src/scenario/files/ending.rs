@@ -81,7 +81,7 @@ async fn make_clone(workload: Arc<Workload>) {
 }
 
 /// Every client reads its tree in every share and snapshot.
-async fn read_all(workload: &Arc<Workload>) -> Result<(), Failure> {
+pub(super) async fn read_all(workload: &Arc<Workload>) -> Result<(), Failure> {
     for client in 0..CLIENTS {
         let reader = Arc::clone(workload);
         workload.spawn(async move {

@@ -218,10 +218,10 @@ pub(super) async fn delete_snapshot(
             known.snapshots.remove(&record.name);
         }
     });
-    // A backup may hold it.
-    let (snapshot, force) = (reference(share, record), true);
-    let request = SnapshotRequest::Delete { snapshot, force };
-    workload.console.snapshots(request).await.done()?;
+    workload
+        .console
+        .delete_snapshot(reference(share, record))
+        .await?;
     workload.count("delete-snapshot");
     Some(())
 }

@@ -72,7 +72,9 @@ impl Workload {
     }
 
     pub(super) fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
-        act(&mut self.state.lock().expect("no panic under this lock"))
+        let mut state = self.state.lock().expect("no panic under this lock");
+        state.history.ticks.set_time(self.cluster.world().now_ns());
+        act(&mut state)
     }
 
     /// The nodes that may serve the disk.

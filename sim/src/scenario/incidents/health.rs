@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use hedgerow_env::GroupId;
 
+use super::Reader;
 use super::operator::Operator;
 use crate::oracles::{answers, linearizability};
 use crate::scenario::cluster::Cluster;
@@ -57,17 +58,22 @@ pub(super) async fn rely_on(
     operator: &Operator,
     applied: &BTreeMap<GroupId, u64>,
     stopped: NodeIndex,
+    reader: &Reader,
 ) -> Result<(), Failure> {
     let (cluster, agents) = (&operator.cluster, &operator.agents);
     operator.until_ok().await?;
     let untrue = |why| Failure::correctness(ORACLE, format!("health is ok, though {why}"));
     check_voters(cluster, applied).map_err(untrue)?;
     operator.note(&format!("node {stopped} is killed"));
+    cluster.keep_down(Some(stopped));
     cluster.world().crash(stopped, Crash::KILL);
     let relied = async {
         operator.expect_service(ORACLE, &[stopped]).await?;
         agents.run(false);
-        final_reads(cluster.world(), cluster, agents).await
+        final_reads(cluster.world(), cluster, agents).await?;
+        let (request, verdict) = tokio::sync::oneshot::channel();
+        drop(reader.send(request));
+        verdict.await.expect("the run waits for its incidents")
     };
     relied.await.map_err(|failure| Failure {
         text: format!(
@@ -79,6 +85,7 @@ pub(super) async fn rely_on(
     })?;
     answers::check(agents.wrong_answer())?;
     linearizability::check(&agents.history())?;
+    cluster.keep_down(None);
     cluster.world().restart_if_down(stopped);
     agents.run(true);
     operator.until_ok().await

@@ -7,12 +7,15 @@
 
 mod health;
 mod operator;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 
 use hedgerow_env::Random;
 use hedgerow_protocol::Policy;
 use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
 
 use self::operator::Operator;
 use super::classes::Class;
@@ -24,13 +27,16 @@ use super::script::Script;
 use super::survival::Survival;
 use super::tiers::Tiers;
 use super::upgrades::Release;
-use crate::world::{DiskIndex, NodeIndex};
+use crate::world::{DiskIndex, FaultAction, NodeIndex};
 
 /// Of so many seeds whose cluster would survive them, one has incidents.
 const ONE_HAS_INCIDENTS_OF: u64 = 2;
 /// The payloads of a jumbo frame and of an Ethernet frame.
 const SEGMENT_BYTES: u32 = 8948;
 const NARROW_SEGMENT_BYTES: u64 = 1448;
+
+/// Asks the run's own task, which has the workloads, to read their data.
+type Reader = mpsc::UnboundedSender<oneshot::Sender<Result<(), Failure>>>;
 
 /// One incident. A disk stands for the drive of its pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,6 +119,7 @@ fn is_eligible(plan: &Plan) -> bool {
         && plan.release == Release::Newest
         && plan.specialists.is_empty()
         && plan.losses.is_empty()
+        && !(plan.faults.iter()).any(|fault| matches!(fault.action, FaultAction::RotCopies(_)))
         && plan.tiers == Tiers::default()
         && Survival::of(&Script::from(plan.clone()))
             .damaged()
@@ -190,21 +197,30 @@ impl Incidents {
             .then_some(SEGMENT_BYTES)
     }
 
-    /// Runs them as a task of the operator's machine.
-    pub(super) async fn run(&self, cluster: &Cluster, agents: &Arc<Agents>) -> Result<(), Failure> {
+    /// Runs them as a task of the operator's machine. `read_others` reads all but the first disk.
+    pub(super) async fn run(
+        &self,
+        cluster: &Cluster,
+        agents: &Arc<Agents>,
+        read_others: impl AsyncFn() -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         if !cluster.is_unharmed() {
             return Ok(());
         }
-        let (this, (answer, verdict)) = (self.clone(), tokio::sync::oneshot::channel());
+        let (this, (answer, verdict)) = (self.clone(), oneshot::channel());
         let (site, agents) = (cluster.clone(), Arc::clone(agents));
+        let (reader, mut requests) = mpsc::unbounded_channel();
         cluster.spawn("incidents", async move {
             let operator = Operator::new(site, agents, this.node);
-            drop(answer.send(Box::pin(this.strike(&operator)).await));
+            drop(answer.send(Box::pin(this.strike(&operator, &reader)).await));
         });
+        while let Some(request) = requests.recv().await {
+            drop(request.send(Box::pin(read_others()).await));
+        }
         verdict.await.expect("nothing ends the operator's machine")
     }
 
-    async fn strike(&self, operator: &Operator) -> Result<(), Failure> {
+    async fn strike(&self, operator: &Operator, reader: &Reader) -> Result<(), Failure> {
         if !operator.begin().await? {
             return Ok(());
         }
@@ -218,7 +234,7 @@ impl Incidents {
                 .handle(*incident, self.stopped)
                 .await
                 .map_err(within)?;
-            health::rely_on(operator, &applied, self.stopped)
+            health::rely_on(operator, &applied, self.stopped, reader)
                 .await
                 .map_err(within)?;
         }

@@ -50,7 +50,7 @@ impl Operator {
 
     pub(super) fn note(&self, text: &str) {
         if let Some(env) = self.cluster.world().env(self.cluster.machine()) {
-            event!(env, Info, "operator", "{text}");
+            event!(env, Info, "incident", "{text}");
         }
     }
 

@@ -159,7 +159,7 @@ async fn survey(workload: &Workload) -> Result<(), String> {
     Ok(())
 }
 
-async fn read_all(workload: &Arc<Workload>) -> Result<(), Failure> {
+pub(super) async fn read_all(workload: &Arc<Workload>) -> Result<(), Failure> {
     for bucket in workload.buckets() {
         let unread = format!("bucket {} cannot be read", bucket.name);
         let read = async || demand(workload.in_session(&bucket, read).await.is_some(), &unread);

@@ -187,10 +187,10 @@ pub(super) async fn delete_snapshot(
     record: &SnapshotRecord,
 ) -> Option<()> {
     workload.with(|state| state.snapshots.retain(|one| one.record.id != record.id));
-    // A backup may hold it.
-    let (snapshot, force) = (reference(bucket, record), true);
-    let request = SnapshotRequest::Delete { snapshot, force };
-    workload.console.snapshots(request).await.done()?;
+    workload
+        .console
+        .delete_snapshot(reference(bucket, record))
+        .await?;
     workload.count("delete-snapshot");
     Some(())
 }

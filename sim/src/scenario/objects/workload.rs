@@ -115,7 +115,13 @@ impl Workload {
     }
 
     pub(super) fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
-        act(&mut self.state.lock().expect("no panic under this lock"))
+        let mut state = self.state.lock().expect("no panic under this lock");
+        state
+            .keys
+            .images
+            .ticks
+            .set_time(self.cluster.world().now_ns());
+        act(&mut state)
     }
 
     /// Reads or changes what is known of a bucket, unless the operator is deleting it.

@@ -46,7 +46,7 @@ pub(super) async fn finish(workload: &Workload, have_stopped: &AtomicBool) -> Re
 pub(super) async fn judge(workload: &Workload) -> Result<(), Failure> {
     let (cluster, world) = (&workload.cluster, workload.cluster.world());
     history::check(cluster).await?;
-    until(workload, async || read_all(workload).await).await?;
+    read_again(workload).await?;
     // Snapshots of the first disk that were read for the first time are in its history now.
     linearizability::check(&workload.agents.history())?;
     let mut random = workload.random("snapshot ending", 1);
@@ -56,7 +56,7 @@ pub(super) async fn judge(workload: &Workload) -> Result<(), Failure> {
         // What is left must not have lost anything with it.
         if random.chance(1, 3) {
             until(workload, async || settle(workload).await).await?;
-            until(workload, async || read_all(workload).await).await?;
+            read_again(workload).await?;
         }
     }
     if deletes_all {
@@ -72,6 +72,11 @@ pub(super) async fn judge(workload: &Workload) -> Result<(), Failure> {
     let sweeps_rarely = (cluster.plan().tunables).is_some_and(|tunables| tunables.sweeps_rarely());
     let told = sweeps_rarely.then(Default::default);
     blobs::check(world, cluster, &disks(world, cluster).await?, told.as_ref()).await
+}
+
+/// Reads every disk and snapshot.
+pub(super) async fn read_again(workload: &Workload) -> Result<(), Failure> {
+    until(workload, async || read_all(workload).await).await
 }
 
 async fn until(

@@ -90,6 +90,14 @@ impl Snapshots {
         }
     }
 
+    /// Reads everything that is left.
+    pub(super) async fn read_all(&self) -> Result<(), Failure> {
+        match &self.workload {
+            Some(workload) => ending::read_again(workload).await,
+            None => Ok(()),
+        }
+    }
+
     /// Reads everything once more, and in half of the seeds deletes it.
     ///
     /// # Errors

@@ -131,7 +131,9 @@ impl Workload {
     }
 
     pub(super) fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
-        act(&mut self.state.lock().expect("no panic under this lock"))
+        let mut state = self.state.lock().expect("no panic under this lock");
+        state.model.ticks.set_time(self.cluster.world().now_ns());
+        act(&mut state)
     }
 
     /// Changes what is known of a disk, unless it is being deleted.
@@ -223,12 +225,7 @@ impl Workload {
             state.snapshots.remove(&snapshot.id);
             state.of_first_disk.remove(&snapshot.id);
         });
-        // A backup may hold it.
-        let force = true;
-        let answer = self
-            .console
-            .snapshots(SnapshotRequest::Delete { snapshot, force });
-        if answer.await.done().is_some() {
+        if self.console.delete_snapshot(snapshot).await.is_some() {
             self.count("delete-snapshot");
         }
     }
