@@ -8,7 +8,8 @@ package_start_systemd() {
     for target in sysinit basic; do
         mount -t tmpfs none "/lib/systemd/system/$target.target.wants" 2> /dev/null || true
     done
-    container=test unshare --pid --fork --mount-proc \
+    # On a server systemd shares the mounts itself, so that a unit sees a drive that is mounted later.
+    container=test unshare --pid --fork --mount-proc --propagation shared \
         /lib/systemd/systemd --system --show-status=no --unit=basic.target &> /tmp/systemd.log &
     timeout 300 sh -c 'until [ -S /run/systemd/private ]; do sleep 1; done'
     pgrep -P $! > /tmp/systemd.pid

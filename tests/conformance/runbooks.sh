@@ -2,6 +2,7 @@
 
 runbook_prepare() {
     ip address add 10.0.0.1/32 dev lo
+    modprobe loop
     accounts.sh
     ln -s /job/*.deb ~ann
 }
@@ -16,11 +17,12 @@ runbook_plug_in() {
 }
 
 # runbook_follow COMMAND: as the administrator, whose variables last from one command to the next.
+# A cluster of one server keeps one copy.
 runbook_follow() {
     nsenter -t "$(< /tmp/systemd.pid)" -p -m runuser -u ann -- bash -aeo pipefail -c "
         cd; [ ! -f exported ] || . ./exported
-        $1
-        export -p > ~/exported" < /dev/null 2>&1 | cat ||
+        ${1/disk create/disk create --replication-factor 1}
+        export -p | grep -v '^declare -[a-z]*r' > ~/exported" < /dev/null 2>&1 | cat ||
         { package_inside 'journalctl -n 20 --no-pager | cat'; return 1; }
 }
 

@@ -131,14 +131,14 @@ pub(crate) async fn audit_share(
         let text = format!("{label}: {problem}");
         return Err(Failure::correctness("file-rows", text));
     }
-    if may_keep_garbage {
-        audit.named.extend(audit.garbage);
-    } else if audit.unfinished > 0 {
+    if !may_keep_garbage && audit.unfinished > 0 {
         let count = audit.unfinished;
         return Ok(Err(format!(
             "{label}: the space of {count} removed or truncated files has not been freed"
         )));
     }
+    // Once nothing is unfinished, these are the blocks of preallocated files.
+    audit.named.extend(audit.garbage);
     Ok(match first_outside(&mapped, &joined(audit.named)) {
         Some(leak) => Err(format!(
             "{label}: space is leaked: the range {leak:?} is mapped, but no file owns it"

@@ -132,13 +132,19 @@ impl Teller<'_> {
             let is_own = commit.container == trail.container && !is_void;
             return is_own.then(|| self.commit(word, commit, is_applied))?;
         }
+        self.other_than_commit(exchange, command, answer)
+    }
+
+    fn other_than_commit(
+        &mut self,
+        exchange: &Exchange,
+        command: &ShardCommand,
+        answer: &Answer<ShardOutcome>,
+    ) -> Option<Told> {
+        let trail = self.trail;
         let is_waiting =
             !trail.blobs.is_empty() && self.committed_ns.is_none_or(|at| exchange.at_ns < at);
-        let weight = if is_waiting {
-            Weight::Essential
-        } else {
-            Weight::Detail
-        };
+        let weight = [Weight::Detail, Weight::Essential][usize::from(is_waiting)];
         match command {
             ShardCommand::Relocate(one) | ShardCommand::Merge(one)
                 if one.container == trail.container =>

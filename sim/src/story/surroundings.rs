@@ -23,6 +23,8 @@ const DESTRUCTIVE: [&str; 8] = [
 ];
 /// Faults that only prepare another one, or change a clock.
 const INDIRECT: [&str; 3] = ["waits", "crash armed", "clock"];
+/// How the errors end that a process gets between its crash and its end. No real one logs them.
+const AFTER_CRASH: &str = "the process has crashed";
 /// So many faults rank with the steps of the write itself, and as many log lines one rank below.
 const PROMINENT_MAX: usize = 3;
 
@@ -98,14 +100,14 @@ pub(super) fn before_the_end(report: &Report) -> Steps {
     steps
 }
 
-/// Adds the faults and steps of incidents, which no plan times, and the warnings since the first.
+/// Adds the faults and steps of incidents, which no plan times, and the first warnings after each.
 fn add_incidents(report: &Report, during: &RangeInclusive<u64>, steps: &mut Steps) {
-    let mut began_ns = u64::MAX;
+    let mut warnings = 0..0;
     for (event, level, text) in log(report).filter(|(one, ..)| during.contains(&one.at_ns)) {
         if let Some(step) = text.strip_prefix("incident: ") {
-            began_ns = began_ns.min(event.at_ns);
+            warnings = 0..PROMINENT_MAX;
             steps.add(event.at_ns, (Kind::Fault, Weight::Essential), None, step);
-        } else if level == "Warn" && began_ns <= event.at_ns {
+        } else if level == "Warn" && warnings.next().is_some() {
             let text = format!("logged {text}");
             steps.add(event.at_ns, (Kind::Log, Weight::Notable), event.node, text);
         }
@@ -125,7 +127,7 @@ fn log(report: &Report) -> impl Iterator<Item = (&TraceEvent, &str, &str)> {
         .filter(|event| event.kind == EventKind::Log);
     lines.filter_map(|event| {
         let (level, text) = event.text.split_once(' ')?;
-        Some((event, level, text))
+        (!text.ends_with(AFTER_CRASH)).then_some((event, level, text))
     })
 }
 

@@ -66,9 +66,10 @@ impl Outcome {
             let tape = self.line(TAPE).map(|path| format!("{TAPE}{path}\n"));
             return tape.unwrap_or_default() + output.trim_end();
         }
-        let output = self.output.trim_end();
+        let lines = self.output.trim_end().lines();
+        let output = Vec::from_iter(lines.filter(|line| !line.starts_with(SENT))).join("\n");
         let Some(text) = self.field("oracle").zip(self.text()) else {
-            return output.to_owned();
+            return output;
         };
         let text = format!("{}: {}", text.0, text.1);
         let others = output.lines().count().saturating_sub(text.lines().count());

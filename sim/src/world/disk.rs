@@ -362,7 +362,9 @@ impl File for SimFile {
                 offset,
                 result.as_ref().map(|_| &data[..]),
             );
-            result.map(drop)
+            let result = result.map(drop);
+            file.record_sync(&result);
+            result
         }))
     }
 

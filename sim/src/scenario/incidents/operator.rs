@@ -86,8 +86,14 @@ impl Operator {
         what: &str,
         attempt: impl Fn() -> F,
     ) -> Result<T, Failure> {
-        let failure =
-            |last| Failure::liveness(ORACLE, format!("not within {TIMEOUT:?}: {what}: {last}"));
+        let failure = |last| {
+            Failure::liveness(
+                ORACLE,
+                format!(
+                    "the operator waited {TIMEOUT:?} in vain until {what}\n  the last answer: {last}"
+                ),
+            )
+        };
         let value = self.within(TIMEOUT, attempt).await?.map_err(failure)?;
         self.note(what);
         Ok(value)
@@ -245,7 +251,12 @@ impl Operator {
     }
 
     async fn until_changed(&self, disk: DiskIndex, change: PoolChange) -> Result<(), Failure> {
-        let what = format!("{change:?} of the pool is accepted");
+        let command = match change {
+            PoolChange::Add(_) => "add",
+            PoolChange::Remove => "remove",
+            _ => "drain",
+        };
+        let what = format!("`pool {command}` is accepted");
         self.until(&what, async || self.change(disk, change.clone()).await)
             .await
     }
