@@ -7,8 +7,8 @@ use hedgerow_sim::story::Story;
 
 /// Lines that a failed run prints at most.
 const LINES_MAX: usize = 25;
-/// A sweep adds its tape's line to what a run has printed.
-const SWEEP_LINES: usize = 1;
+/// The line that announces the second run, and that of a sweep's tape.
+const EARLIER_LINES: usize = 2;
 /// Lines of the failure's text that stand before a story.
 const TEXT_LINES_MAX: usize = 4;
 /// Longer lines are cut: they are dumps of a structure, and would wrap over the screen.
@@ -16,7 +16,7 @@ const LINE_CHARACTERS_MAX: usize = 240;
 
 /// The lines for a failure's `text` and `story`, in a run that prints `others` more.
 pub(crate) fn failure_lines(text: &str, story: &Story, others: usize) -> Vec<String> {
-    let room = LINES_MAX.saturating_sub(others + SWEEP_LINES);
+    let room = LINES_MAX.saturating_sub(others + EARLIER_LINES);
     let mut lines = match story.is_complete() {
         true => Vec::from_iter(text.lines().next().map(cut)),
         false if story.is_empty() => first_lines(text, room),
@@ -58,7 +58,7 @@ mod tests {
         let text = format!("blobs: {}{}", "é".repeat(1_000), "\n  a blob".repeat(100));
         for others in [4, 10] {
             let lines = failure_lines(&text, &Story::default(), others);
-            assert_eq!(lines.len() + others + SWEEP_LINES, LINES_MAX);
+            assert_eq!(lines.len() + others + EARLIER_LINES, LINES_MAX);
             assert!(lines[0].starts_with("blobs: é") && lines[0].ends_with("é ..."));
             assert_eq!(lines[0].chars().count(), LINE_CHARACTERS_MAX + 4);
             let more = 101 - (lines.len() - 1);

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
 use clap::Args;
-use hedgerow_sim::scenario::{Report, Script};
+use hedgerow_sim::scenario::{NO_INCIDENTS, Report, Script};
 use hedgerow_sim::story::{self, Story};
 use hedgerow_sim::timeline::{self, Subject};
 
@@ -56,6 +56,11 @@ impl Html {
         let name = again.file_name();
         let usual = || PathBuf::from(format!("hedgerow-sim-{name}.html"));
         let path = self.html.clone().unwrap_or_else(usual);
+        if let Err(failure) = &report.verdict {
+            // At once, since a time limit may end this process before the story is told.
+            let oracle = failure.oracle;
+            say!("the oracle `{oracle}` has fired; running again to record the story");
+        }
         limit_cpu(PAGE_CPU_SECONDS);
         let recorded = panics::located(|| {
             let recorded;
@@ -96,7 +101,12 @@ pub(crate) fn remarks(report: &Report) -> Vec<String> {
     });
     let unserved = (report.unserved.iter())
         .map(|why| format!("availability was not required while nodes were away: {why}"));
-    excused.chain(unserved).collect()
+    let skipped = (report
+        .stages
+        .iter()
+        .filter(|(_, stage)| *stage == NO_INCIDENTS))
+    .map(|_| "no incident struck, since the cluster was damaged or not ok".to_owned());
+    excused.chain(unserved).chain(skipped).collect()
 }
 
 /// Has a failed run write its page in a process of its own, into `folder` or where this one runs, and says where it is.

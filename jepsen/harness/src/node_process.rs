@@ -97,7 +97,7 @@ impl NodeProcess {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);
-        let child = command.spawn();
+        let child = crate::os::spawn_tied(command);
         self.child = Some(child.with_context(|| self.start.program.display().to_string())?);
         (self.stopping, self.stopped) = (false, None);
         Ok(())

@@ -5,8 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex, mpsc};
 
 use hedgerow_jepsen::run::fault_proxy::Identify;
 
@@ -45,6 +47,35 @@ fn kill(pid: libc::pid_t, number: libc::c_int) -> std::io::Result<()> {
         return Ok(());
     }
     Err(std::io::Error::last_os_error())
+}
+
+/// Starts a process that is killed when this one ends, also by SIGKILL.
+#[expect(unsafe_code, reason = "std has no signal for a parent's death")]
+pub(crate) fn spawn_tied(mut command: Command) -> std::io::Result<Child> {
+    type Order = (Command, mpsc::Sender<std::io::Result<Child>>);
+    /// The kernel sends the signal when the parent *thread* ends, and this thread never does.
+    static PARENT: LazyLock<mpsc::Sender<Order>> = LazyLock::new(|| {
+        let (sender, orders) = mpsc::channel::<Order>();
+        // Without the thread the channel is closed, and every start fails.
+        drop(std::thread::Builder::new().spawn(move || {
+            for (mut command, answer) in orders {
+                drop(answer.send(command.spawn()));
+            }
+        }));
+        sender
+    });
+    // SAFETY: `prctl` is async-signal-safe.
+    unsafe {
+        command.pre_exec(
+            || match libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) {
+                0 => Ok(()),
+                _ => Err(std::io::Error::last_os_error()),
+            },
+        )
+    };
+    let (answer, child) = mpsc::channel();
+    drop(PARENT.send((command, answer)));
+    child.recv().map_err(std::io::Error::other)?
 }
 
 /// The letter of a process's state: `T` when it is stopped.

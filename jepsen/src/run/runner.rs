@@ -94,10 +94,11 @@ fn run_boxed<'a>(
             stopped: AtomicBool::new(false),
             script: Shared::script_of(plan),
         };
-        let (records, not_recovered) = phases(&shared, plan).await;
-        let recovered = not_recovered.is_none();
+        let (records, end) = phases(&shared, plan).await;
         let mut incidents = target.tear_down().await;
-        incidents.extend(not_recovered.flatten());
+        if let End::NotRecovered(Some(incident)) = &end {
+            incidents.push(incident.clone());
+        }
         let history = recorder.finish().await?;
         write_faults(env, &records).await?;
         let counts = recorder.counts();
@@ -113,11 +114,16 @@ fn run_boxed<'a>(
                 (name.to_owned(), OperationCounts { ok, fail, info })
             })
             .collect();
+        let recovered = matches!(end, End::Recovered);
+        let mut coverage = coverage::weigh(plan, &records, succeeded, &times, recovered);
+        if matches!(end, End::CutShort) {
+            coverage.missing = vec!["the test was cut short once its verdict was known".to_owned()];
+        }
         let ended = Ended {
             plan,
             target: target.name(),
             functions,
-            coverage: coverage::weigh(plan, &records, succeeded, &times, recovered),
+            coverage,
             incidents,
             started,
             history_began,
@@ -131,13 +137,13 @@ fn run_boxed<'a>(
 
 /// Preparation, faults under load, healing and final reads; what became of the faults, and whether
 /// the cluster served again. A test whose verdict is known before its end is cut short.
-async fn phases(shared: &Shared, plan: &TestPlan) -> (Vec<FaultRecord>, Option<NotRecovered>) {
+async fn phases(shared: &Shared, plan: &TestPlan) -> (Vec<FaultRecord>, End) {
     let env = &shared.env;
     let prepare = with(&shared.generator, |generator| generator.prepare());
     let mut first = Slot::new(shared, plan, plan.clients.concurrency);
     if !first.all(prepare, PREPARE_TIMEOUT).await {
         event!(env, Error, "jepsen", "the preparation did not succeed");
-        return (Vec::new(), Some(None));
+        return (Vec::new(), End::NotRecovered(None));
     }
     // Its session would keep the disk where nobody uses it.
     drop(first);
@@ -145,18 +151,26 @@ async fn phases(shared: &Shared, plan: &TestPlan) -> (Vec<FaultRecord>, Option<N
     let strikes = Strikes::new(shared, &plan.faults);
     let whole = Box::pin(to_the_end(shared, plan, &strikes));
     let decided = Box::pin(until_decided(shared, plan));
-    let not_recovered = match select(whole, decided).await {
-        Either::Left((not_recovered, _)) => not_recovered,
+    let end = match select(whole, decided).await {
+        Either::Left((not_recovered, _)) => not_recovered.map_or(End::Recovered, End::NotRecovered),
         Either::Right((why, whole)) => {
             event!(env, Warn, "jepsen", "cut short: {why}");
             // Clients end, and whatever faults wait for is waited for no more.
             drop(whole);
             strikes.cut_short().await;
             heal(shared).await;
-            Some(None)
+            End::CutShort
         }
     };
-    (strikes.records(), not_recovered)
+    (strikes.records(), end)
+}
+
+/// How a test has ended.
+enum End {
+    Recovered,
+    NotRecovered(NotRecovered),
+    /// The verdict was known before the final reads.
+    CutShort,
 }
 
 /// The final reads did not succeed; what that shows of the cluster beyond that it does not serve.

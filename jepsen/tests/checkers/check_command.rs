@@ -34,7 +34,7 @@ fn a_stale_read_after_a_new_one_is_shown_with_the_operations_that_prove_it() {
         ETCD_STALE,
         1,
         "invalid: model cas-register
-  operation 2 saw the effect of operation 3, or of one after it, yet finished before 3 began
+  operation 2 finished before operation 3 began, yet it saw the effect of 3 or of a later operation
   these 4 of 5 operations cannot be explained:
     operation 0: process 0, lines 1 to 2, :write 3 -> ok 3
     operation 1: process 1, lines 3 to 8, :cas [3 4] -> ok [3 4]
@@ -64,7 +64,7 @@ fn keys_are_judged_apart_and_the_guilty_one_is_named() {
         CAS_INVALID,
         1,
         "invalid: model cas-register, key :x
-  operations 1 and 2 both replaced the same single value
+  lost update: operations 1 and 2 both replaced the same value, which was written only once
   these 3 of 4 operations cannot be explained:
     operation 0: process 0, lines 1 to 2, :write [:x 1] -> ok [:x 1]
     operation 1: process 1, lines 3 to 5, :cas [:x [1 2]] -> ok [:x [1 2]]
@@ -80,7 +80,7 @@ fn half_a_transaction_seen_is_a_cycle_with_one_anti_dependency() {
         G_SINGLE,
         1,
         "invalid: model append
-  G-single: a cycle of 2 transactions, by rw, wr
+  G-single: a cycle of 2 transactions, each of which must precede the next; the dependencies are rw, wr
   these 2 of 3 operations cannot be explained:
     operation 0: process 0, lines 1 to 4, :txn [[:append :x 1] [:append :y 1]] -> ok \
          [[:append :x 1] [:append :y 1]]

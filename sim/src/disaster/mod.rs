@@ -16,7 +16,7 @@ mod workload;
 use std::time::Duration;
 
 use hedgerow_admin::{AdminClient, AdminError};
-use hedgerow_env::{Env, Random};
+use hedgerow_env::{Env, Random, event};
 use hedgerow_node::Node;
 use hedgerow_protocol::{DumpPage, RecoveryReport};
 
@@ -46,6 +46,11 @@ impl Site {
     fn client(&self, nodes: &[NodeIndex]) -> AdminClient {
         let addresses = nodes.iter().map(|node| self.cluster.address(*node));
         AdminClient::new(self.env.clone(), addresses.collect()).expect("a client does not listen")
+    }
+
+    /// A step for the story of a failure.
+    fn note(&self, text: &str) {
+        event!(self.env, Info, "incident", "{text}");
     }
 
     /// What `work` returns as a task of the node; `None` if it takes over `limit`, or the node stops.
@@ -152,6 +157,10 @@ impl Site {
 
     /// Cuts the victims' power, and ends any partition.
     fn destroy(&mut self, victims: &[NodeIndex]) {
+        let names = Vec::from_iter(victims.iter().map(ToString::to_string)).join(" ");
+        self.note(&format!(
+            "the workload ends, and these nodes are destroyed for good: {names}"
+        ));
         self.members.retain(|node| !victims.contains(node));
         for victim in victims {
             self.world.crash(*victim, Crash::POWER);
@@ -170,11 +179,13 @@ impl Site {
         history.work(self, &self.members, random).await;
         self.settle().await?;
         let dump = self.until("dumping", || self.dump()).await?;
+        self.note("the metadata is backed up, and clients go on writing");
         history.work(self, &self.members, random).await;
         self.catch_up().await?;
         let (victims, loses_root) = self.choose_victims(random);
         if self.disaster.is_isolated {
             self.isolate(&victims);
+            self.note("the survivors are cut off, and clients go on writing to the others");
             history.work(self, &victims, random).await;
         }
         self.destroy(&victims);
@@ -209,6 +220,7 @@ impl Site {
         random: &mut Random,
     ) -> Result<Differences, Failure> {
         let claims = self.accept_loss(history, victim).await?;
+        self.note("the loss is accepted, and everything is compared with the listed damage");
         let differences = oracle::judge(self, history, &claims).await?;
         self.grow(1).await?;
         history.heal(self, random).await?;
@@ -224,7 +236,10 @@ impl Site {
         dump: &[DumpPage],
         random: &mut Random,
     ) -> Result<(RecoveryReport, Differences), Failure> {
+        let source = ["the metadata backup", "no backup"][usize::from(dump.is_empty())];
+        self.note(&format!("the operator runs `recover` with {source}"));
         let (report, kept) = self.recover(victims, dump, random).await?;
+        self.note("the cluster is recovered, and everything is compared with the report");
         if self.disaster.victims_return {
             self.bring_back(victims).await?;
         }
@@ -242,6 +257,7 @@ impl Site {
     /// Checks that the repaired cluster loses nothing more.
     async fn check_stable(&self, history: &mut History) -> Result<(), Failure> {
         self.settle().await?;
+        self.note("the cluster is repaired, and everything is read once more");
         // Long enough for sweeps and compaction to delete what they take for garbage.
         self.env.sleep(45 * SECOND).await;
         oracle::judge(self, history, &Claims::exact()).await?;

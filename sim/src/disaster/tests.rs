@@ -38,6 +38,14 @@ where
         tuning: Some(Tuning::default()),
         ..Plan::plain()
     };
+    check_plan(disaster.plan(&plan), scenario);
+}
+
+fn check_plan<F>(plan: Plan, scenario: impl FnOnce(Bed) -> F + Send + 'static)
+where
+    F: Future<Output = Result<(), Failure>> + Send + 'static,
+{
+    let disaster = plan.disaster.unwrap();
     let mut random = Random::from_seed(plan.seed);
     let run = move |site: Site| async move {
         let mut history = History::default();
@@ -53,7 +61,6 @@ where
         bed.fill("small").await;
         Box::pin(scenario(bed)).await
     };
-    let plan = disaster.plan(&plan);
     let on_site = move |world| async move { disaster.on_site(&world, &plan, run).await };
     in_world(0, false, on_site).unwrap();
 }
@@ -236,7 +243,11 @@ fn writes_in_trimmed_blobs_come_back_and_lost_files_stay_hidden() {
         may_split: false,
         ..MAJORITY_LOST
     };
-    check(disaster, 1, |mut bed| async move {
+    let mut plan = disaster.plan(&Plan::plain());
+    (plan.shards, plan.tuning) = (1, Some(Tuning::default()));
+    // A flush leaves dead grains out only if the store has heard of them before.
+    plan.tunables.as_mut().unwrap().limits.flush_ms = 120_000;
+    check_plan(plan, |mut bed| async move {
         let site = &bed.site;
         let dump = site.until("dumping", || site.dump()).await?;
         bed.fill(share::NAME).await;

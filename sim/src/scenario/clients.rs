@@ -692,12 +692,15 @@ fn describe_garbage(env: &Env, block: u64, bytes: &[u8]) {
             _ => runs.push((word(0), word(8), 1)),
         }
     }
-    runs.truncate(8);
+    let run = |(tag, of, count): &(u64, u64, usize)| {
+        format!("{} bytes that write {tag} meant for block {of}", count * 16)
+    };
+    let runs = Vec::from_iter(runs.iter().take(8).map(run)).join(", then ");
     event!(
         env,
         Error,
         "client",
-        "block {block} is garbage: (tag, block, times 16 bytes) {runs:?}"
+        "block {block} is garbage: it has {runs}"
     );
 }
 

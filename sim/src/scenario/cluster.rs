@@ -103,6 +103,11 @@ struct Damage {
     kept_down: Option<NodeIndex>,
 }
 
+/// The cluster that a node's stores belong to.
+pub(super) fn cluster_of(node: &Node) -> Option<hedgerow_env::ClusterId> {
+    node.stores().first()?.superblock().content().cluster
+}
+
 /// In what scenarios differ from tests that processes run, too.
 struct Manner {
     /// The number in the first node's name.

@@ -39,6 +39,8 @@ use super::{
     tuning,
 };
 
+/// One draw in seven has no room for incidents.
+const INCIDENT_DRAWS_MAX: u64 = 8;
 /// Of so many seeds, one has the class `recover`, and one asks for `incidents`.
 const EXCLUSIVE_ONE_IN: u64 = 16;
 /// The longest pauses of clients. Few seeds are in a hurry: such a one costs as much as three others and finds
@@ -460,7 +462,14 @@ impl Plan {
             ([], 13) => &[Class::Recover],
             _ => wanted,
         };
-        let plan = Self::draw_usual(seed, wanted);
+        let mut plan = Self::draw_usual(seed, wanted);
+        // Incidents need a cluster that survives them, and some other draw has one.
+        for attempt in 1..=INCIDENT_DRAWS_MAX {
+            if wanted.contains(&Class::Incidents) && plan.incidents.is_none() {
+                plan = Self::draw_usual(seed ^ (attempt << 48), wanted);
+                plan.seed = seed;
+            }
+        }
         match wanted.contains(&Class::Recover) {
             true => Disaster::draw(&mut stream(seed, 311)).plan(&plan),
             false => plan,

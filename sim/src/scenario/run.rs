@@ -5,15 +5,14 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hedgerow_disk::journal::SILENCE_TIMEOUT;
-use hedgerow_env::{BlobName, HaltReason};
+use hedgerow_env::BlobName;
 use hedgerow_jepsen::check::BlockHistory;
 use hedgerow_protocol::{RootCommand, RootOutcome};
 
 use crate::oracles;
 use crate::oracles::copies::PATIENCE;
 use crate::world::{
-    CallLog, Chronicle, Coverage, DiskFaults, DiskIndex, FaultAction, NodeIndex, Recording, Strike,
+    CallLog, Chronicle, Coverage, DiskFaults, FaultAction, NodeIndex, Recording, Strike,
     TimedFault, TraceEvent, World, WorldConfig, run_in_world,
 };
 
@@ -30,6 +29,7 @@ use super::files::Files;
 use super::healing;
 use super::hosts::Hosts;
 use super::images::{Image, Images};
+pub(super) use super::invariants::no_invariant_broke;
 use super::last_reads::{final_reads, read_what_is_left};
 use super::management::Management;
 use super::mix_up;
@@ -409,18 +409,35 @@ async fn phases(
     objects.judge().await?;
     snapshots.judge().await?;
     use_anew(world, cluster, plan, &operators).await?;
-    if let Some(incidents) = &plan.incidents {
-        journal.begins(world, "incidents");
-        let read_others = async || {
-            let disks = operating::disks(world, cluster).await?;
-            other_disks::final_reads(world, cluster, agents, &disks).await?;
-            files.read_all().await?;
-            objects.read_all().await?;
-            snapshots.read_all().await
-        };
-        return incidents.run(cluster, agents, read_others).await;
+    let read_workloads = async || {
+        files.read_all().await?;
+        objects.read_all().await?;
+        snapshots.read_all().await
+    };
+    match &plan.incidents {
+        Some(incidents) => suffer(incidents, cluster, agents, journal, read_workloads).await,
+        None => restore(cluster, agents, journal, image).await,
     }
-    restore(cluster, agents, journal, image).await
+}
+
+async fn suffer(
+    incidents: &super::Incidents,
+    cluster: &Cluster,
+    agents: &Arc<Agents>,
+    journal: &Journal,
+    read_workloads: impl AsyncFn() -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let world = cluster.world();
+    journal.begins(world, "incidents");
+    let read_others = async || {
+        let disks = operating::disks(world, cluster).await?;
+        other_disks::final_reads(world, cluster, agents, &disks).await?;
+        read_workloads().await
+    };
+    if !incidents.run(cluster, agents, read_others).await? {
+        journal.begins(world, super::NO_INCIDENTS);
+    }
+    Ok(())
 }
 
 /// Has nodes start with each other's disks, and a client abandon its disk, if the plan says so.
@@ -765,59 +782,6 @@ async fn serve(
             Failure::liveness("availability", text)
         }
     })
-}
-
-/// No node may have stopped itself but over a disk, and that only where its disk failed it, or holds
-/// something else than it was given.
-pub(super) async fn no_invariant_broke(world: &World, cluster: &Cluster) -> Result<(), Failure> {
-    // Clocks run up to a tenth too fast.
-    let hangs = SILENCE_TIMEOUT * 9 / 10;
-    for index in cluster.indexes() {
-        // A node goes on without any other.
-        let first_disk = index.disk(DiskIndex(0));
-        if let Some(reason) = world.halted(index)
-            && !(matches!(reason, HaltReason::Removed(_)) && cluster.may_be_removed(index))
-            && !(has_lost_names(&reason) && cluster.may_look_damaged(index))
-            && !is_excused(
-                &reason,
-                world.disk_failed(first_disk) || world.disk_hung(first_disk) >= hangs,
-                cluster.is_deeply_damaged(index),
-            )
-        {
-            return Err(Failure::crash(
-                "halt",
-                format!("node {index} halted: {reason}"),
-            ));
-        }
-    }
-    let left = world.take_left();
-    cluster.electorates().look(&left, cluster);
-    cluster.incarnations().look(&left, cluster)?;
-    cluster.logs().look(&left, cluster)?;
-    cluster.staged().look(&left);
-    cluster.leaders().look(cluster)?;
-    let errors = world.take_errors();
-    oracles::invariants::check(&errors, cluster)?;
-    oracles::damage::check(&errors, cluster)?;
-    oracles::replicas::check_losses(&errors, cluster)?;
-    oracles::leases::check(&errors)?;
-    oracles::plaintext::check_exposure(world)?;
-    cluster.alarm().check()
-}
-
-/// Whether a node may halt for `reason`, given whether a call of its first disk failed in that incarnation, and
-/// whether its disks may be damaged.
-fn is_excused(reason: &HaltReason, disk_failed: bool, damaged: bool) -> bool {
-    match reason {
-        HaltReason::DiskFailed(_) => disk_failed || damaged,
-        HaltReason::CannotServe(_) | HaltReason::RolledBack(_) => damaged,
-        HaltReason::Invariant(_) | HaltReason::BuildTooOld(_) | HaltReason::Removed(_) => false,
-    }
-}
-
-/// Whether a pool stopped because all three records of a blob's name are damaged (docs/format/index.md).
-fn has_lost_names(reason: &HaltReason) -> bool {
-    matches!(reason, HaltReason::DiskFailed(text) if text.contains("its index are all damaged"))
 }
 
 pub(super) fn nanoseconds(duration: Duration) -> u64 {

@@ -55,7 +55,7 @@ pub(super) fn around(trail: &Trail<'_>, report: &Report, steps: &mut Steps) {
             (false, true) if prominent.next().is_some() => Weight::Notable,
             _ => Weight::Detail,
         };
-        add_fault(span, weight, steps);
+        add_fault(report, span, weight, steps);
     }
     add_incidents(report, &trail.during, steps);
     let blobs = Vec::from_iter(trail.blobs.iter().map(ToString::to_string));
@@ -90,7 +90,7 @@ pub(super) fn before_the_end(report: &Report) -> Steps {
             true => Weight::Background,
             false => Weight::Notable,
         };
-        add_fault(&span, weight, &mut steps);
+        add_fault(report, &span, weight, &mut steps);
     }
     add_incidents(report, &(0..=u64::MAX), &mut steps);
     for (event, _, text) in log(report).filter(|(_, level, _)| *level == "Error") {
@@ -100,7 +100,7 @@ pub(super) fn before_the_end(report: &Report) -> Steps {
     steps
 }
 
-/// Adds the faults and steps of incidents, which no plan times, and the first warnings after each.
+/// Adds the faults and steps of incidents and disasters, which no plan times, and the first warnings after each.
 fn add_incidents(report: &Report, during: &RangeInclusive<u64>, steps: &mut Steps) {
     let mut warnings = 0..0;
     for (event, level, text) in log(report).filter(|(one, ..)| during.contains(&one.at_ns)) {
@@ -114,8 +114,9 @@ fn add_incidents(report: &Report, during: &RangeInclusive<u64>, steps: &mut Step
     }
 }
 
-fn add_fault(span: &Span, weight: Weight, steps: &mut Steps) {
-    let text = format!("FAULT: {}", span.sentence());
+fn add_fault(report: &Report, span: &Span, weight: Weight, steps: &mut Steps) {
+    let end_ns = u64::try_from(report.virtual_time.as_nanos()).unwrap_or(u64::MAX);
+    let text = format!("FAULT: {}", span.sentence(end_ns));
     steps.add(span.from_ns, (Kind::Fault, weight), None, text);
 }
 

@@ -32,8 +32,8 @@ impl Span {
         json!([self.from_ns, self.to_ns, self.kind, nodes, self.text()])
     }
 
-    /// Its kind, its nodes, what happened, and until when.
-    pub(crate) fn sentence(&self) -> String {
+    /// Its kind, its nodes, what happened, and until when, unless it lasts to `end_ns`.
+    pub(crate) fn sentence(&self, end_ns: u64) -> String {
         let (kind, text) = (self.kind, self.text());
         let nodes = Vec::from_iter(self.nodes.iter().map(ToString::to_string)).join(" ");
         let what = match text.as_str() {
@@ -41,7 +41,7 @@ impl Span {
             text if text.contains('#') => format!("{kind}: {text}"),
             text => format!("{kind} of {nodes}: {text}"),
         };
-        match self.to_ns > self.from_ns {
+        match self.to_ns > self.from_ns && self.to_ns < end_ns {
             true => format!("{what}, until {}", seconds(self.to_ns, 3)),
             false => what,
         }

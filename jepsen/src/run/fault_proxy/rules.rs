@@ -127,7 +127,7 @@ impl LinkCounters {
 impl std::fmt::Display for LinkCounters {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let rows = [
-            (self.held, "held"),
+            (self.held, "transfers held back"),
             (self.delayed, "delayed"),
             (self.stalled, "stalled"),
             (self.resets, "connections broken"),
@@ -141,7 +141,7 @@ impl std::fmt::Display for LinkCounters {
             first = false;
         }
         if first {
-            write!(formatter, "nothing done to {} pieces", self.passed)?;
+            write!(formatter, "all {} transfers passed untouched", self.passed)?;
         }
         Ok(())
     }

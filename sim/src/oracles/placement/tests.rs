@@ -159,7 +159,7 @@ fn of_two_maps_only_what_differs_is_told() {
     moved.extend(hosts(&[2], 7));
     let moved = told(&moved);
     assert!(
-        moved.starts_with("#2 is known as ") && !moved.contains("; #"),
+        moved.starts_with("#2 is listed as ") && !moved.contains("; #"),
         "{moved}"
     );
 }

@@ -37,7 +37,7 @@ fn what_was_cut_off_does_not_come_back() {
     model.resize(5);
     model.resize(whole.size);
     let wrong = model.admits(&whole).unwrap_err();
-    assert_eq!(wrong, "byte 1099511627776 is 0x66, not 0x00");
+    assert_eq!(wrong, "byte 1099511627776 reads 0x66, but should be 0x00");
 }
 
 #[test]

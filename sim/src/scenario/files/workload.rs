@@ -5,12 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hedgerow_env::{ClusterId, Random, VirtualDiskId};
-use hedgerow_node::Node;
 use hedgerow_protocol::SnapshotRecord;
 
 use super::nfs4::Client4;
 use crate::oracles::trees::History;
-use crate::scenario::cluster::Cluster;
+use crate::scenario::cluster::{Cluster, cluster_of};
 use crate::scenario::console::Console;
 use crate::scenario::operations::identity_seed;
 use crate::scenario::run::nanoseconds;
@@ -191,8 +190,4 @@ impl Workload {
     pub(super) fn is_idle(&self) -> bool {
         Arc::strong_count(&self.tasks) == 1
     }
-}
-
-fn cluster_of(node: &Node) -> Option<ClusterId> {
-    node.stores().first()?.superblock().content().cluster
 }

@@ -29,6 +29,8 @@ use super::tiers::Tiers;
 use super::upgrades::Release;
 use crate::world::{DiskIndex, FaultAction, NodeIndex};
 
+/// The stage of a run whose incidents did not strike.
+pub const NO_INCIDENTS: &str = "no incidents";
 /// Of so many seeds whose cluster would survive them, one has incidents.
 const ONE_HAS_INCIDENTS_OF: u64 = 2;
 /// The payloads of a jumbo frame and of an Ethernet frame.
@@ -182,7 +184,10 @@ impl Incidents {
     /// Why a tape cannot have them with `plan`.
     pub(crate) fn problem(&self, plan: &Plan) -> Option<String> {
         if self.node == self.stopped || self.node.0.max(self.stopped.0) >= plan.nodes {
-            return Some(format!("they need two of the {} nodes", plan.nodes));
+            let ([node, stopped], nodes) = ([self.node.0, self.stopped.0], plan.nodes);
+            return Some(format!(
+                "`node` ({node}) and `stopped` ({stopped}) must differ, and be below {nodes}"
+            ));
         }
         let missing = self
             .disks()
@@ -198,14 +203,15 @@ impl Incidents {
     }
 
     /// Runs them as a task of the operator's machine. `read_others` reads all but the first disk.
+    /// Returns whether they struck.
     pub(super) async fn run(
         &self,
         cluster: &Cluster,
         agents: &Arc<Agents>,
         read_others: impl AsyncFn() -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+    ) -> Result<bool, Failure> {
         if !cluster.is_unharmed() {
-            return Ok(());
+            return Ok(false);
         }
         let (this, (answer, verdict)) = (self.clone(), oneshot::channel());
         let (site, agents) = (cluster.clone(), Arc::clone(agents));
@@ -220,9 +226,9 @@ impl Incidents {
         verdict.await.expect("nothing ends the operator's machine")
     }
 
-    async fn strike(&self, operator: &Operator, reader: &Reader) -> Result<(), Failure> {
+    async fn strike(&self, operator: &Operator, reader: &Reader) -> Result<bool, Failure> {
         if !operator.begin().await? {
-            return Ok(());
+            return Ok(false);
         }
         for incident in &self.list {
             let within = |failure: Failure| Failure {
@@ -238,6 +244,6 @@ impl Incidents {
                 .await
                 .map_err(within)?;
         }
-        Ok(())
+        Ok(true)
     }
 }

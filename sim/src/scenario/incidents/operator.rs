@@ -104,11 +104,8 @@ impl Operator {
         holds: impl Fn(&ClusterStatus) -> bool,
     ) -> Result<ClusterStatus, String> {
         let status = self.client.status().await.map_err(|error| error.message)?;
-        let text = format!(
-            "health is {:?}: {}",
-            status.health,
-            status.warnings.join("; ")
-        );
+        let health = format!("health is {:?}", status.health).to_lowercase();
+        let text = [&[health], &status.warnings[..]].concat().join("; ");
         holds(&status).then_some(status).ok_or(text)
     }
 

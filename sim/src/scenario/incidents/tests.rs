@@ -7,14 +7,14 @@ use crate::scenario::run_plan;
 use crate::world::Recording;
 
 #[test]
-fn most_seeds_that_ask_for_incidents_have_them() {
+fn every_seed_that_asks_for_incidents_has_them() {
     let has_them = |seed: &u64| {
         Plan::draw_with(*seed, &[Class::Incidents])
             .incidents
             .is_some()
     };
     let drawn = (0..100).filter(has_them).count();
-    assert!(drawn >= 80, "{drawn}");
+    assert_eq!(drawn, 100);
 }
 
 #[test]

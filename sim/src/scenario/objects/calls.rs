@@ -69,6 +69,7 @@ impl Session {
                 known,
                 bucket,
             })),
+            _ if workload.has_second_cluster() => None,
             Ok(_) | Err(ObjectError::NoSuchBucket) => {
                 observe_empty(&workload, &known, asked);
                 Some(None)

@@ -7,7 +7,8 @@ use crate::world::Recording;
 
 #[test]
 fn about_one_seed_in_five_has_buckets_and_any_can() {
-    let drawn = (0..500).filter(|seed| Plan::draw(*seed).objects).count();
+    let has_workload = |plan: &Plan| plan.objects && plan.disaster.is_none();
+    let drawn = (0..500).map(Plan::draw).filter(has_workload).count();
     assert!((70..=120).contains(&drawn), "{drawn}");
     assert!((0..50).all(|seed| Plan::draw_with(seed, &[Class::Objects]).objects));
 }

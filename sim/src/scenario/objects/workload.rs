@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hedgerow_env::{Random, VirtualDiskId};
+use hedgerow_env::{ClusterId, Random, VirtualDiskId};
 use hedgerow_namespace::ObjectStore;
 use hedgerow_protocol::{SnapshotRecord, Stamp};
 
@@ -14,7 +14,7 @@ use super::calls::Session;
 use super::locks::Locked;
 use crate::oracles::images::{DiskKey, ImageKey};
 use crate::oracles::keys::Keys;
-use crate::scenario::cluster::Cluster;
+use crate::scenario::cluster::{Cluster, cluster_of};
 use crate::scenario::console::Console;
 use crate::scenario::failure::Failure;
 use crate::scenario::operations::identity_seed;
@@ -97,6 +97,7 @@ impl State {
 pub(super) struct Workload {
     pub(super) cluster: Cluster,
     pub(super) console: Console,
+    cluster_id: Option<ClusterId>,
     ends_ns: u64,
     state: Mutex<State>,
     /// Every running task has a clone.
@@ -108,6 +109,7 @@ impl Workload {
         Self {
             cluster: cluster.clone(),
             console: Console::new(cluster),
+            cluster_id: (cluster.nodes().iter()).find_map(|(_, node)| cluster_of(node)),
             ends_ns: cluster.world().now_ns() + nanoseconds(cluster.plan().safety),
             state: Mutex::default(),
             tasks: Arc::default(),
@@ -198,6 +200,12 @@ impl Workload {
             step.await
         };
         self.console.run_on(&node, PATIENCE, task).await?
+    }
+
+    /// Whether the seeds have all lost their disks and founded another cluster, which has no buckets.
+    pub(super) fn has_second_cluster(&self) -> bool {
+        let is_other = |theirs| self.cluster_id.is_some_and(|ours| ours != theirs);
+        (self.cluster.nodes().iter()).any(|(_, node)| cluster_of(node).is_some_and(is_other))
     }
 
     /// Looks `bucket` up on some node, and runs `step` there.

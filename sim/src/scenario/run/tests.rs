@@ -5,17 +5,19 @@ mod staging;
 
 use bytes::Bytes;
 use futures_util::future::join;
-use hedgerow_env::MapEpoch;
+use hedgerow_disk::journal::SILENCE_TIMEOUT;
+use hedgerow_env::{HaltReason, MapEpoch};
 use hedgerow_jepsen::check::{BlockOp, Outcome};
 use hedgerow_protocol::{Policy, Residence, ShardTable};
 use hedgerow_proxy::OperationTag;
 
 use super::*;
 use crate::scenario::clients::{fresh_process, operate};
+use crate::scenario::invariants::is_excused;
 use crate::scenario::operations::Op;
 use crate::scenario::residences::Flash;
 use crate::scenario::{OperatorAction, OperatorOp, Split};
-use crate::world::{Crash, LinkRules, NodeStatus};
+use crate::world::{Crash, DiskIndex, LinkRules, NodeStatus};
 
 const FIRST: NodeIndex = NodeIndex(0);
 const SECOND_NS: u64 = 1_000_000_000;

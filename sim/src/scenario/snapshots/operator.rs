@@ -203,8 +203,9 @@ pub(super) async fn clone(workload: &Workload, random: &mut Random) -> Option<()
         panic!("unexpected reply to creating a clone: {reply:?}");
     };
     workload.cluster.asked_copies().created(&report.view.record);
+    // The reply lacks it if the clone could not be read back.
+    let link = report.ancestry().parent?;
     // A delayed request may have made another snapshot or disk of that name.
-    let link = report.ancestry().parent.expect("a new clone has a parent");
     let image = match snapshot {
         Some(one) => (link.id == one.record.id).then_some(one.image),
         None => (link.id.disk == parent.id)

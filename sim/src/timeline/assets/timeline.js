@@ -94,7 +94,7 @@ class Sim {
   // Texts of oracles and faults call nodes by their numbers, as #1.
   named(text) {
     const plain = text.replace(/Some\((NodeIndex\(\d+\))\)/g, "$1").replace(/NodeIndex\((\d+)\)/g, "#$1");
-    return plain.replace(/(^|[^\w.])#(\d+)\b/g, (whole, before, at) => (this.nodes[at] ? before + this.node(+at) : whole));
+    return plain.replace(/\bnode #/g, "#").replace(/(^|[^\w.])#(\d+)\b/g, (whole, before, at) => (this.nodes[at] ? before + this.node(+at) : whole));
   }
   // Whose lanes a fault shades: of a fault of links, the nodes that most of the links touch; a
   // partition is drawn beside the lanes.
@@ -393,7 +393,7 @@ const blockStrip = () => {
     draw(context) {
       if (!sim.ops.count) {
         context.fillStyle = H.color("dim");
-        context.fillText("no operations of clients are known (after a panic they are lost)", H.GUTTER + 8, 14);
+        context.fillText("no block history: the run has panicked, or its workload keeps none", H.GUTTER + 8, 14);
         return;
       }
       if (!strip.places) strip.layout();
