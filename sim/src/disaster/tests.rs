@@ -3,7 +3,7 @@
 
 use hedgerow_admin::{FlatteningState, NewSnapshot};
 use hedgerow_env::Tuning;
-use hedgerow_protocol::{GroupSource, RecoveredDisk};
+use hedgerow_protocol::{GroupSource, PolicyChange, RecoveredDisk};
 
 use super::workload::{LOG, NOTHING};
 use super::*;
@@ -248,7 +248,15 @@ fn writes_in_trimmed_blobs_come_back_and_lost_files_stay_hidden() {
     // A flush leaves dead grains out only if the store has heard of them before.
     plan.tunables.as_mut().unwrap().limits.flush_ms = 120_000;
     check_plan(plan, |mut bed| async move {
-        let site = &bed.site;
+        let (site, client) = (&bed.site, bed.site.client(&bed.site.members));
+        // So the survivor has the data of the files whose rows are lost.
+        let everywhere = PolicyChange {
+            replication_factor: Some(4),
+            ..PolicyChange::default()
+        };
+        let seen = client.show_disk(share::NAME).await.unwrap();
+        client.set_policy(&seen, everywhere).await.unwrap();
+        site.catch_up().await?;
         let dump = site.until("dumping", || site.dump()).await?;
         bed.fill(share::NAME).await;
         let [_root, victims] = &bed.site.replica_hosts()[..] else {
