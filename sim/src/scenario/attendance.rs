@@ -1,10 +1,11 @@
 //! Operators who look after nodes: they start one that stopped itself, over a disk as a rule, and start one
-//! anew that runs without one of its stores, once that store's disk answers again.
+//! anew that runs without one of its stores, once that store's disk answers again. If a damaged pool is
+//! still refused after that, they empty it, as the node's log says.
 //!
 //! Does not: replace disks that died; plans say when ([`several_disks`](super::several_disks)).
 //! Invariant: when an operator comes hangs on the node and on its incarnation alone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_disk::journal::CLOSED;
 use hedgerow_env::Random;
@@ -27,6 +28,8 @@ type Visits = BTreeMap<(NodeIndex, u32), u64>;
 pub(super) struct Attendance {
     stopped: Visits,
     without_store: Visits,
+    /// The nodes that were started anew for this disk after the faults.
+    retried: BTreeSet<(NodeIndex, DiskIndex)>,
 }
 
 /// The disks of a node that runs without the stores on them.
@@ -66,7 +69,18 @@ impl Attendance {
                 && !left_alone
                 && is_due(&mut self.without_store, world, index, QUIET_NS)
             {
+                let stores = node.stores();
+                let is_open = |disk| {
+                    stores
+                        .iter()
+                        .any(|it| it.directory() == pool_directory(disk))
+                };
                 world.crash(index, Crash::KILL);
+                for disk in disks.into_iter().filter(|_| !faults_strike) {
+                    if !self.retried.insert((index, disk)) && !is_open(disk) {
+                        cluster.empty_if_damaged(index, disk);
+                    }
+                }
                 cluster.start_again(index);
             }
         }

@@ -425,6 +425,13 @@ impl Cluster {
         world.restart_if_down(index);
     }
 
+    /// Empties a disk of a node that is down, if faults may have ruined its pool.
+    pub(super) fn empty_if_damaged(&self, index: NodeIndex, disk: DiskIndex) {
+        if self.is_deeply_damaged(index) && self.0.world.wipe_disk(index.disk(disk)) {
+            self.damage().lost.push((index, disk));
+        }
+    }
+
     pub(crate) fn plan(&self) -> &Plan {
         &self.0.plan
     }
