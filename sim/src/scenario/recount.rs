@@ -13,6 +13,8 @@ use hedgerow_disk::Store;
 use super::clients::DISK;
 use super::cluster::Cluster;
 use super::failure::Failure;
+use super::operators::{OperatorAction, OperatorOp};
+use super::plan::Plan;
 use super::run::nanoseconds;
 use crate::world::NodeIndex;
 
@@ -77,7 +79,9 @@ async fn compare(cluster: &Cluster, client: &AdminClient, mapped_bytes: u64) -> 
     }
     // Compression and deduplication store less than is mapped, and encryption more.
     let stored_bytes = disk.stored_bytes.unwrap_or_default().min(mapped_bytes);
-    let is_whole = disk.health == Some(Health::Ok) && !cluster.has_rot();
+    // Where data may have shrunk, that figure includes garbage which stores have dropped.
+    let is_whole =
+        disk.health == Some(Health::Ok) && !cluster.has_rot() && !may_shrink(cluster.plan());
     let copies = if is_whole {
         disk.disk.replication_factor
     } else {
@@ -85,6 +89,15 @@ async fn compare(cluster: &Cluster, client: &AdminClient, mapped_bytes: u64) -> 
     };
     compare_live(&status, stored_bytes, copies)?;
     compare_room(&status)
+}
+
+/// Whether the first disk has compressed or deduplicated at any time.
+fn may_shrink(plan: &Plan) -> bool {
+    let compresses = |action: &OperatorAction| match &action.deed {
+        OperatorOp::SetPolicy(edit) => edit.compression == Some(true),
+        _ => false,
+    };
+    plan.policy.compression || plan.policy.deduplication || plan.operators.iter().any(compresses)
 }
 
 /// The payload of all blobs of a store, with their dead grains.
