@@ -327,9 +327,9 @@ impl Index {
         self.memory_bytes + wide(self.hidden.len()) * DELETION_BYTES
     }
 
-    /// Payload of all blobs, in memory or not.
-    pub(crate) fn live_bytes(&self) -> u64 {
-        self.live_bytes.saturating_add_signed(self.bytes_on_disk)
+    /// Payload of all blobs, in memory or not. It includes estimates, so it may be negative.
+    pub(crate) fn live_bytes(&self) -> i64 {
+        self.bytes_on_disk.saturating_add_unsigned(self.live_bytes)
     }
 
     /// All blobs, in memory or not.

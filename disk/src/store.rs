@@ -318,9 +318,10 @@ impl Inner {
 
     /// Payload of live blobs, without their dead grains.
     fn live_bytes(&self) -> u64 {
-        let trimmed = self.extents.trimmed_bytes();
+        let overcounted = self.extents.overcounted_bytes();
         let index = self.index();
-        (index.live_bytes()).saturating_sub(trimmed + index.unflushed_dead_bytes())
+        let live = index.live_bytes() - overcounted - index.unflushed_dead_bytes().cast_signed();
+        live.max(0).cast_unsigned()
     }
 }
 

@@ -111,7 +111,7 @@ impl Extents {
 
     fn add_indexed(&self, number: u64, segment: Segment) -> (i64, i64) {
         let live = load(number, &segment).live_entries;
-        let payload = signed(segment.data.payload_bytes) - signed(segment.dead.payload_bytes);
+        let payload = segment.live_payload_bytes();
         self.state().add(number, segment);
         (signed(live), payload)
     }
@@ -129,6 +129,7 @@ impl Extents {
             for place in places.iter().filter(|place| segment.is_dead(place.ordinal)) {
                 dead.add(*place);
             }
+            segment.is_estimated = false;
             let estimate = std::mem::replace(&mut segment.dead, dead);
             signed(estimate.payload_bytes) - signed(dead.payload_bytes)
         };

@@ -167,6 +167,8 @@ struct State {
     file_bytes: u64,
     dead_bytes: u64,
     trimmed_bytes: u64,
+    /// The payload that removed segments still called live, because their dead bytes were estimated.
+    overestimate_bytes: i64,
     files: OpenFiles,
     open: Option<Open>,
     next_number: u64,
@@ -197,6 +199,7 @@ impl State {
             self.file_bytes -= segment.file_bytes;
             self.dead_bytes -= segment.dead_bytes();
             self.trimmed_bytes -= u64::from(segment.trims.bytes);
+            self.overestimate_bytes += segment.live_payload_bytes();
         }
         self.dirty.remove(&number);
         self.unindexed.remove(&number);
@@ -581,9 +584,11 @@ impl Extents {
         (state.file_bytes - unused, state.dead_bytes)
     }
 
-    /// The dead grains of their live entries.
-    pub(crate) fn trimmed_bytes(&self) -> u64 {
-        self.state().trimmed_bytes
+    /// What the index counts as live payload and is not: the dead grains of live entries, and the
+    /// error of the estimates that no footer can correct any more.
+    pub(crate) fn overcounted_bytes(&self) -> i64 {
+        let state = self.state();
+        (state.overestimate_bytes).saturating_add_unsigned(state.trimmed_bytes)
     }
 
     /// The most that cleaning one segment can copy.

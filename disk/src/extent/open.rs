@@ -70,6 +70,7 @@ impl Extents {
                 file_bytes: 0,
                 dead_bytes: 0,
                 trimmed_bytes: 0,
+                overestimate_bytes: 0,
                 files,
                 open: None,
                 // No number comes twice: what was noted of the first file would be said of the second.

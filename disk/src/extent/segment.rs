@@ -213,6 +213,11 @@ impl Segment {
         })
     }
 
+    /// Of its live entries. An estimate may be negative.
+    pub(super) fn live_payload_bytes(&self) -> i64 {
+        (self.data.payload_bytes.cast_signed()) - self.dead.payload_bytes.cast_signed()
+    }
+
     /// Of dead entries and dead grains.
     pub(super) fn dead_bytes(&self) -> u64 {
         (self.dead.bytes + u64::from(self.trims.bytes)).min(self.data.bytes)

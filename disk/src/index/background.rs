@@ -69,17 +69,26 @@ impl DiskIndex {
             if self.journal.is_stopped().is_some() {
                 return;
             }
-            match self.extents.footer(segment, Io::Async).await {
-                Ok(footer) => {
-                    let more_live = self.extents.recount(&footer);
-                    self.memtable().count_on_disk(0, more_live);
-                }
-                Err(FetchError::Moved | FetchError::Damaged) => {}
-                Err(FetchError::Disk(_)) => {
-                    segments.push_back(segment);
-                    self.env.sleep(FAULT_PAUSE).await;
-                }
+            if self.recount(segment).await.is_err() {
+                segments.push_back(segment);
+                self.env.sleep(FAULT_PAUSE).await;
             }
+        }
+    }
+
+    /// Replaces the estimate of a segment's dead bytes, if it has one and its footer is sound.
+    pub(super) async fn recount(&self, segment: u64) -> Result<(), DiskError> {
+        if !self.extents.is_estimated(segment) {
+            return Ok(());
+        }
+        match self.extents.footer(segment, Io::Async).await {
+            Ok(footer) => {
+                let more_live = self.extents.recount(&footer);
+                self.memtable().count_on_disk(0, more_live);
+                Ok(())
+            }
+            Err(FetchError::Moved | FetchError::Damaged) => Ok(()),
+            Err(FetchError::Disk(error)) => Err(error),
         }
     }
 

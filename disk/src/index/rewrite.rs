@@ -164,6 +164,10 @@ impl DiskIndex {
         if self.journal.is_stopped().is_some() || !self.has_room(source, &numbers).await? {
             return Ok(false);
         }
+        // The next open would take an estimate in a summary for exact. A read error only skews a count.
+        for number in &numbers {
+            self.recount(*number).await.ok();
+        }
         let temporary = format!("{directory}/{name}{TEMPORARY_SUFFIX}");
         let written = async {
             let mut segments = self.extents.summaries(&numbers);

@@ -292,6 +292,30 @@ fn deletions_outlast_a_restart_and_an_empty_store_keeps_no_runs() {
 }
 
 #[test]
+fn live_bytes_are_exact_when_a_segment_dies_before_its_estimate_is_checked() {
+    let world = World::new(7);
+    let (mut model, env) = (filled(&world), plain(&world));
+    // Only the shortest blobs die, so the next open estimates too many dead bytes.
+    let mut model = world.run(async move {
+        let (store, _) = open(&env).await;
+        delete(&env, &store, &mut model, |sequence| sequence % 7 == 0).await;
+        store.flush().await.unwrap();
+        store.close().await;
+        model
+    });
+    world.power_cut();
+    let env = plain(&world);
+    world.run(async move {
+        let (store, _) = open(&env).await;
+        delete(&env, &store, &mut model, |sequence| sequence < 350).await;
+        store.flush().await.unwrap();
+        settle(&env).await;
+        let lengths = model.iter().map(|(at, it)| wide(content(*at, *it).len()));
+        assert_eq!(store.usage().live, lengths.sum::<u64>());
+    });
+}
+
+#[test]
 fn runs_that_are_missing_cut_short_or_stale_are_made_good() {
     for fault in ["missing", "cut short", "stale"] {
         let world = World::new(2);

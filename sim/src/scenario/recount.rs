@@ -15,7 +15,7 @@ use super::cluster::Cluster;
 use super::failure::Failure;
 use super::operators::{OperatorAction, OperatorOp};
 use super::plan::Plan;
-use super::run::nanoseconds;
+use super::run::{nanoseconds, on_node};
 use crate::world::NodeIndex;
 
 const ORACLE: &str = "usage";
@@ -73,7 +73,10 @@ async fn compare(cluster: &Cluster, client: &AdminClient, mapped_bytes: u64) -> 
                 return Err(place("`status` does not list it".to_owned()));
             }
             if let Some(pool) = pool.filter(|pool| pool.holds_data) {
-                compare_pool(cluster, (index, &store), pool).map_err(place)?;
+                let counting = on_node(cluster.world(), &node, live_bytes(store.clone()));
+                let live = counting.await.flatten();
+                let live = live.ok_or_else(|| place("its blobs cannot be listed".to_owned()))?;
+                compare_pool(cluster, (index, &store), pool, live).map_err(place)?;
             }
         }
     }
@@ -100,17 +103,24 @@ fn may_shrink(plan: &Plan) -> bool {
     plan.policy.compression || plan.policy.deduplication || plan.operators.iter().any(compresses)
 }
 
-/// The payload of all blobs of a store, with their dead grains.
-fn payload_bytes(store: &Store) -> u64 {
+/// The payload of all blobs of a store, without their dead grains.
+async fn live_bytes(store: Store) -> Option<u64> {
     let (mut after, mut bytes) = (None, 0);
     loop {
-        let page = store.blobs(after, usize::MAX);
+        let page = store.list(after, usize::MAX).await.ok()?;
         let Some(last) = page.last() else {
-            return bytes;
+            return Some(bytes);
         };
         after = Some(*last);
-        let lengths = page.iter().filter_map(|name| store.blob_length(*name));
-        bytes += lengths.map(u64::from).sum::<u64>();
+        for name in page {
+            let Some((header, dead)) = store.header_and_dead_grains(name).await.ok()? else {
+                bytes += u64::from(store.blob_length(name)?);
+                continue;
+            };
+            let grains = header.stored_grains();
+            let live = grains.filter(|(unit, grain)| !dead.of_unit(*unit).intersects(grain.mask));
+            bytes += live.map(|(_, grain)| grain.bytes.len() as u64).sum::<u64>();
+        }
     }
 }
 
@@ -118,15 +128,16 @@ fn compare_pool(
     cluster: &Cluster,
     (index, store): (NodeIndex, &Store),
     pool: &Pool,
+    recounted_bytes: u64,
 ) -> Result<(), String> {
     let (Some(space), Some(available)) = (&pool.space, pool.available_bytes) else {
         // Below some feature level nodes do not report it.
         return Ok(());
     };
-    let (live, payload) = (space.live_bytes, payload_bytes(store));
-    if live > payload {
+    let live = space.live_bytes;
+    if live != recounted_bytes {
         return Err(format!(
-            "`status` counts {live} bytes of live data, and its blobs have only {payload}"
+            "`status` counts {live} bytes of live data, and its blobs have {recounted_bytes}"
         ));
     }
     let files = cluster.world().bytes_below(index, store.directory());
