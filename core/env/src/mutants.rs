@@ -641,6 +641,10 @@ catalogue! {
     ShareTransactionOvertakes = "share-transaction-overtakes",
     /// A direct write is acknowledged by the sync that ran beside it.
     OverlappedWriteNotSynced = "overlapped-write-not-synced",
+    /// A share's holder runs a request that its gateway has given up, after a later one.
+    AbandonedForwardRuns = "abandoned-forward-runs",
+    /// A share's holder accepts the changes of a client's former NFSv4 session.
+    FormerSessionNotFenced = "former-session-not-fenced",
 }
 
 #[cfg(feature = "mutants")]

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use bytes::Bytes;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, Env, Instant, NodeId};
 use hedgerow_namespace::files::{FileError, Forwarded, ForwardedService};
 use hedgerow_net::{Caller, Message, Refusal, RefusalCode, Service};
@@ -63,7 +64,7 @@ impl Senders {
                 let mut state = self.state();
                 let (highest, running) = state.senders.entry(node).or_default();
                 *highest = fence.max(*highest);
-                if nonce < *highest {
+                if nonce < *highest && !active(Mutant::AbandonedForwardRuns) {
                     return Err(refusal("a later request has overtaken it"));
                 }
                 if running.first().is_none_or(|first| *first >= fence) {

@@ -12,6 +12,7 @@ use hedgerow_namespace::files::{Caller, FileHandle, FileSystem, RequestId, Route
 use super::Server;
 use super::attached::Attached;
 use super::attributes::ATTRIBUTES_BYTES_MAX;
+use super::fences::Running;
 use super::lease::Lease;
 use super::remote::Context;
 use super::request::{Operation, Request, Sequence};
@@ -350,7 +351,7 @@ impl<'a> Compound<'a> {
                 self.entered = session.admission.enter(&self.server.env, share, size).await;
             }
             let ran = match self.entered {
-                Some(_) => self.run_at_holder(share, at).await,
+                Some(_) => self.run_at_holder(&session.tokens, share, at).await,
                 None => Err(Status::DELAY),
             };
             match ran {
@@ -359,7 +360,23 @@ impl<'a> Compound<'a> {
                 Err(status) => return (1, self.refuse(*opcode, status)),
             }
         }
+        let _running = match self.local.filter(|_| operation.changes_files()) {
+            Some(share) => Some(self.enter_fence(session, share).await),
+            None => None,
+        };
         (1, self.step(*opcode, operation).await)
+    }
+
+    /// Passes the fence of a share that this node holds.
+    async fn enter_fence(&self, session: &Session, share: VirtualDiskId) -> Running {
+        let (server, host) = (self.server, (share, self.peer.address));
+        loop {
+            let token = session.tokens.get(share, None);
+            match server.fences.enter(host, token, server.env.now()).await {
+                Ok(running) => return running,
+                Err(token) => session.tokens.set(share, None, token),
+            }
+        }
     }
 
     /// Runs one operation, and appends its result.

@@ -9,6 +9,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use hedgerow_env::{Instant, VirtualDiskId};
 
 use super::clients::{CLIENTS_MAX, COURTESY};
@@ -118,7 +119,11 @@ impl Server {
         let mut compound = Compound::new(self, peer, call, 0, output);
         compound.resume(&context, lease.clone());
         let (mut count, mut status) = (0, Status::DELAY);
-        let is_valid = lease.as_ref().is_some_and(|lease| !lease.has_ended());
+        let enter = |token| (self.fences).enter((share, peer.address), token, self.env.now());
+        let running = OptionFuture::from(context.token.map(enter))
+            .await
+            .transpose();
+        let is_valid = running.is_ok() && lease.as_ref().is_some_and(|lease| !lease.has_ended());
         for (opcode, operation) in request.operations.iter().filter(|_| is_valid) {
             (count, status) = (count + 1, compound.step(*opcode, operation).await);
             compound.change_id = None;
@@ -131,6 +136,7 @@ impl Server {
             status,
             current: compound.current,
             has_ended: lease.is_some_and(|lease| lease.has_ended()),
+            token: running.err(),
         };
         Ok(summary.encode())
     }

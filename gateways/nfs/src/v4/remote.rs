@@ -12,6 +12,7 @@ use hedgerow_env::VirtualDiskId;
 use hedgerow_namespace::files::{FileError, FileHandle, RemoteHolder, RequestId, Route};
 
 use super::compound::{Compound, Place, Position};
+use super::fences::{Token, Tokens};
 use super::guests::Renewal;
 use super::pseudo_root;
 use super::request::{OPERATIONS_MAX, Operation, Request};
@@ -33,6 +34,8 @@ pub(super) struct Context {
     pub(super) change_id: Option<RequestId>,
     /// What is left for the reply, and the error beyond it.
     pub(super) limit: (usize, Status),
+    /// The session's token, if the run changes files.
+    pub(super) token: Option<Token>,
 }
 
 impl Context {
@@ -44,6 +47,7 @@ impl Context {
         self.saved.encode(&mut output);
         output.optional(self.change_id, |output, id| _ = output.fixed(&id.0));
         output.count(self.limit.0).u32(self.limit.1.0);
+        encode_token(&mut output, self.token);
         output
     }
 
@@ -57,7 +61,20 @@ impl Context {
             saved: Position::decode(input)?,
             change_id: input.optional(Decoder::fixed)?.map(RequestId),
             limit: (input.u32()? as usize, Status(input.u32()?)),
+            token: decode_token(input)?,
         })
+    }
+}
+
+fn encode_token(output: &mut Encoder, token: Option<Token>) {
+    output.optional(token, |output, token| _ = output.u64(token.0));
+}
+
+/// A node of an earlier release ends its message before the token, and ignores one.
+fn decode_token(input: &mut Decoder) -> Result<Option<Token>, XdrError> {
+    match input.remaining() {
+        0 => Ok(None),
+        _ => Ok(input.optional(Decoder::u64)?.map(Token)),
     }
 }
 
@@ -69,6 +86,8 @@ pub(super) struct Summary {
     pub(super) current: Position,
     /// The holder has ended the client's lease.
     pub(super) has_ended: bool,
+    /// Nothing has run, since the run needs this token.
+    pub(super) token: Option<Token>,
 }
 
 impl Summary {
@@ -77,6 +96,7 @@ impl Summary {
         self.current
             .encode(output.count(self.count).u32(self.status.0));
         output.bool(self.has_ended);
+        encode_token(&mut output, self.token);
         output
     }
 
@@ -86,6 +106,7 @@ impl Summary {
             status: Status(input.u32()?),
             current: Position::decode(input)?,
             has_ended: input.bool()?,
+            token: decode_token(input)?,
         })
     }
 }
@@ -111,16 +132,18 @@ impl Position {
 }
 
 /// Some operations of a request.
-struct Run {
+struct Run<'a> {
     encoded: Bytes,
     count: usize,
     opens: bool,
     changes_state: bool,
+    /// Those of its session, if it changes files.
+    tokens: Option<&'a Tokens>,
 }
 
-impl Run {
+impl<'a> Run<'a> {
     /// The longest that begins at `first`.
-    fn of(request: &Request, first: usize) -> Self {
+    fn of(request: &Request, first: usize, tokens: &'a Tokens) -> Self {
         let anywhere = Some(FileHandle::root(VirtualDiskId(0)));
         let follows = |(_, operation): &&(Opcode, Operation)| {
             let stays = matches!(operation, Operation::GetHandle) || is_within_share(operation);
@@ -141,6 +164,7 @@ impl Run {
             count,
             opens: operations().any(|it| matches!(it, Operation::Open(_))),
             changes_state: operations().any(Operation::changes_state),
+            tokens: operations().any(Operation::changes_files).then_some(tokens),
         }
     }
 }
@@ -182,10 +206,13 @@ impl Compound<'_> {
     /// their number and the last status, or `None` if this node is the holder.
     pub(super) async fn run_at_holder(
         &mut self,
+        tokens: &Tokens,
         share: VirtualDiskId,
         (request, first): (&Request, usize),
     ) -> Outcome<Option<(usize, Status)>> {
-        let Some((summary, answer)) = self.ask_holder(share, || Run::of(request, first)).await?
+        let Some((summary, answer)) = self
+            .ask_holder(share, || Run::of(request, first, tokens))
+            .await?
         else {
             return Ok(None);
         };
@@ -208,6 +235,7 @@ impl Compound<'_> {
                 count: 1,
                 opens: false,
                 changes_state: false,
+                tokens: None,
             }
         };
         match self.ask_holder(share, run).await? {
@@ -221,10 +249,10 @@ impl Compound<'_> {
         }
     }
 
-    async fn ask_holder(
+    async fn ask_holder<'a>(
         &self,
         share: VirtualDiskId,
-        run: impl Fn() -> Run,
+        run: impl Fn() -> Run<'a>,
     ) -> Outcome<Option<(Summary, Answer)>> {
         let (server, lease) = (self.server, self.lease());
         let mut wait = Wait::new(&server.env, self.peer);
@@ -254,7 +282,7 @@ impl Compound<'_> {
     async fn send(
         &self,
         holder: RemoteHolder,
-        run: Run,
+        run: Run<'_>,
     ) -> Outcome<Result<(Summary, Answer), FileError>> {
         let (server, lease) = (self.server, self.lease());
         // This ends the leases that had state here while this node held the share.
@@ -272,6 +300,7 @@ impl Compound<'_> {
             saved: self.saved,
             change_id: self.change_id,
             limit: self.limit_of_rest(),
+            token: (run.tokens).map(|it| it.get(holder.share, Some(holder.attachment))),
         };
         let call = Call {
             arguments: run.encoded,
@@ -294,6 +323,11 @@ impl Compound<'_> {
             Ok((summary, _)) => {
                 if summary.has_ended {
                     server.restart(lease);
+                }
+                if let Some((tokens, token)) = run.tokens.zip(summary.token) {
+                    tokens.set(holder.share, Some(holder.attachment), token);
+                    let reason = "the holder has a new fencing token";
+                    return Ok(Err(FileError::Unavailable(reason.into())));
                 }
                 if summary.count == 0 {
                     return Err(Status::DELAY);

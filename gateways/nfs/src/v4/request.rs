@@ -136,6 +136,14 @@ impl Operation {
             )
     }
 
+    /// Whether it changes bytes, names or attributes.
+    pub(super) fn changes_files(&self) -> bool {
+        match self {
+            Self::Open(open) => open.created_name().is_some(),
+            _ => self.has_effect() && !self.changes_state(),
+        }
+    }
+
     /// Whether it changes an open or a lock.
     pub(super) fn changes_state(&self) -> bool {
         matches!(

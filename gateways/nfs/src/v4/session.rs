@@ -9,6 +9,7 @@ use bytes::Bytes;
 use hedgerow_namespace::files::RequestId;
 
 use super::budget::{Budget, Charge};
+use super::fences::Tokens;
 use super::lease::Lease;
 use super::request::{OPERATIONS_MAX, Sequence};
 use super::wire::{Channel, Outcome, SessionId, Status};
@@ -31,6 +32,7 @@ pub(super) struct Session {
     pub(super) limits: Channel,
     /// Shares the slots among the client's mounts.
     pub(super) admission: Arc<crate::admission::Admission>,
+    pub(super) tokens: Tokens,
     slots: Mutex<Vec<Slot>>,
     _charge: Charge,
 }
@@ -91,6 +93,7 @@ impl Session {
             _charge: budget.charge(bytes).ok_or(Status::NOSPC)?,
             slots: Mutex::new(vec![Slot::default(); limits.slots]),
             admission: Arc::default(),
+            tokens: Tokens::default(),
             id,
             lease,
             limits,

@@ -209,10 +209,10 @@ async fn a_lost_reply_repeats_no_change_and_leaves_no_lock_behind() {
     let (root, lose) = (nodes.world.root, || {
         nodes.cluster.lock().unwrap().loses_reply = true
     });
+    let (file, id) = a.create(&root, "file", BOTH).await;
     lose();
     a.check(&[put(&root), make_directory("x")], Status::OK)
         .await;
-    let (file, id) = a.create(&root, "file", BOTH).await;
     lose();
     let locking = [put(&file), lock(id, "locker", (0, 1), false)];
     a.check(&locking, Status::DELAY).await;
@@ -327,4 +327,38 @@ async fn a_client_is_restarted_neither_by_an_open_that_did_not_run_nor_while_its
     world.shares.set_held_elsewhere(world.share, false);
     a.check(&closing, Status::DELAY).await;
     a.check(&[], Status::BADSESSION).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_of_a_former_session_does_not_land_after_one_of_the_new_session() {
+    // The client moves to the holder, or to a third node.
+    for next in [0, 2] {
+        let nodes = Gateways::new();
+        let mut former = nodes.mount(1, "a").await;
+        let (file, id) = former.create(&nodes.world.root, "file", BOTH).await;
+        nodes.cluster.lock().unwrap().holds_up = true;
+        let old = [put(&file), write(id, 0, b"old")];
+        assert!(former.run(&old).now_or_never().is_none());
+        let late = nodes.cluster.lock().unwrap().late.take().unwrap();
+
+        let mut moved = nodes.mount(next, "a").await;
+        let new = [put(&file), write(Stateid::ANONYMOUS, 0, b"new")];
+        moved.check(&new, Status::OK).await;
+        late.await.unwrap();
+        let read = moved.read(&file, Stateid::ANONYMOUS).await;
+        assert_eq!(read.unwrap(), b"new"[..]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_sessions_of_one_host_write_in_turns() {
+    let nodes = Gateways::new();
+    let (mut a, mut b) = (nodes.mount(1, "a").await, nodes.mount(2, "b").await);
+    let (file, id) = a.create(&nodes.world.root, "file", BOTH).await;
+    for offset in 0..4 {
+        let writing = [put(&file), write(Stateid::ANONYMOUS, offset, b"x")];
+        let client = if offset % 2 == 0 { &mut b } else { &mut a };
+        client.check(&writing, Status::OK).await;
+    }
+    assert_eq!(a.read(&file, id).await.unwrap(), b"xxxx"[..]);
 }

@@ -19,6 +19,9 @@ pub(super) struct Cluster {
     services: BTreeMap<u64, Weak<dyn ForwardedService>>,
     /// The reply to the next forwarded request is lost.
     pub(super) loses_reply: bool,
+    /// The next forwarded request is held up in `late`, and its gateway gives it up.
+    pub(super) holds_up: bool,
+    pub(super) late: Option<Reply<'static, Forwarded>>,
     /// The holder releases the share just before the next forwarded request.
     pub(super) releases: bool,
     /// Requests for this share are never answered.
@@ -88,10 +91,15 @@ impl ShareService for Node {
         let service = cluster.services[&holder.node.0].upgrade().unwrap();
         let loses_reply = std::mem::take(&mut cluster.loses_reply);
         let opening = self.shares.open(holder.share);
-        Box::pin(async move {
+        let serving = Box::pin(async move {
             let reply = service.serve(opening.await?, request).await;
             reply.and_then(|reply| (!loses_reply).then_some(reply).ok_or(FileError::Unknown))
-        })
+        });
+        if !std::mem::take(&mut cluster.holds_up) {
+            return serving;
+        }
+        cluster.late = Some(serving);
+        Box::pin(std::future::ready(Err(FileError::Unknown)))
     }
 
     fn serve_forwarded(&self, service: Weak<dyn ForwardedService>) {
