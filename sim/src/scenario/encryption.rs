@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join3;
-use hedgerow_env::{Env, Random};
+use hedgerow_env::{ContainerId, ContainerIndex, Env, Random};
 use hedgerow_protocol::{
-    AdminRequest, Encryption, KeyRingId, Policy, RefusalKind, RootCommand, RootOutcome,
+    AdminReply, AdminRequest, DiskRecord, Encryption, KeyRingId, KeyedRequest, KmsReply,
+    KmsRequest, Policy, RefusalKind, RootCommand, RootOutcome, SecretsKeyRequest,
 };
-use hedgerow_proxy::{OperationTag, Proxy, RingError};
+use hedgerow_proxy::{OperationTag, Proxy, RingError, ask_proxies};
 
 use super::cluster::Cluster;
 use super::console::Console;
@@ -115,6 +116,10 @@ impl Actors {
     async fn rotate(&self) {
         let mut random = self.random("key rotations");
         while self.pause(&mut random, 8_000).await {
+            if random.chance(1, 2) {
+                rotate_by_command(&self.console).await;
+                continue;
+            }
             let rotated = rotation(&self.console).await;
             self.console.note(format!("rotation: {rotated:?}"));
         }
@@ -123,14 +128,23 @@ impl Actors {
     /// Uses the canary disk through one node after the other, each of which attaches it anew.
     async fn write(&self) {
         let (cluster, mut random) = (self.console.cluster(), self.random("canary"));
-        let (create, mut exists) = (canary(cluster, &mut random), false);
+        let (create, mut record) = (canary(cluster, &mut random), None);
         while self.pause(&mut random, 4_000).await {
             let Some(node) = self.console.any_node() else {
                 continue;
             };
-            if !exists {
-                let outcome = ask(cluster.world(), &node, create.clone()).await;
-                exists = matches!(outcome, Some(RootOutcome::Disk(_)));
+            if record.is_none()
+                && let Some(RootOutcome::Disk(disk)) =
+                    ask(cluster.world(), &node, create.clone()).await
+            {
+                record = Some(disk);
+            }
+            if let Some(record) = record.as_ref().filter(|_| random.chance(1, 2)) {
+                let requests = [
+                    KeyedRequest::Prepare(record.disk),
+                    KeyedRequest::Compact(first_container(record)),
+                ];
+                delegate(&self.console, requests[random.index(2)].clone()).await;
             }
             let Some(proxy) = node.proxy() else { continue };
             let using = use_canary(proxy, random.bits() >> 8);
@@ -196,6 +210,51 @@ async fn use_canary(proxy: Proxy, tag: u64) -> Option<Bytes> {
         proxy.release(disk);
     }
     read.ok()
+}
+
+pub(super) fn first_container(disk: &DiskRecord) -> ContainerId {
+    ContainerId {
+        family: disk.family,
+        disk: disk.disk,
+        index: ContainerIndex(0),
+    }
+}
+
+/// Hands work with keys to some proxy, as a node without a key service does.
+pub(super) async fn delegate(console: &Console, request: KeyedRequest) -> Option<()> {
+    let (node, what) = (console.any_node()?, format!("{request:?}"));
+    console.cluster().is_upgraded().then_some(())?;
+    let (env, groups) = (node.env().clone(), node.groups().clone());
+    let asking = async move { ask_proxies(&env, &groups, request, PATIENCE).await };
+    let reply = console.run_on(&node, PATIENCE, asking).await;
+    console.note(format!("{what}: {reply:?}"));
+    Some(())
+}
+
+/// Has another node draw the key of secrets, and then takes the steps of `hedgerow kms rotate`.
+async fn rotate_by_command(console: &Console) -> Option<()> {
+    let node = console.any_node()?;
+    console.cluster().is_upgraded().then_some(())?;
+    let nodes = node.groups().directory().topology().nodes.clone();
+    let other = nodes.into_iter().find(|other| other.node != node.id())?;
+    let proxy = node.proxy()?;
+    let creating = async move {
+        let keys = proxy.secret_keys();
+        keys.ask(&other, SecretsKeyRequest::Create, PATIENCE).await;
+    };
+    console.run_on(&node, PATIENCE, creating).await;
+    let (key, ignore_down) = (None, true);
+    let rotate = AdminRequest::Kms(KmsRequest::Rotate { key, ignore_down });
+    let AdminReply::Kms(reply) = console.ask(&rotate).await.done()? else {
+        return None;
+    };
+    let KmsReply::Rotating(rotation) = *reply else {
+        panic!("unexpected reply to a rotation: {reply:?}");
+    };
+    let rewrap = AdminRequest::Kms(KmsRequest::Rewrap {
+        master: rotation.to,
+    });
+    console.ask(&rewrap).await.done().map(drop)
 }
 
 /// One rotation at some node.

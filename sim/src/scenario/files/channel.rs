@@ -15,7 +15,9 @@ use crate::sent;
 pub(super) const PUTFH: u32 = 22;
 const EXCHANGE_ID: u32 = 42;
 const CREATE_SESSION: u32 = 43;
+const DESTROY_SESSION: u32 = 44;
 const SEQUENCE: u32 = 53;
+const DESTROY_CLIENTID: u32 = 57;
 /// The words in the result of SEQUENCE.
 const SEQUENCE_WORDS: usize = 9;
 
@@ -50,6 +52,7 @@ pub(super) fn operation(
 pub(super) struct Channel {
     pub(super) transport: Transport,
     minor_version: u32,
+    client_id: [u8; 8],
     /// With the sequence number of its slot.
     session: Option<([u8; 16], u32)>,
     /// The next request is a retransmission of the last.
@@ -63,6 +66,7 @@ impl Channel {
         Self {
             transport,
             minor_version,
+            client_id: [0; 8],
             session: None,
             retransmits: false,
         }
@@ -81,6 +85,7 @@ impl Channel {
         let mut exchanged = self.compound(&[exchange]).await?.1?;
         let client = exchanged.fixed::<12>();
         let client = client.expect("an id and a sequence number");
+        self.client_id.copy_from_slice(&client[..8]);
         let create = operation(CREATE_SESSION, |output| {
             output.fixed(&client).u32(0);
             for _channel in ["fore", "back"] {
@@ -93,6 +98,16 @@ impl Channel {
         self.session = Some((created.fixed().expect("a session's id"), 0));
         self.retransmits = false;
         Ok(())
+    }
+
+    /// Ends the session and the client id, as an unmount does.
+    pub(super) async fn destroy(&mut self) -> Result<(), Failed> {
+        if let Some((id, _)) = self.session.take() {
+            let destroy = operation(DESTROY_SESSION, |output| output.fixed(&id));
+            self.compound(&[destroy]).await?.1?;
+        }
+        let destroy = operation(DESTROY_CLIENTID, |output| output.fixed(&self.client_id));
+        self.compound(&[destroy]).await?.1.map(drop)
     }
 
     /// The result of the last of `operations`. The others must have empty results.

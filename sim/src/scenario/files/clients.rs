@@ -49,14 +49,19 @@ async fn step(session: &mut Session<'_>, random: &mut Random) -> Option<()> {
         return create(session, tree, FileKind::Regular, random).await;
     };
     let has_room = tree.entries().count() < NAMES_MAX;
-    let kinds = [FileKind::Regular, FileKind::Directory, FileKind::Symlink];
+    let kinds = [
+        FileKind::Regular,
+        FileKind::Directory,
+        FileKind::Symlink,
+        FileKind::Fifo,
+    ];
     let steps = if session.workload.has_version_4() {
         48
     } else {
         40
     };
     match random.below(steps) {
-        0..6 if has_room => create(session, tree, kinds[random.index(5) % 3], random).await,
+        0..6 if has_room => create(session, tree, kinds[random.index(6) % 4], random).await,
         6 if has_room => link(session, tree, &file, random).await,
         0..9 => {
             let path = any_path(&tree, random, |_| true)?;
@@ -147,6 +152,7 @@ async fn create(
     let (path, mut file) = (new_path(session, &tree, random), File::new(kind, MODE));
     let new = match kind {
         FileKind::Directory => NewFile::Directory,
+        FileKind::Fifo => NewFile::Fifo,
         FileKind::Symlink => {
             file.target = Bytes::from(format!("to{path}"));
             NewFile::Symlink(file.target.clone())

@@ -37,7 +37,12 @@ const NLM: usize = 2;
 /// A contestant is a lock owner. They are numbered through all hosts.
 const CONTESTANTS: usize = 3 * OWNERS;
 const NLM_LOCK: u32 = 2;
+const NLM_CANCEL: u32 = 3;
 const NLM_UNLOCK: u32 = 4;
+const NLM_SHARE: u32 = 20;
+const NLM_UNSHARE: u32 = 21;
+const NLM_NM_LOCK: u32 = 22;
+const NLM_FREE_ALL: u32 = 23;
 
 /// A lock that a client believes to hold.
 #[derive(Debug, Clone, Copy)]
@@ -248,15 +253,39 @@ impl Contest<'_> {
             match self.nlm(&mut transport, (client, NLM_LOCK), is_write).await {
                 Some(0) => {
                     self.granted(client, is_write, asked_ns);
+                    self.ask_in_vain(&mut transport, client, &mut random).await;
                     self.workload.sleep_ms(random.below(HOLD_MS_MAX)).await;
                     self.believe(|beliefs| beliefs[client] = None);
                     self.note(client, "unlocks");
                 }
-                // It unlocks all the same, as Linux does after a signal. The other owner's lock stays.
-                Some(_) => {}
+                // It cancels and unlocks, as Linux does after a signal. The other owner's lock stays.
+                Some(_) => {
+                    _ = self
+                        .nlm(&mut transport, (client, NLM_CANCEL), is_write)
+                        .await
+                }
                 None => return,
             }
             self.nlm(&mut transport, (client, NLM_UNLOCK), false).await;
+        }
+    }
+
+    /// Sends a procedure that must neither grant anything nor release the lock that `client` holds.
+    async fn ask_in_vain(&self, transport: &mut Transport, client: usize, random: &mut Random) {
+        let procedures = [
+            NLM_CANCEL,
+            NLM_SHARE,
+            NLM_UNSHARE,
+            NLM_NM_LOCK,
+            NLM_FREE_ALL,
+        ];
+        let procedure = procedures[random.index(procedures.len())];
+        let status = self.nlm(transport, (client, procedure), true).await;
+        if status == Some(0) && matches!(procedure, NLM_SHARE | NLM_NM_LOCK) {
+            self.fail(
+                client,
+                "got a DOS share or an unmonitored lock, which nothing enforces",
+            );
         }
     }
 
@@ -269,7 +298,7 @@ impl Contest<'_> {
     ) -> Option<u32> {
         let mut arguments = Encoder::new();
         arguments.opaque(b"");
-        if procedure == NLM_LOCK {
+        if matches!(procedure, NLM_LOCK | NLM_CANCEL | NLM_NM_LOCK) {
             arguments.bool(false).bool(is_write);
         }
         arguments.opaque(self.number.to_string().as_bytes());

@@ -173,10 +173,12 @@ impl<'a> Mount<'a> {
         downgrading.await.map(drop)
     }
 
+    /// Closes the file and unmounts. The other hosts' locks have to stay.
     pub(super) async fn close(&mut self) -> Result<(), Failed> {
         let close = |id: &Stateid| operation(CLOSE, |output| output.u32(0).fixed(id));
         let closing = self.on_file(|this| Some(close(this.open.as_ref()?)));
-        closing.await.map(drop)
+        closing.await?;
+        answer(self.channel.destroy().await).unwrap_or(Err(Failed::GaveUp))
     }
 
     /// Runs an operation on the file, after a recovery if need be. With `None` it runs none.

@@ -12,6 +12,7 @@ use super::channel::{
     BADSESSION, Channel, Failed, GRACE, Operation, PUTFH, STALE_CLIENTID, operation,
 };
 
+const COMMIT: u32 = 5;
 const CREATE: u32 = 6;
 const LINK: u32 = 11;
 const REMOVE: u32 = 28;
@@ -31,6 +32,7 @@ const NOXATTR: u32 = 10_095;
 
 const ANONYMOUS: [u8; 16] = [0; 16];
 /// Of `stable_how4`.
+const UNSTABLE: u32 = 0;
 const FILE_SYNC: u32 = 2;
 /// The name of the one extended attribute that files have.
 const XATTR: &[u8] = b"tag";
@@ -104,8 +106,7 @@ impl Client4 {
 /// Whether the call can be sent in version 4 as well as in version 3. A regular file would need OPEN.
 pub(super) fn has_both_versions(call: &Call) -> bool {
     match call {
-        Call::Create(_, new) => matches!(new, NewFile::Directory | NewFile::Symlink(_)),
-        Call::Write(.., stability) => *stability == Stability::Stable,
+        Call::Create(_, new) => !matches!(new, NewFile::Regular(_)),
         Call::SetMode(..) | Call::SetSize(..) | Call::Link(..) | Call::Rename(..) => true,
         Call::Remove(_) | Call::RemoveDirectory(_) => true,
         _ => false,
@@ -130,6 +131,7 @@ fn create((directory, name): &Entry, new: &NewFile) -> Vec<Operation> {
     let create = operation(CREATE, |output| {
         match new {
             NewFile::Symlink(target) => output.u32(5).opaque(target),
+            NewFile::Fifo => output.u32(7),
             _ => output.u32(2),
         };
         mode(output.opaque(name.as_bytes()), MODE)
@@ -147,9 +149,11 @@ fn encode(call: &Call) -> Vec<Operation> {
         })
     };
     match call {
-        Call::Write(file, write, _) => {
+        Call::Commit(file) => on(file, operation(COMMIT, |output| output.u64(0).u32(0))),
+        Call::Write(file, write, stability) => {
+            let how = [UNSTABLE, FILE_SYNC][usize::from(*stability == Stability::Stable)];
             let write = operation(WRITE, |output| {
-                (output.fixed(&ANONYMOUS).u64(write.offset).u32(FILE_SYNC)).opaque(&write.data)
+                (output.fixed(&ANONYMOUS).u64(write.offset).u32(how)).opaque(&write.data)
             });
             on(file, write)
         }
@@ -198,6 +202,7 @@ fn decode(call: &Call, mut result: Decoder) -> Result<Reply, hedgerow_nfs::xdr::
             let _count_and_stability = result.u64()?;
             reply.verifier = Some(result.fixed()?);
         }
+        Call::Commit(_) => reply.verifier = Some(result.fixed()?),
         Call::SeekData(..) => reply.offset = Some(result.bool().and_then(|_end| result.u64())?),
         Call::Xattr(_) => reply.data = Bytes::copy_from_slice(&result.opaque(XATTR_BYTES_MAX)?),
         _ => {}

@@ -35,6 +35,8 @@ pub(super) struct Session<'a> {
     pub(super) number: usize,
     /// A copy of some call of this step may still run; see [`Stray`].
     pub(super) has_strays: bool,
+    /// The next attempt waits only so long, and the clients then go to the next node.
+    pub(super) impatience: Option<Duration>,
     client: Client,
     /// Taken from the share for the first call in version 4.
     client_4: Option<Client4>,
@@ -62,14 +64,13 @@ impl<'a> Session<'a> {
     pub(super) fn open(workload: &'a Workload, view: &View, number: usize) -> Option<Self> {
         let cluster = &workload.cluster;
         let env = cluster.world().env(cluster.machine())?;
-        let mut client = Client::new(&env, "", 0);
-        client.rpc.timeout = REPLY_TIMEOUT;
         Some(Self {
             workload,
             view: view.clone(),
             number,
             has_strays: false,
-            client,
+            impatience: None,
+            client: Client::new(&env, "", 0),
             client_4: None,
             is_version_4: false,
             xid: 0,
@@ -241,8 +242,10 @@ impl<'a> Session<'a> {
                 self.has_strays |= left.may_run(&workload.cluster);
                 began_ns = workload.cluster.world().now_ns();
             }
-            let new = || Stray::new(&workload.cluster, server, self.is_version_4);
+            let new = || Stray::new(&workload.cluster, server);
             let copies = stray.get_or_insert_with(new);
+            let impatience = self.impatience.take();
+            self.transport().timeout = impatience.unwrap_or(REPLY_TIMEOUT);
             let result = self.attempt(call, server).await;
             if let Err(error) = &result {
                 copies.note(&workload.cluster, error);
@@ -262,7 +265,7 @@ impl<'a> Session<'a> {
             let waited = Duration::from_nanos(workload.cluster.world().now_ns() - began_ns);
             // A pair's address would be at its active member.
             let serves = (workload.cluster.node(server)).is_some_and(|node| node.is_active());
-            if waited >= PATIENCE || !serves {
+            if waited >= PATIENCE || !serves || impatience.is_some() {
                 workload.move_on(&self.view, server);
             }
             workload.sleep_ms(RETRY_PAUSE_MS).await;

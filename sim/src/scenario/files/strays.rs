@@ -1,7 +1,7 @@
 //! [`Stray`]: decides whether an unanswered copy of a call may still run after the call's answer.
 //!
-//! No copy may, unless the client has gone to another node while the copy was held up where no
-//! node can cancel it. docs/protocol/nfs.md lists those cases.
+//! No copy may, unless the client has gone to another node, and its former gateway could not know
+//! that when it ran or forwarded the copy. docs/protocol/nfs.md describes that case.
 
 use hedgerow_nfs::client::{CallError, ClientError};
 
@@ -14,7 +14,6 @@ const HALF_OPEN: &str = "connection timed out";
 /// The copies of one call that were sent to one node.
 pub(super) struct Stray {
     pub(super) server: NodeIndex,
-    is_version_4: bool,
     /// [`Stray::held_up`] before the first copy.
     held_up_before: u64,
     /// Some copy has no known outcome.
@@ -24,10 +23,9 @@ pub(super) struct Stray {
 }
 
 impl Stray {
-    pub(super) fn new(cluster: &Cluster, server: NodeIndex, is_version_4: bool) -> Self {
+    pub(super) fn new(cluster: &Cluster, server: NodeIndex) -> Self {
         let mut stray = Self {
             server,
-            is_version_4,
             held_up_before: 0,
             is_in_doubt: false,
             is_unnoticed: false,
@@ -38,8 +36,6 @@ impl Stray {
 
     /// Notes how an attempt has failed.
     pub(super) fn note(&mut self, cluster: &Cluster, error: &ClientError) {
-        // Version 4 answers DELAY if the holder's answer was lost.
-        self.is_in_doubt |= self.is_version_4;
         if let ClientError::Call(CallError::NoReply(reason)) = error {
             self.is_in_doubt = true;
             self.is_unnoticed |= reason.contains(HALF_OPEN) || self.is_paused(cluster);
@@ -56,14 +52,9 @@ impl Stray {
         cluster.world().status(self.server) == NodeStatus::Paused
     }
 
-    /// Counts the blocked and late messages from the client to the node. In version 4 those from the
-    /// node onward count too, since a holder cannot tell that two gateways forward the same write.
+    /// Counts the blocked and late messages from the client to the node.
     fn held_up(&self, cluster: &Cluster) -> u64 {
-        let mut links = vec![(cluster.machine(), self.server)];
-        if self.is_version_4 {
-            links.extend(cluster.indexes().into_iter().map(|to| (self.server, to)));
-        }
-        let tallies = (links.into_iter()).map(|(from, to)| cluster.world().link_tally(from, to));
-        tallies.map(|tally| tally.blocked + tally.late).sum()
+        let tally = cluster.world().link_tally(cluster.machine(), self.server);
+        tally.blocked + tally.late
     }
 }

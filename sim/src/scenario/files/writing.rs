@@ -125,18 +125,23 @@ pub(super) async fn write_unstable(
     let writes = Vec::from_iter((0..count).map(|_| any_write(session, path, random)));
     let open = begin(session, &tree, path, &writes)?;
     let handle = tree.handle(path);
+    let is_version_4 = session.draw_version_4(random);
     loop {
         let mut verifiers = Vec::new();
         for write in &writes {
             let call = Call::Write(handle, write.clone(), Stability::Unstable);
-            verifiers.push(session.ask(&call).await?.verifier);
+            verifiers.push(session.ask_in_version(&call, is_version_4).await?.verifier);
         }
         match random.below(12) {
             0 => operator::move_share(session.workload, &session.view).await,
             1..6 => (session.workload.sleep_ms(random.below(COMMIT_DELAY_MS_MAX))).await,
             _ => {}
         }
-        let committed = session.ask(&Call::Commit(handle)).await?.verifier;
+        let commit = Call::Commit(handle);
+        let committed = session
+            .ask_in_version(&commit, is_version_4)
+            .await?
+            .verifier;
         if verifiers.iter().all(|verifier| *verifier == committed) {
             settle(session, tree, path, &writes)?;
             return session.done("commit");

@@ -1,16 +1,18 @@
 //! One more host reserves the disk for all registrants, and preempts the others under load.
 //!
 //! Oracle `reservations`: beside what the history shows, every portal lists each key that was
-//! registered and not preempted, and no key whose preemption was answered.
+//! registered and not preempted, and no key whose preemption was answered. After an operator has
+//! cleared the reservations, no portal lists a key.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hedgerow_env::Random;
 use hedgerow_iscsi::initiator::{CommandError, ReserveAction, ReserveOut};
+use hedgerow_protocol::{AdminReply, AdminRequest, PathReply, PathRequest};
 
 use super::clients::{ANSWER_TIMEOUT, Link, connect};
-use super::workload::Workload;
+use super::workload::{DISK, Workload};
 use crate::oracles::registers::RESERVATIONS;
 use crate::scenario::requests::any;
 
@@ -103,4 +105,33 @@ async fn preempt(
         workload.count("preempt");
         victim
     })
+}
+
+/// Has an operator clear the reservations, once no host sends anything more.
+pub(super) async fn clear(workload: &Workload) -> Option<()> {
+    let show = AdminRequest::Paths(PathRequest::Reservations(DISK.into()));
+    let AdminReply::Paths(reply) = workload.console.retry(&show).await.done()? else {
+        return None;
+    };
+    let PathReply::Reservations(seen) = *reply else {
+        panic!("unexpected reply to a request for reservations: {reply:?}");
+    };
+    let clear = AdminRequest::Paths(PathRequest::ClearReservations {
+        name: DISK.into(),
+        disk: seen.disk,
+        version: seen.version,
+        nonce: workload.random("clearing", 0).bits(),
+    });
+    workload.console.retry(&clear).await.done()?;
+    for portal in workload.portals() {
+        if let Some(link) = connect(workload, KEY, portal).await
+            && let Some((_, keys)) = insist(workload, || link.session.read_keys()).await
+            && !keys.is_empty()
+        {
+            let text = format!("READ KEYS at {portal} returned {keys:?} after they were cleared");
+            workload.fail(RESERVATIONS, text);
+        }
+    }
+    workload.count("clear");
+    Some(())
 }

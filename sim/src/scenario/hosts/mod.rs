@@ -120,6 +120,7 @@ impl Hosts {
             operator::create_disk(&last).await;
             clients::visit_portals(&last).await;
             operator::read_snapshots(&last).await;
+            fencing::clear(&last).await;
         });
         await_idle(workload).await?;
         let counts = workload.with(|state| format!("host workload: {:?}", state.counts));

@@ -17,13 +17,13 @@ use hedgerow_protocol::{
 use super::calls::Session;
 use super::clients::{LIFE_MS_MAX, release, wall_after};
 use super::workload::{Kind, Known, Workload};
-use super::{bodies, operator};
+use super::{bodies, operator, overriding};
 use crate::scenario::failure::Failure;
 use crate::scenario::requests::any;
 use crate::scenario::run::ask;
 use crate::scenario::upgrades::Release;
 
-const ORACLE: &str = "object-lock";
+pub(super) const ORACLE: &str = "object-lock";
 const PAUSE_MS_MAX: u64 = 1_200;
 /// A retention that outlasts every step of a clock: ten years.
 const RETENTION_MS: u64 = 3_650 * 86_400_000;
@@ -58,6 +58,7 @@ pub(super) async fn work(workload: &Arc<Workload>) {
         match random.below(10) {
             0 => release(workload, bucket).await,
             1 => attack_bucket(workload, bucket).await,
+            2 if random.chance(1, 4) => Box::pin(overriding::revert(workload, &mut random)).await,
             _ => (workload.in_session(bucket, |session| step(session, own))).await,
         };
     }

@@ -17,6 +17,7 @@ mod encryption;
 mod ending;
 mod locks;
 mod operator;
+mod overriding;
 mod uploads;
 mod versions;
 mod workload;

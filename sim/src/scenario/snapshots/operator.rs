@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::future::join;
 use hedgerow_env::{Random, WriterId};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskEdit, Extensions, NewClone, PlacementRule, Policy, PolicyChange,
-    RootCommand, RootOutcome, SNAPSHOT_PAGE_MAX, Schedule, SetPolicy, SnapshotReply,
-    SnapshotRequest,
+    AdminReply, AdminRequest, DiskEdit, Encryption, Extensions, KeyedRequest, NewClone,
+    PlacementRule, Policy, PolicyChange, RootCommand, RootOutcome, SNAPSHOT_PAGE_MAX, Schedule,
+    SetPolicy, SnapshotReply, SnapshotRequest,
 };
 
 use super::workload::{Disk, PREFIX, Snapshot, Workload};
@@ -19,7 +19,7 @@ use crate::oracles::images::{ALL_BLOCKS, Content};
 use crate::scenario::plan::Plan;
 use crate::scenario::requests::{Answer, any};
 use crate::scenario::run::ask;
-use crate::scenario::services;
+use crate::scenario::{encryption, services};
 
 const PAUSE_MS_MAX: u64 = 900;
 /// Few disks and snapshots, so that each is written and read often.
@@ -242,10 +242,18 @@ async fn change_policy(workload: &Workload, random: &mut Random) -> Option<()> {
 async fn flatten(workload: &Workload, random: &mut Random) -> Option<()> {
     let is_clone = |disk: &&Disk| disk.is_clone;
     let clone = workload.with(|state| any(random, state.disks.values().filter(is_clone)))?;
-    let (name, disk) = (clone.name, clone.id);
+    let (name, disk) = (clone.name.clone(), clone.id);
     let request = SnapshotRequest::Flatten { name, disk };
     workload.console.snapshots(request).await.done()?;
     workload.count("flatten");
+    let record = workload.console.show(&clone.name, disk).await?.view.record;
+    if record.policy.encryption != Encryption::None {
+        let request = KeyedRequest::Flatten {
+            container: encryption::first_container(&record),
+            first_block: 0,
+        };
+        encryption::delegate(&workload.console, request).await;
+    }
     Some(())
 }
 

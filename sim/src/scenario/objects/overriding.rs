@@ -1,0 +1,79 @@
+//! An admin overrides object lock, and reverts a bucket that has locked versions.
+//!
+//! Oracle `object-lock`: the bucket then has exactly the versions of its snapshot.
+
+use std::sync::Arc;
+
+use hedgerow_env::Random;
+use hedgerow_protocol::{
+    ObjectError, Precondition, SnapshotReply, SnapshotRequest, Stamp, VersionChoice,
+};
+
+use super::calls::Session;
+use super::locks::ORACLE;
+use super::workload::{Kind, Known, Workload};
+use super::{bodies, operator};
+use crate::scenario::failure::Failure;
+use crate::scenario::snapshots::reference;
+
+const KEY: &str = "held";
+
+/// In a bucket of its own, which it deletes afterwards.
+pub(super) async fn revert(workload: &Arc<Workload>, random: &mut Random) -> Option<()> {
+    // A root that has lost its majority may forget the revert.
+    workload.cluster.survival().spares_groups().then_some(())?;
+    let bucket = operator::create(workload, Kind::Locked, random).await?;
+    revert_in(workload, &bucket).await;
+    operator::delete(workload, &bucket.name, bucket.id).await
+}
+
+async fn revert_in(workload: &Arc<Workload>, bucket: &Known) -> Option<()> {
+    let (console, name) = (&workload.console, &bucket.name);
+    let earlier = workload.in_session(bucket, put_held).await?;
+    let request = SnapshotRequest::Create {
+        nonce: workload.nonce(),
+        disks: vec![name.clone()],
+        name: "before".into(),
+        description: String::new(),
+        keep_ms: None,
+    };
+    let SnapshotReply::Snapshots(made) = console.snapshots(request).await.done()? else {
+        return None;
+    };
+    let later = workload.in_session(bucket, put_held).await?;
+    let request = SnapshotRequest::Revert {
+        nonce: workload.nonce(),
+        snapshot: reference(name, &made[0].record),
+        generation: console.show(name, bucket.id).await?.view.record.generation,
+    };
+    console.snapshots(request).await.done()?;
+    for (stamp, is_wanted) in [(earlier, true), (later, false)] {
+        let exists = move |session| exists(session, stamp);
+        if workload.in_session(bucket, exists).await? != is_wanted {
+            let verb = if is_wanted { "lacks" } else { "still has" };
+            let text = format!("after an admin's revert, {name} {verb} version {stamp:?} of {KEY}");
+            (workload.cluster.alarm()).raise(Failure::correctness(ORACLE, text));
+        }
+    }
+    workload.count("revert-locked");
+    Some(())
+}
+
+async fn put_held(session: Session) -> Option<Stamp> {
+    let (tag, staged) = session.stage(5_000).await?;
+    let mut attributes = bodies::attributes(tag);
+    attributes.legal_hold = Some(true);
+    let put = (session.bucket).put(KEY, staged, attributes, Precondition::default());
+    Some(session.answer(("put", KEY), put.await)?.stamp)
+}
+
+async fn exists(session: Session, stamp: Stamp) -> Option<bool> {
+    match session
+        .bucket
+        .head(KEY, VersionChoice::Exactly(stamp))
+        .await
+    {
+        Err(ObjectError::NoSuchKey | ObjectError::NoSuchVersion) => Some(false),
+        found => session.answer(("head", KEY), found).map(|_| true),
+    }
+}
