@@ -360,10 +360,14 @@ impl<'a> Compound<'a> {
                 Err(status) => return (1, self.refuse(*opcode, status)),
             }
         }
-        let _running = match self.local.filter(|_| operation.changes_files()) {
+        let running = match self.local.filter(|_| operation.changes_files()) {
             Some(share) => Some(self.enter_fence(session, share).await),
             None => None,
         };
+        // While this waited, the client may have moved to another gateway, and sent a newer change.
+        if running.is_some() && self.peer.is_closed.load(Relaxed) {
+            return (1, self.refuse(*opcode, Status::DELAY));
+        }
         (1, self.step(*opcode, operation).await)
     }
 

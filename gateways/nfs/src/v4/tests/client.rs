@@ -199,6 +199,8 @@ pub(super) struct Client {
     /// Of the last request.
     pub(super) sequence: u32,
     pub(super) must_cache: bool,
+    /// Its connection ends while its requests wait.
+    pub(super) has_gone: bool,
     pub(super) minor_version: u32,
 }
 
@@ -214,6 +216,7 @@ impl Client {
             session: [0; 16],
             sequence: 0,
             must_cache: false,
+            has_gone: false,
             minor_version: 1,
         }
     }
@@ -221,6 +224,7 @@ impl Client {
     /// `None` if the call is rejected. No reply may exceed what was reserved for it.
     pub(super) async fn call(&self, arguments: Bytes) -> Option<Reply> {
         let peer = Peer::new(self.address, self.server.shares.gateway_id());
+        (peer.is_closed).store(self.has_gone, std::sync::atomic::Ordering::Relaxed);
         let (program, user) = (program::NFS, Some(self.user.clone()));
         let call = Call {
             xid: 1,

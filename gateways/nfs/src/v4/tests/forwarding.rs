@@ -362,3 +362,15 @@ async fn two_sessions_of_one_host_write_in_turns() {
     }
     assert_eq!(a.read(&file, id).await.unwrap(), b"xxxx"[..]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_holder_runs_no_write_of_its_own_client_whose_connection_has_ended() {
+    let nodes = Gateways::new();
+    let mut a = nodes.mount(0, "a").await;
+    let (file, id) = a.create(&nodes.world.root, "file", BOTH).await;
+    a.has_gone = true;
+    a.check(&[put(&file), write(id, 0, b"old")], Status::DELAY)
+        .await;
+    a.has_gone = false;
+    assert!(a.read(&file, id).await.unwrap().is_empty());
+}
