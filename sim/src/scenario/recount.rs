@@ -113,13 +113,12 @@ async fn live_bytes(store: Store) -> Option<u64> {
         };
         after = Some(*last);
         for name in page {
-            let Some((header, dead)) = store.header_and_dead_grains(name).await.ok()? else {
-                bytes += u64::from(store.blob_length(name)?);
-                continue;
-            };
-            let grains = header.stored_grains();
-            let live = grains.filter(|(unit, grain)| !dead.of_unit(*unit).intersects(grain.mask));
-            bytes += live.map(|(_, grain)| grain.bytes.len() as u64).sum::<u64>();
+            bytes += u64::from(store.blob_length(name)?);
+            if let Some((header, dead)) = store.header_and_dead_grains(name).await.ok()? {
+                let grains = header.stored_grains();
+                let dead = grains.filter(|(unit, it)| dead.of_unit(*unit).intersects(it.mask));
+                bytes -= dead.map(|(_, grain)| grain.bytes.len() as u64).sum::<u64>();
+            }
         }
     }
 }

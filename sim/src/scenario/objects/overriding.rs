@@ -29,7 +29,7 @@ pub(super) async fn revert(workload: &Arc<Workload>, random: &mut Random) -> Opt
 
 async fn revert_in(workload: &Arc<Workload>, bucket: &Known) -> Option<()> {
     let (console, name) = (&workload.console, &bucket.name);
-    let earlier = workload.in_session(bucket, put_held).await?;
+    let earlier = result_of(workload, bucket, put_held).await?;
     let request = SnapshotRequest::Create {
         nonce: workload.nonce(),
         disks: vec![name.clone()],
@@ -40,7 +40,7 @@ async fn revert_in(workload: &Arc<Workload>, bucket: &Known) -> Option<()> {
     let SnapshotReply::Snapshots(made) = console.snapshots(request).await.done()? else {
         return None;
     };
-    let later = workload.in_session(bucket, put_held).await?;
+    let later = result_of(workload, bucket, put_held).await?;
     let request = SnapshotRequest::Revert {
         nonce: workload.nonce(),
         snapshot: reference(name, &made[0].record),
@@ -49,7 +49,7 @@ async fn revert_in(workload: &Arc<Workload>, bucket: &Known) -> Option<()> {
     console.snapshots(request).await.done()?;
     for (stamp, is_wanted) in [(earlier, true), (later, false)] {
         let exists = move |session| exists(session, stamp);
-        if workload.in_session(bucket, exists).await? != is_wanted {
+        if result_of(workload, bucket, exists).await? != is_wanted {
             let verb = if is_wanted { "lacks" } else { "still has" };
             let text = format!("after an admin's revert, {name} {verb} version {stamp:?} of {KEY}");
             (workload.cluster.alarm()).raise(Failure::correctness(ORACLE, text));
@@ -57,6 +57,17 @@ async fn revert_in(workload: &Arc<Workload>, bucket: &Known) -> Option<()> {
     }
     workload.count("revert-locked");
     Some(())
+}
+
+async fn result_of<T: Send + 'static, F: Future<Output = Option<T>> + Send + 'static>(
+    workload: &Arc<Workload>,
+    bucket: &Known,
+    step: impl FnOnce(Session) -> F + Send + 'static,
+) -> Option<T> {
+    let (answer, mut result) = tokio::sync::oneshot::channel();
+    let step = move |session| async move { answer.send(step(session).await?).ok() };
+    workload.in_session(bucket, step).await?;
+    result.try_recv().ok()
 }
 
 async fn put_held(session: Session) -> Option<Stamp> {
