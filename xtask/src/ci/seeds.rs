@@ -1,9 +1,10 @@
 //! The simulator's steps: many seeds once, and a few twice to compare their traces.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::OnceLock;
 
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
@@ -24,6 +25,9 @@ const REPEATED: Range<u64> = 0..5;
 /// So many failures get their pages: each takes two more runs of its seed, and 5 MB.
 const PAGES: &str = "5";
 
+/// The traces of this process's sweep of [`USUAL_SEEDS`], if that has run.
+static FIRST_TRACES: OnceLock<BTreeMap<u64, String>> = OnceLock::new();
+
 /// What a sweep wrote down.
 pub(crate) struct Sweep {
     pub(crate) passed: usize,
@@ -31,6 +35,7 @@ pub(crate) struct Sweep {
     pub(crate) failures: Vec<(u64, String)>,
     /// With `--sent`: the requests, commands and operations that any seed sent.
     sent: BTreeSet<String>,
+    traces: BTreeMap<u64, String>,
 }
 
 impl Sweep {
@@ -86,11 +91,13 @@ fn parse(text: &str) -> anyhow::Result<Sweep> {
         passed: 0,
         failures: Vec::new(),
         sent: BTreeSet::new(),
+        traces: BTreeMap::new(),
     };
     for result in results {
         let seed = result["seed"]
             .as_u64()
             .context("seed: a number is expected")?;
+        (sweep.traces).extend(result["trace"].as_str().map(|it| (seed, it.to_owned())));
         let names = result["sent"].as_array().into_iter().flatten();
         (sweep.sent).extend(names.filter_map(Value::as_str).map(str::to_owned));
         match result["exit_code"]
@@ -133,6 +140,7 @@ pub(super) fn sweep() -> anyhow::Result<Tally> {
         bail!("seeds {seeds} do not draw every feature: choose others in xtask/src/ci/seeds.rs");
     }
     let usual = all_pass("ci-seeds", USUAL_SEEDS, &["--sent"])?;
+    FIRST_TRACES.get_or_init(|| usual.traces.clone());
     let aged = all_pass("ci-aged", AGED_SEEDS, &["--with", "aged"])?;
     // A seed that fails ends early.
     if usual.failures.is_empty() {
@@ -149,14 +157,43 @@ pub(super) fn sweep_long() -> anyhow::Result<Tally> {
     Ok(all_pass("ci-seeds", SEEDS, &[])?.tally())
 }
 
-/// A few seeds twice, each time in a process of its own: the traces are the same.
+/// A few seeds have the same trace in two processes. The sweep counts as the first, if it has run.
 pub(super) fn repeat() -> anyhow::Result<Tally> {
-    Ok(all_pass("ci-repeat", REPEATED, &["--twice"])?.tally())
+    let Some(first) = FIRST_TRACES.get() else {
+        return Ok(all_pass("ci-repeat", REPEATED, &["--twice"])?.tally());
+    };
+    let again = all_pass("ci-repeat", REPEATED, &[])?;
+    if let Some(seed) = first_difference(first, &again.traces) {
+        bail!(
+            "seed {seed} has two traces: see `hedgerow-sim determinism --seeds {seed}..{}`",
+            seed + 1
+        );
+    }
+    Ok(again.tally())
+}
+
+/// The first repeated seed whose trace differs, or is missing.
+fn first_difference(first: &BTreeMap<u64, String>, again: &BTreeMap<u64, String>) -> Option<u64> {
+    let differs = |seed: &u64| first.get(seed).is_none_or(|it| again.get(seed) != Some(it));
+    REPEATED.into_iter().find(differs)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_repeated_seed_needs_the_same_trace_in_both_sweeps() {
+        let first = BTreeMap::from_iter(USUAL_SEEDS.map(|seed| (seed, seed.to_string())));
+        let mut again = first.clone();
+        assert_eq!(first_difference(&first, &again), None);
+        again.insert(3, "other".into());
+        assert_eq!(first_difference(&first, &again), Some(3));
+        assert_eq!(
+            first_difference(&BTreeMap::new(), &BTreeMap::new()),
+            Some(0)
+        );
+    }
 
     #[test]
     fn results_are_read_from_the_sweep() {
