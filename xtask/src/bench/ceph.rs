@@ -19,7 +19,7 @@ use super::options::AwaitFlush;
 use super::process::{COMMAND_TIMEOUT, Folder, Process, wait_for};
 use super::rounds::{Plan, System};
 use super::s3::Gateway;
-use super::workload::{MANY_BYTES, MANY_DISKS, Protocol, Reach, WIDE_BYTES, Workload};
+use super::workload::{Protocol, Reach, Workload};
 use crate::cluster::free_ports;
 
 pub(super) const OSDS: u64 = 3;
@@ -56,12 +56,9 @@ impl Ceph {
             ceph.create_pool(plan.size_bytes)?;
             image().prepare(&ceph.folder, plan)?;
         }
-        if plan.has(Reach::Wide) {
-            ceph.create_image("wide", WIDE_BYTES)?;
-        }
-        if plan.has(Reach::Many) {
-            (0..MANY_DISKS)
-                .try_for_each(|one| ceph.create_image(&format!("many-{one}"), MANY_BYTES))?;
+        for reach in Reach::THIN.into_iter().filter(|one| plan.has(*one)) {
+            let (names, bytes) = reach.thin_disks();
+            (names.iter()).try_for_each(|name| ceph.create_image(name, bytes))?;
         }
         if plan.protocols.contains(&Protocol::S3) {
             ceph.start_gateway(gateway_port)?;
@@ -322,8 +319,9 @@ fn images(reach: Reach) -> Disk {
     let mut disk = match reach {
         Reach::Plain | Reach::Cold => Disk::new(&[&pool[..], &["--rbdname=bench"]].concat()),
         Reach::Wide => Disk::new(&[&pool[..], &["--rbdname=wide"]].concat()),
-        Reach::Many => {
-            Disk::new(&pool).several((0..MANY_DISKS).map(|one| format!("--rbdname=many-{one}")))
+        Reach::Many | Reach::Spread => {
+            let names = reach.thin_disks().0.into_iter();
+            Disk::new(&pool).several(names.map(|name| format!("--rbdname={name}")))
         }
     };
     disk.environment = &ENVIRONMENT;

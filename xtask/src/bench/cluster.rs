@@ -14,11 +14,12 @@ use super::options::Scenario;
 use super::process::{COMMAND_TIMEOUT, Folder, Process, sleep, wait_for};
 use super::rounds::{Plan, System};
 use super::s3::Gateway;
-use super::workload::{MANY_BYTES, MANY_DISKS, Protocol, Reach, WIDE_BYTES, Workload};
+use super::workload::{Protocol, Reach, Workload};
 use crate::ci::packages::QEMU_DRIVERS;
 use crate::cluster::{free_ports, whole};
 
-pub(super) const NODES: usize = 3;
+/// The nodes that found the cluster. The others join it.
+const SEEDS: usize = 3;
 /// What each pool preallocates.
 pub(super) const JOURNAL_BYTES: u64 = 1 << 30;
 pub(super) const DISK: &str = "bench";
@@ -40,6 +41,9 @@ pub(super) struct Build {
     pub(super) without: Option<String>,
     /// The service that its disks have.
     pub(super) with: Option<String>,
+    /// A line of `[tuning]`.
+    pub(super) setting: Option<String>,
+    pub(super) nodes: usize,
 }
 
 impl Build {
@@ -60,7 +64,7 @@ impl Build {
 
 /// Ports of loopback.
 struct Ports {
-    rpc: [u16; NODES],
+    rpc: Vec<u16>,
     iscsi: u16,
     nbd: u16,
     s3: u16,
@@ -90,7 +94,7 @@ impl Cluster {
         capacity_bytes: u64,
         scenario: Option<Scenario>,
     ) -> anyhow::Result<Cluster> {
-        let ports = free_ports(NODES + 4)?;
+        let ports = free_ports(build.nodes + 4)?;
         let mut cluster = Cluster {
             bridge: None,
             holder: None,
@@ -102,7 +106,7 @@ impl Cluster {
                 nbd: ports[1],
                 s3: ports[2],
                 nfs: (scenario == Some(Scenario::Files)).then_some(ports[3]),
-                rpc: ports[4..].try_into()?,
+                rpc: ports[4..].to_vec(),
             },
             gateway: None,
         };
@@ -110,7 +114,7 @@ impl Cluster {
             let mut init = cluster.hedgerow();
             cluster.folder.run(init.args(["kms", "keygen", KEY_FILE]))?;
         }
-        for node in 0..NODES {
+        for node in 0..build.nodes {
             let data = cluster.folder.path().join(format!("node-{node}"));
             let mut text = configuration(build, &cluster.ports, node, &data, capacity_bytes);
             if scenario == Some(Scenario::Scale) {
@@ -123,7 +127,7 @@ impl Cluster {
     }
 
     pub(super) fn start_nodes(&mut self) -> anyhow::Result<()> {
-        for node in 0..NODES {
+        for node in 0..self.build.nodes {
             let name = format!("node-{node}");
             let mut command = self.hedgerow();
             command.args(["node", "--config", &format!("{name}.toml")]);
@@ -152,7 +156,9 @@ impl Cluster {
             sleep(Duration::from_millis(200))?;
             // A cluster that forms may refuse to answer.
             let status = self.ask(&["status"]);
-            Ok(status.ok().and_then(|status| whole(&status, NODES)))
+            Ok(status
+                .ok()
+                .and_then(|status| whole(&status, self.build.nodes)))
         })
     }
 
@@ -174,8 +180,11 @@ impl Cluster {
 
     /// Creates the thin disks, and has their containers placed.
     fn create_thin_disks(&mut self, plan: &Plan) -> anyhow::Result<()> {
+        let reaches = Reach::THIN.into_iter().filter(|one| plan.has(*one));
+        for (names, bytes) in reaches.clone().map(Reach::thin_disks) {
+            names.iter().try_for_each(|name| self.create(name, bytes))?;
+        }
         if plan.has(Reach::Wide) {
-            self.create("wide", WIDE_BYTES)?;
             let mut holder = Command::new("qemu-io");
             holder.args([
                 "-f",
@@ -186,13 +195,7 @@ impl Cluster {
             ]);
             self.holder = Some(self.folder.spawn("holder", &mut holder)?);
         }
-        if plan.has(Reach::Many) {
-            (0..MANY_DISKS).try_for_each(|one| self.create(&format!("many-{one}"), MANY_BYTES))?;
-        }
-        for reach in [Reach::Wide, Reach::Many]
-            .into_iter()
-            .filter(|one| plan.has(*one))
-        {
+        for reach in reaches {
             let writes = Workload::SMALL_WRITES.with(reach);
             (self.folder).run(&mut self.nbd(reach).client(writes, 0, WARM_UP_S).command)?;
         }
@@ -200,11 +203,13 @@ impl Cluster {
     }
 
     fn nbd(&self, reach: Reach) -> Disk {
-        let uri = |one| format!("--uri={}", self.nbd_url_of(&format!("many-{one}")));
+        let uri = |name: String| format!("--uri={}", self.nbd_url_of(&name));
         match reach {
             Reach::Plain | Reach::Cold => Disk::nbd(&self.nbd_url()),
             Reach::Wide => Disk::nbd(&self.nbd_url_of("wide")),
-            Reach::Many => Disk::new(&["--ioengine=nbd"]).several((0..MANY_DISKS).map(uri)),
+            Reach::Many | Reach::Spread => {
+                Disk::new(&["--ioengine=nbd"]).several(reach.thin_disks().0.into_iter().map(uri))
+            }
         }
     }
 
@@ -274,8 +279,8 @@ impl Cluster {
         Ok(format!("127.0.0.{}:{port}", node + 1))
     }
 
-    pub(super) fn rpc_ports(&self) -> [u16; NODES] {
-        self.ports.rpc
+    pub(super) fn rpc_ports(&self) -> &[u16] {
+        &self.ports.rpc
     }
 
     /// The flags of `disk create` for this build's service.
@@ -359,7 +364,8 @@ fn configuration(
     data: &Path,
     capacity_bytes: u64,
 ) -> String {
-    let seeds = ports.rpc.map(|port| format!("127.0.0.1:{port}"));
+    let addresses = Vec::from_iter(ports.rpc.iter().map(|port| format!("127.0.0.1:{port}")));
+    let seeds = &addresses[..SEEDS];
     let mut text = format!(
         "name = \"node-{node}\"\n\
          data_directory = {}\n\
@@ -372,7 +378,7 @@ fn configuration(
          capacity = \"{}MiB\"\n",
         // A JSON string is also a TOML string.
         Value::from(data.to_string_lossy()),
-        seeds[node],
+        addresses[node],
         capacity_bytes >> 20,
     );
     if node == 0 {
@@ -391,6 +397,9 @@ fn configuration(
     if let Some(switch) = &build.without {
         text += &format!("[tuning]\n{switch} = false\n");
     }
+    if let Some(setting) = &build.setting {
+        text += &format!("[tuning]\n{setting}\n");
+    }
     text
 }
 
@@ -406,9 +415,11 @@ mod tests {
             binary: "hedgerow".into(),
             without: Some("io_uring".into()),
             with: None,
+            setting: None,
+            nodes: 3,
         };
         let ports = Ports {
-            rpc: [1, 2, 3],
+            rpc: vec![1, 2, 3],
             iscsi: 4,
             nbd: 5,
             s3: 6,

@@ -117,7 +117,7 @@ fn write(cluster: &Cluster, disk: &str, image: &Path) -> anyhow::Result<Cost> {
 /// The bytes that the nodes' open RPC connections have carried, both ways.
 fn sent_bytes(cluster: &Cluster) -> anyhow::Result<u64> {
     let ends = |port| format!("sport = :{port} or dport = :{port}");
-    let filter = cluster.rpc_ports().map(ends).join(" or ");
+    let filter = Vec::from_iter(cluster.rpc_ports().iter().copied().map(ends)).join(" or ");
     let mut command = Command::new("ss");
     command.args(["--tcp", "--info", "--numeric", "--no-header", &filter]);
     Ok(received_bytes(&cluster.folder.run(&mut command)?))

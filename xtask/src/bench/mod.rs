@@ -135,6 +135,8 @@ fn builds(options: &Options) -> anyhow::Result<Vec<Build>> {
             binary: found.with_context(|| format!("the binary {}", binary.display()))?,
             without: without.cloned(),
             with: None,
+            setting: None,
+            nodes: options.nodes.into(),
         })
     };
     let mut builds = vec![build("hedgerow", Role::Subject, binary, None)?];
@@ -145,6 +147,15 @@ fn builds(options: &Options) -> anyhow::Result<Vec<Build>> {
         let name = format!("without {switch}");
         if builds.iter().all(|known| known.name != name) {
             builds.push(build(&name, Role::Variant, binary, Some(switch))?);
+        }
+    }
+    for setting in &options.set {
+        let name = format!("with {setting}");
+        if builds.iter().all(|known| known.name != name) {
+            builds.push(Build {
+                setting: Some(setting.clone()),
+                ..build(&name, Role::Variant, binary, None)?
+            });
         }
     }
     for service in &options.with {

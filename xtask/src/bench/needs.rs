@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::ensure;
 
 use super::ceph::{Ceph, OSDS};
-use super::cluster::{JOURNAL_BYTES, NODES};
+use super::cluster::JOURNAL_BYTES;
 use super::options::{Options, Scenario};
 use super::rounds::Plan;
 use super::workload::Protocol;
@@ -88,9 +88,11 @@ pub(super) fn check_space(
 fn needed_bytes(options: &Options, plan: &Plan, builds: usize) -> u64 {
     let clusters = builds + usize::from(plan.protocols.contains(&Protocol::Proxy));
     let ceph = u64::from(options.peers) * OSDS * Ceph::osd_bytes(plan);
-    let workloads = (clusters * NODES) as u64 * pool_bytes(plan) + ceph + plan.size_bytes;
+    let workloads =
+        clusters as u64 * u64::from(options.nodes) * pool_bytes(plan) + ceph + plan.size_bytes;
     let scenarios = options.scenarios().into_iter();
-    let scenarios = scenarios.map(|one| NODES as u64 * scenarios::pool_bytes(one, options));
+    let scenarios =
+        scenarios.map(|one| u64::from(options.nodes) * scenarios::pool_bytes(one, options));
     let workloads = (!plan.workloads.is_empty()).then_some(workloads);
     scenarios.chain(workloads).max().unwrap_or(0)
 }

@@ -47,6 +47,13 @@ pub(crate) struct Options {
     #[arg(long, value_name = "SERVICE", value_delimiter = ',')]
     #[arg(value_parser = PossibleValuesParser::new(SERVICES))]
     pub(super) with: Vec<String>,
+    /// Also measure a cluster with this number in [tuning], such as write_log_bytes=33554432; repeatable
+    #[arg(long, value_name = "KEY=NUMBER", value_parser = parse_setting)]
+    pub(super) set: Vec<String>,
+    /// The nodes of each Hedgerow cluster. Ceph always has three
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    #[arg(value_parser = value_parser!(u8).range(3..=32), conflicts_with_all = ["aged", "scenario"])]
+    pub(super) nodes: u8,
     /// Also measure a cluster of this other binary
     #[arg(long, value_name = "PATH")]
     pub(super) baseline: Option<PathBuf>,
@@ -140,7 +147,8 @@ pub(super) enum AwaitFlush {
 
 impl Options {
     fn compares(&self) -> bool {
-        let has_variants = !self.without.is_empty() || !self.with.is_empty();
+        let has_variants =
+            !(self.without.is_empty() && self.with.is_empty() && self.set.is_empty());
         self.peers || self.seaweedfs || self.baseline.is_some() || has_variants
     }
 
@@ -230,6 +238,17 @@ impl Options {
 /// Cargo allows neither character in the name of a profile.
 fn is_file(profile: &str) -> bool {
     profile.contains(['.', '/'])
+}
+
+fn parse_setting(text: &str) -> Result<String, String> {
+    let is_key = |key: &str| {
+        key.bytes()
+            .all(|one| one.is_ascii_lowercase() || one == b'_')
+    };
+    match text.split_once('=') {
+        Some((key, number)) if is_key(key) && number.parse::<u64>().is_ok() => Ok(text.to_owned()),
+        _ => Err("expected a key of [tuning], an equals sign and a whole number".into()),
+    }
 }
 
 /// All units are binary, as in `hedgerow`.

@@ -46,7 +46,7 @@ impl Plan {
 
     /// What the thin disks may take by the end, at 8,000 writes a second.
     pub(super) fn thin_bytes(&self) -> u64 {
-        let is_thin = |one: &&Workload| matches!(one.reach, Reach::Wide | Reach::Many);
+        let is_thin = |one: &&Workload| Reach::THIN.contains(&one.reach);
         let depths = self
             .workloads
             .iter()

@@ -6,10 +6,10 @@ pub(super) const SMALL_BYTES: u64 = 4 << 10;
 pub(super) const LARGE_BYTES: u64 = 1 << 20;
 
 /// The size of the thin disk of [`Reach::Wide`].
-pub(super) const WIDE_BYTES: u64 = 1 << 40;
+const WIDE_BYTES: u64 = 1 << 40;
 /// The number and size of the thin disks of [`Reach::Many`].
-pub(super) const MANY_DISKS: u32 = 32;
-pub(super) const MANY_BYTES: u64 = 1 << 30;
+const MANY_DISKS: u32 = 32;
+const MANY_BYTES: u64 = 1 << 30;
 
 /// The way from a client to the data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -49,6 +49,24 @@ pub(super) enum Reach {
     Wide,
     /// [`MANY_DISKS`] disks at once, which share the depth.
     Many,
+    /// As many disks of [`WIDE_BYTES`].
+    Spread,
+}
+
+impl Reach {
+    /// Those that use thin disks of their own.
+    pub(super) const THIN: [Reach; 3] = [Reach::Wide, Reach::Many, Reach::Spread];
+
+    /// The names of its thin disks, and the size of each.
+    pub(super) fn thin_disks(self) -> (Vec<String>, u64) {
+        let several = |prefix| Vec::from_iter((0..MANY_DISKS).map(|one| format!("{prefix}-{one}")));
+        match self {
+            Reach::Plain | Reach::Cold => (Vec::new(), 0),
+            Reach::Wide => (vec!["wide".into()], WIDE_BYTES),
+            Reach::Many => (several("many"), MANY_BYTES),
+            Reach::Spread => (several("spread"), WIDE_BYTES),
+        }
+    }
 }
 
 /// Small operations go to random places, and large ones in sequence.
@@ -70,7 +88,7 @@ impl Workload {
 
     /// In the order in which they run. Reads find a disk that was written in sequence, and the
     /// random writes of all rounds add up.
-    const ALL: [Workload; 14] = [
+    const ALL: [Workload; 15] = [
         Workload::new(LARGE_BYTES, 0, 4),
         Workload::LARGE_READ,
         Workload::new(SMALL_BYTES, 0, 1),
@@ -85,6 +103,7 @@ impl Workload {
         Workload::SMALL_WRITE.with(Reach::Wide),
         Workload::SMALL_WRITES.with(Reach::Wide),
         Workload::SMALL_WRITES.with(Reach::Many),
+        Workload::SMALL_WRITES.with(Reach::Spread),
     ];
 
     const fn new(bytes: u64, write_percent: u32, depth: u32) -> Workload {
@@ -104,7 +123,7 @@ impl Workload {
     pub(super) fn disk_bytes(self, filled_bytes: u64) -> u64 {
         match self.reach {
             Reach::Plain | Reach::Cold => filled_bytes,
-            Reach::Wide => WIDE_BYTES,
+            Reach::Wide | Reach::Spread => WIDE_BYTES,
             Reach::Many => MANY_BYTES,
         }
     }
@@ -121,6 +140,7 @@ impl Workload {
             Reach::Cold => ("cold", ", uncached"),
             Reach::Wide => ("wide", ", over 1 TiB"),
             Reach::Many => ("many", ", on 32 disks"),
+            Reach::Spread => ("spread", ", on 32 disks of 1 TiB"),
         }
     }
 
