@@ -77,6 +77,8 @@ pub(crate) struct Index {
     blobs: BTreeMap<BlobName, Entry>,
     unflushed: BTreeMap<Position, BlobName>,
     unflushed_bytes: u64,
+    /// The part of that which write logs have.
+    unflushed_log_bytes: u64,
     /// The dead grains of unflushed blobs, and their bytes, by origin.
     unflushed_trims: BTreeMap<Position, (Vec<bool>, u64)>,
     unflushed_dead_bytes: u64,
@@ -95,6 +97,14 @@ pub(crate) struct Index {
 
 fn memory_of(meta: &Meta) -> u64 {
     ENTRY_OVERHEAD_BYTES + wide(meta.encoded_bytes())
+}
+
+fn is_of_log(name: &BlobName) -> bool {
+    name.container.index == hedgerow_protocol::LOG_INDEX
+}
+
+fn log_bytes(meta: &Meta) -> u64 {
+    u64::from(meta.payload_bytes) * u64::from(is_of_log(&meta.name))
 }
 
 fn garbage_of(entry: &Entry) -> Option<Garbage> {
@@ -124,6 +134,7 @@ impl Index {
             self.unflushed_memory_bytes += memory_of(&meta);
             self.unflushed.insert(meta.origin, meta.name);
             self.unflushed_bytes += u64::from(meta.payload_bytes);
+            self.unflushed_log_bytes += log_bytes(&meta);
         }
         self.blobs.insert(meta.name, Entry { meta, location });
         garbage
@@ -146,6 +157,7 @@ impl Index {
     fn no_longer_unflushed(&mut self, meta: &Meta) {
         if self.unflushed.remove(&meta.origin).is_some() {
             self.unflushed_bytes -= u64::from(meta.payload_bytes);
+            self.unflushed_log_bytes -= log_bytes(meta);
             self.unflushed_memory_bytes -= memory_of(meta);
             let trims = self.unflushed_trims.remove(&meta.origin);
             self.unflushed_dead_bytes -= trims.map_or(0, |(_, bytes)| bytes);
@@ -291,6 +303,7 @@ impl Index {
         &self,
         (bytes, count): (u64, usize),
         limit: Position,
+        with_logs: bool,
     ) -> Vec<Arc<Meta>> {
         let mut total = 0;
         let mut batch = Vec::new();
@@ -298,6 +311,7 @@ impl Index {
             .unflushed
             .range(..limit)
             .map(|(_, name)| name)
+            .filter(|name| with_logs || !is_of_log(name))
             .take(count)
         {
             let meta = Arc::clone(&self.blobs[name].meta);
@@ -317,6 +331,10 @@ impl Index {
 
     pub(crate) fn unflushed_bytes(&self) -> u64 {
         self.unflushed_bytes
+    }
+
+    pub(crate) fn unflushed_log_bytes(&self) -> u64 {
+        self.unflushed_log_bytes
     }
 
     pub(crate) fn unflushed_memory_bytes(&self) -> u64 {

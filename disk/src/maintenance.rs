@@ -46,6 +46,25 @@ pub(crate) struct Worker {
     pub(crate) scrub: crate::scrub::Cursor,
 }
 
+/// Which blobs a flush moves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    All,
+    /// The blobs of write logs die within seconds, so they stay in the journal while it has room.
+    WithoutLogs,
+}
+
+impl Scope {
+    /// `is_asked`: the journal wants a segment back, or the pool is idle.
+    fn of(inner: &Inner, is_asked: bool) -> Self {
+        let needs_memory = inner.needs_memory(&inner.index());
+        match is_asked || needs_memory || inner.journal.usage().pressure {
+            true => Self::All,
+            false => Self::WithoutLogs,
+        }
+    }
+}
+
 /// The background task. `unchecked` are the segments whose footers the open did not read.
 pub(crate) async fn run(
     inner: Arc<Inner>,
@@ -78,7 +97,8 @@ async fn rounds(inner: &Inner, mut requests: mpsc::Receiver<CopyForward>) {
             inner.extents.progress(),
             is_asked || flushes(inner, &worker),
         );
-        if let Err(error) = round(inner, &mut worker, flushes).await {
+        let scope = flushes.then(|| Scope::of(inner, is_asked));
+        if let Err(error) = round(inner, &mut worker, scope).await {
             event!(inner.env, Error, "disk", "{}: {error}", inner.directory);
             inner.journal.stop(&error.to_string());
             return;
@@ -111,7 +131,7 @@ pub(crate) async fn flush_all(inner: &Inner) -> Result<(), StoreError> {
     if let Some(stopped) = inner.journal.is_stopped() {
         return Err(stopped.into());
     }
-    if let Err(error) = round(inner, &mut worker, true).await {
+    if let Err(error) = round(inner, &mut worker, Some(Scope::All)).await {
         inner.journal.stop(&error.to_string());
         return Err(error.into());
     }
@@ -127,16 +147,16 @@ pub(crate) async fn flush_all(inner: &Inner) -> Result<(), StoreError> {
 fn round<'a>(
     inner: &'a Inner,
     worker: &'a mut Worker,
-    flushes: bool,
+    scope: Option<Scope>,
 ) -> BoxFuture<'a, Result<(), DiskError>> {
     Box::pin(async move {
         // With room to spare, cleaning frees half a segment or more: a round can free what it flushes.
         let segments = inner.index().unflushed_bytes() / inner.config.extent.segment_bytes;
         let compactions = COMPACTIONS_PER_ROUND + 2 * segments;
         let mut flushed = true;
-        if flushes {
+        if let Some(scope) = scope {
             worker.flushed = inner.env.now();
-            flushed = tolerate_full(flush(inner).await)?;
+            flushed = tolerate_full(flush(inner, scope).await)?;
             sync_deletions(inner).await?;
         }
         // Whole dead segments first: they give space without needing any.
@@ -185,12 +205,14 @@ fn tolerate_full(outcome: Result<(), DiskError>) -> Result<bool, DiskError> {
 
 /// Moves every blob that is durable in the journal now to the extents, oldest first. Later ones wait
 /// for the next round: otherwise a steady writer would keep deletions and compaction from running.
-async fn flush(inner: &Inner) -> Result<(), DiskError> {
+async fn flush(inner: &Inner, scope: Scope) -> Result<(), DiskError> {
     let _phase = inner.env.phase(Phase::Flush);
     let durable = inner.journal.durable();
     loop {
         let limits = flush_limits(inner);
-        let metas = inner.index().oldest_unflushed(limits, durable);
+        let metas = inner
+            .index()
+            .oldest_unflushed(limits, durable, scope == Scope::All);
         if metas.is_empty() {
             return Ok(());
         }

@@ -312,8 +312,12 @@ impl Inner {
 
     /// Whether enough blobs wait in the journal for a flush to begin before its time.
     pub(crate) fn is_flush_due(&self, index: &Index) -> bool {
-        index.unflushed_bytes() >= self.config.flush_bytes
-            || index.unflushed_memory_bytes() >= self.index.budget().unflushed_bytes() / 3
+        index.unflushed_bytes() - index.unflushed_log_bytes() >= self.config.flush_bytes
+            || self.needs_memory(index)
+    }
+
+    pub(crate) fn needs_memory(&self, index: &Index) -> bool {
+        index.unflushed_memory_bytes() >= self.index.budget().unflushed_bytes() / 3
     }
 
     /// Payload of live blobs, without their dead grains.

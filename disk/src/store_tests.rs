@@ -159,6 +159,30 @@ fn a_stream_of_blobs_far_larger_than_the_journal_flows_through_it() {
     });
 }
 
+#[test]
+fn a_busy_pool_flushes_around_the_blobs_of_a_write_log_and_an_idle_one_flushes_them() {
+    let world = World::new(2);
+    let env = world.env();
+    world.run(async move {
+        let (store, _) = open(&env).await;
+        let mut logged = name(1);
+        logged.container.index = hedgerow_protocol::LOG_INDEX;
+        let receipt = store.put_blob(logged, header(1, 0), payload(1, 0));
+        receipt.unwrap().durable().await.unwrap();
+        let is_in_journal = async || store.held_blob(logged).await.unwrap().is_in_journal();
+        let mut sequence = 0;
+        while store.usage().unflushed < config().flush_bytes + 20_000 && sequence < 40 {
+            put(&env, &store, sequence, 0).await;
+            sequence += 1;
+        }
+        env.sleep(config().flush_interval / 4).await;
+        assert!(!store.held_blob(name(0)).await.unwrap().is_in_journal());
+        assert!(is_in_journal().await);
+        env.sleep(config().flush_interval * 2).await;
+        assert!(!is_in_journal().await);
+    });
+}
+
 /// What a client of the store knows of one blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Known {

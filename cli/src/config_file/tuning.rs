@@ -19,6 +19,8 @@ pub(super) struct TuningTable {
     inline_jobs: Option<bool>,
     io_uring: Option<bool>,
     direct_io: Option<bool>,
+    #[cfg(feature = "testing")]
+    write_log_bytes: Option<u32>,
 }
 
 impl TuningTable {
@@ -31,6 +33,10 @@ impl TuningTable {
         tuning.merge_blobs = is_on(self.merge_blobs);
         tuning.hedge_by_member = is_on(self.hedge_by_member);
         tuning.inline_jobs = is_on(self.inline_jobs);
+        #[cfg(feature = "testing")]
+        {
+            tuning.write_log_bytes = self.write_log_bytes;
+        }
         if !is_on(self.direct_blobs) {
             tuning.direct_blob_bytes = None;
         }

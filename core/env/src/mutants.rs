@@ -645,6 +645,20 @@ catalogue! {
     AbandonedForwardRuns = "abandoned-forward-runs",
     /// A share's holder accepts the changes of a client's former NFSv4 session.
     FormerSessionNotFenced = "former-session-not-fenced",
+    /// Drained writes leave the overlay before the write log says that they are drained.
+    BypassBeforePosition = "bypass-before-position",
+    /// A write log is trimmed past writes whose drain has not ended.
+    LogTrimmedBeforeCommit = "log-trimmed-before-commit",
+    /// A write is logged before its container is fenced.
+    LoggedBeforeFence = "logged-before-fence",
+    /// A replay does not ask again whether its log is still open.
+    ClosedLogReplayed = "closed-log-replayed",
+    /// A holder serves before the earlier write log is replayed.
+    ServedBeforeReplay = "served-before-replay",
+    /// A pause for a snapshot does not drain the write log.
+    PauseLeavesLogOpen = "pause-leaves-log-open",
+    /// A write log is closed without raising its mark, so a reopened log has the former one's blobs.
+    LogReopensBelowMark = "log-reopens-below-mark",
 }
 
 #[cfg(feature = "mutants")]

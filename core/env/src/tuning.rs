@@ -29,6 +29,10 @@ pub struct Tuning {
     pub reclaim_leases: bool,
     /// The blob index is written to disk when this many entries have changed. `None`: as its share allows.
     pub index_entries: Option<u32>,
+    /// The most that one disk's write log holds. `None`: writes are staged instead. Unlike the other
+    /// settings, all nodes must agree on whether this is set, so only simulations and test builds set it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub write_log_bytes: Option<u32>,
 }
 
 impl Tuning {
@@ -49,6 +53,7 @@ impl Tuning {
         inline_jobs: false,
         reclaim_leases: false,
         index_entries: None,
+        write_log_bytes: None,
     };
 
     /// The bytes that all users of `share` in the node may hold together.
@@ -71,6 +76,7 @@ impl Default for Tuning {
             inline_jobs: true,
             reclaim_leases: true,
             index_entries: None,
+            write_log_bytes: None,
         }
     }
 }

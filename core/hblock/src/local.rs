@@ -231,6 +231,7 @@ impl LocalStore {
             header,
             payload,
             grain_sums: Vec::new(),
+            uses_reserve: false,
         };
         let append = Arc::clone(self).append(blob, Sender::Member);
         self.env.spawn("hblock-append-copy", append);
@@ -283,6 +284,7 @@ impl LocalStore {
             self.enable_trims().await?;
         }
         let put = match self.class_of(&header, sender) {
+            _ if blob.uses_reserve => self.store.put_as(WriteClass::Recovery, header, payload),
             WriteClass::Client if self.may_bypass_journal(header.payload_bytes()) => {
                 match self.shards.view().state.feature_level >= LEVEL_FAN_OUT {
                     true => (self.store).put_direct_hashed(header, payload, blob.grain_sums),

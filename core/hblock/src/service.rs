@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, ContainerId, Generation, Instant, PlacementEpoch, StoreId, event};
+use hedgerow_env::{BlobName, ContainerId, Instant, PlacementEpoch, StoreId, event};
 use hedgerow_protocol::{
     BLOB_BYTES_MAX, BlobHeader, BlobToStore, Digest, FETCH_NAMES_MAX, HBlockRefusal, HBlockReply,
     HBlockRequest, NAMES_MAX, STORE_BLOBS_MAX, UNIT_BYTES_MAX,
@@ -101,7 +101,13 @@ impl Front {
                 header,
                 generation,
                 epoch,
-            } => self.store(store, header, payload, generation, epoch).await,
+            } => {
+                let blob = BlobToStore::new(header, generation, epoch);
+                self.store(store, blob, payload, false).await
+            }
+            HBlockRequest::StoreInReserve { store, blob } => {
+                self.store(store, blob, payload, true).await
+            }
             HBlockRequest::StoreMany { store, blobs } => {
                 self.store_many(store, blobs, payload).await
             }
@@ -148,16 +154,16 @@ impl Front {
     async fn store(
         &self,
         store: StoreId,
-        header: BlobHeader,
+        blob: BlobToStore,
         payload: Bytes,
-        generation: Generation,
-        epoch: PlacementEpoch,
+        uses_reserve: bool,
     ) -> Answer {
         let local = self.local(store)?;
-        let (context, bytes) = (&self.context, header.payload_bytes());
-        let blob = self.verify(header, payload)?;
+        let (context, bytes) = (&self.context, blob.header.payload_bytes());
+        let mut verified = self.verify(blob.header, payload)?;
+        verified.uses_reserve = uses_reserve;
         let room = context.room(&context.stores, bytes).await?;
-        let storing = local.begin_store(blob, generation, epoch, Some(room))?;
+        let storing = local.begin_store(verified, blob.generation, blob.epoch, Some(room))?;
         local.finish_store(storing).await?;
         Ok((HBlockReply::Stored, Bytes::new()))
     }
@@ -316,6 +322,7 @@ fn is_for_a_client(request: &HBlockRequest) -> bool {
         HBlockRequest::Write { .. }
             | HBlockRequest::Store { .. }
             | HBlockRequest::StoreMany { .. }
+            | HBlockRequest::StoreInReserve { .. }
             | HBlockRequest::Acknowledge { .. }
             | HBlockRequest::Read { .. }
     )

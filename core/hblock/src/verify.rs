@@ -50,6 +50,8 @@ pub(crate) struct Verified {
     pub(crate) payload: Bytes,
     /// The checksums of its whole grains, which a store need not compute again.
     pub(crate) grain_sums: Vec<u64>,
+    /// Its writes were acknowledged, so a full store takes it too.
+    pub(crate) uses_reserve: bool,
 }
 
 impl Verified {
@@ -61,6 +63,7 @@ impl Verified {
             header,
             payload,
             grain_sums,
+            uses_reserve: false,
         })
     }
 }

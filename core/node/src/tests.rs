@@ -35,6 +35,7 @@ mod stage;
 mod tasks;
 mod tenants;
 mod watching;
+mod write_log;
 
 use hedgerow_env::{
     ClusterId, FamilyId, Generation, GroupId, LayerId, NodeId, ReplicaNumber, StoreId, TenantId,

@@ -141,6 +141,14 @@ pub enum HBlockRequest {
         /// 1 to [`STORE_BLOBS_MAX`] blobs.
         blobs: Vec<BlobToStore>,
     },
+    /// As [`HBlockRequest::Store`], for writes that are acknowledged already: they may use the store's
+    /// reserve. Only a proxy with a write log sends it.
+    StoreInReserve {
+        /// The store at this node.
+        store: StoreId,
+        /// The blob.
+        blob: BlobToStore,
+    },
 }
 
 impl HBlockRequest {
@@ -151,6 +159,7 @@ impl HBlockRequest {
             Self::FetchMany { .. } => 5,
             Self::Seal(_) => 9,
             Self::StoreMany { .. } => 15,
+            Self::StoreInReserve { .. } => 18,
             _ => 1,
         }
     }

@@ -1,13 +1,21 @@
 //! Staged writes: acknowledged at their data quorum, and committed afterwards. Feature level 7, RPC
 //! version 9; docs/protocol/staging.md has the protocol.
 
-use hedgerow_env::{ContainerId, Generation, LayerId, PlacementEpoch, Sequence, StoreId, WriterId};
+use hedgerow_env::{
+    ContainerId, ContainerIndex, Generation, LayerId, PlacementEpoch, Sequence, StoreId, WriterId,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{BlobHeader, Commit, Quorum};
 
 /// Most blobs in one [`SealPage`]: with the largest headers about 1 MiB.
 pub const SEAL_PAGE_BLOBS: usize = 64;
+
+/// The container that is a disk's write log. No address uses it, and it has no map.
+pub const LOG_INDEX: ContainerIndex = ContainerIndex(u32::MAX);
+
+/// Most blobs that one [`StagingCommand::TrimLog`] frees. The stores' sweeps find any further ones.
+pub const TRIM_BLOBS_MAX: u64 = 16_384;
 
 /// Names a range within its container. Later ranges compare higher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -117,6 +125,21 @@ pub enum StagingCommand {
         /// The commit.
         commit: Box<Commit>,
     },
+    /// A write log no longer needs its blobs below a sequence. It changes nothing unless the range is
+    /// open, but `closes` keeps a delayed `Open` from taking effect. Answered
+    /// [`crate::ShardOutcome::Done`].
+    TrimLog {
+        /// The log.
+        container: ContainerId,
+        /// Its range.
+        id: RangeId,
+        /// The first blob to free.
+        from: Sequence,
+        /// The new low-water mark.
+        below: Sequence,
+        /// Whether the range ends too.
+        closes: bool,
+    },
 }
 
 impl StagingCommand {
@@ -124,7 +147,9 @@ impl StagingCommand {
     #[must_use]
     pub fn container(&self) -> ContainerId {
         match self {
-            Self::Open { container, .. } | Self::Close { container, .. } => *container,
+            Self::Open { container, .. }
+            | Self::Close { container, .. }
+            | Self::TrimLog { container, .. } => *container,
             Self::Recover { commit, .. } => commit.container,
         }
     }

@@ -6,6 +6,7 @@
 //! | `attachment` | [`VirtualDisk`]: one attachment, with its state, fences and pauses |
 //! | `read` | looks ranges up and fetches their units; [`SnapshotReader`] |
 //! | `write` | stores blobs on a quorum and commits them to the map |
+//! | `log` | the write log of a busy disk, its overlay, drains and replay |
 //! | `staging` | the ranges under which a write is acknowledged early, and their recovery |
 //! | `compaction` | relocates, merges and flattens; [`Compactor`] does so for detached disks |
 //! | `metacache`, `cache` | map entries in memory; units and pages of the map on flash |
@@ -17,7 +18,7 @@
 //! A public `async fn` awaits a private `*_boxed` function. Otherwise rustc would compile its body and
 //! drop glue again in every crate that awaits it.
 //!
-//! Invariants: a write is acknowledged only after its map commit, or under an open range (`staging`);
+//! Invariants: a write is acknowledged only after its map commit, or under an open range (`staging`, `log`);
 //! nothing of a container is read or
 //! cached before it is fenced under this attachment; a cached entry answers only while the lease
 //! holds, checked after the look-up; an outcome that is unknown stays so until the shard tells it.
@@ -28,6 +29,7 @@ mod cache;
 mod cipher;
 mod compaction;
 mod dedup;
+mod log;
 mod metacache;
 mod metrics;
 mod pieces;

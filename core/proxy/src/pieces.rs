@@ -34,6 +34,11 @@ impl Piece {
         })
     }
 
+    /// Its blocks within the container.
+    pub(crate) fn block_range(&self) -> Range<u32> {
+        self.first_block..self.first_block + self.blocks
+    }
+
     /// Length in bytes.
     #[must_use]
     pub fn length_bytes(&self) -> u64 {

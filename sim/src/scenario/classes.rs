@@ -136,6 +136,8 @@ classes! {
     Incidents = "incidents",
     /// Nodes are destroyed for good, and an operator accepts the loss or runs `recover`.
     Recover = "recover",
+    /// Small writes go through tiny write logs instead of being staged.
+    WriteLog = "write-log",
 }
 
 impl Class {
@@ -197,6 +199,7 @@ impl Class {
                 | Self::Aged
                 | Self::Incidents
                 | Self::Recover
+                | Self::WriteLog
         )
     }
 }

@@ -563,7 +563,7 @@ impl Plan {
         // Older levels do not promise what its oracle asks.
         upgrades::complete_roll(self);
         super::services::draw(&mut stream(seed, 211), self, wanted);
-        self.tuning = Some(tuning::draw(&mut stream(seed, 201), self));
+        self.tuning = Some(tuning::draw(&mut stream(seed, 201), self, wanted));
         small_limits::draw(&mut stream(seed, 271), self, wanted);
     }
 
@@ -600,7 +600,7 @@ impl Plan {
             super::pool_changes::draw(&mut stream(seed, 291), self);
             incidents::draw(&mut stream(seed, 301), self, wanted);
         }
-        self.tuning = Some(tuning::draw(&mut stream(seed, 201), self));
+        self.tuning = Some(tuning::draw(&mut stream(seed, 201), self, wanted));
         if is_mixed {
             small_limits::draw(&mut stream(seed, 271), self, wanted);
         }

@@ -4,7 +4,9 @@
 
 use hedgerow_env::{Random, Tuning};
 
+use super::classes::Class;
 use super::plan::Plan;
+use super::upgrades::Release;
 
 /// Each optimisation is off in one seed of so many.
 const ONE_IS_OFF_OF: u64 = 6;
@@ -12,8 +14,11 @@ const ONE_IS_OFF_OF: u64 = 6;
 /// What the small journals of most seeds take in one blob, with room for its header. A server's take any blob.
 const SMALL_BLOB_BYTES_MAX: u64 = 192 << 10;
 
+/// Limits of a write log, with which a drain stays below that.
+const LOG_BYTES: [u32; 3] = [8 << 10, 32 << 10, 96 << 10];
+
 /// The settings of all nodes.
-pub(super) fn draw(random: &mut Random, plan: &Plan) -> Tuning {
+pub(super) fn draw(random: &mut Random, plan: &Plan, wanted: &[Class]) -> Tuning {
     let mut is_on = || !random.chance(1, ONE_IS_OFF_OF);
     let mut tuning = Tuning::default();
     tuning.batch_writes = is_on();
@@ -25,6 +30,10 @@ pub(super) fn draw(random: &mut Random, plan: &Plan) -> Tuning {
     tuning.direct_blob_bytes =
         [None, Some(8 << 10), Some(16 << 10), Some(256 << 10)][random.index(4)];
     tuning.index_entries = [None, Some(8), Some(32), Some(256)][random.index(4)];
+    if wanted.contains(&Class::WriteLog) && plan.release == Release::Newest {
+        tuning.write_log_bytes = Some(LOG_BYTES[random.index(LOG_BYTES.len())]);
+        tuning.parallel_commits = true;
+    }
     within_journal_limits(tuning, plan)
 }
 
@@ -36,6 +45,7 @@ impl Plan {
         if let Some(recorded) = self.tuning {
             tuning.memory_bytes = recorded.memory_bytes;
             tuning.index_entries = recorded.index_entries;
+            tuning.write_log_bytes = recorded.write_log_bytes;
             tuning.direct_blob_bytes = recorded.direct_blob_bytes.or(tuning.direct_blob_bytes);
         }
         self.tuning = Some(within_journal_limits(tuning, self));

@@ -151,6 +151,7 @@ pub(super) struct Cluster {
     pub(super) nfs: Option<crate::NfsConfig>,
     pub(super) has_portals: bool,
     pub(super) takeover: crate::Takeover,
+    pub(super) write_log_bytes: Option<u32>,
 }
 
 impl Cluster {
@@ -168,6 +169,7 @@ impl Cluster {
             nfs: None,
             has_portals: false,
             takeover: crate::Takeover::Never,
+            write_log_bytes: None,
         }
     }
 
@@ -247,6 +249,9 @@ impl Cluster {
             seeds: Arc::clone(&self.seeds),
             ..parts
         });
+        let mut tuning = *env.tuning();
+        tuning.write_log_bytes = self.write_log_bytes;
+        let env = env.with_tuning(tuning);
         let env = match &self.key_service {
             Some(service) => env.with_key_service(Arc::clone(service)),
             None => env,

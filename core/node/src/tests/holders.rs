@@ -44,7 +44,7 @@ pub(super) async fn disk_of(at: &Machine, command: RootCommand) -> DiskRecord {
     }
 }
 
-async fn clone_of(at: &Machine, id: SnapshotId, name: &str) -> DiskRecord {
+pub(super) async fn clone_of(at: &Machine, id: SnapshotId, name: &str) -> DiskRecord {
     let command = SnapshotCommand::Clone {
         id,
         owner: None,
@@ -73,7 +73,7 @@ async fn hold(at: &Machine, disk: &DiskRecord, action: HolderAction) -> HolderRe
     }
 }
 
-async fn snapshot(at: &Machine, disk: &DiskRecord, nonce: u64) -> SnapshotId {
+pub(super) async fn snapshot(at: &Machine, disk: &DiskRecord, nonce: u64) -> SnapshotId {
     assert_eq!(
         hold(at, disk, HolderAction::Prepare).await,
         HolderReply::Done

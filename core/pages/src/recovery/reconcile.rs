@@ -258,18 +258,23 @@ impl<'a> Work<'a> {
             Ok(names)
         }))
         .await?;
+        let is_log = container.index == hedgerow_protocol::LOG_INDEX;
+        let logged = Vec::from_iter(names.extract_if(.., |_| is_log));
+        // A survivor that was cut off may hold a log that was drained, and overwritten, long ago.
+        (self.unsure).extend((!is_complete && !logged.is_empty()).then_some(container.disk));
         if names.iter().any(|name| !headers_at.contains_key(name)) {
             self.unplaced.insert(container);
         }
         names.retain(|name| {
             headers_at.contains_key(name) && !active(Mutant::RecoveryReplaysNothing)
         });
-        if let Some(disk) = disk.filter(|disk| !disk.is_reverting) {
+        let disk = disk.filter(|disk| !disk.is_reverting);
+        if let Some(disk) = &disk {
             let has_one_writer = names.iter().all(|name| name.writer == names[0].writer);
             for names in names.chunks(HEADERS_PAGE) {
                 let headers = self.headers(names, &headers_at, held).await?;
                 let (disk, copies, index) =
-                    (Arc::clone(&disk), Arc::clone(&copies), self.next_index());
+                    (Arc::clone(disk), Arc::clone(&copies), self.next_index());
                 let replay = draft.edit(move |it| {
                     shard::replay(it, index, (&disk, &copies), (&headers, has_one_writer))
                 });
@@ -277,7 +282,13 @@ impl<'a> Work<'a> {
             }
         }
         let (index, stores) = (self.next_index(), Arc::clone(&self.stores));
-        let settle = draft.edit(move |it| shard::settle(it, index, container, (&copies, &stores)));
+        let settle = draft.edit(move |it| {
+            let settled = shard::settle(it, index, container, (&copies, &stores))?;
+            disk.map_or(Ok(()), |disk| {
+                shard::reopen_log(it, index, (container, &disk), &logged)
+            })?;
+            Ok(settled)
+        });
         let settled = settle.await?;
         (self.unsure).extend(settled.may_lack_staged_writes.then_some(container.disk));
         self.histories.extend(settled.histories);

@@ -107,7 +107,7 @@ async fn guard_addresses(
         .traces
         .containers
         .iter()
-        .filter(|it| it.family == family);
+        .filter(|it| it.family == family && it.index != hedgerow_protocol::LOG_INDEX);
     let end = own.map(|it| u64::from(it.index.0) + 1).max().unwrap_or(0) * container_bytes;
     let first = ContainerId {
         family,

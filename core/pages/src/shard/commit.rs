@@ -30,6 +30,9 @@ const VANISHING_HOLES: usize = 8;
 /// Whether the commit has a blob; refuses what contradicts itself.
 pub(super) fn check_shape(commit: &Commit, references: &[Reference]) -> Result<bool, ShardRefusal> {
     attempt_of(commit).check_shape()?;
+    if commit.container.index == hedgerow_protocol::LOG_INDEX {
+        return Err(malformed("a write log has no map"));
+    }
     if commit.extents.is_empty() && references.is_empty() || commit.extents.len() > EXTENTS_MAX {
         return Err(malformed(format!("1 to {EXTENTS_MAX} extents")));
     }

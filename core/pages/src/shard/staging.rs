@@ -1,22 +1,26 @@
-//! OPEN RANGE, CLOSE RANGE and RECOVER: writes that are acknowledged before their commit.
+//! OPEN RANGE, CLOSE RANGE, RECOVER and TRIM LOG: writes that are acknowledged before their commit.
 //!
 //! Invariants (docs/protocol/staging.md): a container has at most one open range; while it is open
 //! only its writer changes the map, and its marks, names and members stay; a range that has been
 //! closed never opens.
 //! Does not: know whether the range's writes are committed. Whoever closes it does.
 
-use hedgerow_env::{ContainerId, Generation, LayerId, PlacementEpoch, StoreId, WriterId};
+use std::ops::Range;
+
+use hedgerow_env::{
+    BlobName, ContainerId, Generation, LayerId, PlacementEpoch, Sequence, StoreId, WriterId,
+};
 use hedgerow_protocol::{
-    Commit, RangeId, RangeMember, ShardOutcome, ShardRefusal, StagedRange, StagingCommand,
-    Unrecovered, range_quorum,
+    Commit, LOG_INDEX, RangeId, RangeMember, ShardOutcome, ShardRefusal, StagedRange,
+    StagingCommand, TRIM_BLOBS_MAX, Unrecovered, range_quorum,
 };
 
 use super::apply::{Apply, Stop};
 use super::attempt::malformed;
-use super::commit;
 use super::fence::{admits_compactor, check_admitted, check_not_deleted};
 use super::rows::{ContainerRow, MemberRow};
 use super::tables::standing_fence;
+use super::{commit, keys};
 use crate::StateError;
 use crate::fields::{Put, Take};
 
@@ -108,6 +112,19 @@ pub(super) fn apply(apply: &mut Apply<'_>, command: &StagingCommand) -> Result<S
         } => open(apply, *container, *id, *generation, *epoch, members),
         StagingCommand::Close { container, id } => close(apply, *container, *id),
         StagingCommand::Recover { number, commit } => recover(apply, *number, commit),
+        &StagingCommand::TrimLog {
+            container,
+            id,
+            from,
+            below,
+            closes,
+        } => {
+            trim_log(apply, container, id, from..below)?;
+            match closes {
+                true => close(apply, container, id),
+                false => Ok(ShardOutcome::Done),
+            }
+        }
     }
 }
 
@@ -199,6 +216,36 @@ fn close(apply: &mut Apply<'_>, container: ContainerId, id: RangeId) -> Result<S
         apply.set_container(container, Some(row));
     }
     Ok(ShardOutcome::Done)
+}
+
+/// TRIM LOG. Like CLOSE RANGE it needs no fence, so a successor can free what it has replayed.
+fn trim_log(
+    apply: &mut Apply<'_>,
+    container: ContainerId,
+    id: RangeId,
+    blobs: Range<Sequence>,
+) -> Result<(), Stop> {
+    if container.index != LOG_INDEX {
+        return Err(malformed(format!("{container} is no write log")).into());
+    }
+    let row = apply.container(container)?;
+    let range = row.as_ref().and_then(ContainerRow::open_range);
+    if range.is_none_or(|range| range.id != id) {
+        return Ok(());
+    }
+    let (writer, mut marks) = (id.writer, apply.marks(container, id.writer)?);
+    let first = blobs.start.max(marks.low_water()).0.max(1);
+    for sequence in (first..blobs.end.0.min(first.saturating_add(TRIM_BLOBS_MAX))).map(Sequence) {
+        let name = BlobName {
+            container,
+            writer,
+            sequence,
+        };
+        apply.put(&keys::free(name), &[])?;
+    }
+    marks.raise(blobs.end);
+    apply.set_marks(container, writer, marks);
+    Ok(())
 }
 
 /// RECOVER. It lets no hole vanish: a hole must win over the lower sequences that are still to come.

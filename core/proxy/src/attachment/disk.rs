@@ -33,6 +33,7 @@ use crate::cipher::Keys;
 use crate::compaction::Compaction;
 use crate::compaction::budget::Budget;
 use crate::dedup::Dedup;
+use crate::log::DiskLog;
 use crate::metacache::CachePool;
 use crate::metrics::Trace;
 use crate::metrics::heat::DiskHeat;
@@ -112,6 +113,7 @@ pub(crate) struct Attachment {
     pub(crate) compaction: Compaction,
     pub(crate) heat: DiskHeat,
     pub(crate) staging: Arc<crate::staging::DiskStaging>,
+    pub(crate) log: DiskLog,
     /// Set for a deduplicating disk.
     pub(crate) dedup: OnceLock<Arc<Dedup>>,
     /// Not set for a blob name that another proxy has lent.
@@ -143,6 +145,7 @@ impl VirtualDisk {
         let size_bytes = AtomicU64::new(grant.disk.size_bytes);
         Self(Arc::new(Attachment {
             fetcher: Fetcher::new(env.clone(), rpc.clone(), groups.clone(), Arc::clone(&keys)),
+            log: DiskLog::new(env.tuning(), &grant.disk),
             keys,
             env,
             rpc,
@@ -373,7 +376,7 @@ impl VirtualDisk {
                 .into_iter()
                 .filter_map(|index| Piece::within(index, &range, container_bytes))
                 .collect();
-            self.operation(tag, (range, Sharing::Shared), |operation| {
+            self.operation(tag, (range, self.0.sharing()), |operation| {
                 let shared = Arc::clone(&self.0);
                 async move {
                     let _under_way = shared.begin();
@@ -528,6 +531,15 @@ impl Attachment {
         under_way
     }
 
+    /// How a change that is never done anew claims its range. A logged write and one that bypasses the
+    /// log must not overlap.
+    pub(crate) fn sharing(&self) -> Sharing {
+        match self.log.is_enabled() {
+            true => Sharing::Exclusive,
+            false => Sharing::Shared,
+        }
+    }
+
     /// Whether no client's operation is under way.
     pub(crate) fn is_idle(&self) -> bool {
         self.state.is_idle()
@@ -588,6 +600,9 @@ impl Attachment {
     }
 
     pub(crate) fn container(&self, index: ContainerIndex) -> Arc<Container> {
+        if index == self.log.container.id.index {
+            return Arc::clone(&self.log.container);
+        }
         let id = ContainerId {
             family: self.record.family,
             disk: self.record.disk,

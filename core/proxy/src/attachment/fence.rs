@@ -97,7 +97,7 @@ impl Attachment {
         })
     }
 
-    fn fence_command(&self, container: &Container, term: &Term) -> ShardCommand {
+    pub(crate) fn fence_command(&self, container: &Container, term: &Term) -> ShardCommand {
         let (container, layer) = (container.id, self.layer());
         let (generation, writers) = (term.generation, term.writers.clone());
         match &term.lineage {
@@ -117,9 +117,12 @@ impl Attachment {
         }
     }
 
-    /// Fences every container of the disk that exists, also those with holes only, in the
-    /// background.
+    /// Replays an earlier write log, and fences every container of the disk that exists, also those
+    /// with holes only, in the background.
     pub(crate) async fn fence_existing(&self) {
+        if self.log.take_over(self).await.is_err() {
+            return;
+        }
         if active(Mutant::FenceSkippedOnRead) {
             self.state.mark_settled();
             return;

@@ -225,11 +225,14 @@ impl Hold {
 
     async fn prepare(self) -> Result<HolderReply, HolderReply> {
         let disk = self.attach().await?;
-        let fencing = disk.fence_former_writers();
+        let fencing = async {
+            disk.fence_former_writers().await?;
+            super::pause::close_log(&disk).await
+        };
         let reason = match self.proxy.env().timeout(SETTLE_TIMEOUT, fencing).await {
             Ok(Ok(())) => return Ok(HolderReply::Done),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "some of the disk's containers are not fenced yet".into(),
+            Err(_) => "some of the disk's containers are not fenced or drained yet".into(),
         };
         Err(HolderReply::TryAgain(reason))
     }

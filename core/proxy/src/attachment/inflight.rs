@@ -28,6 +28,8 @@ pub(crate) struct Operation {
     settled: AtomicBool,
     settle: Notify,
     space_timeout: OnceLock<Duration>,
+    /// Its blobs may use the stores' reserves.
+    pub(crate) uses_reserve: bool,
     pub(crate) trace: Trace,
     claim: Weak<RangeGuard>,
     /// The batches that it has joined.
@@ -38,6 +40,15 @@ impl Operation {
     pub(crate) fn traced(trace: Trace) -> Self {
         Self {
             trace,
+            ..Self::default()
+        }
+    }
+
+    /// For acknowledged writes that full stores have refused. It waits for space for ever.
+    pub(crate) fn in_reserve() -> Self {
+        Self {
+            space_timeout: Duration::MAX.into(),
+            uses_reserve: true,
             ..Self::default()
         }
     }

@@ -17,7 +17,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{HolderReply, PAUSE_MS_MAX};
 use tokio::sync::{Notify, OwnedMutexGuard};
 
-use crate::attachment::disk::{Attachment, VirtualDisk};
+use crate::attachment::disk::{Attachment, IoError, VirtualDisk};
 use crate::attachment::holder::Hold;
 use crate::attachment::inflight::RangeGuard;
 use crate::proxy::Proxy;
@@ -121,6 +121,7 @@ struct Stopped {
 impl Drop for Stopped {
     fn drop(&mut self) {
         self.disk.0.compaction.resume_moves();
+        self.disk.0.log.resume();
     }
 }
 
@@ -196,6 +197,8 @@ async fn stop_writes(hold: &Hold) -> Result<Stopped, HolderReply> {
     let lost = || try_again("the attachment was lost");
     let disk = hold.attach().await?;
     disk.fence_former_writers().await.map_err(|_| lost())?;
+    // Clients go on while the log drains, without it.
+    close_log(&disk).await.map_err(|_| lost())?;
     let term_change = Arc::clone(&disk.0.term_change).lock_owned().await;
     // Writes first: they may be waiting for compaction.
     let stopped = Stopped {
@@ -204,11 +207,21 @@ async fn stop_writes(hold: &Hold) -> Result<Stopped, HolderReply> {
         disk,
     };
     let attachment = &stopped.disk.0;
+    // The end of another pause may have let it open again.
+    close_log(&stopped.disk).await.map_err(|_| lost())?;
     attachment.pause_moves().await;
     if attachment.has_open_sequence() || attachment.is_lost() {
         return Err(lost());
     }
     Ok(stopped)
+}
+
+/// A snapshot sees only the map.
+pub(super) async fn close_log(disk: &VirtualDisk) -> Result<(), IoError> {
+    match active(Mutant::PauseLeavesLogOpen) {
+        true => Ok(()),
+        false => disk.0.log.close(&disk.0).await,
+    }
 }
 
 impl Attachment {

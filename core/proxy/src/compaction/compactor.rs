@@ -14,8 +14,8 @@ use futures_util::future::join;
 use hedgerow_env::{BoxFuture, ContainerId, Env, GroupId, KeyError, event};
 use hedgerow_net::{GroupClient, GroupError, Rpc};
 use hedgerow_protocol::{
-    DiskRecord, Encryption, Grant, Lineage, RootCommand, RootOutcome, RootRefusal, ShardCommand,
-    ShardOutcome, ShardRefusal,
+    DiskRecord, Encryption, Grant, LOG_INDEX, Lineage, RootCommand, RootOutcome, RootRefusal,
+    ShardCommand, ShardOutcome, ShardRefusal,
 };
 
 use crate::attachment::disk::{Attachment, IoError, VirtualDisk};
@@ -61,6 +61,15 @@ pub enum CompactError {
 
 pub(crate) fn interrupted(reason: impl ToString) -> CompactError {
     CompactError::Interrupted(reason.to_string())
+}
+
+fn fence_command(attachment: &Attachment, container: ContainerId, admitted: bool) -> ShardCommand {
+    ShardCommand::FenceCompactor {
+        container,
+        generation: attachment.generation(),
+        writer: attachment.writer(),
+        admitted,
+    }
 }
 
 /// Compacts detached disks, and flattens clones. Without a proxy and a key service on its node it
@@ -193,6 +202,11 @@ impl Compactor {
             RootOutcome::Refused(RootRefusal::NoSuchDisk { .. }) => return Ok(Compacted::Done),
             other => return Err(interrupted(format!("the root answered {other:?}"))),
         };
+        if container.index == LOG_INDEX {
+            let keys = Arc::new(Keys::none(&grant.0.disk.policy));
+            let attachment = self.attachment(grant, keys);
+            return Box::pin(super::orphaned_log::replay(self, &attachment, container)).await;
+        }
         let attachment = match self.keys_for(&grant.0.disk).await {
             Ok(keys) => self.attachment(grant, keys),
             Err(error) if has_compactor => {
@@ -265,23 +279,36 @@ impl Compactor {
         container: ContainerId,
         admitted: bool,
     ) -> Result<(), CompactError> {
-        let command = ShardCommand::FenceCompactor {
-            container,
-            generation: attachment.generation(),
-            writer: attachment.writer(),
-            admitted,
-        };
-        match self.outcome(container, command.clone()).await? {
+        if self
+            .is_fenced_or_sealed(attachment, container, admitted)
+            .await?
+        {
+            return Ok(());
+        }
+        self.propose(container, fence_command(attachment, container, admitted))
+            .await
+    }
+
+    /// True if the fence stands. After false an open range was in the way: it is recovered now, or
+    /// sealed if it is a write log.
+    pub(super) async fn is_fenced_or_sealed(
+        &self,
+        attachment: &Attachment,
+        container: ContainerId,
+        admitted: bool,
+    ) -> Result<bool, CompactError> {
+        let command = fence_command(attachment, container, admitted);
+        match self.outcome(container, command).await? {
             ShardOutcome::Refused(ShardRefusal::Staged(unrecovered)) => {
                 let home = attachment.container(container.index);
                 let recovery = attachment.recover(&home, &unrecovered);
-                if self.env.timeout(STEP_TIMEOUT, recovery).await.ok() != Some(Ok(true)) {
-                    return Err(interrupted("its staged writes are not recovered yet"));
+                match self.env.timeout(STEP_TIMEOUT, recovery).await {
+                    Ok(Ok(true)) => Ok(false),
+                    _ => Err(interrupted("its staged writes are not recovered yet")),
                 }
             }
-            outcome => return self.check_done(container, outcome),
+            outcome => self.check_done(container, outcome).map(|()| true),
         }
-        self.propose(container, command).await
     }
 
     pub(crate) fn shard_of(&self, container: ContainerId) -> Result<GroupId, CompactError> {

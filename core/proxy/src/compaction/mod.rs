@@ -13,6 +13,7 @@ pub(crate) mod flatten;
 pub(crate) mod flattener;
 pub(crate) mod merge;
 pub(crate) mod merge_plan;
+mod orphaned_log;
 pub(crate) mod pacer;
 pub(crate) mod pack;
 pub(crate) mod relocate;

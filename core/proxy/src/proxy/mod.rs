@@ -43,6 +43,8 @@ use crate::write::commit::Committers;
 /// How long a clean stop tries to settle and release each disk. The root and a quorum answer in
 /// milliseconds when they answer at all, and the lease ends five seconds after the last renewal.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a release waits for the write log, which leaves time for the rest of it.
+const LOG_CLOSE_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// Times of a proxy.
 #[derive(Debug, Clone)]
@@ -546,6 +548,9 @@ impl Proxy {
     /// The rest of a detach. The caller keeps the term from changing.
     pub(crate) async fn detach_settled(&self, disk: &VirtualDisk) -> Result<(), AttachError> {
         self.0.heat.collect(&disk.0);
+        // A log that does not drain in time is left to the next holder.
+        let closing = disk.0.log.close(&disk.0);
+        let _closed_or_overdue = self.0.env.timeout(LOG_CLOSE_TIMEOUT, closing).await;
         disk.0.stop_compaction().await;
         disk.0.close_staged().await;
         disk.0.flush_manifests().await;

@@ -76,6 +76,7 @@ impl VirtualDisk {
             for piece in pieces(at, step, container_bytes, container_bytes) {
                 let container = self.0.container(piece.index);
                 let range = piece.first_block..piece.first_block + piece.blocks;
+                self.0.log.before_look_up(&self.0, &piece, trace).await?;
                 self.0.wait_for_commits(&container, &range, trace).await?;
                 let map = pin!(self.0.map_of(&container, range));
                 for extent in self

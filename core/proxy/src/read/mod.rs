@@ -82,11 +82,14 @@ impl Attachment {
         holes: Holes,
         trace: &Trace,
     ) -> Result<Bytes, IoError> {
+        if let Some(bytes) = self.log.read(self, piece, holes, trace).await? {
+            return Ok(bytes);
+        }
         let (bytes, _) = self.read_mapped(piece, holes, trace).await?;
         Ok(bytes)
     }
 
-    /// Reads one piece, and also returns the extents that its bytes come from.
+    /// Reads one piece without the write log, and also returns the extents that its bytes come from.
     pub(crate) async fn read_mapped(
         self: &Arc<Self>,
         piece: &Piece,

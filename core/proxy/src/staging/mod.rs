@@ -13,4 +13,5 @@ mod seals;
 mod writer;
 
 pub use audit::StagingStep;
+pub(crate) use recovery::Unfinished;
 pub(crate) use writer::{DiskStaging, StagedWrite, Staging};

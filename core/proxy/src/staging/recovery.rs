@@ -14,8 +14,8 @@ use hedgerow_env::{BlobName, Knob, Phase, PlacementEpoch, Sequence, StoreId, eve
 use hedgerow_net::{CallOptions, Message, ServiceId};
 use hedgerow_protocol::{
     BlobHeader, Commit, CommitExtent, ConditionCause, HBlockRefusal, HBlockReply, HBlockRequest,
-    Liveness, Placement, Quorum, SERVICE_HBLOCK, Seal, SealPage, ShardCommand, ShardOutcome,
-    ShardRefusal, StagingCommand, UnitRecord, Unrecovered, decode, encode,
+    LOG_INDEX, Liveness, Placement, Quorum, SERVICE_HBLOCK, Seal, SealPage, ShardCommand,
+    ShardOutcome, ShardRefusal, StagingCommand, UnitRecord, Unrecovered, decode, encode,
 };
 
 use super::audit::{self, StagingStep};
@@ -29,12 +29,14 @@ use crate::write::map_update::extents_of_header;
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Blobs of one container that are copied at once.
 const BLOBS_AT_ONCE: usize = 8;
+/// The blobs of a write log are smaller, and are only read.
+const LOG_BLOBS_AT_ONCE: usize = 32;
 /// Tries to read, store or commit one blob before the recovery begins anew. A change of placement
 /// takes one, and a substitution another.
 const TRIES: usize = 4;
 
 /// Why a range is still open.
-enum Unfinished {
+pub(crate) enum Unfinished {
     /// The attachment is lost.
     Lost,
     /// It has to be tried again, for this reason.
@@ -102,16 +104,9 @@ impl Attachment {
 impl Recovery<'_> {
     /// Returns the number of writes that it has committed.
     async fn run(&self) -> Result<usize, Unfinished> {
-        let seals = self.seal_members().await?;
-        let state = self.attachment.groups.directory().view().state;
-        let is_removed = |store| state.is_removed_store(store);
-        let accepts_loss = seals.accepts_loss(is_removed);
-        if !seals.is_conclusive() {
-            let reason = format!("{} cannot say what they hold", self.named(seals.unsealed()));
-            if !seals.is_final(is_removed) {
-                return Err(Unfinished::Waits(reason));
-            }
-            self.report_loss(&reason);
+        let (seals, accepts_loss) = self.seal_enough().await?;
+        if self.container.id.index == LOG_INDEX {
+            return Box::pin(self.replay(&seals, accepts_loss)).await;
         }
         let (blobs, mut writes) = (Vec::from_iter(seals.blobs()), 0);
         for some in blobs.chunks(Knob::SealPage.of(BLOBS_AT_ONCE)) {
@@ -130,6 +125,66 @@ impl Recovery<'_> {
             ShardOutcome::Done => Ok(writes),
             other => Err(Unfinished::Waits(format!("the shard answered {other:?}"))),
         }
+    }
+
+    /// Seals members until their lists have every acknowledged write, or none is left to wait for. Also
+    /// returns whether an operator has accepted the loss of a member.
+    async fn seal_enough(&self) -> Result<(Seals<'_>, bool), Unfinished> {
+        let seals = self.seal_members().await?;
+        let state = self.attachment.groups.directory().view().state;
+        let is_removed = |store| state.is_removed_store(store);
+        let accepts_loss = seals.accepts_loss(is_removed);
+        if !seals.is_conclusive() {
+            let reason = format!("{} cannot say what they hold", self.named(seals.unsealed()));
+            if !seals.is_final(is_removed) {
+                return Err(Unfinished::Waits(reason));
+            }
+            self.report_loss(&reason);
+        }
+        Ok((seals, accepts_loss))
+    }
+
+    /// Reads a write log's blobs, and has them drained. A compactor only learns that a holder could.
+    async fn replay(&self, seals: &Seals<'_>, accepts_loss: bool) -> Result<usize, Unfinished> {
+        if self.attachment.compaction.is_background() {
+            return Ok(0);
+        }
+        let (listed, mut blobs) = (Vec::from_iter(seals.blobs()), Vec::new());
+        for some in listed.chunks(Knob::SealPage.of(LOG_BLOBS_AT_ONCE)) {
+            let reads = some.iter().map(|(sequence, copies)| {
+                let is_needed = seals.may_be_acknowledged(copies);
+                self.read_log_blob(*sequence, copies, is_needed, accepts_loss)
+            });
+            blobs.extend(try_join_all(reads).await?.into_iter().flatten());
+        }
+        crate::log::replay_range(self.attachment, self.unrecovered, blobs).await
+    }
+
+    /// It is left out as in [`Self::recover_blob`].
+    async fn read_log_blob(
+        &self,
+        sequence: Sequence,
+        copies: &Copies,
+        is_needed: bool,
+        accepts_loss: bool,
+    ) -> Result<Option<(BlobHeader, Bytes)>, Unfinished> {
+        let unread = match &copies.header {
+            Some(header) => match self.fetch(header, &copies.holders).await {
+                Ok(payload) => return Ok(Some((header.clone(), payload))),
+                Err(unread) => unread,
+            },
+            None => Unread::NoIntactCopy,
+        };
+        let reason = match unread {
+            Unread::NoAnswer => format!("no holder of log blob {sequence} answers"),
+            _ => format!("no copy of log blob {sequence} is intact"),
+        };
+        if is_needed && accepts_loss && !matches!(unread, Unread::NoAnswer) {
+            self.report_loss(&reason);
+        } else if is_needed {
+            return Err(Unfinished::Waits(reason));
+        }
+        Ok(None)
     }
 
     /// Members that are up are waited for even when fewer would do: one of the others may have lost

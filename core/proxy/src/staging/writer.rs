@@ -120,8 +120,8 @@ impl Attachment {
         epoch: PlacementEpoch,
         acknowledged: &BTreeSet<StoreId>,
     ) -> Option<StagedWrite> {
-        // Another holder's reads would not wait for the commit.
-        if self.is_clustered() {
+        // Another holder's reads would not wait for the commit. A write log replaces staging.
+        if self.is_clustered() || self.log.is_enabled() {
             return None;
         }
         // While the lease holds, no revert has discarded the range, and no later holder has listed the
@@ -234,7 +234,7 @@ impl Attachment {
 
     /// The members of a new range, if there can be one. Those that are down are left out, so that a
     /// recovery does not need them.
-    fn range_members(
+    pub(crate) fn range_members(
         &self,
         placement: &Placement,
     ) -> Option<(PlacementEpoch, Vec<RangeMember>, Quorum)> {

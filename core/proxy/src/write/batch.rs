@@ -26,7 +26,7 @@ use crate::write::write_piece::{Contents, Payload};
 
 /// How often a collector yields to the other ready tasks while its batch grows. The writes of one
 /// socket read are in those tasks.
-const YIELDS_MAX: usize = 4;
+pub(crate) const YIELDS_MAX: usize = 4;
 
 /// The small writes that wait for one container.
 #[derive(Default)]
@@ -227,7 +227,7 @@ pub(crate) fn concatenate(mut parts: Vec<Payload>) -> Payload {
 }
 
 /// Lets the other ready tasks run once.
-async fn yield_now() {
+pub(crate) async fn yield_now() {
     let mut has_yielded = false;
     std::future::poll_fn(|context| {
         if std::mem::replace(&mut has_yielded, true) {

@@ -439,7 +439,7 @@ impl VirtualDisk {
     ) -> Result<(), IoError> {
         let (offset, length) = change.offset_and_length();
         self.check(offset, length)?;
-        let claim = (change.range(), Sharing::Shared);
+        let claim = (change.range(), self.0.sharing());
         self.operation(tag, claim, |operation| {
             let shared = Arc::clone(&self.0);
             async move { shared.attempt(&change, &operation).await }

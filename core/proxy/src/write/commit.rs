@@ -91,12 +91,14 @@ pub(crate) struct Committers {
     pub(crate) uncommitted_bytes: AtomicU64,
     /// The queues of the step before a commit, which the same disks share.
     pub(crate) stores: Arc<StoreQueues>,
+    pub(crate) log_budget: crate::log::LogBudget,
 }
 
 impl Committers {
     pub(crate) fn new(env: Env, rpc: Rpc, groups: GroupClient) -> Self {
         Self {
             stores: Arc::new(StoreQueues::new(env.clone(), rpc, groups.clone())),
+            log_budget: crate::log::LogBudget::new(env.tuning()),
             env,
             groups,
             queues: RwLock::default(),

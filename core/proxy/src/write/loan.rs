@@ -24,7 +24,6 @@ use crate::metrics::Trace;
 use crate::pieces::{Piece, pieces};
 use crate::proxy::Proxy;
 use crate::write::map_update::MapUpdate;
-use crate::write::range_locks::Sharing;
 use crate::write::{Attempt, Ended, Frame, Rounds};
 
 /// How long a name is lent. It covers one coordinator that does not answer; meanwhile the name holds
@@ -75,7 +74,7 @@ impl VirtualDisk {
             let lend = |operation: Arc<Operation>| async move {
                 shared.lend(&piece, borrower, &operation).await
             };
-            let claim = (offset..offset + length, Sharing::Shared);
+            let claim = (offset..offset + length, self.0.sharing());
             let (env, trace) = (&self.0.env, Trace::default());
             let done = self.0.inflight.run(env, tag, claim, trace, lend).await;
             done.unwrap_or(Err(IoError::Fenced))
@@ -92,6 +91,7 @@ impl Attachment {
     ) -> Result<bool, IoError> {
         let (_under_way, container) = (self.begin(), self.container(piece.index));
         self.wait_for_compaction(operation).await;
+        self.log.before_bypass(self, piece, operation).await?;
         self.ensure_fenced(&container).await?;
         let Some(placement) = self.ensure_placed(&container).await? else {
             return Ok(false);

@@ -18,6 +18,7 @@ mod fan_out;
 pub(crate) mod loan;
 pub(crate) mod map_update;
 pub(crate) mod range_locks;
+mod reserve;
 pub(crate) mod rewrite;
 pub(crate) mod sequences;
 mod store_queues;
@@ -385,6 +386,9 @@ impl Attachment {
         rounds: &mut Rounds,
         tracker: &mut AckTracker,
     ) -> Result<ControlFlow<Round>, IoError> {
+        if attempt.operation.uses_reserve {
+            return Box::pin(reserve::store(self, (attempt, frame), placement, tracker)).await;
+        }
         let (mut ended, began) = (ControlFlow::Continue(()), self.env.now());
         let mut outstanding = Outstanding::default();
         if std::mem::take(&mut rounds.is_first) && self.fans_out(frame, placement) {

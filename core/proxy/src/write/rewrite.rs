@@ -97,7 +97,20 @@ impl Attachment {
     ) -> Result<(Bytes, Vec<KnownExtent>), IoError> {
         let (_under_way, piece) = (self.begin(), self.piece_of(block));
         // Boxed, like the other rare paths, so that the future of a plain write stays small.
-        let reading = Box::pin(self.read_mapped(&piece, Holes::Zeros, &operation.trace));
+        let reading = Box::pin(async {
+            match self
+                .log
+                .read(self, &piece, Holes::Zeros, &operation.trace)
+                .await?
+            {
+                // Only a clustered disk needs the map, and it has no log.
+                Some(bytes) => Ok((bytes, Vec::new())),
+                None => {
+                    self.read_mapped(&piece, Holes::Zeros, &operation.trace)
+                        .await
+                }
+            }
+        });
         match select(pin!(operation.cancelled()), reading).await {
             Either::Left(_) => Err(IoError::Cancelled),
             Either::Right((read, _)) => read.map_err(nothing_written),

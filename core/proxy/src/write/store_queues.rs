@@ -34,7 +34,7 @@ const HOLD_MAX: Duration = Duration::from_millis(2);
 const SHARE_DIVISOR: u64 = 4;
 
 /// What a store said of one blob. The channel closes if it said nothing.
-pub(super) type Answer = Result<(), HBlockRefusal>;
+pub(crate) type Answer = Result<(), HBlockRefusal>;
 
 struct Queued {
     blob: BlobToStore,
@@ -79,7 +79,7 @@ impl StoreQueues {
     }
 
     /// Sends a blob to `store`.
-    pub(super) fn send(
+    pub(crate) fn send(
         self: &Arc<Self>,
         store: StoreId,
         blob: BlobToStore,

@@ -49,6 +49,7 @@ pub(crate) enum Prepared {
 }
 
 /// What is written under one name.
+#[derive(Clone)]
 pub(crate) struct Contents {
     /// Ascending. If there are several, each is one unit.
     pub(crate) ranges: Vec<Range<u32>>,
@@ -57,7 +58,7 @@ pub(crate) struct Contents {
 }
 
 impl Attachment {
-    /// Writes one piece (`None`: zeros); returns when it is applied or staged.
+    /// Writes one piece (`None`: zeros); returns when it is applied, staged or logged.
     pub(crate) async fn write_piece(
         self: &Arc<Self>,
         piece: &Piece,
@@ -68,9 +69,17 @@ impl Attachment {
             self.wait_for_compaction(operation).await;
         }
         let container = self.container(piece.index);
-        if data.is_some() {
+        if let Some(data) = &data {
             self.heat.note_write(container.id);
+            if (self
+                .log
+                .write(self, (&container, piece), data, &operation.trace))
+            .await?
+            {
+                return Ok(());
+            }
         }
+        self.log.before_bypass(self, piece, operation).await?;
         let range = piece.first_block..piece.first_block + piece.blocks;
         let prepared = match (data, self.dedup.get()) {
             (None, _) => Prepared::Zeros,

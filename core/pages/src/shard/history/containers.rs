@@ -54,7 +54,8 @@ pub(super) fn indices(
     }
     let (mut found, mut next, mut reads) = (Vec::new(), Some(from), 0);
     while let Some(from) = next.filter(|_| reads < Knob::ContainersPage.of(INDICES_PAGE_READS)) {
-        next = next_index(view, family, from)?;
+        next =
+            next_index(view, family, from)?.filter(|index| *index != hedgerow_protocol::LOG_INDEX);
         let Some(index) = next else { break };
         reads += 1;
         for &disk in disks {

@@ -1,0 +1,316 @@
+//! [`DiskLog`]: an attachment's write log, as its reads, writes and pauses see it.
+//!
+//! Invariants: nothing is read or changed before the former holder's log is replayed; the overlay
+//! answers only while the lease holds; a change that bypasses the log begins only when the overlay has
+//! nothing of its blocks.
+
+use std::ops::Range;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::{Either, select, try_join_all};
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{ContainerId, ContainerIndex, Tuning};
+use hedgerow_protocol::{DiskRecord, IoStage, LOG_INDEX};
+use tokio::sync::{Notify, oneshot};
+
+use super::record::{BLOCK_BYTES, Write};
+use super::write_log::{Admission, Outcome, WriteLog};
+use super::{driver, takeover};
+use crate::attachment::container::Container;
+use crate::attachment::disk::{Attachment, IoError, READ_TIMEOUT};
+use crate::attachment::inflight::Operation;
+use crate::compaction::crowding::Crowding;
+use crate::metrics::Trace;
+use crate::pieces::Piece;
+use crate::read::Holes;
+use crate::write::batcher::SMALL_BLOCKS_MAX;
+
+/// How long a log that was closed for a snapshot or a release stays closed, unless it is resumed.
+const SUSPENSION: Duration = Duration::from_secs(10);
+
+pub(super) type Writer = oneshot::Sender<Outcome>;
+
+/// The log of one attachment.
+pub(crate) struct DiskLog {
+    /// Its fence and placement. It is not among the attachment's known containers.
+    pub(crate) container: Arc<Container>,
+    is_enabled: bool,
+    is_replayed: AtomicBool,
+    /// The number of its last range.
+    pub(super) ranges: AtomicU64,
+    core: Mutex<WriteLog<Writer>>,
+    /// Wakes the driver.
+    pub(super) work: Notify,
+    /// Rung after the replay, and after each step of the driver.
+    pub(super) changed: Notify,
+}
+
+impl DiskLog {
+    pub(crate) fn new(tuning: &Tuning, disk: &DiskRecord) -> Self {
+        let id = ContainerId {
+            family: disk.family,
+            disk: disk.disk,
+            index: LOG_INDEX,
+        };
+        // Another holder's reads would not see the overlay.
+        let is_enabled = tuning.write_log_bytes.is_some() && !disk.policy.clustered;
+        Self {
+            container: Arc::new(Container::new(id)),
+            is_enabled,
+            is_replayed: AtomicBool::new(!is_enabled),
+            ranges: AtomicU64::new(0),
+            core: Mutex::default(),
+            work: Notify::new(),
+            changed: Notify::new(),
+        }
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
+    pub(super) fn with<T>(&self, act: impl FnOnce(&mut WriteLog<Writer>) -> T) -> T {
+        act(&mut self.core.lock().expect("no panic under this lock"))
+    }
+
+    /// Replays a former holder's log, if there is one. Poll it to its end.
+    pub(crate) async fn take_over(&self, attachment: &Attachment) -> Result<(), IoError> {
+        if self.is_enabled {
+            if takeover::has_log(attachment).await? {
+                attachment.ensure_fenced(&self.container).await?;
+            }
+            self.is_replayed.store(true, Ordering::SeqCst);
+            self.changed.notify_waiters();
+        }
+        Ok(())
+    }
+
+    /// Returns when `holds`, which only the replay and the driver can make true.
+    async fn until(
+        &self,
+        attachment: &Attachment,
+        holds: impl Fn() -> bool,
+    ) -> Result<(), IoError> {
+        loop {
+            let changed = pin!(self.changed.notified());
+            if attachment.is_lost() {
+                return Err(IoError::Fenced);
+            }
+            if holds() {
+                return Ok(());
+            }
+            select(changed, pin!(attachment.state.wait_lost())).await;
+        }
+    }
+
+    fn is_replayed(&self) -> bool {
+        self.is_replayed.load(Ordering::SeqCst) || active(Mutant::ServedBeforeReplay)
+    }
+
+    /// Whether the map alone knows the contents of `blocks`.
+    fn is_flushed(&self, index: ContainerIndex, blocks: &Range<u32>) -> bool {
+        let is_absent = || self.with(|core| core.overlay().newest_in(index, blocks).is_none());
+        !self.is_enabled || (self.is_replayed() && is_absent())
+    }
+
+    /// Returns when the map of `blocks` has every write that was acknowledged before the call, and no
+    /// replay would write one of them again.
+    async fn flush(
+        &self,
+        attachment: &Attachment,
+        index: ContainerIndex,
+        blocks: &Range<u32>,
+    ) -> Result<(), IoError> {
+        self.until(attachment, || self.is_replayed()).await?;
+        let Some(newest) = self.with(|core| core.flush(index, blocks)) else {
+            return Ok(());
+        };
+        self.work.notify_one();
+        let is_evicted = || self.with(|core| core.overlay().is_evicted(index, newest));
+        self.until(attachment, is_evicted).await
+    }
+
+    /// Call this before a change of `piece` that bypasses the log.
+    pub(crate) async fn before_bypass(
+        &self,
+        attachment: &Attachment,
+        piece: &Piece,
+        operation: &Operation,
+    ) -> Result<(), IoError> {
+        let blocks = piece.block_range();
+        if self.is_flushed(piece.index, &blocks) {
+            return Ok(());
+        }
+        let _wait = operation.trace.wait(IoStage::Commit, || None);
+        // Boxed, like the other rare paths, so that the future of a plain write stays small.
+        let flushing = Box::pin(self.flush(attachment, piece.index, &blocks));
+        match select(pin!(operation.cancelled()), flushing).await {
+            Either::Left(_) => Err(IoError::Cancelled),
+            Either::Right((flushed, _)) => flushed,
+        }
+    }
+
+    /// Call this before the map of `piece` is used without the overlay.
+    pub(crate) async fn before_look_up(
+        &self,
+        attachment: &Attachment,
+        piece: &Piece,
+        trace: &Trace,
+    ) -> Result<(), IoError> {
+        let blocks = piece.block_range();
+        if self.is_flushed(piece.index, &blocks) {
+            return Ok(());
+        }
+        let _wait = trace.wait(IoStage::Commit, || None);
+        let flushing = self.flush(attachment, piece.index, &blocks);
+        let flushed = Box::pin(attachment.env.timeout(READ_TIMEOUT, flushing)).await;
+        let cause = || format!("{}: its write log is not drained", self.container.id);
+        flushed.unwrap_or_else(|_| Err(IoError::Unavailable(cause())))
+    }
+
+    /// Tries to log a write of `piece`. After `false` it has had no effect.
+    pub(crate) async fn write(
+        &self,
+        attachment: &Arc<Attachment>,
+        (container, piece): (&Container, &Piece),
+        data: &Bytes,
+        trace: &Trace,
+    ) -> Result<bool, IoError> {
+        let is_wanted = self.is_enabled && attachment.env.tuning().parallel_commits;
+        if !is_wanted || piece.blocks > SMALL_BLOCKS_MAX || !self.is_replayed() {
+            return Ok(false);
+        }
+        let (is_ready, now) = (is_ready(attachment, container), attachment.env.now());
+        let (writer, outcome) = oneshot::channel();
+        let write = || Write {
+            index: piece.index,
+            first_block: piece.first_block,
+            // The client's buffer may be a part of a larger one, and counts against its budget.
+            data: Bytes::copy_from_slice(data),
+        };
+        match self.with(|core| core.offer(now, is_ready, || (write(), writer))) {
+            Admission::Queued => self.work.notify_one(),
+            Admission::Bypass => return Ok(false),
+            Admission::BypassAndOpen => {
+                (attachment.env).spawn("proxy-log", driver::run(Arc::clone(attachment)));
+                return Ok(false);
+            }
+        }
+        attachment.heat.note_write(self.container.id);
+        let _wait = trace.wait(IoStage::Replication, || None);
+        let outcome = outcome.await.map_err(|_| IoError::Fenced)?;
+        if outcome == Outcome::Declined && !attachment.lease_holds() {
+            // A successor may have read the log before the close, and would still replay this write.
+            // It has then fenced the container.
+            container.with(|state| state.fence = None);
+            attachment.ensure_fenced(container).await?;
+        }
+        Ok(outcome == Outcome::Logged)
+    }
+
+    /// Reads `piece` if the overlay has some of it. After `None` the map alone has it.
+    pub(crate) async fn read(
+        &self,
+        attachment: &Arc<Attachment>,
+        piece: &Piece,
+        holes: Holes,
+        trace: &Trace,
+    ) -> Result<Option<Bytes>, IoError> {
+        if !self.is_enabled {
+            return Ok(None);
+        }
+        let is_replayed = self.is_replayed();
+        let mut logged = self.with(|core| core.overlay().read(piece.index, &piece.block_range()));
+        if is_replayed && logged.is_empty() {
+            return Ok(None);
+        }
+        if !is_replayed || !attachment.lease_holds() || attachment.is_lost() {
+            return self
+                .before_look_up(attachment, piece, trace)
+                .await
+                .map(|()| None);
+        }
+        if logged[0].blocks() == piece.block_range() {
+            return Ok(Some(logged.swap_remove(0).data));
+        }
+        Box::pin(read_between(attachment, piece, logged, holes, trace))
+            .await
+            .map(Some)
+    }
+
+    /// Drains and closes the log, and keeps it closed for a while.
+    pub(crate) async fn close(&self, attachment: &Attachment) -> Result<(), IoError> {
+        if !self.is_enabled {
+            return Ok(());
+        }
+        let until = attachment.env.now() + SUSPENSION;
+        self.with(|core| core.suspend(until));
+        self.work.notify_one();
+        self.until(attachment, || self.with(|core| core.is_closed()))
+            .await
+    }
+
+    /// Lets the log open again.
+    pub(crate) fn resume(&self) {
+        self.with(WriteLog::resume);
+    }
+}
+
+/// Whether a write to `container` may be logged. A former holder could still use a container that is
+/// not fenced, and the drain needs a placement with room.
+fn is_ready(attachment: &Attachment, container: &Container) -> bool {
+    let (generation, view) = (
+        attachment.generation(),
+        attachment.groups.directory().view(),
+    );
+    container.with(|state| {
+        let placement = state.placements.get(&container.id);
+        state.fence == Some(generation)
+            && placement.is_some_and(|placement| {
+                placement.write_quorum > 1
+                    && Crowding::of(&view.state, placement) < Crowding::Scarce
+            })
+    })
+}
+
+/// Joins the logged `parts` of `piece` with what the map has between them.
+async fn read_between(
+    attachment: &Arc<Attachment>,
+    piece: &Piece,
+    mut parts: Vec<Write>,
+    holes: Holes,
+    trace: &Trace,
+) -> Result<Bytes, IoError> {
+    let (mut gaps, all) = (Vec::new(), piece.block_range());
+    let mut next = all.start;
+    let last = all.end..all.end;
+    for blocks in parts.iter().map(Write::blocks).chain([last]) {
+        gaps.extend((next < blocks.start).then_some(next..blocks.start));
+        next = blocks.end;
+    }
+    let read = |gap: Range<u32>| async move {
+        let (index, first_block, blocks) = (piece.index, gap.start, gap.end - gap.start);
+        let gap = Piece {
+            first_block,
+            blocks,
+            ..*piece
+        };
+        let (data, _) = attachment.read_mapped(&gap, holes, trace).await?;
+        Ok::<_, IoError>(Write {
+            index,
+            first_block,
+            data,
+        })
+    };
+    parts.extend(try_join_all(gaps.into_iter().map(read)).await?);
+    parts.sort_by_key(|part| part.first_block);
+    let mut bytes = BytesMut::with_capacity(all.len() * BLOCK_BYTES);
+    parts
+        .iter()
+        .for_each(|part| bytes.extend_from_slice(&part.data));
+    Ok(bytes.freeze())
+}

@@ -1,0 +1,164 @@
+//! The task of one open log: it opens the range, performs the effects of [`WriteLog`], and ends with the
+//! close or with the attachment.
+//!
+//! Invariant: an attachment has at most one such task that steps the core.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use hedgerow_env::{BoxFuture, Instant, Sequence, event};
+
+use super::appender::{Appender, Opening};
+use super::disk_log::Writer;
+use super::drain::{Space, drain};
+use super::record::Write;
+use super::write_log::{Effect, LONG_PAUSE, WriteLog};
+use crate::attachment::disk::Attachment;
+use crate::write::batch::{YIELDS_MAX, yield_now};
+
+/// How often the core's timers, the lease and the members are checked.
+const TICK: Duration = Duration::from_millis(100);
+
+/// The end of an effect.
+enum Event {
+    Stored(Sequence),
+    Failed(Sequence),
+    Trimmed,
+}
+
+pub(super) async fn run(attachment: Arc<Attachment>) {
+    let (log, env, name) = (&attachment.log, &attachment.env, &attachment.record.name);
+    match Appender::open(&attachment).await {
+        Opening::NotAsked => log.with(|core| core.not_opened(env.now())),
+        Opening::Asked { appender, is_open } => {
+            log.with(|core| match is_open {
+                true => core.opened(env.now()),
+                false => core.fail(env.now()),
+            });
+            event!(env, Debug, "proxy", "{name}: write log open: {is_open}");
+            let serving = pin!(serve(&attachment, &appender));
+            futures_util::future::select(pin!(attachment.state.wait_lost()), serving).await;
+            event!(env, Debug, "proxy", "{name}: write log closed");
+        }
+    }
+    if attachment.is_lost() {
+        // Drops the writers, whose outcome is unknown.
+        log.with(WriteLog::abandon);
+    }
+    log.changed.notify_waiters();
+}
+
+/// Returns when the log is closed.
+async fn serve(attachment: &Arc<Attachment>, appender: &Appender<'_>) {
+    let (log, env) = (&attachment.log, &attachment.env);
+    let mut account = attachment.committers.log_budget.join();
+    let mut running = FuturesUnordered::new();
+    let mut timer: Option<(Instant, BoxFuture<'static, ()>)> = None;
+    let (mut ended, mut next_tick) = (None, env.now());
+    loop {
+        let now = env.now();
+        if now >= next_tick {
+            next_tick = now + TICK;
+            if !appender.has_same_members() || !attachment.lease_holds() {
+                log.with(|core| core.stop(now));
+            }
+        }
+        let ((effects, due), is_closed) = log.with(|core| {
+            match ended.take() {
+                Some(Event::Stored(it) | Event::Failed(it)) if !core.is_appending(it) => {}
+                Some(Event::Stored(sequence)) if appender.may_append() => core.stored(sequence),
+                Some(Event::Stored(_) | Event::Failed(_)) => core.fail(now),
+                Some(Event::Trimmed) => core.trimmed(now),
+                None => {}
+            }
+            let allowance = account.update(core.held_bytes());
+            (core.step(now, allowance), core.is_closed())
+        });
+        running.extend(
+            effects
+                .into_iter()
+                .filter_map(|it| start(attachment, appender, it)),
+        );
+        log.changed.notify_waiters();
+        if is_closed {
+            return;
+        }
+        // A timer that is set earlier is kept: setting one for each blob would cost more than its wake-ups.
+        let due = due.map_or(next_tick, |due| due.min(next_tick));
+        if timer.as_ref().is_none_or(|(at, _)| due < *at) {
+            timer = Some((due, env.sleep_until(due)));
+        }
+        let mut woken = pin!(log.work.notified());
+        ended = std::future::poll_fn(|context| {
+            if let Poll::Ready(Some(event)) = running.poll_next_unpin(context) {
+                return Poll::Ready(Some(event));
+            }
+            let fired = timer.take_if(|(_, sleep)| sleep.poll_unpin(context).is_ready());
+            match fired {
+                Some(_) => Poll::Ready(None),
+                None => woken.poll_unpin(context).map(|()| None),
+            }
+        })
+        .await;
+        if ended.is_none() && running.is_empty() {
+            gather(attachment).await;
+        }
+    }
+}
+
+/// Yields to the other ready tasks while the queue grows. The writes of one socket read are in them.
+async fn gather(attachment: &Attachment) {
+    let mut seen = 0;
+    for _ in 0..YIELDS_MAX {
+        match attachment.log.with(|core| core.queued()) {
+            queued if queued > seen => seen = queued,
+            _ => return,
+        }
+        yield_now().await;
+    }
+}
+
+/// Performs an effect, or returns the future that does.
+fn start<'a>(
+    attachment: &Arc<Attachment>,
+    appender: &'a Appender<'_>,
+    effect: Effect<Writer>,
+) -> Option<BoxFuture<'a, Event>> {
+    match effect {
+        Effect::Answer(writer, outcome) => _ = writer.send(outcome),
+        Effect::Append(sequence, record) => {
+            let storing = appender.append(sequence, &record);
+            return Some(Box::pin(storing.map(move |is_stored| match is_stored {
+                true => Event::Stored(sequence),
+                false => Event::Failed(sequence),
+            })));
+        }
+        // In a task of its own, so that compression and digests delay no append.
+        Effect::Drain(writes) => {
+            let draining = run_drain(Arc::clone(attachment), writes);
+            attachment.env.spawn("proxy-drain", draining);
+        }
+        Effect::Trim(trim) => return Some(Box::pin(appender.trim(trim).map(|()| Event::Trimmed))),
+    }
+    None
+}
+
+async fn run_drain(attachment: Arc<Attachment>, writes: Vec<Write>) {
+    let index = writes[0].index;
+    let space = match drain(&attachment, writes).await {
+        Ok(space) => space,
+        Err(error) => return attachment.lose(&format!("its write log cannot be drained: {error}")),
+    };
+    let now = attachment.env.now();
+    attachment.log.with(|core| {
+        if space == Space::Reserve {
+            core.stop(now + LONG_PAUSE);
+        }
+        core.drained(index);
+    });
+    attachment.log.work.notify_one();
+}

@@ -1,0 +1,144 @@
+//! [`Record`]: the plain bytes of one log blob (docs/format/write-log.md).
+
+use std::ops::Range;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use hedgerow_env::{ContainerIndex, Sequence};
+
+const VERSION: u32 = 1;
+/// The unit of addresses. The index is padded to it.
+pub(super) const BLOCK_BYTES: usize = 512;
+/// The version and the two counts, and also each entry of the index.
+const ENTRY_BYTES: usize = 12;
+
+/// A write of whole blocks within one container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Write {
+    pub(super) index: ContainerIndex,
+    pub(super) first_block: u32,
+    pub(super) data: Bytes,
+}
+
+impl Write {
+    pub(super) fn blocks(&self) -> Range<u32> {
+        self.first_block..self.first_block + count(self.data.len() / BLOCK_BYTES)
+    }
+}
+
+/// A container's map has all its writes from the log's blobs up to this sequence.
+pub(super) type Position = (ContainerIndex, Sequence);
+
+/// What one log blob holds.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Record {
+    /// In the order of their arrival.
+    pub(super) writes: Vec<Write>,
+    pub(super) positions: Vec<Position>,
+}
+
+fn count(count: usize) -> u32 {
+    u32::try_from(count).expect("a blob is small")
+}
+
+fn index_bytes(entries: usize) -> usize {
+    ((1 + entries) * ENTRY_BYTES).next_multiple_of(BLOCK_BYTES)
+}
+
+impl Record {
+    pub(super) fn encoded_bytes(&self) -> usize {
+        let data: usize = self.writes.iter().map(|write| write.data.len()).sum();
+        index_bytes(self.writes.len() + self.positions.len()) + data
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        let mut bytes = BytesMut::with_capacity(self.encoded_bytes());
+        for word in [
+            VERSION,
+            count(self.writes.len()),
+            count(self.positions.len()),
+        ] {
+            bytes.put_u32_le(word);
+        }
+        for write in &self.writes {
+            bytes.put_u32_le(write.index.0);
+            bytes.put_u32_le(write.first_block);
+            bytes.put_u32_le(count(write.blocks().len()));
+        }
+        for (index, sequence) in &self.positions {
+            bytes.put_u32_le(index.0);
+            bytes.put_u64_le(sequence.0);
+        }
+        bytes.resize(bytes.len().next_multiple_of(BLOCK_BYTES), 0);
+        for write in &self.writes {
+            bytes.put_slice(&write.data);
+        }
+        bytes.freeze()
+    }
+
+    /// `None` if the bytes are no record of this version.
+    pub(super) fn decode(mut bytes: Bytes) -> Option<Self> {
+        let mut head = bytes.clone();
+        let mut word = || head.try_get_u32_le().ok();
+        word().filter(|version| *version == VERSION)?;
+        let (writes, positions) = (word()? as usize, word()? as usize);
+        let mut take = |length| (length <= bytes.len()).then(|| bytes.split_to(length));
+        let mut entries = take(index_bytes(writes + positions))?.split_off(ENTRY_BYTES);
+        let mut record = Self::default();
+        for _ in 0..writes {
+            let [index, first_block, blocks] = [(); 3].map(|()| entries.get_u32_le());
+            first_block.checked_add(blocks).filter(|_| blocks > 0)?;
+            record.writes.push(Write {
+                index: ContainerIndex(index),
+                first_block,
+                data: take(blocks as usize * BLOCK_BYTES)?,
+            });
+        }
+        for _ in 0..positions {
+            let index = ContainerIndex(entries.get_u32_le());
+            (record.positions).push((index, Sequence(entries.get_u64_le())));
+        }
+        bytes.is_empty().then_some(record)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record() -> Record {
+        let write = Write {
+            index: ContainerIndex(3),
+            first_block: 0x108,
+            data: vec![7; 1024].into(),
+        };
+        Record {
+            writes: vec![write],
+            positions: vec![(ContainerIndex(9), Sequence(0x1_0000_0005))],
+        }
+    }
+
+    #[test]
+    fn a_record_has_its_golden_bytes() {
+        let words: [u32; 9] = [1, 1, 1, 3, 0x108, 2, 9, 5, 1];
+        let index = words.map(u32::to_le_bytes).concat();
+        let golden = [&index[..], &[0; 476], &[7; 1024]].concat();
+        assert_eq!(record().encode(), golden);
+        assert_eq!(record().encoded_bytes(), golden.len());
+        assert_eq!(Record::decode(golden.into()), Some(record()));
+    }
+
+    #[test]
+    fn bytes_of_another_length_or_version_are_no_record() {
+        let bytes = record().encode();
+        for length in 0..bytes.len() {
+            assert_eq!(Record::decode(bytes.slice(..length)), None);
+        }
+        // The version, the two counts, and the length of the write.
+        for at in [0, 7, 11, 20, 23] {
+            let mut changed = bytes.to_vec();
+            changed[at] = 0xff;
+            assert_eq!(Record::decode(changed.into()), None, "{at}");
+        }
+        assert_eq!(Record::decode([&bytes[..], &[0]].concat().into()), None);
+    }
+}

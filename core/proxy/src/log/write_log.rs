@@ -1,0 +1,515 @@
+//! [`WriteLog`]: decides when a disk's log opens, appends, answers, drains, trims and closes.
+//!
+//! It is a synchronous core. Its driver reports what has happened, calls [`WriteLog::step`], and
+//! performs the effects. `W` stands for a writer that waits for its answer.
+//!
+//! Invariants: blobs enter the overlay in order, at their quorum, and only then are their writes
+//! answered; a write leaves the overlay only when a durable position or the close keeps a replay from
+//! writing it again; the mark never passes a write that the map lacks; a write that was sent is redone
+//! only after the close; a close raises the mark above every blob that was sent.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::time::Duration;
+
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{ContainerIndex, Instant, Sequence};
+
+use super::budget::Allowance;
+use super::overlay::Overlay;
+use super::record::{Position, Record, Write};
+
+/// The log opens at so many writes within [`IDLE`], and closes after that long without one.
+const BUSY_WRITES: u32 = 4;
+const IDLE: Duration = Duration::from_secs(1);
+/// A member that has lost records cannot vouch for a log that was opened before, so none lives longer.
+const LIFETIME: Duration = Duration::from_mins(5);
+/// A drain or a waiting writer that takes this long closes the log.
+const STALL: Duration = Duration::from_secs(1);
+/// How long a log stays closed after a fault, and after it was found not to pay.
+const FAULT_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const LONG_PAUSE: Duration = Duration::from_mins(1);
+
+/// A blob takes no more writes once it has this many bytes, which keeps it in the stores' journals.
+const APPEND_BYTES: u64 = 128 << 10;
+const APPEND_POSITIONS_MAX: usize = 1024;
+/// How long a blob holds the next one back. To distant stores, blobs leave at this interval.
+const HOLD_MAX: Duration = Duration::from_millis(4);
+/// A blob counts as at least this fraction of the limit, which bounds what a replay has to fetch.
+const BLOBS_MAX: u64 = 4096;
+
+/// A container is drained once it has a whole blob's worth, or a write of this age.
+const DRAIN_BYTES: usize = 1 << 20;
+const DRAIN_AGE: Duration = Duration::from_secs(30);
+/// Drains at a time, apart from those that somebody waits for.
+const DRAINS_MAX: usize = 64;
+/// The log does not pay if so many drains have had fewer than two writes each.
+const SAMPLE_DRAINS: usize = 64;
+/// Between two trims, unless half of the limit can be freed.
+const TRIM_PERIOD: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Closed,
+    Opening,
+    Open,
+    /// It takes no more writes, and still appends positions.
+    Closing,
+    /// It closes, and can append nothing.
+    Broken,
+}
+
+/// What becomes of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Admission {
+    /// It gets an [`Effect::Answer`].
+    Queued,
+    Bypass,
+    /// It bypasses the log, and the caller starts a driver to open it.
+    BypassAndOpen,
+}
+
+/// The answer to a queued write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Logged,
+    /// It has had no effect and never will, so it has to be written without the log.
+    Declined,
+}
+
+/// Frees the blobs from `from` to `below`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Trim {
+    pub(super) from: Sequence,
+    pub(super) below: Sequence,
+    pub(super) closes: bool,
+}
+
+/// What the driver has to do.
+#[derive(Debug)]
+pub(super) enum Effect<W> {
+    Answer(W, Outcome),
+    /// Store the blob on a quorum; then call [`WriteLog::stored`] or [`WriteLog::fail`].
+    Append(Sequence, Record),
+    /// Commit these writes, which ascend in one container; then call [`WriteLog::drained`].
+    Drain(Vec<Write>),
+    /// Have the shard apply this; then call [`WriteLog::trimmed`].
+    Trim(Trim),
+}
+
+/// A blob on its way to a quorum.
+struct Appending<W> {
+    sequence: Sequence,
+    record: Record,
+    writers: Vec<W>,
+    is_stored: bool,
+}
+
+/// The log of one attachment.
+pub(super) struct WriteLog<W> {
+    phase: Phase,
+    /// It does not open before either.
+    paused_until: Instant,
+    suspended_until: Instant,
+    /// While it is closed: when the count of writes began, and that count.
+    activity: (Instant, u32),
+    opened_at: Instant,
+    last_write_at: Instant,
+    allowance: Allowance,
+
+    queue: VecDeque<(Write, W, Instant)>,
+    /// Of the drains that have ended since the last append.
+    positions: Vec<Position>,
+    appending: VecDeque<Appending<W>>,
+    /// The writers whose blobs may or may not be in the log.
+    in_doubt: Vec<W>,
+
+    /// The shard's low-water mark. Sequences continue across reopenings.
+    mark: Sequence,
+    /// For each blob from the mark on: `sent_bytes` before it, and when it was sent.
+    blobs: VecDeque<(u64, Instant)>,
+    sent_bytes: u64,
+    trimming: Option<Trim>,
+    trimmed_at: Instant,
+
+    overlay: Overlay,
+    /// The containers to drain at once, each up to some sequence.
+    wanted: BTreeMap<ContainerIndex, Sequence>,
+    /// The drains under way, and when each began.
+    draining: BTreeMap<ContainerIndex, Instant>,
+    /// Recent drains, and their writes.
+    sample: (usize, usize),
+    effects: Vec<Effect<W>>,
+}
+
+impl<W> Default for WriteLog<W> {
+    fn default() -> Self {
+        let never = Instant::default();
+        Self {
+            phase: Phase::Closed,
+            paused_until: never,
+            suspended_until: never,
+            activity: (never, 0),
+            opened_at: never,
+            last_write_at: never,
+            allowance: Allowance {
+                limit_bytes: 0,
+                is_exhausted: false,
+            },
+            queue: VecDeque::new(),
+            positions: Vec::new(),
+            appending: VecDeque::new(),
+            in_doubt: Vec::new(),
+            mark: Sequence(1),
+            blobs: VecDeque::new(),
+            sent_bytes: 0,
+            trimming: None,
+            trimmed_at: never,
+            overlay: Overlay::default(),
+            wanted: BTreeMap::new(),
+            draining: BTreeMap::new(),
+            sample: (0, 0),
+            effects: Vec::new(),
+        }
+    }
+}
+
+/// What clients, pauses and releases ask.
+impl<W> WriteLog<W> {
+    pub(super) fn is_closed(&self) -> bool {
+        self.phase == Phase::Closed
+    }
+
+    pub(super) fn overlay(&self) -> &Overlay {
+        &self.overlay
+    }
+
+    /// Offers a small write, whose blocks no other change has claimed. `is_ready` says that its
+    /// container is fenced, placed and not nearly full.
+    pub(super) fn offer(
+        &mut self,
+        now: Instant,
+        is_ready: bool,
+        write: impl FnOnce() -> (Write, W),
+    ) -> Admission {
+        let is_ready = is_ready || active(Mutant::LoggedBeforeFence);
+        match self.phase {
+            Phase::Open if is_ready && !self.allowance.is_exhausted => {
+                let (write, writer) = write();
+                self.queue.push_back((write, writer, now));
+                self.last_write_at = now;
+                Admission::Queued
+            }
+            Phase::Closed if is_ready && now >= self.paused_until.max(self.suspended_until) => {
+                if now.since(self.activity.0) >= IDLE {
+                    self.activity = (now, 0);
+                }
+                self.activity.1 += 1;
+                if self.activity.1 < BUSY_WRITES {
+                    return Admission::Bypass;
+                }
+                (self.phase, self.activity.1) = (Phase::Opening, 0);
+                Admission::BypassAndOpen
+            }
+            _ => Admission::Bypass,
+        }
+    }
+
+    /// Has the logged writes to `blocks` drained, if there are any. The map may be used or changed
+    /// there once the overlay has evicted the returned sequence.
+    pub(super) fn flush(&mut self, index: ContainerIndex, blocks: &Range<u32>) -> Option<Sequence> {
+        let newest = self.overlay.newest_in(index, blocks)?;
+        self.want(index, newest);
+        Some(newest)
+    }
+
+    /// Drains and closes the log, and keeps it closed until then or [`Self::resume`].
+    pub(super) fn suspend(&mut self, until: Instant) {
+        self.suspended_until = self.suspended_until.max(until);
+        self.stop(Instant::default());
+    }
+
+    pub(super) fn resume(&mut self) {
+        self.suspended_until = Instant::default();
+    }
+}
+
+/// What the driver reports.
+impl<W> WriteLog<W> {
+    /// The shard has opened the range.
+    pub(super) fn opened(&mut self, now: Instant) {
+        if self.phase == Phase::Opening {
+            (self.phase, self.sample) = (Phase::Open, (0, 0));
+            (self.opened_at, self.last_write_at) = (now, now);
+            self.allowance.is_exhausted = false;
+        }
+    }
+
+    /// The shard was not asked to open the range, so there is nothing to close.
+    pub(super) fn not_opened(&mut self, now: Instant) {
+        (self.phase, self.paused_until) = (Phase::Closed, now + FAULT_PAUSE);
+    }
+
+    /// Drains and closes the log, and keeps it closed until then.
+    pub(super) fn stop(&mut self, until: Instant) {
+        self.paused_until = self.paused_until.max(until);
+        if matches!(self.phase, Phase::Opening | Phase::Open) {
+            self.phase = Phase::Closing;
+            let writers = self.queue.drain(..).map(|(_, writer, _)| writer);
+            (self.effects).extend(writers.map(|it| Effect::Answer(it, Outcome::Declined)));
+        }
+    }
+
+    /// The opening or an append has failed, or has an unknown outcome, or the lease has lapsed.
+    pub(super) fn fail(&mut self, now: Instant) {
+        self.stop(now + FAULT_PAUSE);
+        self.phase = Phase::Broken;
+        (self.in_doubt).extend(self.appending.drain(..).flat_map(|blob| blob.writers));
+    }
+
+    /// The attachment is lost. Nothing is answered or admitted any more.
+    pub(super) fn abandon(&mut self) {
+        self.fail(Instant::default());
+        self.in_doubt.clear();
+        self.effects.clear();
+    }
+
+    /// Whether the answer of the blob's stores still matters.
+    pub(super) fn is_appending(&self, sequence: Sequence) -> bool {
+        self.appending.iter().any(|blob| blob.sequence == sequence)
+    }
+
+    /// A quorum has stored the blob, and the lease still holds.
+    pub(super) fn stored(&mut self, sequence: Sequence) {
+        let mut blobs = self.appending.iter_mut();
+        if let Some(blob) = blobs.find(|blob| blob.sequence == sequence) {
+            blob.is_stored = true;
+        }
+        while let Some(blob) = self.appending.pop_front_if(|blob| blob.is_stored) {
+            for (index, position) in blob.record.positions {
+                self.overlay.evict(index, position);
+            }
+            for write in blob.record.writes {
+                let index = write.index;
+                if self.overlay.insert(write, blob.sequence) >= DRAIN_BYTES {
+                    self.wanted.entry(index).or_insert(blob.sequence);
+                }
+            }
+            let writers = blob.writers.into_iter();
+            (self.effects).extend(writers.map(|it| Effect::Answer(it, Outcome::Logged)));
+        }
+    }
+
+    /// The map has all writes of the container's drain.
+    pub(super) fn drained(&mut self, index: ContainerIndex) {
+        self.draining.remove(&index);
+        let position = self.overlay.end_drain(index);
+        self.positions.push((index, position));
+        if active(Mutant::BypassBeforePosition) {
+            self.overlay.evict(index, position);
+        }
+    }
+
+    /// The shard has applied the trim.
+    pub(super) fn trimmed(&mut self, now: Instant) {
+        let trim = self.trimming.take().expect("a trim ends once");
+        let below = if trim.closes { self.next() } else { trim.below };
+        self.blobs.drain(..self.distance(below));
+        (self.mark, self.trimmed_at) = (below, now);
+        if trim.closes {
+            (self.phase, self.overlay) = (Phase::Closed, Overlay::default());
+            self.positions.clear();
+            self.wanted.clear();
+            let writers = self.in_doubt.drain(..);
+            (self.effects).extend(writers.map(|it| Effect::Answer(it, Outcome::Declined)));
+        }
+    }
+
+    /// The bytes of the blobs from the oldest on that the map lacks a write of.
+    pub(super) fn held_bytes(&self) -> u64 {
+        self.bytes_from(self.oldest_needed())
+    }
+
+    /// The writes that wait for a blob.
+    pub(super) fn queued(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Returns what is to be done, and when to step again if a queued write waits for its turn. The
+    /// other timers need a step only every so often.
+    pub(super) fn step(
+        &mut self,
+        now: Instant,
+        allowance: Allowance,
+    ) -> (Vec<Effect<W>>, Option<Instant>) {
+        self.allowance = allowance;
+        if let Some(pause) = self.reason_to_stop(now) {
+            self.stop(now + pause);
+        }
+        if matches!(self.phase, Phase::Open | Phase::Closing) {
+            while self.append(now) {}
+        }
+        if !matches!(self.phase, Phase::Closed | Phase::Opening) {
+            self.start_drains(now);
+            self.start_trim(now);
+        }
+        let due = self.held_until(now).filter(|_| !self.queue.is_empty());
+        (std::mem::take(&mut self.effects), due)
+    }
+}
+
+/// The decisions of a step.
+impl<W> WriteLog<W> {
+    fn next(&self) -> Sequence {
+        Sequence(self.mark.0 + self.blobs.len() as u64)
+    }
+
+    fn distance(&self, sequence: Sequence) -> usize {
+        usize::try_from(sequence.0.saturating_sub(self.mark.0)).expect("a log is short")
+    }
+
+    fn bytes_from(&self, sequence: Sequence) -> u64 {
+        let blob = self.blobs.get(self.distance(sequence));
+        blob.map_or(0, |(before, _)| self.sent_bytes - before)
+    }
+
+    fn sent_at(&self, sequence: Sequence) -> Instant {
+        self.blobs[self.distance(sequence)].1
+    }
+
+    fn oldest_needed(&self) -> Sequence {
+        let is_needed = |(_, index): &(Sequence, ContainerIndex)| {
+            !(active(Mutant::LogTrimmedBeforeCommit) && self.draining.contains_key(index))
+        };
+        let oldest = self.overlay.pending().find(is_needed).map(|(it, _)| it);
+        let appending = self.appending.front().map(|blob| blob.sequence);
+        oldest.or(appending).unwrap_or_else(|| self.next())
+    }
+
+    fn has_room(&self) -> bool {
+        let limit = self.allowance.limit_bytes;
+        self.held_bytes() < limit && self.bytes_from(self.mark) < 2 * limit
+    }
+
+    fn want(&mut self, index: ContainerIndex, sequence: Sequence) {
+        let wanted = self.wanted.entry(index).or_insert(sequence);
+        *wanted = sequence.max(*wanted);
+    }
+
+    /// If the open log is to close: how long it then stays closed.
+    fn reason_to_stop(&self, now: Instant) -> Option<Duration> {
+        if self.phase != Phase::Open {
+            return None;
+        }
+        let (drains, writes) = self.sample;
+        let waiting_since = self.queue.front().map(|(_, _, since)| since);
+        let mut waits = waiting_since.into_iter().chain(self.draining.values());
+        if drains >= SAMPLE_DRAINS
+            && writes < 2 * drains
+            && waiting_since.is_some()
+            && !self.has_room()
+        {
+            Some(LONG_PAUSE)
+        } else if waits.any(|since| now.since(*since) >= STALL) {
+            Some(FAULT_PAUSE)
+        } else {
+            let is_over =
+                now.since(self.last_write_at) >= IDLE || now.since(self.opened_at) >= LIFETIME;
+            is_over.then_some(Duration::ZERO)
+        }
+    }
+
+    /// Until when the last blob with writes holds the next one back, so that writes share it.
+    fn held_until(&self, now: Instant) -> Option<Instant> {
+        let last = (self.appending.iter()).rfind(|blob| !blob.writers.is_empty())?;
+        Some(self.sent_at(last.sequence) + HOLD_MAX).filter(|until| now < *until)
+    }
+
+    /// How many of the queued writes go into a blob now.
+    fn writes_due(&self, now: Instant) -> usize {
+        let most = APPEND_BYTES.min(self.allowance.limit_bytes / 2).max(1);
+        let mut bytes = 0;
+        let fitting = self.queue.iter().take_while(|(write, ..)| {
+            let had_room = bytes < most;
+            bytes += write.data.len() as u64;
+            had_room
+        });
+        let count = fitting.count();
+        let is_due = count > 0 && (bytes >= most || self.held_until(now).is_none());
+        if is_due && self.has_room() { count } else { 0 }
+    }
+
+    /// Sends one blob, if one is due.
+    fn append(&mut self, now: Instant) -> bool {
+        let count = self.writes_due(now);
+        if count == 0 && (self.positions.is_empty() || !self.appending.is_empty()) {
+            return false;
+        }
+        let taken = self.queue.drain(..count);
+        let (writes, writers) = taken.map(|(write, writer, _)| (write, writer)).unzip();
+        let positions = self.positions.len().min(APPEND_POSITIONS_MAX);
+        let positions = self.positions.drain(..positions).collect();
+        let (sequence, record) = (self.next(), Record { writes, positions });
+        self.blobs.push_back((self.sent_bytes, now));
+        self.sent_bytes +=
+            (record.encoded_bytes() as u64).max(self.allowance.limit_bytes / BLOBS_MAX);
+        self.effects.push(Effect::Append(sequence, record.clone()));
+        self.appending.push_back(Appending {
+            sequence,
+            record,
+            writers,
+            is_stored: false,
+        });
+        true
+    }
+
+    fn start_drains(&mut self, now: Instant) {
+        let overlay = &self.overlay;
+        (self.wanted).retain(|index, sequence| !overlay.is_committed(*index, *sequence));
+        let is_due = |(oldest, _): &(Sequence, ContainerIndex)| {
+            self.phase != Phase::Open
+                || self.bytes_from(*oldest) >= self.allowance.limit_bytes / 4 * 3
+                || now.since(self.sent_at(*oldest)) >= DRAIN_AGE
+        };
+        let oldest = overlay.pending().take_while(is_due).map(|(_, index)| index);
+        let oldest = oldest.filter(|index| !self.draining.contains_key(index));
+        let oldest = oldest.take(DRAINS_MAX.saturating_sub(self.draining.len()));
+        for index in Vec::from_iter(self.wanted.keys().copied().chain(oldest)) {
+            if let Some(writes) = self.overlay.begin_drain(index) {
+                if self.sample.0 >= 2 * SAMPLE_DRAINS {
+                    self.sample = (self.sample.0 / 2, self.sample.1 / 2);
+                }
+                self.sample = (self.sample.0 + 1, self.sample.1 + writes.len());
+                self.draining.insert(index, now);
+                self.effects.push(Effect::Drain(writes));
+            }
+        }
+    }
+
+    fn start_trim(&mut self, now: Instant) {
+        if self.trimming.is_some() {
+            return;
+        }
+        let closes = match self.phase {
+            Phase::Closing => self.overlay.is_empty() && self.appending.is_empty(),
+            Phase::Broken => self.overlay.pending().next().is_none(),
+            _ => false,
+        };
+        let (from, mut below) = (self.mark, self.oldest_needed());
+        let free_bytes = self.bytes_from(from) - self.bytes_from(below);
+        let is_due = now.since(self.trimmed_at) >= TRIM_PERIOD
+            || free_bytes >= self.allowance.limit_bytes / 2;
+        if closes && active(Mutant::LogReopensBelowMark) {
+            below = from;
+        }
+        if closes || (is_due && below > from) {
+            let trim = Trim {
+                from,
+                below,
+                closes,
+            };
+            self.trimming = Some(trim);
+            self.effects.push(Effect::Trim(trim));
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! A round of a write whose blob may use the stores' reserves: a drain that full stores have refused.
+
+use std::ops::ControlFlow;
+
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use hedgerow_net::Message;
+use hedgerow_protocol::{BlobToStore, HBlockReply, HBlockRequest, Placement, encode};
+
+use super::ack_tracker::{AckOutcome, AckTracker};
+use super::{Attempt, Frame, Round, STORE_TIMEOUT};
+use crate::attachment::disk::{Attachment, IoError};
+
+/// Sends the frame to every writable member, and returns at a quorum or when all have answered.
+pub(super) async fn store(
+    attachment: &Attachment,
+    (attempt, frame): (&Attempt<'_>, &Frame),
+    placement: &Placement,
+    tracker: &mut AckTracker,
+) -> Result<ControlFlow<Round>, IoError> {
+    let send = |(store, peer)| async move {
+        let blob = BlobToStore::new(
+            frame.header.clone(),
+            attachment.generation(),
+            placement.epoch,
+        );
+        let request = encode(&HBlockRequest::StoreInReserve { store, blob });
+        let message = Message::new(request, frame.payload.clone());
+        (
+            store,
+            attachment.ask_hblock(&peer, message, STORE_TIMEOUT).await,
+        )
+    };
+    let members = attachment.members_to_ask(placement, attempt.sequence);
+    let mut answers = FuturesUnordered::from_iter(members.into_iter().map(send));
+    while let Some((store, reply)) = answers.next().await {
+        let heard = match reply {
+            Some(HBlockReply::Stored) => tracker.hear_stored(store),
+            Some(HBlockReply::Refused(refusal)) => tracker.hear_refusal(&refusal),
+            _ => AckOutcome::More,
+        };
+        let next = attachment.act_on(attempt, heard)?;
+        if next.is_break() {
+            return Ok(next);
+        }
+    }
+    Ok(ControlFlow::Continue(()))
+}
