@@ -142,7 +142,7 @@ impl AdminService {
     #[inline(never)]
     pub(super) fn create_with(
         &self,
-        new: NewDisk,
+        mut new: NewDisk,
         tenancy: Option<DiskTenancy>,
     ) -> Pending<'_, DiskRecord> {
         Box::pin(async move {
@@ -153,6 +153,13 @@ impl AdminService {
             };
             self.check_new_disk(&new, too_few_nodes).await?;
             Box::pin(self.check_key_service(&new.policy)).await?;
+            // The first address of a bucket or share depends on the size, and their backups lack it.
+            let is_default =
+                new.options.is_block() && new.container_bytes == DEFAULT_CONTAINER_BYTES;
+            if is_default && self.env.tuning().write_log_bytes.is_some() {
+                let topology = self.known_topology().await;
+                new.container_bytes = super::container_size::of_disk(new.size_bytes, &topology);
+            }
             let command = match tenancy.filter(|tenancy| *tenancy != DiskTenancy::default()) {
                 Some(tenancy) => RootCommand::Tenancy(TenancyCommand::CreateDisk {
                     disk: Box::new(new),

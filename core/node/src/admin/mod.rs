@@ -10,6 +10,7 @@ mod backup_check;
 mod backup_schedules;
 mod buckets;
 mod conditions;
+mod container_size;
 mod control;
 mod copies;
 mod create;
