@@ -15,10 +15,7 @@ async fn cluster_with_disk() -> (Cluster, [Machine; 3], DiskRecord) {
     let mut cluster = Cluster::empty();
     cluster.write_log_bytes = Some(1 << 20);
     let (cluster, machines) = cluster.with_three().await;
-    let new = NewDisk {
-        size_bytes: 1024 * MIB,
-        ..new_disk("busy", 1)
-    };
+    let new = new_disk("busy", 1);
     let record = disk_of(&machines[0], RootCommand::CreateDiskWithOptions(new)).await;
     (cluster, machines, record)
 }

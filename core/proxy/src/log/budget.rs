@@ -13,8 +13,9 @@ const SHARE_DIVISOR: u64 = 2;
 /// What one log may hold now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Allowance {
-    /// Its writers wait beyond this.
+    /// Its writers wait when the blobs that it needs reach this, or its overlay the next.
     pub(super) limit_bytes: u64,
+    pub(super) overlay_bytes: u64,
     /// Other logs hold more than their part, and have left no room.
     pub(super) is_exhausted: bool,
 }
@@ -54,17 +55,17 @@ pub(super) struct Account<'a> {
 }
 
 impl Account<'_> {
-    /// Notes what the log holds now.
+    /// Notes the memory that the log holds now.
     pub(super) fn update(&mut self, held_bytes: u64) -> Allowance {
         let budget = self.budget;
         let change = held_bytes.wrapping_sub(std::mem::replace(&mut self.held_bytes, held_bytes));
         let total = (budget.held_bytes.fetch_add(change, Relaxed)).wrapping_add(change);
-        let limit_bytes = budget
-            .log_bytes_max
-            .min(budget.share_bytes / budget.logs.load(Relaxed));
+        let overlay_bytes = budget.share_bytes / budget.logs.load(Relaxed);
         Allowance {
-            limit_bytes,
-            is_exhausted: total >= budget.share_bytes && held_bytes < limit_bytes,
+            // Under random writes, half of what the needed blobs hold is drained already.
+            limit_bytes: budget.log_bytes_max.min(2 * overlay_bytes),
+            overlay_bytes,
+            is_exhausted: total >= budget.share_bytes && held_bytes < overlay_bytes,
         }
     }
 }
@@ -83,19 +84,23 @@ mod tests {
     #[test]
     fn logs_share_the_memory_and_a_stalled_one_makes_the_others_bypass() {
         let mut tuning = Tuning::default();
-        (tuning.memory_bytes, tuning.write_log_bytes) = (1_600, Some(80));
+        (tuning.memory_bytes, tuning.write_log_bytes) = (1_600, Some(150));
         let budget = LogBudget::new(&tuning);
         let look = |account: &mut Account<'_>, held| {
             let allowance = account.update(held);
-            (allowance.limit_bytes, allowance.is_exhausted)
+            (
+                allowance.limit_bytes,
+                allowance.overlay_bytes,
+                allowance.is_exhausted,
+            )
         };
         let mut stalled = budget.join();
-        assert_eq!(look(&mut stalled, 80), (80, false));
+        assert_eq!(look(&mut stalled, 80), (150, 100, false));
         let mut other = budget.join();
-        assert_eq!(look(&mut other, 10), (50, false));
-        assert_eq!(look(&mut other, 20), (50, true));
-        assert_eq!(look(&mut stalled, 80), (50, false));
+        assert_eq!(look(&mut other, 10), (100, 50, false));
+        assert_eq!(look(&mut other, 20), (100, 50, true));
+        assert_eq!(look(&mut stalled, 80), (100, 50, false));
         drop(stalled);
-        assert_eq!(look(&mut other, 20), (80, false));
+        assert_eq!(look(&mut other, 20), (150, 100, false));
     }
 }

@@ -238,6 +238,7 @@ impl World {
     fn step(&mut self, id: HolderId) {
         let allowance = Allowance {
             limit_bytes: 4_096 << (self.seed % 4),
+            overlay_bytes: 2_048 << (self.seed % 3),
             is_exhausted: self.random.chance(1, 50),
         };
         let holder = &mut self.holders[id];

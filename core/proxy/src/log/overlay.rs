@@ -58,6 +58,7 @@ struct Part {
     draining: Option<Sequence>,
     /// Written since the last drain began.
     new_bytes: usize,
+    bytes: usize,
 }
 
 impl Part {
@@ -71,6 +72,7 @@ impl Part {
             newest: sequence,
             draining: None,
             new_bytes: 0,
+            bytes: 0,
         }
     }
 
@@ -91,11 +93,22 @@ pub(super) struct Overlay {
     parts: BTreeMap<ContainerIndex, Part>,
     /// The containers with pending writes, by [`Part::oldest_pending`].
     by_age: BTreeSet<(Sequence, ContainerIndex)>,
+    bytes: usize,
 }
 
 impl Overlay {
     pub(super) fn is_empty(&self) -> bool {
         self.parts.is_empty()
+    }
+
+    /// The data of all its writes.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes as u64
+    }
+
+    /// That of one container.
+    pub(super) fn bytes_of(&self, index: ContainerIndex) -> u64 {
+        (self.parts.get(&index)).map_or(0, |part| part.bytes as u64)
     }
 
     /// Enters a write of the log blob `sequence`. Returns how many bytes its container has got since its
@@ -104,12 +117,20 @@ impl Overlay {
         let (index, blocks) = (write.index, write.blocks());
         let part = (self.parts.entry(index)).or_insert_with(|| Part::starting_at(sequence));
         assert!(sequence >= part.newest, "blobs enter in their order");
+        let mut added_bytes = write.data.len();
         for old in Vec::from_iter(part.overlapping(&blocks).cloned()) {
+            added_bytes -= old.clip(&blocks).map_or(0, |it| it.data.len());
             part.extents.remove(&old.blocks.start);
-            let rest = [0..blocks.start, blocks.end..u32::MAX].map(|side| old.clip(&side));
+            // A copy, since a slice would keep the memory of the whole.
+            let own = |it: Extent| Extent {
+                data: Bytes::copy_from_slice(&it.data),
+                ..it
+            };
+            let rest = [0..blocks.start, blocks.end..u32::MAX].map(|side| old.clip(&side).map(own));
             (part.extents).extend(rest.into_iter().flatten().map(|it| (it.blocks.start, it)));
         }
         (part.newest, part.new_bytes) = (sequence, part.new_bytes + write.data.len());
+        (self.bytes, part.bytes) = (self.bytes + added_bytes, part.bytes + added_bytes);
         let data = write.data;
         (part.extents).insert(
             blocks.start,
@@ -184,7 +205,9 @@ impl Overlay {
         };
         assert!(position <= part.committed, "only committed writes leave");
         part.evicted = part.evicted.max(position);
-        part.extents.retain(|_, extent| extent.sequence > position);
+        let evicted = part.extents.extract_if(.., |_, it| it.sequence <= position);
+        let bytes: usize = evicted.map(|(_, extent)| extent.data.len()).sum();
+        (self.bytes, part.bytes) = (self.bytes - bytes, part.bytes - bytes);
         if part.extents.is_empty() {
             self.parts.remove(&index);
         }

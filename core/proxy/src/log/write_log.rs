@@ -45,7 +45,7 @@ const DRAIN_AGE: Duration = Duration::from_secs(30);
 const DRAINS_MAX: usize = 64;
 /// The log does not pay if so many drains have had fewer than two writes each.
 const SAMPLE_DRAINS: usize = 64;
-/// Between two trims, unless half of the limit can be freed.
+/// Between two trims, unless a quarter of the limit can be freed.
 const TRIM_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -154,6 +154,7 @@ impl<W> Default for WriteLog<W> {
             last_write_at: never,
             allowance: Allowance {
                 limit_bytes: 0,
+                overlay_bytes: 0,
                 is_exhausted: false,
             },
             queue: VecDeque::new(),
@@ -325,9 +326,10 @@ impl<W> WriteLog<W> {
         }
     }
 
-    /// The bytes of the blobs from the oldest on that the map lacks a write of.
+    /// The data in its overlay, and on its way there.
     pub(super) fn held_bytes(&self) -> u64 {
-        self.bytes_from(self.oldest_needed())
+        let appending = self.appending.front();
+        self.overlay.bytes() + appending.map_or(0, |blob| self.bytes_from(blob.sequence))
     }
 
     /// The writes that wait for a blob.
@@ -388,7 +390,9 @@ impl<W> WriteLog<W> {
 
     fn has_room(&self) -> bool {
         let limit = self.allowance.limit_bytes;
-        self.held_bytes() < limit && self.bytes_from(self.mark) < 2 * limit
+        self.held_bytes() < self.allowance.overlay_bytes
+            && self.bytes_from(self.oldest_needed()) < limit
+            && self.bytes_from(self.mark) < limit + limit / 2
     }
 
     fn want(&mut self, index: ContainerIndex, sequence: Sequence) {
@@ -466,8 +470,13 @@ impl<W> WriteLog<W> {
     fn start_drains(&mut self, now: Instant) {
         let overlay = &self.overlay;
         (self.wanted).retain(|index, sequence| !overlay.is_committed(*index, *sequence));
-        let is_due = |(oldest, _): &(Sequence, ContainerIndex)| {
-            self.phase != Phase::Open
+        // What would stay in the overlay if the containers so far were drained.
+        let mut staying_bytes = overlay.bytes();
+        let is_due = |(oldest, index): &(Sequence, ContainerIndex)| {
+            let is_crowded = staying_bytes >= self.allowance.overlay_bytes / 8 * 7;
+            staying_bytes -= overlay.bytes_of(*index);
+            is_crowded
+                || self.phase != Phase::Open
                 || self.bytes_from(*oldest) >= self.allowance.limit_bytes / 4 * 3
                 || now.since(self.sent_at(*oldest)) >= DRAIN_AGE
         };
@@ -498,7 +507,7 @@ impl<W> WriteLog<W> {
         let (from, mut below) = (self.mark, self.oldest_needed());
         let free_bytes = self.bytes_from(from) - self.bytes_from(below);
         let is_due = now.since(self.trimmed_at) >= TRIM_PERIOD
-            || free_bytes >= self.allowance.limit_bytes / 2;
+            || free_bytes >= self.allowance.limit_bytes / 4;
         if closes && active(Mutant::LogReopensBelowMark) {
             below = from;
         }
