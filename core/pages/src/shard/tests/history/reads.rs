@@ -214,6 +214,8 @@ fn indices_are_those_of_the_named_disks() {
         fenced(1, 7),
         fenced(3, 7),
         fenced(3, 2500),
+        // The last index that an address can have, and the write log, which has none.
+        fenced(1, u32::MAX - 1),
         fenced(1, u32::MAX),
     ]);
     shard.accepted(commands);
@@ -230,7 +232,7 @@ fn indices_are_those_of_the_named_disks() {
         all.extend(found.iter().map(|index| index.0));
         (pages, cursor) = (pages + 1, next);
     }
-    assert_eq!((all, pages), (vec![7, 2500, u32::MAX], 3));
+    assert_eq!((all, pages), (vec![7, 2500, u32::MAX - 1], 3));
 }
 
 #[test]
