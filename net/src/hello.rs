@@ -40,9 +40,10 @@ impl VersionRange {
     /// - 17: it knows feature level 15, and takes forwarded requests for its shares.
     /// - 18: it knows feature level 16, and decrypts single objects.
     /// - 19: it gives an operator a backup's key only for the manifest of a disk backup.
+    /// - 20: it knows feature level 17, and stores a drain's blobs in its reserve.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 19,
+        newest: 20,
     };
 }
 

@@ -35,7 +35,7 @@ impl TuningTable {
         tuning.inline_jobs = is_on(self.inline_jobs);
         #[cfg(feature = "testing")]
         {
-            tuning.write_log_bytes = self.write_log_bytes;
+            tuning.write_log_bytes = self.write_log_bytes.or(tuning.write_log_bytes);
         }
         if !is_on(self.direct_blobs) {
             tuning.direct_blob_bytes = None;

@@ -659,6 +659,10 @@ catalogue! {
     PauseLeavesLogOpen = "pause-leaves-log-open",
     /// A write log is closed without raising its mark, so a reopened log has the former one's blobs.
     LogReopensBelowMark = "log-reopens-below-mark",
+    /// A replay also drains the containers that a broken write log has released.
+    ReleasedContainerReplayed = "released-container-replayed",
+    /// A log that a recovery found on a stale store is replayed over newer writes.
+    StaleLogReplayed = "stale-log-replayed",
 }
 
 #[cfg(feature = "mutants")]

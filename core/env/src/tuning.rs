@@ -15,7 +15,7 @@ pub struct Tuning {
     pub memory_bytes: u64,
     /// Concurrent writes to one container share a blob and a map commit.
     pub batch_writes: bool,
-    /// A write is acknowledged at its data quorum, while its staged map commit goes on.
+    /// A write is acknowledged before its map commit: from the write log, or staged below feature level 17.
     pub parallel_commits: bool,
     /// Blobs of this size or more bypass the journal. `None`: all go through it.
     pub direct_blob_bytes: Option<u32>,
@@ -29,9 +29,9 @@ pub struct Tuning {
     pub reclaim_leases: bool,
     /// The blob index is written to disk when this many entries have changed. `None`: as its share allows.
     pub index_entries: Option<u32>,
-    /// The most that one disk's write log holds. `None`: writes are staged instead. Unlike the other
-    /// settings, all nodes must agree on whether this is set, so only simulations and test builds set it.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The most that one disk's write log holds. `None` makes the node act as a release without logs,
+    /// which stages writes and replays no log. Only simulations use that, and on all nodes alike.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_log_bytes: Option<u32>,
 }
 
@@ -76,7 +76,8 @@ impl Default for Tuning {
             inline_jobs: true,
             reclaim_leases: true,
             index_entries: None,
-            write_log_bytes: None,
+            // A snapshot or a failover drains this much in about a second.
+            write_log_bytes: Some(128 << 20),
         }
     }
 }

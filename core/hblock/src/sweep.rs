@@ -22,6 +22,9 @@ use crate::local::LocalStore;
 /// From the start until a store first learns of trims, at most.
 const FIRST_PAUSE: Duration = Duration::from_secs(20);
 
+/// The fewest names that a sweep lists at once.
+const PAGE_MIN: usize = 64;
+
 /// What to do with a name after its shard answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
@@ -140,8 +143,11 @@ impl Sweep<'_> {
     async fn range(&mut self, mut after: Option<BlobName>, last: Option<BlobName>) -> bool {
         let (context, local) = (self.context, self.local);
         let _phase = context.env.phase(Phase::Collection);
+        let mut page = PAGE_MIN;
         while after.is_none() || after != last {
-            let listed = local.store().list(after, Knob::NamesPage.of(NAMES_MAX));
+            let listed = local
+                .store()
+                .list(after, page.min(Knob::NamesPage.of(NAMES_MAX)));
             let Ok(mut names) = listed.await else {
                 return false;
             };
@@ -149,6 +155,8 @@ impl Sweep<'_> {
             let asked = same_container(&names);
             let Some(end) = asked.last() else { break };
             after = Some(*end);
+            // Only one container's names are used, and a thin disk has few in each.
+            page = (4 * asked.len()).max(PAGE_MIN);
             if self.frees {
                 match context.name_states(local.id(), asked).await {
                     Some(states) => self.freed += settle(local, asked, &states).await,

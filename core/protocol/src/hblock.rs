@@ -159,7 +159,7 @@ impl HBlockRequest {
             Self::FetchMany { .. } => 5,
             Self::Seal(_) => 9,
             Self::StoreMany { .. } => 15,
-            Self::StoreInReserve { .. } => 18,
+            Self::StoreInReserve { .. } => 20,
             _ => 1,
         }
     }

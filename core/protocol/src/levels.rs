@@ -60,6 +60,9 @@ pub const LEVEL_SSE: u16 = 16;
 /// The feature level that brought the history of load and space, and alerts by mail.
 pub const LEVEL_MONITORING: u16 = 16;
 
+/// The feature level that brought write logs, and larger containers for large disks.
+pub const LEVEL_WRITE_LOG: u16 = 17;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
@@ -84,7 +87,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         13 => 15,
         14 => 16,
         15 => 17,
-        16.. => 18,
+        16 => 18,
+        17.. => 20,
     }
 }
 
@@ -192,6 +196,7 @@ impl ShardCommand {
             Self::FenceCompactor { .. } => LEVEL_HEALING,
             Self::History(_) => LEVEL_SNAPSHOTS,
             Self::Rows(_) => LEVEL_OBJECTS,
+            Self::Staging(command) if command.is_for_log() => LEVEL_WRITE_LOG,
             Self::Staging(_) | Self::Merge(_) => LEVEL_STAGING,
             Self::Dedup(
                 crate::DedupCommand::PinGrains(..)

@@ -422,6 +422,8 @@ pub enum ShardOutcome {
     PinnedGrains(Box<crate::Located>, Vec<BlobGrains>),
     /// To `MarkLost`: the cursor of the next step, unless that was the last.
     MarkedLost(Option<Vec<u8>>),
+    /// To [`crate::StagingCommand::TrimLog`]: what is left to replay, or `None` if the range is not open.
+    LogTrimmed(Option<crate::LogScope>),
 }
 
 /// What a range of blocks of a disk refers to.

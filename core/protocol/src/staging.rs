@@ -26,6 +26,12 @@ pub struct RangeId {
     pub number: u64,
 }
 
+impl RangeId {
+    /// The number of a write log's range that a recovery has opened from an incomplete shard. Its blobs
+    /// may have been drained and overwritten long ago.
+    pub const DOUBTFUL: u64 = u64::MAX - 1;
+}
+
 /// A store whose acknowledgement counts for a staged write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeMember {
@@ -127,7 +133,7 @@ pub enum StagingCommand {
     },
     /// A write log no longer needs its blobs below a sequence. It changes nothing unless the range is
     /// open, but `closes` keeps a delayed `Open` from taking effect. Answered
-    /// [`crate::ShardOutcome::Done`].
+    /// [`crate::ShardOutcome::LogTrimmed`]. Feature level 17.
     TrimLog {
         /// The log.
         container: ContainerId,
@@ -139,6 +145,8 @@ pub enum StagingCommand {
         below: Sequence,
         /// Whether the range ends too.
         closes: bool,
+        /// If set, no writes are replayed but those to these containers, which ascend.
+        keeps: Option<Vec<ContainerIndex>>,
     },
 }
 
@@ -153,6 +161,24 @@ impl StagingCommand {
             Self::Recover { commit, .. } => commit.container,
         }
     }
+
+    /// Whether it opens or trims a write log.
+    pub(crate) const fn is_for_log(&self) -> bool {
+        match self {
+            Self::Open { container, .. } => container.index.0 == LOG_INDEX.0,
+            Self::TrimLog { .. } => true,
+            Self::Close { .. } | Self::Recover { .. } => false,
+        }
+    }
+}
+
+/// What a replay of an open write log has to drain.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogScope {
+    /// The blobs from this sequence on.
+    pub low_water: Sequence,
+    /// If set, only their writes to these containers, which ascend.
+    pub keeps: Option<Vec<ContainerIndex>>,
 }
 
 /// Makes a member refuse a range's writer for good, and asks what it holds of that writer.

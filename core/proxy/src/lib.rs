@@ -2,18 +2,22 @@
 //!
 //! | folder | job |
 //! | --- | --- |
+//! | `volumes` | [`Volumes`]: serves disks to gateways through the block port |
+//! | `change` | a client's write or zeroing: claims its range, cuts it into pieces, and batches them |
+//! | `log` | the write log of a busy disk, its overlay, drains and replay |
+//! | `write` | stores one blob on a quorum and commits it to the map |
+//! | `read` | looks ranges up and fetches their units; [`SnapshotReader`] |
 //! | `proxy` | [`Proxy`]: the session of a process; attaches, renews the lease, detaches |
 //! | `attachment` | [`VirtualDisk`]: one attachment, with its state, fences and pauses |
-//! | `read` | looks ranges up and fetches their units; [`SnapshotReader`] |
-//! | `write` | stores blobs on a quorum and commits them to the map |
-//! | `log` | the write log of a busy disk, its overlay, drains and replay |
-//! | `staging` | the ranges under which a write is acknowledged early, and their recovery |
+//! | `recovery` | seals and reads the open range that a dead holder has left |
+//! | `staging` | what acknowledges writes early below feature level 17 |
 //! | `compaction` | relocates, merges and flattens; [`Compactor`] does so for detached disks |
 //! | `metacache`, `cache` | map entries in memory; units and pages of the map on flash |
 //! | `dedup`, `cipher` | deduplication and encryption |
-//! | `volumes` | [`Volumes`]: serves disks to gateways through the block port |
 //! | `metrics` | [`IoMetrics`]: counts and times clients' requests |
 //! | `stalls` | [`Stalls`]: what keeps failing for each disk, for the cluster's health |
+//!
+//! A write goes down the first four rows.
 //!
 //! A public `async fn` awaits a private `*_boxed` function. Otherwise rustc would compile its body and
 //! drop glue again in every crate that awaits it.
@@ -26,6 +30,7 @@
 
 mod attachment;
 mod cache;
+mod change;
 mod cipher;
 mod compaction;
 mod dedup;
@@ -35,6 +40,7 @@ mod metrics;
 mod pieces;
 mod proxy;
 mod read;
+mod recovery;
 mod rows;
 mod staging;
 mod stalls;
@@ -49,6 +55,8 @@ pub use attachment::disk::{IoError, VirtualDisk};
 pub use attachment::inflight::OperationTag;
 pub use attachment::lease::Lease;
 pub use cache::{CacheAudit, ClientCacheConfig};
+pub use change::loan::Borrower;
+pub use change::{ChangeError, WriteRequest};
 pub use cipher::{KeyRings, RingError, RowCipher, SecretKeys, ask_proxies};
 pub use compaction::budget::SharedLimit;
 pub use compaction::compactor::{CompactError, Compacted, Compactor};
@@ -59,15 +67,13 @@ pub use pieces::{Piece, pieces};
 pub use proxy::gate::{Gate, NotActive, Ticket};
 pub use proxy::{AttachError, Proxy, ProxyConfig};
 pub use read::snapshot_reader::{SnapshotReadError, SnapshotReader};
+pub use recovery::audit::StagingStep;
 pub use rows::Transacted;
-pub use staging::StagingStep;
 pub use stalls::Stalls;
 pub use unit::{UnitError, decode_unit, encode_units};
 pub use volumes::path_client::PathClient;
 pub use volumes::{Listed, MeteredRequest, Traffic, VolumeCatalog, Volumes};
 pub use write::NO_SPACE_TIMEOUT;
-pub use write::change::{ChangeError, WriteRequest};
-pub use write::loan::Borrower;
 pub use write::sequences::Sequences;
 
 #[expect(deprecated, reason = "former names stay exported")]

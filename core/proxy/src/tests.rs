@@ -251,6 +251,9 @@ impl Other {
                 };
                 ShardReply::Outcomes(commands.iter().map(apply).collect())
             }
+            ShardRequest::Names { .. } => {
+                ShardReply::Names(vec![hedgerow_protocol::NameState::Unknown])
+            }
             // A page for each: the second has only holes.
             ShardRequest::ContainersAfter { after: None, .. } => ShardReply::ContainersAfter {
                 found: vec![(container(0), Some(placement()))],

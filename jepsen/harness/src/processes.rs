@@ -191,8 +191,13 @@ impl Processes {
         };
         let test = if self.place.test_seams {
             let folder = control.folder();
+            // So small a write log drains all the time, between snapshots and reverts.
+            let tuning = match plan.workload {
+                WorkloadPlan::Clones(_) => "\n[tuning]\nwrite_log_bytes = 65536\n",
+                _ => "",
+            };
             format!(
-                "\n[test]\ncontrol = {folder:?}\nforgetful_disk = {forgetful}\n\
+                "{tuning}\n[test]\ncontrol = {folder:?}\nforgetful_disk = {forgetful}\n\
                  sync_ms = {sync_ms}\nwrite_ms = {write_ms}\nsmall_stores = {}\n",
                 plan.small_stores
             )

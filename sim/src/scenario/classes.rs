@@ -136,7 +136,7 @@ classes! {
     Incidents = "incidents",
     /// Nodes are destroyed for good, and an operator accepts the loss or runs `recover`.
     Recover = "recover",
-    /// Small writes go through tiny write logs instead of being staged.
+    /// Small writes go through tiny write logs, as they do in five seeds of six unasked.
     WriteLog = "write-log",
 }
 

@@ -6,7 +6,6 @@ use hedgerow_env::{Random, Tuning};
 
 use super::classes::Class;
 use super::plan::Plan;
-use super::upgrades::Release;
 
 /// Each optimisation is off in one seed of so many.
 const ONE_IS_OFF_OF: u64 = 6;
@@ -16,6 +15,8 @@ const SMALL_BLOB_BYTES_MAX: u64 = 192 << 10;
 
 /// Limits of a write log, with which a drain stays below that.
 const LOG_BYTES: [u32; 3] = [8 << 10, 32 << 10, 96 << 10];
+/// That of a log which also takes writes of several units.
+const LARGE_LOG_BYTES: u32 = 1 << 20;
 
 /// The settings of all nodes.
 pub(super) fn draw(random: &mut Random, plan: &Plan, wanted: &[Class]) -> Tuning {
@@ -30,10 +31,11 @@ pub(super) fn draw(random: &mut Random, plan: &Plan, wanted: &[Class]) -> Tuning
     tuning.direct_blob_bytes =
         [None, Some(8 << 10), Some(16 << 10), Some(256 << 10)][random.index(4)];
     tuning.index_entries = [None, Some(8), Some(32), Some(256)][random.index(4)];
-    if wanted.contains(&Class::WriteLog) && plan.release == Release::Newest {
-        tuning.write_log_bytes = Some(LOG_BYTES[random.index(LOG_BYTES.len())]);
-        tuning.parallel_commits = true;
-    }
+    tuning.write_log_bytes = Some(match plan.large_io && random.chance(1, 2) {
+        true => LARGE_LOG_BYTES,
+        false => LOG_BYTES[random.index(LOG_BYTES.len())],
+    });
+    tuning.parallel_commits |= wanted.contains(&Class::WriteLog);
     within_journal_limits(tuning, plan)
 }
 
@@ -45,19 +47,20 @@ impl Plan {
         if let Some(recorded) = self.tuning {
             tuning.memory_bytes = recorded.memory_bytes;
             tuning.index_entries = recorded.index_entries;
-            tuning.write_log_bytes = recorded.write_log_bytes;
+            tuning.write_log_bytes = recorded.write_log_bytes.or(tuning.write_log_bytes);
             tuning.direct_blob_bytes = recorded.direct_blob_bytes.or(tuning.direct_blob_bytes);
         }
         self.tuning = Some(within_journal_limits(tuning, self));
     }
 }
 
-/// Turns off merging and batching where their blobs could exceed [`SMALL_BLOB_BYTES_MAX`].
+/// Turns off merging and batching, and limits the write log, where their blobs could exceed [`SMALL_BLOB_BYTES_MAX`].
 fn within_journal_limits(mut tuning: Tuning, plan: &Plan) -> Tuning {
     let block_bytes = u64::from(plan.policy.block_size);
     if !plan.large_io && !plan.has_rows() && plan.hot_blocks * block_bytes > SMALL_BLOB_BYTES_MAX {
         // A merged blob may hold every block in use, and a batch a few from each client.
         tuning.merge_blobs = false;
+        tuning.write_log_bytes = tuning.write_log_bytes.map(|it| it.min(LOG_BYTES[2]));
         tuning.batch_writes &= block_bytes <= 4096;
     }
     tuning

@@ -92,3 +92,28 @@ pub(super) fn multipath(lab: &mut Lab) -> anyhow::Result<()> {
     }
     guest.run(&on_both("scsi_check_load"))
 }
+
+/// pgbench runs on a thin disk of 1 TiB while each node is killed in turn: the holder, and the other
+/// members of its write log. Its steps are in `tests/conformance/postgres.sh`.
+pub(super) fn postgres(lab: &mut Lab) -> anyhow::Result<()> {
+    lab.ask("disk create postgres 1TiB")?;
+    let (mut guest, hosts) = (lab.boot()?, HOSTS.join(" "));
+    let all_paths = format!("scsi_eventually scsi_has_paths {}", HOSTS.len());
+    guest.run(&format!("echo {} > /tmp/token", lab.token()?))?;
+    guest.run("start_iscsid")?;
+    guest.run(&format!("scsi_discover postgres {hosts}"))?;
+    guest.run(&format!("scsi_log_in postgres {hosts}"))?;
+    guest.run(&format!("scsi_start_multipath {} postgres", HOSTS[0]))?;
+    guest.run(&all_paths)?;
+    guest.run("pg_create")?;
+    guest.run("pg_start_load")?;
+    for node in 0..HOSTS.len() {
+        guest.run("scsi_await_load postgres")?;
+        guest.run(&format!("pg_is_logged {hosts}"))?;
+        lab.kill(node)?;
+        guest.run("scsi_await_load postgres")?;
+        lab.start_again(node)?;
+        guest.run(&all_paths)?;
+    }
+    guest.run("pg_check")
+}

@@ -25,7 +25,7 @@ pub(super) const USUAL: &[Scenario] = &[
         .covers("xtask/src/e2e/nodes.rs xtask/src/e2e/qemu.rs xtask/src/e2e/image.rs"),
     Scenario::new("jepsen-kills", |folder| jepsen::KILLS.tell(folder))
         .claims("blocks stay linearizable while processes die, stop and lose each other")
-        .covers("xtask/src/jepsen/ jepsen/harness/ core/pages/src/raft/ core/proxy/src/staging"),
+        .covers("xtask/src/jepsen/ jepsen/harness/ core/pages/src/raft/ core/proxy/src/log/"),
     Scenario::new("jepsen-clocks", |folder| jepsen::LIES.tell(folder))
         .claims("blocks stay linearizable while clocks jump and disks lose unsynced writes")
         .covers("xtask/src/jepsen/ core/env/ disk/src/journal/"),

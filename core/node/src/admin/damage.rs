@@ -10,9 +10,9 @@ use bytes::Bytes;
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, ContainerIndex, GroupId, StoreId};
 use hedgerow_protocol::{
     ClusterView, DamageAnswer, DamageCursor, DamageQuery, DamageReply, DamageRequest, DamagedBytes,
-    DamagedExtent, ExtentDamage, LEVEL_RECOVERY, Liveness, MarkLost, NAMES_MAX, PARTITIONS_MAX,
-    Pin, ReadSource, RowAnswer, RowRead, RowScan, SCAN_ROWS_MAX, ShardCommand, ShardOutcome,
-    ShardReply, ShardRequest,
+    DamagedExtent, ExtentDamage, LEVEL_RECOVERY, LOG_INDEX, Liveness, MarkLost, NAMES_MAX,
+    PARTITIONS_MAX, Pin, ReadSource, RowAnswer, RowRead, RowScan, SCAN_ROWS_MAX, ShardCommand,
+    ShardOutcome, ShardReply, ShardRequest,
 };
 
 use super::{AdminError, AdminService, GROUP_TIMEOUT, naming, unexpected_answer};
@@ -139,11 +139,21 @@ impl AdminService {
             ExtentDamage::Elsewhere(blob) => unavailable.contains(&blob),
             ExtentDamage::Lost | ExtentDamage::Unavailable => true,
         });
-        let mut ranges = Vec::from_iter(damaged.map(|extent| DamagedBytes {
-            offset: u64::from(extent.index.0) * source.disk.container_bytes
-                + u64::from(extent.first_block) * BLOCK_UNIT_BYTES,
-            length: u64::from(extent.blocks) * BLOCK_UNIT_BYTES,
-            is_lost: extent.damage == ExtentDamage::Lost,
+        let mut ranges = Vec::from_iter(damaged.map(|extent| {
+            let (offset, length) = match extent.index {
+                // Nothing is served before the log is replayed.
+                LOG_INDEX => (0, source.disk.size_bytes),
+                index => (
+                    u64::from(index.0) * source.disk.container_bytes
+                        + u64::from(extent.first_block) * BLOCK_UNIT_BYTES,
+                    u64::from(extent.blocks) * BLOCK_UNIT_BYTES,
+                ),
+            };
+            DamagedBytes {
+                offset,
+                length,
+                is_lost: extent.damage == ExtentDamage::Lost,
+            }
         }));
         DamagedBytes::coalesce(&mut ranges);
         Ok(ranges)

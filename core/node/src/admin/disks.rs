@@ -156,7 +156,8 @@ impl AdminService {
             // The first address of a bucket or share depends on the size, and their backups lack it.
             let is_default =
                 new.options.is_block() && new.container_bytes == DEFAULT_CONTAINER_BYTES;
-            if is_default && self.env.tuning().write_log_bytes.is_some() {
+            let level = self.groups.directory().view().state.feature_level;
+            if is_default && level >= hedgerow_protocol::LEVEL_WRITE_LOG {
                 let topology = self.known_topology().await;
                 new.container_bytes = super::container_size::of_disk(new.size_bytes, &topology);
             }

@@ -169,7 +169,7 @@ impl Cluster {
             nfs: None,
             has_portals: false,
             takeover: crate::Takeover::Never,
-            write_log_bytes: None,
+            write_log_bytes: hedgerow_env::Tuning::default().write_log_bytes,
         }
     }
 

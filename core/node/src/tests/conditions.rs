@@ -173,6 +173,9 @@ async fn a_recovery_that_waits_shows_while_no_host_has_the_disk() {
     let told = |text: &String| text.contains("recovery of staged writes") && text.contains("n5");
     assert!(status.warnings.iter().any(told), "{:?}", status.warnings);
     assert_eq!(health_of(asked, "db").await.1.unwrap(), "recovery");
+    let damaged = asked.admin().damaged_ranges("db").await.unwrap();
+    let damaged = Vec::from_iter(damaged.iter().map(|it| (it.offset, it.length, it.is_lost)));
+    assert_eq!(damaged, [(0, 1 << 30, false)], "its log has no quorum");
 
     cluster.roles = Roles::HBLOCK;
     let _back = cluster.start(5, Arc::clone(&machines[4].disk)).await;

@@ -162,6 +162,9 @@ impl State {
             ShardRequest::Propose(commands) => {
                 ShardReply::Outcomes(commands.iter().map(|one| self.apply(one)).collect())
             }
+            ShardRequest::Names { .. } => {
+                ShardReply::Names(vec![hedgerow_protocol::NameState::Unknown])
+            }
             ShardRequest::ContainersAfter { family, disk, .. } if !self.hides_containers => {
                 // The second lies beyond the end, where clearing would find it.
                 let container = |index| ContainerId {

@@ -71,6 +71,22 @@ async fn a_successor_replays_the_log_before_it_reads_and_undoes_no_bypass() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_of_several_units_is_logged_and_replayed() {
+    let (cluster, [one, two, _three], _) = cluster_with_disk().await;
+    let disk = attach(&one, "busy").await;
+    keep_busy(&one, &disk).await;
+    let data = bytes::Bytes::from_iter((0..=250).cycle().take(140 << 10));
+    let held = || one.node.stores()[0].blobs(None, 1000);
+    let before = held();
+    disk.write(8192, data.clone(), TAG).await.unwrap();
+    let is_logged = |name: &hedgerow_env::BlobName| name.container.index == LOG_INDEX;
+    assert!(held().iter().all(|it| before.contains(it) || is_logged(it)));
+    cluster.kill(1, one);
+    let disk = attach(&two, "busy").await;
+    assert_eq!(disk.read(8192, 140 << 10).await.unwrap(), data);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_log_of_a_dead_holder_is_replayed_and_freed_without_a_client() {
     let (cluster, [one, two, three], _) = cluster_with_disk().await;
     keep_busy(&one, &attach(&one, "busy").await).await;

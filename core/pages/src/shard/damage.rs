@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use hedgerow_env::{BlobName, ContainerId, ContainerIndex, FamilyId, Knob, StoreId};
 use hedgerow_protocol::{
-    DamageAnswer, DamageQuery, DamagedExtent, ExtentDamage, LayerView, NAMES_MAX, ShardReply,
+    DamageAnswer, DamageQuery, DamagedExtent, ExtentDamage, LOG_INDEX, LayerView, NAMES_MAX,
+    ShardReply, range_quorum,
 };
 
 use super::attempt::malformed;
@@ -65,7 +66,16 @@ fn may_lack_copies(row: &ContainerRow, down: &Down) -> bool {
     row.live_blobs > 0 && !members.any(|one| one.missing == 0 && !down.contains(&one.store))
 }
 
-/// One page of the damaged extents that `chain` sees, and where the next begins.
+/// Whether `row` has an open range of which an acknowledged write may be only on stores in `down`.
+fn lacks_quorum(row: &ContainerRow, down: &Down) -> bool {
+    row.open_range().is_some_and(|range| {
+        let quorum = range_quorum(&range.members, range.write_quorum);
+        quorum.is_ok_and(|quorum| quorum.is_met(|store| down.contains(&store)))
+    })
+}
+
+/// One page of the damaged extents that `chain` sees, and where the next begins. An extent at [`LOG_INDEX`]
+/// stands for a write log that cannot be replayed.
 pub(crate) fn extents(
     view: &dyn View,
     (family, chain): (FamilyId, &[LayerView]),
@@ -81,6 +91,11 @@ pub(crate) fn extents(
         looked_at += 1;
         if looked_at > Knob::ContainersPage.of(PAGE_ROWS) && container.index > first_index {
             stop = Some((container, false));
+        } else if container.index == LOG_INDEX {
+            let is_seen = |it: &LayerView| it.disk == container.disk && it.watermark.is_none();
+            if own.has(container) && chain.iter().any(is_seen) && lacks_quorum(&row, down) {
+                stop = Some((container, true));
+            }
         } else if own.has(container)
             && (may_lack_copies(&row, down)
                 || !down.is_empty() && row.sharing.referenced_blocks > 0
@@ -95,6 +110,15 @@ pub(crate) fn extents(
         return Ok((Vec::new(), stop.map(|(next, _)| (next.index, 0))));
     };
     let index = container.index;
+    if index == LOG_INDEX {
+        let log = DamagedExtent {
+            index,
+            first_block: 0,
+            blocks: 0,
+            damage: ExtentDamage::Unavailable,
+        };
+        return Ok((vec![log], None));
+    }
     let first = if index == first_index { first_block } else { 0 };
     let range = (first.min(u32::MAX - 1), u32::MAX);
     let limit = Knob::SparsePage.of(PAGE_ROWS);

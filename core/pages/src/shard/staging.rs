@@ -8,10 +8,11 @@
 use std::ops::Range;
 
 use hedgerow_env::{
-    BlobName, ContainerId, Generation, LayerId, PlacementEpoch, Sequence, StoreId, WriterId,
+    BlobName, ContainerId, ContainerIndex, Generation, LayerId, PlacementEpoch, Sequence, StoreId,
+    WriterId,
 };
 use hedgerow_protocol::{
-    Commit, LOG_INDEX, RangeId, RangeMember, ShardOutcome, ShardRefusal, StagedRange,
+    Commit, LOG_INDEX, LogScope, RangeId, RangeMember, ShardOutcome, ShardRefusal, StagedRange,
     StagingCommand, TRIM_BLOBS_MAX, Unrecovered, range_quorum,
 };
 
@@ -27,21 +28,22 @@ use crate::fields::{Put, Take};
 /// The newest range of a container: the end of its row, from feature level 7 on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Staging {
-    Open(StagedRange),
+    /// With the containers that a write log keeps, if it has released the others.
+    Open(StagedRange, Option<Vec<ContainerIndex>>),
     Closed(RangeId),
 }
 
 impl Staging {
     fn id(&self) -> RangeId {
         match self {
-            Self::Open(range) => range.id,
+            Self::Open(range, _) => range.id,
             Self::Closed(id) => *id,
         }
     }
 
     pub(super) fn put(&self, put: Put) -> Put {
         let put = put.u64(self.id().writer.0).u64(self.id().number);
-        let Self::Open(range) = self else {
+        let Self::Open(range, keeps) = self else {
             return put.u8(0);
         };
         let put = put
@@ -51,7 +53,10 @@ impl Staging {
             .u64(range.layer.0)
             .u64(range.opened_at);
         let members = range.members.iter();
-        members.fold(put, |put, one| put.u64(one.store.0).u16(one.domain))
+        let put = members.fold(put, |put, one| put.u64(one.store.0).u16(one.domain));
+        let Some(keeps) = keeps else { return put };
+        let put = put.varint(keeps.len() as u64);
+        keeps.iter().fold(put, |put, index| put.u32(index.0))
     }
 
     pub(super) fn take(take: &mut Take<'_>) -> Result<Self, StateError> {
@@ -77,14 +82,18 @@ impl Staging {
                 domain: take.u16()?,
             });
         }
-        Ok(Self::Open(range))
+        if take.clone().rest().is_empty() {
+            return Ok(Self::Open(range, None));
+        }
+        let keeps = (0..take.varint()?).map(|_| take.u32().map(ContainerIndex));
+        Ok(Self::Open(range, Some(keeps.collect::<Result<_, _>>()?)))
     }
 }
 
 impl ContainerRow {
     pub(super) fn open_range(&self) -> Option<&StagedRange> {
         match &self.staging {
-            Some(Staging::Open(range)) => Some(range),
+            Some(Staging::Open(range, _)) => Some(range),
             _ => None,
         }
     }
@@ -112,18 +121,19 @@ pub(super) fn apply(apply: &mut Apply<'_>, command: &StagingCommand) -> Result<S
         } => open(apply, *container, *id, *generation, *epoch, members),
         StagingCommand::Close { container, id } => close(apply, *container, *id),
         StagingCommand::Recover { number, commit } => recover(apply, *number, commit),
-        &StagingCommand::TrimLog {
+        StagingCommand::TrimLog {
             container,
             id,
             from,
             below,
             closes,
+            keeps,
         } => {
-            trim_log(apply, container, id, from..below)?;
-            match closes {
-                true => close(apply, container, id),
-                false => Ok(ShardOutcome::Done),
+            let scope = trim_log(apply, (*container, *id), *from..*below, keeps.as_deref())?;
+            if *closes {
+                close(apply, *container, *id)?;
             }
+            Ok(ShardOutcome::LogTrimmed(scope.filter(|_| !closes)))
         }
     }
 }
@@ -175,7 +185,7 @@ fn open(
         return Err(ShardRefusal::FrozenLayer.into());
     }
     match &row.staging {
-        Some(Staging::Open(range)) if range.id == id => return Ok(ShardOutcome::Done),
+        Some(Staging::Open(range, _)) if range.id == id => return Ok(ShardOutcome::Done),
         Some(last) if last.id() >= id => return Err(ShardRefusal::RangeClosed.into()),
         _ => check_recovered(apply, container, Some(&row), |_| false)?,
     }
@@ -189,14 +199,15 @@ fn open(
         return Err(malformed(format!("{} is no writable member", other.store)).into());
     }
     range_quorum(members, placement.write_quorum).map_err(malformed)?;
-    row.staging = Some(Staging::Open(StagedRange {
+    let range = StagedRange {
         id,
         generation,
         layer: fence.layer,
         opened_at: apply.index(),
         members: members.to_vec(),
         write_quorum: placement.write_quorum,
-    }));
+    };
+    row.staging = Some(Staging::Open(range, None));
     apply.set_container(container, Some(row));
     Ok(ShardOutcome::Done)
 }
@@ -207,7 +218,7 @@ fn close(apply: &mut Apply<'_>, container: ContainerId, id: RangeId) -> Result<S
         return Ok(ShardOutcome::Done);
     };
     let is_news = match &row.staging {
-        Some(Staging::Open(range)) => range.id == id,
+        Some(Staging::Open(range, _)) => range.id == id,
         Some(Staging::Closed(last)) => *last < id,
         None => true,
     };
@@ -221,17 +232,29 @@ fn close(apply: &mut Apply<'_>, container: ContainerId, id: RangeId) -> Result<S
 /// TRIM LOG. Like CLOSE RANGE it needs no fence, so a successor can free what it has replayed.
 fn trim_log(
     apply: &mut Apply<'_>,
-    container: ContainerId,
-    id: RangeId,
+    (container, id): (ContainerId, RangeId),
     blobs: Range<Sequence>,
-) -> Result<(), Stop> {
+    keeps: Option<&[ContainerIndex]>,
+) -> Result<Option<LogScope>, Stop> {
     if container.index != LOG_INDEX {
         return Err(malformed(format!("{container} is no write log")).into());
     }
-    let row = apply.container(container)?;
-    let range = row.as_ref().and_then(ContainerRow::open_range);
-    if range.is_none_or(|range| range.id != id) {
-        return Ok(());
+    if keeps.is_some_and(|keeps| !keeps.is_sorted()) {
+        return Err(malformed("the kept containers do not ascend").into());
+    }
+    let mut row = apply.container(container)?.unwrap_or_default();
+    let kept = match &mut row.staging {
+        Some(Staging::Open(range, kept)) if range.id == id => kept,
+        _ => return Ok(None),
+    };
+    if let Some(keeps) = keeps {
+        // A delayed trim must not bring a released container back.
+        let kept = kept.get_or_insert_with(|| keeps.to_vec());
+        kept.retain(|index| keeps.binary_search(index).is_ok());
+    }
+    let keeps = kept.clone();
+    if keeps.is_some() {
+        apply.set_container(container, Some(row));
     }
     let (writer, mut marks) = (id.writer, apply.marks(container, id.writer)?);
     let first = blobs.start.max(marks.low_water()).0.max(1);
@@ -244,8 +267,9 @@ fn trim_log(
         apply.put(&keys::free(name), &[])?;
     }
     marks.raise(blobs.end);
+    let low_water = marks.low_water();
     apply.set_marks(container, writer, marks);
-    Ok(())
+    Ok(Some(LogScope { low_water, keeps }))
 }
 
 /// RECOVER. It lets no hole vanish: a hole must win over the lower sequences that are still to come.

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use hedgerow_env::{ContainerId, Generation, Instant, Sequence, StoreId};
 use hedgerow_protocol::{MapView, Placement};
 
+use crate::change::batch::WriteQueue;
 use crate::metacache::{CachePool, KnownExtent, Metacache, ReadAhead};
-use crate::write::batch::WriteQueue;
-use crate::write::early_reply::EarlyReplies;
+use crate::staging::EarlyReplies;
 use crate::write::sequences::Sequences;
 
 /// Extents cached for a container outside the pool: a compactor and a snapshot reader use none.

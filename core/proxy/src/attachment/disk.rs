@@ -29,6 +29,9 @@ use crate::attachment::lease::Lease;
 use crate::attachment::policy::KnownPolicy;
 use crate::attachment::state::{AttachmentState, Job, UnderWay};
 use crate::attachment::term::Term;
+use crate::change::WriteRequest;
+use crate::change::piece::write_piece;
+use crate::change::range_locks::Sharing;
 use crate::cipher::Keys;
 use crate::compaction::Compaction;
 use crate::compaction::budget::Budget;
@@ -41,9 +44,7 @@ use crate::pieces::{Piece, pieces};
 use crate::read::Holes;
 use crate::read::fetch::{Fetcher, REFRESH_TIMEOUT};
 use crate::stalls::Stalls;
-use crate::write::change::WriteRequest;
 use crate::write::commit::Committers;
-use crate::write::range_locks::Sharing;
 
 /// Pause between attempts that failed for reasons which pass.
 pub(crate) const BACKOFF_FIRST: Duration = Duration::from_millis(20);
@@ -383,7 +384,7 @@ impl VirtualDisk {
                     for some in cut.chunks(Knob::ClearedContainers.of(CLEARED_AT_ONCE)) {
                         let parts = some
                             .iter()
-                            .map(|piece| shared.write_piece(piece, None, &operation));
+                            .map(|piece| write_piece(&shared, piece, None, &operation));
                         let parts: Result<(), IoError> =
                             join_all(parts).await.into_iter().collect();
                         parts?;

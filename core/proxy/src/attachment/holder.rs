@@ -18,8 +18,8 @@ use hedgerow_protocol::{HolderAction, HolderReply, HolderRequest, TRANSFER_BYTES
 
 use crate::attachment::disk::{IoError, VirtualDisk};
 use crate::attachment::inflight::OperationTag;
+use crate::change::{ChangeError, WriteRequest};
 use crate::proxy::{AttachError, Proxy, Use};
-use crate::write::change::{ChangeError, WriteRequest};
 
 /// A borrowed attachment outlives its last request by this long, so that the next step of a
 /// snapshot or an import finds it.

@@ -16,9 +16,9 @@ pub use hedgerow_ports::OperationTag;
 use hedgerow_protocol::IoStage;
 use tokio::sync::Notify;
 
+use crate::change::range_locks::{RangeLocks, Sharing, Ticket};
 use crate::metrics::Trace;
 use crate::write::NO_SPACE_TIMEOUT;
-use crate::write::range_locks::{RangeLocks, Sharing, Ticket};
 
 /// A state-changing operation under way.
 #[derive(Default)]

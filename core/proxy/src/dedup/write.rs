@@ -29,9 +29,8 @@ use crate::attachment::disk::{Attachment, IoError};
 use crate::attachment::inflight::Operation;
 use crate::compaction::pacer::Changed;
 use crate::metacache::KnownExtent;
-use crate::write::batch::concatenate;
+use crate::write::contents::{Payload, Prepared, concatenate};
 use crate::write::map_update::MapUpdate;
-use crate::write::write_piece::{Payload, Prepared};
 use crate::write::{Attempt, Ended, Frame, Rounds};
 
 /// A write of which some chunks need not be stored.

@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hedgerow_env::{BlobName, Generation, PlacementEpoch, Sequence, StoreId};
 use hedgerow_protocol::{
-    BlobToStore, HBlockRefusal, Liveness, Quorum, RangeId, ShardCommand, ShardOutcome,
+    BlobToStore, HBlockRefusal, Liveness, LogScope, Quorum, RangeId, ShardCommand, ShardOutcome,
     StagingCommand,
 };
 
@@ -20,6 +20,7 @@ use super::write_log::Trim;
 use crate::attachment::disk::{Attachment, BACKOFF, IoError};
 use crate::stalls::Step;
 use crate::unit::Format;
+use crate::write::domains::range_members;
 
 /// How the opening of a range has ended.
 pub(super) enum Opening<'a> {
@@ -53,7 +54,7 @@ impl<'a> Appender<'a> {
         };
         // Only the log uses it, so the next opening asks for it again.
         container.forget_placement();
-        let Some((epoch, members, quorum)) = attachment.range_members(&placement) else {
+        let Some((epoch, members, quorum)) = range_members(attachment, &placement) else {
             return Opening::NotAsked;
         };
         let is_member = |store| members.iter().any(|member| member.store == store);
@@ -76,7 +77,7 @@ impl<'a> Appender<'a> {
             epoch,
             members,
         };
-        let is_open = propose(attachment, open).await == Ok(true);
+        let is_open = propose(attachment, open).await == Ok(Some(ShardOutcome::Done));
         Opening::Asked { appender, is_open }
     }
 
@@ -141,32 +142,35 @@ impl<'a> Appender<'a> {
     }
 }
 
-/// Repeats the trim of the range `id` until the shard has applied it.
-pub(super) async fn trim(attachment: &Attachment, id: RangeId, trim: Trim) -> Result<(), IoError> {
+/// Repeats the trim of the range `id` until the shard has applied it. Returns what is left to replay.
+pub(super) async fn trim(
+    attachment: &Attachment,
+    id: RangeId,
+    trim: Trim,
+) -> Result<Option<LogScope>, IoError> {
     let command = StagingCommand::TrimLog {
         container: attachment.log.container.id,
         id,
         from: trim.from,
         below: trim.below,
         closes: trim.closes,
+        keeps: trim.keeps,
     };
     let mut backoff = BACKOFF;
-    while !propose(attachment, command.clone()).await? {
+    loop {
+        if let Some(ShardOutcome::LogTrimmed(scope)) = propose(attachment, command.clone()).await? {
+            return Ok(scope);
+        }
         attachment.pause(&mut backoff, None).await;
     }
-    Ok(())
-}
-
-async fn propose(attachment: &Attachment, command: StagingCommand) -> Result<bool, IoError> {
-    let outcome = ask_shard(attachment, ShardCommand::Staging(command)).await?;
-    Ok(outcome == Some(ShardOutcome::Done))
 }
 
 /// Proposes `command` to the log's shard once. `None`: its outcome is unknown.
-pub(super) async fn ask_shard(
+async fn propose(
     attachment: &Attachment,
-    command: ShardCommand,
+    command: StagingCommand,
 ) -> Result<Option<ShardOutcome>, IoError> {
+    let command = ShardCommand::Staging(command);
     let container = &attachment.log.container;
     if attachment.is_lost() {
         return Err(IoError::Fenced);

@@ -13,8 +13,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::{Either, select, try_join_all};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ContainerId, ContainerIndex, Tuning};
-use hedgerow_protocol::{DiskRecord, IoStage, LOG_INDEX};
+use hedgerow_env::{ContainerId, ContainerIndex, Sequence, Tuning};
+use hedgerow_protocol::{DiskRecord, IoStage, LEVEL_WRITE_LOG, LOG_INDEX, UNIT_BYTES_MAX};
 use tokio::sync::{Notify, oneshot};
 
 use super::record::{BLOCK_BYTES, Write};
@@ -27,10 +27,12 @@ use crate::compaction::crowding::Crowding;
 use crate::metrics::Trace;
 use crate::pieces::Piece;
 use crate::read::Holes;
-use crate::write::batcher::SMALL_BLOCKS_MAX;
 
 /// How long a log that was closed for a snapshot or a release stays closed, unless it is resumed.
 const SUSPENSION: Duration = Duration::from_secs(10);
+
+/// The largest write that is logged. Stores write a larger blob only once, past their journals.
+const WRITE_BYTES_MAX: u32 = 252 << 10;
 
 pub(super) type Writer = oneshot::Sender<Outcome>;
 
@@ -39,6 +41,7 @@ pub(crate) struct DiskLog {
     /// Its fence and placement. It is not among the attachment's known containers.
     pub(crate) container: Arc<Container>,
     is_enabled: bool,
+    write_bytes_max: usize,
     is_replayed: AtomicBool,
     /// The number of its last range.
     pub(super) ranges: AtomicU64,
@@ -58,9 +61,11 @@ impl DiskLog {
         };
         // Another holder's reads would not see the overlay.
         let is_enabled = tuning.write_log_bytes.is_some() && !disk.policy.clustered;
+        let half_bytes = tuning.write_log_bytes.unwrap_or(0) / 2;
         Self {
             container: Arc::new(Container::new(id)),
             is_enabled,
+            write_bytes_max: half_bytes.clamp(UNIT_BYTES_MAX, WRITE_BYTES_MAX) as usize,
             is_replayed: AtomicBool::new(!is_enabled),
             ranges: AtomicU64::new(0),
             core: Mutex::default(),
@@ -69,8 +74,16 @@ impl DiskLog {
         }
     }
 
+    /// Whether it replays a former holder's log. That does not depend on the feature level, which a
+    /// proxy may learn late.
     pub(crate) fn is_enabled(&self) -> bool {
         self.is_enabled
+    }
+
+    /// Whether writes may be logged, and are no longer staged.
+    pub(crate) fn replaces_staging(&self, attachment: &Attachment) -> bool {
+        let level = attachment.groups.directory().view().state.feature_level;
+        self.is_enabled && level >= LEVEL_WRITE_LOG
     }
 
     pub(super) fn with<T>(&self, act: impl FnOnce(&mut WriteLog<Writer>) -> T) -> T {
@@ -180,17 +193,19 @@ impl DiskLog {
         data: &Bytes,
         trace: &Trace,
     ) -> Result<bool, IoError> {
-        let is_wanted = self.is_enabled && attachment.env.tuning().parallel_commits;
-        if !is_wanted || piece.blocks > SMALL_BLOCKS_MAX || !self.is_replayed() {
+        let is_wanted =
+            attachment.env.tuning().parallel_commits && self.replaces_staging(attachment);
+        if !is_wanted || data.len() > self.write_bytes_max || !self.is_replayed() {
             return Ok(false);
         }
-        let (is_ready, now) = (is_ready(attachment, container), attachment.env.now());
+        let ((is_ready, floor), now) = (readiness(attachment, container), attachment.env.now());
         let (writer, outcome) = oneshot::channel();
         let write = || Write {
             index: piece.index,
             first_block: piece.first_block,
             // The client's buffer may be a part of a larger one, and counts against its budget.
             data: Bytes::copy_from_slice(data),
+            floor,
         };
         match self.with(|core| core.offer(now, is_ready, || (write(), writer))) {
             Admission::Queued => self.work.notify_one(),
@@ -260,20 +275,21 @@ impl DiskLog {
     }
 }
 
-/// Whether a write to `container` may be logged. A former holder could still use a container that is
-/// not fenced, and the drain needs a placement with room.
-fn is_ready(attachment: &Attachment, container: &Container) -> bool {
+/// Whether a write to `container` may be logged, and the container's next sequence. A former holder could
+/// still use a container that is not fenced, and the drain needs a placement with room.
+fn readiness(attachment: &Attachment, container: &Container) -> (bool, Sequence) {
     let (generation, view) = (
         attachment.generation(),
         attachment.groups.directory().view(),
     );
     container.with(|state| {
         let placement = state.placements.get(&container.id);
-        state.fence == Some(generation)
+        let is_ready = state.fence == Some(generation)
             && placement.is_some_and(|placement| {
                 placement.write_quorum > 1
                     && Crowding::of(&view.state, placement) < Crowding::Scarce
-            })
+            });
+        (is_ready, state.sequences.upcoming())
     })
 }
 
@@ -304,6 +320,7 @@ async fn read_between(
             index,
             first_block,
             data,
+            floor: Sequence::default(),
         })
     };
     parts.extend(try_join_all(gaps.into_iter().map(read)).await?);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use hedgerow_env::Knob;
-use hedgerow_protocol::{BLOB_BYTES_MAX, MOVED_MAX};
+use hedgerow_protocol::{BLOB_BYTES_MAX, MOVED_MAX, UNIT_BYTES_MAX};
 
 use super::record::{BLOCK_BYTES, Write};
 use crate::attachment::container::Container;
@@ -16,8 +16,7 @@ use crate::attachment::disk::{Attachment, IoError};
 use crate::attachment::inflight::Operation;
 use crate::dedup::Mixed;
 use crate::write::Ended;
-use crate::write::batch::concatenate;
-use crate::write::write_piece::{Contents, Payload, Prepared};
+use crate::write::contents::{Contents, Payload, Prepared, concatenate};
 
 /// How long full stores are offered a batch before it may use their reserve.
 const SPACE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -40,7 +39,7 @@ enum Job {
 /// Commits `writes`, which ascend in one container. Poll it to its end.
 pub(super) async fn drain(attachment: &Attachment, writes: Vec<Write>) -> Result<Space, IoError> {
     let container = attachment.container(writes[0].index);
-    let jobs = prepare(attachment, writes).await;
+    let jobs = prepare(attachment, writes.iter().flat_map(units).collect()).await;
     let commits = Vec::from_iter(
         jobs.into_iter()
             .map(|job| commit(attachment, &container, job)),
@@ -48,6 +47,16 @@ pub(super) async fn drain(attachment: &Attachment, writes: Vec<Write>) -> Result
     let ends = stream::iter(commits).buffer_unordered(COMMITS_AT_ONCE);
     let ends: Vec<Result<Space, IoError>> = ends.collect().await;
     (ends.into_iter()).try_fold(Space::Ordinary, |most, end| Ok(most.max(end?)))
+}
+
+/// Cuts a write into units, since each range of a batch is one.
+fn units(write: &Write) -> impl Iterator<Item = Write> {
+    let (blocks, unit_blocks) = (write.blocks(), UNIT_BYTES_MAX as usize / BLOCK_BYTES);
+    let starts = blocks.clone().step_by(unit_blocks);
+    let ends = starts.clone().skip(1).chain([blocks.end]);
+    starts
+        .zip(ends)
+        .map(|(start, end)| write.part(&(start..end)))
 }
 
 /// Deduplicates and compresses the writes, and groups them into batches.
@@ -106,8 +115,7 @@ async fn commit(
     loop {
         let ended = match &job {
             Job::Batch(contents) => {
-                Box::pin(attachment.write_contents(container, contents.clone(), &operation, None))
-                    .await?
+                Box::pin(attachment.write_contents(container, contents.clone(), &operation)).await?
             }
             Job::Mixed(mixed) => {
                 Box::pin(attachment.write_mixed(container, mixed, &operation)).await?

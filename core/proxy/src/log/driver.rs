@@ -13,12 +13,13 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use hedgerow_env::{BoxFuture, Instant, Sequence, event};
 
 use super::appender::{Appender, Opening};
+use super::counters::Counters;
 use super::disk_log::Writer;
 use super::drain::{Space, drain};
 use super::record::Write;
 use super::write_log::{Effect, LONG_PAUSE, WriteLog};
 use crate::attachment::disk::Attachment;
-use crate::write::batch::{YIELDS_MAX, yield_now};
+use crate::write::gather::gather;
 
 /// How often the core's timers, the lease and the members are checked.
 const TICK: Duration = Duration::from_millis(100);
@@ -56,6 +57,7 @@ pub(super) async fn run(attachment: Arc<Attachment>) {
 async fn serve(attachment: &Arc<Attachment>, appender: &Appender<'_>) {
     let (log, env) = (&attachment.log, &attachment.env);
     let mut account = attachment.committers.log_budget.join();
+    let counters = Counters::new(env);
     let mut running = FuturesUnordered::new();
     let mut timer: Option<(Instant, BoxFuture<'static, ()>)> = None;
     let (mut ended, mut next_tick) = (None, env.now());
@@ -78,6 +80,7 @@ async fn serve(attachment: &Arc<Attachment>, appender: &Appender<'_>) {
             let allowance = account.update(core.held_bytes());
             (core.step(now, allowance), core.is_closed())
         });
+        effects.iter().for_each(|effect| counters.count(effect));
         running.extend(
             effects
                 .into_iter()
@@ -105,20 +108,8 @@ async fn serve(attachment: &Arc<Attachment>, appender: &Appender<'_>) {
         })
         .await;
         if ended.is_none() && running.is_empty() {
-            gather(attachment).await;
+            gather(|| log.with(|core| core.queued())).await;
         }
-    }
-}
-
-/// Yields to the other ready tasks while the queue grows. The writes of one socket read are in them.
-async fn gather(attachment: &Attachment) {
-    let mut seen = 0;
-    for _ in 0..YIELDS_MAX {
-        match attachment.log.with(|core| core.queued()) {
-            queued if queued > seen => seen = queued,
-            _ => return,
-        }
-        yield_now().await;
     }
 }
 

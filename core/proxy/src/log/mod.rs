@@ -8,11 +8,13 @@
 //! | `replay` | decides which writes of a former holder's log are drained |
 //! | `budget` | divides the proxy's memory among its logs |
 //! | `record` | the bytes of a log blob |
+//! | `counters` | its metrics |
 //! | `driver` | one task for each open log, which performs the effects |
 //! | `appender`, `drain`, `takeover` | those effects, at stores and shards |
 
 mod appender;
 mod budget;
+mod counters;
 mod disk_log;
 mod drain;
 mod driver;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hedgerow_env::{ContainerIndex, Instant, Random, Sequence};
+use hedgerow_protocol::LogScope;
 
 use super::budget::Allowance;
 use super::record::{BLOCK_BYTES, Record, Write};
@@ -68,6 +69,7 @@ struct Cluster {
     fences: BTreeMap<ContainerIndex, HolderId>,
     log_fence: HolderId,
     open: Option<RangeId>,
+    keeps: BTreeMap<RangeId, Vec<ContainerIndex>>,
     closed: RangeId,
     marks: BTreeMap<HolderId, Sequence>,
     sealed: BTreeSet<HolderId>,
@@ -81,8 +83,12 @@ impl Cluster {
     }
 
     /// Frees only some blobs, as if the stores were late.
-    fn trim(&mut self, id: RangeId, trim: Trim) {
+    fn trim(&mut self, id: RangeId, trim: &Trim) {
         if self.open == Some(id) {
+            if let Some(keeps) = &trim.keeps {
+                let kept = self.keeps.entry(id).or_insert_with(|| keeps.clone());
+                kept.retain(|index| keeps.contains(index));
+            }
             self.marks.insert(id.0, trim.below.max(self.mark(id)));
             let is_freed =
                 |(writer, at): &(_, Sequence)| *writer == id.0 && *at < trim.below && at.0 % 3 == 0;
@@ -102,6 +108,8 @@ struct World {
     cluster: Cluster,
     holders: Vec<Holder>,
     jobs: Vec<(HolderId, Job)>,
+    /// Drains of this container do not end.
+    stalled: Option<ContainerIndex>,
     last_value: u32,
     acknowledged: BTreeMap<Block, u32>,
     /// The writes with an open outcome.
@@ -118,6 +126,7 @@ impl World {
             cluster: Cluster::default(),
             holders: vec![Holder::default()],
             jobs: vec![(0, Job::Seal)],
+            stalled: None,
             last_value: 0,
             acknowledged: BTreeMap::new(),
             open: BTreeMap::new(),
@@ -178,6 +187,7 @@ impl World {
             index,
             first_block,
             data,
+            floor: Sequence::default(),
         };
         let is_large = self.random.chance(1, 5);
         let holder = &mut self.holders[id];
@@ -263,7 +273,10 @@ impl World {
                 }
                 Effect::Append(sequence, record) => Job::Append(sequence, record.encode()),
                 Effect::Drain(writes) => Job::Drain(writes[0].index, writes),
-                Effect::Trim(trim) => Job::Trim(range, trim),
+                Effect::Trim(trim) => {
+                    trim.keeps.iter().for_each(|_| self.count("released"));
+                    Job::Trim(range, trim)
+                }
             };
             self.jobs.push((id, job));
         }
@@ -304,7 +317,7 @@ impl World {
                 None => log.drained(index),
             },
             Job::Trim(range, trim) => {
-                self.cluster.trim(range, trim);
+                self.cluster.trim(range, &trim);
                 let is_lost = self.random.chance(1, 10);
                 return Some(if is_lost {
                     Job::Trim(range, trim)
@@ -338,17 +351,21 @@ impl World {
                         .then_some(Job::Fence(range, replay, left));
                 }
                 let (from, below) = replay.span();
-                let mark = (self.cluster.open == Some(range)).then(|| self.cluster.mark(range));
+                let scope = (self.cluster.open == Some(range)).then(|| LogScope {
+                    low_water: self.cluster.mark(range),
+                    keeps: self.cluster.keeps.get(&range).cloned(),
+                });
                 let trim = Trim {
                     from,
                     below,
                     closes: true,
+                    keeps: None,
                 };
-                Some(Job::Replay(range, trim, replay.drains(mark).concat()))
+                Some(Job::Replay(range, trim, replay.drains(scope).concat()))
             }
             Job::Replay(range, trim, mut writes) => {
                 let Some(write) = writes.pop() else {
-                    self.cluster.trim(range, trim);
+                    self.cluster.trim(range, &trim);
                     return Some(Job::Seal);
                 };
                 self.count("replayed");
@@ -386,6 +403,9 @@ impl World {
         if slow == Some(self.jobs[at].0) && !self.random.chance(1, 8) {
             return;
         }
+        if matches!(self.jobs[at].1, Job::Drain(index, _) if Some(index) == self.stalled) {
+            return;
+        }
         let (id, job) = self.jobs.swap_remove(at);
         // What a dead holder has sent still arrives.
         if !self.holders[id].is_dead || matches!(job, Job::Append(..) | Job::Trim(..) | Job::Open) {
@@ -413,24 +433,35 @@ impl World {
             0 => self.take_over(),
             1 => self.holders[id].log.stop(self.now),
             2 => self.now = self.now + Duration::from_secs(1),
-            3..60 if is_alive => {
+            3 => self.stalled = self.stalled.xor(Some(ContainerIndex(0))),
+            4..60 if is_alive => {
                 self.write(id);
                 self.step(id);
             }
-            3..90 => self.read(),
+            4..90 => self.read(),
             _ => self
                 .deliver((newest % 2 == 1 && !self.holders[newest].is_serving).then_some(newest)),
         }
     }
 
-    /// Without new writes or faults, every write ends and the log closes.
-    fn come_to_rest(&mut self) {
-        let id = self.newest();
+    fn wait(&mut self) {
         for _ in 0..2_000 {
             self.now = self.now + Duration::from_millis(5);
-            self.step(id);
+            self.step(self.newest());
             self.deliver(None);
         }
+    }
+
+    /// Without new writes or faults, every write ends and the log closes. A stalled container holds up
+    /// only its own writes.
+    fn come_to_rest(&mut self) {
+        let id = self.newest();
+        self.wait();
+        let mut waiting = self.holders[id].claimed.iter().map(|(index, _)| *index);
+        let is_confined = waiting.all(|index| Some(index) == self.stalled);
+        assert!(is_confined, "seed {}", self.seed);
+        self.stalled = None;
+        self.wait();
         let holder = &self.holders[id];
         let is_at_rest = holder.is_serving && holder.log.is_closed() && holder.claimed.is_empty();
         assert!(
@@ -453,7 +484,7 @@ fn the_log_reads_as_a_byte_array_through_faults_and_takeovers() {
             *counts.entry(what).or_default() += count;
         }
     }
-    for what in ["logged", "declined", "replayed"] {
+    for what in ["logged", "declined", "replayed", "released"] {
         assert!(counts[what] > 300, "{counts:?}");
     }
 }

@@ -39,6 +39,7 @@ impl Extent {
             index,
             first_block: self.blocks.start,
             data: self.data.clone(),
+            floor: Sequence::default(),
         }
     }
 }
@@ -196,6 +197,20 @@ impl Overlay {
         }
         self.by_age.extend(oldest.map(|oldest| (oldest, index)));
         part.committed
+    }
+
+    /// The containers that have writes here, pending or not; ascending.
+    pub(super) fn containers(&self) -> impl Iterator<Item = ContainerIndex> {
+        self.parts.keys().copied()
+    }
+
+    /// Drops the writes of all containers but `keeps`, which ascend. Those writes are committed.
+    pub(super) fn retain(&mut self, keeps: &[ContainerIndex]) {
+        let others = self.parts.iter();
+        let others = others.filter(|(index, _)| keeps.binary_search(index).is_err());
+        for (index, newest) in Vec::from_iter(others.map(|(index, part)| (*index, part.newest))) {
+            self.evict(index, newest);
+        }
     }
 
     /// Drops a container's writes up to `position`, which are committed.

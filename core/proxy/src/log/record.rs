@@ -8,8 +8,11 @@ use hedgerow_env::{ContainerIndex, Sequence};
 const VERSION: u32 = 1;
 /// The unit of addresses. The index is padded to it.
 pub(super) const BLOCK_BYTES: usize = 512;
-/// The version and the two counts, and also each entry of the index.
-const ENTRY_BYTES: usize = 12;
+/// The version and the two counts.
+const HEAD_BYTES: usize = 12;
+/// The entries of the index.
+const WRITE_BYTES: usize = 20;
+const POSITION_BYTES: usize = 12;
 
 /// A write of whole blocks within one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,11 +20,24 @@ pub(super) struct Write {
     pub(super) index: ContainerIndex,
     pub(super) first_block: u32,
     pub(super) data: Bytes,
+    /// Its container's next sequence when it was logged, so no later write has a lower one. Only a
+    /// record keeps it.
+    pub(super) floor: Sequence,
 }
 
 impl Write {
     pub(super) fn blocks(&self) -> Range<u32> {
         self.first_block..self.first_block + count(self.data.len() / BLOCK_BYTES)
+    }
+
+    /// Its part at `blocks`, which lie within it.
+    pub(super) fn part(&self, blocks: &Range<u32>) -> Self {
+        let offset = |block: u32| (block - self.first_block) as usize * BLOCK_BYTES;
+        Self {
+            first_block: blocks.start,
+            data: self.data.slice(offset(blocks.start)..offset(blocks.end)),
+            ..*self
+        }
     }
 }
 
@@ -40,14 +56,14 @@ fn count(count: usize) -> u32 {
     u32::try_from(count).expect("a blob is small")
 }
 
-fn index_bytes(entries: usize) -> usize {
-    ((1 + entries) * ENTRY_BYTES).next_multiple_of(BLOCK_BYTES)
+fn index_bytes(writes: usize, positions: usize) -> usize {
+    (HEAD_BYTES + writes * WRITE_BYTES + positions * POSITION_BYTES).next_multiple_of(BLOCK_BYTES)
 }
 
 impl Record {
     pub(super) fn encoded_bytes(&self) -> usize {
         let data: usize = self.writes.iter().map(|write| write.data.len()).sum();
-        index_bytes(self.writes.len() + self.positions.len()) + data
+        index_bytes(self.writes.len(), self.positions.len()) + data
     }
 
     pub(super) fn encode(&self) -> Bytes {
@@ -63,6 +79,7 @@ impl Record {
             bytes.put_u32_le(write.index.0);
             bytes.put_u32_le(write.first_block);
             bytes.put_u32_le(count(write.blocks().len()));
+            bytes.put_u64_le(write.floor.0);
         }
         for (index, sequence) in &self.positions {
             bytes.put_u32_le(index.0);
@@ -82,7 +99,7 @@ impl Record {
         word().filter(|version| *version == VERSION)?;
         let (writes, positions) = (word()? as usize, word()? as usize);
         let mut take = |length| (length <= bytes.len()).then(|| bytes.split_to(length));
-        let mut entries = take(index_bytes(writes + positions))?.split_off(ENTRY_BYTES);
+        let mut entries = take(index_bytes(writes, positions))?.split_off(HEAD_BYTES);
         let mut record = Self::default();
         for _ in 0..writes {
             let [index, first_block, blocks] = [(); 3].map(|()| entries.get_u32_le());
@@ -91,6 +108,7 @@ impl Record {
                 index: ContainerIndex(index),
                 first_block,
                 data: take(blocks as usize * BLOCK_BYTES)?,
+                floor: Sequence(entries.get_u64_le()),
             });
         }
         for _ in 0..positions {
@@ -110,6 +128,7 @@ mod tests {
             index: ContainerIndex(3),
             first_block: 0x108,
             data: vec![7; 1024].into(),
+            floor: Sequence(0x2_0000_0004),
         };
         Record {
             writes: vec![write],
@@ -119,9 +138,9 @@ mod tests {
 
     #[test]
     fn a_record_has_its_golden_bytes() {
-        let words: [u32; 9] = [1, 1, 1, 3, 0x108, 2, 9, 5, 1];
+        let words: [u32; 11] = [1, 1, 1, 3, 0x108, 2, 4, 2, 9, 5, 1];
         let index = words.map(u32::to_le_bytes).concat();
-        let golden = [&index[..], &[0; 476], &[7; 1024]].concat();
+        let golden = [&index[..], &[0; 468], &[7; 1024]].concat();
         assert_eq!(record().encode(), golden);
         assert_eq!(record().encoded_bytes(), golden.len());
         assert_eq!(Record::decode(golden.into()), Some(record()));

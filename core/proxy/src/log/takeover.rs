@@ -4,21 +4,21 @@
 //! trim or close the log, and write on without it.
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, stream};
 use hedgerow_env::{BlobName, Sequence, StoreId, WriterId};
 use hedgerow_protocol::{
-    BlobHeader, GrainMask, NameState, ShardOutcome, ShardRefusal, ShardReply, ShardRequest,
-    Unrecovered,
+    BlobHeader, GrainMask, NameState, RangeId, ShardReply, ShardRequest, Unrecovered,
 };
 
-use super::appender::{ask_shard, trim};
+use super::appender::trim;
 use super::drain::drain;
-use super::record::Record;
-use super::replay::Replay;
+use super::record::{Record, Write};
+use super::replay::{Replay, unreplaced};
 use super::write_log::Trim;
 use crate::attachment::disk::{Attachment, BACKOFF, IoError};
 use crate::attachment::fence::{FENCE_TIMEOUT, FENCES_AT_ONCE};
-use crate::staging::Unfinished;
+use crate::recovery::Unfinished;
 
 /// Whether the disk's log has a row in its shard. A disk that was never busy needs none.
 pub(super) async fn has_log(attachment: &Attachment) -> Result<bool, IoError> {
@@ -61,39 +61,53 @@ pub(crate) async fn replay_range(
     unrecovered: &Unrecovered,
     blobs: Vec<(BlobHeader, Bytes)>,
 ) -> Result<usize, Unfinished> {
-    let mut replay = Replay::default();
+    let (id, mut replay) = (unrecovered.range.id, Replay::default());
     for (header, payload) in blobs {
         let unreadable =
             || Unfinished::Waits(format!("{} is no record of a write log", header.name));
-        let record = open(attachment, &header, payload).ok_or_else(unreadable)?;
+        let mut record = open(attachment, &header, payload).ok_or_else(unreadable)?;
+        if id.number == RangeId::DOUBTFUL {
+            record.writes = without_replaced(attachment, id.writer, &record.writes).await?;
+        }
         replay.add(header.name.sequence, record);
     }
     let fence = |index| async move { attachment.ensure_fenced(&attachment.container(index)).await };
     all(replay.containers().into_iter().map(fence).collect()).await?;
 
-    let (id, (from, below)) = (unrecovered.range.id, replay.span());
-    let command = attachment.fence_command(&attachment.log.container, &attachment.term());
-    let mark = match ask_shard(attachment, command).await? {
-        Some(ShardOutcome::Fenced { .. }) => None,
-        Some(ShardOutcome::Refused(ShardRefusal::Staged(now))) => {
-            (now.range.id == id).then_some(now.low_water)
-        }
-        other => return Err(Unfinished::Waits(format!("the shard answered {other:?}"))),
-    };
-    let drains = replay.drains(mark);
+    let (from, below) = replay.span();
+    // A trim that frees nothing only returns the scope.
+    let drains = replay.drains(trim(attachment, id, Trim::default()).await?);
     let writes = drains.iter().map(Vec::len).sum();
     all(drains.into_iter().map(|it| drain(attachment, it)).collect()).await?;
-    trim(
-        attachment,
-        id,
-        Trim {
-            from,
-            below,
-            closes: true,
-        },
-    )
-    .await?;
+    let close = Trim {
+        from,
+        below,
+        closes: true,
+        keeps: None,
+    };
+    trim(attachment, id, close).await?;
     Ok(writes)
+}
+
+/// The parts of `writes` for which the map has nothing newer.
+async fn without_replaced(
+    attachment: &Attachment,
+    writer: WriterId,
+    writes: &[Write],
+) -> Result<Vec<Write>, Unfinished> {
+    let mut look_ups = Vec::with_capacity(writes.len());
+    for write in writes {
+        look_ups.push(async move {
+            let container = attachment.container(write.index);
+            let extents = attachment.map_of(&container, write.blocks()).await;
+            extents.map(|extents| unreplaced(write, writer, &extents))
+        });
+    }
+    match try_join_all(look_ups).await {
+        Ok(parts) => Ok(parts.concat()),
+        Err(IoError::Fenced) => Err(Unfinished::Lost),
+        Err(error) => Err(Unfinished::Waits(error.to_string())),
+    }
 }
 
 /// Runs `steps` to their ends, many at a time.

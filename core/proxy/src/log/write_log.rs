@@ -4,9 +4,9 @@
 //! performs the effects. `W` stands for a writer that waits for its answer.
 //!
 //! Invariants: blobs enter the overlay in order, at their quorum, and only then are their writes
-//! answered; a write leaves the overlay only when a durable position or the close keeps a replay from
-//! writing it again; the mark never passes a write that the map lacks; a write that was sent is redone
-//! only after the close; a close raises the mark above every blob that was sent.
+//! answered; a write leaves the overlay only when a durable position, a release or the close keeps a
+//! replay from writing it again; the mark never passes a write that the map lacks; a write that was sent
+//! is redone only after its container's release or the close; a close raises the mark above every blob that was sent.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -30,7 +30,7 @@ const STALL: Duration = Duration::from_secs(1);
 const FAULT_PAUSE: Duration = Duration::from_secs(1);
 pub(super) const LONG_PAUSE: Duration = Duration::from_mins(1);
 
-/// A blob takes no more writes once it has this many bytes, which keeps it in the stores' journals.
+/// The most data in a blob of several writes, which keeps it in the stores' journals.
 const APPEND_BYTES: u64 = 128 << 10;
 const APPEND_POSITIONS_MAX: usize = 1024;
 /// How long a blob holds the next one back. To distant stores, blobs leave at this interval.
@@ -47,6 +47,8 @@ const DRAINS_MAX: usize = 64;
 const SAMPLE_DRAINS: usize = 64;
 /// Between two trims, unless a quarter of the limit can be freed.
 const TRIM_PERIOD: Duration = Duration::from_secs(1);
+/// Between two trims of a broken log that release its drained containers.
+const RELEASE_PERIOD: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -78,11 +80,13 @@ pub(super) enum Outcome {
 }
 
 /// Frees the blobs from `from` to `below`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Trim {
     pub(super) from: Sequence,
     pub(super) below: Sequence,
     pub(super) closes: bool,
+    /// Releases all other containers: no replay writes to them. They ascend.
+    pub(super) keeps: Option<Vec<ContainerIndex>>,
 }
 
 /// What the driver has to do.
@@ -122,7 +126,7 @@ pub(super) struct WriteLog<W> {
     positions: Vec<Position>,
     appending: VecDeque<Appending<W>>,
     /// The writers whose blobs may or may not be in the log.
-    in_doubt: Vec<W>,
+    in_doubt: Vec<(ContainerIndex, W)>,
 
     /// The shard's low-water mark. Sequences continue across reopenings.
     mark: Sequence,
@@ -265,7 +269,10 @@ impl<W> WriteLog<W> {
     pub(super) fn fail(&mut self, now: Instant) {
         self.stop(now + FAULT_PAUSE);
         self.phase = Phase::Broken;
-        (self.in_doubt).extend(self.appending.drain(..).flat_map(|blob| blob.writers));
+        for blob in self.appending.drain(..) {
+            let containers = blob.record.writes.iter().map(|write| write.index);
+            self.in_doubt.extend(containers.zip(blob.writers));
+        }
     }
 
     /// The attachment is lost. Nothing is answered or admitted any more.
@@ -321,8 +328,12 @@ impl<W> WriteLog<W> {
             (self.phase, self.overlay) = (Phase::Closed, Overlay::default());
             self.positions.clear();
             self.wanted.clear();
-            let writers = self.in_doubt.drain(..);
-            (self.effects).extend(writers.map(|it| Effect::Answer(it, Outcome::Declined)));
+        }
+        if let Some(keeps) = trim.keeps.or(trim.closes.then(Vec::new)) {
+            self.overlay.retain(&keeps);
+            let is_released = |(index, _): &mut (_, W)| keeps.binary_search(index).is_err();
+            let writers = self.in_doubt.extract_if(.., is_released);
+            (self.effects).extend(writers.map(|(_, it)| Effect::Answer(it, Outcome::Declined)));
         }
     }
 
@@ -434,9 +445,9 @@ impl<W> WriteLog<W> {
         let most = APPEND_BYTES.min(self.allowance.limit_bytes / 2).max(1);
         let mut bytes = 0;
         let fitting = self.queue.iter().take_while(|(write, ..)| {
-            let had_room = bytes < most;
+            let is_first = bytes == 0;
             bytes += write.data.len() as u64;
-            had_room
+            is_first || bytes <= most
         });
         let count = fitting.count();
         let is_due = count > 0 && (bytes >= most || self.held_until(now).is_none());
@@ -483,7 +494,8 @@ impl<W> WriteLog<W> {
         let oldest = overlay.pending().take_while(is_due).map(|(_, index)| index);
         let oldest = oldest.filter(|index| !self.draining.contains_key(index));
         let oldest = oldest.take(DRAINS_MAX.saturating_sub(self.draining.len()));
-        for index in Vec::from_iter(self.wanted.keys().copied().chain(oldest)) {
+        let awaited = (self.wanted.keys()).chain(self.in_doubt.iter().map(|(index, _)| index));
+        for index in Vec::from_iter(awaited.copied().chain(oldest)) {
             if let Some(writes) = self.overlay.begin_drain(index) {
                 if self.sample.0 >= 2 * SAMPLE_DRAINS {
                     self.sample = (self.sample.0 / 2, self.sample.1 / 2);
@@ -493,6 +505,19 @@ impl<W> WriteLog<W> {
                 self.effects.push(Effect::Drain(writes));
             }
         }
+    }
+
+    /// The containers that a broken log still needs, if it is time to release others. It can record no
+    /// positions, and its close waits for every drain.
+    fn keeps(&self, now: Instant) -> Option<Vec<ContainerIndex>> {
+        if self.phase != Phase::Broken || now.since(self.trimmed_at) < RELEASE_PERIOD {
+            return None;
+        }
+        let mut keeps = Vec::from_iter(self.overlay.pending().map(|(_, index)| index));
+        keeps.sort_unstable();
+        let mut held = (self.overlay.containers()).chain(self.in_doubt.iter().map(|it| it.0));
+        let releases = held.any(|index| keeps.binary_search(&index).is_err());
+        releases.then_some(keeps)
     }
 
     fn start_trim(&mut self, now: Instant) {
@@ -511,13 +536,15 @@ impl<W> WriteLog<W> {
         if closes && active(Mutant::LogReopensBelowMark) {
             below = from;
         }
-        if closes || (is_due && below > from) {
+        let keeps = self.keeps(now).filter(|_| !closes);
+        if closes || keeps.is_some() || (is_due && below > from) {
             let trim = Trim {
                 from,
                 below,
                 closes,
+                keeps,
             };
-            self.trimming = Some(trim);
+            self.trimming = Some(trim.clone());
             self.effects.push(Effect::Trim(trim));
         }
     }

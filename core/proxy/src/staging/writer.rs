@@ -12,17 +12,17 @@ use futures_util::future::select;
 use hedgerow_env::{BlobName, ContainerId, Env, PlacementEpoch, Sequence, StoreId, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    LEVEL_STAGING, Liveness, Placement, Quorum, RangeId, RangeMember, ShardCommand, ShardOutcome,
-    ShardRefusal, StagingCommand, range_quorum,
+    Liveness, Quorum, RangeId, ShardCommand, ShardOutcome, ShardRefusal, StagingCommand,
 };
 use tokio::sync::Notify;
 
-use super::audit::{self, StagingStep};
 use super::ranges::{Activity, Cover, Next, Offer, Ranges, Stored};
 use crate::attachment::container::Container;
 use crate::attachment::disk::{Attachment, BACKOFF, BACKOFF_MAX};
 use crate::read::fetch::REFRESH_TIMEOUT;
+use crate::recovery::audit::{self, StagingStep};
 use crate::write::commit::Committers;
+use crate::write::domains::range_members;
 
 /// How long a pause or a release waits for its ranges to close. A shard that answers at all does so
 /// sooner, and a range that stays open only costs a recovery.
@@ -120,10 +120,6 @@ impl Attachment {
         epoch: PlacementEpoch,
         acknowledged: &BTreeSet<StoreId>,
     ) -> Option<StagedWrite> {
-        // Another holder's reads would not wait for the commit. A write log replaces staging.
-        if self.is_clustered() || self.log.is_enabled() {
-            return None;
-        }
         // While the lease holds, no revert has discarded the range, and no later holder has listed the
         // disk's containers without this one. Nothing else here depends on clocks.
         if !self.env.tuning().parallel_commits || self.is_lost() || !self.lease_holds() {
@@ -197,7 +193,7 @@ impl Attachment {
         let Some(placement) = container.placement().filter(|_| has_room) else {
             return;
         };
-        let Some((epoch, members, quorum)) = self.range_members(&placement) else {
+        let Some((epoch, members, quorum)) = range_members(self, &placement) else {
             return;
         };
         let Some(number) = container.staging.with(Ranges::begin) else {
@@ -230,35 +226,6 @@ impl Attachment {
         };
         self.env
             .spawn("proxy-range", keeper.run(open, epoch, quorum));
-    }
-
-    /// The members of a new range, if there can be one. Those that are down are left out, so that a
-    /// recovery does not need them.
-    pub(crate) fn range_members(
-        &self,
-        placement: &Placement,
-    ) -> Option<(PlacementEpoch, Vec<RangeMember>, Quorum)> {
-        let view = self.groups.directory().view();
-        if view.state.feature_level < LEVEL_STAGING || placement.write_quorum < 2 {
-            return None;
-        }
-        let (stores, nodes): (Vec<_>, Vec<_>) = placement
-            .writable()
-            .map(|one| (one.store, one.node))
-            .unzip();
-        let domains = crate::write::domains::domains(&view, self.policy().placement, &nodes);
-        let is_up = |store| view.store_liveness(store) == Liveness::Up;
-        // Else the range would have a weaker rule than the writes, and need more seals.
-        let whole = Quorum::new(&stores, &domains, placement.write_quorum).ok()?;
-        if !whole.is_met(is_up) {
-            return None;
-        }
-        let members: Vec<_> = (stores.into_iter().zip(domains))
-            .filter(|(store, _)| is_up(*store))
-            .map(|(store, domain)| RangeMember { store, domain })
-            .collect();
-        let quorum = range_quorum(&members, placement.write_quorum).ok()?;
-        Some((placement.epoch, members, quorum))
     }
 }
 

@@ -24,8 +24,8 @@ use super::detachable::Detachable;
 use super::reservations::ReservationGate;
 use super::throttle::Queued;
 use super::volume::{ATTACH_PAUSE, ATTACH_TIMEOUT, SessionGuard, Volume};
+use crate::change::rewrite::Comparison;
 use crate::metrics::{Timer, Trace};
-use crate::write::rewrite::Comparison;
 use crate::{ChangeError, IoError, VirtualDisk, WriteRequest};
 
 /// How long a client's write waits for space. Space that a trim has freed comes back within it, and

@@ -4,7 +4,11 @@
 //! a quorum that needed it could never be met.
 
 use hedgerow_env::NodeId;
+use hedgerow_env::PlacementEpoch;
 use hedgerow_protocol::{ClusterView, PlacementRule};
+use hedgerow_protocol::{LEVEL_STAGING, Liveness, Placement, Quorum, RangeMember, range_quorum};
+
+use crate::attachment::disk::Attachment;
 
 /// A number for each of `nodes`, equal for those in one domain of `rule`.
 pub(crate) fn domains(view: &ClusterView, rule: PlacementRule, nodes: &[NodeId]) -> Vec<u16> {
@@ -28,6 +32,35 @@ pub(crate) fn domains(view: &ClusterView, rule: PlacementRule, nodes: &[NodeId])
         u16::try_from(index).expect("a placement has few members")
     };
     nodes.iter().map(domain).collect()
+}
+
+/// The members of a new range, if there can be one. Those that are down are left out, so that a
+/// recovery does not need them.
+pub(crate) fn range_members(
+    attachment: &Attachment,
+    placement: &Placement,
+) -> Option<(PlacementEpoch, Vec<RangeMember>, Quorum)> {
+    let view = attachment.groups.directory().view();
+    if view.state.feature_level < LEVEL_STAGING || placement.write_quorum < 2 {
+        return None;
+    }
+    let (stores, nodes): (Vec<_>, Vec<_>) = placement
+        .writable()
+        .map(|one| (one.store, one.node))
+        .unzip();
+    let domains = domains(&view, attachment.policy().placement, &nodes);
+    let is_up = |store| view.store_liveness(store) == Liveness::Up;
+    // Else the range would have a weaker rule than the writes, and need more seals.
+    let whole = Quorum::new(&stores, &domains, placement.write_quorum).ok()?;
+    if !whole.is_met(is_up) {
+        return None;
+    }
+    let members: Vec<_> = (stores.into_iter().zip(domains))
+        .filter(|(store, _)| is_up(*store))
+        .map(|(store, domain)| RangeMember { store, domain })
+        .collect();
+    let quorum = range_quorum(&members, placement.write_quorum).ok()?;
+    Some((placement.epoch, members, quorum))
 }
 
 #[cfg(test)]

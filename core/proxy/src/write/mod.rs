@@ -8,21 +8,15 @@
 //! name void.
 
 pub(crate) mod ack_tracker;
-pub(crate) mod batch;
-pub(crate) mod batcher;
-pub(crate) mod change;
 pub(crate) mod commit;
+pub(crate) mod contents;
 pub(crate) mod domains;
-pub(crate) mod early_reply;
 mod fan_out;
-pub(crate) mod loan;
+pub(crate) mod gather;
 pub(crate) mod map_update;
-pub(crate) mod range_locks;
 mod reserve;
-pub(crate) mod rewrite;
 pub(crate) mod sequences;
 mod store_queues;
-pub(crate) mod write_piece;
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

@@ -23,7 +23,7 @@ use hedgerow_protocol::{
 
 pub(crate) use self::holders::{Stores, place, settle};
 pub(crate) use self::replay::{replay, unmapped};
-pub(crate) use self::write_log::reopen_log;
+pub(crate) use self::write_log::{FormerLog, reopen_log};
 use super::apply::{Apply, Stop};
 use super::history::retention;
 use super::keys::{self, Home};

@@ -1,8 +1,8 @@
 //! Open ranges: what they hold back, and how they are recovered and closed.
 
 use hedgerow_protocol::{
-    HistoryCommand, LayerView, NameState, Prune, RangeId, RangeMember, Retention, Revert,
-    StagingCommand, Unrecovered,
+    HistoryCommand, LOG_INDEX, LayerView, LogScope, NameState, Prune, RangeId, RangeMember,
+    Retention, Revert, StagingCommand, Unrecovered,
 };
 
 use super::*;
@@ -232,4 +232,49 @@ fn only_a_revert_or_a_deletion_discards_a_range() {
         shard.run(command.clone());
         assert_eq!(shard.open_range(), left, "{command:?}");
     }
+}
+
+#[test]
+fn a_log_keeps_only_the_containers_that_every_trim_has_kept() {
+    let (mut shard, index) = (Shard::empty(), LOG_INDEX);
+    let log = ContainerId { index, ..home() };
+    let fence = ShardCommand::Fence {
+        container: log,
+        generation: Generation(1),
+        writers: vec![WriterId(1)],
+        layer: LayerId(1),
+    };
+    let (mut place, mut open) = (place(1, writable(&[1, 2, 3])), open(1));
+    if let (
+        ShardCommand::Place { container, .. },
+        ShardCommand::Staging(StagingCommand::Open {
+            container: opened, ..
+        }),
+    ) = (&mut place, &mut open)
+    {
+        (*container, *opened) = (log, log);
+    }
+    let opened = shard.entry(vec![fence, place, open]);
+    assert_eq!(opened[2], ShardOutcome::Done);
+    let indices = |all: &[u32]| Vec::from_iter(all.iter().copied().map(ContainerIndex));
+    let mut trim = |below, keeps: Option<&[u32]>, closes| {
+        shard.run(ShardCommand::Staging(StagingCommand::TrimLog {
+            container: log,
+            id: id(1),
+            from: Sequence(1),
+            below: Sequence(below),
+            closes,
+            keeps: keeps.map(indices),
+        }))
+    };
+    let left = |low_water, keeps: Option<&[u32]>| {
+        let (low_water, keeps) = (Sequence(low_water), keeps.map(indices));
+        ShardOutcome::LogTrimmed(Some(LogScope { low_water, keeps }))
+    };
+    assert_eq!(trim(3, None, false), left(3, None));
+    assert_eq!(trim(5, Some(&[2, 7]), false), left(5, Some(&[2, 7])));
+    assert_eq!(trim(4, Some(&[1, 7]), false), left(5, Some(&[7])));
+    assert_eq!(trim(0, None, false), left(5, Some(&[7])));
+    assert_eq!(trim(5, None, true), ShardOutcome::LogTrimmed(None));
+    assert_eq!(trim(0, None, false), ShardOutcome::LogTrimmed(None));
 }

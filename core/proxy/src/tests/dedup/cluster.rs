@@ -102,6 +102,9 @@ impl Kept {
             ShardRequest::Propose(commands) => {
                 ShardReply::Outcomes(commands.into_iter().map(|one| self.apply(one)).collect())
             }
+            ShardRequest::Names { .. } => {
+                ShardReply::Names(vec![hedgerow_protocol::NameState::Unknown])
+            }
             ShardRequest::ContainersAfter { .. } => ShardReply::ContainersAfter {
                 found: Vec::new(),
                 more: false,

@@ -1,30 +1,31 @@
 //! [`Plan::use_production_tuning`] changes what the nodes do, not only what the plan says.
 
 use futures_util::future::join_all;
-use hedgerow_proxy::{StagingStep, WriteRequest};
+use hedgerow_proxy::WriteRequest;
 
 use super::*;
 
 /// Writes in one burst.
 const WRITES: u64 = 16;
-/// The first bursts open the staged range. The last one is measured.
+/// The first bursts open the write log. The last one is measured.
 const BURSTS: u64 = 4;
 
 #[derive(Debug, PartialEq, Eq)]
 struct Observed {
     /// The last burst was stored in fewer blobs than it had writes.
     batching: bool,
-    /// The proxy acknowledged a write before its commit.
-    staging: bool,
+    /// Its blobs belong to the write log.
+    logging: bool,
     /// The proxy sent a blob to a member itself, not through a coordinator.
     fan_out: bool,
 }
 
-/// Writes bursts to the first disk, and returns the number of blobs that the last burst added.
-async fn write_bursts(node: hedgerow_node::Node) -> usize {
+/// Writes bursts to the first disk, and returns the number of blobs that the last burst added, and
+/// whether those are a write log's.
+async fn write_bursts(node: hedgerow_node::Node) -> (usize, bool) {
     let (proxy, store) = (node.proxy().unwrap(), &node.stores()[0]);
     let disk = proxy.attach(DISK).await.unwrap();
-    let mut added = 0;
+    let mut added = Vec::new();
     for burst in 0..BURSTS {
         let before = store.list(None, 1 << 10).await.unwrap();
         let write = |number: u64| {
@@ -35,9 +36,14 @@ async fn write_bursts(node: hedgerow_node::Node) -> usize {
         assert!(written.await.iter().all(Result::is_ok));
         node.env().sleep(Duration::from_millis(100)).await;
         let after = store.list(None, 1 << 10).await.unwrap();
-        added = after.iter().filter(|name| !before.contains(name)).count();
+        added = Vec::from_iter(after.into_iter().filter(|name| !before.contains(name)));
     }
-    added
+    (
+        added.len(),
+        added
+            .iter()
+            .any(|name| name.container.index == hedgerow_protocol::LOG_INDEX),
+    )
 }
 
 fn observe(plan: Plan) -> Observed {
@@ -50,28 +56,26 @@ fn observe(plan: Plan) -> Observed {
         let cluster = Cluster::start(&world, &script.plan, agents);
         settle(&world, &cluster).await;
         let node = cluster.node(FIRST).unwrap();
-        let blobs = on_node(&world, &node, write_bursts(node.clone())).await;
-        let left = world.take_left();
-        let mut steps = left.iter().filter_map(|(_, left)| left.downcast_ref());
-        let staging = steps.any(|step| matches!(step, StagingStep::Staged(_)));
-        (blobs.unwrap(), staging)
+        on_node(&world, &node, write_bursts(node.clone()))
+            .await
+            .unwrap()
     });
     let run = run.unwrap();
-    let (blobs, staging) = run.value;
+    let (blobs, logging) = run.value;
     assert!(blobs > 0, "the writes reached this node's store");
     let mut messages = run.trace.recorded.iter().map(|event| &event.text);
     Observed {
         batching: u64::try_from(blobs).unwrap() < WRITES,
-        staging,
+        logging,
         fan_out: messages.any(|text| text.starts_with("hblock\tStoreMany")),
     }
 }
 
 #[test]
-fn production_tuning_turns_on_batching_staging_and_fan_out() {
+fn production_tuning_turns_on_batching_logging_and_fan_out() {
     let all = |is_on| Observed {
         batching: is_on,
-        staging: is_on,
+        logging: is_on,
         fan_out: is_on,
     };
     let mut plan = small();

@@ -10,7 +10,9 @@ const WRITES: u8 = 30;
 fn staging() -> Plan {
     let mut plan = small();
     plan.policy.replication_factor = 3;
-    plan.tuning = Some(Tuning::default());
+    let mut tuning = Tuning::default();
+    tuning.write_log_bytes = None;
+    plan.tuning = Some(tuning);
     plan
 }
 

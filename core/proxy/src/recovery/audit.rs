@@ -18,7 +18,7 @@ pub enum StagingStep {
     Refused(ContainerId, Unrecovered),
 }
 
-pub(super) fn leave(env: &Env, step: impl FnOnce() -> StagingStep) {
+pub(crate) fn leave(env: &Env, step: impl FnOnce() -> StagingStep) {
     if env.events().is_judged() {
         env.events().leave(Arc::new(step()));
     }

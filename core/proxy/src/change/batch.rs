@@ -1,6 +1,6 @@
 //! Batches: writes to one container that share a blob, a COMMIT and a task.
 //!
-//! A large piece is a batch of its own, so that it too can be answered before its commit.
+//! A large piece is a batch of its own, so that it too can be staged.
 //!
 //! Invariants: a batch takes its sequence after its writes have arrived, and they all have its outcome.
 //! Cancelling one of them cancels the batch; if that makes it void, the others join a new one. Each
@@ -9,24 +9,19 @@
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
-use std::task::Poll;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use hedgerow_protocol::{IoStage, ManifestChunk};
+use hedgerow_protocol::IoStage;
 use tokio::sync::{Notify, oneshot};
 
 use crate::attachment::container::Container;
 use crate::attachment::disk::{Attachment, IoError};
 use crate::attachment::inflight::{Operation, RangeGuard};
+use crate::change::batcher::{Batcher, Joined, SMALL_BLOCKS_MAX};
 use crate::metrics::Trace;
-use crate::write::Ended;
-use crate::write::batcher::{Batcher, Joined, SMALL_BLOCKS_MAX};
-use crate::write::write_piece::{Contents, Payload};
-
-/// How often a collector yields to the other ready tasks while its batch grows. The writes of one
-/// socket read are in those tasks.
-pub(crate) const YIELDS_MAX: usize = 4;
+use crate::write::contents::{Contents, Payload, concatenate};
+use crate::write::gather::gather;
+use crate::write::{Ended, Rounds};
 
 /// The small writes that wait for one container.
 #[derive(Default)]
@@ -55,7 +50,7 @@ impl Writer {
 }
 
 /// A batch under way.
-pub(crate) struct Batch<'a> {
+struct Batch<'a> {
     queue: &'a WriteQueue,
     /// Its number, while it holds the next batch back.
     holding: Option<u64>,
@@ -67,7 +62,7 @@ pub(crate) struct Batch<'a> {
 
 impl Batch<'_> {
     /// Lets the next batch go.
-    pub(crate) fn release_next(&mut self) {
+    fn release_next(&mut self) {
         if let Some(number) = self.holding.take()
             && self.queue.with(|batcher| batcher.stored(number))
         {
@@ -76,7 +71,7 @@ impl Batch<'_> {
     }
 
     /// Acknowledges its writes before their commit.
-    pub(crate) fn answer_early(&mut self) {
+    fn answer_early(&mut self) {
         self.claims.reserve(self.writers.len());
         for writer in self.writers.drain(..) {
             self.claims.extend(writer.operation.claim());
@@ -160,14 +155,7 @@ impl Attachment {
         while let Some(until) = queue.with(|batcher| batcher.held_until(self.env.now())) {
             let _released_or_due = self.env.deadline(until, queue.released.notified()).await;
         }
-        let mut seen = 0;
-        for _ in 0..YIELDS_MAX {
-            match queue.with(|batcher| batcher.growing()) {
-                Some(waiting) if waiting > seen => seen = waiting,
-                _ => return,
-            }
-            yield_now().await;
-        }
+        gather(|| queue.with(|batcher| batcher.growing()).unwrap_or(0)).await;
     }
 
     /// Writes `writes`, which ascend, and answers them.
@@ -200,41 +188,18 @@ impl Attachment {
         }
         let data = Some(concatenate(parts));
         let (contents, operation) = (Contents { ranges, data }, batch.operation());
-        let writing = self.write_contents(container, contents, &operation, Some(&mut batch));
+        let writing = async {
+            let named = self.name_contents(container, contents, &operation).await?;
+            let mut rounds = Rounds::default();
+            let quorum = self.store_first(&named.attempt, &mut rounds).await;
+            batch.release_next();
+            if let Some(early) = quorum.and_then(|quorum| self.allow_early_reply(&named, quorum)) {
+                batch.answer_early();
+                return Box::pin(early.commit(named, rounds)).await;
+            }
+            self.finish(named, rounds).await
+        };
         let ended = writing.await;
         batch.end(&ended, operation.space_timeout());
     }
-}
-
-/// The units of `parts` in one payload. A single part is not copied.
-pub(crate) fn concatenate(mut parts: Vec<Payload>) -> Payload {
-    if parts.len() == 1 {
-        return parts.remove(0);
-    }
-    let (mut units, mut chunks) = (Vec::with_capacity(parts.len()), Vec::new());
-    let mut stored = BytesMut::with_capacity(parts.iter().map(|part| part.encoded.1.len()).sum());
-    for part in parts {
-        let before = u16::try_from(units.len()).expect("a blob has few units");
-        chunks.extend(part.chunks.into_iter().map(|chunk| ManifestChunk {
-            unit: before + chunk.unit,
-            ..chunk
-        }));
-        units.extend(part.encoded.0);
-        stored.extend_from_slice(&part.encoded.1);
-    }
-    let encoded = (units, stored.freeze());
-    Payload { encoded, chunks }
-}
-
-/// Lets the other ready tasks run once.
-pub(crate) async fn yield_now() {
-    let mut has_yielded = false;
-    std::future::poll_fn(|context| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }

@@ -1,17 +1,14 @@
-//! A client's change of one container: its name, its blob, and what the metacache and compaction
-//! learn of it.
+//! New contents for ranges of one container: their name, their blob, and what the metacache and
+//! compaction learn of them.
 //!
-//! Invariants: a new sequence for the same client write is taken only after the shard answered *void*;
-//! a write is answered before its commit only if it is staged, and is never voided after that.
+//! Invariant: a name that was taken is driven to its end.
 //! Does not: talk to members or shards (`write` does).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::pin::pin;
-use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, StoreId};
 use hedgerow_protocol::{
@@ -25,8 +22,6 @@ use crate::attachment::inflight::Operation;
 use crate::compaction::pacer::Changed;
 use crate::dedup::{Mixed, NewBlob};
 use crate::metacache::{CommitToken, KnownExtent};
-use crate::pieces::Piece;
-use crate::write::batch::Batch;
 use crate::write::map_update::{MapUpdate, extents_of};
 use crate::write::{Attempt, Ended, Frame, Rounds};
 
@@ -57,74 +52,16 @@ pub(crate) struct Contents {
     pub(crate) data: Option<Payload>,
 }
 
-impl Attachment {
-    /// Writes one piece (`None`: zeros); returns when it is applied, staged or logged.
-    pub(crate) async fn write_piece(
-        self: &Arc<Self>,
-        piece: &Piece,
-        data: Option<Bytes>,
-        operation: &Arc<Operation>,
-    ) -> Result<(), IoError> {
-        if data.is_some() {
-            self.wait_for_compaction(operation).await;
-        }
-        let container = self.container(piece.index);
-        if let Some(data) = &data {
-            self.heat.note_write(container.id);
-            if (self
-                .log
-                .write(self, (&container, piece), data, &operation.trace))
-            .await?
-            {
-                return Ok(());
-            }
-        }
-        self.log.before_bypass(self, piece, operation).await?;
-        let range = piece.first_block..piece.first_block + piece.blocks;
-        let prepared = match (data, self.dedup.get()) {
-            (None, _) => Prepared::Zeros,
-            (Some(data), None) => Prepared::Data(self.encode(&data)),
-            (Some(data), Some(dedup)) => {
-                Box::pin(self.find_duplicates(dedup, range.clone(), data, operation)).await
-            }
-        };
-        let tuning = self.env.tuning();
-        loop {
-            let ended = match &prepared {
-                Prepared::Data(data) if tuning.batch_writes || tuning.parallel_commits => {
-                    self.write_in_batch(&container, range.clone(), data.clone(), operation)
-                        .await?
-                }
-                Prepared::Mixed(mixed) => {
-                    Box::pin(self.write_mixed(&container, mixed, operation)).await?
-                }
-                whole => {
-                    let data = match whole {
-                        Prepared::Data(data) => Some(data.clone()),
-                        _ => None,
-                    };
-                    let ranges = vec![range.clone()];
-                    let contents = Contents { ranges, data };
-                    // Boxed, so that the future of a batched write stays small.
-                    Box::pin(self.write_contents(&container, contents, operation, None)).await?
-                }
-            };
-            match ended {
-                Ended::Applied
-                    if operation.is_cancelled() && active(Mutant::AppliedTakenForCancelled) =>
-                {
-                    return Err(IoError::Cancelled);
-                }
-                Ended::Applied => return Ok(()),
-                Ended::Void | Ended::NoSpace if operation.is_cancelled() => {
-                    return Err(IoError::Cancelled);
-                }
-                Ended::NoSpace => return Err(IoError::NoRoom { in_part: false }),
-                Ended::Void => {}
-            }
-        }
-    }
+/// Contents that have a name, and so have to be driven to their end.
+pub(crate) struct Named<'a> {
+    pub(crate) attempt: Attempt<'a>,
+    pub(crate) ranges: Vec<Range<u32>>,
+    /// Set if the disk deduplicates.
+    pub(crate) blob: Option<NewBlob>,
+    tokens: Vec<CommitToken>,
+}
 
+impl Attachment {
     /// Whether the cluster is known to be at the feature level that has grains.
     pub(crate) fn has_grains(&self) -> bool {
         self.groups.directory().view().state.feature_level >= hedgerow_protocol::LEVEL_GRAINS
@@ -161,14 +98,24 @@ impl Attachment {
         })
     }
 
-    /// Takes a name for `contents` and drives it to its end. `batch` is answered early if it can be.
+    /// Takes a name for `contents` and drives it to its end.
     pub(crate) async fn write_contents(
         &self,
         container: &Container,
-        Contents { ranges, data }: Contents,
+        contents: Contents,
         operation: &Operation,
-        batch: Option<&mut Batch<'_>>,
     ) -> Result<Ended, IoError> {
+        let named = self.name_contents(container, contents, operation).await?;
+        self.finish(named, Rounds::default()).await
+    }
+
+    /// Takes a name for `contents`, and builds its blob. The caller must pass it to [`Self::finish`].
+    pub(crate) async fn name_contents<'a>(
+        &self,
+        container: &'a Container,
+        Contents { ranges, data }: Contents,
+        operation: &'a Operation,
+    ) -> Result<Named<'a>, IoError> {
         let name = self.take_name(container, operation).await?;
         let zeroes_beside = data.is_none() && active(Mutant::ZeroLeavesCache);
         let tokens: Vec<CommitToken> = container.with(|state| {
@@ -178,9 +125,7 @@ impl Attachment {
             ranges.iter().map(begin).collect()
         });
         let (encoded, chunks) = data.map(|data| (data.encoded, data.chunks)).unzip();
-        // Takes over after an early reply: nobody can cancel it, and it waits for space for ever.
-        let after_reply = Operation::default();
-        let mut attempt = Attempt {
+        let attempt = Attempt {
             container,
             operation,
             change: MapUpdate::Write(ranges[0].start..ranges[ranges.len() - 1].end),
@@ -189,33 +134,29 @@ impl Attachment {
         };
         let blob = attempt.frame.as_ref().zip(chunks);
         let blob = blob.and_then(|(frame, chunks)| self.new_blob(&frame.header, chunks));
-        let (mut rounds, mut early) = (Rounds::default(), None);
-        if let Some(batch) = batch {
-            let quorum = self.store_first(&attempt, &mut rounds).await;
-            batch.release_next();
-            early = quorum.and_then(|quorum| self.allow_early_reply(&attempt, &ranges, quorum));
-            if early.is_some() {
-                after_reply.set_space_timeout(Duration::MAX);
-                attempt.operation = &after_reply;
-                rounds.commit_may_wait = true;
-                blob.iter().for_each(NewBlob::acknowledged);
-                batch.answer_early();
-            }
-        }
-        let ended = self.resume_attempt(&attempt, rounds).await;
+        Ok(Named {
+            attempt,
+            ranges,
+            blob,
+            tokens,
+        })
+    }
+
+    /// Stores and commits `named`, from `rounds` on.
+    pub(crate) async fn finish(&self, named: Named<'_>, rounds: Rounds) -> Result<Ended, IoError> {
+        let attempt = &named.attempt;
+        let ended = self.resume_attempt(attempt, rounds).await;
+        let zeroes_beside = attempt.frame.is_none() && active(Mutant::ZeroLeavesCache);
         let known = match &ended {
             Ok((Ended::Applied, acknowledged)) if !zeroes_beside && self.caches_map() => {
-                self.known(&attempt, acknowledged)
+                self.known(attempt, acknowledged)
             }
             _ => Vec::new(),
         };
         let ended = ended.map(|(ended, _)| ended);
-        self.conclude(&attempt, &ranges, tokens, known, &ended);
-        if let (Some(blob), Ok(Ended::Applied)) = (blob, &ended) {
+        self.conclude(attempt, &named.ranges, named.tokens, known, &ended);
+        if let (Some(blob), Ok(Ended::Applied)) = (named.blob, &ended) {
             blob.committed();
-        }
-        if let Some(early) = early {
-            early.end(&ended);
         }
         ended
     }
@@ -323,6 +264,26 @@ impl Attachment {
             .map(known)
             .collect()
     }
+}
+
+/// The units of `parts` in one payload. A single part is not copied.
+pub(crate) fn concatenate(mut parts: Vec<Payload>) -> Payload {
+    if parts.len() == 1 {
+        return parts.remove(0);
+    }
+    let (mut units, mut chunks) = (Vec::with_capacity(parts.len()), Vec::new());
+    let mut stored = BytesMut::with_capacity(parts.iter().map(|part| part.encoded.1.len()).sum());
+    for part in parts {
+        let before = u16::try_from(units.len()).expect("a blob has few units");
+        chunks.extend(part.chunks.into_iter().map(|chunk| ManifestChunk {
+            unit: before + chunk.unit,
+            ..chunk
+        }));
+        units.extend(part.encoded.0);
+        stored.extend_from_slice(&part.encoded.1);
+    }
+    let encoded = (units, stored.freeze());
+    Payload { encoded, chunks }
 }
 
 /// Whether `frame` is uncompressed grains, each of which covers one of the disk's.

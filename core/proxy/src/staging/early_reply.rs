@@ -3,7 +3,7 @@
 //! Invariants: a write is listed before it is acknowledged, and stays listed until its commit is
 //! applied, so for good if the attachment is lost first; whoever uses the map of a range first waits
 //! for the writes that are listed by then.
-//! Does not: make such a write survive its writer (`staging` does).
+//! Does not: make such a write survive its writer (`writer` does).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -18,11 +18,14 @@ use hedgerow_env::{Instant, Knob, MemoryShare, PlacementEpoch, StoreId, event};
 use hedgerow_protocol::IoStage;
 use tokio::sync::Notify;
 
+use super::writer::StagedWrite;
 use crate::attachment::container::Container;
 use crate::attachment::disk::{Attachment, IoError, READ_TIMEOUT};
+use crate::attachment::inflight::Operation;
+use crate::dedup::NewBlob;
 use crate::metrics::Trace;
-use crate::staging::StagedWrite;
-use crate::write::{Attempt, Ended};
+use crate::write::contents::Named;
+use crate::write::{Ended, Rounds};
 
 /// Uncommitted blobs of one container: some 30 ms of the fastest writer. Each read searches them.
 const UNCOMMITTED_MAX: usize = 128;
@@ -116,8 +119,25 @@ pub(crate) struct EarlyReply<'a> {
 }
 
 impl EarlyReply<'_> {
+    /// Commits the acknowledged write. Nobody can cancel it, and it waits for space for ever.
+    pub(crate) async fn commit(
+        self,
+        named: Named<'_>,
+        mut rounds: Rounds,
+    ) -> Result<Ended, IoError> {
+        let operation = Operation::default();
+        operation.set_space_timeout(Duration::MAX);
+        let mut named: Named<'_> = named;
+        named.attempt.operation = &operation;
+        named.blob.iter().for_each(NewBlob::acknowledged);
+        rounds.commit_may_wait = true;
+        let ended = self.attachment.finish(named, rounds).await;
+        self.end(&ended);
+        ended
+    }
+
     /// Its attempt has ended. Unless it was applied the attachment is lost, and recovery commits it.
-    pub(crate) fn end(self, ended: &Result<Ended, IoError>) {
+    fn end(self, ended: &Result<Ended, IoError>) {
         match ended {
             Ok(Ended::Applied) => {
                 let replies = &self.container.early_replies;
@@ -140,12 +160,17 @@ impl Attachment {
     /// Lists a blob that has just got its quorum, if it may be acknowledged now.
     pub(crate) fn allow_early_reply<'a>(
         &'a self,
-        attempt: &Attempt<'a>,
-        ranges: &[Range<u32>],
+        Named {
+            attempt, ranges, ..
+        }: &Named<'a>,
         (epoch, acknowledged): (PlacementEpoch, &BTreeSet<StoreId>),
     ) -> Option<EarlyReply<'a>> {
         let (container, tuning, now) = (attempt.container, self.env.tuning(), self.env.now());
         let replies = &container.early_replies;
+        // Another holder's reads would not wait for the commit.
+        if self.is_clustered() || self.log.replaces_staging(self) {
+            return None;
+        }
         if !tuning.parallel_commits || !replies.with(|all| all.has_room(now)) {
             return None;
         }
@@ -157,7 +182,7 @@ impl Attachment {
         Some(EarlyReply {
             attachment: self,
             container,
-            number: replies.with(|all| all.add(now, ranges.to_vec())),
+            number: replies.with(|all| all.add(now, ranges.clone())),
             staged,
             _bytes: held,
         })

@@ -7,6 +7,16 @@
 //! Invariants: between two attempts nobody else changed the range, neither through this proxy
 //! (claims) nor through another (generations); where that is not certain the outcome is *unknown*
 //! and never an error that says "did not happen".
+//!
+//! A change claims its range (`range_locks`), reads its block if it depends on it (`rewrite`), and is cut
+//! into pieces. `piece` sends each to the write log or to a `batch`. `loan` lets another proxy store the data.
+
+pub(crate) mod batch;
+pub(crate) mod batcher;
+pub(crate) mod loan;
+pub(crate) mod piece;
+pub(crate) mod range_locks;
+pub(crate) mod rewrite;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,14 +30,15 @@ use hedgerow_protocol::{BLOB_BYTES_MAX, IoKind, IoStage};
 
 use crate::attachment::disk::{Attachment, BACKOFF_FIRST, IoError, VirtualDisk};
 use crate::attachment::inflight::{Operation, OperationTag};
+use crate::change::piece::write_piece;
+use crate::change::range_locks::Sharing;
+use crate::change::rewrite::{Comparison, Rewrite};
 use crate::dedup::Original;
 use crate::metrics::Trace;
 use crate::pieces::{Piece, pieces};
 use crate::proxy::{AttachError, Proxy, Use};
 use crate::volumes::ReservationGate;
 use crate::write::NO_SPACE_TIMEOUT;
-use crate::write::range_locks::Sharing;
-use crate::write::rewrite::{Comparison, Rewrite};
 
 /// How long another attachment is tried for a change whose outcome is unknown. A root that elects
 /// a leader answers within it, and initiators wait for 30 s or longer.
@@ -253,11 +264,11 @@ impl Attachment {
         }
         let data = |piece: &Piece| change.data.as_ref().map(|data| piece.slice(data));
         if let [piece] = &cut[..] {
-            return self.write_piece(piece, data(piece), operation).await;
+            return write_piece(self, piece, data(piece), operation).await;
         }
         let parts = cut
             .iter()
-            .map(|piece| self.write_piece(piece, data(piece), operation));
+            .map(|piece| write_piece(self, piece, data(piece), operation));
         together(join_all(parts).await)
     }
 }

@@ -1,8 +1,12 @@
 //! The recovery of a dead writer's open range: seal its members, commit what they hold, close it.
+//! `seals` decides what the members' answers prove. The blobs of a write log are passed to `log`.
 //!
 //! Invariants: the range is closed only when every write that may have been acknowledged is
 //! committed, or no member is left that could have it; each step may be repeated, and may race with
 //! the writer or with another recovery.
+
+pub(crate) mod audit;
+mod seals;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,8 +22,8 @@ use hedgerow_protocol::{
     ShardOutcome, ShardRefusal, StagingCommand, UnitRecord, Unrecovered, decode, encode,
 };
 
-use super::audit::{self, StagingStep};
-use super::seals::{Copies, Seals};
+use self::audit::StagingStep;
+use self::seals::{Copies, Seals};
 use crate::attachment::container::Container;
 use crate::attachment::disk::{Attachment, BACKOFF, IoError};
 use crate::stalls::Step;
