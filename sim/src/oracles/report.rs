@@ -1,6 +1,6 @@
 //! At rest the shards' replication reports, which `status` shows, agree with the [`Census`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::{StoreId, VirtualDiskId};
 use hedgerow_protocol::ReplicationReport;
@@ -41,17 +41,27 @@ pub(crate) async fn check(cluster: &Cluster, census: &Census) -> Result<(), Stri
 
 fn compare_disks(census: &Census, reports: &[ReplicationReport]) -> Result<(), String> {
     let mut truth = BTreeMap::<VirtualDiskId, Figures>::new();
+    let mut uncertain = BTreeMap::<VirtualDiskId, u64>::new();
     for placed in &census.containers {
         let disk = placed.container.disk;
-        let live = (placed.placement.members.iter())
-            .filter(|member| host_of(&census.hosts, member.store).is_some());
-        let live = u64::try_from(live.count()).expect("few members");
+        // A disk that lacks nodes keeps its resting members. One of those may share a node with another
+        // member, or hold only some of the blobs.
+        let nodes = |counts_partial: bool| {
+            let members = placed.placement.members.iter();
+            let members =
+                members.filter(|it| counts_partial || !placed.lacking.contains(&it.store));
+            let hosts = members.filter_map(|member| host_of(&census.hosts, member.store));
+            BTreeSet::from_iter(hosts.map(|host| host.node)).len() as u64
+        };
+        let (live, whole) = (nodes(true), nodes(false));
         let copies = u64::from(census.wanted(placed).policy.replication_factor);
         let figures = truth.entry(disk).or_default();
         figures.containers += 1;
         figures.stored_bytes += placed.stored_bytes;
         figures.under_replicated_bytes += copies.saturating_sub(live) * placed.stored_bytes;
         figures.unavailable_bytes += u64::from(live == 0) * placed.stored_bytes;
+        let partial = copies.saturating_sub(whole) - copies.saturating_sub(live);
+        *uncertain.entry(disk).or_default() += partial * placed.stored_bytes;
     }
     let mut reported = BTreeMap::<VirtualDiskId, Figures>::new();
     let disks = reports.iter().flat_map(|report| &report.disks);
@@ -61,6 +71,13 @@ fn compare_disks(census: &Census, reports: &[ReplicationReport]) -> Result<(), S
         figures.stored_bytes += disk.stored_bytes;
         figures.under_replicated_bytes += disk.under_replicated_bytes;
         figures.unavailable_bytes += disk.unavailable_bytes;
+    }
+    for (disk, figures) in &mut truth {
+        let least = figures.under_replicated_bytes;
+        let told = reported
+            .get(disk)
+            .map_or(least, |it| it.under_replicated_bytes);
+        figures.under_replicated_bytes = told.clamp(least, least + uncertain[disk]);
     }
     match reported == truth {
         true => Ok(()),

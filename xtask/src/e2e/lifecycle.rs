@@ -174,7 +174,8 @@ impl Site {
             let counts = nodes(status).iter().map(|node| node["containers"].as_u64());
             counts.sum()
         };
-        let wanted = (COLD_CONTAINERS + 1) * copies + 2 * 3;
+        // A disk under load has one container of data, and one for its write log.
+        let wanted = (COLD_CONTAINERS + 2) * copies + 2 * 2 * 3;
         let due = || format!("{wanted} copies are due: {status}");
         ensure!(held(&status) >= Some(wanted), due());
         // Under load a container can have one more member for a while, such as a substitute.

@@ -38,12 +38,19 @@ enum Victim {
 struct Site {
     cluster: Cluster,
     url: String,
+    /// The shard in use: that of the disk's data. Its write log is in another.
+    shard: u64,
 }
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let mut site = step("start three nodes, create a disk", || start(folder))?;
     step("write a block, so that the disk is in a shard", || {
-        qemu::io(&site.url, &["write -P 0x11 0 4k", "flush"])
+        qemu::io(&site.url, &["write -P 0x11 0 4k", "flush"])?;
+        let only = |used: Vec<u64>| <[u64; 1]>::try_from(used).ok();
+        [site.shard] = site
+            .cluster
+            .wait_for("status", |status| only(shards_in_use(status)?))?;
+        Ok(())
     })?;
     step("restart the exporting node: the disk keeps its URL", || {
         site.restart_exporter()
@@ -67,34 +74,28 @@ fn start(folder: &Path) -> anyhow::Result<Site> {
     let cluster = Cluster::plan(folder).serve(EXPORTER, &[Iscsi]).start()?;
     cluster.ask(&format!("disk create {DISK} 1GiB"))?;
     let url = cluster.url(DISK)?;
-    Ok(Site { cluster, url })
+    Ok(Site {
+        cluster,
+        url,
+        shard: 0,
+    })
 }
 
-/// The shard which holds the disk's one container; nothing while one has no leader.
-fn in_use(status: &Value) -> anyhow::Result<Option<&Value>> {
-    let shards = status["shards"].as_array().context("status: shards")?;
-    let used = |shard: &&Value| shard["containers"].as_u64().is_some_and(|count| count > 0);
-    let in_use: Vec<&Value> = shards.iter().filter(used).collect();
-    let [shard] = in_use[..] else {
-        // A shard without a leader does not tell what it holds.
-        if shards.iter().any(|shard| shard["leader"].is_null()) {
-            return Ok(None);
+/// The shards that have containers; nothing while a shard has no leader, and so does not tell.
+fn shards_in_use(status: &Value) -> Option<Vec<u64>> {
+    let mut used = Vec::new();
+    for shard in list(status, "shards") {
+        if shard["containers"].as_u64()? > 0 {
+            used.push(shard["shard"].as_u64()?);
         }
-        bail!("one shard should be in use: {shards:?}");
-    };
-    Ok(Some(shard))
+    }
+    Some(used)
 }
 
 impl Site {
-    /// The number of the shard in use.
-    fn shard_in_use(&self) -> anyhow::Result<u64> {
-        let number = |status: &Value| in_use(status).ok()??["shard"].as_u64();
-        self.cluster.wait_for("status", number)
-    }
-
     /// Splits the shard in use, and again the one in use then, until the disk is in a new one.
-    fn move_by_splits(&self) -> anyhow::Result<String> {
-        let first = self.shard_in_use()?;
+    fn move_by_splits(&mut self) -> anyhow::Result<String> {
+        let first = self.shard;
         for count in 1..=SPLITS {
             let done = self.cluster.ask(&format!("shard split {first}"))?;
             let new = done["split"]["to"].as_u64().context("the new shard")?;
@@ -103,7 +104,9 @@ impl Site {
             if !shards.iter().any(|shard| shard["shard"] == new) || !list["split"].is_null() {
                 bail!("after the split: {list}");
             }
-            if self.shard_in_use()? == new {
+            let used = self.cluster.wait_for("status", shards_in_use)?;
+            if used.contains(&new) && !used.contains(&first) {
+                self.shard = new;
                 return Ok(format!("moved by {count} splits"));
             }
         }
@@ -113,7 +116,8 @@ impl Site {
     /// The leader of the shard in use, once all nodes are its members and `wanted` accepts it.
     fn await_leader(&self, wanted: impl Fn(usize) -> bool) -> anyhow::Result<usize> {
         self.cluster.wait_for("status", |status| {
-            let shard = in_use(status).ok()??;
+            let mut shards = list(status, "shards").iter();
+            let shard = shards.find(|shard| shard["shard"] == self.shard)?;
             let leader = self.cluster.index_of(shard["leader"].as_str()?).ok()?;
             (list(shard, "members").len() == 3 && wanted(leader)).then_some(leader)
         })

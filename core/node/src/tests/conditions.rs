@@ -183,6 +183,49 @@ async fn a_recovery_that_waits_shows_while_no_host_has_the_disk() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_members_of_a_dead_holders_log_are_removed_only_when_the_loss_is_accepted() {
+    let (mut cluster, mut machines) = (Cluster::empty(), Vec::new());
+    for number in 1..=7 {
+        cluster.roles = match number {
+            1..=3 => Roles::PAGES,
+            4..=6 => Roles::HBLOCK,
+            _ => Roles::PROXY,
+        };
+        machines.push(cluster.add(number).await);
+    }
+    let (asked, admin) = (&machines[0], machines[0].admin());
+    create(asked, json!({"name": "db"})).await;
+    let session = open(&machines[6], "db").await;
+    for block in 0..50 {
+        assert!(write(&session, block).await);
+        cluster.env.sleep(SECOND / 100).await;
+    }
+    for (number, machine) in (5..).zip(&machines[4..]) {
+        machine.process.kill();
+        cluster.network.unlisten(&format!("n{number}:1"));
+    }
+    cluster.roles = Roles::HBLOCK.with(Roles::PROXY);
+    let spares = [cluster.add(8).await, cluster.add(9).await];
+    wait_for(asked, &[("io_blocked:db", Severity::Critical)]).await;
+    let refusal = admin.remove_node("n5").await.unwrap_err().message;
+    assert!(
+        refusal.contains("no live copy elsewhere") && refusal.contains("--accept-loss"),
+        "{refusal}"
+    );
+
+    let lost = ["n5", "n6"].map(String::from);
+    admin.accept_loss(&lost, |_| {}).await.unwrap();
+    cluster.env.sleep(20 * SECOND).await;
+    for node in &lost {
+        admin.remove_node(node).await.unwrap();
+    }
+    cluster.env.sleep(60 * SECOND).await;
+    let disk = spares[0].node.proxy().unwrap().attach("db").await.unwrap();
+    let read = disk.read(0, 50 * 4096).await.unwrap();
+    assert!(read.iter().all(|byte| *byte == 7), "n4 has every write");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_first_write_that_cannot_be_placed_shows_although_the_disk_has_no_container() {
     let (mut cluster, mut machines) = (Cluster::empty(), Vec::new());
     for number in 1..=4 {

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hedgerow_env::{ContainerId, NodeId, StoreId};
-use hedgerow_protocol::{DomainId, MemberState};
+use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerId, NodeId, StoreId};
+use hedgerow_protocol::{DomainId, LOG_INDEX, MemberState, Quorum};
 
 use crate::placement::{MEMBERS_MAX, Stores};
 
@@ -46,6 +46,16 @@ pub(crate) struct Container {
     pub(crate) barred: Vec<StoreId>,
     /// Present where the counters imply it, or a decision or the report needs it.
     pub(crate) census: Option<Census>,
+    /// Set if it is a write log with an open range.
+    pub(crate) log: Option<OpenLog>,
+}
+
+/// A write log whose blobs may have acknowledged writes. Its shard does not know those blobs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct OpenLog {
+    /// Each of those writes is on such a quorum.
+    pub(crate) quorum: Quorum,
+    pub(crate) is_loss_accepted: bool,
 }
 
 /// The stored bytes of a container's blobs by their set of holders: bit `i` is member `i`.
@@ -92,6 +102,21 @@ impl Container {
 
     pub(super) fn resting(&self) -> impl Iterator<Item = &Member> + Clone {
         self.members.iter().filter(|member| !member.is_writable())
+    }
+
+    pub(super) fn is_log(&self) -> bool {
+        self.id.index == LOG_INDEX
+    }
+
+    /// Whether it is a write log, and an acknowledged write may be only on members that are not `live`.
+    pub(super) fn log_lacks_quorum(&self, live: impl Fn(&Member) -> bool) -> bool {
+        let is_live = |store| (self.members.iter()).any(|one| one.store == store && live(one));
+        (self.log.as_ref()).is_some_and(|log| log.quorum.is_met(|store| !is_live(store)))
+    }
+
+    /// The same, unless an operator has given those writes up.
+    fn log_lacks_copies(&self, live: impl Fn(&Member) -> bool) -> bool {
+        self.log.as_ref().is_some_and(|log| !log.is_loss_accepted) && self.log_lacks_quorum(live)
     }
 
     pub(super) fn held_bytes(&self, member: &Member) -> u64 {
@@ -145,14 +170,18 @@ impl Container {
 
     /// Whether `member` holds a blob that no `live` member on another node holds.
     pub(super) fn has_last_copy(&self, member: &Member, live: impl Fn(&Member) -> bool) -> bool {
-        self.holder_sets().any(|(holders, _)| {
-            let is_elsewhere = |other: &&Member| other.node != member.node && live(other);
-            holders.contains(&member) && !holders.iter().any(is_elsewhere)
-        })
+        let is_elsewhere = |other: &Member| other.node != member.node && live(other);
+        let is_last = |holders: Vec<&Member>| {
+            holders.contains(&member) && !holders.into_iter().any(is_elsewhere)
+        };
+        self.log_lacks_copies(is_elsewhere) || self.holder_sets().any(|(set, _)| is_last(set))
     }
 
-    /// Bytes without a live copy.
+    /// Bytes without a live copy. A write log counts as one block, the least that it may hold.
     pub(super) fn unavailable_bytes(&self, stores: &Stores) -> u64 {
+        if self.log_lacks_copies(|member| stores.is_up(member.store)) {
+            return BLOCK_UNIT_BYTES;
+        }
         let sets = self.holder_sets();
         let dead = sets.filter(|(holders, _)| !holders.iter().any(|one| stores.is_up(one.store)));
         dead.map(|(_, bytes)| bytes).sum()

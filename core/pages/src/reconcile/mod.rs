@@ -23,7 +23,7 @@ mod queue;
 mod tiering;
 mod walk;
 
-pub(crate) use container::{Census, Container, Member};
+pub(crate) use container::{Census, Container, Member, OpenLog};
 pub(crate) use fill_levels::{Balance, FillLevels};
 pub(crate) use heat::Heat;
 pub(crate) use lag::Horizon;

@@ -213,7 +213,12 @@ impl Walk {
             Some(rules) => usize::from(rules.policy.replication_factor),
             None => container.writable().count(),
         };
-        let is_stalled = !self.has_quorum(container, true, |member| stores.is_up(member.store));
+        let is_up = |member: &Member| stores.is_up(member.store);
+        // Writes bypass a log that cannot be opened.
+        let is_stalled = match container.is_log() {
+            true => container.log_lacks_quorum(is_up),
+            false => !self.has_quorum(container, true, is_up),
+        };
         let blocked = plan.and_then(|plan| plan.blocked.as_ref());
         let shortfall = Shortfall {
             under_replicated_bytes: container.under_replicated_bytes(stores, wanted),
@@ -270,7 +275,7 @@ impl Walk {
             // Removing a dead node ends the claim of its domain, so that must not be refused for it.
             let spans = self.cluster.stores.is_up(member.store);
             let stays = |other: &Member| other.node != member.node && self.is_dependable(other);
-            let keeps_quorum = self.has_quorum(container, spans, stays);
+            let keeps_quorum = container.is_log() || self.has_quorum(container, spans, stays);
             let is_blocked = plan.is_some_and(|plan| plan.irreplaceable.contains(&member.store));
             let holding = self.stores.entry(member.store).or_default();
             holding.store = member.store;

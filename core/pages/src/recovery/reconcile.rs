@@ -284,8 +284,8 @@ impl<'a> Work<'a> {
         let (index, stores) = (self.next_index(), Arc::clone(&self.stores));
         let settle = draft.edit(move |it| {
             let former = shard::FormerLog::read(it, container, is_complete)?;
-            let settled = shard::settle(it, index, container, (&copies, &stores))?;
-            disk.map_or(Ok(()), |disk| {
+            let mut settled = shard::settle(it, index, container, (&copies, &stores))?;
+            settled.may_lack_staged_writes |= !disk.map_or(Ok(true), |disk| {
                 shard::reopen_log(it, index, (container, &disk), (former, &logged))
             })?;
             Ok(settled)

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use hedgerow_env::{BlobName, ContainerId, ContainerIndex, FamilyId, Knob, StoreId};
 use hedgerow_protocol::{
-    DamageAnswer, DamageQuery, DamagedExtent, ExtentDamage, LOG_INDEX, LayerView, NAMES_MAX,
-    ShardReply, range_quorum,
+    DamageAnswer, DamageQuery, DamagedExtent, ExtentDamage, LEVEL_WRITE_LOG, LOG_INDEX, LayerView,
+    NAMES_MAX, ShardReply,
 };
 
 use super::attempt::malformed;
@@ -19,7 +19,7 @@ use super::history::chain;
 use super::loss::{has_copy, is_unavailable};
 use super::moving::Own;
 use super::rows::{BlobRow, ContainerRow};
-use super::{keys, tables};
+use super::{ShardMachine, keys, tables};
 use crate::fields::{Put, after_prefix};
 use crate::{StateError, View};
 
@@ -56,6 +56,9 @@ pub(crate) fn answer(view: &dyn View, query: &DamageQuery) -> Result<ShardReply,
             }
             DamageAnswer::Among(found)
         }
+        DamageQuery::Containers { down, from } if from.first() == Some(&keys::CONTAINER) => {
+            logs(view, &set(down), from)?
+        }
         DamageQuery::Containers { down, from } => containers(view, &set(down), from)?,
     }))
 }
@@ -64,14 +67,6 @@ pub(crate) fn answer(view: &dyn View, query: &DamageQuery) -> Result<ShardReply,
 fn may_lack_copies(row: &ContainerRow, down: &Down) -> bool {
     let mut members = row.placement.iter().flat_map(|one| &one.members);
     row.live_blobs > 0 && !members.any(|one| one.missing == 0 && !down.contains(&one.store))
-}
-
-/// Whether `row` has an open range of which an acknowledged write may be only on stores in `down`.
-fn lacks_quorum(row: &ContainerRow, down: &Down) -> bool {
-    row.open_range().is_some_and(|range| {
-        let quorum = range_quorum(&range.members, range.write_quorum);
-        quorum.is_ok_and(|quorum| quorum.is_met(|store| down.contains(&store)))
-    })
 }
 
 /// One page of the damaged extents that `chain` sees, and where the next begins. An extent at [`LOG_INDEX`]
@@ -93,7 +88,7 @@ pub(crate) fn extents(
             stop = Some((container, false));
         } else if container.index == LOG_INDEX {
             let is_seen = |it: &LayerView| it.disk == container.disk && it.watermark.is_none();
-            if own.has(container) && chain.iter().any(is_seen) && lacks_quorum(&row, down) {
+            if own.has(container) && chain.iter().any(is_seen) && row.lacks_quorum(down) {
                 stop = Some((container, true));
             }
         } else if own.has(container)
@@ -147,7 +142,30 @@ pub(crate) fn extents(
     Ok((found, next))
 }
 
-/// The cursor is a key of the table of blobs.
+/// One page of the write logs without a quorum whose loss is not accepted yet. The cursor is a key of the
+/// table of containers.
+fn logs(view: &dyn View, down: &Down, from: &[u8]) -> Result<DamageAnswer, StateError> {
+    let (own, end) = (Own::of(view)?, after_prefix(&keys::kind(keys::CONTAINER)));
+    let page = view.scan(from, &end, Knob::ContainersPage.of(PAGE_ROWS))?;
+    let mut containers = Vec::new();
+    for (key, value) in &page {
+        let container = keys::container_of_key(key)?;
+        if container.index == LOG_INDEX && own.has(container) {
+            let row = ContainerRow::decode(value)?;
+            let is_accepted = row
+                .open_quorum()
+                .is_some_and(|(_, is_accepted)| is_accepted);
+            containers.extend((row.lacks_quorum(down) && !is_accepted).then_some(container));
+        }
+    }
+    Ok(DamageAnswer::Containers {
+        containers,
+        pins: Vec::new(),
+        next: page.last().map(|(key, _)| after_prefix(key)),
+    })
+}
+
+/// The cursor is a key of the table of blobs. The last page goes on to the [`logs`].
 fn containers(view: &dyn View, down: &Down, from: &[u8]) -> Result<DamageAnswer, StateError> {
     let own = Own::of(view)?;
     let mut from = from.max(&keys::blobs()).to_vec();
@@ -157,7 +175,8 @@ fn containers(view: &dyn View, down: &Down, from: &[u8]) -> Result<DamageAnswer,
             return Ok(DamageAnswer::Containers {
                 containers,
                 pins,
-                next: None,
+                next: (ShardMachine::feature_level(view)? >= LEVEL_WRITE_LOG)
+                    .then(|| keys::kind(keys::CONTAINER)),
             });
         };
         let name = keys::name_of_key(&key)?;

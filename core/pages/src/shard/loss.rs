@@ -57,6 +57,10 @@ pub(super) fn mark_lost(apply: &mut Apply<'_>, command: &MarkLost) -> Result<Sha
     }
     apply.write_back()?;
     let gone = BTreeSet::from_iter(command.gone.iter().copied());
+    if command.container.index == hedgerow_protocol::LOG_INDEX {
+        super::staging::accept_log_loss(apply, command.container, &gone)?;
+        return Ok(ShardOutcome::MarkedLost(None));
+    }
     let pins = BTreeSet::from_iter(&command.pins);
     let judge = |view: &dyn View, owner| {
         let is_lost = match owner {

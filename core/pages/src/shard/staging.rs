@@ -5,6 +5,7 @@
 //! closed never opens.
 //! Does not: know whether the range's writes are committed. Whoever closes it does.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use hedgerow_env::{
@@ -12,8 +13,8 @@ use hedgerow_env::{
     WriterId,
 };
 use hedgerow_protocol::{
-    Commit, LOG_INDEX, LogScope, RangeId, RangeMember, ShardOutcome, ShardRefusal, StagedRange,
-    StagingCommand, TRIM_BLOBS_MAX, Unrecovered, range_quorum,
+    Commit, LOG_INDEX, LogScope, Quorum, RangeId, RangeMember, ShardOutcome, ShardRefusal,
+    StagedRange, StagingCommand, TRIM_BLOBS_MAX, Unrecovered, range_quorum,
 };
 
 use super::apply::{Apply, Stop};
@@ -28,9 +29,46 @@ use crate::fields::{Put, Take};
 /// The newest range of a container: the end of its row, from feature level 7 on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Staging {
-    /// With the containers that a write log keeps, if it has released the others.
-    Open(StagedRange, Option<Vec<ContainerIndex>>),
+    Open(StagedRange, LogState),
     Closed(RangeId),
+}
+
+/// What an open write log has beside its range. The default takes no bytes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct LogState {
+    /// The containers that it keeps, if it has released the others.
+    pub(super) keeps: Option<Vec<ContainerIndex>>,
+    /// An operator has given up a quorum of its members.
+    pub(super) is_loss_accepted: bool,
+}
+
+const HAS_KEEPS: u8 = 1;
+const IS_LOSS_ACCEPTED: u8 = 2;
+
+impl LogState {
+    fn put(&self, put: Put) -> Put {
+        if *self == Self::default() {
+            return put;
+        }
+        let keeps = self.keeps.as_deref().unwrap_or_default();
+        let flags = (u8::from(self.keeps.is_some()) * HAS_KEEPS)
+            | (u8::from(self.is_loss_accepted) * IS_LOSS_ACCEPTED);
+        let put = put.u8(flags).varint(keeps.len() as u64);
+        keeps.iter().fold(put, |put, index| put.u32(index.0))
+    }
+
+    fn take(take: &mut Take<'_>) -> Result<Self, StateError> {
+        if take.clone().rest().is_empty() {
+            return Ok(Self::default());
+        }
+        let flags = take.u8()?;
+        let keeps = (0..take.varint()?).map(|_| take.u32().map(ContainerIndex));
+        let keeps = keeps.collect::<Result<_, _>>()?;
+        Ok(Self {
+            keeps: (flags & HAS_KEEPS != 0).then_some(keeps),
+            is_loss_accepted: flags & IS_LOSS_ACCEPTED != 0,
+        })
+    }
 }
 
 impl Staging {
@@ -43,7 +81,7 @@ impl Staging {
 
     pub(super) fn put(&self, put: Put) -> Put {
         let put = put.u64(self.id().writer.0).u64(self.id().number);
-        let Self::Open(range, keeps) = self else {
+        let Self::Open(range, log) = self else {
             return put.u8(0);
         };
         let put = put
@@ -54,9 +92,7 @@ impl Staging {
             .u64(range.opened_at);
         let members = range.members.iter();
         let put = members.fold(put, |put, one| put.u64(one.store.0).u16(one.domain));
-        let Some(keeps) = keeps else { return put };
-        let put = put.varint(keeps.len() as u64);
-        keeps.iter().fold(put, |put, index| put.u32(index.0))
+        log.put(put)
     }
 
     pub(super) fn take(take: &mut Take<'_>) -> Result<Self, StateError> {
@@ -82,11 +118,7 @@ impl Staging {
                 domain: take.u16()?,
             });
         }
-        if take.clone().rest().is_empty() {
-            return Ok(Self::Open(range, None));
-        }
-        let keeps = (0..take.varint()?).map(|_| take.u32().map(ContainerIndex));
-        Ok(Self::Open(range, Some(keeps.collect::<Result<_, _>>()?)))
+        Ok(Self::Open(range, LogState::take(take)?))
     }
 }
 
@@ -96,6 +128,20 @@ impl ContainerRow {
             Some(Staging::Open(range, _)) => Some(range),
             _ => None,
         }
+    }
+
+    /// The rule that the writes of the open range have met, and whether an operator has given them up.
+    pub(super) fn open_quorum(&self) -> Option<(Quorum, bool)> {
+        let Some(Staging::Open(range, log)) = &self.staging else {
+            return None;
+        };
+        let quorum = range_quorum(&range.members, range.write_quorum).ok()?;
+        Some((quorum, log.is_loss_accepted))
+    }
+
+    /// Whether an acknowledged write of the open range may be only on stores in `down`.
+    pub(super) fn lacks_quorum(&self, down: &BTreeSet<StoreId>) -> bool {
+        (self.open_quorum()).is_some_and(|(quorum, _)| quorum.is_met(|it| down.contains(&it)))
     }
 
     /// A member of the open range that does not stay, if there is one.
@@ -207,7 +253,7 @@ fn open(
         members: members.to_vec(),
         write_quorum: placement.write_quorum,
     };
-    row.staging = Some(Staging::Open(range, None));
+    row.staging = Some(Staging::Open(range, LogState::default()));
     apply.set_container(container, Some(row));
     Ok(ShardOutcome::Done)
 }
@@ -244,7 +290,7 @@ fn trim_log(
     }
     let mut row = apply.container(container)?.unwrap_or_default();
     let kept = match &mut row.staging {
-        Some(Staging::Open(range, kept)) if range.id == id => kept,
+        Some(Staging::Open(range, log)) if range.id == id => &mut log.keeps,
         _ => return Ok(None),
     };
     if let Some(keeps) = keeps {
@@ -270,6 +316,22 @@ fn trim_log(
     let low_water = marks.low_water();
     apply.set_marks(container, writer, marks);
     Ok(Some(LogScope { low_water, keeps }))
+}
+
+/// MARK LOST of a write log. Its replay goes on when the nodes of the stores that are `gone` are removed.
+pub(super) fn accept_log_loss(
+    apply: &mut Apply<'_>,
+    container: ContainerId,
+    gone: &BTreeSet<StoreId>,
+) -> Result<(), StateError> {
+    let row = apply.container(container)?;
+    if let Some(mut row) = row.filter(|row| row.lacks_quorum(gone)) {
+        if let Some(Staging::Open(_, log)) = &mut row.staging {
+            log.is_loss_accepted = true;
+        }
+        apply.set_container(container, Some(row));
+    }
+    Ok(())
 }
 
 /// RECOVER. It lets no hole vanish: a hole must win over the lower sequences that are still to come.

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::{ContainerId, GroupId, Knob, PlacementEpoch};
-use hedgerow_protocol::{LEVEL_HEALING, Layout, ShardCommand};
+use hedgerow_protocol::{LEVEL_HEALING, LOG_INDEX, Layout, ShardCommand};
 
 use super::counters::Counter;
 use super::rows::{BlobRow, ContainerRow, FeedRow, PlacementRow};
@@ -13,7 +13,7 @@ use super::split::Stage;
 use super::tables::{self, standing_fence};
 use super::work::{Cursor, page};
 use super::{ShardMachine, keys, query, split};
-use crate::reconcile::{Census, Container, Member, Step, Walk};
+use crate::reconcile::{Census, Container, Member, OpenLog, Step, Walk};
 use crate::{StateError, View};
 
 /// Containers of one step.
@@ -160,6 +160,12 @@ fn describe(
         may_share_node,
         barred: Vec::new(),
         census: None,
+        log: (row.open_quorum().filter(|_| id.index == LOG_INDEX)).map(
+            |(quorum, is_loss_accepted)| OpenLog {
+                quorum,
+                is_loss_accepted,
+            },
+        ),
     };
     container.census = Census::from_counters(&container);
     container

@@ -29,9 +29,9 @@ use crate::attachment::lease::Lease;
 use crate::attachment::policy::KnownPolicy;
 use crate::attachment::state::{AttachmentState, Job, UnderWay};
 use crate::attachment::term::Term;
-use crate::change::WriteRequest;
 use crate::change::piece::write_piece;
 use crate::change::range_locks::Sharing;
+use crate::change::{WriteRequest, ZEROING_BYTES_MAX};
 use crate::cipher::Keys;
 use crate::compaction::Compaction;
 use crate::compaction::budget::Budget;
@@ -376,6 +376,13 @@ impl VirtualDisk {
             let cut: Vec<Piece> = existing
                 .into_iter()
                 .filter_map(|index| Piece::within(index, &range, container_bytes))
+                .flat_map(|piece| {
+                    let (offset, largest) = (
+                        range.start + piece.offset_bytes,
+                        container_bytes.min(ZEROING_BYTES_MAX),
+                    );
+                    pieces(offset, piece.length_bytes(), container_bytes, largest)
+                })
                 .collect();
             self.operation(tag, (range, self.0.sharing()), |operation| {
                 let shared = Arc::clone(&self.0);

@@ -52,6 +52,9 @@ const SUCCESSOR_PAUSE: Duration = Duration::from_millis(250);
 /// So does a revert, which counts twice.
 const OWN_RISES: u64 = 3;
 
+/// The longest zeroing in one commit. Its shard deletes every entry that it covers in one step.
+pub(crate) const ZEROING_BYTES_MAX: u64 = 1 << 30;
+
 /// What is to be done to a range of a disk.
 #[derive(Debug, Clone)]
 pub struct WriteRequest {
@@ -215,7 +218,7 @@ impl WriteRequest {
             Some(_) => container_bytes.min(u64::from(BLOB_BYTES_MAX)),
             // A commit has room for the references of one blob's length.
             None if self.original.is_some() => container_bytes.min(u64::from(BLOB_BYTES_MAX)),
-            None => container_bytes,
+            None => container_bytes.min(ZEROING_BYTES_MAX),
         };
         pieces(self.offset, self.length, container_bytes, largest)
     }
@@ -462,6 +465,13 @@ impl VirtualDisk {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_zeroing_of_a_large_container_is_cut_into_gibibytes() {
+        let cut = WriteRequest::zero(512, 3 << 30).pieces(16 << 30);
+        let lengths = Vec::from_iter(cut.iter().map(Piece::length_bytes));
+        assert_eq!(lengths, [(1 << 30) - 512, 1 << 30, 1 << 30, 512]);
+    }
 
     #[test]
     fn a_change_of_several_pieces_is_unknown_when_one_of_them_is() {

@@ -54,19 +54,21 @@ pub(super) async fn has_log(attachment: &Attachment) -> Result<bool, IoError> {
     Err(IoError::Fenced)
 }
 
-/// Replays and closes the range, whose `blobs` were read from its sealed members. Returns how many
-/// writes it has drained. Poll it to its end.
+/// Replays and closes the range, whose `blobs` were read from its sealed members. Unless they are
+/// `is_whole`, the map decides which writes are out of date. Returns how many writes it has drained.
+/// Poll it to its end.
 pub(crate) async fn replay_range(
     attachment: &Attachment,
     unrecovered: &Unrecovered,
     blobs: Vec<(BlobHeader, Bytes)>,
+    is_whole: bool,
 ) -> Result<usize, Unfinished> {
     let (id, mut replay) = (unrecovered.range.id, Replay::default());
     for (header, payload) in blobs {
         let unreadable =
             || Unfinished::Waits(format!("{} is no record of a write log", header.name));
         let mut record = open(attachment, &header, payload).ok_or_else(unreadable)?;
-        if id.number == RangeId::DOUBTFUL {
+        if !is_whole || id.number == RangeId::DOUBTFUL {
             record.writes = without_replaced(attachment, id.writer, &record.writes).await?;
         }
         replay.add(header.name.sequence, record);

@@ -161,7 +161,9 @@ impl Recovery<'_> {
             });
             blobs.extend(try_join_all(reads).await?.into_iter().flatten());
         }
-        crate::log::replay_range(self.attachment, self.unrecovered, blobs).await
+        // Positions may be lost with the other writes.
+        let is_whole = seals.is_conclusive() && (!accepts_loss || blobs.len() == listed.len());
+        crate::log::replay_range(self.attachment, self.unrecovered, blobs, is_whole).await
     }
 
     /// It is left out as in [`Self::recover_blob`].

@@ -1,10 +1,10 @@
 //! Keeps a disk's write log for its next holder, who alone can read and replay it.
 
-use hedgerow_env::{BlobName, ContainerId, ContainerIndex};
+use hedgerow_env::{BlobName, ContainerId, Generation};
 use hedgerow_protocol::{RangeId, RangeMember, StagedRange};
 
 use super::{DiskRules, edit};
-use crate::shard::staging::Staging;
+use crate::shard::staging::{LogState, Staging};
 use crate::shard::tables;
 use crate::{StateError, Update, View};
 
@@ -12,7 +12,9 @@ use crate::{StateError, Update, View};
 pub(crate) struct FormerLog {
     /// Its blobs may have been drained and overwritten long ago.
     is_doubtful: bool,
-    keeps: Option<Vec<ContainerIndex>>,
+    /// A change of policy may have lowered its placement's since.
+    write_quorum: Option<u8>,
+    state: LogState,
 }
 
 impl FormerLog {
@@ -24,33 +26,35 @@ impl FormerLog {
     ) -> Result<Self, StateError> {
         let staging = tables::container(view, container)?.and_then(|row| row.staging);
         Ok(match staging.filter(|_| is_complete) {
-            Some(Staging::Open(range, keeps)) => Self {
+            Some(Staging::Open(range, state)) => Self {
                 is_doubtful: range.id.number == RangeId::DOUBTFUL,
-                keeps,
+                write_quorum: Some(range.write_quorum),
+                state,
             },
             _ => Self {
                 is_doubtful: true,
-                keeps: None,
+                write_quorum: None,
+                state: LogState::default(),
             },
         })
     }
 }
 
 /// Opens a range over the newest writer of `unseen`, the surviving blobs that the shard does not know
-/// to be trimmed. Call it after the former range was closed.
+/// to be trimmed. Call it after the former range was closed. False if those blobs are lost to it.
 pub(crate) fn reopen_log(
     state: &mut dyn Update,
     index: u64,
     (container, disk): (ContainerId, &DiskRules),
     (former, unseen): (FormerLog, &[BlobName]),
-) -> Result<(), StateError> {
+) -> Result<bool, StateError> {
     let Some(writer) = unseen.iter().map(|name| name.writer).max() else {
-        return Ok(());
+        return Ok(true);
     };
     edit(state, index, |apply| {
         let mut row = apply.container(container)?.unwrap_or_default();
         let Some(placement) = &row.placement else {
-            return Ok(());
+            return Ok(false);
         };
         let members = (0..).zip(&placement.members);
         let members = members.map(|(domain, member)| RangeMember {
@@ -66,16 +70,18 @@ pub(crate) fn reopen_log(
                     false => u64::MAX,
                 },
             },
-            generation: disk.record.generation,
+            // A compactor has the disk's own generation, and would take the range for its own.
+            generation: Generation(disk.record.generation.0 - 1),
             layer: disk.layer(),
             opened_at: apply.index(),
             members: members.collect(),
-            write_quorum: placement.write_quorum,
+            write_quorum: former.write_quorum.unwrap_or(placement.write_quorum),
         };
-        if hedgerow_protocol::range_quorum(&range.members, range.write_quorum).is_ok() {
-            row.staging = Some(Staging::Open(range, former.keeps));
+        let opens = hedgerow_protocol::range_quorum(&range.members, range.write_quorum).is_ok();
+        if opens {
+            row.staging = Some(Staging::Open(range, former.state));
             apply.set_container(container, Some(row));
         }
-        Ok(())
+        Ok(opens)
     })
 }

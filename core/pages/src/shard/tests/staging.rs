@@ -1,12 +1,12 @@
 //! Open ranges: what they hold back, and how they are recovered and closed.
 
 use hedgerow_protocol::{
-    HistoryCommand, LOG_INDEX, LayerView, LogScope, NameState, Prune, RangeId, RangeMember,
-    Retention, Revert, StagingCommand, Unrecovered,
+    DiskRecord, HistoryCommand, LOG_INDEX, LayerView, LogScope, NameState, Prune, RangeId,
+    RangeMember, Retention, Revert, StagingCommand, Unrecovered,
 };
 
 use super::*;
-use crate::shard::{garbage, inspect};
+use crate::shard::{garbage, inspect, recovery};
 
 fn id(number: u64) -> RangeId {
     let writer = WriterId(1);
@@ -234,32 +234,83 @@ fn only_a_revert_or_a_deletion_discards_a_range() {
     }
 }
 
+fn log() -> ContainerId {
+    let index = LOG_INDEX;
+    ContainerId { index, ..home() }
+}
+
+impl Shard {
+    /// Range 1 of writer 1 is open in the disk's write log.
+    fn logging() -> Self {
+        let fence = ShardCommand::Fence {
+            container: log(),
+            generation: Generation(1),
+            writers: vec![WriterId(1)],
+            layer: LayerId(1),
+        };
+        let (mut place, mut open) = (place(1, writable(&[1, 2, 3])), open(1));
+        if let (
+            ShardCommand::Place { container, .. },
+            ShardCommand::Staging(StagingCommand::Open {
+                container: opened, ..
+            }),
+        ) = (&mut place, &mut open)
+        {
+            (*container, *opened) = (log(), log());
+        }
+        let mut shard = Self::empty();
+        assert_eq!(shard.entry(vec![fence, place, open])[2], ShardOutcome::Done);
+        shard
+    }
+}
+
+#[test]
+fn a_log_that_a_recovery_has_opened_again_keeps_a_compactor_out() {
+    let (mut shard, generation) = (Shard::logging(), Generation(9));
+    let record = DiskRecord {
+        disk: log().disk,
+        family: log().family,
+        generation,
+        layers: vec![LayerId(1)],
+        name: "db".into(),
+        size_bytes: 1 << 30,
+        container_bytes: 1 << 30,
+        policy: hedgerow_protocol::Policy::default(),
+        attachments: Vec::new(),
+        state: hedgerow_protocol::DiskState::Ready,
+        tenant: hedgerow_env::TenantId(0),
+        qos_class: 0,
+        description: String::new(),
+    };
+    let disk = recovery::DiskRules {
+        record,
+        retention: Retention::default(),
+        is_reverting: false,
+    };
+    let former = recovery::FormerLog::read(&shard.state, log(), true).unwrap();
+    let unseen = [BlobName {
+        container: log(),
+        writer: WriterId(1),
+        sequence: Sequence(4),
+    }];
+    let opened = recovery::reopen_log(&mut shard.state, 1, (log(), &disk), (former, &unseen));
+    assert_eq!(opened, Ok(true));
+    let unrecovered = shard.unrecovered(ShardCommand::FenceCompactor {
+        container: log(),
+        generation,
+        writer: WriterId(2),
+        admitted: false,
+    });
+    assert_eq!(unrecovered.range.id, id(u64::MAX));
+}
+
 #[test]
 fn a_log_keeps_only_the_containers_that_every_trim_has_kept() {
-    let (mut shard, index) = (Shard::empty(), LOG_INDEX);
-    let log = ContainerId { index, ..home() };
-    let fence = ShardCommand::Fence {
-        container: log,
-        generation: Generation(1),
-        writers: vec![WriterId(1)],
-        layer: LayerId(1),
-    };
-    let (mut place, mut open) = (place(1, writable(&[1, 2, 3])), open(1));
-    if let (
-        ShardCommand::Place { container, .. },
-        ShardCommand::Staging(StagingCommand::Open {
-            container: opened, ..
-        }),
-    ) = (&mut place, &mut open)
-    {
-        (*container, *opened) = (log, log);
-    }
-    let opened = shard.entry(vec![fence, place, open]);
-    assert_eq!(opened[2], ShardOutcome::Done);
+    let mut shard = Shard::logging();
     let indices = |all: &[u32]| Vec::from_iter(all.iter().copied().map(ContainerIndex));
     let mut trim = |below, keeps: Option<&[u32]>, closes| {
         shard.run(ShardCommand::Staging(StagingCommand::TrimLog {
-            container: log,
+            container: log(),
             id: id(1),
             from: Sequence(1),
             below: Sequence(below),

@@ -190,7 +190,9 @@ async fn a_silent_index_or_pin_costs_a_copy_and_delays_one_write() {
 #[tokio::test(start_paused = true)]
 async fn a_write_that_was_overtaken_while_it_waited_for_pins_is_not_read_from_the_cache() {
     let (duplicate, later) = (noise(20, MIB), noise(21, MIB));
-    let cluster = Cluster::holding(&duplicate, MIB).await;
+    let mut cluster = Cluster::holding(&duplicate, MIB).await;
+    // Where a disk can have a write log, overlapping writes take turns.
+    cluster.env = cluster.env.with_tuning(hedgerow_env::Tuning::PLAIN);
     let second = cluster.attach("second").await;
     cluster.with(|kept| kept.is_lost = Some(pins));
     let overtaken = async {
