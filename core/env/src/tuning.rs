@@ -76,7 +76,7 @@ impl Default for Tuning {
             inline_jobs: true,
             reclaim_leases: true,
             index_entries: None,
-            // A snapshot or a failover drains this much in about a second.
+            // Snapshots and failovers wait for the log to drain, so it stays small.
             write_log_bytes: Some(128 << 20),
         }
     }
