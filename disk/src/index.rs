@@ -10,7 +10,7 @@
 
 mod background;
 mod budget;
-mod cache;
+pub(crate) mod cache;
 mod disk_index;
 mod format;
 mod lookup;

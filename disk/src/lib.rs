@@ -45,6 +45,7 @@ mod verify;
 pub use aligned_file::AlignedFile;
 pub use extent::ExtentConfig;
 pub use incarnation::Incarnation;
+pub use index::cache::Cache as MemoryCache;
 pub use journal::{
     AppendError, CopyForward, DamagedRange, HeaderCopy, Journal, JournalConfig, JournalReadError,
     Position, Receipt, Record, RecoveredRecord, Stopped, StreamTag,

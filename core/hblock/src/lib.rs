@@ -7,7 +7,7 @@
 //!
 //! Layout: `member`, `write`, `feed`, `repair_queue`, `ranges`, `budget`, `throttle`, `sources`,
 //! `recent_writes`, `scrub_job` and `verify` are pure cores; `local`, `coordinate`, `service`, `pull`,
-//! `catch_up`, `fetch`, `background`, `repair`, `seal`, `sweep`, `scrub` and `scrub_now` are drivers over the
+//! `catch_up`, `excerpts`, `fetch`, `background`, `repair`, `seal`, `sweep`, `scrub` and `scrub_now` are drivers over the
 //! `ports`; `adapters` binds the ports to the disk, RPC and the shards.
 //!
 //! Does not: place containers, commit maps, or decide what is free (the shards do).
@@ -21,6 +21,7 @@ mod context;
 mod coordinate;
 mod doubt;
 mod durability_audit;
+mod excerpts;
 mod feed;
 mod fetch;
 mod hblock;

@@ -169,6 +169,16 @@ pub trait BlobStore: Send + Sync {
     ) -> BoxFuture<'static, Result<(Vec<UnitRecord>, Bytes), StoreFault>> {
         self.read_units(name, units)
     }
+    /// The record of a unit, and its bytes at [`UnitRecord::excerpt_range`], which may be damaged. After
+    /// `None` the caller reads the whole unit.
+    fn read_grains(
+        &self,
+        _name: BlobName,
+        _unit: u16,
+        _wanted: hedgerow_protocol::GrainMask,
+    ) -> BoxFuture<'_, Option<(UnitRecord, Bytes)>> {
+        Box::pin(std::future::ready(None))
+    }
     /// A whole blob.
     fn read_blob(
         &self,

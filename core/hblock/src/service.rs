@@ -14,12 +14,13 @@ use futures_util::future::join_all;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, ContainerId, Instant, PlacementEpoch, StoreId, event};
 use hedgerow_protocol::{
-    BLOB_BYTES_MAX, BlobHeader, BlobToStore, Digest, FETCH_NAMES_MAX, HBlockRefusal, HBlockReply,
-    HBlockRequest, NAMES_MAX, STORE_BLOBS_MAX, UNIT_BYTES_MAX,
+    BLOB_BYTES_MAX, BlobHeader, BlobToStore, Digest, FETCH_NAMES_MAX, GrainMask, HBlockRefusal,
+    HBlockReply, HBlockRequest, NAMES_MAX, STORE_BLOBS_MAX, UNIT_BYTES_MAX,
 };
 
 use crate::context::Context;
 use crate::coordinate::{self, Write};
+use crate::excerpts::Excerpts;
 use crate::fetch;
 use crate::local::LocalStore;
 use crate::verify::{UNITS_MAX, Verified};
@@ -31,14 +32,18 @@ const ANSWER_SHARE: u32 = 10;
 pub(crate) struct Front {
     pub(crate) context: Arc<Context>,
     locals: RwLock<BTreeMap<StoreId, Arc<LocalStore>>>,
+    excerpts: Excerpts,
 }
 
 type Answer = Result<(HBlockReply, Bytes), HBlockRefusal>;
 
 impl Front {
     pub(crate) fn new(context: Arc<Context>) -> Self {
-        let locals = RwLock::default();
-        Self { context, locals }
+        Self {
+            locals: RwLock::default(),
+            excerpts: Excerpts::new(context.env.tuning()),
+            context,
+        }
     }
 
     /// The stores of this node, by id.
@@ -117,7 +122,9 @@ impl Front {
                 container,
                 names,
             } => self.acknowledge(store, container, epoch, names).await,
-            HBlockRequest::Read { store, name, units } => self.read(store, name, units).await,
+            HBlockRequest::Read { store, name, units } => {
+                self.read(store, name, units, &payload).await
+            }
             HBlockRequest::Fetch { store, name } => self.fetch(store, name, by).await,
             HBlockRequest::FetchMany {
                 store,
@@ -198,7 +205,7 @@ impl Front {
         Ok((HBlockReply::StoredMany(answers), Bytes::new()))
     }
 
-    async fn read(&self, store: StoreId, name: BlobName, units: Vec<u16>) -> Answer {
+    async fn read(&self, store: StoreId, name: BlobName, units: Vec<u16>, hint: &[u8]) -> Answer {
         let local = self.local(store)?;
         let distinct: BTreeSet<u16> = units.iter().copied().collect();
         if units.is_empty() || units.len() > UNITS_MAX || distinct.len() != units.len() {
@@ -210,7 +217,14 @@ impl Front {
             .read_room(bytes.min(BLOB_BYTES_MAX.into()))
             .await?;
         let _permit = self.read_permit().await?;
-        let (records, payload) = local.read_units(name, units).await?;
+        let (records, payload) = match (&units[..], hint.try_into()) {
+            // Without `inline_jobs` a store verifies what it returns, which takes the whole unit.
+            (&[unit], Ok(mask)) if self.context.env.tuning().inline_jobs => {
+                let wanted = GrainMask(u16::from_le_bytes(mask));
+                self.excerpts.read(&local, (name, unit), wanted).await?
+            }
+            _ => local.read_units(name, units).await?,
+        };
         Ok((HBlockReply::Units(records), payload))
     }
 

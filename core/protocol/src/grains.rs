@@ -4,11 +4,14 @@
 //! stays; the bytes of the other grains never change.
 //! Does not: decide which grains are dead (the shard does), or open seals.
 
+mod excerpt;
+
 use std::ops::Range;
 
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName};
 use serde::{Deserialize, Serialize};
 
+pub use self::excerpt::GrainChecksums;
 use crate::{BlobHeader, Digest, UnitEncoding, UnitRecord, digest};
 
 /// The plain bytes of a grain. The last one of a unit may be shorter.
@@ -355,7 +358,7 @@ mod tests {
 
     /// A unit of two grains and a short one, each with `seal` more bytes, and a plain unit. Each grain
     /// is filled with its number, from 1 on.
-    fn blob(seal: u32) -> (BlobHeader, Vec<u8>) {
+    pub(super) fn blob(seal: u32) -> (BlobHeader, Vec<u8>) {
         let lengths = [4096 + seal, 4096 + seal, 1024 + seal, 512];
         let grains = (1..).zip(lengths);
         let payload = Vec::from_iter(grains.flat_map(|(byte, bytes)| vec![byte; bytes as usize]));

@@ -90,7 +90,8 @@ pub enum HBlockRequest {
         /// Names with the digests that the asker expects.
         names: Vec<(BlobName, Digest)>,
     },
-    /// Read units of a blob.
+    /// Read units of a blob. For one unit the payload may be a [`crate::GrainMask`], little-endian. The
+    /// reply may then lack all other grains. Older builds ignore it.
     Read {
         /// The store at this node.
         store: StoreId,

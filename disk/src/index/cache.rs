@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 /// Heap bytes of a slot and of its value's allocation.
 const SLOT_BYTES: u64 = 192;
 
-/// Values with their sizes.
-pub(super) struct Cache<K, V> {
+/// A map with a limit in bytes, which drops what was not used lately.
+pub struct Cache<K, V> {
     limit_bytes: u64,
     young: BTreeMap<K, (V, u64)>,
     young_bytes: u64,
@@ -20,7 +20,9 @@ pub(super) struct Cache<K, V> {
 }
 
 impl<K: Ord + Copy, V: Clone> Cache<K, V> {
-    pub(super) fn new(limit_bytes: u64) -> Self {
+    /// An empty one.
+    #[must_use]
+    pub fn new(limit_bytes: u64) -> Self {
         Self {
             limit_bytes,
             young: BTreeMap::new(),
@@ -30,7 +32,8 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         }
     }
 
-    pub(super) fn get(&mut self, key: K) -> Option<V> {
+    /// The value of `key`, which counts as a use.
+    pub fn get(&mut self, key: K) -> Option<V> {
         if let Some((value, _)) = self.young.get(&key) {
             return Some(value.clone());
         }
@@ -41,7 +44,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     }
 
     /// Keeps `value`, which has `bytes` on the heap.
-    pub(super) fn insert(&mut self, key: K, value: V, bytes: u64) {
+    pub fn insert(&mut self, key: K, value: V, bytes: u64) {
         let bytes = bytes + SLOT_BYTES;
         if self.young_bytes + bytes > self.limit_bytes / 2 {
             self.old = std::mem::take(&mut self.young);

@@ -24,7 +24,7 @@ use hedgerow_env::{
     AbortOnDrop, BlobName, BoxFuture, ContainerId, ContainerIndex, DiskError, Env, FamilyId,
     GroupId, StoreId, VirtualDiskId,
 };
-use hedgerow_protocol::{BlobGrains, BlobHeader, UnitRecord, decode, encode};
+use hedgerow_protocol::{BlobGrains, BlobHeader, GrainMask, UnitRecord, decode, encode};
 
 use super::ReadCache;
 use crate::member::ContainerRecord;
@@ -445,6 +445,17 @@ impl BlobStore for DiskStore {
         units: Vec<u16>,
     ) -> BoxFuture<'static, Result<(Vec<UnitRecord>, Bytes), StoreFault>> {
         self.read_through_cache(name, units, false)
+    }
+
+    fn read_grains(
+        &self,
+        name: BlobName,
+        unit: u16,
+        wanted: GrainMask,
+    ) -> BoxFuture<'_, Option<(UnitRecord, Bytes)>> {
+        // A read cache holds whole units, and is faster than its pool.
+        let store = self.read_cache.is_none().then_some(&self.shared.store);
+        Box::pin(async move { super::units::read_grains(store?, name, unit, wanted).await })
     }
 
     fn read_blob(

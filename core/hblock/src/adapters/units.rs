@@ -32,6 +32,20 @@ pub(super) async fn read_unverified(
     Some((records, payload.freeze()))
 }
 
+/// The record of `unit`, and the stored bytes of its grains `wanted`.
+pub(super) async fn read_grains(
+    store: &Store,
+    name: BlobName,
+    unit: u16,
+    wanted: GrainMask,
+) -> Option<(UnitRecord, Bytes)> {
+    let blob = store.held_blob(name).await?;
+    let (records, runs) = locate(blob.header(), name, &[unit])?;
+    let (grains, start) = (records[0].excerpt_range(wanted)?, runs[0].start);
+    let bytes = blob.read_unverified(start + grains.start..start + grains.end);
+    Some((records[0], bytes.await?))
+}
+
 /// The records of `units`, which ascend, if the blob has left the journal.
 pub(super) async fn flushed_records(
     store: &Store,

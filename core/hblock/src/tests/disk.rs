@@ -24,7 +24,10 @@ async fn open(env: &Env) -> DiskStore {
 }
 
 async fn start(env: &Env, shard: &Arc<FakeShard>) -> (HBlock, StoreId) {
-    let store = open(env).await;
+    serve(env, shard, open(env).await).await
+}
+
+async fn serve(env: &Env, shard: &Arc<FakeShard>, store: DiskStore) -> (HBlock, StoreId) {
     let id = store.id();
     let members = MembersHandle(env.clone(), Arc::<FakeNetwork>::default());
     let shards = ShardHandle(env.clone(), Arc::clone(shard));
@@ -147,6 +150,51 @@ fn large_blobs_bypass_the_journal_only_from_level_7_on() {
             let (_, bytes) = read(&env, &hblock, store, sequence).await;
             assert_eq!(bytes[..1024], payload[512..1536]);
         }
+    });
+}
+
+#[test]
+fn a_small_read_gets_its_grain_alone_and_reads_no_other_the_second_time() {
+    use hedgerow_protocol::{GrainMask, UnitEncoding};
+    let world = World::new(1);
+    let disk = world.disk().clone();
+    let mut tuning = Tuning::default();
+    tuning.direct_blob_bytes = Some(4096);
+    let env = world.env().with_tuning(tuning);
+    world.run(async move {
+        let (mut header, payload) = blob(1, 32);
+        header.units.truncate(1);
+        let (unit, absent) = (&mut header.units[0], GrainMask::NONE);
+        (unit.logical_bytes, unit.stored_bytes) = (16_384, 16_384);
+        unit.encoding = UnitEncoding::Grains { absent };
+        unit.digest = unit.digest_of(&payload);
+        let (digest, pool) = (unit.digest, open(&env).await);
+        pool.put_direct(header, payload.clone()).await.unwrap();
+        let (hblock, store) = serve(&env, &Arc::default(), pool).await;
+        let read = async |grain: usize| {
+            let (name, units) = (name(1), vec![0]);
+            let request = HBlockRequest::Read { store, name, units };
+            let hint = Bytes::copy_from_slice(&(1_u16 << grain).to_le_bytes());
+            let deadline = env.now() + Duration::from_secs(5);
+            let (HBlockReply::Units(records), bytes) = hblock.answer(request, hint, deadline).await
+            else {
+                panic!("the read is refused");
+            };
+            assert_eq!(bytes.len(), 4096 + 3 * 8);
+            records[0].digest_of(&bytes) == digest
+                && bytes[..4096] == payload[grain << 12..][..4096]
+        };
+        assert!(read(1).await);
+        for path in disk.paths("pool/extents") {
+            let file = disk.content(&path);
+            if let Some(at) = file
+                .windows(32)
+                .position(|bytes| *bytes == payload[512..544])
+            {
+                disk.rot(&path, at as u64, 8);
+            }
+        }
+        assert_eq!([read(0).await, read(3).await], [false, true]);
     });
 }
 

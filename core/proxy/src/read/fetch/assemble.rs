@@ -25,6 +25,11 @@ pub(super) struct Reply {
 pub(super) enum Plain {
     /// This part of the reply's payload.
     Stored(Range<usize>),
+    /// The same, without its first `skipped` bytes. Only the grains that were asked for are valid.
+    Excerpt {
+        skipped: usize,
+        within: Range<usize>,
+    },
     /// A buffer of its own: decompressed, or from the client cache.
     Decompressed(Bytes),
 }
@@ -40,7 +45,9 @@ impl Reply {
     /// The buffer that holds `unit`, and where in it.
     pub(super) fn locate<'a>(&'a self, unit: &'a Plain) -> (&'a Bytes, Range<usize>) {
         match unit {
-            Plain::Stored(within) => (&self.payload, within.clone()),
+            Plain::Stored(within) | Plain::Excerpt { within, .. } => {
+                (&self.payload, within.clone())
+            }
             Plain::Decompressed(bytes) => (bytes, 0..bytes.len()),
         }
     }
@@ -65,8 +72,13 @@ fn source<'a>(extent: &KnownExtent, replies: &'a [Reply]) -> Option<(&'a Bytes, 
         Err(_) if active(Mutant::MissingUnitReadsAsZeros) => return None,
         found => &replies[found.expect("every blob was fetched")],
     };
-    let (buffer, unit) = reply.locate(reply.unit(unit));
-    let start = unit.start + bytes(unit_offset_blocks.into());
+    let plain = reply.unit(unit);
+    let skipped = match plain {
+        Plain::Excerpt { skipped, .. } => *skipped,
+        Plain::Stored(_) | Plain::Decompressed(_) => 0,
+    };
+    let (buffer, unit) = reply.locate(plain);
+    let start = unit.start + bytes(unit_offset_blocks.into()) - skipped;
     let end = start + bytes(extent.blocks);
     assert!(end <= unit.end, "an extent lies within its unit");
     Some((buffer, start..end))

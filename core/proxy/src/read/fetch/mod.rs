@@ -21,7 +21,7 @@ use hedgerow_env::{BlobName, Env, Instant, NodeId, Phase, StoreId, event};
 use hedgerow_net::{CallOptions, GroupClient, Message, Peer, Rpc, ServiceId};
 use hedgerow_protocol::{
     Digest, GrainMask, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, MapTarget,
-    PlacementMember, SERVICE_HBLOCK, decode, encode,
+    PlacementMember, SERVICE_HBLOCK, UNIT_BYTES_MAX, UnitRecord, decode, encode,
 };
 
 use self::assemble::{Plain, Reply, assemble};
@@ -33,7 +33,7 @@ use crate::metrics::Trace;
 use crate::read::hedge::{EarlyHedges, HedgeDelay, SizeClass};
 use crate::read::nearest::Nearest;
 use crate::read::suspects::{Lacking, suspects};
-use crate::unit::{UnitError, is_stored_plain};
+use crate::unit::{UnitError, check, is_stored_plain};
 
 /// How long peers are asked for a newer shard table and topology.
 pub(crate) const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -41,6 +41,8 @@ pub(crate) const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(800);
 /// Members asked for one blob at once: hedging at most doubles the load.
 const MEMBERS_AT_ONCE: usize = 2;
+/// A read of up to half a unit asks only for its grains.
+const EXCERPT_BLOCKS_MAX: u32 = UNIT_BYTES_MAX / 1024;
 /// A blob is reported as damaged when every member has denied having an intact copy for this long.
 /// A fault on the way, or a copy that is being moved, passes within it.
 const DAMAGE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -118,7 +120,10 @@ impl Fetcher {
             let replies = Box::pin(self.fetch_cached(cache, container, extents, lacking, trace));
             return Ok(assemble(range, extents, &replies.await?));
         }
-        let wanted = wanted(extents, self.env.tuning().hedge_by_member);
+        let mut wanted = wanted(extents, self.env.tuning().hedge_by_member);
+        if let ([_], [want]) = (extents, &mut wanted[..]) {
+            want.takes_excerpt = want.blocks <= EXCERPT_BLOCKS_MAX;
+        }
         let replies = self.fetch_blobs(container, &wanted, lacking, trace).await?;
         Ok(assemble(range, extents, &replies))
     }
@@ -338,7 +343,8 @@ impl Fetcher {
         let (name, wanted) = (want.blob, &want.units);
         let units = wanted.iter().map(|(unit, _)| *unit).collect();
         let request = HBlockRequest::Read { store, name, units };
-        let Some(reply) = self.ask_member(peer, &request).await else {
+        let message = Message::new(encode(&request), want.hint());
+        let Some(reply) = self.ask_member(peer, message).await else {
             return Fetched::Nothing;
         };
         let records = match decode::<HBlockReply>(&reply.head) {
@@ -349,18 +355,14 @@ impl Fetcher {
         };
         let mut at = 0;
         let mut decoded = Vec::with_capacity(records.len());
-        for ((unit, wanted), record) in wanted.iter().zip(&records) {
+        for (wanted @ (unit, _), record) in wanted.iter().zip(&records) {
             let end = at + record.stored_bytes as usize;
             if end > reply.payload.len() {
                 return Fetched::Nothing;
             }
-            let stored = reply.payload.slice(at..end);
-            match self.keys.open((name, *unit), record, stored, *wanted) {
+            match self.open(want, wanted, record, (&reply.payload, at..end)) {
                 Err(UnitError::Trimmed) => return Fetched::Trimmed,
-                Ok(_) if is_stored_plain(record) && !self.keys.is_sealing() => {
-                    decoded.push((*unit, Plain::Stored(at..end)));
-                }
-                Ok(plain) => decoded.push((*unit, Plain::Decompressed(plain))),
+                Ok(plain) => decoded.push((*unit, plain)),
                 Err(error) => {
                     event!(
                         self.env,
@@ -382,8 +384,33 @@ impl Fetcher {
         })
     }
 
-    async fn ask_member(&self, peer: &Peer, request: &HBlockRequest) -> Option<Message> {
-        let message = Message::new(encode(request), Bytes::new());
+    /// Verifies the unit that lies at `within` in a reply's `payload`. Plain bytes stay where they are.
+    fn open(
+        &self,
+        want: &Wanted,
+        &(unit, (digest, needed)): &(u16, (Digest, GrainMask)),
+        record: &UnitRecord,
+        (payload, within): (&Bytes, Range<usize>),
+    ) -> Result<Plain, UnitError> {
+        let (stored, is_sealed) = (payload.slice(within.clone()), self.keys.is_sealing());
+        if want.takes_excerpt
+            && !is_sealed
+            && let Some(first) = record.stored_grains().next()
+            && first.mask == GrainMask::of(needed.0.trailing_zeros())
+            && record.holds(needed)
+        {
+            check(record, &stored, digest, needed)?;
+            let skipped = record.plain_range(needed.0.trailing_zeros()).start;
+            return Ok(Plain::Excerpt { skipped, within });
+        }
+        let plain = (self.keys).open((want.blob, unit), record, stored, (digest, needed))?;
+        Ok(match is_stored_plain(record) && !is_sealed {
+            true => Plain::Stored(within),
+            false => Plain::Decompressed(plain),
+        })
+    }
+
+    async fn ask_member(&self, peer: &Peer, message: Message) -> Option<Message> {
         let options = CallOptions::within(MEMBER_TIMEOUT);
         self.rpc
             .call_with(peer, ServiceId(SERVICE_HBLOCK), message, options)
@@ -452,11 +479,23 @@ struct Wanted {
     missing: BTreeSet<StoreId>,
     hedges_early: bool,
     fills_cache: bool,
+    /// It is one small extent, so the rest of its unit need not be sent.
+    takes_excerpt: bool,
 }
 
 impl Wanted {
     fn size(&self) -> SizeClass {
         SizeClass::of(self.blocks)
+    }
+
+    /// The payload of its request.
+    fn hint(&self) -> Bytes {
+        match self.units[..] {
+            [(_, (_, grains))] if self.takes_excerpt => {
+                Bytes::copy_from_slice(&grains.0.to_le_bytes())
+            }
+            _ => Bytes::new(),
+        }
     }
 }
 
@@ -482,6 +521,7 @@ fn wanted(extents: &[KnownExtent], hedges_early: bool) -> Vec<Wanted> {
                 missing: BTreeSet::new(),
                 hedges_early,
                 fills_cache: false,
+                takes_excerpt: false,
             };
             wanted.insert(at, want);
             at
