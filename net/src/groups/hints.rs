@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{GroupId, StoreId};
-use hedgerow_protocol::{HBlockRequest, SERVICE_HBLOCK, encode};
+use hedgerow_protocol::{HBlockReply, HBlockRequest, SERVICE_HBLOCK, decode, encode};
 
 use super::GroupClient;
 use crate::{Message, ServiceId};
 
 impl GroupClient {
-    /// Asks `store` to pull its feed of `group`. Returns whether its node answered in time.
+    /// Asks `store` to pull its feed of `group`. Returns whether the store is running, and answered in time.
     pub async fn hint(&self, group: GroupId, store: StoreId, timeout: Duration) -> bool {
         let Some(peer) = self.directory.peer_of_store(store) else {
             return false;
@@ -20,6 +20,6 @@ impl GroupClient {
         let message = Message::new(encode(&HBlockRequest::Hint { group, store }), Bytes::new());
         let service = ServiceId(SERVICE_HBLOCK);
         let answer = self.rpc.call(&peer, service, message, timeout).await;
-        answer.is_ok()
+        answer.is_ok_and(|reply| matches!(decode(&reply.head), Ok(HBlockReply::Done)))
     }
 }

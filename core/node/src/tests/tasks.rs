@@ -96,6 +96,32 @@ async fn a_policy_change_runs_until_the_copies_exist() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lowering_the_replication_factor_keeps_no_copy_of_a_node_that_has_just_died() {
+    // Whichever node the policy prefers dies in one of the rounds.
+    for dead in 0..3 {
+        let (cluster, machines) = Cluster::of_three().await;
+        fill(&machines[0], 3).await;
+        cluster.env.sleep(super::cluster::A_WHILE).await;
+        let mut machines = Vec::from(machines);
+        cluster.kill(dead as u64 + 1, machines.remove(dead));
+        let admin = machines[0].admin();
+        let change = PolicyChange {
+            replication_factor: Some(1),
+            ..PolicyChange::default()
+        };
+        let set = || async {
+            let seen = admin.show_disk("a").await?;
+            admin.set_policy(&seen, change.clone()).await
+        };
+        admin.with_retries(set).await.unwrap();
+        cluster.env.sleep(std::time::Duration::from_secs(30)).await;
+        assert_eq!(admin.damaged_ranges("a").await.unwrap(), []);
+        let disks = admin.status().await.unwrap().disk_health.unwrap();
+        assert!(disks.iter().all(|disk| disk.copies.outage().is_none()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_split_and_a_scrub_are_tasks_and_a_finished_scrub_outlives_a_restart() {
     let (cluster, [n1, n2, n3]) = Cluster::of_three().await;
     let (here, there) = (n1.admin(), n2.admin());

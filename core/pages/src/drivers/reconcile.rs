@@ -2,13 +2,14 @@
 //! or a report is asked for, and proposes the steps that `crate::reconcile` plans.
 //!
 //! Invariants: a store that the view does not list counts as failed only after a linearizable view,
-//! read later than the placement that names it, lacks it too; while nothing changes, nothing is
-//! read, sent or proposed.
+//! read later than the placement that names it, lacks it too; a copy is deleted only after the stores
+//! that replace it have answered; while nothing changes, nothing is read, sent or proposed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use hedgerow_env::{GroupId, Instant, StoreId, VirtualDiskId, event};
 use hedgerow_protocol::{
     ClusterView, DiskEntries, Extensions, LEVEL_GUARDS, LEVEL_SNAPSHOTS, ReplicationReport,
@@ -17,7 +18,7 @@ use hedgerow_protocol::{
 
 use super::Drivers;
 use crate::placement::Stores;
-use crate::reconcile::{Cluster, FillLevels, Horizon, Progress, Walk};
+use crate::reconcile::{Cluster, FillLevels, Horizon, Progress, Queue, Walk};
 use crate::service::{Indexes, Policies, ReportDesk, read_local};
 use crate::shard::work::Cursor;
 use crate::shard::{forget, survey};
@@ -25,6 +26,8 @@ use crate::{GroupReplica, View};
 
 /// One question to the root; the walk goes on with what it knows if there is no answer.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a store has to show that it still runs.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two attempts to reach the root, so that its absence does not slow every walk.
 const ROOT_RETRY: Duration = Duration::from_secs(2);
 /// Between two walks over a settled shard that only clients change.
@@ -177,7 +180,7 @@ impl Reconciler {
                 .send((!walk.is_receiving).then(|| Arc::clone(&report)))
                 .ok();
         }
-        let mut commands = std::mem::take(&mut walk.queue).admit();
+        let mut commands = self.admit(&view, std::mem::take(&mut walk.queue)).await;
         commands.extend(self.forgettable(&view, &walk).await);
         let deadline = env.now() + PROPOSING_TIME.max(took);
         for some in commands.chunks(PROPOSAL_COMMANDS) {
@@ -195,6 +198,33 @@ impl Reconciler {
             pause / 4
         };
         pause.max(took * 2)
+    }
+
+    /// The commands of `queue`, without those that delete a copy for that of a silent store. A view shows a
+    /// dead node as up for some seconds.
+    async fn admit(&mut self, view: &ClusterView, mut queue: Queue) -> Vec<ShardCommand> {
+        let removals = std::mem::take(&mut queue.removals);
+        let mut commands = queue.admit();
+        // Older stores do not know the request.
+        let stores = removals.values().flatten();
+        let stores = BTreeSet::from_iter(stores.copied().filter(|_| view.state.can_heal()));
+        let (client, group) = (&self.drivers.client, self.group);
+        let probe = |store| async move {
+            let has_answered = client.hint(group, store, PROBE_TIMEOUT).await;
+            (!has_answered).then_some(store)
+        };
+        let silent = join_all(stores.into_iter().map(probe)).await;
+        let silent = BTreeSet::from_iter(silent.into_iter().flatten());
+        commands.retain(|command| match command {
+            ShardCommand::Place { container, .. } => {
+                (removals.get(container).into_iter().flatten()).all(|it| !silent.contains(it))
+            }
+            _ => true,
+        });
+        if !silent.is_empty() {
+            self.walked = None;
+        }
+        commands
     }
 
     fn inputs(&mut self, view: &ClusterView, policies: &Policies) -> Inputs {

@@ -19,11 +19,11 @@ use hedgerow_net::{
     ServiceId,
 };
 use hedgerow_protocol::{
-    Commit, CommitExtent, CommitTarget, DEFAULT_CONTAINER_BYTES, Grant, GroupRecord, Layout,
-    Location, MemberState, NodeRecord, NodeReply, NodeRequest, NodeState, PlacementMember, Policy,
-    ProxySession, ROOT_GROUP, Residence, Roles, RootAnswer, RootCommand, RootOutcome, RootQuery,
-    SERVICE_GROUP, SERVICE_NODE, ShardCommand, ShardOutcome, ShardRefusal, StoreRecord, decode,
-    digest, encode,
+    Commit, CommitExtent, CommitTarget, DEFAULT_CONTAINER_BYTES, Grant, GroupRecord, HBlockReply,
+    Layout, Location, MemberState, NodeRecord, NodeReply, NodeRequest, NodeState, PlacementMember,
+    Policy, ProxySession, ROOT_GROUP, Residence, Roles, RootAnswer, RootCommand, RootOutcome,
+    RootQuery, SERVICE_GROUP, SERVICE_HBLOCK, SERVICE_NODE, ShardCommand, ShardOutcome,
+    ShardRefusal, StoreRecord, decode, digest, encode,
 };
 
 use super::{DriverConfig, Drivers};
@@ -70,6 +70,20 @@ impl Service for NodeService {
             other => NodeReply::Refused(format!("{other:?}")),
         };
         Box::pin(async move { Ok(Message::new(encode(&reply), Bytes::new())) })
+    }
+}
+
+/// Stands for a store that runs: it takes every hint.
+struct RunningStore;
+
+impl Service for RunningStore {
+    fn call(
+        &self,
+        _caller: Caller,
+        _request: Message,
+        _deadline: Instant,
+    ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        Box::pin(async { Ok(Message::new(encode(&HBlockReply::Done), Bytes::new())) })
     }
 }
 
@@ -126,6 +140,7 @@ impl Cluster {
             replicas: Arc::clone(&replicas),
         };
         rpc.serve(ServiceId(SERVICE_NODE), Arc::new(nodes));
+        rpc.serve(ServiceId(SERVICE_HBLOCK), Arc::new(RunningStore));
         let client = GroupClient::new(env.clone(), rpc, directory);
         let config = DriverConfig {
             shards: 2,

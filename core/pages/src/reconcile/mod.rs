@@ -29,6 +29,7 @@ pub(crate) use heat::Heat;
 pub(crate) use lag::Horizon;
 pub(crate) use plan::{Cluster, Step};
 pub(crate) use progress::Progress;
+pub(crate) use queue::Queue;
 pub(crate) use walk::Walk;
 
 #[cfg(test)]

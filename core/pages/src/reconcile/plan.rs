@@ -4,7 +4,8 @@
 //! their retirement; and, for a healthy container, the moves of `optimise`.
 //!
 //! Invariants: a member that is replaced rests, so no step deletes a copy and adds one; a member
-//! that is only down keeps its place, unless a drain or a policy change waits for it.
+//! that is only down keeps its place, unless a drain or a policy change waits for it, or a resting member
+//! can restore the write quorum.
 
 use std::collections::BTreeSet;
 
@@ -40,6 +41,8 @@ pub(crate) struct Step {
     pub(crate) lost: Vec<StoreId>,
     /// New members, each with the bytes that it has to copy.
     pub(crate) targets: Vec<(StoreId, u64)>,
+    /// If a member leaves: the others that the view shows as up. Its copy is deleted for theirs.
+    pub(super) relied_on: Vec<StoreId>,
     pub(super) kind: ActivityKind,
     pub(super) live_copies: usize,
 }
@@ -229,14 +232,21 @@ impl<'a> Draft<'a> {
                 self.replace(member.store, store);
             }
         }
-        if !self.waits_to_leave() {
-            return;
-        }
+        let waits_to_leave = self.waits_to_leave();
         for member in self.writable() {
             let is_down = |store: &Store| store.liveness == Liveness::Down && !store.in_maintenance;
-            if self.store(&member).is_some_and(is_down)
-                && let Some(store) = self.successor(Some(member.store), has_room)
-            {
+            if !self.store(&member).is_some_and(is_down) {
+                continue;
+            }
+            let up = self.writable().iter().filter(|it| self.is_up(it)).count();
+            let substitute = match waits_to_leave {
+                true => self.successor(Some(member.store), has_room),
+                false if up < self.write_quorum().into() => {
+                    self.returnee(Some(member.store), has_room)
+                }
+                false => None,
+            };
+            if let Some(store) = substitute {
                 self.replace(member.store, store);
             }
         }
@@ -334,7 +344,11 @@ impl<'a> Draft<'a> {
             .members
             .iter()
             .filter(|member| self.is_new(member.store));
+        let stays = |old: &Member| self.members.iter().any(|one| one.store == old.store);
+        let removes = !self.container.members.iter().all(stays);
+        let relied_on = self.members.iter().filter(|it| removes && self.is_up(it));
         Step {
+            relied_on: relied_on.map(|member| member.store).collect(),
             members: members.collect(),
             copies: self.copies(),
             write_quorum: self.write_quorum(),
@@ -396,10 +410,11 @@ impl Draft<'_> {
                 !self.is_up(member) && self.container.has_last_copy(member, |one| self.is_up(one))
             });
             let names: Vec<String> = holders.map(name).collect();
-            return Some(format!(
-                "some data has no live copy; it is on {}",
-                names.join(", ")
-            ));
+            let lack = match self.container.is_log() {
+                true => "the whole disk waits for its write log",
+                false => "some data has no live copy",
+            };
+            return Some(format!("{lack}; it is on {}", names.join(", ")));
         }
         if writable.len() < self.wanted() || writable.iter().any(|one| self.fault(one).is_some()) {
             return Some(self.shortage());

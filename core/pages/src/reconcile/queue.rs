@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hedgerow_env::{Knob, StoreId};
+use hedgerow_env::{ContainerId, Knob, StoreId};
 use hedgerow_protocol::{ActivityKind, ShardCommand};
 
 use super::Step;
@@ -49,6 +49,8 @@ struct Waiting {
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     free: Vec<ShardCommand>,
+    /// The containers that a member is to leave, each with [`Step::relied_on`].
+    pub(crate) removals: BTreeMap<ContainerId, Vec<StoreId>>,
     /// The most urgent steps of each store, by their first target.
     waiting: BTreeMap<StoreId, BTreeMap<Urgency, Waiting>>,
     loads: BTreeMap<StoreId, Load>,
@@ -67,6 +69,11 @@ impl Queue {
     }
 
     pub(crate) fn push(&mut self, step: &Step, command: ShardCommand) {
+        if let ShardCommand::Place { container, .. } = &command
+            && !step.relied_on.is_empty()
+        {
+            self.removals.insert(*container, step.relied_on.clone());
+        }
         let Some((first, _)) = step.targets.first() else {
             if self.free.len() < Knob::FreeSteps.of(FREE_STEPS_MAX) {
                 self.free.push(command);

@@ -220,10 +220,15 @@ impl Walk {
             false => !self.has_quorum(container, true, is_up),
         };
         let blocked = plan.and_then(|plan| plan.blocked.as_ref());
+        let mut unavailable_bytes = container.unavailable_bytes(stores);
+        if container.is_log() && unavailable_bytes > 0 {
+            // Nothing of the disk is served before its log is replayed.
+            unavailable_bytes = *self.policies.sizes.get(&id).unwrap_or(&unavailable_bytes);
+        }
         let shortfall = Shortfall {
             under_replicated_bytes: container.under_replicated_bytes(stores, wanted),
             misplaced_bytes: plan.map_or(0, |plan| plan.misplaced_bytes),
-            unavailable_bytes: container.unavailable_bytes(stores),
+            unavailable_bytes,
             blocked_containers: u64::from(blocked.is_some()),
         };
         let mut shared = SharedCopies {

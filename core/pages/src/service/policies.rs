@@ -31,6 +31,8 @@ pub(crate) struct Policies {
     disks: BTreeMap<VirtualDiskId, Protection>,
     /// Each deduplication domain that a live disk may refer to.
     domains: BTreeMap<DomainId, Protection>,
+    /// The size of each live disk.
+    pub(crate) sizes: BTreeMap<VirtualDiskId, u64>,
 }
 
 impl Policies {
@@ -48,6 +50,7 @@ impl Policies {
         for entry in live.clone() {
             let domain = entry.options.dedup_domain().map(DomainId);
             policies.add(entry.record.disk, &rules(entry), domain);
+            (policies.sizes).insert(entry.record.disk, entry.record.size_bytes);
         }
         let graph = ReadGraph::new(entries);
         for entry in live.filter(|_| !active(Mutant::CloneDemandIgnored)) {

@@ -30,6 +30,24 @@ fn dead_holders_are_not_copies() {
 }
 
 #[test]
+fn a_closed_write_log_without_a_quorum_stalls_nothing() {
+    let mut world = World::new(3);
+    world.apply(ShardCommand::Place {
+        container: container(hedgerow_protocol::LOG_INDEX.0),
+        generation: Generation(1),
+        epoch: PlacementEpoch(1),
+        members: (place_among(container(0), &world.stores(), &world.rules, 3).unwrap()).members,
+        layout: Layout::Replicated { copies: 3 },
+        write_quorum: 2,
+        lost: Vec::new(),
+    });
+    world.down(2);
+    world.down(3);
+    let report = world.report();
+    assert_eq!((report.containers, report.stalled_containers), (1, 0));
+}
+
+#[test]
 fn a_node_in_maintenance_is_not_counted_on_when_another_is_to_stop() {
     let mut world = three_and(0);
     let risks = |world: &mut World| {
