@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::sync::Mutex;
 
 use clap::Args;
-use hedgerow_admin::{AdminError, DiskFilter, DiskKind, ErrorCode};
+use hedgerow_admin::{AdminError, DiskDetails, DiskFilter, DiskKind, ErrorCode};
 use hedgerow_env::ByteCount;
 use hedgerow_protocol::DamagedBytes;
 use serde::Serialize;
@@ -54,6 +54,9 @@ struct Damage {
     lost_bytes: u64,
     /// Only on nodes and pools that are away.
     unavailable_bytes: u64,
+    /// That is how a write log without a quorum shows.
+    #[serde(skip)]
+    is_all_unavailable: bool,
     ranges: Vec<DamagedBytes>,
     /// The paths of a share's files, or the keys of a bucket's objects. `None` for a block disk, and
     /// with an `error`.
@@ -107,9 +110,20 @@ pub(crate) async fn accept_loss(
             .accept_loss(nodes, |group| *at() = format!(", at {group}"))
     };
     let line = || format!("marking what is lost{}", at());
-    Ok(session
+    session
         .show(line, session.client.with_retries(accept))
-        .await?)
+        .await?;
+    for damage in survey(session, None, false).await? {
+        if damage.is_all_unavailable {
+            eprintln!(
+                "warning: all of {} is still unavailable. If its write log was on the lost nodes, it is served \
+                 again once `hedgerow cluster remove` has removed them all. It may then lack writes of its last \
+                 30 s, which no alert shows: restart its hosts, and check it as after a power loss",
+                printable(&damage.name)
+            );
+        }
+    }
+    Ok(())
 }
 
 async fn survey(
@@ -141,7 +155,7 @@ async fn survey(
             }
             for label in labels {
                 at.replace(label.clone());
-                match damage_of(session, label, details.kind).await {
+                match damage_of(session, label, &details).await {
                     Err(error) if error.code == ErrorCode::NotFound && only.is_none() => {}
                     damage => found.extend(damage?),
                 }
@@ -157,8 +171,9 @@ async fn survey(
 async fn damage_of(
     session: &Session,
     name: String,
-    kind: DiskKind,
+    details: &DiskDetails,
 ) -> Result<Option<Damage>, AdminError> {
+    let kind = details.kind;
     let ranges = session.client.damaged_ranges(&name).await?;
     if ranges.is_empty() {
         return Ok(None);
@@ -167,7 +182,7 @@ async fn damage_of(
         DiskKind::Block => None,
         _ => Some(hedgerow_api::damaged_names(&session.client, &name, &ranges).await),
     };
-    let sum = |is_lost| {
+    let sum = |is_lost| -> u64 {
         ranges
             .iter()
             .filter(|it| it.is_lost == is_lost)
@@ -179,6 +194,7 @@ async fn damage_of(
         kind,
         lost_bytes: sum(true),
         unavailable_bytes: sum(false),
+        is_all_unavailable: sum(false) > 0 && sum(false) + sum(true) >= details.disk.size_bytes,
         error: names
             .as_ref()
             .and_then(|names| Some(names.as_ref().err()?.to_string())),

@@ -220,7 +220,7 @@ fn availability(status: &ClusterStatus) -> Vec<Alert> {
         let message = match outages.count() as u64 {
             0 => format!("disk {name}: {outage}"),
             more => format!(
-                "disk {name}: {outage}; likewise {}",
+                "disk {name}: {outage}; some I/O also waits on {}",
                 counted(more, "more disk")
             ),
         };

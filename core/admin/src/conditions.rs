@@ -55,7 +55,7 @@ const fn explain(cause: ConditionCause) -> (&'static str, &'static str) {
             "restore the key service or the master key, and check with `hedgerow kms status`",
         ),
         ConditionCause::RECOVERY => (
-            "I/O waits for the recovery of staged writes",
+            "I/O waits for the replay of a write log, or the recovery of staged writes",
             "start the nodes that hold them or make room there, or remove those that are lost \
              for good",
         ),

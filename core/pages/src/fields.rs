@@ -51,6 +51,7 @@ impl Put {
     }
 
     /// Seven bits to a byte, lowest first (LEB128). It does not sort, so it is for values only.
+    #[inline]
     pub(crate) fn varint(mut self, mut field: u64) -> Self {
         while field >= 0x80 {
             self.0.push(field.to_le_bytes()[0] | 0x80);
@@ -130,7 +131,16 @@ impl<'a> Take<'a> {
         Ok(u128::from_be_bytes(self.array()?))
     }
 
+    #[inline]
     pub(crate) fn varint(&mut self) -> Result<u64, StateError> {
+        if let [small @ ..0x80, rest @ ..] = self.bytes {
+            self.bytes = rest;
+            return Ok((*small).into());
+        }
+        self.long_varint()
+    }
+
+    fn long_varint(&mut self) -> Result<u64, StateError> {
         let mut field = 0;
         for shift in (0..u64::BITS).step_by(7) {
             let byte = self.u8()?;

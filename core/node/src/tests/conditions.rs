@@ -33,7 +33,7 @@ impl hedgerow_net::Service for Overloaded {
 }
 
 async fn create(machine: &Machine, mut spec: Value) {
-    spec["size_bytes"] = json!(1 << 30);
+    spec["size_bytes"] = json!(spec["size_bytes"].as_u64().unwrap_or(1 << 30));
     let admin = machine.admin();
     let made = admin.provision_disk(from_value(spec).unwrap(), None);
     made.await.unwrap();
@@ -172,6 +172,12 @@ async fn a_recovery_that_waits_shows_while_no_host_has_the_disk() {
     let status = wait_for(asked, &[("io_blocked:db", Severity::Critical)]).await;
     let told = |text: &String| text.contains("recovery of staged writes") && text.contains("n5");
     assert!(status.warnings.iter().any(told), "{:?}", status.warnings);
+    let is_whole = |text: &String| text.starts_with("disk db: 1 GiB has no live copy");
+    assert!(
+        status.warnings.iter().any(is_whole),
+        "{:?}",
+        status.warnings
+    );
     assert_eq!(health_of(asked, "db").await.1.unwrap(), "recovery");
     let damaged = asked.admin().damaged_ranges("db").await.unwrap();
     let damaged = Vec::from_iter(damaged.iter().map(|it| (it.offset, it.length, it.is_lost)));
@@ -182,8 +188,9 @@ async fn a_recovery_that_waits_shows_while_no_host_has_the_disk() {
     wait_for(asked, &[]).await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_members_of_a_dead_holders_log_are_removed_only_when_the_loss_is_accepted() {
+/// Logs 50 blocks on n4 to n6, gives up the holder, n5 and n6, and reads the blocks from `first` on. If n4
+/// `misses_zeroing`, the last block is zeroed while it is down.
+async fn read_after_accepted_loss(misses_zeroing: bool, first: u64) -> Bytes {
     let (mut cluster, mut machines) = (Cluster::empty(), Vec::new());
     for number in 1..=7 {
         cluster.roles = match number {
@@ -193,17 +200,27 @@ async fn the_members_of_a_dead_holders_log_are_removed_only_when_the_loss_is_acc
         };
         machines.push(cluster.add(number).await);
     }
+    let survivor = machines.remove(3);
     let (asked, admin) = (&machines[0], machines[0].admin());
-    create(asked, json!({"name": "db"})).await;
-    let session = open(&machines[6], "db").await;
+    create(asked, json!({"name": "db", "size_bytes": 2_u64 << 30})).await;
+    let session = open(&machines[5], "db").await;
     for block in 0..50 {
+        // The second container's writes keep the log from being trimmed.
+        assert!(write(&session, (1 << 18) + block).await);
         assert!(write(&session, block).await);
         cluster.env.sleep(SECOND / 100).await;
     }
-    for (number, machine) in (5..).zip(&machines[4..]) {
+    let drive = cluster.kill(4, survivor);
+    if misses_zeroing {
+        let zeroing = (session.device).write_zeroes(49 * 4096, 4096, true, OperationTag(50));
+        zeroing.await.unwrap();
+    }
+    for (number, machine) in (5..).zip(&machines[3..]) {
         machine.process.kill();
         cluster.network.unlisten(&format!("n{number}:1"));
     }
+    cluster.roles = Roles::HBLOCK;
+    let _survivor = cluster.start(4, drive).await;
     cluster.roles = Roles::HBLOCK.with(Roles::PROXY);
     let spares = [cluster.add(8).await, cluster.add(9).await];
     wait_for(asked, &[("io_blocked:db", Severity::Critical)]).await;
@@ -221,8 +238,19 @@ async fn the_members_of_a_dead_holders_log_are_removed_only_when_the_loss_is_acc
     }
     cluster.env.sleep(60 * SECOND).await;
     let disk = spares[0].node.proxy().unwrap().attach("db").await.unwrap();
-    let read = disk.read(0, 50 * 4096).await.unwrap();
+    disk.read(first * 4096, (50 - first) * 4096).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_members_of_a_dead_holders_log_are_removed_only_when_the_loss_is_accepted() {
+    let read = read_after_accepted_loss(false, 0).await;
     assert!(read.iter().all(|byte| *byte == 7), "n4 has every write");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replay_after_an_accepted_loss_undoes_no_later_change() {
+    let read = read_after_accepted_loss(true, 49).await;
+    assert!(read.iter().all(|byte| *byte == 0));
 }
 
 #[tokio::test(start_paused = true)]

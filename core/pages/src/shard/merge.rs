@@ -30,6 +30,9 @@ const SMALL_BLOCKS: usize = UNIT_BYTES_MAX as usize / 512;
 /// It is also merged if it lies in so many units, as batches of small writes leave it. A merged blob
 /// has at most half as many.
 const UNITS_MIN: usize = 64;
+/// Pieces that lie far apart are not read together. They are merged only to save [`BLOBS_MIN`] blobs
+/// with at most so many live blocks.
+const TINY_BLOB_BLOCKS: u32 = UNIT_BYTES_MAX / 1024;
 
 /// The blob and unit of an entry with data.
 fn unit_of(entry: &Entry) -> Option<(BlobName, u16)> {
@@ -37,6 +40,10 @@ fn unit_of(entry: &Entry) -> Option<(BlobName, u16)> {
         MapTarget::Data { blob, unit, .. } => Some((blob, unit)),
         MapTarget::Hole => None,
     }
+}
+
+fn window(entry: &Entry) -> u32 {
+    entry.first_block / WINDOW_BLOCKS
 }
 
 /// How many of `entries` make the first group: the whole windows that fit one blob, or else as much of
@@ -48,7 +55,6 @@ fn group_length(entries: &[Entry]) -> usize {
         blocks <= WINDOW_BLOCKS
     });
     let fitting = fitting.count();
-    let window = |entry: &Entry| entry.first_block / WINDOW_BLOCKS;
     let Some(left_out) = entries.get(fitting) else {
         return fitting;
     };
@@ -63,6 +69,24 @@ fn is_scattered(group: &[Entry]) -> bool {
     let blobs: BTreeSet<_> = units.iter().map(|(blob, _)| blob).collect();
     let blocks: usize = group.iter().map(|entry| entry.blocks as usize).sum();
     units.len() >= UNITS_MIN || blobs.len() >= BLOBS_MIN && blocks <= blobs.len() * SMALL_BLOCKS
+}
+
+/// Whether merging `group` speeds up a large read, or saves many blobs. A write log's drains leave a
+/// sparse disk in many units of large blobs, where it would do neither.
+fn is_worth_merging(view: &dyn View, group: &[Entry]) -> Result<bool, StateError> {
+    if !is_scattered(group) {
+        return Ok(false);
+    }
+    let mut windows = group.chunk_by(|one, next| window(one) == window(next));
+    if windows.any(is_scattered) {
+        return Ok(true);
+    }
+    let (blobs, mut tiny) = (group.iter().filter_map(unit_of).map(|(blob, _)| blob), 0);
+    for name in BTreeSet::from_iter(blobs) {
+        let blob = tables::blob(view, name)?;
+        tiny += usize::from(blob.is_some_and(|blob| blob.live_blocks <= TINY_BLOB_BLOCKS));
+    }
+    Ok(tiny >= BLOBS_MIN)
 }
 
 /// Answers the first group of a layer, from `first_block` on, that is worth merging, after a bounded
@@ -101,7 +125,7 @@ pub fn scattered(
             if later.is_empty() && from.is_some() && group.len() < page.len() {
                 // The next page may have more of this group.
                 from = Some(group[0].first_block);
-            } else if is_scattered(group) {
+            } else if is_worth_merging(view, group)? {
                 found = group.iter().map(Entry::extent).collect();
                 from = later.first().map(|entry| entry.first_block).or(from);
             }

@@ -30,6 +30,8 @@ pub(crate) struct Operation {
     space_timeout: OnceLock<Duration>,
     /// Its blobs may use the stores' reserves.
     pub(crate) uses_reserve: bool,
+    /// With `uses_reserve`: members that were removed from the cluster count towards its quorums.
+    pub(crate) excuses_removed: bool,
     pub(crate) trace: Trace,
     claim: Weak<RangeGuard>,
     /// The batches that it has joined.

@@ -142,6 +142,7 @@ impl DiskLog {
         let Some(newest) = self.with(|core| core.flush(index, blocks)) else {
             return Ok(());
         };
+        let _waiter = attachment.inflight.waiter();
         self.work.notify_one();
         let is_evicted = || self.with(|core| core.overlay().is_evicted(index, newest));
         self.until(attachment, is_evicted).await

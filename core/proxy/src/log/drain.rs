@@ -15,8 +15,8 @@ use crate::attachment::container::Container;
 use crate::attachment::disk::{Attachment, IoError};
 use crate::attachment::inflight::Operation;
 use crate::dedup::Mixed;
-use crate::write::Ended;
 use crate::write::contents::{Contents, Payload, Prepared, concatenate};
+use crate::write::{Ended, Rounds};
 
 /// How long full stores are offered a batch before it may use their reserve.
 const SPACE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -30,6 +30,15 @@ pub(super) enum Space {
     Reserve,
 }
 
+/// Which members have to store a drain's blobs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Copies {
+    Quorum,
+    /// Or else all that the cluster still has: the log itself has survived on less than a quorum, and
+    /// nothing can be read before it is drained.
+    Survivors,
+}
+
 /// The writes of one commit.
 enum Job {
     Batch(Contents),
@@ -37,12 +46,18 @@ enum Job {
 }
 
 /// Commits `writes`, which ascend in one container. Poll it to its end.
-pub(super) async fn drain(attachment: &Attachment, writes: Vec<Write>) -> Result<Space, IoError> {
+pub(super) async fn drain(
+    attachment: &Attachment,
+    writes: Vec<Write>,
+    copies: Copies,
+) -> Result<Space, IoError> {
     let container = attachment.container(writes[0].index);
     let jobs = prepare(attachment, writes.iter().flat_map(units).collect()).await;
+    // A small drain may wait for others to share its log entry, until somebody waits for it.
+    let may_wait = jobs.len() == 1;
     let commits = Vec::from_iter(
         jobs.into_iter()
-            .map(|job| commit(attachment, &container, job)),
+            .map(|job| commit(attachment, &container, job, copies, may_wait)),
     );
     let ends = stream::iter(commits).buffer_unordered(COMMITS_AT_ONCE);
     let ends: Vec<Result<Space, IoError>> = ends.collect().await;
@@ -109,13 +124,22 @@ async fn commit(
     attachment: &Attachment,
     container: &Container,
     job: Job,
+    copies: Copies,
+    may_wait: bool,
 ) -> Result<Space, IoError> {
     let (mut operation, mut space) = (Operation::default(), Space::Ordinary);
     operation.set_space_timeout(SPACE_TIMEOUT);
+    if copies == Copies::Survivors {
+        operation = Operation::in_reserve();
+        operation.excuses_removed = true;
+    }
     loop {
         let ended = match &job {
             Job::Batch(contents) => {
-                Box::pin(attachment.write_contents(container, contents.clone(), &operation)).await?
+                let naming = attachment.name_contents(container, contents.clone(), &operation);
+                let (named, mut rounds) = (naming.await?, Rounds::default());
+                rounds.commit_may_wait = may_wait;
+                Box::pin(attachment.finish(named, rounds)).await?
             }
             Job::Mixed(mixed) => {
                 Box::pin(attachment.write_mixed(container, mixed, &operation)).await?

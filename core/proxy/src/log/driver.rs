@@ -15,7 +15,7 @@ use hedgerow_env::{BoxFuture, Instant, Sequence, event};
 use super::appender::{Appender, Opening};
 use super::counters::Counters;
 use super::disk_log::Writer;
-use super::drain::{Space, drain};
+use super::drain::{Copies, Space, drain};
 use super::record::Write;
 use super::write_log::{Effect, LONG_PAUSE, WriteLog};
 use crate::attachment::disk::Attachment;
@@ -60,7 +60,7 @@ async fn serve(attachment: &Arc<Attachment>, appender: &Appender<'_>) {
     let counters = Counters::new(env);
     let mut running = FuturesUnordered::new();
     let mut timer: Option<(Instant, BoxFuture<'static, ()>)> = None;
-    let (mut ended, mut next_tick) = (None, env.now());
+    let (mut ended, mut next_tick, mut waiter) = (None, env.now(), None);
     loop {
         let now = env.now();
         if now >= next_tick {
@@ -69,7 +69,7 @@ async fn serve(attachment: &Arc<Attachment>, appender: &Appender<'_>) {
                 log.with(|core| core.stop(now));
             }
         }
-        let ((effects, due), is_closed) = log.with(|core| {
+        let ((effects, due), is_pressed, is_closed) = log.with(|core| {
             match ended.take() {
                 Some(Event::Stored(it) | Event::Failed(it)) if !core.is_appending(it) => {}
                 Some(Event::Stored(sequence)) if appender.may_append() => core.stored(sequence),
@@ -78,8 +78,13 @@ async fn serve(attachment: &Arc<Attachment>, appender: &Appender<'_>) {
                 None => {}
             }
             let allowance = account.update(core.held_bytes());
-            (core.step(now, allowance), core.is_closed())
+            (
+                core.step(now, allowance),
+                core.is_pressed(),
+                core.is_closed(),
+            )
         });
+        waiter = is_pressed.then(|| waiter.unwrap_or_else(|| attachment.inflight.waiter()));
         effects.iter().for_each(|effect| counters.count(effect));
         running.extend(
             effects
@@ -140,7 +145,7 @@ fn start<'a>(
 
 async fn run_drain(attachment: Arc<Attachment>, writes: Vec<Write>) {
     let index = writes[0].index;
-    let space = match drain(&attachment, writes).await {
+    let space = match drain(&attachment, writes, Copies::Quorum).await {
         Ok(space) => space,
         Err(error) => return attachment.lose(&format!("its write log cannot be drained: {error}")),
     };

@@ -488,3 +488,40 @@ fn the_log_reads_as_a_byte_array_through_faults_and_takeovers() {
         assert!(counts[what] > 300, "{counts:?}");
     }
 }
+
+/// What the overlay holds after 3 s in which `rate` writes of 128 KiB a second went to 1,000 containers.
+fn backlog_mib(rate: u32) -> u64 {
+    let allowance = Allowance {
+        limit_bytes: 512 << 20,
+        overlay_bytes: 256 << 20,
+        is_exhausted: false,
+    };
+    let (mut log, mut now) = (WriteLog::<()>::default(), Instant::default());
+    let data = bytes::Bytes::from(vec![0; 128 << 10]);
+    for number in 0..3 * rate {
+        now = now + Duration::from_secs(1) / rate;
+        let write = Write {
+            index: ContainerIndex(number % 1000),
+            first_block: 0,
+            data: data.clone(),
+            floor: Sequence::default(),
+        };
+        if log.offer(now, true, || (write, ())) == Admission::BypassAndOpen {
+            log.opened(now);
+        }
+        for effect in log.step(now, allowance).0 {
+            match effect {
+                Effect::Append(sequence, _) => log.stored(sequence),
+                Effect::Drain(writes) => log.drained(writes[0].index),
+                Effect::Trim(_) => log.trimmed(now),
+                Effect::Answer(..) => {}
+            }
+        }
+    }
+    log.held_bytes() >> 20
+}
+
+#[test]
+fn the_backlog_follows_the_rate_of_writes() {
+    assert_eq!([50, 200].map(backlog_mib), [16, 50]);
+}

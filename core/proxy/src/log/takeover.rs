@@ -12,7 +12,7 @@ use hedgerow_protocol::{
 };
 
 use super::appender::trim;
-use super::drain::drain;
+use super::drain::{Copies, drain};
 use super::record::{Record, Write};
 use super::replay::{Replay, unreplaced};
 use super::write_log::Trim;
@@ -80,7 +80,13 @@ pub(crate) async fn replay_range(
     // A trim that frees nothing only returns the scope.
     let drains = replay.drains(trim(attachment, id, Trim::default()).await?);
     let writes = drains.iter().map(Vec::len).sum();
-    all(drains.into_iter().map(|it| drain(attachment, it)).collect()).await?;
+    let _waiter = attachment.inflight.waiter();
+    let copies = match is_whole {
+        true => Copies::Quorum,
+        false => Copies::Survivors,
+    };
+    let drains = drains.into_iter().map(|it| drain(attachment, it, copies));
+    all(drains.collect()).await?;
     let close = Trim {
         from,
         below,

@@ -43,6 +43,12 @@ const DRAIN_BYTES: usize = 1 << 20;
 const DRAIN_AGE: Duration = Duration::from_secs(30);
 /// Drains at a time, apart from those that somebody waits for.
 const DRAINS_MAX: usize = 64;
+/// The same during a close, which competes with the writes that bypass the log.
+const CLOSING_DRAINS_MAX: usize = 256;
+/// The overlay keeps as much as was logged in this time, or else [`BACKLOG_BYTES_MIN`]. Draining is
+/// faster than logging, so a close or a replay then takes about a second on any hardware.
+const BACKLOG_TIME: Duration = Duration::from_secs(2);
+const BACKLOG_BYTES_MIN: u64 = 16 << 20;
 /// The log does not pay if so many drains have had fewer than two writes each.
 const SAMPLE_DRAINS: usize = 64;
 /// Between two trims, unless a quarter of the limit can be freed.
@@ -343,6 +349,11 @@ impl<W> WriteLog<W> {
         self.overlay.bytes() + appending.map_or(0, |blob| self.bytes_from(blob.sequence))
     }
 
+    /// Whether writers or the close wait for its drains.
+    pub(super) fn is_pressed(&self) -> bool {
+        self.phase != Phase::Open || (!self.queue.is_empty() && !self.has_room())
+    }
+
     /// The writes that wait for a blob.
     pub(super) fn queued(&self) -> usize {
         self.queue.len()
@@ -478,13 +489,20 @@ impl<W> WriteLog<W> {
         true
     }
 
+    /// The overlay's size from which on its oldest containers are drained.
+    fn backlog_bytes(&self, now: Instant) -> u64 {
+        let older = (self.blobs).partition_point(|(_, sent_at)| now.since(*sent_at) > BACKLOG_TIME);
+        let recent_bytes = self.bytes_from(Sequence(self.mark.0 + older as u64));
+        (recent_bytes.max(BACKLOG_BYTES_MIN)).min(self.allowance.overlay_bytes / 8 * 7)
+    }
+
     fn start_drains(&mut self, now: Instant) {
         let overlay = &self.overlay;
         (self.wanted).retain(|index, sequence| !overlay.is_committed(*index, *sequence));
         // What would stay in the overlay if the containers so far were drained.
-        let mut staying_bytes = overlay.bytes();
+        let (mut staying_bytes, backlog_bytes) = (overlay.bytes(), self.backlog_bytes(now));
         let is_due = |(oldest, index): &(Sequence, ContainerIndex)| {
-            let is_crowded = staying_bytes >= self.allowance.overlay_bytes / 8 * 7;
+            let is_crowded = staying_bytes >= backlog_bytes;
             staying_bytes -= overlay.bytes_of(*index);
             is_crowded
                 || self.phase != Phase::Open
@@ -493,7 +511,11 @@ impl<W> WriteLog<W> {
         };
         let oldest = overlay.pending().take_while(is_due).map(|(_, index)| index);
         let oldest = oldest.filter(|index| !self.draining.contains_key(index));
-        let oldest = oldest.take(DRAINS_MAX.saturating_sub(self.draining.len()));
+        let drains_max = match self.phase {
+            Phase::Open => DRAINS_MAX,
+            _ => CLOSING_DRAINS_MAX,
+        };
+        let oldest = oldest.take(drains_max.saturating_sub(self.draining.len()));
         let awaited = (self.wanted.keys()).chain(self.in_doubt.iter().map(|(index, _)| index));
         for index in Vec::from_iter(awaited.copied().chain(oldest)) {
             if let Some(writes) = self.overlay.begin_drain(index) {

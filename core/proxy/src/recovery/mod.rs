@@ -94,7 +94,10 @@ impl Attachment {
             Err(Unfinished::Lost) => Err(IoError::Fenced),
             Err(Unfinished::Waits(reason)) => {
                 let text = format!("{id}: cannot recover the staged writes of {writer}: {reason}");
-                let detail = format!("{id}: {reason}");
+                let detail = match id.index {
+                    LOG_INDEX => format!("its write log: {reason}"),
+                    _ => format!("{id}: {reason}"),
+                };
                 self.note_failure(Step::Fence(id.index), ConditionCause::RECOVERY, detail);
                 if container.tell_waiting(reason) {
                     event!(self.env, Warn, "proxy", "{text}");

@@ -13,7 +13,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, StoreId};
 use hedgerow_protocol::{
     BlobHeader, CommitExtent, CommitTarget, IoStage, ManifestChunk, MapTarget, MovedRange,
-    UnitRecord, Version,
+    UnitEncoding, UnitRecord, Version,
 };
 
 use crate::attachment::container::Container;
@@ -22,6 +22,7 @@ use crate::attachment::inflight::Operation;
 use crate::compaction::pacer::Changed;
 use crate::dedup::{Mixed, NewBlob};
 use crate::metacache::{CommitToken, KnownExtent};
+use crate::unit::Format;
 use crate::write::map_update::{MapUpdate, extents_of};
 use crate::write::{Attempt, Ended, Frame, Rounds};
 
@@ -67,8 +68,8 @@ impl Attachment {
         self.groups.directory().view().state.feature_level >= hedgerow_protocol::LEVEL_GRAINS
     }
 
-    pub(crate) fn format(&self) -> crate::unit::Format {
-        crate::unit::Format {
+    pub(crate) fn format(&self) -> Format {
+        Format {
             compression: self.policy().compression,
             grains: self.has_grains(),
         }
@@ -184,7 +185,9 @@ impl Attachment {
             let blocks: u32 = ranges.iter().map(|range| range.end - range.start).sum();
             let bytes = u64::from(blocks) * BLOCK_UNIT_BYTES;
             let changed = match &attempt.frame {
-                Some(frame) if is_in_whole_grains(frame, ranges) => Changed::WrittenInGrains(bytes),
+                Some(frame) if is_in_whole_grains(frame, ranges, self.format()) => {
+                    Changed::WrittenInGrains(bytes)
+                }
                 Some(_) => Changed::Written(bytes),
                 None => Changed::Discarded(bytes),
             };
@@ -287,9 +290,14 @@ pub(crate) fn concatenate(mut parts: Vec<Payload>) -> Payload {
 }
 
 /// Whether `frame` is uncompressed grains, each of which covers one of the disk's.
-fn is_in_whole_grains(frame: &Frame, ranges: &[Range<u32>]) -> bool {
+fn is_in_whole_grains(frame: &Frame, ranges: &[Range<u32>], format: Format) -> bool {
     let is_aligned = |block: u32| block.is_multiple_of(hedgerow_protocol::GRAIN_BLOCKS);
-    let mut encodings = frame.header.units.iter().map(|unit| unit.encoding);
-    encodings.all(|it| matches!(it, hedgerow_protocol::UnitEncoding::Grains { .. }))
+    let is_cut = |unit: &UnitRecord| match unit.encoding {
+        UnitEncoding::Grains { .. } => true,
+        // Where new units are cut into grains, a plain one is a single grain.
+        UnitEncoding::Plain => format.grains && !format.compression,
+        UnitEncoding::Snappy | UnitEncoding::Trimmed => false,
+    };
+    frame.header.units.iter().all(is_cut)
         && (ranges.iter()).all(|range| is_aligned(range.start) && is_aligned(range.end))
 }

@@ -1,4 +1,5 @@
-//! A round of a write whose blob may use the stores' reserves: a drain that full stores have refused.
+//! A round of a write whose blob may use the stores' reserves: a drain that full stores have refused, or
+//! the replay of a log that has lost its own quorum.
 
 use std::ops::ControlFlow;
 
@@ -41,6 +42,16 @@ pub(super) async fn store(
         let next = attachment.act_on(attempt, heard)?;
         if next.is_break() {
             return Ok(next);
+        }
+    }
+    if attempt.operation.excuses_removed {
+        let state = attachment.groups.directory().view().state;
+        let stores = placement.writable().map(|member| member.store);
+        let (removed, left): (Vec<_>, Vec<_>) = stores.partition(|it| state.is_removed_store(*it));
+        // The shard then knows the blob as one that was written before those stores were lost.
+        if !left.is_empty() && left.iter().all(|it| tracker.acknowledged().contains(it)) {
+            let heard = removed.into_iter().map(|store| tracker.hear_stored(store));
+            return attachment.act_on(attempt, heard.fold(AckOutcome::More, |_, last| last));
         }
     }
     Ok(ControlFlow::Continue(()))

@@ -34,8 +34,18 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
             servers.refused(1, "hedgerow status", advice)?;
             servers.refused(1, "hedgerow recover plan", "--recovery")
         })?;
+        step("they return, and all three die under a busy disk", || {
+            servers.start_all(&[2, 3])?;
+            servers.wait_until_whole()?;
+            keep_log_open(servers)?;
+            // The disk's node goes first, or it would drain its log as far as it can.
+            (1..=3).try_for_each(|server| servers.kill(server))
+        })?;
         step("the runbook recovers the cluster", || recover(servers))?;
-        step("the survivor alone serves all data", || compare(servers))?;
+        step("the survivor alone serves all data", || {
+            servers.run(1, "hedgerow disk admit db --all")?;
+            compare(servers)
+        })?;
         step("a lost node that returns stops", || {
             let printed = servers.start_removed(2)?;
             ensure!(printed.contains("hedgerow recover"), "{printed}");
@@ -102,6 +112,17 @@ fn fill(servers: &mut Servers) -> anyhow::Result<()> {
     );
     servers.run(1, &script)?;
     servers.wait_until_whole().map(drop)
+}
+
+/// Has a host write the disk's first block again and again, for the next seconds.
+fn keep_log_open(servers: &Servers) -> anyhow::Result<()> {
+    let host = format!("timeout -s KILL 10 qemu-io -f raw {DISK}");
+    let script = format!(
+        ": >writes
+        (yes 'write -s /srv/test/noise 0 4k' | {host}) </dev/null >writes 2>&1 &
+        until [ $(grep -c wrote writes) -ge 100 ]; do kill -0 $! || {{ head writes; false; }}; sleep 0.1; done"
+    );
+    servers.run(1, &script).map(drop)
 }
 
 fn recover(servers: &mut Servers) -> anyhow::Result<()> {

@@ -128,6 +128,30 @@ fn a_sparse_disk_is_merged_once_and_not_again_for_a_few_writes() {
 }
 
 #[test]
+fn batches_of_small_writes_are_merged_only_where_they_lie_close_together() {
+    for (distance, merges) in [(8, 1), (4096, 0)] {
+        let mut shard = ready();
+        for batch in 0..16 {
+            let mut commit = write(u64::from(batch) + 1, 0, 8);
+            let first = commit.extents[0];
+            let extent = |unit: u16| hedgerow_protocol::CommitExtent {
+                first_block: (u32::from(unit) * 16 + batch) * distance,
+                target: hedgerow_protocol::CommitTarget::Data {
+                    unit,
+                    unit_offset_blocks: 0,
+                    digest: Digest(1),
+                },
+                ..first
+            };
+            commit.extents = (0..16).map(extent).collect();
+            commit.stored_bytes *= 16;
+            shard.committed(commit);
+        }
+        assert_eq!(pass(&mut shard, 100), merges);
+    }
+}
+
+#[test]
 fn young_writes_and_large_pieces_stay() {
     let shard = written(0..12);
     assert_eq!(listed(&shard, 0, 8).0, []);
