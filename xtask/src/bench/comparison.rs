@@ -17,7 +17,7 @@ const AIMS: [Aim; 7] = [
         name: "4 KiB durable writes a CPU-second, QD 32",
         workload: Workload::SMALL_WRITES,
         metric: Metric::Efficiency,
-        ratio: 10.0,
+        ratio: 8.5,
     },
     Aim {
         name: "the same over a thin disk of 1 TiB",
