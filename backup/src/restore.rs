@@ -57,7 +57,7 @@ fn completed(mut spec: DiskSpec, manifest: &Manifest) -> DiskSpec {
         (spec.replication_factor).get_or_insert(policy.replication_factor);
         spec.placement.get_or_insert(policy.placement);
         spec.residence.get_or_insert(policy.residence);
-        spec.compression.get_or_insert(policy.compression);
+        (spec.compression).get_or_insert(policy.compression || spec.codec.is_some());
         // Older nodes refuse a request that names these switches at all.
         spec.deduplication = spec.deduplication.or(policy.deduplication.then_some(true));
         spec.client_cache = spec.client_cache.or(policy.client_cache.then_some(true));

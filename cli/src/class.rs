@@ -172,7 +172,7 @@ fn table(classes: &[Class]) -> String {
             policy.replication_factor.to_string(),
             word(policy.placement),
             word(policy.residence),
-            if policy.compression { "yes" } else { "no" }.into(),
+            services::compression_text(policy, class.codec),
             policy.block_size.to_string(),
             qos_text(&class.qos),
             services::summary(policy),

@@ -5,12 +5,13 @@
 //! cannot be read is as damaged as one that reads wrong.
 //! Does not: need anything but its own pool. It runs in the worker's rounds (`maintenance`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{DiskError, Phase};
+use hedgerow_env::{DiskError, Instant, Phase};
 
 use crate::blocking_file::Io;
 use crate::codec::{narrow, wide};
@@ -24,6 +25,36 @@ use crate::store::Inner;
 
 /// A live entry of the segment that is being cleaned.
 type Live = (Location, Place, Arc<Meta>);
+
+/// While there is room, a segment is watched for so long before it is copied.
+const WATCH_TIME: Duration = Duration::from_secs(5);
+/// It is watched again if one part in so many of its live data has died meanwhile.
+const DYING_SHARE: u64 = 8;
+/// Segments that are watched at a time.
+const WATCHED_MAX: usize = 64;
+
+/// Keeps the cleaner from copying data that is about to die, as that ahead of a sequential overwrite is.
+#[derive(Debug, Default)]
+pub(crate) struct Watch(BTreeMap<u64, (Instant, u64)>);
+
+impl Watch {
+    /// The first of `candidates`, each with its live bytes, that has stopped dying.
+    fn settled(&mut self, now: Instant, candidates: &[(u64, u64)]) -> Option<u64> {
+        let (former, mut settled) = (std::mem::take(&mut self.0), None);
+        for &(segment, live_bytes) in candidates {
+            let (since, before) = former.get(&segment).copied().unwrap_or((now, live_bytes));
+            let is_dying = live_bytes < before - before / DYING_SHARE;
+            let watched = if is_dying {
+                (now, live_bytes)
+            } else {
+                (since, before)
+            };
+            self.0.insert(segment, watched);
+            settled = settled.or((now.since(watched.0) >= WATCH_TIME).then_some(segment));
+        }
+        settled
+    }
+}
 
 /// How short of free space a pool is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,8 +79,13 @@ fn shortage(inner: &Inner) -> Shortage {
     }
 }
 
-/// Cleans up to `segments` segments, and asks for another round if more are worth it.
-pub(crate) async fn clean(inner: &Inner, segments: u64) -> Result<(), DiskError> {
+/// Cleans up to `segments` segments, and asks for another round if more are worth it. Without `watch` it
+/// does not wait for dying ones.
+pub(crate) async fn clean(
+    inner: &Inner,
+    segments: u64,
+    mut watch: Option<&mut Watch>,
+) -> Result<(), DiskError> {
     let (config, mut emptied, mut kept) = (&inner.config.extent, 0, BTreeSet::new());
     loop {
         let shortage = shortage(inner);
@@ -58,7 +94,13 @@ pub(crate) async fn clean(inner: &Inner, segments: u64) -> Result<(), DiskError>
             Shortage::Low => config.compact_dead_percent_when_full,
             Shortage::Acute => 1,
         };
-        let victim = inner.extents.to_compact(dead_percent, &kept);
+        let candidates = inner.extents.to_compact(dead_percent, &kept, WATCHED_MAX);
+        let victim = match &mut watch {
+            Some(watch) if shortage == Shortage::None && inner.extents.is_busy() => {
+                watch.settled(inner.env.now(), &candidates)
+            }
+            _ => candidates.first().map(|(segment, _)| *segment),
+        };
         inner.capacity().is_stuck = victim.is_none() && shortage == Shortage::Acute;
         let Some(segment) = victim else {
             return Ok(());
@@ -162,4 +204,20 @@ async fn move_batch(inner: &Inner, batch: Vec<Live>) -> Result<(), DiskError> {
     }
     appended?;
     spill_index(inner).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_segment_is_copied_only_once_it_has_stopped_dying() {
+        let mut watch = Watch::default();
+        let mut look = |second: u64, live_bytes| {
+            let now = Instant::from_nanoseconds(second * 1_000_000_000);
+            watch.settled(now, &[(1, live_bytes), (2, 800 - second)])
+        };
+        let chosen = [look(0, 800), look(4, 600), look(8, 590), look(9, 580)];
+        assert_eq!(chosen, [None, None, Some(2), Some(1)]);
+    }
 }

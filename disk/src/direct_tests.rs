@@ -353,3 +353,58 @@ fn a_failed_sync_stops_the_pool_and_acknowledges_nothing() {
         assert!(!store.contains(name(1)));
     });
 }
+
+/// Writes and deletes three generations of blobs, with a round of maintenance after each.
+/// Returns whether a spare file was seen, and gone after the next writes.
+async fn overwrite_slowly(env: Env, known: Acknowledged) -> bool {
+    let (store, _) = open(&env).await;
+    let (mut was_reused, extents) = (false, &store.inner.extents);
+    for generation in 0..4_u64 {
+        let spare_bytes = extents.spare_bytes();
+        for sequence in generation * 10..generation * 10 + 10 {
+            locked(&known).insert(sequence, None);
+            assert_eq!(put(&store, sequence).await, Ok(true));
+            locked(&known).insert(sequence, Some(true));
+        }
+        was_reused |= extents.spare_bytes() < spare_bytes;
+        for sequence in generation.saturating_sub(1) * 10..generation * 10 {
+            locked(&known).insert(sequence, None);
+            let receipt = store.delete_blob(name(sequence)).unwrap();
+            receipt.durable().await.unwrap();
+            locked(&known).insert(sequence, Some(false));
+        }
+        env.sleep(2 * store.inner.config.flush_interval).await;
+    }
+    env.sleep(Duration::from_secs(15)).await;
+    assert_eq!(extents.spare_bytes(), 0, "an idle pool keeps none");
+    was_reused
+}
+
+#[test]
+fn a_crash_while_segment_files_are_reused_brings_no_old_entry_back() {
+    for call in 0.. {
+        let (world, known) = (World::new(call), Acknowledged::default());
+        session(&world, |_, _, _| async {});
+        world.disk().crash_in(call);
+        let ended = world.run_or_crash(overwrite_slowly(env_of(&world), Arc::clone(&known)));
+        world.power_cut();
+        let (known, disk) = (locked(&known).clone(), world.disk().clone());
+        session(&world, move |_, store, recovery| async move {
+            assert_undamaged(&recovery);
+            assert!(!disk.paths("").iter().any(|it| it.contains("spare")));
+            for (sequence, expected) in known {
+                let is_there = store.contains(name(sequence));
+                assert!(
+                    expected.is_none_or(|it| it == is_there),
+                    "{call}: {sequence}"
+                );
+                if is_there {
+                    check(&store, sequence).await;
+                }
+            }
+        });
+        if let Some(was_reused) = ended {
+            return assert!(was_reused);
+        }
+    }
+}

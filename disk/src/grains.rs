@@ -61,7 +61,10 @@ impl Store {
     }
 
     /// Keeps builds below this feature level out of the pool.
-    pub(crate) async fn raise_level(&self, level: u16) -> Result<(), StoreError> {
+    ///
+    /// # Errors
+    /// As [`Store::enable_trims`].
+    pub async fn raise_level(&self, level: u16) -> Result<(), StoreError> {
         let inner = &self.inner;
         let raise = move |content: &mut crate::SuperblockContent| {
             content.feature_level = content.feature_level.max(level.into());

@@ -29,6 +29,7 @@ pub(crate) use self::budget::Budget;
 use self::budget::{DELETION_BYTES, ENTRY_OVERHEAD_BYTES};
 pub(crate) use self::disk_index::DiskIndex;
 pub(crate) use self::lookup::{LAST_NAME, successor};
+pub(crate) use self::rewrite::TEMPORARY_SUFFIX;
 use crate::codec::wide;
 use crate::extent::{Meta, Place};
 use crate::journal::Position;

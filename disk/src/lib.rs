@@ -30,6 +30,7 @@ mod read_around;
 mod replay;
 mod room;
 mod scrub;
+pub mod sorted;
 mod store;
 mod store_config;
 mod store_lookup;

@@ -43,6 +43,7 @@ const IDLE_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) struct Worker {
     /// When the last round began that flushed and wrote the dead maps.
     flushed: Instant,
+    watch: cleaner::Watch,
     pub(crate) scrub: crate::scrub::Cursor,
 }
 
@@ -98,7 +99,7 @@ async fn rounds(inner: &Inner, mut requests: mpsc::Receiver<CopyForward>) {
             is_asked || flushes(inner, &worker),
         );
         let scope = flushes.then(|| Scope::of(inner, is_asked));
-        if let Err(error) = round(inner, &mut worker, scope).await {
+        if let Err(error) = round(inner, &mut worker, scope, true).await {
             event!(inner.env, Error, "disk", "{}: {error}", inner.directory);
             inner.journal.stop(&error.to_string());
             return;
@@ -131,7 +132,7 @@ pub(crate) async fn flush_all(inner: &Inner) -> Result<(), StoreError> {
     if let Some(stopped) = inner.journal.is_stopped() {
         return Err(stopped.into());
     }
-    if let Err(error) = round(inner, &mut worker, Some(Scope::All)).await {
+    if let Err(error) = round(inner, &mut worker, Some(Scope::All), false).await {
         inner.journal.stop(&error.to_string());
         return Err(error.into());
     }
@@ -143,11 +144,13 @@ pub(crate) async fn flush_all(inner: &Inner) -> Result<(), StoreError> {
 }
 
 /// Everything that is due. A full disk is no error here: the journal keeps what could not be moved.
+/// A round that `is_patient` leaves dying segments alone, and keeps spare files.
 #[inline(never)]
 fn round<'a>(
     inner: &'a Inner,
     worker: &'a mut Worker,
     scope: Option<Scope>,
+    is_patient: bool,
 ) -> BoxFuture<'a, Result<(), DiskError>> {
     Box::pin(async move {
         // With room to spare, cleaning frees half a segment or more: a round can free what it flushes.
@@ -162,14 +165,24 @@ fn round<'a>(
         // Whole dead segments first: they give space without needing any.
         kill_doomed(inner);
         inner.extents.remove_dead().await?;
-        let compacted = tolerate_full(cleaner::clean(inner, compactions).await)?;
+        let watch = is_patient.then_some(&mut worker.watch);
+        let compacted = tolerate_full(cleaner::clean(inner, compactions, watch).await)?;
         spill_index(inner).await?;
         inner.index.merge_soon();
         let free_bytes = inner.env.disk().free_bytes(&inner.directory).await?;
         inner.see_free(free_bytes);
         inner.capacity().refused = !(flushed && compacted);
-        Ok(())
+        let room_bytes = spare_room(inner, free_bytes) * u64::from(is_patient);
+        inner.extents.limit_spares(room_bytes).await
     })
+}
+
+/// The room that spare files may take: what writers could, but never the last of the file system.
+fn spare_room(inner: &Inner, free_bytes: u64) -> u64 {
+    let room = inner.room();
+    let kept_free = 4 * room.capacity.segment_bytes + room.capacity.others.growth_bytes;
+    let on_file_system = (free_bytes + inner.extents.spare_bytes()).saturating_sub(kept_free);
+    on_file_system.min(room.free(WriteClass::Client))
 }
 
 /// What was copied dies on disk only after this: nothing but the note tells of copies that never arrived.

@@ -285,6 +285,7 @@ impl Inner {
     /// Takes in what the file system could still give. A pool that may take all that is free may take
     /// what has become free since it was opened.
     pub(crate) fn see_free(&self, free_bytes: u64) {
+        let free_bytes = free_bytes + self.extents.spare_bytes();
         let (files, journal) = (self.extent_file_bytes(), self.journal_file_bytes());
         let segment_bytes = self.extents.largest_segment_bytes();
         let mut capacity = self.capacity();

@@ -25,8 +25,10 @@ use crate::read_around::Around;
 
 const FILE_NAME: &str = "superblock";
 const MAGIC: u64 = u64::from_le_bytes(*b"HEDGEROW");
+/// The version of a first pool whose metadata may be in sorted runs, which an older build takes for lost.
+const VERSION: u16 = 6;
 /// The version of a pool whose chunk sums may be made of those of grains, which an older build takes for damage.
-const VERSION: u16 = 5;
+const VERSION_WITH_GRAIN_SUMS: u16 = 5;
 /// The same for entries that have grain numbers.
 const VERSION_WITH_GRAINS: u16 = 4;
 const VERSION_WITH_BINDING: u16 = 3;
@@ -389,7 +391,10 @@ fn encode(sequence: u64, content: &SuperblockContent) -> Result<Bytes, Superbloc
         return Err(SuperblockError::TooLarge { bytes: total });
     }
     let version = match content.values.contains_key(JOURNAL_BINDING_KEY) {
-        _ if content.feature_level >= hedgerow_protocol::LEVEL_FAN_OUT.into() => VERSION,
+        _ if content.feature_level >= hedgerow_protocol::LEVEL_SORTED_RUNS.into() => VERSION,
+        _ if content.feature_level >= hedgerow_protocol::LEVEL_FAN_OUT.into() => {
+            VERSION_WITH_GRAIN_SUMS
+        }
         _ if content.feature_level >= hedgerow_protocol::LEVEL_GRAINS.into() => VERSION_WITH_GRAINS,
         true => VERSION_WITH_BINDING,
         false => VERSION_WITHOUT_BINDING,

@@ -24,7 +24,7 @@ mod format;
 mod reserve;
 mod state;
 
-pub use file::VerifiedFile;
+pub use file::{VerifiedFile, file_paths};
 pub use reserve::Reserve;
 
 /// Bytes of a page.

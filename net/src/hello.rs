@@ -41,9 +41,10 @@ impl VersionRange {
     /// - 18: it knows feature level 16, and decrypts single objects.
     /// - 19: it gives an operator a backup's key only for the manifest of a disk backup.
     /// - 20: it knows feature level 17, and stores a drain's blobs in its reserve.
+    /// - 21: it knows feature level 18.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 20,
+        newest: 21,
     };
 }
 

@@ -74,7 +74,8 @@ def cluster():
         credential = f"cluster credential create ann --role operator --output {FOLDER}/ann.pem"
         eventually(lambda: cluster.cli(credential))
         cluster.store_secrets()
-        cluster.cli(f"backup metadata create {TARGET}")
+        # A new cluster splits its first shards, and refuses a backup meanwhile.
+        eventually(lambda: cluster.cli(f"backup metadata create {TARGET}"))
         yield cluster
     finally:
         node.kill()

@@ -24,6 +24,7 @@ const SET_BY_CLASS = [
   "placement",
   "residence",
   "compression",
+  "codec",
   "deduplication",
   "clientCache",
 ];

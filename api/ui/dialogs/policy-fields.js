@@ -3,7 +3,7 @@
 import { Checkbox, Segments, SelectField, TextField } from "../components/fields.js";
 import { QuantityField, RATE_UNITS, quantity, valueOf } from "../components/quantity.js";
 import { html } from "../lib/html.js";
-import { CIPHERS, RESIDENCES } from "../lib/labels.js";
+import { CIPHERS, CODECS, RESIDENCES } from "../lib/labels.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { Form } from "../components/fields.js" */
@@ -35,14 +35,15 @@ const PLACEMENT_HINTS = {
   "data-centre-aware": "Copies are spread over data centres.",
 };
 
-/** @param {{ policy: Api.Policy, qos: Api.Qos }} [source] a disk or a class; else the defaults */
+/** @param {{ policy: Api.Policy, qos: Api.Qos, codec: Api.Codec }} [source] a disk or a class */
 export function policyValues(source) {
-  const { policy, qos } = source ?? {};
+  const { policy, qos, codec } = source ?? {};
   return {
     copies: String(policy?.replication_factor ?? 3),
     placement: policy?.placement ?? "agnostic",
     residence: policy?.residence ?? "hdd",
     compression: policy?.compression ?? false,
+    codec: codec ?? "snappy",
     deduplication: policy?.deduplication ?? false,
     encryption: policy?.encryption ?? "none",
     clientCache: policy?.client_cache ?? false,
@@ -56,8 +57,8 @@ export function policyValues(source) {
 export function policyOf({ copies, placement, residence, compression, blockSize, ...values }) {
   const size = /** @type {512 | 4096 | 65536} */ (Number(blockSize));
   const numbers = { replication_factor: Number(copies), block_size: size };
-  const { deduplication, encryption, clientCache } = values;
-  const services = { compression, deduplication, encryption, client_cache: clientCache };
+  const { codec, deduplication, encryption, clientCache } = values;
+  const services = { compression, codec, deduplication, encryption, client_cache: clientCache };
   return { ...numbers, placement, residence, ...services };
 }
 
@@ -96,6 +97,11 @@ export function PolicyFields({ form: { values, bind }, fixedBlockSize, exists, c
       <${Checkbox} label="Cache at the proxies" hint="On those that have a cache device."
         ...${bind("clientCache")} />
       <${Checkbox} label="Compress new writes" ...${bind("compression")} />
+      ${
+        values.compression &&
+        html`<${Segments} label="Codec" options=${Object.entries(CODECS)}
+        hint="zstd saves more space, and costs more CPU time." ...${bind("codec")} />`
+      }
       ${children}
     </div>
   `;

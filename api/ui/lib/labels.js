@@ -86,6 +86,9 @@ export function copiesSummary({ replication_factor: copies, residence }) {
   return `${plural(copies, "copy", "copies")} · ${RESIDENCE_POLICIES[residence]}`;
 }
 
+/** @type {Record<Api.Codec, string>} */
+export const CODECS = { snappy: "Snappy", zstd: "zstd" };
+
 /** @param {Api.Policy} policy */
 export function policySummary(policy) {
   const spread = policy.placement !== "agnostic" && PLACEMENTS[policy.placement].toLowerCase();
@@ -103,13 +106,15 @@ export function policySummary(policy) {
 /**
  * The data services of a policy, as rows of facts.
  * @param {Api.Policy} policy
+ * @param {Api.Codec} codec
  * @returns {[string, string][]}
  */
-export function serviceFacts({ deduplication, compression, encryption, client_cache: cache }) {
+export function serviceFacts(policy, codec) {
+  const { deduplication, compression, encryption, client_cache: cache } = policy;
   const onOff = (/** @type {boolean} */ isOn) => (isOn ? "On" : "Off");
   return [
     ["Deduplication", onOff(deduplication)],
-    ["Compression", onOff(compression)],
+    ["Compression", compression && codec === "zstd" ? "On (zstd)" : onOff(compression)],
     ["Encryption", CIPHERS[encryption]],
     ["Client-side caching", onOff(cache)],
   ];

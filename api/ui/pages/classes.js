@@ -43,7 +43,7 @@ function card(stored) {
       ["Placement", PLACEMENTS[policy.placement]],
       ["Residence", RESIDENCES[policy.residence]],
       ["Block size", bytes(policy.block_size)],
-      ...serviceFacts(policy),
+      ...serviceFacts(policy, stored.codec),
       ["QoS limits", qosSummary(qos)],
     ]} />
   <//>`;

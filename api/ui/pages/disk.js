@@ -277,7 +277,7 @@ function settings({ policy, access, qos, clients, ...disk }) {
       disk.data_centres.length > 0 && ["Data centres", disk.data_centres.join(", ")],
       ["Residence", RESIDENCE_POLICIES[policy.residence]],
       !!disk.tiers && ["Data is on", tierSummary(disk.tiers)],
-      ...serviceFacts(policy),
+      ...serviceFacts(policy, disk.codec),
       ["Local snapshots", disk.schedule ? scheduleSummary(disk.schedule) : "No schedule"],
       may("view") && ["Backups", html`<${DiskBackups} disk=${disk.name} />`],
       ["QoS limits", qosSummary(qos)],

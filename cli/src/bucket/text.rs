@@ -86,7 +86,10 @@ pub(super) fn details(details: &BucketDetails) -> String {
         ("placement", word(policy.placement)),
         ("residence", word(policy.residence)),
         ("block size", policy.block_size.to_string()),
-        ("compression", yes_no(policy.compression)),
+        (
+            "compression",
+            crate::disk::services::compression_text(policy, bucket.codec),
+        ),
         ("encryption", word(policy.encryption)),
         ("deduplication", yes_no(policy.deduplication)),
         ("client cache", yes_no(policy.client_cache)),

@@ -9,7 +9,7 @@ mod tests;
 use clap::builder::BoolishValueParser;
 use clap::{Arg, Args, ValueEnum};
 use hedgerow_admin::{AdminError, PolicyFields};
-use hedgerow_protocol::{PlacementRule, Residence};
+use hedgerow_protocol::{Codec, PlacementRule, Residence};
 
 use super::services::FixedFlags;
 
@@ -25,10 +25,13 @@ pub(crate) struct PolicyFlags {
     /// The kind of device that stores the data; `auto` moves it by use
     #[arg(long, value_enum)]
     residence: Option<ResidenceName>,
-    /// Compress data inline (Snappy); `--compression=false` turns it off
+    /// Compress data inline; `--compression=false` turns it off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
     compression: Option<bool>,
+    /// Compress with this codec; the default is Snappy. zstd saves more space, and costs more CPU time
+    #[arg(long, value_enum)]
+    codec: Option<CodecName>,
     /// Cache blocks on the proxies' local flash (`[cache]`); `--client-cache=false` turns it off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
@@ -37,11 +40,12 @@ pub(crate) struct PolicyFlags {
 
 impl PolicyFlags {
     /// The ids of the flags, for a group of a command.
-    pub(crate) const IDS: [&str; 5] = [
+    pub(crate) const IDS: [&str; 6] = [
         "replication_factor",
         "placement",
         "residence",
         "compression",
+        "codec",
         "client_cache",
     ];
 
@@ -52,6 +56,7 @@ impl PolicyFlags {
         fields.placement = self.placement.map(Into::into);
         fields.residence = self.residence.map(Into::into);
         fields.compression = self.compression;
+        fields.codec = self.codec.map(Into::into);
         fields.client_cache = self.client_cache;
         fields
     }
@@ -76,7 +81,7 @@ impl PolicyFlags {
             "placement" => append_help(flag, " [default: agnostic]"),
             "residence" => append_help(flag, " [default: hdd]"),
             "compression" => {
-                flag.help("Compress data inline (Snappy); `--compression=false` overrides a class")
+                flag.help("Compress data inline; `--compression=false` overrides a class")
             }
             _ => flag,
         }
@@ -95,7 +100,7 @@ impl PolicyFlags {
     /// Lets a switch take its value after a space, as in `--compression off`.
     pub(crate) fn for_class(flag: Arg) -> Arg {
         let help = match flag.get_id().as_str() {
-            "compression" => "Whether data is compressed inline (Snappy)",
+            "compression" => "Whether data is compressed inline",
             "client_cache" => "Whether proxies cache blocks on their local flash (`[cache]`)",
             _ => return flag,
         };
@@ -110,8 +115,9 @@ impl PolicyFlags {
                 flag,
                 ". Another rule discards the disk's list of data centres",
             ),
-            "compression" => flag
-                .help("Whether new writes are compressed (Snappy). Existing data stays as it is"),
+            "compression" => {
+                flag.help("Whether new writes are compressed. Existing data stays as it is")
+            }
             _ => flag,
         }
     }
@@ -153,6 +159,21 @@ impl From<ResidenceName> for Residence {
             ResidenceName::Hdd => Self::Hdd,
             ResidenceName::Flash => Self::Flash,
             ResidenceName::Auto => Self::Auto,
+        }
+    }
+}
+
+#[derive(ValueEnum, Debug, Clone, Copy)]
+enum CodecName {
+    Snappy,
+    Zstd,
+}
+
+impl From<CodecName> for Codec {
+    fn from(codec: CodecName) -> Self {
+        match codec {
+            CodecName::Snappy => Self::Snappy,
+            CodecName::Zstd => Self::Zstd,
         }
     }
 }

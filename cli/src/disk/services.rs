@@ -4,7 +4,7 @@ use clap::builder::BoolishValueParser;
 use clap::{Args, ValueEnum};
 use hedgerow_admin::{AdminError, ErrorCode, Savings};
 use hedgerow_env::ByteCount;
-use hedgerow_protocol::{Encryption, Policy};
+use hedgerow_protocol::{Codec, Encryption, Policy};
 
 use crate::render::word;
 
@@ -107,6 +107,15 @@ pub(crate) fn savings_text(savings: &Savings) -> String {
         text.push_str(&format!(" ({} min ago)", savings.age_seconds / 60));
     }
     text
+}
+
+/// Whether a disk is compressed, and its codec unless that is the default.
+pub(crate) fn compression_text(policy: &Policy, codec: Codec) -> String {
+    match (policy.compression, codec) {
+        (false, _) => "no".into(),
+        (true, Codec::Snappy) => "yes".into(),
+        (true, codec) => format!("yes ({})", codec.name()),
+    }
 }
 
 #[cfg(test)]

@@ -279,7 +279,10 @@ pub(super) fn details(
         ),
         ("residence", word(policy.residence)),
         ("block size", policy.block_size.to_string()),
-        ("compression", yes_no(policy.compression)),
+        (
+            "compression",
+            super::services::compression_text(policy, details.codec),
+        ),
         ("encryption", word(policy.encryption)),
         ("deduplication", yes_no(policy.deduplication)),
         ("client cache", yes_no(policy.client_cache)),

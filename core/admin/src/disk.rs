@@ -111,6 +111,9 @@ pub struct DiskDetails {
     pub share: Option<ShareDetails>,
     /// Whether it refuses deletion and shrinking.
     pub protected: bool,
+    /// The codec of new writes, if `policy` compresses them.
+    #[schema(value_type = crate::schema::Codec)]
+    pub codec: hedgerow_protocol::Codec,
     /// Whether it is a Cluster Shared Volume of a Windows failover cluster.
     pub csv: bool,
     /// Whether it is for raw device mapping: masked to named hosts, and never shrunk.
@@ -173,7 +176,7 @@ pub struct DiskDetails {
 
 impl From<DiskReport> for DiskDetails {
     fn from(report: DiskReport) -> Self {
-        let data_centres = report.data_centres();
+        let (data_centres, codec) = (report.data_centres(), report.codec());
         let copies = report.replication();
         let faulty_sources = crate::FaultySource::all_of(copies.as_ref());
         let replication = copies.map(crate::DiskHealth::from);
@@ -198,6 +201,7 @@ impl From<DiskReport> for DiskDetails {
             disk: report.view.into(),
             bucket: bucket.and_then(|summary| summary.usage).map(Into::into),
             protected: report.protected,
+            codec,
             csv: scsi.csv,
             rdm: scsi.rdm,
             space_threshold_percent: scsi.space_threshold_percent,
@@ -248,6 +252,7 @@ impl DiskDetails {
             bucket: None,
             share: None,
             protected: false,
+            codec: hedgerow_protocol::Codec::Snappy,
             csv: false,
             rdm: false,
             space_threshold_percent: None,

@@ -57,6 +57,10 @@ macro_rules! with_policy_fields {
             residence: hedgerow_protocol::Residence,
             /// Whether writes are compressed.
             compression: bool,
+            /// The codec of compressed writes; Snappy by default. It turns `compression` on, unless
+            /// that is given.
+            #[schema(value_type = Option<$crate::schema::Codec>)]
+            codec: hedgerow_protocol::Codec,
             /// Whether proxies cache its blocks on their local flash.
             client_cache: bool,
         }
@@ -96,7 +100,7 @@ with_policy_fields! {
 }
 
 impl PolicyFields {
-    /// The two wire structs that carry the fields.
+    /// The two wire structs that carry the fields, but for the codec.
     #[must_use]
     pub fn edits(self) -> (PolicyEdit, ServicesEdit) {
         // Exhaustive, so that a new field does not compile until it is sent.
@@ -105,6 +109,7 @@ impl PolicyFields {
             placement,
             residence,
             compression,
+            codec,
             block_size,
             deduplication,
             encryption,
@@ -114,7 +119,7 @@ impl PolicyFields {
             replication_factor,
             placement,
             residence,
-            compression,
+            compression: compression.or(codec.map(|_| true)),
             block_size,
         };
         let services = ServicesEdit {

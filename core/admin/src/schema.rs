@@ -74,6 +74,16 @@ mirror_enum! {
 }
 
 mirror_enum! {
+    /// A compression algorithm.
+    Codec {
+        /// Snappy: the fastest.
+        Snappy,
+        /// Zstandard: it saves more, and costs more CPU time.
+        Zstd,
+    }
+}
+
+mirror_enum! {
     /// How a disk's data is encrypted.
     Encryption {
         /// It is not.

@@ -207,6 +207,8 @@ knobs! {
     CompactedRows = ("compacted-rows", 16),
     /// Rows above which a leader hands its group over before it compacts its state.
     LeaderRows = ("leader-rows", 1),
+    /// Bytes in one table of a sorted run, and in one step of a conversion to runs.
+    RunTableBytes = ("run-table-bytes", 4_096),
 }
 
 #[cfg(feature = "mutants")]

@@ -663,6 +663,18 @@ catalogue! {
     ReleasedContainerReplayed = "released-container-replayed",
     /// A log that a recovery found on a stale store is replayed over newer writes.
     StaleLogReplayed = "stale-log-replayed",
+    /// A merge of sorted runs drops tombstones before they reach the oldest run.
+    TombstoneDroppedEarly = "tombstone-dropped-early",
+    /// A state's conversion to sorted runs leaves out the commits that are made meanwhile.
+    ConversionMissesCommits = "conversion-misses-commits",
+    /// The index of changed blocks leaves out discards.
+    DiscardNotIndexed = "discard-not-indexed",
+    /// A diff trusts the index of changed blocks for a snapshot that is older than the index.
+    OldSnapshotTakenForIndexed = "old-snapshot-taken-for-indexed",
+    /// A trimmed copy of a compressed unit keeps the lengths of its dropped grains.
+    TrimKeepsGrainLength = "trim-keeps-grain-length",
+    /// A segment file is reused before its old contents are durably disowned.
+    SpareRenamedEarly = "spare-renamed-early",
 }
 
 #[cfg(feature = "mutants")]

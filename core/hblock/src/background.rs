@@ -16,6 +16,7 @@ use futures_util::future::select;
 use hedgerow_env::{BoxFuture, Env, Instant};
 use tokio::sync::Notify;
 
+use crate::pace::Pace;
 use crate::ports::Shards;
 use crate::throttle::{Cap, Clients, DutyCycle};
 
@@ -39,6 +40,7 @@ struct Inner {
     env: Env,
     shards: Arc<dyn Shards>,
     clients: Mutex<Clients>,
+    pace: Mutex<Pace>,
     local: Queue,
     outgoing: Queue,
 }
@@ -55,13 +57,17 @@ struct Queue {
 
 /// A step of background work; it ends when this is dropped.
 pub(crate) struct Step<'a> {
-    env: &'a Env,
+    inner: &'a Inner,
     queue: &'a Queue,
     began: Instant,
 }
 
 /// A client's request; it ends when this is dropped.
-pub(crate) struct ClientRequest<'a>(&'a Inner);
+pub(crate) struct ClientRequest<'a> {
+    inner: &'a Inner,
+    began: Instant,
+    bytes: u64,
+}
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no panic under this lock")
@@ -73,6 +79,7 @@ impl Background {
             env,
             shards,
             clients: Mutex::default(),
+            pace: Mutex::default(),
             local: Queue::default(),
             outgoing: Queue::default(),
         }))
@@ -87,9 +94,13 @@ impl Background {
     }
 
     /// Background work yields until the result is dropped, and a little longer.
-    pub(crate) fn client_request(&self) -> ClientRequest<'_> {
+    pub(crate) fn client_request(&self, bytes: u64) -> ClientRequest<'_> {
         locked(&self.0.clients).began();
-        ClientRequest(&self.0)
+        ClientRequest {
+            inner: &self.0,
+            began: self.0.env.now(),
+            bytes,
+        }
     }
 
     /// Waits until a step of `bytes` may run. An `urgent` one keeps to the cap, but neither yields
@@ -112,9 +123,15 @@ impl Background {
         let _first = queue.turn.lock().await;
         loop {
             let (now, clients) = (env.now(), *locked(&self.0.clients));
-            let Err(opens_at) = locked(&queue.cycle).admit(now, clients) else {
-                let began = now;
-                return Some(Step { env, queue, began });
+            let share = locked(&self.0.pace).share(now);
+            let Err(opens_at) = locked(&queue.cycle).admit(now, clients, share) else {
+                locked(&self.0.pace).step_began();
+                let (inner, began) = (&*self.0, now);
+                return Some(Step {
+                    inner,
+                    queue,
+                    began,
+                });
             };
             select(pin!(queue.step_ended.notified()), env.sleep_until(opens_at)).await;
         }
@@ -139,13 +156,17 @@ impl Background {
 
 impl Drop for Step<'_> {
     fn drop(&mut self) {
-        locked(&self.queue.cycle).ended(self.env.now(), self.began);
+        let (now, mut pace) = (self.inner.env.now(), locked(&self.inner.pace));
+        pace.step_ended(now);
+        locked(&self.queue.cycle).ended(now, self.began, pace.share(now));
         self.queue.step_ended.notify_one();
     }
 }
 
 impl Drop for ClientRequest<'_> {
     fn drop(&mut self) {
-        locked(&self.0.clients).ended(self.0.env.now());
+        let now = self.inner.env.now();
+        locked(&self.inner.clients).ended(now);
+        locked(&self.inner.pace).request_ended(now, now.since(self.began), self.bytes);
     }
 }

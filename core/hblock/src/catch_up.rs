@@ -39,7 +39,7 @@ pub(crate) enum Priority {
     Recent,
     /// At most one live member holds it.
     LastCopy,
-    /// Anything else.
+    /// Anything else. It waits for the last copies.
     Bulk,
 }
 
@@ -121,7 +121,13 @@ impl CatchUp {
         }
         let urgent = priority == Priority::Recent;
         let mut fetch = Fetch::new(&self.context, self.local.id(), names, sources, urgent);
-        while let Some(round) = fetch.next().await {
+        while !fetch.is_finished() {
+            if priority == Priority::Bulk {
+                self.context.yield_to_last_copies().await;
+            }
+            let Some(round) = fetch.next().await else {
+                return;
+            };
             let mut attempts = match active(Mutant::CatchUpConfirmsLacking) {
                 true => all(round.unavailable, Attempt::Held),
                 false => all(round.unavailable, Attempt::Lacking),

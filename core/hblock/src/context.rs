@@ -4,6 +4,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use hedgerow_env::metrics::Counter;
 use hedgerow_env::{BlobName, Env, StoreId, event};
@@ -17,6 +18,11 @@ use crate::catch_up::Priority;
 use crate::config::{budget_bytes, room_for, room_of};
 use crate::ports::{Members, Shards};
 use crate::sources::Sources;
+
+/// How often a bulk fetch looks whether the last copies have been fetched.
+const YIELD_PAUSE: Duration = Duration::from_millis(100);
+/// It goes on after so many looks, since their source may not answer.
+const YIELD_LOOKS_MAX: usize = 50;
 
 /// Room for one kind of work, counted in bytes.
 pub(crate) struct Room {
@@ -153,6 +159,17 @@ impl Context {
         };
         let slot = slots.acquire().await;
         slot.expect("the semaphore is never closed")
+    }
+
+    /// Waits while this node fetches blobs that have only one live copy, for a few seconds at most.
+    pub(crate) async fn yield_to_last_copies(&self) {
+        let (slots, [_, last_copy, _]) = (self.config.fetches.max(1) as usize, &self.fetch_slots);
+        for _ in 0..YIELD_LOOKS_MAX {
+            if last_copy.available_permits() == slots {
+                return;
+            }
+            self.env.sleep(YIELD_PAUSE).await;
+        }
     }
 
     /// Waits until `bytes` that were fetched fit the configured limit.

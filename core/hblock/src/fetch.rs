@@ -99,6 +99,11 @@ impl<'a> Fetch<'a> {
         }
     }
 
+    /// Whether every name has an outcome.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.remaining.is_empty()
+    }
+
     /// Whether a name may be unavailable only because a source was throttled or overloaded.
     pub(crate) fn met_busy_source(&self) -> bool {
         self.met_busy_source

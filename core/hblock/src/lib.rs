@@ -28,6 +28,7 @@ mod hblock;
 mod holdings;
 mod local;
 mod member;
+mod pace;
 mod ports;
 mod pull;
 mod ranges;

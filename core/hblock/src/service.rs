@@ -79,7 +79,8 @@ impl Front {
                 reason: "stopping".to_owned(),
             });
         }
-        let _client = is_for_a_client(&request).then(|| self.context.background.client_request());
+        let _client = is_for_a_client(&request)
+            .then(|| (self.context.background).client_request(moved_bytes(&request, &payload)));
         match request {
             HBlockRequest::Write {
                 store,
@@ -340,6 +341,14 @@ fn is_for_a_client(request: &HBlockRequest) -> bool {
             | HBlockRequest::Acknowledge { .. }
             | HBlockRequest::Read { .. }
     )
+}
+
+/// About how many bytes a client's request carries in either direction.
+fn moved_bytes(request: &HBlockRequest, payload: &Bytes) -> u64 {
+    match request {
+        HBlockRequest::Read { units, .. } => units.len() as u64 * u64::from(UNIT_BYTES_MAX),
+        _ => payload.len() as u64,
+    }
 }
 
 fn malformed(reason: &str) -> HBlockRefusal {

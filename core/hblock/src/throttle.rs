@@ -1,8 +1,8 @@
 //! When background work may run: under the operator's cap, and in the gaps that clients leave.
 //!
 //! Background work is done in *steps* of about 1 MiB. Without clients steps run concurrently. With
-//! clients one runs at a time, followed by a rest in proportion to how long it took. A loaded disk
-//! or CPU makes steps longer, so the rate falls where clients feel it, with no figure to tune.
+//! clients they keep to the [`Share`] that `pace` gives them: a limit on running steps, and a rest after
+//! each in proportion to how long it took.
 //!
 //! Invariants: over any span the bytes admitted exceed the cap by at most one step and
 //! [`CREDIT_MAX`]; whatever clients do, a step waits at most [`STEP_WAIT_MAX`] after the one before.
@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use hedgerow_env::Instant;
 
+use crate::pace::Share;
+
 /// Unused time that counts towards the cap later. It makes up for timers that fire late.
 const CREDIT_MAX: Duration = Duration::from_millis(20);
 /// Clients count as active for this long after a request: longer than the gaps of a busy client,
 /// and so short that a request a second hardly slows a rebuild.
 const CLIENT_IDLE_AFTER: Duration = Duration::from_millis(100);
-/// The rest after a step, in multiples of the step: background work gets a fifth of the time.
-const REST_FACTOR: u32 = 4;
 /// The longest rest. This is the floor that guarantees progress on a slow node.
 const REST_MAX: Duration = Duration::from_millis(250);
 /// A step that hangs on one disk holds up the next one, and so the other disks, for this long.
@@ -96,10 +96,15 @@ pub(crate) struct DutyCycle {
 
 impl DutyCycle {
     /// Admits a step, or returns when to ask again unless a step ends sooner.
-    pub(crate) fn admit(&mut self, now: Instant, clients: Clients) -> Result<(), Instant> {
-        let turn = match self.running {
-            0 => self.rest_until,
-            _ => self.last_began + STEP_WAIT_MAX,
+    pub(crate) fn admit(
+        &mut self,
+        now: Instant,
+        clients: Clients,
+        share: Share,
+    ) -> Result<(), Instant> {
+        let turn = match self.running < share.steps {
+            true => self.rest_until.max(share.paused_until),
+            false => self.last_began + STEP_WAIT_MAX,
         };
         let opens_at = turn.min(clients.idle_at(now));
         if now < opens_at {
@@ -111,15 +116,21 @@ impl DutyCycle {
     }
 
     /// A step that was admitted at `began` has ended.
-    pub(crate) fn ended(&mut self, now: Instant, began: Instant) {
+    pub(crate) fn ended(&mut self, now: Instant, began: Instant, share: Share) {
         self.running -= 1;
-        self.rest_until = now + (now.since(began) * REST_FACTOR).min(REST_MAX);
+        self.rest_until = now + (now.since(began) * share.rest_percent / 100).min(REST_MAX);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const LEAST: Share = Share {
+        steps: 1,
+        rest_percent: 400,
+        paused_until: Instant::from_nanoseconds(0),
+    };
 
     fn at(milliseconds: u64) -> Instant {
         Instant::from_nanoseconds(milliseconds * 1_000_000)
@@ -154,30 +165,30 @@ mod tests {
     fn without_clients_steps_run_concurrently() {
         let mut cycle = DutyCycle::default();
         for _ in 0..8 {
-            assert_eq!(cycle.admit(at(0), Clients::default()), Ok(()));
+            assert_eq!(cycle.admit(at(0), Clients::default(), LEAST), Ok(()));
         }
     }
 
     #[test]
     fn beside_clients_one_step_runs_and_rests_until_they_leave() {
         let (mut cycle, mut clients) = (DutyCycle::default(), busy());
-        assert_eq!(cycle.admit(at(0), clients), Ok(()));
-        assert!(cycle.admit(at(5), clients).is_err());
-        cycle.ended(at(10), at(0));
-        assert_eq!(cycle.admit(at(10), clients), Err(at(50)));
-        assert_eq!(cycle.admit(at(50), clients), Ok(()));
+        assert_eq!(cycle.admit(at(0), clients, LEAST), Ok(()));
+        assert!(cycle.admit(at(5), clients, LEAST).is_err());
+        cycle.ended(at(10), at(0), LEAST);
+        assert_eq!(cycle.admit(at(10), clients, LEAST), Err(at(50)));
+        assert_eq!(cycle.admit(at(50), clients, LEAST), Ok(()));
         clients.ended(at(60));
-        assert_eq!(cycle.admit(at(70), clients), Err(at(160)));
-        assert_eq!(cycle.admit(at(160), clients), Ok(()));
+        assert_eq!(cycle.admit(at(70), clients, LEAST), Err(at(160)));
+        assert_eq!(cycle.admit(at(160), clients, LEAST), Ok(()));
     }
 
     #[test]
     fn neither_a_slow_nor_a_hung_step_starves_the_next() {
         let mut cycle = DutyCycle::default();
-        assert_eq!(cycle.admit(at(0), busy()), Ok(()));
-        cycle.ended(at(900), at(0));
-        assert_eq!(cycle.admit(at(1_150), busy()), Ok(()));
-        assert!(cycle.admit(at(2_149), busy()).is_err());
-        assert_eq!(cycle.admit(at(2_150), busy()), Ok(()));
+        assert_eq!(cycle.admit(at(0), busy(), LEAST), Ok(()));
+        cycle.ended(at(900), at(0), LEAST);
+        assert_eq!(cycle.admit(at(1_150), busy(), LEAST), Ok(()));
+        assert!(cycle.admit(at(2_149), busy(), LEAST).is_err());
+        assert_eq!(cycle.admit(at(2_150), busy(), LEAST), Ok(()));
     }
 }

@@ -105,7 +105,9 @@ fn verify_telling(
 /// What seals can add to `unit`.
 fn seal_bytes(unit: &UnitRecord) -> u32 {
     match unit.encoding {
-        UnitEncoding::Grains { .. } => unit.grain_count() * SEAL_BYTES,
+        UnitEncoding::Grains { .. } | UnitEncoding::CompressedGrains { .. } => {
+            unit.grain_count() * SEAL_BYTES
+        }
         _ => SEAL_BYTES,
     }
 }
@@ -137,8 +139,10 @@ fn verify_header(header: &BlobHeader) -> Result<(), BlobFault> {
         }
         let stored = unit.stored_bytes;
         let is_coherent = match unit.encoding {
-            UnitEncoding::Plain | UnitEncoding::Snappy => stored > 0,
-            UnitEncoding::Grains { .. } => unit.grain_overhead().is_some(),
+            UnitEncoding::Plain | UnitEncoding::Snappy | UnitEncoding::Zstd => stored > 0,
+            UnitEncoding::Grains { .. } | UnitEncoding::CompressedGrains { .. } => {
+                unit.is_in_grains()
+            }
             UnitEncoding::Trimmed => false,
         };
         if !is_coherent || stored > logical + seal_bytes(unit) {

@@ -32,6 +32,7 @@ mod rollback;
 mod service;
 mod shares;
 mod start;
+mod state_format;
 mod stores;
 #[cfg(test)]
 mod tests;

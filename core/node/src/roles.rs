@@ -118,6 +118,11 @@ impl Running {
         .await?;
         let host = Arc::new(host);
         self.with(|parts| parts.pages = Some(Arc::clone(&host)));
+        let directory = Arc::clone(self.groups.directory());
+        let (env, pages) = (self.env.clone(), Arc::downgrade(&host));
+        let allowing =
+            crate::state_format::allow_sorted_runs(env, directory, system.clone(), pages);
+        self.env.spawn("state-format", allowing);
         let replicas: Arc<dyn Replicas> = host;
         let directory = Arc::clone(self.groups.directory());
         let service = GroupService::new(self.env.clone(), Arc::clone(&replicas), directory);

@@ -49,7 +49,32 @@ pub enum UnitEncoding {
     },
     /// Not at all: the whole unit is dead, and was dropped from this copy.
     Trimmed,
+    /// In grains as above, each compressed by itself. A grain that is as long as its plain bytes, its seal
+    /// aside, is not compressed. Since feature level 18.
+    CompressedGrains {
+        /// How the grains are compressed.
+        codec: Codec,
+        /// The stored bytes of each grain; 0 for one of which this copy has only the checksum.
+        lengths: [u16; crate::UNIT_GRAINS_MAX as usize],
+    },
+    /// As one zstd frame. Since feature level 18.
+    Zstd,
 }
+
+/// A compression algorithm.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Codec {
+    /// Snappy (raw block format).
+    #[default]
+    Snappy,
+    /// Zstandard (RFC 8878). It saves more, and costs more CPU time.
+    Zstd,
+}
+
+/// Set in the `stored_bytes` of a commit or relocation whose blob is compressed and can still lose each
+/// grain by itself. Since feature level 18.
+pub const STORED_IN_GRAINS: u32 = 1 << 31;
 
 /// One unit: compressed, sealed and digested by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,6 +132,16 @@ impl BlobHeader {
             .iter()
             .map(|unit| u64::from(unit.stored_bytes))
             .sum()
+    }
+
+    /// The `stored_bytes` of the command that commits it: its payload's length, with [`STORED_IN_GRAINS`].
+    #[must_use]
+    pub fn committed_size(&self) -> u32 {
+        let is_new = |it: &UnitRecord| matches!(it.encoding, UnitEncoding::CompressedGrains { .. });
+        let is_in_grains =
+            self.units.iter().any(is_new) && self.units.iter().all(UnitRecord::loses_single_grains);
+        let bytes = u32::try_from(self.payload_bytes()).unwrap_or(u32::MAX);
+        bytes.min(!STORED_IN_GRAINS) | (u32::from(is_in_grains) * STORED_IN_GRAINS)
     }
 
     /// Where the bytes of this copy belong. Empty for a copy that was trimmed by a release which

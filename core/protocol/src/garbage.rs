@@ -2,6 +2,18 @@
 
 use serde::{Deserialize, Serialize};
 
+/// Blobs of which at most this percentage is live are rewritten, while their fullest store has `used_percent`.
+#[must_use]
+pub const fn rewritten_live_percent(used_percent: u8) -> u8 {
+    match used_percent {
+        0..75 => 25,
+        75..85 => 50,
+        85..89 => 70,
+        89..93 => 80,
+        93.. => 90,
+    }
+}
+
 /// Sums over blobs of one container, for one copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GarbageCount {

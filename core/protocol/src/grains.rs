@@ -8,6 +8,7 @@ mod excerpt;
 
 use std::ops::Range;
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName};
 use serde::{Deserialize, Serialize};
 
@@ -158,10 +159,67 @@ impl UnitRecord {
     #[must_use]
     pub fn holds(&self, needed: GrainMask) -> bool {
         match self.encoding {
-            UnitEncoding::Plain | UnitEncoding::Snappy => true,
+            UnitEncoding::Plain | UnitEncoding::Snappy | UnitEncoding::Zstd => true,
             UnitEncoding::Grains { absent } => !absent.intersects(needed),
+            UnitEncoding::CompressedGrains { lengths, .. } => (0..self.grain_count())
+                .all(|it| lengths[it as usize] > 0 || !needed.intersects(GrainMask::of(it))),
             UnitEncoding::Trimmed => false,
         }
+    }
+
+    /// Whether it is cut into grains, and its lengths agree with each other.
+    #[must_use]
+    pub fn is_in_grains(&self) -> bool {
+        self.grain_lengths().is_some()
+    }
+
+    /// Whether a store can drop each of its grains by itself.
+    #[must_use]
+    pub fn loses_single_grains(&self) -> bool {
+        self.logical_bytes <= GRAIN_BYTES || self.is_in_grains()
+    }
+
+    /// The stored bytes of each grain, 0 for an absent one. `None` unless [`UnitRecord::is_in_grains`].
+    fn grain_lengths(&self) -> Option<[usize; UNIT_GRAINS_MAX as usize]> {
+        let count = self.grain_count() as usize;
+        if let UnitEncoding::CompressedGrains { lengths, .. } = self.encoding {
+            let lengths = lengths.map(usize::from);
+            let (own, beyond) = lengths.split_at(count);
+            let stored = own.iter().map(|it| if *it == 0 { STUB_BYTES } else { *it });
+            let is_coherent = stored.sum::<usize>() == self.stored_bytes as usize
+                && own.iter().any(|length| *length > 0)
+                && beyond.iter().all(|length| *length == 0);
+            return is_coherent.then_some(lengths);
+        }
+        let (overhead, mut lengths) = (self.grain_overhead()?, [0; UNIT_GRAINS_MAX as usize]);
+        for (number, length) in (0..).zip(&mut lengths[..count]) {
+            if self.holds(GrainMask::of(number)) {
+                *length = self.plain_range(number).len() + overhead;
+            }
+        }
+        Some(lengths)
+    }
+
+    /// Its encoding once the `dead` grains are absent too.
+    fn encoding_without(&self, dead: GrainMask) -> UnitEncoding {
+        let mut encoding = self.encoding;
+        match &mut encoding {
+            UnitEncoding::Grains { absent } => *absent = absent.with(dead),
+            UnitEncoding::CompressedGrains { lengths, .. } => {
+                for (number, length) in (0..).zip(lengths) {
+                    if dead.intersects(GrainMask::of(number))
+                        && !active(Mutant::TrimKeepsGrainLength)
+                    {
+                        *length = 0;
+                    }
+                }
+            }
+            UnitEncoding::Plain
+            | UnitEncoding::Snappy
+            | UnitEncoding::Zstd
+            | UnitEncoding::Trimmed => {}
+        }
+        encoding
     }
 
     /// The plain bytes of the grain `number`, within those of the unit.
@@ -177,7 +235,8 @@ impl UnitRecord {
         (self.logical_bytes.div_ceil(GRAIN_BYTES)).min(UNIT_GRAINS_MAX)
     }
 
-    /// What a seal adds to each stored grain; `None` if the lengths contradict each other.
+    /// What a seal adds to each uncompressed grain; `None` for other units, and if the lengths contradict
+    /// each other.
     #[must_use]
     pub fn grain_overhead(&self) -> Option<usize> {
         let UnitEncoding::Grains { absent } = self.encoding else {
@@ -198,22 +257,16 @@ impl UnitRecord {
 
     /// What is stored of it, in order. The checksums of absent grains follow the last.
     pub fn stored_grains(&self) -> impl Iterator<Item = StoredGrain> + use<> {
-        let (record, overhead, mut end) = (*self, self.grain_overhead(), 0);
-        let count = match overhead {
-            Some(_) => self.grain_count(),
-            None => u32::from(self.stored_bytes > 0),
-        };
+        let (lengths, whole, mut end) = (self.grain_lengths(), self.stored_bytes as usize, 0);
+        let count = lengths.map_or(1, |_| self.grain_count());
         (0..count).filter_map(move |number| {
-            let (mask, length) = match overhead {
-                Some(extra) => (
-                    Some(GrainMask::of(number)).filter(|mask| record.holds(*mask))?,
-                    record.plain_range(number).len() + extra,
-                ),
-                None => (GrainMask::ALL, record.stored_bytes as usize),
+            let (mask, length) = match &lengths {
+                Some(lengths) => (GrainMask::of(number), lengths[number as usize]),
+                None => (GrainMask::ALL, whole),
             };
             end += length;
             let bytes = end - length..end;
-            Some(StoredGrain { mask, bytes })
+            (length > 0).then_some(StoredGrain { mask, bytes })
         })
     }
 
@@ -243,7 +296,7 @@ impl UnitRecord {
 
     /// The checksums of the absent grains, and of the `wanted` among the others.
     fn checksums(&self, stored: &[u8], wanted: GrainMask) -> Option<Checksums> {
-        if self.grain_overhead().is_none() || stored.len() != self.stored_bytes as usize {
+        if !self.is_in_grains() || stored.len() != self.stored_bytes as usize {
             return None;
         }
         let (mut sums, mut end) = (Checksums::default(), 0);
@@ -268,20 +321,19 @@ impl UnitRecord {
         if kept.peek().is_none() {
             return Self::TRIMMED;
         }
-        let (UnitEncoding::Grains { absent }, Some(sums)) =
-            (self.encoding, self.checksums(stored, dead))
-        else {
+        let Some(sums) = self.checksums(stored, dead) else {
             output.extend_from_slice(stored);
             return *self;
         };
-        let (start, absent) = (output.len(), absent.with(dead));
+        let start = output.len();
         kept.for_each(|one| output.extend_from_slice(&stored[one.bytes]));
-        for number in (0..self.grain_count()).filter(|one| absent.intersects(GrainMask::of(*one))) {
+        let is_absent = |grain: GrainMask| dead.intersects(grain) || !self.holds(grain);
+        for number in (0..self.grain_count()).filter(|one| is_absent(GrainMask::of(*one))) {
             output.extend_from_slice(&sums[number as usize]);
         }
         Self {
-            stored_bytes: u32::try_from(output.len() - start).expect("it has not grown"),
-            encoding: UnitEncoding::Grains { absent },
+            stored_bytes: u32::try_from(output.len() - start).expect("it is about 64 KiB"),
+            encoding: self.encoding_without(dead),
             ..*self
         }
     }

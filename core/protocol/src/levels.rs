@@ -63,6 +63,15 @@ pub const LEVEL_MONITORING: u16 = 16;
 /// The feature level that brought write logs, and larger containers for large disks.
 pub const LEVEL_WRITE_LOG: u16 = 17;
 
+/// The feature level that brought metadata in sorted runs.
+pub const LEVEL_SORTED_RUNS: u16 = 18;
+
+/// The feature level that brought grains that are compressed one by one, zstd, and the recall of pins.
+pub const LEVEL_COMPRESSED_GRAINS: u16 = 18;
+
+/// The feature level that brought the index of the blocks that changed since a snapshot.
+pub const LEVEL_CHANGE_INDEX: u16 = 18;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
@@ -88,7 +97,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         14 => 16,
         15 => 17,
         16 => 18,
-        17.. => 20,
+        17 => 20,
+        18.. => 21,
     }
 }
 
@@ -203,6 +213,7 @@ impl ShardCommand {
                 | crate::DedupCommand::Narrow(_)
                 | crate::DedupCommand::Narrowed(_),
             ) => LEVEL_GRAINS,
+            Self::Dedup(crate::DedupCommand::Recall(_)) => LEVEL_COMPRESSED_GRAINS,
             Self::Dedup(_) => LEVEL_SERVICES,
             Self::CommitIf(_) => LEVEL_CLUSTERED,
             Self::Count | Self::Track { .. } => LEVEL_COUNTERS,

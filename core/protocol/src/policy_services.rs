@@ -66,7 +66,10 @@ impl ServicesEdit {
     /// # Errors
     /// [`ExtensionError`], also for switches that cannot be decoded.
     pub fn check(extensions: &Extensions) -> Result<(), ExtensionError> {
-        extensions.check(&[TAG_SERVICES])?;
+        match crate::Codec::in_field(extensions, crate::TAG_CODEC_EDIT) {
+            Some(_) => extensions.check(&[TAG_SERVICES, crate::TAG_CODEC_EDIT])?,
+            None => extensions.check(&[TAG_SERVICES])?,
+        }
         match extensions.get(TAG_SERVICES).map(decode::<Self>) {
             Some(Err(_)) => Err(ExtensionError::UnknownCritical { tag: TAG_SERVICES }),
             Some(Ok(_)) | None => Ok(()),

@@ -32,6 +32,7 @@ mod attachment;
 mod cache;
 mod change;
 mod cipher;
+mod codecs;
 mod compaction;
 mod dedup;
 mod log;

@@ -5,7 +5,11 @@
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_protocol::{Digest, GRAIN_BYTES, GrainMask, UNIT_BYTES_MAX, UnitEncoding, UnitRecord};
+use hedgerow_protocol::{
+    Codec, Digest, GRAIN_BYTES, GrainMask, UNIT_BYTES_MAX, UnitEncoding, UnitRecord,
+};
+
+use crate::codecs;
 
 /// A unit is stored compressed only when that saves at least an eighth.
 const WORTHWHILE_EIGHTHS: usize = 7;
@@ -31,22 +35,21 @@ pub enum UnitError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Format {
     pub(crate) compression: bool,
+    pub(crate) codec: Codec,
     /// Uncompressed units are cut into grains. From feature level 12 on.
     pub(crate) grains: bool,
+    /// Each grain is compressed by itself, so that stores can drop it. From feature level 18 on.
+    pub(crate) compresses_grains: bool,
 }
 
 /// Cuts `data` into units and encodes them; answers their records and their stored bytes in order.
 #[must_use]
 pub fn encode_units(data: &Bytes, compression: bool) -> (Vec<UnitRecord>, Bytes) {
-    let grains = false;
-    compress_units(
-        data,
-        Format {
-            compression,
-            grains,
-        },
-        true,
-    )
+    let format = Format {
+        compression,
+        ..Format::default()
+    };
+    compress_units(data, format, true)
 }
 
 /// As [`encode_units`]. Without `digests` they are left to the caller.
@@ -57,14 +60,17 @@ pub(crate) fn compress_units(
 ) -> (Vec<UnitRecord>, Bytes) {
     let unit_bytes = UNIT_BYTES_MAX as usize;
     let mut records = Vec::with_capacity(data.len().div_ceil(unit_bytes));
-    let mut compressor = format.compression.then(Compressor::new);
+    let mut compressor = format.compression.then(|| Compressor::new(format.codec));
     // Stays empty while every unit is plain.
     let mut stored = BytesMut::new();
     for start in (0..data.len()).step_by(unit_bytes) {
         let plain = &data[start..data.len().min(start + unit_bytes)];
-        let packed = compressor.as_mut().and_then(|one| one.compress(plain));
-        let encoding = if packed.is_some() {
-            UnitEncoding::Snappy
+        let in_grains = format.compresses_grains && length(plain) > GRAIN_BYTES;
+        let (compressed, packed) = (compressor.as_mut())
+            .and_then(|one| one.compress(plain, in_grains))
+            .unzip();
+        let encoding = if let Some(encoding) = compressed {
+            encoding
         } else if format.grains && length(plain) > GRAIN_BYTES {
             let absent = GrainMask::NONE;
             UnitEncoding::Grains { absent }
@@ -97,25 +103,50 @@ pub(crate) fn compress_units(
     (records, payload)
 }
 
-/// An encoder and its buffer, for all units of one piece.
+/// A codec and its buffer, for all units of one piece.
 struct Compressor {
-    encoder: snap::raw::Encoder,
+    codec: Codec,
     buffer: Vec<u8>,
 }
 
 impl Compressor {
-    fn new() -> Self {
+    fn new(codec: Codec) -> Self {
         Self {
-            encoder: snap::raw::Encoder::new(),
+            codec,
             buffer: Vec::new(),
         }
     }
 
-    fn compress(&mut self, plain: &[u8]) -> Option<&[u8]> {
-        let room = snap::raw::max_compress_len(plain.len());
-        self.buffer.resize(room, 0);
-        let bytes = self.encoder.compress(plain, &mut self.buffer).ok()?;
-        (bytes <= plain.len() / 8 * WORTHWHILE_EIGHTHS).then(|| &self.buffer[..bytes])
+    /// The encoding and the bytes of a unit, if compressing it saves enough.
+    fn compress(&mut self, plain: &[u8], in_grains: bool) -> Option<(UnitEncoding, &[u8])> {
+        if !in_grains {
+            let end = self.compress_at(0, plain)?;
+            let encoding = match self.codec {
+                Codec::Snappy => UnitEncoding::Snappy,
+                Codec::Zstd => UnitEncoding::Zstd,
+            };
+            return Some((encoding, &self.buffer[..end]));
+        }
+        let (mut lengths, mut end) = ([0; _], 0);
+        for (grain, length) in plain.chunks(GRAIN_BYTES as usize).zip(&mut lengths) {
+            let bytes = self.compress_at(end, grain).unwrap_or_else(|| {
+                self.buffer[end..end + grain.len()].copy_from_slice(grain);
+                grain.len()
+            });
+            *length = u16::try_from(bytes).expect("a grain has at most 4 KiB");
+            end += bytes;
+        }
+        let codec = self.codec;
+        let encoding = UnitEncoding::CompressedGrains { codec, lengths };
+        (end < plain.len()).then(|| (encoding, &self.buffer[..end]))
+    }
+
+    /// Compresses `plain` into the buffer at `start`. Returns the length, if that saves enough.
+    fn compress_at(&mut self, start: usize, plain: &[u8]) -> Option<usize> {
+        let room = start + codecs::compressed_bytes_max(plain.len());
+        self.buffer.resize(room.max(self.buffer.len()), 0);
+        let bytes = codecs::compress(self.codec, plain, &mut self.buffer[start..])?;
+        (bytes <= plain.len() / 8 * WORTHWHILE_EIGHTHS).then_some(bytes)
     }
 }
 
@@ -133,7 +164,7 @@ pub fn decode_unit(
     expected: Digest,
 ) -> Result<Bytes, UnitError> {
     check(record, &stored, expected, GrainMask::ALL)?;
-    decompress(record, stored)
+    decompress(record, stored, GrainMask::ALL)
 }
 
 /// Whether `stored` has the `expected` digest, and the `needed` grains.
@@ -154,51 +185,73 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Puts the stored grains of a unit in their places, after `open`. Zeros stand for the absent ones.
+/// Puts the `needed` grains of a unit in their places, after `unseal` and decompression. Zeros stand for
+/// the others.
 pub(crate) fn join_grains(
     record: &UnitRecord,
-    stored: &Bytes,
-    mut open: impl FnMut(u32, Bytes) -> Result<Bytes, UnitError>,
+    (stored, needed): (&Bytes, GrainMask),
+    mut unseal: impl FnMut(u32, Bytes) -> Result<Bytes, UnitError>,
 ) -> Result<Bytes, UnitError> {
-    let is_coherent = record.grain_overhead().is_some() && record.logical_bytes <= UNIT_BYTES_MAX;
+    let is_coherent = record.is_in_grains() && record.logical_bytes <= UNIT_BYTES_MAX;
     if !is_coherent || stored.len() != record.stored_bytes as usize {
         return Err(UnitError::Encoding);
     }
     let mut plain = vec![0; record.logical_bytes as usize];
-    for grain in record.stored_grains() {
+    for grain in record
+        .stored_grains()
+        .filter(|it| it.mask.intersects(needed))
+    {
         let number = grain.mask.0.trailing_zeros();
-        let (place, bytes) = (
-            record.plain_range(number),
-            open(number, stored.slice(grain.bytes))?,
-        );
-        if place.len() != bytes.len() {
+        let place = &mut plain[record.plain_range(number)];
+        let bytes = unseal(number, stored.slice(grain.bytes))?;
+        let is_filled = match record.encoding {
+            _ if bytes.len() == place.len() => {
+                place.copy_from_slice(&bytes);
+                true
+            }
+            UnitEncoding::CompressedGrains { codec, .. } => {
+                codecs::decompress(codec, &bytes, place)
+            }
+            _ => false,
+        };
+        if !is_filled {
             return Err(UnitError::Encoding);
         }
-        plain[place].copy_from_slice(&bytes);
     }
     Ok(plain.into())
 }
 
 /// Whether the stored bytes of a unit without a seal are its plain ones.
 pub(crate) fn is_stored_plain(record: &UnitRecord) -> bool {
-    record.encoding != UnitEncoding::Snappy && record.holds(GrainMask::ALL)
+    matches!(
+        record.encoding,
+        UnitEncoding::Plain | UnitEncoding::Grains { .. }
+    ) && record.holds(GrainMask::ALL)
 }
 
-/// The plain bytes of a unit that has no seal, or no longer.
-pub(crate) fn decompress(record: &UnitRecord, stored: Bytes) -> Result<Bytes, UnitError> {
+fn decompress_whole(codec: Codec, record: &UnitRecord, stored: &[u8]) -> Result<Bytes, UnitError> {
+    let mut plain = vec![0; record.logical_bytes.min(UNIT_BYTES_MAX) as usize];
+    match codecs::decompress(codec, stored, &mut plain) {
+        true => Ok(plain.into()),
+        false => Err(UnitError::Encoding),
+    }
+}
+
+/// The plain bytes of a unit that has no seal, or no longer. Only the `needed` grains are sure to be valid.
+pub(crate) fn decompress(
+    record: &UnitRecord,
+    stored: Bytes,
+    needed: GrainMask,
+) -> Result<Bytes, UnitError> {
     let plain = match record.encoding {
         UnitEncoding::Plain => stored,
         UnitEncoding::Grains { .. } if is_stored_plain(record) => stored,
-        UnitEncoding::Grains { .. } => join_grains(record, &stored, |_, grain| Ok(grain))?,
-        UnitEncoding::Trimmed => return Err(UnitError::Trimmed),
-        UnitEncoding::Snappy => {
-            let claimed = snap::raw::decompress_len(&stored).map_err(|_| UnitError::Encoding)?;
-            if claimed > UNIT_BYTES_MAX as usize {
-                return Err(UnitError::Encoding);
-            }
-            let plain = snap::raw::Decoder::new().decompress_vec(&stored);
-            Bytes::from(plain.map_err(|_| UnitError::Encoding)?)
+        UnitEncoding::Grains { .. } | UnitEncoding::CompressedGrains { .. } => {
+            join_grains(record, (&stored, needed), |_, grain| Ok(grain))?
         }
+        UnitEncoding::Trimmed => return Err(UnitError::Trimmed),
+        UnitEncoding::Snappy => decompress_whole(Codec::Snappy, record, &stored)?,
+        UnitEncoding::Zstd => decompress_whole(Codec::Zstd, record, &stored)?,
     };
     if plain.len() == record.logical_bytes as usize {
         Ok(plain)
@@ -238,6 +291,48 @@ mod tests {
             assert_eq!(joined, data);
             assert_eq!(at, payload.len());
         }
+    }
+
+    #[test]
+    fn compressed_grains_are_read_after_others_were_dropped() {
+        let mut data = vec![5_u8; 4 * 4096 + 512];
+        hedgerow_env::Random::from_seed(1).fill(&mut data[6000..12_288]);
+        let format = Format {
+            compression: true,
+            grains: true,
+            compresses_grains: true,
+            codec: Codec::Zstd,
+        };
+        let (units, payload) = compress_units(&data.clone().into(), format, true);
+        let whole = units[0];
+        assert!(payload.len() < 8192 && whole.loses_single_grains());
+        assert_eq!(
+            decode_unit(&whole, payload.clone(), whole.digest).unwrap(),
+            data
+        );
+
+        let header = hedgerow_protocol::BlobHeader {
+            name: hedgerow_env::BlobName::default(),
+            layer: hedgerow_env::LayerId(1),
+            first_block: 0,
+            version: hedgerow_protocol::Version {
+                writer: hedgerow_env::WriterId(1),
+                sequence: hedgerow_env::Sequence(1),
+            },
+            units,
+            key: 0,
+            moved: Vec::new(),
+        };
+        let dead = [true, false, true, false, false];
+        let (header, kept) = header.trim(&payload, &dead).unwrap();
+        let trimmed = header.units[0];
+        assert!(kept.len() < payload.len() - 4096);
+        let (kept, needed) = (Bytes::from(kept), GrainMask(0b1_1010));
+        assert_eq!(check(&trimmed, &kept, whole.digest, needed), Ok(()));
+        assert!(check(&trimmed, &kept, whole.digest, GrainMask(1)).is_err());
+        let plain = decompress(&trimmed, kept, needed).unwrap();
+        assert_eq!(plain[4096..8192], data[4096..8192]);
+        assert_eq!(plain[12_288..], data[12_288..]);
     }
 
     #[test]

@@ -21,6 +21,7 @@ mod open_files;
 mod ranks;
 mod run;
 mod segment;
+mod spares;
 mod trims;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -170,6 +171,7 @@ struct State {
     /// The payload that removed segments still called live, because their dead bytes were estimated.
     overestimate_bytes: i64,
     files: OpenFiles,
+    spares: spares::Spares,
     open: Option<Open>,
     next_number: u64,
     /// There is a note that names were lost.
@@ -327,14 +329,9 @@ impl Extents {
         self.create_segment(bytes).await
     }
 
-    async fn create_segment(&self, bytes: u64) -> Result<u64, DiskError> {
-        let number = self.state().next_number;
+    /// Creates the file of the new segment `number`, durably.
+    async fn allocate_file(&self, number: u64, length: u64) -> Result<Arc<dyn File>, DiskError> {
         let path = segment_path(&self.directory, number);
-        let length = DATA_AT
-            + self
-                .config
-                .segment_bytes
-                .max(align_up(bytes, BATCH_ALIGNMENT));
         // A file that is made and removed in vain leaves two names to be synced, each time.
         if self.env.disk().free_bytes(&self.directory).await? < length {
             return Err(DiskError::NoSpace { path });
@@ -358,7 +355,18 @@ impl Extents {
             }
             return Err(error);
         }
+        Ok(file)
+    }
+
+    async fn create_segment(&self, bytes: u64) -> Result<u64, DiskError> {
+        let number = self.state().next_number;
+        let length = DATA_AT + (self.config.segment_bytes).max(align_up(bytes, BATCH_ALIGNMENT));
+        let file = match self.reuse_spare(number, length).await? {
+            Some(file) => file,
+            None => self.allocate_file(number, length).await?,
+        };
         let mut state = self.state();
+        state.spares.last_begun = Some(self.env.now());
         state.next_number = number + 1;
         // Reads go through the page cache, so a direct file serves none.
         let file = match self.is_direct() {
@@ -522,11 +530,19 @@ impl Extents {
             .map(drop)
     }
 
-    /// The finished segment most worth compacting, if `percent` of it are dead, but for those that are `kept`.
-    pub(crate) fn to_compact(&self, percent: u64, kept: &BTreeSet<u64>) -> Option<u64> {
+    /// Up to `limit` finished segments of which `percent` is dead, but for those that are `kept`: the emptiest
+    /// first, each with its live bytes.
+    pub(crate) fn to_compact(
+        &self,
+        percent: u64,
+        kept: &BTreeSet<u64>,
+        limit: usize,
+    ) -> Vec<(u64, u64)> {
         let state = self.state();
-        let mut victims = state.ranks.victims(percent);
-        victims.find(|number| !kept.contains(number))
+        let victims = state.ranks.victims(percent).filter(|it| !kept.contains(it));
+        let live_bytes = |segment: &Segment| segment.data.bytes - segment.dead_bytes();
+        let victims = victims.map(|number| (number, live_bytes(&state.segments[&number])));
+        victims.take(limit).collect()
     }
 
     pub(crate) fn has_live_entries(&self, number: u64) -> bool {
@@ -535,31 +551,25 @@ impl Extents {
 
     /// Removes finished segments in which nothing lives and that no read pins.
     pub(crate) async fn remove_dead(&self) -> Result<bool, DiskError> {
-        let mut removed = false;
-        loop {
-            // Chosen and forgotten under one lock: a read that pinned it in between would find no
-            // file to open.
-            let next = {
-                let mut state = self.state();
-                let is_unused = |number: &u64| !state.segments[number].is_pinned();
-                let number = state.ranks.all_dead().find(is_unused);
-                number.map(|number| {
-                    state.remove(number);
-                    (number, state.files.remove(number))
-                })
-            };
-            let Some((number, file)) = next else { break };
-            drop(file);
-            self.env
-                .disk()
-                .remove(&segment_path(&self.directory, number))
-                .await?;
-            removed = true;
+        // Chosen and forgotten under one lock: a read that pinned one in between would find no
+        // file to open.
+        let (dead, files) = {
+            let mut state = self.state();
+            let dead = state.ranks.all_dead().map(|it| (it, &state.segments[&it]));
+            let unused = dead.filter(|(_, segment)| !segment.is_pinned());
+            let dead = Vec::from_iter(unused.map(|(number, it)| (number, it.file_bytes)));
+            let mut files = Vec::new();
+            for (number, _) in &dead {
+                state.remove(*number);
+                files.push(state.files.remove(*number));
+            }
+            (dead, files)
+        };
+        drop(files);
+        if dead.is_empty() {
+            return Ok(false);
         }
-        if removed {
-            self.sync_directory().await?;
-        }
-        Ok(removed)
+        self.retire_files(dead).await.map(|()| true)
     }
 
     /// The lowest segment from `from` on, and how many entries it has.

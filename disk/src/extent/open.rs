@@ -72,6 +72,7 @@ impl Extents {
                 trimmed_bytes: 0,
                 overestimate_bytes: 0,
                 files,
+                spares: super::spares::Spares::default(),
                 open: None,
                 // No number comes twice: what was noted of the first file would be said of the second.
                 next_number: noted.segment + 1,

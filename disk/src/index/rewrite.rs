@@ -22,7 +22,7 @@ use crate::extent::{FetchError, SegmentLoad, Summary};
 use crate::progress_log::ProgressLog;
 
 /// Ends the name of a run that is being written.
-pub(super) const TEMPORARY_SUFFIX: &str = ".index-tmp";
+pub(crate) const TEMPORARY_SUFFIX: &str = ".index-tmp";
 
 /// What a run is made from.
 #[derive(Clone, Copy)]

@@ -76,6 +76,13 @@ fn table_path(path: &str, copy: usize) -> String {
     format!("{path}.table{copy}")
 }
 
+/// The files of the verified file at `path`: its pages, the two copies of its table, and its log.
+#[must_use]
+pub fn file_paths(path: &str) -> [String; 4] {
+    let [first, second] = [0, 1].map(|copy| table_path(path, copy));
+    [path.to_owned(), first, second, log_path(path)]
+}
+
 impl VerifiedFile {
     /// Opens the file at `path`, creating it empty when it is absent. Recovers it to its last sync.
     ///
@@ -101,12 +108,7 @@ impl VerifiedFile {
         reserve: Option<Reserve>,
     ) -> Result<Self, VerifiedError> {
         let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
-        let names = [
-            path.to_owned(),
-            table_path(path, 0),
-            table_path(path, 1),
-            log_path(path),
-        ];
+        let names = file_paths(path);
         for name in &names {
             descriptors::open(env, name, OpenMode::Create).await?;
         }

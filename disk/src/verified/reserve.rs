@@ -98,7 +98,7 @@ impl Reserve {
     }
 
     /// Gives the room up; when it returns, nobody holds it any more. Blocks.
-    pub(super) fn release(&self) {
+    pub(crate) fn release(&self) {
         self.0.release();
     }
 }

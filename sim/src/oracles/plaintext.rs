@@ -55,7 +55,10 @@ fn first_unsealed(header: &BlobHeader, mut payload: &[u8]) -> Option<usize> {
         let has_room = match unit.encoding {
             UnitEncoding::Plain => unit.stored_bytes == unit.logical_bytes + SEAL_BYTES,
             UnitEncoding::Grains { .. } => unit.grain_overhead() == Some(SEAL_BYTES as usize),
-            UnitEncoding::Snappy | UnitEncoding::Trimmed => true,
+            UnitEncoding::Snappy
+            | UnitEncoding::Zstd
+            | UnitEncoding::CompressedGrains { .. }
+            | UnitEncoding::Trimmed => true,
         };
         let is_sealed = |stored: &[u8]| {
             // What follows the cipher, the key id and the nonce.

@@ -76,6 +76,9 @@ pub struct PolicyEdit {
     /// Whether proxies cache its blocks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_cache: Option<bool>,
+    /// The codec.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub codec: Option<hedgerow_protocol::Codec>,
 }
 
 impl PolicyEdit {
@@ -93,6 +96,7 @@ impl PolicyEdit {
             client_cache: self.client_cache,
             ..ServicesEdit::default()
         });
+        change.set_codec(self.codec);
         change
     }
 
@@ -191,6 +195,7 @@ pub(super) fn draw_policies(random: &mut Random, plan: &mut Plan, wanted: &[Clas
         }
         edit.compression = random.chance(1, 3).then(|| random.chance(1, 2));
         let at_ns = random.below(nanoseconds(plan.safety));
+        edit.codec = (at_ns % 2 == 1).then_some(hedgerow_protocol::Codec::Zstd);
         plan.add_action(at_ns, OperatorOp::SetPolicy(edit));
     }
 }

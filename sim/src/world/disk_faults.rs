@@ -62,7 +62,7 @@ impl DiskArea {
             Self::Extents => "extents",
             Self::Journal => "journal",
             Self::Pages => "pages",
-            Self::PageState => return path.ends_with(".state"),
+            Self::PageState => return path.trim_end_matches(".runs").ends_with(".state"),
             Self::Superblock => "superblock",
         };
         path.split('/').any(|name| name == part)

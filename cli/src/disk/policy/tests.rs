@@ -73,6 +73,12 @@ fn check<T: HasPolicy + DeserializeOwned>(command: &str, body: &Value, refused: 
         assert_eq!(from_json.map(applied), expected, "{command}: {body}");
         assert_eq!(from_flag(command, flag), from_json, "{command} {flag}");
     }
+    let mut body = body.clone();
+    body["codec"] = json!("zstd");
+    let from_json = T::deserialize(&body).unwrap().policy();
+    assert_eq!(from_json.codec, Some(hedgerow_protocol::Codec::Zstd));
+    assert_eq!(from_json.edits().0.compression, Some(true));
+    assert_eq!(from_flag(command, "--codec=zstd"), Some(from_json));
 }
 
 #[test]

@@ -128,6 +128,9 @@ pub struct Bucket {
     /// Its policy.
     #[schema(value_type = crate::schema::Policy)]
     pub policy: Policy,
+    /// The codec of new writes, if `policy` compresses them.
+    #[schema(value_type = crate::schema::Codec)]
+    pub codec: hedgerow_protocol::Codec,
     /// The data centres that its copies stay within; empty for any.
     pub data_centres: Vec<String>,
     /// The partitions that its keys are spread over.
@@ -167,6 +170,7 @@ impl From<BucketEntry> for Bucket {
             totals: entry.usage.into(),
             reserved_bytes: entry.reserved_bytes,
             policy: disk.record.policy,
+            codec: disk.options.codec(),
             data_centres: disk.options.data_centres(),
             partitions: entry.shape.partitions,
             protected: disk.options.protected,
@@ -299,6 +303,7 @@ impl AdminClient {
             ..DiskEdit::default()
         };
         settings.set_services(&services);
+        settings.set_codec(spec.codec);
         NewBucket {
             nonce: self.nonce_or_drawn(nonce),
             name: spec.name,

@@ -184,6 +184,7 @@ impl AdminClient {
             ..spec.access.into_edit()?
         };
         edit.set_services(&services);
+        edit.set_codec(spec.codec);
         let request = SnapshotRequest::Clone(Box::new(NewClone {
             nonce: self.nonce_or_drawn(nonce),
             disk: disk.to_owned(),

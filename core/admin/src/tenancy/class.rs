@@ -19,6 +19,9 @@ pub struct Class {
     /// The policy of its disks.
     #[schema(value_type = crate::schema::Policy)]
     pub policy: Policy,
+    /// The codec of new writes, if `policy` compresses them.
+    #[schema(value_type = crate::schema::Codec)]
+    pub codec: hedgerow_protocol::Codec,
     /// The limits of each of its disks.
     pub qos: Qos,
     /// A change is conditional on this and on the revision.
@@ -32,6 +35,7 @@ impl From<ClassRecord> for Class {
     fn from(record: ClassRecord) -> Self {
         Self {
             built_in: ClassRecord::built_in_named(&record.name).is_some(),
+            codec: record.codec(),
             name: record.name,
             description: record.description,
             policy: record.policy,
@@ -78,7 +82,7 @@ with_policy_fields! {
 
 impl From<ClassChange> for ClassEdit {
     fn from(change: ClassChange) -> Self {
-        let (policy, services) = change.policy().edits();
+        let ((policy, services), codec) = (change.policy().edits(), change.codec);
         let mut edit = Self {
             description: change.description,
             policy,
@@ -86,6 +90,7 @@ impl From<ClassChange> for ClassEdit {
             extensions: Extensions::default(),
         };
         edit.set_services(&services);
+        edit.set_codec(codec);
         edit
     }
 }

@@ -217,6 +217,7 @@ impl AdminClient {
             ..spec.access.into_edit()?
         };
         edit.set_services(&services);
+        edit.set_codec(spec.codec);
         edit.set_scsi(&ScsiEdit {
             clustered: spec.clustered,
             csv: spec.csv,
@@ -231,6 +232,7 @@ impl AdminClient {
         let has_rules = has_rules || edit.opens_on_purpose();
         let has_labels = edit.tenant != Edit::Keep || edit.class != Edit::Keep;
         let has_services = edit.services() != ServicesEdit::default() || edit.scsi().is_some();
+        let has_services = has_services || edit.codec().is_some();
         if has_rules || has_labels || has_services || is_repeatable || edit.share().is_some() {
             let request = TenancyRequest::CreateDisk {
                 nonce,
@@ -274,6 +276,7 @@ impl AdminClient {
             ..change.access.into_edit()?
         };
         edit.set_services(&services);
+        edit.set_codec(change.codec);
         edit.set_scsi(&ScsiEdit {
             rdm: change.rdm,
             space_threshold_percent: change.space_threshold_percent.into(),

@@ -11,7 +11,7 @@ use hedgerow_disk::Store;
 use hedgerow_env::BlobName;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
-    BlobHeader, Digest, Envelope, GrainMask, UNIT_BYTES_MAX, UnitEncoding, UnitRecord,
+    BlobHeader, Codec, Digest, Envelope, GrainMask, UNIT_BYTES_MAX, UnitEncoding, UnitRecord,
 };
 
 /// Records and stored bytes of `units`, which ascend. `None`: take the path that verifies.
@@ -127,6 +127,15 @@ impl Fields<'_> {
         self.number()?.try_into().ok().filter(|_| is_expected)
     }
 
+    fn compressed_grains(&mut self) -> Option<UnitEncoding> {
+        let codec = Codec::from_number(self.number()?.try_into().ok()?)?;
+        let mut lengths = [0; _];
+        for length in &mut lengths {
+            *length = self.number()?.try_into().ok()?;
+        }
+        Some(UnitEncoding::CompressedGrains { codec, lengths })
+    }
+
     fn unit(&mut self) -> Option<UnitRecord> {
         Some(UnitRecord {
             logical_bytes: self.number()?.try_into().ok()?,
@@ -138,6 +147,8 @@ impl Fields<'_> {
                     absent: GrainMask(self.number()?.try_into().ok()?),
                 },
                 3 => UnitEncoding::Trimmed,
+                4 => self.compressed_grains()?,
+                5 => UnitEncoding::Zstd,
                 _ => return None,
             },
             digest: Digest(self.number()?),
@@ -162,8 +173,16 @@ mod tests {
             unit.digest = Digest(u128::MAX >> (at / 2));
             let absent = GrainMask::of(at / 16);
             let (grains, gone) = (UnitEncoding::Grains { absent }, UnitEncoding::Trimmed);
-            unit.encoding =
-                [UnitEncoding::Plain, UnitEncoding::Snappy, grains, gone][at as usize % 4];
+            let (codec, lengths) = (Codec::Zstd, [absent.0; 16]);
+            let compressed = UnitEncoding::CompressedGrains { codec, lengths };
+            unit.encoding = [
+                UnitEncoding::Plain,
+                UnitEncoding::Snappy,
+                grains,
+                gone,
+                compressed,
+                UnitEncoding::Zstd,
+            ][at as usize % 6];
         }
         header
     }

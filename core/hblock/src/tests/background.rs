@@ -139,7 +139,7 @@ async fn a_source_keeps_to_the_cap_whoever_asks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rebuild_yields_to_clients_and_still_ends() {
+async fn a_rebuild_takes_what_a_client_leaves() {
     let cluster = Cluster::start(3).await;
     cluster.store(3).set_append_time(Duration::from_millis(50));
     lack(&cluster, 1..=1024, 1).await;
@@ -149,8 +149,27 @@ async fn a_rebuild_yields_to_clients_and_still_ends() {
     let _client = client(&cluster, 3);
     lack(&cluster, 1025..=2048, 1).await;
     let loaded = rebuild(&cluster).await;
-    // 16 steps of 50 ms, with a rest of 200 ms between them.
-    assert!((4..5).contains(&loaded.as_secs()), "{loaded:?}");
+    // At a fifth of the time, its 16 steps of 50 ms would take 4 s.
+    assert!(loaded > idle && loaded.as_millis() < 2_500, "{loaded:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn blobs_with_one_live_copy_are_restored_first() {
+    let cluster = Cluster::start(3).await;
+    set_cap(&cluster, Some(4 << 20));
+    lack(&cluster, 1..=16, LARGE).await;
+    for sequence in 101..=116 {
+        cluster.store(1).regain(blob(sequence, LARGE));
+        let change = incomplete(sequence, 1, &[1]);
+        cluster.shard.tell(StoreId(3), change);
+    }
+    let has_last_copies = || (101..=116).all(|it| cluster.store(3).sound(name(it)));
+    cluster
+        .until("the last copies are here", has_last_copies)
+        .await;
+    let held = cluster.store(3).held().len();
+    assert!(held <= 20, "{held}");
+    rebuild(&cluster).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -183,6 +183,7 @@ impl AdminService {
         new.policy.check().map_err(AdminError::invalid)?;
         check_size(new.size_bytes, new.policy.block_size)?;
         self.check_policy_level(&new.policy).await?;
+        self.check_codec_level(new.options.codec()).await?;
         // The root checks this too; here it keeps oversized input out of its log.
         if new.description.len() > DESCRIPTION_BYTES_MAX {
             let text = format!("the description is longer than {DESCRIPTION_BYTES_MAX} bytes");

@@ -44,6 +44,15 @@ struct Sessions {
     silent: Vec<String>,
 }
 
+/// The fields of a report that repeat the disk's settings.
+fn settings_of(entry: &DiskEntry) -> Extensions {
+    let mut extensions = Extensions::default();
+    entry.options.report_data_centres(&mut extensions);
+    entry.options.codec().store_in(&mut extensions);
+    entry.report_tenancy(&mut extensions);
+    extensions
+}
+
 impl AdminService {
     /// Reports on the disks; with an `owner`, only on that tenant's.
     pub(super) async fn report_disks(
@@ -161,9 +170,7 @@ impl AdminService {
             let open = (sessions.open.iter()).filter(|(disk, ..)| *disk == entry.record.disk);
             let mut warnings = warnings(usage.as_ref().err().cloned(), &sessions.silent);
             warnings.extend(super::policy::warning(&entry, &topology));
-            let mut extensions = Extensions::default();
-            entry.options.report_data_centres(&mut extensions);
-            entry.report_tenancy(&mut extensions);
+            let mut extensions = settings_of(&entry);
             let ancestry = entry.ancestry();
             ancestry.attach_to(&mut extensions);
             warnings.extend((ancestry.is_schedule_refused()).then(|| SCHEDULE_WARNING.into()));

@@ -52,7 +52,11 @@ impl Drivers {
     }
 
     /// `None` if the shard did not answer, or does not have one of the containers.
-    async fn ask_other(&self, group: GroupId, request: ShardRequest) -> Option<ShardReply> {
+    pub(super) async fn ask_other(
+        &self,
+        group: GroupId,
+        request: ShardRequest,
+    ) -> Option<ShardReply> {
         let reply = self.client.shard(group, request, SHARD_TIMEOUT).await;
         let reply = reply.ok()?;
         let refusal = match &reply {

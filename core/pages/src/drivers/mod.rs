@@ -6,7 +6,7 @@
 //! replicas; `auto_split` picks the shard to split;
 //! `drain` records what is left on draining nodes; `split` makes two shards of one;
 //! `reconcile` restores the placement of containers; `history` pushes prunes and reverts;
-//! `dedup` delivers unpins and hooks;
+//! `dedup` delivers unpins and hooks, and `recall` recalls pins;
 //! `verdicts` takes over from `health` at feature level 3;
 //! `root` and `shard` are the loops. `rejoin` alone runs for members that are retired.
 //!
@@ -26,6 +26,7 @@ mod history;
 mod leaders;
 mod leases;
 mod members;
+mod recall;
 mod reconcile;
 mod rejoin;
 mod root;
@@ -116,6 +117,11 @@ impl Drivers {
         env.spawn("pages-reconcile", async move {
             let is_shard = |group| group != ROOT_GROUP;
             shards.each_group(is_shard, Self::reconcile).await;
+        });
+        let shards = drivers.clone();
+        env.spawn("pages-recall", async move {
+            let is_shard = |group| group != ROOT_GROUP;
+            shards.each_group(is_shard, Self::recall_pins).await;
         });
         env.spawn("pages-policies", drivers.clone().fetch_policies());
         let hinting = drivers.clone();

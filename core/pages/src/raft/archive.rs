@@ -157,6 +157,8 @@ impl Archive {
     /// unless nobody can use it.
     fn retain_needed(&self, replica: &Replica) -> Option<u64> {
         let (rows, file_bytes) = replica.state.store.size();
+        // Sorted runs are smaller than their rows are in a snapshot.
+        let file_bytes = file_bytes.max(2 * rows * ROW_BYTES);
         let in_log = replica.log.core().purged().map_or(0, |id| id.index + 1);
         let (matched, mut state) = (matched(replica), self.state());
         let is_under_way = |member: &MemberId, one: &mut Transfer| {

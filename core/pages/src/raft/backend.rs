@@ -15,6 +15,8 @@ use hedgerow_disk::{VerifiedError, VerifiedFile};
 use hedgerow_env::{DiskError, Env, HaltReason};
 use tokio::sync::Notify;
 
+use crate::StateError;
+
 /// What the store can learn of its backend after a call failed.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
@@ -39,7 +41,7 @@ impl Health {
         self.full.load(Ordering::Acquire)
     }
 
-    fn set_full(&self) {
+    pub(super) fn set_full(&self) {
         self.full.store(true, Ordering::Release);
         self.found.notify_one();
     }
@@ -49,7 +51,7 @@ impl Health {
         self.unreadable.load(Ordering::Acquire)
     }
 
-    fn set_unreadable(&self) {
+    pub(super) fn set_unreadable(&self) {
         self.unreadable.store(true, Ordering::Release);
         self.found.notify_one();
     }
@@ -68,6 +70,19 @@ impl Health {
     pub(crate) fn set_damaged(&self) {
         self.damaged.store(true, Ordering::Release);
         self.found.notify_one();
+    }
+
+    /// The error for a call that failed with `text`, by what is known of the state.
+    pub(super) fn error(&self, text: String) -> StateError {
+        if self.is_damaged() {
+            StateError::Damaged(text)
+        } else if self.is_full() {
+            StateError::NoRoom(text)
+        } else if self.is_unreadable() {
+            StateError::Unreadable(text)
+        } else {
+            StateError::Stopped(text)
+        }
     }
 
     /// Completes once the state cannot go on; for one waiter.
@@ -91,6 +106,7 @@ pub(crate) struct Backend {
     file: VerifiedFile,
     health: Arc<Health>,
     length: Arc<AtomicU64>,
+    is_abandoned: Arc<AtomicBool>,
 }
 
 struct EnvHandle(Env);
@@ -117,12 +133,18 @@ impl Backend {
             length: Arc::new(file.len().into()),
             file,
             health,
+            is_abandoned: Arc::default(),
         }
     }
 
     /// Follows the length of the file.
     pub(crate) fn length(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.length)
+    }
+
+    /// Once this is set, no call reaches the file.
+    pub(super) fn abandonment(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.is_abandoned)
     }
 
     fn failed(&self, error: VerifiedError) -> io::Error {
@@ -147,6 +169,9 @@ impl Backend {
     }
 
     fn check_running(&self) -> io::Result<()> {
+        if self.is_abandoned.load(Ordering::Acquire) {
+            return Err(io::Error::other("the state was converted to sorted runs"));
+        }
         if self.health.waits() {
             return Err(io::Error::other(
                 "stopped until the disk has space and can be read",

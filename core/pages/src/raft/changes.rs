@@ -7,11 +7,12 @@
 //! Invariant: the state is its table with the pieces of the redo table over it; a piece leaves that in the
 //! transaction that writes it.
 
+use hedgerow_disk::sorted::Change;
 use hedgerow_env::Knob;
 use hedgerow_env::mutants::{Mutant, active};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableError, WriteTransaction};
 
-use super::store::STATE;
+use super::btree::STATE;
 use super::views::Definition;
 
 const REDO: Definition = Definition::new("redo");
@@ -49,6 +50,11 @@ impl Changes {
         self.bytes[start..start + 4].copy_from_slice(&key_bytes.to_be_bytes());
         self.bytes.extend_from_slice(value.unwrap_or_default());
         self.ends.push(self.bytes.len());
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = Change<'_>> {
+        let mut rest = &self.bytes[..];
+        std::iter::from_fn(move || take_row(&mut rest))
     }
 
     /// The rows of one piece, if a state of `state_rows` needs more than one.

@@ -1,21 +1,28 @@
-//! Gives the space of deleted rows back: compacts the file of a state that has lost half of its rows.
+//! The upkeep of state files: merges sorted runs, converts states to them, and gives the space of deleted
+//! rows back.
 //!
-//! Invariants: a compaction follows at least as many deletions as it moves rows. Entries and reads wait
-//! for it, so the leader of a large state first hands the group over (`drivers/members.rs`); a follower's
-//! log goes on meanwhile.
+//! Sorted runs shrink in steps, beside entries. A file of redb is compacted once it has lost half of its rows.
+//! Entries and reads wait for that, so the leader of a large one first hands the group over
+//! (`drivers/members.rs`); a follower's log goes on meanwhile.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use hedgerow_env::{ByteCount, Env, GroupId, Knob, event};
+use hedgerow_disk::sorted::SortedFile;
+use hedgerow_env::{AbortOnDrop, ByteCount, Env, GroupId, Knob, event};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
+use super::conversion::convert;
 use super::host::HostState;
+use super::machine::StateHandle;
 use super::replica::Replica;
+use super::state_scrub::StateScrub;
 use super::store::StateStore;
 
 const ROUND: Duration = Duration::from_secs(5);
+/// The scrub has a turn in one of so many rounds.
+const SCRUB_ROUNDS: u64 = 4;
 /// Fewer deleted rows free too little.
 const DELETED_ROWS_MIN: u64 = 50_000;
 /// A leader compacts no more rows than this, unless it is the only voter and idle.
@@ -31,6 +38,8 @@ struct Trend {
     last: u64,
     /// The applied index at the last look.
     applied: u64,
+    /// The log says that its conversion waits for space.
+    has_warned: bool,
 }
 
 impl Trend {
@@ -40,6 +49,7 @@ impl Trend {
             most,
             last: most,
             applied: 0,
+            has_warned: false,
         }
     }
 
@@ -51,15 +61,47 @@ impl Trend {
     }
 }
 
+/// Starts the task that merges the runs of `store` after its commits.
+pub(super) fn merge_runs(env: &Env, store: &Arc<StateStore>) -> AbortOnDrop {
+    let (own, due, store) = (env.clone(), store.merge_due(), Arc::downgrade(store));
+    let merging = async move {
+        loop {
+            due.notified().await;
+            let step = || {
+                let store = store.clone();
+                // A failure stays in the store, where the next entry meets it.
+                own.blocking("pages-merge", move || {
+                    store.upgrade()?.maintain(SortedFile::merge_step).ok()
+                })
+            };
+            while step().await == Some(true) {}
+        }
+    };
+    env.spawn("pages-merge", merging).abort_on_drop()
+}
+
+/// Repeats a merge that found no space, and shortens a file of which much is free.
+async fn shrink_runs(state: &StateHandle, is_busy: bool) {
+    state.store.request_merge();
+    let step = move |store: &StateStore| store.maintain(|file| file.shrink_step(is_busy));
+    while (state.store.runs()).is_some_and(|runs| runs.file.is_oversized(is_busy))
+        && state.blocking(step).await == Ok(true)
+    {}
+}
+
 /// Looks after the replicas of `host`, one at a time, while it lives.
 pub(super) async fn compact_states(env: Env, host: Weak<HostState>) {
     let mut trends: BTreeMap<GroupId, Trend> = BTreeMap::new();
-    loop {
+    let mut scrub = StateScrub::default();
+    for round in 1_u64.. {
         env.sleep(ROUND).await;
-        let Some(host) = host.upgrade() else { return };
-        let replicas: Vec<Arc<Replica>> = host.all_running().values().cloned().collect();
-        drop(host);
+        let Some(shared) = host.upgrade() else { return };
+        let replicas: Vec<Arc<Replica>> = shared.all_running().values().cloned().collect();
+        let allows_runs = shared.allows_runs();
+        drop(shared);
         trends.retain(|group, _| replicas.iter().any(|replica| replica.group == *group));
+        let states = Vec::from_iter(replicas.iter().map(|it| (it.group, it.state.clone())));
+        let scrubbed = round.is_multiple_of(SCRUB_ROUNDS).then_some(states);
         for replica in replicas {
             let (group, state) = (replica.group, replica.state.clone());
             let metrics = replica.raft.server_metrics().borrow_watched().clone();
@@ -69,6 +111,17 @@ pub(super) async fn compact_states(env: Env, host: Weak<HostState>) {
             let ((rows, before), applied) = (state.store.size(), state.store.applied_index());
             let trend = trends.entry(group).or_insert_with(|| Trend::new(before));
             let is_idle = std::mem::replace(&mut trend.applied, applied) == applied;
+            if allows_runs
+                && state.store.runs().is_none()
+                && let Err(error) = convert(&host, group, &state, &mut trend.has_warned).await
+            {
+                event!(env, Warn, "raft", "{group}: converting its state: {error}");
+            }
+            if state.store.runs().is_some() {
+                state.store.set_needs_pause(false);
+                shrink_runs(&state, !is_idle).await;
+                continue;
+            }
             let (is_due, is_large) = (
                 trend.look(rows),
                 rows > Knob::LeaderRows.of(LEADER_ROWS_MAX),
@@ -89,6 +142,9 @@ pub(super) async fn compact_states(env: Env, host: Weak<HostState>) {
                     "{group}: state compacted from {before} to {after}"
                 );
             }
+        }
+        if let Some(states) = scrubbed {
+            scrub.turn(states).await;
         }
     }
 }

@@ -11,6 +11,8 @@ use hedgerow_env::{Env, GroupId, ReplicaNumber};
 use hedgerow_protocol::GroupMember;
 
 use super::host_config::HostError;
+use super::runs::sorted_config;
+use super::state_files::open_runs;
 use super::state_names::state_name;
 use super::store::{Applied, StateStore};
 use super::types::{LogId, Membership, StoredMembership};
@@ -47,8 +49,12 @@ impl StateFiles {
         replica: ReplicaNumber,
     ) -> Result<StateStore, HostError> {
         let path = format!("{}/{}", self.directory, state_name(group, replica));
-        let file = VerifiedFile::open(&self.env, &path, self.verified.clone()).await?;
         let env = self.env.clone();
+        if let Some(file) = open_runs(&env, &path, sorted_config(CACHE_BYTES), false).await? {
+            let open = move || StateStore::open_runs(&env, file, 0);
+            return Ok(self.env.blocking("pages-open", open).await?);
+        }
+        let file = VerifiedFile::open(&self.env, &path, self.verified.clone()).await?;
         let open = move || StateStore::open(&env, file, CACHE_BYTES, 0);
         Ok(self.env.blocking("pages-open", open).await?)
     }

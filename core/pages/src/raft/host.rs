@@ -8,13 +8,14 @@
 //! leave (`retire`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_disk::journal::{
     CLOSED, CopyForward, DamagedRange, HeaderCopy, Journal, RecoveredRecord, StreamTag,
 };
-use hedgerow_disk::{Reserve, VerifiedConfig, VerifiedFile, descriptors};
+use hedgerow_disk::{Reserve, VerifiedConfig, descriptors};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
     AbortOnDrop, Backoff, BoxFuture, DiskError, Env, GroupId, HaltReason, NodeId, ReplicaNumber,
@@ -26,7 +27,7 @@ use openraft::Raft;
 use tokio::sync::mpsc;
 
 use super::backend::{Health, Trouble};
-use super::compaction::compact_states;
+use super::compaction::{compact_states, merge_runs};
 use super::durability_audit::ReplicaLife;
 use super::failover::Failover;
 use super::host_config::{DamagedReplica, HostConfig, HostError, Machines};
@@ -56,9 +57,11 @@ pub(crate) struct HostState {
     pub(crate) node: NodeId,
     pub(crate) journal: Journal,
     pub(crate) directory: String,
-    timing: RaftTiming,
-    verified: VerifiedConfig,
-    memory: Arc<Memory>,
+    pub(super) timing: RaftTiming,
+    pub(super) verified: VerifiedConfig,
+    pub(super) memory: Arc<Memory>,
+    /// Whether states may have the format of feature level 18.
+    pub(super) allows_runs: AtomicBool,
     pub(crate) reserve: Reserve,
     pub(crate) addresses: Addresses,
     pub(crate) registry: Registry,
@@ -103,7 +106,7 @@ impl HostState {
         self.unopened.lock().expect("no panic under this lock")
     }
 
-    fn state_path(&self, group: GroupId, replica: ReplicaNumber) -> String {
+    pub(super) fn state_path(&self, group: GroupId, replica: ReplicaNumber) -> String {
         format!("{}/{}", self.directory, state_name(group, replica))
     }
 
@@ -154,6 +157,7 @@ impl HostState {
         let copying = copy_forward(self.env.clone(), requests, Arc::clone(&log), make_snapshot);
         let copying = self.env.spawn("raft-copy-forward", copying);
         let watching = self.watch_state(group, me.member, Arc::clone(state.store.health()));
+        let merging = merge_runs(&self.env, &state.store);
         let replica = Arc::new(Replica {
             env: self.env.clone(),
             group,
@@ -165,7 +169,7 @@ impl HostState {
             failover: Failover::new(self.timing.election_min, self.env.now()),
             quiet: Quiescence::default(),
             proposals: super::counters::proposals(&self.env, group),
-            _tasks: [copying.abort_on_drop(), watching],
+            _tasks: [copying.abort_on_drop(), watching, merging],
         });
         replica.state.archive.attach(&replica);
         self.all_running().insert(group, Arc::clone(&replica));
@@ -298,25 +302,6 @@ impl HostState {
         memberships.insert(0, applied.membership.membership().clone());
         self.heal(group, me, log, &memberships);
         Ok(())
-    }
-
-    pub(crate) async fn open_state(
-        &self,
-        group: GroupId,
-        replica: ReplicaNumber,
-    ) -> Result<StateStore, HostError> {
-        let path = self.state_path(group, replica);
-        let grant = self.memory.grant();
-        let verified = VerifiedConfig {
-            dirty_bytes: self.verified.dirty_bytes.min(grant.dirty_bytes()),
-            ..self.verified.clone()
-        };
-        let reserve = Some(self.reserve.clone());
-        let file = VerifiedFile::open_with(&self.env, &path, verified, reserve).await?;
-        let (env, rows) = (self.env.clone(), self.timing.state_rows_bytes);
-        let cache = (self.timing.state_cache_bytes).min(grant.page_cache_bytes(file.len()));
-        let open = move || StateStore::open(&env, file, cache, rows)?.within(grant);
-        Ok(self.env.blocking("pages-open", open).await?)
     }
 
     fn log_cache_bytes(&self, store: Option<&StateStore>) -> usize {
@@ -465,6 +450,7 @@ impl PagesHost {
                 directory: config.directory,
                 timing: config.timing,
                 verified: config.verified,
+                allows_runs: AtomicBool::new(false),
                 reserve,
                 addresses: config.addresses,
                 registry,

@@ -5,7 +5,7 @@
 //!
 //! Invariants: responders answer after their entry was applied, which the Raft log of a quorum holds
 //! by then; whoever reads the state sees it. A snapshot is reported built only when what it covers is durable.
-//! Does not: touch redb outside [`Env::blocking`].
+//! Does not: touch the state's file outside [`Env::blocking`].
 
 use std::io;
 use std::sync::Arc;

@@ -1,19 +1,22 @@
 //! openraft over Env, RPC, the journal and redb. This folder alone names openraft and redb.
 //!
 //! [`PagesHost`] runs every replica of a node. A replica is openraft's core with a log in the
-//! journal (`log`), a state in redb (`store`), a network over RPC (`network`) and a runtime over
+//! journal (`log`), a state in sorted runs or redb (`store`), a network over RPC (`network`) and a runtime over
 //! Env (`runtime`). What is durable when: `docs/protocol/raft.md`.
 
 mod archive;
 mod backend;
+mod btree;
 mod changes;
 mod channels;
 mod compaction;
+mod conversion;
 mod counters;
 mod describe;
 pub(crate) mod draft;
 pub(crate) mod dump;
 mod durability_audit;
+mod engine;
 mod failover;
 mod host;
 mod host_config;
@@ -35,12 +38,15 @@ mod reserve;
 mod retire;
 mod row_key;
 mod rows;
+mod runs;
 mod runtime;
 mod salvage;
 mod serve;
 mod spool;
 mod staging;
+mod state_files;
 mod state_names;
+mod state_scrub;
 mod steps;
 mod store;
 mod supersede;

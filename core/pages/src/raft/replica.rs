@@ -41,7 +41,7 @@ pub(crate) struct Replica {
     pub(crate) failover: Failover,
     pub(crate) quiet: Quiescence,
     pub(crate) proposals: Counter,
-    pub(crate) _tasks: [AbortOnDrop; 2],
+    pub(crate) _tasks: [AbortOnDrop; 3],
 }
 
 fn not_leader(forward: ForwardToLeader<Types>) -> ProposeError {

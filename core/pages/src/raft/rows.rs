@@ -1,13 +1,15 @@
 //! A state's rows in memory: those that changed since the last commit and, as long as it is small, the
 //! whole state.
 //!
-//! Most rows that entries write are written again, or gone, before the next snapshot: redb gets only what is
-//! left of them. Invariants: what is seen is redb's table with the changes over it; a state that is kept as
+//! Most rows that entries write are written again, or gone, before the next snapshot: the table gets only what is
+//! left of them. Invariants: what is seen is the committed table with the changes over it; a state that is kept as
 //! a whole is that, row for row, so that nobody looks below it.
 //! Does not: commit.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
+
+use hedgerow_disk::sorted::Direction;
 
 use super::changes::Changes;
 use super::row_key::RowKey;
@@ -57,7 +59,7 @@ impl Rows {
             bytes_max: whole_bytes_max,
             ..Self::default()
         };
-        for pair in table.rows(&[], None)? {
+        for pair in table.rows(&[], None, Direction::Ascending)? {
             let (key, value) = pair?;
             whole.bytes += key.len() + value.len();
             if whole.bytes > whole_bytes_max {
@@ -188,7 +190,7 @@ impl View for Present<'_> {
         if self.rows.is_whole {
             return Ok(rows.filter_map(pair).take(limit).collect());
         }
-        let below = self.table.rows(from, Some(to))?;
+        let below = self.table.rows(from, Some(to), Direction::Ascending)?;
         Merged::new(below, rows, |one, other| one < other)
             .take(limit)
             .collect()
@@ -202,7 +204,7 @@ impl View for Present<'_> {
         if self.rows.is_whole {
             return Ok(rows.find_map(pair));
         }
-        let below = self.table.rows(from, Some(to))?.rev();
+        let below = self.table.rows(from, Some(to), Direction::Descending)?;
         Merged::new(below, rows, |one, other| one > other)
             .next()
             .transpose()

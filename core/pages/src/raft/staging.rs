@@ -10,9 +10,11 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use redb::ReadableTableMetadata;
+use hedgerow_disk::Reserve;
 
-use super::store::{Applied, INCOMING, StateStore};
+use super::conversion::Progress;
+use super::engine::Engine;
+use super::store::{Applied, StateStore};
 use super::types::{LogId, SnapshotMeta};
 use crate::state::Pair;
 use crate::{Machine, StateError};
@@ -64,6 +66,21 @@ impl Staging {
         self.stage().sealed
     }
 
+    /// Ends the conversion of `store`. A transfer that is under way begins again, and one that is complete wins.
+    pub(super) fn switch_to_runs(
+        &self,
+        store: &StateStore,
+        reserve: Reserve,
+    ) -> Result<Progress, StateError> {
+        let mut stage = self.stage();
+        if stage.sealed {
+            store.discard_conversion();
+        } else {
+            *stage = Stage::default();
+        }
+        store.switch_to_runs(reserve)
+    }
+
     /// Begins `snapshot`, or resumes it: answers the key after which to go on.
     pub(crate) fn begin(
         &self,
@@ -75,7 +92,7 @@ impl Staging {
             return Err(StagingError::Busy);
         }
         if stage.snapshot != Some(snapshot) {
-            store.clear_incoming()?;
+            store.alone(Engine::clear_incoming)?;
             *stage = Stage {
                 snapshot: Some(snapshot),
                 ..Stage::default()
@@ -105,7 +122,7 @@ impl Staging {
         if stage.last_key.as_deref() != after || !is_ascending(after, pairs) {
             return Err(StagingError::OutOfStep);
         }
-        store.add_incoming(pairs)?;
+        store.alone(|engine| engine.add_incoming(pairs))?;
         stage.last_key = Some(last.clone());
         Ok(stage.last_key.clone())
     }
@@ -124,7 +141,7 @@ impl Staging {
         if stage.snapshot != Some(snapshot) {
             return Err(StagingError::OutOfStep);
         }
-        if store.incoming_length()? != length {
+        if store.alone(Engine::incoming_length)? != length {
             // Begin from nothing next time: what is here does not fit what was sent.
             *stage = Stage::default();
             return Err(StagingError::OutOfStep);
@@ -159,37 +176,10 @@ impl Staged {
             Some(self.snapshot),
             "the snapshot that was sealed"
         );
-        machine.check_level(&store.incoming()?)?;
+        machine.check_level(&store.alone(Engine::incoming)?)?;
         store.replace(Applied {
             log_id: meta.last_log_id,
             membership: meta.last_membership.clone(),
-        })
-    }
-}
-
-impl StateStore {
-    fn clear_incoming(&self) -> Result<(), StateError> {
-        self.alone(|transaction| {
-            self.check(transaction.delete_table(INCOMING))?;
-            self.check(transaction.open_table(INCOMING))?;
-            Ok(())
-        })
-    }
-
-    fn add_incoming(&self, pairs: &[Pair]) -> Result<(), StateError> {
-        self.alone(|transaction| {
-            let mut table = self.check(transaction.open_table(INCOMING))?;
-            for (key, value) in pairs {
-                self.check(table.insert(key.as_slice(), value.as_slice()))?;
-            }
-            Ok(())
-        })
-    }
-
-    fn incoming_length(&self) -> Result<u64, StateError> {
-        self.alone(|transaction| {
-            let table = self.check(transaction.open_table(INCOMING))?;
-            self.check(table.len())
         })
     }
 }

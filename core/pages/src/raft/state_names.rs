@@ -5,6 +5,9 @@ use hedgerow_env::{GroupId, ReplicaNumber};
 /// What the name of a replica's state file ends with; the files beside it add to it.
 pub(super) const STATE_SUFFIX: &str = ".state";
 
+/// What the name of a state in sorted runs adds to [`state_name`].
+pub(super) const RUNS_SUFFIX: &str = ".runs";
+
 /// The name of a replica's state file.
 pub(crate) fn state_name(group: GroupId, replica: ReplicaNumber) -> String {
     format!("{group}-{replica}{STATE_SUFFIX}")
@@ -12,6 +15,7 @@ pub(crate) fn state_name(group: GroupId, replica: ReplicaNumber) -> String {
 
 /// Whose state a file is, by its [`state_name`].
 pub(super) fn state_owner(name: &str) -> Option<(GroupId, ReplicaNumber)> {
+    let name = name.strip_suffix(RUNS_SUFFIX).unwrap_or(name);
     let numbers = name.strip_prefix('g')?.strip_suffix(STATE_SUFFIX)?;
     let (group, replica) = numbers.split_once("-r")?;
     Some((

@@ -1,8 +1,8 @@
-//! One replica's state: redb's tables, with the last applied log id in the same transaction, and above them
+//! One replica's state: its committed rows with the last applied log id ([`Engine`]), and above them
 //! the rows that changed since.
 //!
-//! Invariants: state and last applied log id and membership change in one transaction (`changes` says
-//! how a large one does), an entry is applied once and in order; what [`StateStore::durable`] says survives any crash; a snapshot is
+//! Invariants: state and last applied log id and membership change in one transaction,
+//! an entry is applied once and in order; what [`StateStore::durable`] says survives any crash; a snapshot is
 //! installed in one durable transaction; once a call failed every later one fails.
 //! What entries change gathers in memory ([`Rows`]), where readers see it: a commit for each would cost more
 //! than applying it, and nothing is lost with memory that a commit without a sync would keep. It is committed
@@ -12,30 +12,30 @@
 //! Does not: run on async threads: every call here but [`StateStore::try_apply`] blocks and belongs into
 //! [`Env::blocking`].
 
-use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
-use hedgerow_disk::VerifiedFile;
+use hedgerow_disk::sorted::SortedFile;
+use hedgerow_disk::{Reserve, VerifiedError, VerifiedFile};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Env, Knob};
 use hedgerow_protocol::{LEVEL_GRAINS, decode, encode};
 use openraft::EntryPayload;
-use redb::{CompactionError, Database, Durability, ReadableDatabase, TableHandle};
+use redb::Durability;
+use tokio::sync::Notify;
 
-use super::backend::{Backend, Health};
-use super::changes::{Changes, redo_piece};
+use super::backend::Health;
+use super::btree::BTree;
+use super::changes::Changes;
+use super::conversion::{self, Conversion};
+use super::engine::Engine;
 use super::memory::Grant;
 use super::rows::{Applying, Present, Rows};
+use super::runs::Runs;
 use super::types::{Entry, LogId, Outcomes, StoredApplied, StoredMembership};
-use super::views::{Definition, Reading, state_error};
+use super::views::Reading;
 use crate::{Machine, StateError, Update, View};
-
-pub(super) const STATE: Definition = Definition::new("state");
-pub(super) const INCOMING: Definition = Definition::new("incoming");
-const META: Definition = Definition::new("meta");
-const APPLIED: &[u8] = b"applied";
 
 /// Batches applied without a sync: the bound keeps a restart's replay short, and what changed in memory.
 const UNSYNCED_BYTES_MAX: usize = 8 << 20;
@@ -58,9 +58,22 @@ impl Applied {
     pub(crate) fn index(&self) -> u64 {
         self.log_id.map_or(0, |log_id| log_id.index)
     }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        encode(&StoredApplied((self.log_id, self.membership.clone()))).to_vec()
+    }
+
+    /// No bytes mean that nothing was applied.
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, StateError> {
+        if bytes.is_empty() {
+            return Ok(Self::default());
+        }
+        let StoredApplied((log_id, membership)) =
+            decode(bytes).map_err(|error| StateError::Damaged(error.to_string()))?;
+        Ok(Self { log_id, membership })
+    }
 }
 
-#[derive(Debug)]
 struct Progress {
     applied: Applied,
     durable: Option<LogId>,
@@ -68,6 +81,10 @@ struct Progress {
     deleted_rows: usize,
     /// Rows of the table, as of the last commit.
     table_rows: u64,
+    /// The length of its file, as of the last call.
+    file_bytes: u64,
+    /// The engine, if that has sorted runs.
+    runs: Option<Arc<Runs>>,
 }
 
 /// The state as it is now. Locked before [`Progress`].
@@ -82,17 +99,21 @@ struct Now {
 
 /// The state of one replica.
 pub(crate) struct StateStore {
-    // Dropped before the database. The error is what a call failed with: what was in memory then may be gone
+    // Dropped before the engine. The error is what a call failed with: what was in memory then may be gone
     // from here, though not from the log, and readers must not go back behind it.
     now: RwLock<Result<Now, StateError>>,
-    /// Written only to compact it.
-    database: RwLock<Database>,
+    /// Written only to compact or convert it, by who holds `committing` and `now`.
+    engine: RwLock<Engine>,
+    env: Env,
     health: Arc<Health>,
-    file_bytes: Arc<AtomicU64>,
     progress: Mutex<Progress>,
     rows_bytes_max: usize,
-    /// Held over every write transaction. Locked before `now`.
-    committing: Mutex<()>,
+    /// Held over a step of merging. Locked before `committing`.
+    maintaining: Mutex<()>,
+    /// Held over every write transaction, which also updates the conversion under way. Locked before `now`.
+    committing: Mutex<Option<Conversion>>,
+    /// Notified when sorted runs are due to be merged.
+    merge_due: Arc<Notify>,
     /// The replica has stopped, so nobody else may begin a commit for it.
     is_closed: AtomicBool,
     is_compacting: AtomicBool,
@@ -101,6 +122,8 @@ pub(crate) struct StateStore {
     /// Tells the feature level of the state.
     machine: Option<Arc<dyn Machine>>,
 }
+
+type Committing<'a> = MutexGuard<'a, Option<Conversion>>;
 
 /// A consistent view and what it reflects.
 pub(crate) struct StateView {
@@ -118,30 +141,50 @@ impl StateStore {
         rows_bytes_max: usize,
     ) -> Result<Self, StateError> {
         let health = Arc::new(Health::default());
-        let backend = Backend::new(env.clone(), file, Arc::clone(&health));
-        let file_bytes = backend.length();
-        let database = Database::builder()
-            .set_cache_size(cache_bytes)
-            .create_with_backend(backend)
-            .map_err(|error| state_error(&health, error))?;
-        prepare(&database).map_err(|error| state_error(&health, error))?;
-        let now = now(&database, &health, rows_bytes_max)?;
-        let applied = read_applied(&database, &health)?;
-        let table_rows = now.table.length()?;
+        let tree = BTree::open(env, file, cache_bytes, Arc::clone(&health))?;
+        Self::above(env, Engine::BTree(Box::new(tree)), health, rows_bytes_max)
+    }
+
+    /// The same for a state in sorted runs.
+    pub(super) fn open_runs(
+        env: &Env,
+        file: SortedFile,
+        rows_bytes_max: usize,
+    ) -> Result<Self, StateError> {
+        let health = Arc::new(Health::default());
+        let runs = Runs::new(env, file, Arc::clone(&health));
+        Self::above(env, Engine::Runs(Arc::new(runs)), health, rows_bytes_max)
+    }
+
+    fn above(
+        env: &Env,
+        engine: Engine,
+        health: Arc<Health>,
+        rows_bytes_max: usize,
+    ) -> Result<Self, StateError> {
+        let (now, applied) = (now(&engine, rows_bytes_max)?, engine.applied()?);
+        let progress = Progress {
+            durable: applied.log_id,
+            applied,
+            unsynced_bytes: 0,
+            deleted_rows: 0,
+            table_rows: now.table.estimated_length()?,
+            file_bytes: engine.file_bytes(),
+            runs: match &engine {
+                Engine::BTree(_) => None,
+                Engine::Runs(runs) => Some(Arc::clone(runs)),
+            },
+        };
         Ok(Self {
             now: RwLock::new(Ok(now)),
-            database: RwLock::new(database),
+            engine: RwLock::new(engine),
+            env: env.clone(),
             health,
-            file_bytes,
-            progress: Mutex::new(Progress {
-                durable: applied.log_id,
-                applied,
-                unsynced_bytes: 0,
-                deleted_rows: 0,
-                table_rows,
-            }),
+            progress: Mutex::new(progress),
             rows_bytes_max,
-            committing: Mutex::new(()),
+            maintaining: Mutex::default(),
+            committing: Mutex::default(),
+            merge_due: Arc::default(),
             is_closed: AtomicBool::new(false),
             is_compacting: AtomicBool::new(false),
             needs_pause: AtomicBool::new(false),
@@ -159,7 +202,7 @@ impl StateStore {
     /// Counts its rows against the node's memory from now on.
     pub(crate) fn within(mut self, grant: Grant) -> Result<Self, StateError> {
         let room = grant.rows_room();
-        grant.set_opened_bytes(self.size().1);
+        grant.set_opened_bytes(self.engine().checksummed_bytes());
         self.grant = Some(grant);
         self.write(|now| {
             if now.rows.memory_bytes() > room {
@@ -177,13 +220,6 @@ impl StateStore {
     /// The memory that its rows take.
     pub(super) fn rows_bytes(&self) -> usize {
         self.grant().map_or(0, Grant::rows_bytes)
-    }
-
-    pub(super) fn check<T, E: Into<redb::Error>>(
-        &self,
-        result: Result<T, E>,
-    ) -> Result<T, StateError> {
-        result.map_err(|error| state_error(&self.health, error))
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
@@ -208,18 +244,24 @@ impl StateStore {
         if let Err(error) = &outcome {
             *now = Err(error.clone());
         }
+        let engine = self.engine();
+        self.progress().file_bytes = engine.file_bytes();
         if let Some(grant) = &self.grant {
             grant.set_rows_bytes(now.as_ref().map_or(0, |now| now.rows.memory_bytes()));
-            grant.set_file_bytes(self.file_bytes.load(Ordering::Relaxed));
+            grant.set_file_bytes(engine.checksummed_bytes());
         }
         outcome
     }
 
-    fn database(&self) -> RwLockReadGuard<'_, Database> {
-        self.database.read().expect("no panic under this lock")
+    fn engine(&self) -> RwLockReadGuard<'_, Engine> {
+        self.engine.read().expect("no panic under this lock")
     }
 
-    /// Moves its pages to the front of the file, and cuts the rest off. Entries and readers wait
+    fn engine_mut(&self) -> RwLockWriteGuard<'_, Engine> {
+        self.engine.write().expect("no panic under this lock")
+    }
+
+    /// Moves the pages of redb to the front of the file, and cuts the rest off. Entries and readers wait
     /// meanwhile. False if a view of it is open.
     pub(super) fn compact(&self) -> Result<bool, StateError> {
         self.is_compacting.store(true, Ordering::Release);
@@ -243,76 +285,53 @@ impl StateStore {
     }
 
     fn compact_now(&self) -> Result<bool, StateError> {
-        let committing = self.committing();
+        let mut committing = self.committing();
         if self.is_closed() {
             return Ok(false);
         }
-        self.commit_changes(&committing, Durability::Immediate)?;
+        self.commit_changes(&mut committing, Durability::Immediate)?;
         let mut now = self.now.write().expect("no panic under this lock");
         let is_committed = now.as_ref().map_err(Clone::clone)?.is_committed;
         let placeholder = Err(StateError::Damaged("a compaction has not ended".into()));
         // Its reading of the table would keep every page in place.
         let Now { rows, table, .. } = std::mem::replace(&mut *now, placeholder)?;
         drop(table);
-        let outcome = (self.database.write().expect("no panic under this lock")).compact();
-        let is_done = !matches!(outcome, Err(CompactionError::TransactionInProgress));
-        let reopen = || {
-            if is_done {
-                self.check(outcome)?;
-                // Records the free pages again, for a quick start.
-                self.commit(self.begin(Durability::Immediate)?)?;
-            }
-            self.reading(STATE)
+        let outcome = match &mut *self.engine_mut() {
+            Engine::BTree(tree) => tree.compact(),
+            Engine::Runs(_) => Ok(false),
         };
-        *now = reopen().map(|table| Now {
+        let table = outcome.clone().and_then(|_| self.engine().reading());
+        *now = table.map(|table| Now {
             rows,
             table,
             is_committed,
         });
-        self.write_locked(&mut now, |_| Ok(is_done))
+        self.write_locked(&mut now, |_| outcome)
     }
 
-    fn committing(&self) -> MutexGuard<'_, ()> {
+    fn committing(&self) -> Committing<'_> {
         self.committing.lock().expect("no panic under this lock")
     }
 
-    /// Commits what `act` does in a transaction of its own; what entries changed stays as it is.
+    /// Runs `act` between two commits; what entries changed stays as it is.
     pub(super) fn alone<T>(
         &self,
-        act: impl FnOnce(&redb::WriteTransaction) -> Result<T, StateError>,
+        act: impl FnOnce(&Engine) -> Result<T, StateError>,
     ) -> Result<T, StateError> {
         let _committing = self.committing();
         self.write(|now| {
-            let transaction = self.begin(Durability::None)?;
-            let value = act(&transaction)?;
-            self.commit(transaction)?;
+            let engine = self.engine();
+            let value = act(&engine)?;
             // The former one keeps pages that are free now.
-            now.table = self.reading(STATE)?;
+            now.table = engine.reading()?;
             Ok(value)
         })
-    }
-
-    fn begin(&self, durability: Durability) -> Result<redb::WriteTransaction, StateError> {
-        let mut transaction = self.check(self.database().begin_write())?;
-        // A durable commit also records which pages are free: opening after a crash then need not
-        // walk the file.
-        transaction.set_quick_repair(matches!(durability, Durability::Immediate));
-        self.check(transaction.set_durability(durability))?;
-        Ok(transaction)
-    }
-
-    fn commit(&self, transaction: redb::WriteTransaction) -> Result<(), StateError> {
-        self.check(transaction.commit())
-    }
-
-    fn reading(&self, table: Definition) -> Result<Reading, StateError> {
-        reading(&self.database(), &self.health, table)
     }
 
     /// Commits what entries have changed so far, and returns up to where. Later ones are applied meanwhile.
     fn commit_changes(
         &self,
-        _committing: &MutexGuard<'_, ()>,
+        committing: &mut Committing<'_>,
         durability: Durability,
     ) -> Result<Applied, StateError> {
         let is_durable = matches!(durability, Durability::Immediate);
@@ -324,10 +343,12 @@ impl StateStore {
             Ok((changes, progress.applied.clone(), progress.unsynced_bytes))
         })?;
         let table = self.write_changes(&changes, &applied, durability);
+        committing.take_if(|conversion| table.is_err() || conversion.mirror(&changes).is_err());
+        self.request_merge();
         self.write(|now| {
             now.table = table?;
             now.rows.end_commit();
-            self.progress().table_rows = now.table.length()?;
+            self.progress().table_rows = now.table.estimated_length()?;
             if is_durable {
                 let mut progress = self.progress();
                 progress.durable = applied.log_id;
@@ -343,31 +364,109 @@ impl StateStore {
         applied: &Applied,
         durability: Durability,
     ) -> Result<Reading, StateError> {
-        let Some(rows) = self.piece_rows(changes)? else {
-            let transaction = self.begin(durability)?;
-            self.check(changes.write(&transaction))?;
-            self.commit_applied(transaction, applied)?;
-            return self.reading(STATE);
-        };
-        let transaction = self.begin(Durability::None)?;
-        self.check(changes.defer(rows, &transaction))?;
-        self.commit_applied(transaction, applied)?;
-        while self.check(redo_piece(&self.database()))? {
-            // The rows in memory hide what it lacks. The former one keeps pages that are free now.
-            let table = self.reading(STATE)?;
-            self.write(|now| Ok(std::mem::replace(&mut now.table, table)))?;
+        let engine = self.engine();
+        match &*engine {
+            Engine::Runs(runs) => runs.write(changes, applied, durability)?,
+            Engine::BTree(tree) => match self.piece_rows(tree, changes)? {
+                None => tree.write(changes, applied, durability)?,
+                // The rows in memory hide what a piece lacks. The former table keeps pages that are free.
+                Some(rows) => tree.write_in_pieces((changes, rows), applied, |table| {
+                    self.write(|now| Ok(std::mem::replace(&mut now.table, table)))
+                        .map(drop)
+                })?,
+            },
         }
-        self.reading(STATE)
+        engine.reading()
     }
 
     /// The rows of each step, if `changes` are to be written in several.
-    fn piece_rows(&self, changes: &Changes) -> Result<Option<usize>, StateError> {
-        let reading = self.reading(STATE)?;
+    fn piece_rows(&self, tree: &BTree, changes: &Changes) -> Result<Option<usize>, StateError> {
+        let reading = tree.reading()?;
         let rows = changes.piece_rows(reading.length()?);
         match &self.machine {
             Some(machine) if rows.is_some() && machine.level(&reading)? >= LEVEL_GRAINS => Ok(rows),
             _ => Ok(None),
         }
+    }
+
+    /// Its sorted runs, unless it is in redb. That does not block.
+    pub(super) fn runs(&self) -> Option<Arc<Runs>> {
+        self.progress().runs.clone()
+    }
+
+    pub(super) fn merge_due(&self) -> Arc<Notify> {
+        Arc::clone(&self.merge_due)
+    }
+
+    /// Wakes the task that merges, if there is work for it.
+    pub(super) fn request_merge(&self) {
+        if self.runs().is_some_and(|runs| runs.file.is_merge_due()) {
+            self.merge_due.notify_one();
+        }
+    }
+
+    /// Runs a `step` of merging or shrinking beside entries and commits. False if it had nothing to do.
+    pub(super) fn maintain(
+        &self,
+        step: impl FnOnce(&SortedFile) -> Result<bool, VerifiedError>,
+    ) -> Result<bool, StateError> {
+        let _maintaining = self.maintaining.lock().expect("no panic under this lock");
+        let Some(runs) = self.runs().filter(|_| !self.is_closed()) else {
+            return Ok(false);
+        };
+        let outcome = runs.maintain(step);
+        self.alone(|_| outcome)
+    }
+
+    /// Copies its rows to `file` from now on, by [`Self::conversion_step`].
+    pub(super) fn begin_conversion(&self, file: SortedFile) {
+        *self.committing() = Some(Conversion::new(file));
+    }
+
+    pub(super) fn conversion_step(&self) -> Result<conversion::Progress, StateError> {
+        let mut committing = self.committing();
+        let Some(mut conversion) = committing.take().filter(|_| !self.is_closed()) else {
+            return Ok(conversion::Progress::interrupted());
+        };
+        let committed = self.write(|_| self.engine().reading())?;
+        let progress = conversion.step(&committed)?;
+        if !matches!(progress, conversion::Progress::Discarded(_)) {
+            *committing = Some(conversion);
+        }
+        Ok(progress)
+    }
+
+    pub(super) fn discard_conversion(&self) {
+        *self.committing() = None;
+    }
+
+    /// Makes a complete copy the state, durably. A snapshot that is being received is lost.
+    pub(super) fn switch_to_runs(
+        &self,
+        reserve: Reserve,
+    ) -> Result<conversion::Progress, StateError> {
+        let mut committing = self.committing();
+        let is_ready = |conversion: &Conversion| conversion.is_complete() && !self.is_closed();
+        let Some(Conversion { file, .. }) = committing.take().filter(is_ready) else {
+            return Ok(conversion::Progress::interrupted());
+        };
+        let applied = self.write(|_| self.engine().applied())?;
+        file.use_reserve(reserve);
+        let runs = Arc::new(Runs::new(&self.env, file, Arc::clone(&self.health)));
+        let written = runs.write(&Changes::default(), &applied, Durability::Immediate);
+        let former = self.write(|now| {
+            written?;
+            now.table = runs.reading();
+            self.progress().runs = Some(Arc::clone(&runs));
+            Ok(std::mem::replace(
+                &mut *self.engine_mut(),
+                Engine::Runs(runs),
+            ))
+        })?;
+        if let Engine::BTree(tree) = former {
+            tree.abandon();
+        }
+        Ok(conversion::Progress::Complete)
     }
 
     /// What was applied last.
@@ -382,8 +481,8 @@ impl StateStore {
 
     /// Its rows as of the last commit, and the length of its file.
     pub(super) fn size(&self) -> (u64, u64) {
-        let file_bytes = self.file_bytes.load(Ordering::Relaxed);
-        (self.progress().table_rows, file_bytes)
+        let progress = self.progress();
+        (progress.table_rows, progress.file_bytes)
     }
 
     /// The last applied log id that survives any crash.
@@ -499,10 +598,10 @@ impl StateStore {
         if !self.is_due() {
             return Ok(());
         }
-        let committing = self.committing();
+        let mut committing = self.committing();
         match self.due(1) {
             Some(durability) if !self.is_closed() => {
-                self.commit_changes(&committing, durability).map(drop)
+                self.commit_changes(&mut committing, durability).map(drop)
             }
             _ => Ok(()),
         }
@@ -521,7 +620,7 @@ impl StateStore {
     }
 
     fn evict_rows(&self) -> Result<(), StateError> {
-        let committing = self.committing();
+        let mut committing = self.committing();
         if !self.is_crowded() || self.is_closed() {
             return Ok(());
         }
@@ -530,7 +629,7 @@ impl StateStore {
             Ok(now.is_committed)
         })?;
         if !is_committed {
-            self.commit_changes(&committing, Durability::None)?;
+            self.commit_changes(&mut committing, Durability::None)?;
         }
         Ok(())
     }
@@ -544,46 +643,21 @@ impl StateStore {
         self.is_closed.store(false, Ordering::Release);
     }
 
-    /// Waits for a commit in the background, and lets none follow.
+    /// Waits for a commit or merge in the background, and lets none follow.
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
-        drop(self.committing());
-    }
-
-    fn commit_applied(
-        &self,
-        transaction: redb::WriteTransaction,
-        applied: &Applied,
-    ) -> Result<(), StateError> {
-        if active(Mutant::AppliedIndexApart) {
-            self.commit(transaction)?;
-            let later = self.begin(Durability::None)?;
-            self.write_applied(&later, applied)?;
-            return self.commit(later);
-        }
-        self.write_applied(&transaction, applied)?;
-        self.commit(transaction)
-    }
-
-    fn write_applied(
-        &self,
-        transaction: &redb::WriteTransaction,
-        applied: &Applied,
-    ) -> Result<(), StateError> {
-        let stored = encode(&StoredApplied((applied.log_id, applied.membership.clone())));
-        let mut table = self.check(transaction.open_table(META))?;
-        self.check(table.insert(APPLIED, &stored[..]))?;
-        Ok(())
+        drop(self.maintaining.lock());
+        self.discard_conversion();
     }
 
     /// Makes everything applied so far durable and answers what that is.
     pub(crate) fn make_durable(&self) -> Result<Applied, StateError> {
-        let committing = self.committing();
+        let mut committing = self.committing();
         let applied = self.write(|_| Ok(self.applied()))?;
         if self.durable() == applied.log_id {
             return Ok(applied);
         }
-        self.commit_changes(&committing, Durability::Immediate)
+        self.commit_changes(&mut committing, Durability::Immediate)
     }
 
     /// Lets `change` write rows outside any log. They are committed when they take `bytes_max`.
@@ -600,7 +674,7 @@ impl StateStore {
             Ok((value, now.rows.memory_bytes()))
         })?;
         if bytes >= bytes_max {
-            self.commit_changes(&self.committing(), Durability::Immediate)?;
+            self.commit_changes(&mut self.committing(), Durability::Immediate)?;
         }
         Ok(value)
     }
@@ -627,83 +701,37 @@ impl StateStore {
 
     /// A consistent view of the present that stays as it is.
     pub(crate) fn view(&self) -> Result<StateView, StateError> {
-        let committing = self.committing();
+        let mut committing = self.committing();
         let applied = match self.write(|now| Ok(now.is_committed.then(|| self.applied())))? {
             Some(applied) => applied,
-            None => self.commit_changes(&committing, Durability::None)?,
+            None => self.commit_changes(&mut committing, Durability::None)?,
         };
-        let reading = self.write(|_| self.reading(STATE))?;
+        let reading = self.write(|_| self.engine().reading())?;
         Ok(StateView { reading, applied })
     }
 
-    /// The contents of the table `incoming`.
-    pub(super) fn incoming(&self) -> Result<Reading, StateError> {
-        self.reading(INCOMING)
-    }
-
-    /// Replaces the contents by those of the table `incoming`, durably, in one transaction.
+    /// Replaces the contents by the snapshot that was received, durably, in one transaction.
     pub(super) fn replace(&self, applied: Applied) -> Result<(), StateError> {
-        let _committing = self.committing();
+        let mut committing = self.committing();
+        *committing = None;
         self.write(|former| {
-            let transaction = self.begin(Durability::Immediate)?;
-            self.check(transaction.delete_table(STATE))?;
-            self.check(transaction.rename_table(INCOMING, STATE))?;
-            self.commit_applied(transaction, &applied)?;
-            *former = now(&self.database(), &self.health, self.rows_bytes_max)?;
+            let engine = self.engine();
+            engine.replace(&applied)?;
+            *former = now(&engine, self.rows_bytes_max)?;
             let mut progress = self.progress();
             progress.durable = applied.log_id;
             progress.unsynced_bytes = 0;
             progress.deleted_rows = 0;
-            progress.table_rows = former.table.length()?;
+            progress.table_rows = former.table.estimated_length()?;
             progress.applied = applied;
             Ok(())
         })
     }
 }
 
-/// Makes the tables, finishes a commit in steps, and forgets a snapshot that was not installed.
-fn prepare(database: &Database) -> Result<(), redb::Error> {
-    while !active(Mutant::RedoTableIgnored) && redo_piece(database)? {}
-    if is_prepared(database)? {
-        return Ok(());
-    }
-    let mut transaction = database.begin_write()?;
-    transaction.set_quick_repair(true);
-    transaction.set_durability(Durability::Immediate)?;
-    transaction.open_table(STATE)?;
-    transaction.open_table(META)?;
-    transaction.delete_table(INCOMING)?;
-    Ok(transaction.commit()?)
-}
-
-fn is_prepared(database: &Database) -> Result<bool, redb::Error> {
-    let reading = database.begin_read()?;
-    let tables: BTreeSet<_> = reading
-        .list_tables()?
-        .map(|table| table.name().to_owned())
-        .collect();
-    Ok(tables == [META.name(), STATE.name()].map(str::to_owned).into())
-}
-
-fn reading(
-    database: &Database,
-    health: &Arc<Health>,
-    table: Definition,
-) -> Result<Reading, StateError> {
-    let open = || -> Result<_, redb::Error> { Ok(database.begin_read()?.open_table(table)?) };
-    Ok(Reading {
-        table: open().map_err(|error| state_error(health, error))?,
-        health: Arc::clone(health),
-    })
-}
-
 /// The state as it was committed last.
-fn now(
-    database: &Database,
-    health: &Arc<Health>,
-    rows_bytes_max: usize,
-) -> Result<Now, StateError> {
-    let table = reading(database, health, STATE)?;
+fn now(engine: &Engine, rows_bytes_max: usize) -> Result<Now, StateError> {
+    let table = engine.reading()?;
     let rows = Rows::above(&table, rows_bytes_max)?;
     Ok(Now {
         rows,
@@ -712,17 +740,8 @@ fn now(
     })
 }
 
-fn read_applied(database: &Database, health: &Arc<Health>) -> Result<Applied, StateError> {
-    let Some(found) = reading(database, health, META)?.get(APPLIED)? else {
-        return Ok(Applied::default());
-    };
-    let StoredApplied((log_id, membership)) =
-        decode(&found).map_err(|error| StateError::Damaged(error.to_string()))?;
-    Ok(Applied { log_id, membership })
-}
-
 impl StateView {
-    /// How many pairs it holds.
+    /// How many pairs it holds. That may read them all.
     pub(crate) fn length(&self) -> Result<u64, StateError> {
         self.reading.length()
     }

@@ -49,7 +49,7 @@ struct Sending {
     vote: Vote,
     meta: SnapshotMeta,
     source: Source,
-    length: u64,
+    length: Option<u64>,
 }
 
 /// Where the pairs of a snapshot are read.
@@ -90,15 +90,17 @@ impl Client {
             archive.trim().await;
             return Ok(response);
         }
-        let view = view.ok_or_else(|| local("the archive has lost entries"))?;
+        let view: Arc<StateView> = view
+            .ok_or_else(|| local("the archive has lost entries"))?
+            .into();
+        archive.begin(member, id);
         let sending = Sending {
             id,
             vote,
             meta: snapshot.meta,
-            length: view.length().map_err(local)?,
-            source: Source::View(Arc::from(view)),
+            length: None,
+            source: Source::View(view),
         };
-        archive.begin(member, id);
         let sent = self.send_snapshot(sending).await;
         if sent.is_err() && archive.sent_bytes(member) == 0 {
             archive.abandon(member);
@@ -159,7 +161,7 @@ impl Client {
             if self.network.archive.sent_bytes(member) > before {
                 advanced = Some(env.now());
             }
-            let may_resume = is_large(sending.length)
+            let may_resume = sending.length.is_some_and(is_large)
                 && advanced.is_some_and(|at| env.now().since(at) < STALL_TIMEOUT);
             match passed {
                 Ok(Pass::Done(response)) => return Ok(response),
@@ -180,7 +182,14 @@ impl Client {
             RaftReply::SnapshotHeld(held) => held,
             reply => return self.step_again(&reply).await,
         };
-        if matches!(sending.source, Source::View(_)) && is_large(sending.length) {
+        // Counting reads every row, so it waits until the follower has answered.
+        if let (None, Source::View(view)) = (sending.length, &sending.source) {
+            let view = Arc::clone(view);
+            let length = (self.network.env).blocking("pages-snapshot", move || view.length());
+            sending.length = Some(length.await.map_err(local)?);
+        }
+        let length = sending.length.expect("it is counted before it is spooled");
+        if matches!(sending.source, Source::View(_)) && is_large(length) {
             match self.spooled(&sending.source).await {
                 Ok(spooled) => sending.source = spooled,
                 Err(error) => {
@@ -236,7 +245,7 @@ impl Client {
             let end = RaftRequest::SnapshotEnd {
                 vote: sending.vote,
                 meta: Box::new(sending.meta.clone()),
-                length: sending.length,
+                length: sending.length.expect("a pass has counted it"),
             };
             let reply = self.chunk_call(end, CHUNK_TIMEOUT).await;
             let may_go_on = env.now() < give_up;

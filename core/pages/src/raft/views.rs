@@ -1,13 +1,15 @@
-//! [`View`] over redb's read transactions on the state's one table.
+//! [`View`] over a replica's committed rows, in either format.
 //!
 //! Does not: know what keys mean.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
+use hedgerow_disk::sorted::{Direction, Snapshot};
 use redb::{ReadOnlyTable, ReadableTableMetadata};
 
 use super::backend::Health;
+use super::runs::Failures;
 use crate::state::Pair;
 use crate::{StateError, View};
 
@@ -20,23 +22,23 @@ pub(crate) fn state_error(health: &Health, error: impl Into<redb::Error>) -> Sta
     if matches!(error, redb::Error::Corrupted(_)) {
         health.set_damaged();
     }
-    if health.is_damaged() {
-        return StateError::Damaged(error.to_string());
-    }
-    if health.is_full() {
-        return StateError::NoRoom(error.to_string());
-    }
-    if health.is_unreadable() {
-        return StateError::Unreadable(error.to_string());
-    }
-    StateError::Stopped(error.to_string())
+    health.error(error.to_string())
 }
 
-/// A consistent view: one read transaction.
-pub(crate) struct Reading {
-    pub(super) table: ReadOnlyTable<&'static [u8], &'static [u8]>,
-    pub(super) health: Arc<Health>,
+/// A consistent view.
+pub(crate) enum Reading {
+    /// One read transaction.
+    BTree {
+        table: ReadOnlyTable<&'static [u8], &'static [u8]>,
+        health: Arc<Health>,
+    },
+    Runs {
+        snapshot: Snapshot,
+        failures: Arc<Failures>,
+    },
 }
+
+type Rows<'a> = Box<dyn Iterator<Item = Result<Pair, StateError>> + 'a>;
 
 type Found = Result<Option<Vec<u8>>, StateError>;
 
@@ -52,9 +54,21 @@ fn pair(health: &Health, row: Result<Row, redb::StorageError>) -> Result<Pair, S
 }
 
 impl Reading {
-    /// How many rows it has. That reads no page.
+    /// About how many rows it has. That reads nothing.
+    pub(super) fn estimated_length(&self) -> Result<u64, StateError> {
+        match self {
+            Self::BTree { table, health } => table.len().map_err(|it| state_error(health, it)),
+            Self::Runs { snapshot, .. } => Ok(snapshot.estimated_rows() as u64),
+        }
+    }
+
+    /// How many rows it has. That may read them all.
     pub(super) fn length(&self) -> Result<u64, StateError> {
-        (self.table.len()).map_err(|error| state_error(&self.health, error))
+        match self {
+            Self::BTree { .. } => self.estimated_length(),
+            Self::Runs { .. } => (self.rows(&[], None, Direction::Ascending)?)
+                .try_fold(0, |count, row| row.map(|_| count + 1)),
+        }
     }
 
     /// Its rows from `from` on, up to `to` if that is given.
@@ -62,33 +76,55 @@ impl Reading {
         &self,
         from: &[u8],
         to: Option<&[u8]>,
-    ) -> Result<impl DoubleEndedIterator<Item = Result<Pair, StateError>> + use<'_>, StateError>
-    {
-        let end = to.map_or(Bound::Unbounded, Bound::Excluded);
-        let range = self.table.range::<&[u8]>((Bound::Included(from), end));
-        let range = range.map_err(|error| state_error(&self.health, error))?;
-        Ok(range.map(|row| pair(&self.health, row)))
+        direction: Direction,
+    ) -> Result<Rows<'_>, StateError> {
+        match self {
+            Self::BTree { table, health } => {
+                let end = to.map_or(Bound::Unbounded, Bound::Excluded);
+                let range = table.range::<&[u8]>((Bound::Included(from), end));
+                let range = range.map_err(|error| state_error(health, error))?;
+                let rows = range.map(|row| pair(health, row));
+                Ok(match direction {
+                    Direction::Ascending => Box::new(rows),
+                    Direction::Descending => Box::new(rows.rev()),
+                })
+            }
+            Self::Runs { snapshot, failures } => {
+                failures.check_running()?;
+                let rows = snapshot.scan(from, to, direction);
+                Ok(Box::new(rows.map(|row| failures.check(row))))
+            }
+        }
     }
 }
 
 impl View for Reading {
     fn get(&self, key: &[u8]) -> Found {
-        let found = self.table.get(key);
-        let found = found.map_err(|error| state_error(&self.health, error))?;
-        Ok(found.map(|value| value.value().to_vec()))
+        match self {
+            Self::BTree { table, health } => {
+                let found = table.get(key).map_err(|it| state_error(health, it))?;
+                Ok(found.map(|value| value.value().to_vec()))
+            }
+            Self::Runs { snapshot, failures } => {
+                failures.check_running()?;
+                failures.check(snapshot.get(key))
+            }
+        }
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Pair>, StateError> {
         if from >= to {
             return Ok(Vec::new());
         }
-        self.rows(from, Some(to))?.take(limit).collect()
+        let rows = self.rows(from, Some(to), Direction::Ascending)?;
+        rows.take(limit).collect()
     }
 
     fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Pair>, StateError> {
         if from >= to {
             return Ok(None);
         }
-        self.rows(from, Some(to))?.next_back().transpose()
+        let mut rows = self.rows(from, Some(to), Direction::Descending)?;
+        rows.next().transpose()
     }
 }

@@ -7,7 +7,7 @@
 use hedgerow_env::VirtualDiskId;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
-    DiskOptions, DiskRecord, LEVEL_CLUSTERED, LEVEL_DISK_OPTIONS, OptionsRow, RootOutcome,
+    Codec, DiskOptions, DiskRecord, LEVEL_CLUSTERED, LEVEL_DISK_OPTIONS, OptionsRow, RootOutcome,
     RootRefusal, TAG_BUCKET, TAG_READ_ONLY, TAG_SHARE, digest, encode,
 };
 
@@ -93,6 +93,9 @@ pub(super) fn set(
     }
     if let Some(domain) = present.options.dedup_domain() {
         options.set_dedup_domain(domain);
+    }
+    if present.options.codec() != Codec::Snappy {
+        present.options.codec().store_in(&mut options.extensions);
     }
     let (is_bucket, is_share) = (present.options.is_bucket(), present.options.is_share());
     check(&options, is_read_only, is_bucket, is_share)?;

@@ -6,9 +6,9 @@
 //! Does not: move data, or raise the disk's generation. Clients stay attached.
 
 use hedgerow_protocol::{
-    DiskOptions, DiskRecord, DiskState, LEVEL_SERVICES, NewDisk, NodeRecord, OptionsRow,
-    PlacementRule, PolicyChange, RootOutcome, RootRefusal, ServicesEdit, SetPolicy, TAG_SERVICES,
-    check_data_centre_names, encode,
+    DiskOptions, DiskRecord, DiskState, LEVEL_COMPRESSED_GRAINS, LEVEL_SERVICES, NewDisk,
+    NodeRecord, OptionsRow, PlacementRule, PolicyChange, RootOutcome, RootRefusal, ServicesEdit,
+    SetPolicy, TAG_SERVICES, check_data_centre_names, encode,
 };
 
 use super::sites::{self, Sites};
@@ -25,7 +25,7 @@ pub fn check_policy_change(change: &PolicyChange) -> Result<(), RootRefusal> {
     if *change == PolicyChange::default() {
         return Err(invalid("nothing to change: give at least one setting"));
     }
-    // Below level 8, `change` refuses these switches, as every older replica does here.
+    // Below their level, `change` refuses these fields, as every older replica does here.
     let checked = ServicesEdit::check(&change.extensions);
     checked.map_err(|error| invalid(format!("policy change: {error}")))?;
     disks::check_description(change.description.as_deref().unwrap_or_default())?;
@@ -55,11 +55,14 @@ pub(super) fn change(
     let record = changed(&before, change);
     let former = present.options.data_centres();
     let protected = change.protected.unwrap_or(present.options.protected);
+    let codec = change.codec().unwrap_or(present.options.codec());
+    let keeps_codec = codec == present.options.codec();
     let revision = request.revision.saturating_add(1);
     if present.revision != request.revision {
         let named = change.data_centres.as_deref();
         let is_retry = present.revision == revision
             && record == before
+            && keeps_codec
             && protected == present.options.protected
             && named.is_none_or(|named| sorted(named) == former);
         if is_retry {
@@ -90,8 +93,9 @@ pub(super) fn change(
         options.set_data_centres(&data_centres);
         options::check_accepted(&options)?;
     }
+    codec.store_in(&mut options.extensions);
     let row = OptionsRow { revision, options };
-    let is_changed = record.policy != before.policy || data_centres != former;
+    let is_changed = record.policy != before.policy || data_centres != former || !keeps_codec;
     if is_changed {
         domains::remove(state, index, &before)?;
     }
@@ -106,10 +110,12 @@ pub(super) fn change(
 }
 
 fn check_services(view: &dyn View, change: &PolicyChange, before: &DiskRecord) -> Result<(), Stop> {
-    if change.extensions.get(TAG_SERVICES).is_none() {
-        return Ok(());
-    }
-    let (needed, committed) = (LEVEL_SERVICES, tables::feature_level(view)?);
+    let needed = match (change.codec(), change.extensions.get(TAG_SERVICES)) {
+        (Some(_), _) => LEVEL_COMPRESSED_GRAINS,
+        (None, Some(_)) => LEVEL_SERVICES,
+        (None, None) => return Ok(()),
+    };
+    let committed = tables::feature_level(view)?;
     if committed < needed {
         return Err(RootRefusal::FeatureLevel { needed, committed }.into());
     }

@@ -22,7 +22,7 @@ use super::rows::{BlobRow, ContainerRow, FeedRow, FloorRow, Listed};
 use super::split::ShardRow;
 use super::tables;
 use crate::fields::after_prefix;
-use crate::{StateError, Update, View};
+use crate::{Pair, StateError, Update, View};
 
 /// Blobs that one step of a sweep looks at: a step costs about as much as a large commit.
 pub(super) const SWEEP_STEP_BLOBS: usize = 512;
@@ -73,6 +73,8 @@ pub(super) struct Apply<'a> {
     marks: BTreeMap<(ContainerId, WriterId), Kept<Marks>>,
     floors: BTreeMap<VirtualDiskId, Option<FloorRow>>,
     retentions: BTreeMap<VirtualDiskId, Retention>,
+    /// The row that [`Self::read_to_change`] has read last, until it is written.
+    last_read: Option<Pair>,
 }
 
 impl<'a> Apply<'a> {
@@ -92,6 +94,7 @@ impl<'a> Apply<'a> {
             marks: BTreeMap::new(),
             floors: BTreeMap::new(),
             retentions: BTreeMap::new(),
+            last_read: None,
         })
     }
 
@@ -155,14 +158,35 @@ impl<'a> Apply<'a> {
         self.replace(key, None)
     }
 
+    /// Reads a row that is about to be replaced, so that the counters need not read it again.
+    pub(super) fn read_to_change(&mut self, key: Vec<u8>) -> Result<Option<&[u8]>, StateError> {
+        self.last_read = self.state.get(&key)?.map(|value| (key, value));
+        Ok(self.last_read.as_ref().map(|(_, value)| &value[..]))
+    }
+
     fn replace(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StateError> {
+        self.replace_known(key, value, |apply| {
+            match apply.last_read.take_if(|it| it.0 == key) {
+                Some((_, old)) => Ok(Some(old)),
+                None => apply.state.get(key),
+            }
+        })
+    }
+
+    /// Sets or removes a row whose present value `old` returns, if the counters need that.
+    pub(super) fn replace_known(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        old: impl FnOnce(&mut Self) -> Result<Option<Vec<u8>>, StateError>,
+    ) -> Result<(), StateError> {
         if counters::is_counted_table(key) {
             let cursor = match self.cursor.take() {
                 Some(cursor) => cursor,
                 None => counters::cursor(self.view())?,
             };
             if key < cursor.as_slice() {
-                if let Some(old) = self.state.get(key)? {
+                if let Some(old) = old(self)? {
                     counters::account(self, &cursor, (key, &old), false)?;
                 }
                 if let Some(new) = value {
@@ -176,6 +200,7 @@ impl<'a> Apply<'a> {
 
     /// Sets or removes a row and no counter: those of a split move as rows of their own.
     pub(super) fn write(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StateError> {
+        self.last_read.take_if(|it| it.0 == key);
         if keys::is_feature(key) {
             self.level = None;
         }
@@ -292,12 +317,15 @@ impl<'a> Apply<'a> {
         if self.retention(disk)? == row {
             return Ok(());
         }
+        let unindexed = (self.level()? >= hedgerow_protocol::LEVEL_CHANGE_INDEX)
+            .then(|| retention::newest_unindexed(self.view(), disk))
+            .transpose()?;
         self.retentions.insert(disk, row);
         let key = keys::retention(disk);
         if row == Retention::default() {
             return self.delete(&key);
         }
-        self.put(&key, &retention::encode(row))
+        self.put(&key, &retention::encode(row, unindexed))
     }
 
     /// Records that this entry changed what refers to the blobs of `container`, so that the search

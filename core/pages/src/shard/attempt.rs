@@ -6,7 +6,7 @@
 //! members that are members now; who lacks it is counted and told.
 
 use hedgerow_env::{BlobName, PlacementEpoch, Sequence, StoreId, mutants};
-use hedgerow_protocol::{AttemptEnd, LEVEL_GRAINS, ShardRefusal};
+use hedgerow_protocol::{AttemptEnd, LEVEL_GRAINS, STORED_IN_GRAINS, ShardRefusal};
 
 use super::apply::{Apply, Stop};
 use super::counting::{Tally, blocks_of};
@@ -45,6 +45,7 @@ pub(super) struct Attempt<'a> {
     pub(super) epoch: PlacementEpoch,
     pub(super) low_water: Sequence,
     pub(super) acknowledged: &'a [StoreId],
+    /// With [`STORED_IN_GRAINS`].
     pub(super) stored_bytes: u32,
 }
 
@@ -175,10 +176,11 @@ impl Attempt<'_> {
             .container(name.container)?
             .expect("an attempt with data was checked against its container's placement");
         row.live_blobs += 1;
-        row.stored_bytes += u64::from(self.stored_bytes);
+        let stored_bytes = self.stored_bytes & !STORED_IN_GRAINS;
+        row.stored_bytes += u64::from(stored_bytes);
         let mut blob = BlobRow {
             live_blocks,
-            stored_bytes: self.stored_bytes,
+            stored_bytes,
             committed: apply.position(),
             holders: Vec::new(),
             indexed: None,
@@ -201,7 +203,7 @@ impl Attempt<'_> {
                 blob.holders.push(member.slot);
                 continue;
             }
-            member.lacks(self.stored_bytes);
+            member.lacks(stored_bytes);
             if member.is_writable() {
                 lacking.push(member.store);
             }

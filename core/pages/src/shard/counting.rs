@@ -12,9 +12,9 @@ use super::apply::Apply;
 use super::dedup::index;
 use super::dedup::references::{self, Owner};
 use super::grains::{GrainCounts, Span};
+use super::keys;
 use super::map::Entry;
 use super::rows::{BlobRow, ContainerRow};
-use super::{keys, tables};
 use crate::StateError;
 use crate::fields::{Put, Take};
 
@@ -82,8 +82,9 @@ fn miscounted(name: BlobName) -> StateError {
 }
 
 impl Apply<'_> {
-    fn mapped_blob(&self, name: BlobName) -> Result<BlobRow, StateError> {
-        tables::blob(self.view(), name)?.ok_or_else(|| {
+    fn mapped_blob(&mut self, name: BlobName) -> Result<BlobRow, StateError> {
+        let row = self.read_to_change(keys::blob(name))?;
+        row.map(BlobRow::decode).transpose()?.ok_or_else(|| {
             StateError::Damaged(format!("the map refers to {name}, which has no blob row"))
         })
     }

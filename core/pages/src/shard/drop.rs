@@ -13,7 +13,7 @@ use hedgerow_protocol::{Retention, ShardOutcome, ShardRefusal};
 use super::apply::{Apply, Stop};
 use super::blobs::delete_rows;
 use super::fence::delete_floor;
-use super::history::row;
+use super::history::{changes, row};
 use super::map::{self, Entry, LayerAt};
 use super::moving::Own;
 use super::rows::ContainerRow;
@@ -100,6 +100,9 @@ fn drop_map(
             release(apply, container, stays, &row.entry)?;
         }
         partition::history::drop_rows(apply, at, budget)?;
+        if *budget > 0 {
+            *budget -= delete_rows(apply, &changes::prefix(at), *budget)?;
+        }
         if *budget == 0 {
             return Ok(());
         }

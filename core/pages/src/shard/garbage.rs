@@ -3,11 +3,16 @@
 //! Invariant: one call reads a bounded number of rows and says where the next goes on.
 //! Does not: count dead grains as garbage. Stores drop those themselves.
 
+use std::collections::BTreeMap;
+
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Knob};
 use hedgerow_protocol::{GarbageCount, ShardReply};
 
+use super::dedup::recall;
+use super::dedup::references::Owner;
 use super::fence::admits_compactor;
 use super::history::retention;
+use super::map::Entry;
 use super::query::SPARSE_PERCENT;
 use super::rows::{BlobRow, ContainerRow};
 use super::split::{self, Stage};
@@ -18,42 +23,75 @@ use crate::{StateError, View};
 /// Rows read for one answer: a few milliseconds in which the replica applies nothing.
 pub const GARBAGE_PAGE_ROWS: usize = 4096;
 
-/// Uncompressed grains are partly dead only after writes or deletions below 4 KiB, such as those of
+/// Single grains are partly dead only after writes or deletions below 4 KiB, such as those of
 /// small objects. They are rewritten at this share, so that deleting half of them frees their space.
 const PARTIAL_GRAINS_PERCENT: u8 = 60;
 /// A container that wastes at most one block in so many has no garbage worth a search.
 const WASTE_SHARE: u64 = 64;
 
 /// The stored bytes that rewriting `blob` would free, if at most `live_percent` of what its holders keep
-/// is live. A pinned blob has none: it would stay beside its copy.
+/// is live. A pinned blob has none until its pins were recalled: it would stay beside its copy.
 pub(super) fn garbage_bytes(blob: &BlobRow, live_percent: u8) -> Option<u64> {
     let stored = u64::from(blob.stored_bytes);
-    let (live, kept, percent) = match &blob.grains {
+    let (live, kept) = match &blob.grains {
         _ if blob.is_pinned() => return None,
         // Its plain size is not known, so less must be left of a compressed one.
-        None => {
-            let live = u64::from(blob.live_blocks) * BLOCK_UNIT_BYTES;
-            (live, stored, live_percent)
-        }
+        None => (u64::from(blob.live_blocks) * BLOCK_UNIT_BYTES, stored),
         Some(grains) => {
             let kept = u64::from(grains.kept_blocks());
-            let least = u8::from(!grains.is_compressed) * PARTIAL_GRAINS_PERCENT;
-            (kept - grains.wasted_blocks(), kept, live_percent.max(least))
+            (kept - grains.wasted_blocks(), kept)
         }
     };
-    let is_sparse = live * 100 <= kept * u64::from(percent.min(100));
+    let is_sparse = live * 100 <= kept * u64::from(threshold(blob, live_percent));
     is_sparse.then(|| (stored * (kept - live)).div_ceil(kept.max(1)))
 }
 
-/// The sums of a container that has no garbage by its counters.
-fn count_of_clean(row: &ContainerRow) -> Option<GarbageCount> {
+/// The live percentage up to which `blob` is rewritten.
+pub(super) fn threshold(blob: &BlobRow, live_percent: u8) -> u8 {
+    let loses_grains = blob.grains.as_ref().is_some_and(|it| !it.is_compressed);
+    live_percent.clamp(u8::from(loses_grains) * PARTIAL_GRAINS_PERCENT, 100)
+}
+
+/// Whether a container's blobs have no garbage, by its counters.
+pub(super) fn is_clean(row: &ContainerRow) -> bool {
     let sums = row.counted;
-    let is_clean =
-        sums.blobs == row.live_blobs && sums.wasted_blocks * WASTE_SHARE <= sums.kept_blocks;
-    is_clean.then(|| GarbageCount {
-        live_bytes: sums.live_blocks * BLOCK_UNIT_BYTES,
-        garbage_bytes: 0,
-    })
+    sums.blobs == row.live_blobs && sums.wasted_blocks * WASTE_SHARE <= sums.kept_blocks
+}
+
+/// Says which entries of a container compaction is to move.
+pub(super) struct Sparseness<'a> {
+    view: &'a dyn View,
+    container: ContainerId,
+    live_percent: u8,
+    known: BTreeMap<Owner, bool>,
+}
+
+impl<'a> Sparseness<'a> {
+    pub(super) fn new(view: &'a dyn View, container: ContainerId, live_percent: u8) -> Self {
+        Self {
+            view,
+            container,
+            live_percent,
+            known: BTreeMap::new(),
+        }
+    }
+
+    /// Whether `entry` refers to a mostly dead blob of the container, or through a pin of it that was recalled.
+    pub(super) fn is_to_move(&mut self, entry: &Entry) -> Result<bool, StateError> {
+        let Some(owner) = entry.owner().filter(|it| it.container() == self.container) else {
+            return Ok(false);
+        };
+        if let Some(known) = self.known.get(&owner) {
+            return Ok(*known);
+        }
+        let is_to_move = match owner {
+            Owner::Blob(name) => tables::blob(self.view, name)?
+                .is_some_and(|blob| garbage_bytes(&blob, self.live_percent).is_some()),
+            Owner::Pin(pin) => recall::is_marked(self.view, pin)?,
+        };
+        self.known.insert(owner, is_to_move);
+        Ok(is_to_move)
+    }
 }
 
 /// Sums the blobs of `container` that follow `after`.
@@ -81,15 +119,22 @@ pub fn count_below(
     let first = keys::blobs_of(container);
     let end = after_prefix(&first);
     let after = after.filter(|name| name.container == container);
+    let mut count = GarbageCount::default();
     if after.is_none()
         && let Some(row) = tables::container(view, container)?
-        && let Some(count) = count_of_clean(&row)
     {
-        return Ok(ShardReply::Garbage { count, next: None });
+        if row.sharing.referenced_blocks > 0 {
+            count.garbage_bytes = recall::garbage_bytes(view, container)?;
+            // A holder counts a container again only if it has data, and a recall may come at any time.
+            count.live_bytes = u64::from(row.live_blobs == 0) * BLOCK_UNIT_BYTES;
+        }
+        if is_clean(&row) {
+            count.live_bytes += row.counted.live_blocks * BLOCK_UNIT_BYTES;
+            return Ok(ShardReply::Garbage { count, next: None });
+        }
     }
     let from = after.map_or(first, |name| after_prefix(&keys::blob(name)));
     let rows = view.scan(&from, &end, Knob::GarbagePage.of(GARBAGE_PAGE_ROWS))?;
-    let mut count = GarbageCount::default();
     for (_, value) in &rows {
         let blob = BlobRow::decode(value)?;
         count.live_bytes += u64::from(blob.live_blocks) * BLOCK_UNIT_BYTES;

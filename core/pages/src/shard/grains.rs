@@ -3,7 +3,7 @@
 //! Invariants: a count never rises from zero once the blob is committed; a grain stays listed for as
 //! long as a store has to keep its bytes.
 //! Does not: know how units are stored. A blob with fewer stored than plain bytes is taken to lose
-//! only whole units.
+//! only whole units, unless its commit has the flag `STORED_IN_GRAINS`.
 
 use hedgerow_env::BLOCK_UNIT_BYTES;
 use hedgerow_env::mutants::{Mutant, active};
@@ -65,6 +65,7 @@ impl Grain {
 pub(super) struct GrainCounts {
     /// Ascending.
     grains: Vec<Grain>,
+    /// Its units are compressed as a whole.
     pub(super) is_compressed: bool,
     /// Some grain is dead.
     pub(super) is_trimmed: bool,
@@ -73,7 +74,8 @@ pub(super) struct GrainCounts {
 }
 
 impl GrainCounts {
-    /// Of a new blob that holds `written`, of which the map has `taken`.
+    /// Of a new blob that holds `written`, of which the map has `taken`. `stored_bytes` is as in its commit,
+    /// where the flag makes it larger than any blob.
     pub(super) fn new(written: &[Span], taken: &[Span], stored_bytes: u32) -> Self {
         let mut ends: Vec<(u16, u32)> = (written.iter())
             .map(|span| (span.unit, u32::from(span.offset_blocks) + span.blocks))

@@ -30,6 +30,8 @@
 //! | 26 counter | family, index, what is counted | count |
 //! | 27 expiry | family, index, layer, overwriter, writer, table, rest of a key in 16 or 18 | nothing |
 //! | 28 counted | | the key below which rows are counted |
+//! | 29 recalled | write, blob | the garbage that a copy of its references frees |
+//! | 30 changed | family, index, layer, height, number | the last writer of each part of a region |
 //! | 250 change log | log index, number | the key of a row that changed during a split |
 
 use hedgerow_env::{
@@ -84,6 +86,8 @@ tables! {
     pub(super) COUNTER = 26 => InKey;
     pub(super) EXPIRY = 27 => InKey;
     pub(super) COUNTED = 28 => Everywhere;
+    pub(super) RECALLED = 29 => InKey;
+    pub(super) CHANGED = 30 => InKey;
     // The last table: a split reads it after all others.
     pub(super) CHANGE_LOG = 250 => Nowhere;
 }

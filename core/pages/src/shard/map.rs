@@ -14,8 +14,8 @@ use super::apply::Apply;
 use super::dedup::references::Owner;
 use super::dedup::rows::{put_name, take_name};
 use super::grains::Span;
-use super::history::retention;
 use super::history::row::HistoryRow;
+use super::history::{changes, retention};
 use super::keys::{self, HoleKey};
 use crate::fields::{Put, Take};
 use crate::{StateError, View};
@@ -251,6 +251,9 @@ pub(super) fn overlapping_up_to(
         }
     } else if let Some((key, value)) = view.last(&at.key(0), &first_key)? {
         let before = Entry::decode(at, &key, &value)?;
+        if before.end() >= end.max(first.saturating_add(1)) {
+            return Ok(vec![before]);
+        }
         if before.end() > first {
             found.push(before);
         }
@@ -297,26 +300,32 @@ pub(super) struct Overwritten {
     pub(super) released: Vec<Entry>,
 }
 
+/// Adds `entry`, whose range has no other.
 pub(super) fn put_entry(
     apply: &mut Apply<'_>,
     container: ContainerId,
     at: LayerAt,
     entry: &Entry,
 ) -> Result<(), StateError> {
-    apply.put(&at.key(entry.first_block), &entry.encode())?;
+    apply.replace_known(&at.key(entry.first_block), Some(&entry.encode()), |_| {
+        Ok(None)
+    })?;
     if entry.target == MapTarget::Hole {
         apply.put(&hole_key(container, at, entry).encode(), &[])?;
     }
     Ok(())
 }
 
+/// Removes `entry`, which is in the map as it is given.
 pub(super) fn delete_entry(
     apply: &mut Apply<'_>,
     container: ContainerId,
     at: LayerAt,
     entry: &Entry,
 ) -> Result<(), StateError> {
-    apply.delete(&at.key(entry.first_block))?;
+    apply.replace_known(&at.key(entry.first_block), None, |_| {
+        Ok(Some(entry.encode()))
+    })?;
     if entry.target == MapTarget::Hole {
         apply.delete(&hole_key(container, at, entry).encode())?;
     }
@@ -344,7 +353,9 @@ pub(super) fn overwrite(
     let mut done = Overwritten::default();
     let mut unwritten = new.first_block;
     let mut pieces = Vec::new();
-    for old in overlapping(apply.view(), at, new.first_block, new.end())? {
+    let former = overlapping(apply.view(), at, new.first_block, new.end())?;
+    changes::record(apply, container, at, new, &former)?;
+    for old in former {
         let first = old.first_block.max(new.first_block);
         let end = old.end().min(new.end());
         let later =

@@ -172,7 +172,7 @@ fn leave_out_pinned(
 
 /// MERGE.
 pub(super) fn merge(apply: &mut Apply<'_>, command: &Relocate) -> Result<ShardOutcome, Stop> {
-    check_shape(command)?;
+    check_shape(command, false)?;
     apply_once(apply, command, |apply, name| {
         let moved = change_map(apply, command, name)?;
         join_entries(apply, command, name)?;
@@ -220,6 +220,7 @@ fn join_entries(apply: &mut Apply<'_>, command: &Relocate, name: BlobName) -> Re
         entries.retain(may_join);
         for pieces in entries.chunk_by(is_continued).filter(|run| run.len() > 1) {
             let mut joined = pieces[0];
+            map::delete_entry(apply, container, at, &joined)?;
             for piece in &pieces[1..] {
                 joined.blocks += piece.blocks;
                 joined.version = joined.version.max(piece.version);

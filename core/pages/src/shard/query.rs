@@ -3,7 +3,7 @@
 //! Invariants: a look-up has no gaps; a page of a feed never ends within one log index, so that an
 //! index alone says where to go on; what a feed row says in full is read from the present state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
@@ -17,7 +17,7 @@ use hedgerow_protocol::{
 
 use super::attempt::malformed;
 use super::blobs::{live_grains, name_state};
-use super::garbage::garbage_bytes;
+use super::garbage::Sparseness;
 use super::keys::{self, Position};
 use super::map::{self, Entry, LayerAt};
 use super::moving::Own;
@@ -183,24 +183,11 @@ pub fn sparse_below(
     let page = map::page_from(view, at, first_block, Knob::SparsePage.of(SPARSE_STEP_ROWS))?;
     let is_whole = page.len() < Knob::SparsePage.of(SPARSE_STEP_ROWS);
     let mut next = page.last().map(Entry::end).filter(|_| !is_whole);
-    let mut known = BTreeMap::<BlobName, bool>::new();
+    let mut sparseness = Sparseness::new(view, container, live_percent);
     let mut room = u64::from(BLOB_BYTES_MAX) / BLOCK_UNIT_BYTES;
     let mut extents = Vec::new();
     for entry in page {
-        let MapTarget::Data { blob: name, .. } = entry.target else {
-            continue;
-        };
-        let is_dead = match known.get(&name) {
-            Some(known) => *known,
-            None => {
-                let blob = tables::blob(view, name)?;
-                let is_dead = name.container == container
-                    && blob.is_some_and(|blob| garbage_bytes(&blob, live_percent).is_some());
-                known.insert(name, is_dead);
-                is_dead
-            }
-        };
-        if !is_dead {
+        if !sparseness.is_to_move(&entry)? {
             continue;
         }
         if extents.len() == Knob::Moves.of(MOVES_MAX) || room < u64::from(entry.blocks) {

@@ -4,14 +4,14 @@
 //! changed, and nothing of them but where their bytes are; their versions stay, so a write that
 //! comes late is ordered as before; nothing overwritten or unmapped returns, no hole moves; the name
 //! of a relocation takes effect at most once, as a commit's; each block that the new blob gains an
-//! old one loses. When nothing is left to move, the new blob is free at once. Nothing moves out of a
-//! pinned blob, which would stay beside its copy.
+//! old one loses. When nothing is left to move, the new blob is free at once. Only references move out of a
+//! pinned blob, which would stay beside a copy of its own entries.
 //!
 //! Does not: know whether the new unit has the same bytes as the old one. Who relocates has read
 //! them under the old digest, and every later reader checks the new one.
 
-use hedgerow_env::BlobName;
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{BlobName, ContainerId};
 use hedgerow_protocol::{
     MOVES_MAX, MapTarget, Move, Relocate, ShardOutcome, ShardRefusal, UNIT_BYTES_MAX, Version,
 };
@@ -28,14 +28,15 @@ use crate::StateError;
 /// Blocks of the largest unit.
 const UNIT_BLOCKS_MAX: u32 = UNIT_BYTES_MAX / 512;
 
-pub(super) fn check_shape(relocate: &Relocate) -> Result<(), ShardRefusal> {
+/// Only a reference can be moved out of another container.
+pub(super) fn check_shape(relocate: &Relocate, moves_references: bool) -> Result<(), ShardRefusal> {
     if relocate.moves.is_empty() || relocate.moves.len() > MOVES_MAX {
         return Err(malformed(format!("1 to {MOVES_MAX} moves")));
     }
     let mut next = 0;
     for one in &relocate.moves {
         let end = check_move(one, next)?;
-        if one.from.container != relocate.container {
+        if one.from.container != relocate.container && !moves_references {
             return Err(malformed("a move from another container"));
         }
         next = end;
@@ -74,7 +75,7 @@ fn attempt_of(relocate: &Relocate) -> Attempt<'_> {
 
 /// RELOCATE.
 pub(super) fn relocate(apply: &mut Apply<'_>, command: &Relocate) -> Result<ShardOutcome, Stop> {
-    check_shape(command)?;
+    check_shape(command, moves_references(apply)?)?;
     apply_once(apply, command, |apply, name| {
         change_map(apply, command, name)
     })
@@ -161,11 +162,42 @@ pub(super) fn change_map(
 ) -> Result<Vec<Span>, Stop> {
     let mut moved = Moved::default();
     for one in &command.moves {
-        if !is_pinned(apply, one.from)? {
-            moved.add(one, move_entries(apply, command, one, name)?);
-        }
+        moved.add(one, move_entries(apply, command, one, name)?);
     }
     moved.release(apply)
+}
+
+/// Whether a relocation may copy references, as it does after their pins were recalled.
+pub(super) fn moves_references(apply: &mut Apply<'_>) -> Result<bool, StateError> {
+    Ok(apply.level()? >= hedgerow_protocol::LEVEL_COMPRESSED_GRAINS)
+}
+
+/// Which of the entries that refer to the source of a move may leave it.
+pub(super) struct Source {
+    container: ContainerId,
+    gives_up_entries: bool,
+    gives_up_references: bool,
+}
+
+impl Source {
+    pub(super) fn of(
+        apply: &mut Apply<'_>,
+        container: ContainerId,
+        one: &Move,
+    ) -> Result<Self, StateError> {
+        Ok(Self {
+            container,
+            gives_up_entries: one.from.container == container && !is_pinned(apply, one.from)?,
+            gives_up_references: moves_references(apply)?,
+        })
+    }
+
+    pub(super) fn gives_up(&self, entry: &Entry) -> bool {
+        match entry.pinned_by {
+            None => self.gives_up_entries,
+            Some(by) => self.gives_up_references && by.container == self.container,
+        }
+    }
 }
 
 /// Whether `blob` has a pin. It may have got one since it was listed.
@@ -183,7 +215,8 @@ pub(super) fn move_entries(
     name: BlobName,
 ) -> Result<Vec<Entry>, StateError> {
     let at = LayerAt::of(command.container, command.layer);
-    let change = |part: &Entry| moved_part(part, one, name);
+    let source = Source::of(apply, command.container, one)?;
+    let change = |part: &Entry| moved_part(part, one, name).filter(|_| source.gives_up(part));
     let range = (one.first_block, one.blocks);
     replace_parts(apply, command.container, at, range, &change)
 }

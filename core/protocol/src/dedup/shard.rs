@@ -86,6 +86,17 @@ pub struct HookChange {
     pub is_live: bool,
 }
 
+/// Asks the writer of a pin to store the bytes itself, so that a mostly dead blob can be freed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recall {
+    /// The pin.
+    pub pin: Pin,
+    /// The copy is worth its space only if at most so many blocks refer through the pin.
+    pub blocks_max: u32,
+    /// The pin's share of the stored bytes that would be freed.
+    pub garbage_bytes: u32,
+}
+
 /// A command of a shard's log. Proxies send the first three, and shards' leaders the others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DedupCommand {
@@ -114,6 +125,8 @@ pub enum DedupCommand {
     Narrow(Vec<(Pin, GrainSet)>),
     /// Takes them off the queue, unless they have lost more since.
     Narrowed(Vec<(Pin, GrainSet)>),
+    /// From the blobs' shard: compaction is to copy what refers through these pins. Since feature level 18.
+    Recall(Vec<Recall>),
 }
 
 impl DedupCommand {
@@ -131,6 +144,7 @@ impl DedupCommand {
             Self::Unpinned(pins) => pins.iter().map(|pin| pin.by.container).collect(),
             Self::Narrow(pins) => pins.iter().map(|(pin, _)| pin.blob.container).collect(),
             Self::Narrowed(pins) => pins.iter().map(|(pin, _)| pin.by.container).collect(),
+            Self::Recall(all) => all.iter().map(|one| one.pin.by.container).collect(),
             Self::Hooks(all) => all.iter().map(|one| one.hook.home(one.domain)).collect(),
             Self::Hooked(blobs) => blobs.iter().map(|(blob, _)| blob.container).collect(),
         }
@@ -149,6 +163,7 @@ impl DedupCommand {
                 pins.iter().map(|(_, one)| 80 + one.weight()).sum()
             }
             Self::ConfirmPins(pins) => 90 * pins.len(),
+            Self::Recall(all) => 90 * all.len(),
             Self::Hooks(all) => 70 * all.len(),
             Self::Hooked(blobs) => 40 * blobs.len(),
         }

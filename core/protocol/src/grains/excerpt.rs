@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use super::{Checksums, GRAIN_BLOCKS, GrainMask, STUB_BYTES};
-use crate::{Digest, UnitEncoding, UnitRecord, digest};
+use crate::{Digest, UnitRecord, digest};
 
 /// The checksums of all grains of one unit. They were checked against its digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl UnitRecord {
         }
         let record = Self {
             stored_bytes: u32::try_from(stored.len()).ok()?,
-            encoding: UnitEncoding::Grains { absent },
+            encoding: self.encoding_without(absent),
             ..*self
         };
         Some((record, stored))

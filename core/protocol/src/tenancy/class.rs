@@ -26,7 +26,7 @@ pub struct ClassRecord {
     pub policy: Policy,
     /// The limits of each of its disks.
     pub qos: QosLimits,
-    /// Later fields; none is defined.
+    /// Later fields: [`TAG_CODEC`](crate::TAG_CODEC).
     pub extensions: Extensions,
 }
 
@@ -143,7 +143,8 @@ pub struct ClassEdit {
 impl ClassEdit {
     /// `class` after this change, at the same revision.
     #[must_use]
-    pub fn applied_to(&self, class: ClassRecord) -> ClassRecord {
+    pub fn applied_to(&self, mut class: ClassRecord) -> ClassRecord {
+        (self.codec().unwrap_or(class.codec())).store_in(&mut class.extensions);
         let services = self.services();
         ClassRecord {
             description: self.description.clone().unwrap_or(class.description),

@@ -240,6 +240,7 @@ impl Parameters {
     fn class(self, edit: &ClassEdit) -> Self {
         self.policy(&edit.policy, &edit.qos)
             .services(&edit.services())
+            .given("codec", edit.codec().map(crate::Codec::name))
             .given("description", edit.description.as_ref())
     }
 
@@ -252,6 +253,7 @@ impl Parameters {
             .edited("class", &edit.class, String::clone)
             .policy(&edit.policy, &edit.qos)
             .services(&edit.services())
+            .given("codec", edit.codec().map(crate::Codec::name))
             .given("protected", edit.protected)
             .given("clustered", scsi.is_clustered().then_some(true))
             .given("csv", scsi.csv.then_some(true))

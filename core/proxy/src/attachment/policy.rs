@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use hedgerow_protocol::{Policy, RootAnswer, RootQuery};
+use hedgerow_protocol::{Codec, Policy};
 
 use crate::Proxy;
 use crate::attachment::disk::Attachment;
@@ -17,14 +17,19 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The policy of an attached disk.
 pub(crate) struct KnownPolicy {
     policy: Policy,
+    codec: Codec,
     /// It includes every change up to this policy index of the root.
     index: u64,
 }
 
 impl KnownPolicy {
     /// A grant does not say how recent it is, so its policy is read once more if any has changed.
-    pub(crate) fn granted(policy: Policy) -> Self {
-        Self { policy, index: 0 }
+    pub(crate) fn granted(policy: Policy, codec: Codec) -> Self {
+        Self {
+            policy,
+            codec,
+            index: 0,
+        }
     }
 }
 
@@ -32,6 +37,10 @@ impl Attachment {
     /// The disk's policy as last learned.
     pub(crate) fn policy(&self) -> Policy {
         self.with_policy(|known| known.policy.clone())
+    }
+
+    pub(crate) fn codec(&self) -> Codec {
+        self.with_policy(|known| known.codec)
     }
 
     fn with_policy<T>(&self, act: impl FnOnce(&mut KnownPolicy) -> T) -> T {
@@ -48,16 +57,16 @@ impl Proxy {
         if stale.is_empty() {
             return;
         }
-        let listed = self.groups().root_query(RootQuery::Disks, QUERY_TIMEOUT);
-        let Ok(RootAnswer::Disks(records)) = listed.await else {
+        let Ok(listed) = self.groups().disk_entries(None, QUERY_TIMEOUT).await else {
             return;
         };
         for disk in stale {
-            let record = records.iter().find(|record| record.disk == disk.id());
+            let entry = listed.entries.iter().find(|it| it.record.disk == disk.id());
             disk.0.with_policy(|known| {
                 known.index = index;
-                if let Some(record) = record {
-                    known.policy = record.policy.clone();
+                if let Some(entry) = entry {
+                    known.policy = entry.record.policy.clone();
+                    known.codec = entry.options.codec();
                 }
             });
         }

@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes};
 use hedgerow_disk::cache::CacheKey;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName};
-use hedgerow_protocol::{Digest, GrainMask, Move, UnitEncoding, UnitRecord};
+use hedgerow_protocol::{Codec, Digest, GrainMask, Move, UnitEncoding, UnitRecord};
 
 use super::DiskCache;
 use crate::attachment::disk::Attachment;
@@ -27,16 +27,18 @@ impl DiskCache {
 
     /// Queues a unit that was verified or written here.
     pub(crate) fn insert(&self, blob: BlobName, unit: u16, record: &UnitRecord, stored: &[u8]) {
-        let encoding: &[u8] = match record.encoding {
-            UnitEncoding::Plain => &[0],
-            UnitEncoding::Snappy => &[1],
-            UnitEncoding::Grains { absent } => {
-                let [low, high] = absent.0.to_le_bytes();
-                &[2, low, high]
+        let encoding = match record.encoding {
+            UnitEncoding::Plain => vec![0],
+            UnitEncoding::Snappy => vec![1],
+            UnitEncoding::Zstd => vec![5],
+            UnitEncoding::Grains { absent } => [&[2][..], &absent.0.to_le_bytes()].concat(),
+            UnitEncoding::CompressedGrains { codec, lengths } => {
+                let lengths = lengths.map(u16::to_le_bytes);
+                [&[3 + codec as u8][..], lengths.as_flattened()].concat()
             }
             UnitEncoding::Trimmed => return,
         };
-        let parts: [&[u8]; 3] = [&record.logical_bytes.to_le_bytes(), encoding, stored];
+        let parts: [&[u8]; 3] = [&record.logical_bytes.to_le_bytes(), &encoding, stored];
         self.node.flash.insert(self.key(blob, unit), &parts);
     }
 
@@ -85,6 +87,14 @@ fn parse(mut value: Bytes, expected: Digest) -> Option<(UnitRecord, Bytes)> {
         2 => UnitEncoding::Grains {
             absent: GrainMask(value.try_get_u16_le().ok()?),
         },
+        5 => UnitEncoding::Zstd,
+        tag @ (3 | 4) => {
+            let (codec, mut lengths) = (Codec::from_number(tag - 3)?, [0; _]);
+            for length in &mut lengths {
+                *length = value.try_get_u16_le().ok()?;
+            }
+            UnitEncoding::CompressedGrains { codec, lengths }
+        }
         _ => return None,
     };
     let mut record = UnitRecord {

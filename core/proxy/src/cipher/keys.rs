@@ -18,8 +18,6 @@ use crate::write::contents::Encoded;
 const SEAL: usize = SEAL_BYTES as usize;
 const _: () = assert!(SEAL == 1 + size_of::<u32>() + NONCE_BYTES + TAG_BYTES);
 
-static ZEROS: [u8; hedgerow_protocol::GRAIN_BYTES as usize] = [0; _];
-
 /// The keys of one disk.
 pub(crate) struct Keys {
     cipher: Option<Cipher>,
@@ -99,6 +97,10 @@ impl Keys {
                 let associated = associated(name, number, record);
                 sealer.append(&mut stored, &nonce, &associated, &plain[part.bytes]);
             }
+            if let UnitEncoding::CompressedGrains { lengths, .. } = &mut record.encoding {
+                let seal_bytes = u16::try_from(SEAL).expect("a seal is short");
+                *lengths = lengths.map(|it| if it > 0 { it + seal_bytes } else { 0 });
+            }
             record.stored_bytes = u32::try_from(stored.len() - start).expect("about 64 KiB");
             record.digest = record.digest_of(&stored[start..]);
             rest = later;
@@ -124,17 +126,11 @@ impl Keys {
             (self.unseal(Payload::Unit, &associated, &sealed)).ok_or(UnitError::Seal)
         };
         match (self.cipher, record.encoding) {
-            (None, _) => decompress(record, stored),
-            (Some(_), UnitEncoding::Grains { .. }) => {
-                let unseal_needed = |grain, sealed| match needed.intersects(GrainMask::of(grain)) {
-                    true => unseal(grain, sealed),
-                    false => Ok(Bytes::from_static(
-                        &ZEROS[..record.plain_range(grain).len()],
-                    )),
-                };
-                join_grains(record, &stored, unseal_needed)
+            (None, _) => decompress(record, stored, needed),
+            (Some(_), UnitEncoding::Grains { .. } | UnitEncoding::CompressedGrains { .. }) => {
+                join_grains(record, (&stored, needed), unseal)
             }
-            (Some(_), _) => decompress(record, unseal(0, stored)?),
+            (Some(_), _) => decompress(record, unseal(0, stored)?, needed),
         }
     }
 
@@ -227,6 +223,8 @@ fn associated(name: BlobName, unit: u16, record: &UnitRecord) -> [u8; 44] {
         UnitEncoding::Plain => 0,
         UnitEncoding::Snappy => 1,
         UnitEncoding::Grains { .. } | UnitEncoding::Trimmed => 2,
+        UnitEncoding::CompressedGrains { codec, .. } => 3 + codec as u8,
+        UnitEncoding::Zstd => 5,
     };
     bytes[40..].copy_from_slice(&record.logical_bytes.to_le_bytes());
     bytes
@@ -314,6 +312,8 @@ mod tests {
                 Format {
                     compression,
                     grains,
+                    compresses_grains: grains,
+                    codec: hedgerow_protocol::Codec::Zstd,
                 },
             );
             let (records, mut payload) = keys.seal(&env, name(5), encoded);
@@ -341,20 +341,22 @@ mod tests {
     #[test]
     fn what_a_store_has_left_of_a_unit_opens_and_a_dropped_or_swapped_grain_does_not() {
         let data = Bytes::from_iter((0..3).flat_map(|grain| [grain + 1; 4096]));
-        for cipher in [Encryption::None, CIPHERS[0], CIPHERS[1]] {
-            let (keys, place) = (keys(cipher, 0), (name(5), 0));
-            let (compression, grains) = (false, true);
+        let ciphers = [Encryption::None, CIPHERS[0], CIPHERS[1]];
+        for (cipher, compression) in ciphers.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+            let (keys, place, grains) = (keys(cipher, 0), (name(5), 0), true);
             let mut encoded = keys.encode(
                 &data,
                 Format {
                     compression,
                     grains,
+                    compresses_grains: true,
+                    ..Format::default()
                 },
             );
             if keys.is_sealing() {
                 encoded = keys.seal_with(counting(0x40), name(5), encoded);
                 let (record, mut swapped) = (encoded.0[0], encoded.1.to_vec());
-                swapped.rotate_left(4096 + SEAL);
+                swapped.rotate_left(encoded.1.len() / 3);
                 assert_eq!(open(&keys, place, record, &swapped), Err(UnitError::Seal));
             }
             let whole = BlobHeader {
@@ -370,6 +372,12 @@ mod tests {
                 moved: Vec::new(),
             };
             let (left, stored) = whole.trim(&encoded.1, &[false, true, false]).unwrap();
+            assert_eq!(stored.len(), encoded.1.len() / 3 * 2 + 8);
+            let is_flagged = whole.committed_size() >= hedgerow_protocol::STORED_IN_GRAINS;
+            assert_eq!(
+                (is_flagged, stored.len() < 4096),
+                (compression, compression)
+            );
             let open = |needed| {
                 let wanted = (whole.units[0].digest, GrainMask(needed));
                 keys.open(place, &left.units[0], stored.clone().into(), wanted)

@@ -5,7 +5,7 @@
 //! written, instead of a third. The blobs of a disk that was filled in sequence all decay together, so
 //! until they have been moved once the threshold has to be as high as the share of space that is live.
 
-use hedgerow_protocol::{ClusterState, Placement};
+use hedgerow_protocol::{ClusterState, Placement, rewritten_live_percent};
 
 /// The state of the fullest store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,13 +40,13 @@ impl Crowding {
 
     /// Blobs of which this much or less is live are relocated.
     pub(crate) fn live_percent(self) -> u8 {
-        match self {
-            Self::Roomy => 25,
-            Self::Crowded => 50,
-            Self::Tight => 70,
-            Self::Scarce => 80,
-            Self::Critical | Self::Full => 90,
-        }
+        rewritten_live_percent(match self {
+            Self::Roomy => 0,
+            Self::Crowded => 75,
+            Self::Tight => 85,
+            Self::Scarce => 89,
+            Self::Critical | Self::Full => 93,
+        })
     }
 
     /// What moving `moved_bytes` out of such blobs frees at least.

@@ -335,7 +335,7 @@ impl Recovery<'_> {
             low_water: Sequence(0),
             extents,
             acknowledged: Vec::new(),
-            stored_bytes: u32::try_from(header.payload_bytes()).unwrap_or(u32::MAX),
+            stored_bytes: header.committed_size(),
         }
     }
 

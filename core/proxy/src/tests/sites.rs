@@ -93,7 +93,7 @@ impl Cluster {
     fn group(&self, body: GroupBody) -> GroupReply {
         let current = self.with(|world| world.placement.clone());
         let reply = match body {
-            GroupBody::Root(RootRequest::Query(RootQuery::Disks)) => {
+            GroupBody::Root(RootRequest::Query(RootQuery::Entries { name: None })) => {
                 let mut record = Other::record();
                 record.policy = self.with(|world| world.policy.clone());
                 self.with(|world| world.policy_queries += 1);

@@ -12,8 +12,8 @@ use bytes::{Bytes, BytesMut};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, StoreId};
 use hedgerow_protocol::{
-    BlobHeader, CommitExtent, CommitTarget, IoStage, ManifestChunk, MapTarget, MovedRange,
-    UnitEncoding, UnitRecord, Version,
+    BUCKET_ADDRESS_BYTES, BlobHeader, CommitExtent, CommitTarget, IoStage, LEVEL_COMPRESSED_GRAINS,
+    ManifestChunk, MapTarget, MovedRange, UnitRecord, Version,
 };
 
 use crate::attachment::container::Container;
@@ -69,9 +69,17 @@ impl Attachment {
     }
 
     pub(crate) fn format(&self) -> Format {
+        let (policy, level) = (
+            self.policy(),
+            self.groups.directory().view().state.feature_level,
+        );
+        // Whole units compress better, and an object dies whole unless others share parts of it.
+        let keeps_units = self.record.size_bytes == BUCKET_ADDRESS_BYTES && !policy.deduplication;
         Format {
-            compression: self.policy().compression,
-            grains: self.has_grains(),
+            compression: policy.compression,
+            codec: self.codec(),
+            grains: level >= hedgerow_protocol::LEVEL_GRAINS,
+            compresses_grains: level >= LEVEL_COMPRESSED_GRAINS && !keeps_units,
         }
     }
 
@@ -289,15 +297,13 @@ pub(crate) fn concatenate(mut parts: Vec<Payload>) -> Payload {
     Payload { encoded, chunks }
 }
 
-/// Whether `frame` is uncompressed grains, each of which covers one of the disk's.
+/// Whether stores can drop each grain of `frame`, and each covers one of the disk's.
 fn is_in_whole_grains(frame: &Frame, ranges: &[Range<u32>], format: Format) -> bool {
     let is_aligned = |block: u32| block.is_multiple_of(hedgerow_protocol::GRAIN_BLOCKS);
-    let is_cut = |unit: &UnitRecord| match unit.encoding {
-        UnitEncoding::Grains { .. } => true,
-        // Where new units are cut into grains, a plain one is a single grain.
-        UnitEncoding::Plain => format.grains && !format.compression,
-        UnitEncoding::Snappy | UnitEncoding::Trimmed => false,
-    };
-    frame.header.units.iter().all(is_cut)
+    // Where the format has whole units, a single grain may overwrite a part of one.
+    let is_cut = format.grains && (!format.compression || format.compresses_grains);
+    let loses_grains =
+        |unit: &UnitRecord| unit.is_in_grains() || is_cut && unit.loses_single_grains();
+    frame.header.units.iter().all(loses_grains)
         && (ranges.iter()).all(|range| is_aligned(range.start) && is_aligned(range.end))
 }

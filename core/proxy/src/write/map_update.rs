@@ -87,8 +87,7 @@ impl Attachment {
         let (layer, generation) = (self.layer_of(&attempt.change), self.generation());
         let (writer, sequence) = (self.writer(), attempt.sequence);
         let frame = attempt.frame.as_ref();
-        let stored = frame.map_or(0, |frame| frame.header.payload_bytes());
-        let stored_bytes = u32::try_from(stored).expect("a blob is at most 1 MiB");
+        let stored_bytes = frame.map_or(0, |frame| frame.header.committed_size());
         let relocate = |moves: &[Move]| Relocate {
             container,
             layer,

@@ -30,6 +30,11 @@ const FITTING_PERCENT: u64 = 82;
 /// A snapshot is taken whenever one of so many parts of the disk has been overwritten.
 pub(super) const ROTATIONS: u64 = 12;
 
+/// The incompressible bytes of a block.
+pub(super) fn random_bytes(policy: &Policy) -> u64 {
+    BLOCK_BYTES - u64::from(policy.compression) * BLOCK_BYTES / 4
+}
+
 #[derive(Default)]
 pub(super) struct State {
     pub(super) record: Option<DiskRecord>,
@@ -159,6 +164,11 @@ impl Workload {
         plan.hot_blocks * u64::from(plan.policy.block_size)
     }
 
+    /// What a block takes once it is stored. Snappy needs 64 bytes for a quarter of zeros.
+    fn stored_block_bytes(&self) -> u64 {
+        BLOCK_BYTES.min(random_bytes(&self.cluster.plan().policy) + 64)
+    }
+
     /// The live bytes and the room for them, if they fit.
     pub(super) fn fitting(&self) -> Option<(u64, u64)> {
         let blocks = self.with(|state| {
@@ -168,7 +178,7 @@ impl Workload {
             mapped.count() as u64 + kept
         });
         let (live, room) = (
-            blocks * BLOCK_BYTES + self.first_disk_bytes(),
+            blocks * self.stored_block_bytes() + self.first_disk_bytes(),
             self.room_bytes()?,
         );
         (live * 100 <= room * FITTING_PERCENT).then_some((live, room))
@@ -185,7 +195,7 @@ impl Workload {
         };
         let room = room.saturating_sub(METADATA_GROWTH_BYTES);
         let live = room * u64::from(self.aged.live_percent) / 100;
-        let mut blocks = live.saturating_sub(self.first_disk_bytes()) / BLOCK_BYTES;
+        let mut blocks = live.saturating_sub(self.first_disk_bytes()) / self.stored_block_bytes();
         if self.aged.snapshots {
             blocks = blocks * ROTATIONS / (ROTATIONS + 1);
         }

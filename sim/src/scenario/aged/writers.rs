@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use hedgerow_env::Random;
-use hedgerow_protocol::AdminRequest;
+use hedgerow_protocol::{AdminRequest, Policy};
 use hedgerow_proxy::{IoError, OperationTag};
 
 use super::rotation;
-use super::workload::{BLOCK_BYTES, PATIENCE, Workload};
+use super::workload::{BLOCK_BYTES, PATIENCE, Workload, random_bytes};
 use crate::scenario::clients::all_of;
 use crate::scenario::run::nanoseconds;
 
@@ -105,16 +105,26 @@ fn any_blocks(part: &Range<u64>, random: &mut Random) -> Range<u64> {
     first..part.end.min(first + LENGTHS[random.index(LENGTHS.len())])
 }
 
-/// Incompressible, and unlike any other block. Zeros if `tag` is 0.
-fn contents(block: u64, tag: u64) -> Vec<u8> {
+/// Zeros if `tag` is 0. With compression, the last quarter is zeros. With deduplication, every eighth
+/// run of blocks has one of a few contents. All else is incompressible, and unlike any other block.
+fn contents(policy: &Policy, block: u64, tag: u64) -> Vec<u8> {
+    let is_common = policy.deduplication && tag != 0 && (block / 4 + tag).is_multiple_of(8);
+    let (block, tag) = match is_common {
+        true => (block % 4, u64::MAX - tag / 64),
+        false => (block, tag),
+    };
     let mut word = tag.wrapping_mul(2 * block + 1) ^ ((tag.min(1) * block) << 32);
-    let words = (0..BLOCK_BYTES / 8).flat_map(|_| {
+    let words = (0..random_bytes(policy) / 8).flat_map(|_| {
         word ^= word << 13;
         word ^= word >> 7;
         word ^= word << 17;
         word.to_le_bytes()
     });
-    words.collect()
+    let block_bytes = usize::try_from(BLOCK_BYTES).expect("small");
+    words
+        .chain(std::iter::repeat(0))
+        .take(block_bytes)
+        .collect()
 }
 
 /// Where the data does not fit, the blocks are discarded instead, and it returns false.
@@ -140,8 +150,9 @@ async fn change(workload: &Workload, blocks: Range<u64>, tag: u64) -> bool {
             continue;
         };
         let (operation, data) = (OperationTag(workload.number()), blocks.clone());
+        let policy = workload.cluster.plan().policy.clone();
         let changing = async move {
-            let data = data.flat_map(|block| contents(block, tag));
+            let data = data.flat_map(|block| contents(&policy, block, tag));
             match tag {
                 0 => disk.zero(offset, length, operation).await,
                 _ => disk.write(offset, data.collect(), operation).await,
@@ -191,10 +202,14 @@ async fn read(workload: &Workload, blocks: Range<u64>) -> Option<()> {
     let error = result.as_ref().map(|result| result.as_ref().err());
     (workload.console).note(format!("reading blocks {blocks:?}: {error:?}"));
     let block_bytes = usize::try_from(BLOCK_BYTES).expect("small");
+    let policy = &workload.cluster.plan().policy;
     for (block, found) in blocks.zip(result?.ok()?.chunks(block_bytes)) {
         let at = usize::try_from(block).expect("few blocks");
         let tags = workload.with(|state| [&state.tags[at..=at], &state.loose[at]].concat());
-        if !tags.iter().any(|tag| contents(block, *tag) == found) {
+        if !tags
+            .iter()
+            .any(|tag| contents(policy, block, *tag) == found)
+        {
             workload.fail(
                 "aged",
                 format!(

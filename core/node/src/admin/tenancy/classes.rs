@@ -81,6 +81,7 @@ impl AdminService {
         });
         check(&class)?;
         self.check_policy_level(&class.policy).await?;
+        self.check_codec_level(class.codec()).await?;
         let key = own_key(name).map_err(|_| exists(name))?;
         // Concurrent creations can pass this together; the table's own limit bounds them.
         let is_full = self.records::<ClassRecord>(TABLE, &[]).await?.len() >= CLASSES_MAX;
@@ -106,6 +107,7 @@ impl AdminService {
         services::check_fields(&edit.extensions)?;
         let asked = edit.applied_to(ClassRecord::default());
         self.check_policy_level(&asked.policy).await?;
+        self.check_codec_level(asked.codec()).await?;
         let change = |present: Option<ClassRecord>| {
             let present = present.ok_or_else(|| no_such_class(name))?;
             let mut class = edit.applied_to(present.clone());

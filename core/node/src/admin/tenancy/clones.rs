@@ -52,6 +52,8 @@ impl AdminService {
         let mut new = new_disk(request.nonce, name, size_bytes, policy, description);
         new.container_bytes = record.container_bytes;
         new.options.protected = edit.protected.unwrap_or(false);
+        let codec = services::codec(edit, class.as_ref(), parent.options.codec());
+        codec.store_in(&mut new.options.extensions);
         if !data_centres.is_empty() {
             check_data_centre_names(&data_centres).map_err(AdminError::invalid)?;
             new.options.set_data_centres(&data_centres);

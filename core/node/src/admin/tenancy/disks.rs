@@ -9,8 +9,8 @@ use futures_util::FutureExt as _;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_pages::root::check_policy_change;
 use hedgerow_protocol::{
-    AccessRules, BucketRef, ClassRecord, DISK_NAME_BYTES_MAX, DISK_PAGE_MAX, DiskEdit, DiskEntries,
-    DiskRange, DiskReport, DiskTenancy, Edit, LEVEL_GUARDS, LEVEL_MANAGEMENT, NewDisk,
+    AccessRules, BucketRef, ClassRecord, Codec, DISK_NAME_BYTES_MAX, DISK_PAGE_MAX, DiskEdit,
+    DiskEntries, DiskRange, DiskReport, DiskTenancy, Edit, LEVEL_GUARDS, LEVEL_MANAGEMENT, NewDisk,
     PolicyChange, RefusalKind, RootCommand, RootOutcome, RootRefusal, TAG_OPEN_ON_PURPOSE,
     TenancyAnswer, TenancyCommand, TenancyQuery, TenancyReply,
 };
@@ -82,6 +82,7 @@ impl AdminService {
         let description = edit.description.clone().unwrap_or_default();
         let mut new = new_disk(nonce, name, size_bytes, policy, description);
         new.options.protected = edit.protected.unwrap_or(false);
+        services::codec(edit, class, Codec::Snappy).store_in(&mut new.options.extensions);
         if let Some(names) = edit.data_centres.as_ref().filter(|names| !names.is_empty()) {
             self.check_data_centres(&new.name, names).await?;
             new.options.set_data_centres(names);
@@ -154,7 +155,10 @@ impl AdminService {
             check_no_access_rules(name, edit)?;
         }
         let class = self.class_of(edit).await?;
-        let policy = settings::policy_change(edit, class.as_ref(), &entry.record.policy)?;
+        let mut policy = settings::policy_change(edit, class.as_ref(), &entry.record.policy)?;
+        let codec = services::codec(edit, class.as_ref(), entry.options.codec());
+        // A change that leaves the codec alone works below feature level 18.
+        policy.set_codec(Some(codec).filter(|codec| *codec != entry.options.codec()));
         if policy != PolicyChange::default() {
             check_policy_change(&policy)?;
         }

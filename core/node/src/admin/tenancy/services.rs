@@ -4,8 +4,8 @@
 //! request is refused.
 
 use hedgerow_protocol::{
-    ClassRecord, DiskEdit, Encryption, Extensions, LEVEL_SERVICES, Policy, RefusalKind,
-    ServicesEdit, TAG_SCSI_EDIT, TAG_SHARE_EDIT,
+    ClassRecord, Codec, DiskEdit, Encryption, Extensions, LEVEL_COMPRESSED_GRAINS, LEVEL_SERVICES,
+    Policy, RefusalKind, ServicesEdit, TAG_SCSI_EDIT, TAG_SHARE_EDIT,
 };
 
 use crate::admin::{AdminError, AdminService};
@@ -80,7 +80,19 @@ pub(super) fn level_warning(class: &ClassRecord) -> Option<String> {
     })
 }
 
+/// The codec after `edit` of a disk that has `present`.
+pub(super) fn codec(edit: &DiskEdit, class: Option<&ClassRecord>, present: Codec) -> Codec {
+    (edit.codec().or(class.map(ClassRecord::codec))).unwrap_or(present)
+}
+
 impl AdminService {
+    pub(in crate::admin) async fn check_codec_level(&self, codec: Codec) -> Result<(), AdminError> {
+        match codec {
+            Codec::Snappy => Ok(()),
+            Codec::Zstd => self.check_level(LEVEL_COMPRESSED_GRAINS).await,
+        }
+    }
+
     /// A built-in class as far as the cluster's feature level allows it.
     pub(super) async fn within_level(
         &self,

@@ -16,7 +16,9 @@ use super::super::log::{Log, LogHandle};
 use super::super::log_core::LogCore;
 use super::super::machine::StateHandle;
 use super::super::memory::Memory;
+use super::super::runs::sorted_config;
 use super::super::staging::{Staging, StagingError};
+use super::super::state_files::open_runs;
 use super::super::store::StateStore;
 use super::super::types::{Batch, Entry, LogId, SnapshotMeta};
 use super::world::{Cluster, GROUP, Registers};
@@ -50,6 +52,19 @@ fn model(last: u64) -> Vec<Pair> {
 /// States with every row in memory, with none but those that changed, and with all until they are too many.
 const ROWS_BYTES: [usize; 3] = [1 << 20, 0, 60];
 
+/// Opens the state in either format. A new one is in sorted runs if `in_runs`.
+pub(super) async fn open_as(
+    env: &Env,
+    in_runs: bool,
+    rows_bytes_max: usize,
+) -> Result<StateStore, String> {
+    let runs = open_runs(env, "pages/state", sorted_config(CACHE), in_runs).await;
+    match runs.map_err(|error| error.to_string())? {
+        Some(file) => StateStore::open_runs(env, file, rows_bytes_max).map_err(|it| it.to_string()),
+        None => open_with(env, rows_bytes_max).await,
+    }
+}
+
 async fn open(env: &Env) -> Result<StateStore, String> {
     open_with(env, ROWS_BYTES[0]).await
 }
@@ -61,7 +76,7 @@ async fn open_with(env: &Env, rows_bytes_max: usize) -> Result<StateStore, Strin
     StateStore::open(env, file, CACHE, rows_bytes_max).map_err(|error| error.to_string())
 }
 
-fn contents(store: &StateStore) -> (u64, Vec<Pair>) {
+pub(super) fn contents(store: &StateStore) -> (u64, Vec<Pair>) {
     let view = store.view().unwrap();
     let pairs = view.reading.scan(&[0], &[0xff], usize::MAX).unwrap();
     (view.applied.index(), pairs)
@@ -70,7 +85,8 @@ fn contents(store: &StateStore) -> (u64, Vec<Pair>) {
 #[test]
 fn a_crash_at_any_call_leaves_the_state_of_one_index_not_below_the_durable_one() {
     for rows_bytes_max in ROWS_BYTES {
-        crash_at_any_call(rows_bytes_max);
+        crash_at_any_call(false, rows_bytes_max);
+        crash_at_any_call(true, rows_bytes_max);
     }
 }
 
@@ -112,18 +128,18 @@ fn compaction_shrinks_the_file_and_a_crash_in_it_loses_no_row() {
     }
 }
 
-fn crash_at_any_call(rows_bytes_max: usize) {
+fn crash_at_any_call(in_runs: bool, rows_bytes_max: usize) {
     let mut crash_at = 0;
     loop {
         let world = World::new(crash_at);
         let env = world.env();
         // A replica is registered only once its state was made.
-        world.run(async move { drop(open_with(&env, rows_bytes_max).await.unwrap()) });
+        world.run(async move { drop(open_as(&env, in_runs, rows_bytes_max).await.unwrap()) });
         world.disk().crash_in(crash_at);
         let reported = Arc::new(Mutex::new(0_u64));
         let (env, durable) = (world.env(), Arc::clone(&reported));
         let finished = world.run_or_crash(async move {
-            let Ok(store) = open_with(&env, rows_bytes_max).await else {
+            let Ok(store) = open_as(&env, in_runs, rows_bytes_max).await else {
                 return;
             };
             for index in 1..=60 {
@@ -146,7 +162,7 @@ fn crash_at_any_call(rows_bytes_max: usize) {
         world.power_cut();
         let env = world.env();
         let (applied, pairs) = world.run(async move {
-            let store = open_with(&env, rows_bytes_max)
+            let store = open_as(&env, in_runs, rows_bytes_max)
                 .await
                 .expect("it opens after any crash");
             assert_eq!(
@@ -296,7 +312,7 @@ fn rows_in_memory_and_rows_of_the_table_are_seen_as_one_state() {
         let env = world.env();
         world.run(async move {
             let mut random = Random::from_seed(seed);
-            let mut store = open_with(&env, rows_bytes_max).await.unwrap();
+            let mut store = open_as(&env, seed % 2 == 0, rows_bytes_max).await.unwrap();
             let mut model = MemoryState::default();
             for index in 1..=40 {
                 let letters = |_| b"abcdefghABCDEFGH"[random.index(16)];
@@ -316,7 +332,7 @@ fn rows_in_memory_and_rows_of_the_table_are_seen_as_one_state() {
                     2 => {
                         store.make_durable().unwrap();
                         drop(store);
-                        store = open_with(&env, rows_bytes_max).await.unwrap();
+                        store = open_as(&env, seed % 2 == 0, rows_bytes_max).await.unwrap();
                     }
                     _ => {}
                 }
@@ -465,10 +481,15 @@ fn key(number: u64) -> Vec<u8> {
 
 #[test]
 fn a_snapshot_is_resumed_sealed_and_replaces_the_state_at_once() {
+    receive_snapshot(false);
+    receive_snapshot(true);
+}
+
+fn receive_snapshot(in_runs: bool) {
     let world = World::new(1);
     let env = world.env();
     world.run(async move {
-        let store = open(&env).await.unwrap();
+        let store = open_as(&env, in_runs, ROWS_BYTES[0]).await.unwrap();
         store.apply(&[entry(1), entry(2)], &Registers).unwrap();
         let staging = Arc::new(Staging::default());
         let snapshot = log_id(50);

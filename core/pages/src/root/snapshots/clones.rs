@@ -5,16 +5,16 @@
 
 use hedgerow_env::{TenantId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{
-    CHAIN_LAYERS_MAX, DiskRecord, DiskTenancy, Extensions, Flattening, Grant, LEVEL_COUNTERS,
-    LayerView, Lineage, NewDisk, ParentLink, Retention, RootOutcome, SnapshotId, SnapshotOutcome,
-    SnapshotRecord,
+    CHAIN_LAYERS_MAX, Codec, DiskRecord, DiskTenancy, Extensions, Flattening, Grant,
+    LEVEL_COUNTERS, LayerView, Lineage, NewDisk, ParentLink, Retention, RootOutcome, SnapshotId,
+    SnapshotOutcome, SnapshotRecord,
 };
 
 use super::rows::{self, Summary};
 use super::{delete, heirs, keys, live_disk, live_snapshot, owned_snapshot, reclaim};
 use crate::root::tables::{self, Stop, invalid};
 use crate::root::tenancy::quota;
-use crate::root::{RootMachine, buckets, disks, domains, shares, tenancy};
+use crate::root::{RootMachine, buckets, disks, domains, options, shares, tenancy};
 use crate::{StateError, Update, View};
 
 /// A new clone with so many ancestors is flattened unasked. That leaves time before the limit, and
@@ -185,11 +185,13 @@ pub(in crate::root) fn granted(
 ) -> Result<RootOutcome, Stop> {
     let summary = Summary::read(view, disk.disk)?;
     let domain = domains::of(view, &disk)?;
+    let codec = options::read(view, disk.disk)?.options.codec();
     let grant = Grant { disk, writer };
-    if summary.retention == Retention::default() && domain.is_none() {
+    if summary.retention == Retention::default() && domain.is_none() && codec == Codec::Snappy {
         return Ok(RootOutcome::Granted(grant));
     }
     let mut lineage = lineage(view, &summary)?;
+    codec.store_in(&mut lineage.extensions);
     if let Some(domain) = domain {
         lineage.set_dedup_domain(domain);
     }

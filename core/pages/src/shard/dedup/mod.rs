@@ -1,7 +1,7 @@
 //! Deduplication: what a shard keeps of shared blobs (docs/protocol/dedup.md).
 //!
 //! `pins` is the side of the shard that has a blob, and `references` that of the shard whose entries
-//! refer to it. `index` keeps manifests and hooks, and `rows` has the formats of all three. `query`
+//! refer to it. `index` keeps manifests and hooks, and `rows` has the formats of all three. `recall` frees pinned blobs that are mostly dead. `query`
 //! answers, and `work` finds what the leader has to tell other shards. `audit` is for tests and
 //! oracles.
 
@@ -9,6 +9,7 @@ pub(super) mod audit;
 pub(super) mod index;
 pub(super) mod pins;
 mod query;
+pub(crate) mod recall;
 pub(super) mod references;
 pub(super) mod rows;
 pub mod work;
@@ -54,6 +55,7 @@ pub(super) fn apply(apply: &mut Apply<'_>, command: &DedupCommand) -> Result<Sha
                 }
             }
         }
+        DedupCommand::Recall(recalls) => recall::mark(apply, recalls)?,
         DedupCommand::Hooks(changes) => index::change_hooks(apply, changes)?,
         DedupCommand::Hooked(blobs) => index::dequeue(apply, blobs)?,
     }

@@ -96,7 +96,7 @@ impl ReferenceRow {
             .done()
     }
 
-    fn read(view: &dyn View, pin: Pin) -> Result<Option<Self>, StateError> {
+    pub(super) fn read(view: &dyn View, pin: Pin) -> Result<Option<Self>, StateError> {
         let value = view.get(&key_at_write(keys::REFERENCE, pin))?;
         value.as_deref().map(Self::decode).transpose()
     }
@@ -167,6 +167,7 @@ fn count(
     if !active(Mutant::UnpinNotQueued) {
         apply.put(&key_at_write(keys::UNPIN, pin), &[])?;
     }
+    super::recall::unmark(apply, pin)?;
     apply.delete(&key)
 }
 

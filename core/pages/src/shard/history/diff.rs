@@ -8,12 +8,16 @@ use hedgerow_env::{BlobName, ContainerId, Knob};
 use hedgerow_protocol::{ChangedBlocks, LayerView, MapTarget};
 
 use super::chain::{self, Seen};
+use super::changes::Changed;
 use crate::shard::map::Entry;
 use crate::{StateError, View};
 
 /// The limit of each of a page's two look-ups: a few milliseconds in which the replica applies
 /// nothing.
 const DIFF_PAGE_ROWS: usize = 4096;
+
+/// The seeks for one changed range count as so many parts.
+const RANGE_PARTS: usize = 8;
 
 /// Blocks in which two chains differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +44,38 @@ pub(super) struct Compared {
 
 /// Compares what `old` and `new` see of a range, as far as `limit` reaches.
 pub(super) fn compare(
+    view: &dyn View,
+    container: ContainerId,
+    chains: (&[LayerView], &[LayerView]),
+    (first, end): (u32, u32),
+    limit: usize,
+) -> Result<Compared, StateError> {
+    let Some(changed) = Changed::between(view, container, chains)? else {
+        return compare_all(view, container, chains, (first, end), limit);
+    };
+    let (mut differences, mut reached, mut parts) = (Vec::new(), first, 0);
+    while reached < end && parts < limit {
+        let Some(range) = changed.next(view, (reached, end))? else {
+            reached = end;
+            break;
+        };
+        let compared = compare_all(view, container, chains, range, limit - parts)?;
+        differences.extend(compared.differences);
+        (reached, parts) = (compared.end, parts + compared.parts + RANGE_PARTS);
+        // It has read its limit of rows, whether or not they were visible.
+        if reached < range.1 {
+            break;
+        }
+    }
+    Ok(Compared {
+        differences,
+        end: reached,
+        parts,
+    })
+}
+
+/// The same, by reading every row of the range.
+fn compare_all(
     view: &dyn View,
     container: ContainerId,
     (old, new): (&[LayerView], &[LayerView]),

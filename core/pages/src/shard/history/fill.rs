@@ -18,7 +18,7 @@ use crate::shard::attempt::malformed;
 use crate::shard::grains::Span;
 use crate::shard::map::{self, Entry, LayerAt};
 use crate::shard::query::view_of;
-use crate::shard::relocate::{Moved, apply_once, check_move, move_entries};
+use crate::shard::relocate::{Moved, apply_once, check_move, moved_part};
 use crate::shard::{ShardMachine, partition};
 use crate::{StateError, View};
 
@@ -132,9 +132,13 @@ pub(super) fn fill(apply: &mut Apply<'_>, fill: &Fill) -> Result<ShardOutcome, S
 
 /// Returns the blocks of the new blob that the map refers to.
 fn copy_data(apply: &mut Apply<'_>, fill: &Fill, name: BlobName) -> Result<Vec<Span>, Stop> {
+    let container = fill.relocate.container;
+    let at = LayerAt::of(container, fill.relocate.layer);
     let (mut filled, mut replaced) = (Vec::new(), Moved::default());
     for (one, version) in fill.relocate.moves.iter().zip(&fill.versions) {
-        let moved = move_entries(apply, &fill.relocate, one, name)?;
+        let change = |part: &Entry| moved_part(part, one, name);
+        let moved =
+            map::replace_parts(apply, container, at, (one.first_block, one.blocks), &change)?;
         if let Some(owner) = moved.first().and_then(Entry::owner) {
             // What is left of the ancestor's blob may now be worth compacting.
             apply.note_change(owner.container())?;

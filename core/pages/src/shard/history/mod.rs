@@ -3,10 +3,12 @@
 //! `row` and `retention` are its two tables. `chain` looks blocks up through views, and `diff`,
 //! `space` and `containers` answer the other questions, which `query` checks. `prune` and `revert`
 //! are commands that work in `steps`. `relocate` compacts, and `fill` flattens a clone. `audit` is
-//! for tests and oracles. `expiry` indexes history for prunes, and `lifetimes` counts it.
+//! for tests and oracles. `expiry` indexes history for prunes, and `lifetimes` counts it. `changes`
+//! indexes the changed blocks for diffs and reverts.
 
 pub(super) mod audit;
 pub(super) mod chain;
+pub(super) mod changes;
 pub(super) mod containers;
 mod diff;
 pub(super) mod expiry;

@@ -4,22 +4,21 @@
 //! read, and keeps its version and its overwriter; map entries and history rows are listed in one
 //! order by block, so rows that share bytes after a revert are neighbours and can go on sharing.
 
-use std::collections::BTreeMap;
-
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Knob, LayerId, WriterId};
 use hedgerow_protocol::{
-    BLOB_BYTES_MAX, HistoryAnswer, MOVES_MAX, MapTarget, Move, RelocateRows, RowPosition,
-    ShardOutcome, ShardRefusal,
+    BLOB_BYTES_MAX, HistoryAnswer, MOVES_MAX, Move, RelocateRows, RowPosition, ShardOutcome,
+    ShardRefusal,
 };
 
 use super::row::{self, DATA_CLASS, HistoryRow};
 use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::malformed;
-use crate::shard::garbage::garbage_bytes;
+use crate::shard::garbage::Sparseness;
 use crate::shard::map::{self, Entry, LayerAt};
 use crate::shard::query::{SPARSE_STEP_ROWS, view_of};
-use crate::shard::relocate::{Moved, apply_once, check_move, is_pinned, move_entries, moved_part};
-use crate::shard::tables;
+use crate::shard::relocate::{
+    Moved, Source, apply_once, check_move, move_entries, moved_part, moves_references,
+};
 use crate::{StateError, View};
 
 type Row = (RowPosition, Entry);
@@ -76,19 +75,11 @@ pub(super) fn sparse(
     live_percent: u8,
 ) -> Result<HistoryAnswer, StateError> {
     let (rows, mut next) = page(view, LayerAt::of(container, layer), from)?;
-    let mut known = BTreeMap::<BlobName, bool>::new();
+    let mut sparseness = Sparseness::new(view, container, live_percent);
     let mut room = u64::from(BLOB_BYTES_MAX) / BLOCK_UNIT_BYTES;
     let (mut extents, mut overwritten) = (Vec::new(), Vec::new());
     for (position, entry) in rows {
-        let MapTarget::Data { blob: name, .. } = entry.target else {
-            continue;
-        };
-        if name.container == container && !known.contains_key(&name) {
-            let blob = tables::blob(view, name)?;
-            let garbage = blob.and_then(|blob| garbage_bytes(&blob, live_percent));
-            known.insert(name, garbage.is_some());
-        }
-        if known.get(&name) != Some(&true) {
+        if !sparseness.is_to_move(&entry)? {
             continue;
         }
         if extents.len() == Knob::Moves.of(MOVES_MAX) || room < u64::from(entry.blocks) {
@@ -106,7 +97,7 @@ pub(super) fn sparse(
     })
 }
 
-fn check_shape(command: &RelocateRows) -> Result<(), ShardRefusal> {
+fn check_shape(command: &RelocateRows, moves_references: bool) -> Result<(), ShardRefusal> {
     let moves = &command.relocate.moves;
     if !(1..=MOVES_MAX).contains(&moves.len()) || moves.len() != command.overwritten.len() {
         return Err(malformed(format!(
@@ -116,7 +107,7 @@ fn check_shape(command: &RelocateRows) -> Result<(), ShardRefusal> {
     let mut last = None;
     for (one, overwritten) in moves.iter().zip(&command.overwritten) {
         check_move(one, 0)?;
-        if one.from.container != command.relocate.container {
+        if one.from.container != command.relocate.container && !moves_references {
             return Err(malformed("a move from another container"));
         }
         let position = Some((one.first_block, *overwritten));
@@ -133,14 +124,13 @@ pub(super) fn relocate(
     apply: &mut Apply<'_>,
     command: &RelocateRows,
 ) -> Result<ShardOutcome, Stop> {
-    check_shape(command)?;
+    check_shape(command, moves_references(apply)?)?;
     let relocate = &command.relocate;
     let at = LayerAt::of(relocate.container, relocate.layer);
     apply_once(apply, relocate, |apply, name| {
         let mut moved = Moved::default();
         for (one, overwritten) in relocate.moves.iter().zip(&command.overwritten) {
             match *overwritten {
-                _ if is_pinned(apply, one.from)? => {}
                 None => moved.add(one, move_entries(apply, relocate, one, name)?),
                 Some(overwriter) => moved.add(one, move_row(apply, at, one, overwriter, name)?),
             }
@@ -162,7 +152,9 @@ fn move_row(
         return Ok(None);
     };
     let old = HistoryRow::decode(&key, &value)?.1.entry;
-    let Some(entry) = moved_part(&old, one, name).filter(|_| old.blocks == one.blocks) else {
+    let may_move =
+        Source::of(apply, name.container, one)?.gives_up(&old) && old.blocks == one.blocks;
+    let Some(entry) = moved_part(&old, one, name).filter(|_| may_move) else {
         return Ok(None);
     };
     // Its version bounds its lifetime.

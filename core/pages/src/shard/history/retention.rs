@@ -13,23 +13,42 @@ use crate::shard::keys;
 use crate::shard::map::Entry;
 use crate::{StateError, View};
 
-pub(in crate::shard) fn encode(retention: Retention) -> Vec<u8> {
-    Put::value()
+/// From feature level 18 on, a row ends with the watermark of [`newest_unindexed`].
+pub(in crate::shard) fn encode(retention: Retention, unindexed: Option<WriterId>) -> Vec<u8> {
+    let put = Put::value()
         .u64(retention.revision)
         .u64(retention.keep_below.0)
-        .u8(u8::from(retention.keeps_holes))
-        .done()
+        .u8(u8::from(retention.keeps_holes));
+    unindexed.iter().fold(put, |put, it| put.u64(it.0)).done()
 }
 
 pub(in crate::shard) fn decode(bytes: &[u8]) -> Result<Retention, StateError> {
+    Ok(decode_row(bytes)?.0)
+}
+
+/// The watermark of the newest snapshot of `disk` that this shard knew below feature level 18. The index of
+/// changed blocks is complete for later ones, since no writer above a watermark writes before it is known.
+pub(in crate::shard) fn newest_unindexed(
+    view: &dyn View,
+    disk: VirtualDiskId,
+) -> Result<WriterId, StateError> {
+    let bytes = view.get(&keys::retention(disk))?;
+    bytes.map_or(Ok(WriterId(0)), |bytes| Ok(decode_row(&bytes)?.1))
+}
+
+fn decode_row(bytes: &[u8]) -> Result<(Retention, WriterId), StateError> {
     let mut take = Take::new(bytes, "retention");
     let retention = Retention {
         revision: take.u64()?,
         keep_below: WriterId(take.u64()?),
         keeps_holes: take.u8()? != 0,
     };
+    let unindexed = match take.clone().rest() {
+        [] => retention.keep_below,
+        _ => WriterId(take.u64()?),
+    };
     take.end()?;
-    Ok(retention)
+    Ok((retention, unindexed))
 }
 
 /// The retention of `disk`; the default if it has no row.

@@ -153,7 +153,7 @@ impl Replay<'_, '_> {
             low_water: Sequence(0),
             // Corrected when the container's holders are.
             acknowledged: &Vec::from_iter(members.iter().map(|member| member.store)),
-            stored_bytes: u32::try_from(self.header.payload_bytes()).unwrap_or(u32::MAX),
+            stored_bytes: self.header.committed_size(),
         };
         attempt.add_blob(self.apply, &written, &self.taken)
     }
@@ -194,7 +194,7 @@ impl Replay<'_, '_> {
         Ok(())
     }
 
-    /// Points the rows that have the bytes of `new`, in a blob that has lost them, at `new`.
+    /// Points the rows that have the bytes of `new`, in a blob that has lost them or through a pin, at `new`.
     fn relocate(&mut self, new: &Entry) -> Result<(), StateError> {
         let (container, at) = (self.header.name.container, self.at());
         let (copies, own) = (self.copies, self.header.name);
@@ -202,7 +202,12 @@ impl Replay<'_, '_> {
         let is_merged = self.is_ordered && !is_unseen(self.apply.view(), container, new.version)?;
         let moved = |part: &Entry, is_merged: bool| {
             let is_same = part.version == new.version || is_merged && part.version < new.version;
-            (is_same && has_no_copy(copies, own, part)).then(|| Entry {
+            // After a recall, the blob that a reference names may be gone, whatever its container.
+            let is_copied_reference = part.version == new.version
+                && part
+                    .pinned_by
+                    .is_some_and(|by| by.container == own.container);
+            (is_copied_reference || is_same && has_no_copy(copies, own, part)).then(|| Entry {
                 version: part.version,
                 ..new.part(part.first_block, part.end())
             })

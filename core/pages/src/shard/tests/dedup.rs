@@ -484,3 +484,175 @@ fn a_pin_keeps_only_its_grains_and_gets_no_dead_one() {
     shard.drive();
     assert!(!shard.is_live(blob(1, 1)));
 }
+
+/// Disk 2 refers to two of the eight chunks of a blob that is compressed as a whole, at `level`.
+fn shared_compressed_blob(level: u16, flag: u32) -> Shard {
+    let mut shard = Shard::ready();
+    shard.run(ShardCommand::Finalise {
+        feature_level: level,
+    });
+    let stored_bytes = 16_384 | flag;
+    shard.in_turn(Commit {
+        stored_bytes,
+        ..write(1, 0, 64)
+    });
+    shard.run(index(1, manifest(1)));
+    shard.run(fence_other(1, 2));
+    let mut command = pinning(pin_by(1), DOMAIN, 3);
+    if let ShardCommand::Dedup(DedupCommand::Pin(wanted)) = command.clone()
+        && level >= hedgerow_protocol::LEVEL_GRAINS
+    {
+        let grains = vec![super::grains::of_first_unit(0b110)];
+        command = ShardCommand::Dedup(DedupCommand::PinGrains(wanted, grains));
+    }
+    shard.run(command);
+    shard.run(commit_of(referring(1)));
+    let feature_level = hedgerow_protocol::LEVEL_COMPRESSED_GRAINS;
+    shard.run(ShardCommand::Finalise { feature_level });
+    shard
+}
+
+fn place_other() -> ShardCommand {
+    let mut placing = place(1, writable(&[1, 2, 3]));
+    if let ShardCommand::Place { container, .. } = &mut placing {
+        *container = other();
+    }
+    placing
+}
+
+fn recalls(shard: &Shard, live_percent: u8) -> Vec<hedgerow_protocol::Recall> {
+    let (mut search, mut all) = (dedup::recall::Search::default(), Vec::new());
+    while !search.is_finished {
+        all.extend(search.next_page(&shard.state, |_| live_percent).unwrap());
+    }
+    all
+}
+
+#[test]
+fn a_blob_of_compressed_grains_shrinks_to_what_is_pinned() {
+    let mut shard = shared_compressed_blob(18, hedgerow_protocol::STORED_IN_GRAINS);
+    shard.in_turn(unmap(2, 0, 64));
+    assert_eq!((shard.stored(), recalls(&shard, 90)), (4096, Vec::new()));
+}
+
+#[test]
+fn an_older_blob_that_only_a_small_reference_keeps_is_recalled_and_freed() {
+    for level in [11, 17] {
+        let mut shard = shared_compressed_blob(level, 0);
+        assert_eq!(recalls(&shard, 90), []);
+        shard.in_turn(unmap(2, 0, 64));
+        let moving = |shard: &Shard| match query::sparse(&shard.state, 0, other(), LayerId(2), 0) {
+            Ok(ShardReply::Sparse { view, .. }) => view.extents.len(),
+            other => panic!("expected a listing, got {other:?}"),
+        };
+        // A copy of a quarter does not pay at this threshold.
+        shard.dedup(DedupCommand::Recall(recalls(&shard, 20)));
+        assert_eq!((shard.stored(), moving(&shard)), (16_384, 0));
+        shard.dedup(DedupCommand::Recall(recalls(&shard, 25)));
+        let counted = garbage::count(&shard.state, other(), None);
+        assert!(
+            matches!(counted, Ok(ShardReply::Garbage { count, .. }) if count.garbage_bytes == 12_288)
+        );
+        assert_eq!(moving(&shard), 1);
+        shard.run(place_other());
+        shard.run(ShardCommand::Relocate(Relocate {
+            container: other(),
+            layer: LayerId(2),
+            generation: Generation(1),
+            epoch: PlacementEpoch(1),
+            writer: WriterId(2),
+            sequence: Sequence(2),
+            low_water: Sequence(2),
+            moves: vec![Move {
+                first_block: 0,
+                blocks: 16,
+                from: blob(1, 1),
+                from_unit: 0,
+                from_offset_blocks: 8,
+                from_digest: Digest(1),
+                unit: 0,
+                unit_offset_blocks: 0,
+                digest: Digest(9),
+            }],
+            acknowledged: stores(&[1, 2]),
+            stored_bytes: 4096,
+        }));
+        shard.drive();
+        assert_eq!((shard.stored(), moving(&shard)), (4096, 0), "level {level}");
+        assert!(!shard.is_live(blob(1, 1)));
+    }
+}
+
+#[test]
+fn a_recovery_gives_a_reference_the_copy_that_its_recall_has_made() {
+    use hedgerow_protocol::{
+        BlobHeader, DiskRecord, DiskState, MovedRange, Policy, Retention, UnitEncoding, UnitRecord,
+        Version,
+    };
+
+    use crate::shard::recovery::{Copies, DiskRules, replay};
+
+    let mut shard = shared_compressed_blob(17, 0);
+    shard.in_turn(unmap(2, 0, 64));
+    shard.run(place_other());
+    let (container, writer) = (other(), WriterId(2));
+    let version = |sequence| Version {
+        writer,
+        sequence: Sequence(sequence),
+    };
+    let copy = BlobHeader {
+        name: BlobName {
+            container,
+            writer,
+            sequence: Sequence(2),
+        },
+        layer: LayerId(2),
+        first_block: 0,
+        version: version(2),
+        units: vec![UnitRecord {
+            logical_bytes: 8192,
+            stored_bytes: 4096,
+            encoding: UnitEncoding::Snappy,
+            digest: Digest(9),
+        }],
+        key: 0,
+        moved: vec![MovedRange {
+            first_block: 0,
+            blocks: 16,
+            unit: 0,
+            unit_offset_blocks: 0,
+            version: version(1),
+        }],
+    };
+    let disk = DiskRules {
+        record: DiskRecord {
+            disk: container.disk,
+            family: container.family,
+            name: "other".into(),
+            size_bytes: 1 << 20,
+            container_bytes: 1 << 20,
+            policy: Policy::default(),
+            layers: vec![LayerId(2)],
+            generation: Generation(1),
+            attachments: Vec::new(),
+            state: DiskState::Ready,
+            tenant: hedgerow_env::TenantId(0),
+            qos_class: 0,
+            description: String::new(),
+        },
+        retention: Retention::default(),
+        is_reverting: false,
+    };
+    let taken = replay(
+        &mut shard.state,
+        1000,
+        (&disk, &Copies::new()),
+        (&[copy], true),
+    );
+    assert_eq!(taken, Ok(1));
+    shard.drive();
+    assert!(
+        !shard.is_live(blob(1, 1)),
+        "no entry needs the pinned blob any more"
+    );
+}

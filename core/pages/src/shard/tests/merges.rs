@@ -202,7 +202,7 @@ fn entries_of_fenced_writers_are_joined_unless_a_snapshot_sees_them() {
             keeps_holes: false,
         };
         let key = crate::shard::keys::retention(home().disk);
-        let value = crate::shard::history::retention::encode(retention);
+        let value = crate::shard::history::retention::encode(retention, None);
         crate::Update::put(&mut shard.state, &key, &value).unwrap();
         let command = Relocate {
             generation: Generation(2),

@@ -82,7 +82,7 @@ pub(crate) enum Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Changed {
     Written(u64),
-    /// Written in whole, uncompressed grains, which the stores free themselves.
+    /// Written in whole grains, which the stores free themselves.
     WrittenInGrains(u64),
     Discarded(u64),
 }

@@ -395,6 +395,10 @@ impl Fetcher {
         let (stored, is_sealed) = (payload.slice(within.clone()), self.keys.is_sealing());
         if want.takes_excerpt
             && !is_sealed
+            && matches!(
+                record.encoding,
+                hedgerow_protocol::UnitEncoding::Grains { .. }
+            )
             && let Some(first) = record.stored_grains().next()
             && first.mask == GrainMask::of(needed.0.trailing_zeros())
             && record.holds(needed)

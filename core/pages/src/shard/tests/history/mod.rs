@@ -1,6 +1,7 @@
 //! Snapshots, clones, prunes and reverts. Disk n has layer n, and every disk but 1 is a clone. A
 //! writer's generation is its id, and so is the revision of the retention that it brings.
 
+mod changes;
 mod clustered;
 mod counters;
 mod moves;
