@@ -53,6 +53,7 @@ impl Build {
             Some("encryption") => vec!["--encryption"],
             Some("aes-256-gcm") => vec!["--cipher=aes-256-gcm"],
             Some("compression") => vec!["--compression"],
+            Some("silver") => vec!["--class=silver"],
             _ => Vec::new(),
         }
     }
@@ -127,13 +128,23 @@ impl Cluster {
     }
 
     pub(super) fn start_nodes(&mut self) -> anyhow::Result<()> {
-        for node in 0..self.build.nodes {
-            let name = format!("node-{node}");
-            let mut command = self.hedgerow();
-            command.args(["node", "--config", &format!("{name}.toml")]);
-            self.nodes.push(self.folder.spawn(&name, &mut command)?);
-        }
+        (0..self.build.nodes).try_for_each(|node| self.start_node(node))
+    }
+
+    fn start_node(&mut self, node: usize) -> anyhow::Result<()> {
+        let name = format!("node-{node}");
+        let mut command = self.hedgerow();
+        command.args(["node", "--config", &format!("{name}.toml")]);
+        self.nodes.push(self.folder.spawn(&name, &mut command)?);
         Ok(())
+    }
+
+    /// Kills the last node, and starts an empty one with its name and address.
+    pub(super) fn replace_last_node(&mut self) -> anyhow::Result<()> {
+        drop(self.nodes.pop());
+        let node = self.nodes.len();
+        std::fs::remove_dir_all(self.folder.path().join(format!("node-{node}")))?;
+        self.start_node(node)
     }
 
     /// `kill -9` of all nodes at once, while the disk is attached.

@@ -23,6 +23,7 @@ mod page;
 mod plot;
 mod process;
 mod raw;
+mod rebuild;
 mod report;
 mod rounds;
 mod s3;

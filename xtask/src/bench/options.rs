@@ -19,7 +19,13 @@ const SWITCHES: [&str; 8] = [
     "direct_io",
 ];
 /// What `--with` can give a disk.
-const SERVICES: [&str; 4] = ["deduplication", "encryption", "aes-256-gcm", "compression"];
+const SERVICES: [&str; 5] = [
+    "deduplication",
+    "encryption",
+    "aes-256-gcm",
+    "compression",
+    "silver",
+];
 /// Room for the deepest queue of large requests; and far below any overflow of a disk's size.
 const SIZES: std::ops::RangeInclusive<u64> = (16 << 20)..=(1 << 44);
 const DAY_S: u64 = 86_400;
@@ -135,6 +141,8 @@ pub(super) enum Scenario {
     Files,
     /// Writes, status, listings, deleting a snapshot and restarts, with one and ten times the metadata
     Scale,
+    /// Filling an empty node, alone and beside a client
+    Rebuild,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

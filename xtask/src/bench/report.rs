@@ -346,6 +346,10 @@ pub(super) fn scenario_table(finding: &Finding) -> Table {
             rows = run.rows();
             "Files over NFSv3".into()
         }
+        Outcome::Rebuild(run) => {
+            rows = run.rows();
+            "Rebuild of an empty node".into()
+        }
         Outcome::Scale(run) => {
             rows = run.rows();
             "Ten times the metadata (aim: within 1.5 ×)".into()

@@ -18,6 +18,7 @@ use super::options::{Options, Scenario};
 use super::os;
 use super::overwrite::{self, Overwrite};
 use super::process::{COMMAND_TIMEOUT, wait_for};
+use super::rebuild::{self, Rebuild};
 use super::report::Report;
 use super::rounds::System as _;
 use super::scale::{self, Scale};
@@ -49,6 +50,7 @@ pub(super) enum Outcome {
     Duplicates(Duplicates),
     Files(Box<Files>),
     Scale(Box<Scale>),
+    Rebuild(Rebuild),
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -72,6 +74,7 @@ pub(super) fn pool_bytes(scenario: Scenario, options: &Options) -> u64 {
         Scenario::Overwrite => return overwrite::pool_bytes(options),
         Scenario::AgedRead => options.size_bytes() * 4,
         Scenario::Restart => options.size_bytes() * (GROWTH + 1),
+        Scenario::Rebuild => options.image_bytes() * 2,
         Scenario::Duplicates => options.image_bytes() * 3,
         Scenario::Files => options.size_bytes() * 8 + options.entries() * ENTRY_BYTES,
         Scenario::Scale => scale::data_bytes(options),
@@ -90,7 +93,7 @@ pub(super) fn run(
     let pool_bytes = pool_bytes(scenario, options);
     let (size_bytes, capacity_bytes) = match scenario {
         Scenario::Overwrite => (options.overwrite_bytes(), pool_bytes),
-        Scenario::Duplicates => (options.image_bytes(), pool_bytes * 4),
+        Scenario::Duplicates | Scenario::Rebuild => (options.image_bytes(), pool_bytes * 4),
         Scenario::Scale => (options.rows() * GROWTH * SMALL_BYTES, pool_bytes * 4),
         _ => (options.size_bytes(), pool_bytes * 4),
     };
@@ -110,6 +113,7 @@ pub(super) fn run(
         Scenario::Duplicates => Outcome::Duplicates(duplicates::run(cluster, size_bytes, report)?),
         Scenario::Files => Outcome::Files(Box::new(files::run(cluster, options, report)?)),
         Scenario::Scale => Outcome::Scale(Box::new(scale::run(cluster, options, report)?)),
+        Scenario::Rebuild => Outcome::Rebuild(rebuild::run(cluster, size_bytes, report)?),
         Scenario::Restart => {
             cluster.create_disk(size_bytes * GROWTH)?;
             let small = restart(cluster, size_bytes, report)?;
