@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use hedgerow_disk::{Others, Store};
 use hedgerow_env::{DiskError, Env, OpenMode, event};
-use hedgerow_pages::raft::RESERVE_NAME;
+use hedgerow_pages::raft::{RESERVE_NAME, RUNS_SUFFIX};
 
 /// Pause between two looks. A state doubles far more slowly than that.
 const LOOK_PAUSE: Duration = Duration::from_secs(5);
@@ -22,15 +22,24 @@ const GROWTH_MAX: u64 = 8 << 30;
 /// What a replica needs that starts here: an empty state with its logs.
 const NEW_REPLICA_BYTES: u64 = 4 << 20;
 
-/// What files of `lengths` bytes use beside a reserve of `reserve` bytes, and what may be wanted
-/// next: each of them may double, a snapshot as large as the largest may arrive, and a replica may
-/// start.
-fn need(lengths: &[u64], reserve: u64) -> Others {
-    let doubled = lengths.iter().map(|length| (*length).min(GROWTH_MAX));
-    let snapshot = lengths.iter().max().copied().unwrap_or(0);
+/// A file of sorted runs grows by a commit or a step of a merge at a time, and so by less than this
+/// between two looks.
+const RUNS_GROWTH_MAX: u64 = 16 << 20;
+
+/// What `files`, each with its length, use and may want next: each may grow, a snapshot as large as the
+/// largest may arrive, and a replica may start.
+fn need(files: &[(String, u64)]) -> Others {
+    let growing = files.iter().filter(|(name, _)| name != RESERVE_NAME);
+    let growth = growing
+        .clone()
+        .map(|(name, length)| match name.ends_with(RUNS_SUFFIX) {
+            true => RUNS_GROWTH_MAX.min(*length),
+            false => GROWTH_MAX.min(*length),
+        });
+    let snapshot = growing.map(|(_, length)| *length).max().unwrap_or(0);
     Others {
-        used_bytes: lengths.iter().sum::<u64>() + reserve,
-        growth_bytes: doubled.sum::<u64>() + snapshot + NEW_REPLICA_BYTES,
+        used_bytes: files.iter().map(|(_, length)| length).sum(),
+        growth_bytes: growth.sum::<u64>() + snapshot + NEW_REPLICA_BYTES,
     }
 }
 
@@ -50,32 +59,43 @@ pub(crate) async fn keep(env: Env, store: Store, directory: Option<String>) {
 }
 
 async fn look(env: &Env, store: &Store, directory: &str) -> Result<(), DiskError> {
-    let (mut lengths, mut reserve) = (Vec::new(), 0);
+    let mut files = Vec::new();
     for name in env.disk().list(directory).await? {
         let path = format!("{directory}/{name}");
         match env.disk().open(&path, OpenMode::Existing).await {
-            Ok(file) if name == RESERVE_NAME => reserve = file.length().await?,
-            Ok(file) => lengths.push(file.length().await?),
+            Ok(file) => files.push((name, file.length().await?)),
             // Removed since it was listed.
             Err(DiskError::NotFound { .. }) => {}
             Err(error) => return Err(error),
         }
     }
-    store.observe_room(need(&lengths, reserve)).await
+    store.observe_room(need(&files)).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// What files of so many MiB use and may want, in MiB.
+    fn need_mib(files: &[(&str, u64)]) -> (u64, u64) {
+        let files = files
+            .iter()
+            .map(|(name, mib)| (name.to_string(), mib << 20));
+        let others = need(&Vec::from_iter(files));
+        (others.used_bytes >> 20, others.growth_bytes >> 20)
+    }
+
     #[test]
-    fn room_is_kept_for_every_file_to_double() {
-        let mib = |count: u64| count << 20;
-        let others = need(&[mib(256), mib(64)], mib(32));
-        assert_eq!(others.used_bytes, mib(352));
-        assert_eq!(others.growth_bytes, mib(320) + mib(256) + mib(4));
-        assert_eq!(need(&[], 0).growth_bytes, NEW_REPLICA_BYTES);
-        let large = need(&[20 << 30], 0);
-        assert_eq!(large.growth_bytes, (28 << 30) + NEW_REPLICA_BYTES);
+    fn room_is_kept_for_every_b_tree_to_double() {
+        let files = [("a.state", 256), ("b.state", 64), (RESERVE_NAME, 32)];
+        assert_eq!(need_mib(&files), (352, 320 + 256 + 4));
+        assert_eq!(need_mib(&[]), (0, 4));
+        assert_eq!(need_mib(&[("a.state", 20 << 10)]).1, (28 << 10) + 4);
+    }
+
+    #[test]
+    fn the_room_for_sorted_runs_does_not_grow_with_their_size() {
+        let files = [("a.state.runs", 200); 100];
+        assert_eq!(need_mib(&files), (20_000, 1600 + 200 + 4));
     }
 }

@@ -65,6 +65,7 @@ pub use host_config::{DamagedReplica, HostConfig, HostError, Machines};
 pub use network::Addresses;
 pub use reserve::RESERVE_NAME;
 pub use salvage::Salvage;
+pub use state_names::RUNS_SUFFIX;
 pub use steps::{SeenEntry, Steps};
 pub use supersede::{remove_former_states, supersede};
 pub use timing::RaftTiming;

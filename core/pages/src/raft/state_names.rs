@@ -5,8 +5,8 @@ use hedgerow_env::{GroupId, ReplicaNumber};
 /// What the name of a replica's state file ends with; the files beside it add to it.
 pub(super) const STATE_SUFFIX: &str = ".state";
 
-/// What the name of a state in sorted runs adds to [`state_name`].
-pub(super) const RUNS_SUFFIX: &str = ".runs";
+/// What the name of a state file ends with if it is in sorted runs.
+pub const RUNS_SUFFIX: &str = ".runs";
 
 /// The name of a replica's state file.
 pub(crate) fn state_name(group: GroupId, replica: ReplicaNumber) -> String {
