@@ -20,8 +20,8 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Knob, Phase, WriterId, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    BlobHeader, HistoryAnswer, HistoryQuery, MapTarget, MapView, RootAnswer, RootQuery,
-    RowPosition, ShardReply, ShardRequest, SnapshotAnswer, SnapshotQuery, Version,
+    BlobHeader, ClusterState, HistoryAnswer, HistoryQuery, MapTarget, MapView, RootAnswer,
+    RootQuery, RowPosition, ShardReply, ShardRequest, SnapshotAnswer, SnapshotQuery, Version,
 };
 
 use crate::attachment::container::{Container, known_extents};
@@ -69,7 +69,32 @@ impl Sparse {
                 kept.insert(blob);
             }
         }
-        let is_kept = |extent: &KnownExtent| kept.contains(&blob_of(extent));
+        self.retain(|extent| kept.contains(&blob_of(extent)))
+    }
+
+    /// Leaves out the recalled references whose copies would take a full store's reserve, and free space
+    /// only on other stores.
+    fn keep_relieving(&mut self, container: &Container, cluster: &ClusterState) {
+        let placements = container.with(|state| state.placements.clone());
+        let is_full = |store| {
+            cluster
+                .store(store)
+                .is_some_and(|it| it.used_percent >= 100)
+        };
+        let members = placements
+            .get(&container.id)
+            .into_iter()
+            .flat_map(|it| it.writable());
+        let full = Vec::from_iter(members.filter(|member| is_full(member.store)));
+        self.retain(|extent| {
+            let source = blob_of(extent).and_then(|blob| placements.get(&blob.container));
+            full.iter()
+                .all(|member| source.is_some_and(|it| it.has(member.store)))
+        });
+    }
+
+    /// True if it has left some out.
+    fn retain(&mut self, is_kept: impl Fn(&KnownExtent) -> bool + Copy) -> bool {
         if let Some(overwritten) = &mut self.overwritten {
             let mut extents = self.extents.iter();
             overwritten.retain(|_| extents.next().is_some_and(is_kept));
@@ -138,7 +163,13 @@ impl Attachment {
         let Some(mut listed) = self.ask_sparse(container, from).await? else {
             return Ok((Outcome::Failed, 0));
         };
-        let is_cut = self.compaction.crowding() == Crowding::Full && listed.keep_first_blobs();
+        let mut is_cut = false;
+        if self.compaction.crowding() == Crowding::Full {
+            self.locate(container, &mut listed.extents, Freshness::Known)
+                .await;
+            listed.keep_relieving(container, &self.groups.directory().view().state);
+            is_cut = listed.keep_first_blobs();
+        }
         let Some(next) = self.cursor_after(container, from, &listed).await else {
             return Ok((Outcome::Failed, 0));
         };
