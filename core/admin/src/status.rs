@@ -389,8 +389,8 @@ impl From<HealthReport> for ClusterStatus {
         let (backups, alerts) = crate::backup_schedules::summary(report.backups());
         (status.backups, status.held) = (backups, report.state.settings.settings.is_held());
         status.alerts.extend(alerts);
-        let activities = report.replication.activities.iter();
-        status.activities = activities.map(Into::into).collect();
+        let activities = report.replication.whole_activities();
+        status.activities = activities.iter().map(Into::into).collect();
         if report.unreported.is_empty() {
             let holdings = report.replication.stores.iter();
             let holdings = holdings.map(|holding| (format!("{:016x}", holding.store.0), holding));

@@ -38,6 +38,7 @@ pub struct HealthReport {
 impl ReplicationReport {
     /// Adds the report of another shard.
     pub fn add(&mut self, other: Self) {
+        self.add_work_periods(other.work_periods());
         merge(
             &mut self.disks,
             other.disks,

@@ -77,6 +77,7 @@ mod tenancy;
 mod tiers;
 mod topology;
 mod watch;
+mod work_periods;
 
 pub use access::*;
 pub use admin::*;
@@ -151,6 +152,7 @@ pub use tenancy::*;
 pub use tiers::*;
 pub use topology::*;
 pub use watch::*;
+pub use work_periods::*;
 
 #[expect(deprecated, reason = "former names stay exported")]
 pub use codec::MAXIMUM_ENCODED_BYTES;

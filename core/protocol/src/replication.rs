@@ -21,7 +21,7 @@ pub struct ReplicationReport {
     pub stores: Vec<StoreHolding>,
     /// The kinds of work that are under way.
     pub activities: Vec<Activity>,
-    /// Later fields; none is defined.
+    /// Later fields: [`crate::TAG_WORK_PERIODS`].
     pub extensions: Extensions,
 }
 

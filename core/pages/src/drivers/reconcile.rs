@@ -402,7 +402,8 @@ impl Reconciler {
 
     fn report(&mut self, view: &ClusterView, walk: &Walk) -> ReplicationReport {
         let is_current = walk.disks.is_empty() || walk.policies.is_current(&view.state);
-        ReplicationReport {
+        let now = self.drivers.env.now();
+        let mut report = ReplicationReport {
             topology_index: view.topology.index,
             state_index: if is_current {
                 view.state.index
@@ -411,9 +412,11 @@ impl Reconciler {
             },
             disks: walk.disks.values().cloned().collect(),
             stores: walk.stores.values().cloned().collect(),
-            activities: self.progress.update(self.drivers.env.now(), &walk.work),
+            activities: self.progress.update(now, &walk.work),
             extensions: Extensions::default(),
-        }
+        };
+        report.add_work_periods(self.progress.periods(now));
+        report
     }
 
     /// A step for each removed store that no placement names and that still has rows.

@@ -6,12 +6,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use hedgerow_env::Instant;
-use hedgerow_protocol::{Activity, ActivityKind, Extensions};
+use hedgerow_protocol::{Activity, ActivityKind, Extensions, WorkPeriods};
 
 /// The span of a rate: several of the batches in which stores confirm their copies.
 const RATE_WINDOW: Duration = Duration::from_secs(5);
 /// Least time between two samples, which bounds their number.
 const SAMPLE_GAP: Duration = Duration::from_millis(250);
+/// Finished periods of work that are remembered.
+const FINISHED_MAX: usize = 16;
 
 /// What one walk found left of one kind of work.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -22,6 +24,7 @@ pub(crate) struct Left {
 
 #[derive(Debug, Default)]
 struct Meter {
+    began: Instant,
     left_bytes: u64,
     done_bytes: u64,
     /// `done_bytes` at earlier times, the oldest first.
@@ -56,7 +59,11 @@ impl Meter {
 
 /// The kinds of work that are under way.
 #[derive(Debug, Default)]
-pub(crate) struct Progress(BTreeMap<ActivityKind, Meter>);
+pub(crate) struct Progress {
+    running: BTreeMap<ActivityKind, Meter>,
+    /// When each began and ended, and what it copied; the newest first.
+    finished: VecDeque<(ActivityKind, [Instant; 2], u64)>,
+}
 
 impl Progress {
     pub(crate) fn update(
@@ -64,9 +71,19 @@ impl Progress {
         now: Instant,
         work: &BTreeMap<ActivityKind, Left>,
     ) -> Vec<Activity> {
-        self.0.retain(|kind, _| work.contains_key(kind));
+        for (kind, meter) in self
+            .running
+            .extract_if(.., |kind, _| !work.contains_key(kind))
+        {
+            let bytes = meter.done_bytes + meter.left_bytes;
+            self.finished.push_front((kind, [meter.began, now], bytes));
+        }
+        self.finished.truncate(FINISHED_MAX);
         let activities = work.iter().map(|(kind, left)| {
-            let meter = self.0.entry(*kind).or_default();
+            let meter = self.running.entry(*kind).or_insert_with(|| Meter {
+                began: now,
+                ..Meter::default()
+            });
             Activity {
                 kind: *kind,
                 containers: left.containers,
@@ -77,5 +94,58 @@ impl Progress {
             }
         });
         activities.collect()
+    }
+
+    /// When this shard was at work, as of the last update at `now`.
+    pub(crate) fn periods(&self, now: Instant) -> WorkPeriods {
+        let age = |at: Instant| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX);
+        let mut periods = WorkPeriods::default();
+        for (kind, [began, ended], bytes) in &self.finished {
+            periods.add_finished(*kind, (age(*began), age(*ended)), *bytes);
+        }
+        for (kind, meter) in &self.running {
+            periods.add_running(*kind, age(meter.began));
+        }
+        periods
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_protocol::ReplicationReport;
+
+    use super::*;
+
+    #[test]
+    fn a_shard_that_finishes_first_stays_in_the_sum_until_all_have() {
+        let (mut shards, mut now) = (<[Progress; 3]>::default(), Instant::default());
+        let mut done_with = |left: [u64; 3]| {
+            now = now + Duration::from_secs(1);
+            let mut sum = ReplicationReport::default();
+            for (shard, bytes) in shards.iter_mut().zip(left) {
+                let work = (
+                    ActivityKind::Rebuild,
+                    Left {
+                        containers: 1,
+                        bytes,
+                    },
+                );
+                let mut report = ReplicationReport {
+                    activities: shard
+                        .update(now, &BTreeMap::from_iter((bytes > 0).then_some(work))),
+                    ..ReplicationReport::default()
+                };
+                report.add_work_periods(shard.periods(now));
+                sum.add(report);
+            }
+            sum.whole_activities().pop().map(|it| it.done_bytes)
+        };
+        assert_eq!(done_with([100, 100, 0]), Some(0));
+        assert_eq!(done_with([10, 90, 0]), Some(100));
+        assert_eq!(done_with([0, 80, 0]), Some(120));
+        assert_eq!(done_with([0, 70, 50]), Some(130));
+        assert_eq!(done_with([0, 0, 40]), Some(210));
+        assert_eq!(done_with([0, 0, 0]), None);
+        assert_eq!(done_with([100, 0, 0]), Some(0), "a new rebuild");
     }
 }
