@@ -42,9 +42,10 @@ impl VersionRange {
     /// - 19: it gives an operator a backup's key only for the manifest of a disk backup.
     /// - 20: it knows feature level 17, and stores a drain's blobs in its reserve.
     /// - 21: it knows feature level 18.
+    /// - 22: it knows feature level 19.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 21,
+        newest: 22,
     };
 }
 

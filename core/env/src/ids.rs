@@ -124,7 +124,15 @@ pub struct ContainerId {
 
 impl fmt::Display for ContainerId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}/{}/{}", self.family, self.disk, self.index)
+        write!(
+            formatter,
+            "{}/{}/{}",
+            self.family,
+            self.disk.home(),
+            self.index
+        )?;
+        self.scheme()
+            .map_or(Ok(()), |scheme| write!(formatter, "[{scheme}]"))
     }
 }
 

@@ -209,6 +209,8 @@ knobs! {
     LeaderRows = ("leader-rows", 1),
     /// Bytes in one table of a sorted run, and in one step of a conversion to runs.
     RunTableBytes = ("run-table-bytes", 4_096),
+    /// The bytes from which a bucket's write is coded as it arrives.
+    CodedWriteBytes = ("coded-write-bytes", 512),
 }
 
 #[cfg(feature = "mutants")]

@@ -26,6 +26,7 @@ mod network;
 mod phases;
 mod random;
 mod repoll;
+mod scheme;
 mod stream_io;
 mod tasks;
 mod tuning;
@@ -51,6 +52,7 @@ pub use network::{
 };
 pub use phases::{InPhase, Phase};
 pub use random::{Random, Seeds, Witness};
+pub use scheme::Scheme;
 pub use stream_io::StreamIo;
 pub use tasks::{
     AbortHandle, AbortOnDrop, HaltReason, TaskHandle, Tasks, current_env, with_current_env,

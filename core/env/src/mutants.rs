@@ -675,6 +675,16 @@ catalogue! {
     TrimKeepsGrainLength = "trim-keeps-grain-length",
     /// A segment file is reused before its old contents are durably disowned.
     SpareRenamedEarly = "spare-renamed-early",
+    /// A coded blob is committed when k members have acknowledged it, and counted as held by all.
+    StripeCommittedEarly = "stripe-committed-early",
+    /// The dead grains of a coded blob are trimmed, though they are needed to decode the live ones.
+    FragmentTrimmed = "fragment-trimmed",
+    /// A member of a companion can take another position, and its fragments count for that one.
+    MemberChangesPosition = "member-changes-position",
+    /// A member of a companion leaves before its successor has its fragments.
+    FragmentRetiredEarly = "fragment-retired-early",
+    /// A decoded unit is not checked against its digest.
+    DecodeUnchecked = "decode-unchecked",
 }
 
 #[cfg(feature = "mutants")]

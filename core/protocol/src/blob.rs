@@ -59,6 +59,13 @@ pub enum UnitEncoding {
     },
     /// As one zstd frame. Since feature level 18.
     Zstd,
+    /// As the parity of one row of a coded blob's units. Only in a fragment; since feature level 19.
+    Parity,
+    /// Not here: a fragment's header ends with such a record for each unit of its blob. Likewise.
+    Listed {
+        /// The position of the fragment that has this header.
+        position: u8,
+    },
 }
 
 /// A compression algorithm.
@@ -135,8 +142,12 @@ impl BlobHeader {
     }
 
     /// The `stored_bytes` of the command that commits it: its payload's length, with [`STORED_IN_GRAINS`].
+    /// Of a blob that is to be coded, the mean length of its fragments.
     #[must_use]
     pub fn committed_size(&self) -> u32 {
+        if let Some(scheme) = self.name.container.scheme() {
+            return self.mean_fragment_bytes(scheme);
+        }
         let is_new = |it: &UnitRecord| matches!(it.encoding, UnitEncoding::CompressedGrains { .. });
         let is_in_grains =
             self.units.iter().any(is_new) && self.units.iter().all(UnitRecord::loses_single_grains);
@@ -164,7 +175,7 @@ impl BlobHeader {
                 version: self.version,
             }
         };
-        (0..=u16::MAX).zip(&self.units).map(range).collect()
+        (0..=u16::MAX).zip(self.blob_units()).map(range).collect()
     }
 
     /// Offset and length of a unit's stored bytes within the payload.

@@ -159,7 +159,11 @@ impl UnitRecord {
     #[must_use]
     pub fn holds(&self, needed: GrainMask) -> bool {
         match self.encoding {
-            UnitEncoding::Plain | UnitEncoding::Snappy | UnitEncoding::Zstd => true,
+            UnitEncoding::Plain
+            | UnitEncoding::Snappy
+            | UnitEncoding::Zstd
+            | UnitEncoding::Parity
+            | UnitEncoding::Listed { .. } => true,
             UnitEncoding::Grains { absent } => !absent.intersects(needed),
             UnitEncoding::CompressedGrains { lengths, .. } => (0..self.grain_count())
                 .all(|it| lengths[it as usize] > 0 || !needed.intersects(GrainMask::of(it))),
@@ -217,6 +221,8 @@ impl UnitRecord {
             UnitEncoding::Plain
             | UnitEncoding::Snappy
             | UnitEncoding::Zstd
+            | UnitEncoding::Parity
+            | UnitEncoding::Listed { .. }
             | UnitEncoding::Trimmed => {}
         }
         encoding
@@ -282,6 +288,9 @@ impl UnitRecord {
     pub fn digest_and_checksums(&self, stored: &[u8], mut tell: impl FnMut(u64)) -> Digest {
         if self.encoding == UnitEncoding::Trimmed && stored.is_empty() {
             return Digest(0);
+        }
+        if self.is_listed() && stored.is_empty() {
+            return self.digest;
         }
         let Some(sums) = self.checksums(stored, GrainMask::ALL) else {
             return digest(stored);

@@ -58,6 +58,9 @@ impl ReplicationReport {
                 if let Some(domain) = part.lent_to() {
                     sum.set_lent_to(domain);
                 }
+                if let Some(coded) = part.coded() {
+                    sum.add_coded(coded);
+                }
                 sum.add_shared(part.shared());
                 sum.add_lost_bytes(part.lost_bytes());
                 sum.blocked_reason = sum.blocked_reason.take().or(part.blocked_reason);

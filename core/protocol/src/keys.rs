@@ -154,6 +154,8 @@ pub enum KeyedRequest {
         /// Where to begin.
         first_block: u32,
     },
+    /// Take a turn at a job of erasure coding on a detached disk. Sent from feature level 19 on.
+    Code(crate::CodingJob, crate::CodingCursor),
 }
 
 /// The reply to a [`KeyedRequest`].
@@ -171,6 +173,8 @@ pub enum KeyedReply {
     NoKey(KeyError),
     /// It did not succeed; the text says why.
     TryAgain(String),
+    /// To `Code`.
+    Coded(crate::CodingTurn),
 }
 
 impl Policy {

@@ -72,6 +72,9 @@ pub const LEVEL_COMPRESSED_GRAINS: u16 = 18;
 /// The feature level that brought the index of the blocks that changed since a snapshot.
 pub const LEVEL_CHANGE_INDEX: u16 = 18;
 
+/// The feature level that brought erasure coding.
+pub const LEVEL_ERASURE: u16 = 19;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
@@ -98,7 +101,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         15 => 17,
         16 => 18,
         17 => 20,
-        18.. => 21,
+        18 => 21,
+        19.. => 22,
     }
 }
 
@@ -185,6 +189,11 @@ impl ShardCommand {
     #[must_use]
     pub const fn level(&self) -> u16 {
         match self {
+            Self::Place {
+                layout: crate::Layout::Coded(_),
+                ..
+            }
+            | Self::Age(_) => LEVEL_ERASURE,
             Self::Place { .. }
             | Self::Fence { .. }
             | Self::Floor { .. }
@@ -281,6 +290,7 @@ impl GroupBody {
                 ShardRequest::LiveGrains(_)
                 | ShardRequest::History(crate::HistoryQuery::SparseBelow { .. }),
             ) => 14,
+            Self::Shard(ShardRequest::Coding(_)) => 22,
             Self::Shard(ShardRequest::Size) => 15,
             Self::Shard(ShardRequest::Damage(_)) => 16,
             Self::Shard(ShardRequest::Copies { .. }) => 6,

@@ -33,6 +33,34 @@ pub enum Layout {
         /// The number of copies.
         copies: u8,
     },
+    /// Every member holds one fragment of each blob. Only of a companion; since feature level 19.
+    Coded(Positions),
+}
+
+/// Which fragment each member of a companion holds: four bits for each, in the order of the members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Positions(u64);
+
+impl Layout {
+    /// The layout in which the members have these positions, in order.
+    #[must_use]
+    pub fn coded(positions: impl IntoIterator<Item = u8>) -> Self {
+        let shifted = positions.into_iter().zip((0..u64::BITS).step_by(4));
+        Self::Coded(Positions(
+            shifted.map(|(it, by)| u64::from(it & 0xf) << by).sum(),
+        ))
+    }
+
+    /// The position of the member at `index`. All copies have position 0.
+    #[must_use]
+    pub fn position(self, index: usize) -> u8 {
+        match self {
+            Self::Coded(Positions(bits)) if index < 16 => {
+                (bits >> (4 * index)).to_le_bytes()[0] & 0xf
+            }
+            Self::Coded(_) | Self::Replicated { .. } => 0,
+        }
+    }
 }
 
 /// The placement of a container.
@@ -56,6 +84,13 @@ impl Placement {
         self.members
             .iter()
             .filter(|member| member.state != MemberState::Resting)
+    }
+
+    /// The position of `store`, if it is a member.
+    #[must_use]
+    pub fn position_of(&self, store: StoreId) -> Option<u8> {
+        let index = self.members.iter().position(|it| it.store == store)?;
+        Some(self.layout.position(index))
     }
 
     /// Whether `store` is a member in any state.

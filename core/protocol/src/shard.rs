@@ -263,6 +263,8 @@ pub enum ShardCommand {
     },
     /// Marks data without a copy as lost; answered [`ShardOutcome::MarkedLost`]. Level 14.
     MarkLost(Box<crate::MarkLost>),
+    /// The blobs that the last AGE noted are cold, and those of now are noted. Level 19.
+    Age(crate::Age),
 }
 
 /// How an attempt ended.
@@ -653,6 +655,8 @@ pub enum ShardRequest {
     Size,
     /// Data without a copy. Since protocol version 16.
     Damage(Box<crate::DamageQuery>),
+    /// Erasure coding. Since protocol version 22.
+    Coding(crate::CodingQuery),
 }
 
 /// Counters of a shard.
@@ -781,6 +785,8 @@ pub enum ShardReply {
     },
     /// To `Damage`.
     Damage(crate::DamageAnswer),
+    /// To [`crate::CodingQuery::Jobs`].
+    CodingJobs(crate::CodingJobs),
 }
 
 /// A batch of shard commands: one log entry.

@@ -12,6 +12,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("hedgerow-env", &[]),
     ("hedgerow-ports", &["hedgerow-env"]),
     ("hedgerow-protocol", &["hedgerow-env"]),
+    ("hedgerow-erasure", &["hedgerow-env", "hedgerow-protocol"]),
     (
         "hedgerow-admin",
         &["hedgerow-env", "hedgerow-protocol", "hedgerow-net"],
@@ -30,6 +31,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "hedgerow-hblock",
         &[
+            "hedgerow-erasure",
             "hedgerow-env",
             "hedgerow-protocol",
             "hedgerow-net",
@@ -39,6 +41,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "hedgerow-proxy",
         &[
+            "hedgerow-erasure",
             "hedgerow-env",
             "hedgerow-ports",
             "hedgerow-protocol",
@@ -138,6 +141,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "hedgerow-sim",
         &[
+            "hedgerow-erasure",
             CORES,
             "hedgerow-backup",
             "hedgerow-node",

@@ -51,6 +51,8 @@ pub enum HolderAction {
     },
     /// Release the disk now if it is attached only for such requests. Never attaches.
     Release,
+    /// Take a turn at a job of erasure coding, if the disk is attached. Sent from feature level 19 on.
+    Code(crate::CodingJob, crate::CodingCursor),
 }
 
 /// A holder's reply.
@@ -74,4 +76,6 @@ pub enum HolderReply {
     Flattened(crate::FlattenStep),
     /// The locks of a share.
     Locks(crate::ShareLocks),
+    /// To `Code`.
+    Coded(crate::CodingTurn),
 }
