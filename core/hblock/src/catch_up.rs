@@ -12,14 +12,15 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, Knob, StoreId, event};
+use hedgerow_env::{BlobName, ContainerId, Knob, StoreId, event};
 use hedgerow_protocol::{ClusterView, FETCH_NAMES_MAX, HBlockRefusal};
 use tokio::sync::mpsc;
 
 use crate::background::Direction;
 use crate::context::Context;
 use crate::feed::{Attempt, Expected};
-use crate::fetch::{self, Blob, Fetch};
+use crate::fetch::{self, Blob, Fetch, Round};
+use crate::fragments::{ROUND_BLOBS, Rebuild};
 use crate::local::LocalStore;
 use crate::sources::is_down;
 
@@ -37,7 +38,7 @@ pub(crate) enum Priority {
     /// A client has just written it, and it did not arrive. It does not yield to clients: their
     /// writes would otherwise outrun the copies that complete them.
     Recent,
-    /// At most one live member holds it.
+    /// One more loss would make it unreadable.
     LastCopy,
     /// Anything else. It waits for the last copies.
     Bulk,
@@ -74,7 +75,8 @@ impl CatchUp {
     async fn run(&self, batch: Vec<(Expected, bool)>) {
         let view = self.context.shards.view();
         let mut attempts = Attempts::new();
-        let mut lacking = BTreeMap::<(Priority, Vec<StoreId>), Vec<BlobName>>::new();
+        let mut lacking =
+            BTreeMap::<(Priority, Vec<StoreId>, Option<ContainerId>), Vec<BlobName>>::new();
         for (expected, patient) in batch {
             let name = expected.name;
             if !self.wants(name) {
@@ -84,7 +86,8 @@ impl CatchUp {
             match self.local.holds(name).await {
                 Ok(true) => attempts.push((name, Attempt::Held)),
                 Ok(false) if patient => {
-                    let key = (self.priority(&view, &expected), expected.sources);
+                    let companion = name.container.scheme().map(|_| name.container);
+                    let key = (self.priority(&view, &expected), expected.sources, companion);
                     lacking.entry(key).or_default().push(name);
                 }
                 Ok(false) | Err(_) => attempts.push((name, Attempt::Lacking)),
@@ -92,7 +95,7 @@ impl CatchUp {
         }
         self.report(attempts).await;
         let groups = lacking.into_iter();
-        join_all(groups.map(|((priority, sources), names)| self.copy(priority, names, sources)))
+        join_all(groups.map(|((priority, sources, _), names)| self.copy(priority, names, sources)))
             .await;
     }
 
@@ -102,9 +105,12 @@ impl CatchUp {
 
     fn priority(&self, view: &ClusterView, expected: &Expected) -> Priority {
         let sources = expected.sources.iter();
-        if self.local.is_recent_write(expected.name) {
+        let container = expected.name.container;
+        if container.scheme().is_none() && self.local.is_recent_write(expected.name) {
             Priority::Recent
-        } else if sources.filter(|store| !is_down(view, **store)).count() <= 1 {
+        } else if sources.filter(|store| !is_down(view, **store)).count()
+            <= container.read_quorum().into()
+        {
             Priority::LastCopy
         } else {
             Priority::Bulk
@@ -119,6 +125,9 @@ impl CatchUp {
         if names.is_empty() {
             return;
         }
+        if names[0].container.scheme().is_some() {
+            return Box::pin(self.rebuild(priority, &names, &sources)).await;
+        }
         let urgent = priority == Priority::Recent;
         let mut fetch = Fetch::new(&self.context, self.local.id(), names, sources, urgent);
         while !fetch.is_finished() {
@@ -128,26 +137,9 @@ impl CatchUp {
             let Some(round) = fetch.next().await else {
                 return;
             };
-            let mut attempts = match active(Mutant::CatchUpConfirmsLacking) {
-                true => all(round.unavailable, Attempt::Held),
-                false => all(round.unavailable, Attempt::Lacking),
-            };
-            for (name, stored) in store(&self.context, &self.local, round.blobs, urgent).await {
-                match stored {
-                    Ok(true) => attempts.push((name, Attempt::Held)),
-                    // Under way by another hand, or not wanted any more: the next look tells which.
-                    Ok(false)
-                    | Err(HBlockRefusal::Collected | HBlockRefusal::StaleEpoch { .. }) => {
-                        attempts.push((name, Attempt::Lacking));
-                    }
-                    // The store is full, overloaded or stopped: the rest would be fetched in vain.
-                    Err(refusal) => {
-                        let (env, own) = (&self.context.env, self.local.id());
-                        event!(env, Debug, "hblock", "{own}: catch-up of {name}: {refusal}");
-                        attempts.push((name, Attempt::Lacking));
-                        attempts.extend(all(fetch.abandon(), Attempt::Lacking));
-                    }
-                }
+            let (mut attempts, takes_more) = self.keep(round, urgent).await;
+            if !takes_more {
+                attempts.extend(all(fetch.abandon(), Attempt::Lacking));
             }
             // Their source may not have dropped all dead grains yet.
             let held = attempts
@@ -157,6 +149,50 @@ impl CatchUp {
             self.report(attempts).await;
             crate::sweep::learn_trims(&self.context, &self.local, &held).await;
         }
+    }
+
+    /// The same for the fragments of one companion.
+    async fn rebuild(&self, priority: Priority, names: &[BlobName], sources: &[StoreId]) {
+        let mut rebuild =
+            Rebuild::new(&self.context, self.local.id(), names[0].container, sources).await;
+        for some in names.chunks(ROUND_BLOBS) {
+            let Some(running) = &mut rebuild else {
+                self.report(all(some.to_vec(), Attempt::Lacking)).await;
+                continue;
+            };
+            if priority == Priority::Bulk {
+                self.context.yield_to_last_copies().await;
+            }
+            let (attempts, takes_more) = self.keep(running.round(some).await, false).await;
+            rebuild = rebuild.filter(|_| takes_more);
+            self.report(attempts).await;
+        }
+    }
+
+    /// Stores what a round has fetched. Also returns whether the store can take more.
+    async fn keep(&self, round: Round, urgent: bool) -> (Attempts, bool) {
+        let mut attempts = match active(Mutant::CatchUpConfirmsLacking) {
+            true => all(round.unavailable, Attempt::Held),
+            false => all(round.unavailable, Attempt::Lacking),
+        };
+        let mut takes_more = true;
+        for (name, stored) in store(&self.context, &self.local, round.blobs, urgent).await {
+            match stored {
+                Ok(true) => attempts.push((name, Attempt::Held)),
+                // Under way by another hand, or not wanted any more: the next look tells which.
+                Ok(false) | Err(HBlockRefusal::Collected | HBlockRefusal::StaleEpoch { .. }) => {
+                    attempts.push((name, Attempt::Lacking));
+                }
+                // The store is full, overloaded or stopped: the rest would be fetched in vain.
+                Err(refusal) => {
+                    let (env, own) = (&self.context.env, self.local.id());
+                    event!(env, Debug, "hblock", "{own}: catch-up of {name}: {refusal}");
+                    attempts.push((name, Attempt::Lacking));
+                    takes_more = false;
+                }
+            }
+        }
+        (attempts, takes_more)
     }
 
     async fn report(&self, attempts: Attempts) {

@@ -24,6 +24,7 @@ mod durability_audit;
 mod excerpts;
 mod feed;
 mod fetch;
+mod fragments;
 mod hblock;
 mod holdings;
 mod local;

@@ -285,7 +285,7 @@ impl LocalStore {
         }
         let put = match self.class_of(&header, sender) {
             _ if blob.uses_reserve => self.store.put_as(WriteClass::Recovery, header, payload),
-            WriteClass::Client if self.may_bypass_journal(header.payload_bytes()) => {
+            WriteClass::Client if self.may_bypass_journal(&header) => {
                 match self.shards.view().state.feature_level >= LEVEL_FAN_OUT {
                     true => (self.store).put_direct_hashed(header, payload, blob.grain_sums),
                     false => self.store.put_direct(header, payload),
@@ -342,8 +342,10 @@ impl LocalStore {
         trimmed.map_err(|fault| self.refusal(fault))
     }
 
-    /// The size comes first, so that small writes do not take the lock of the node's view.
-    fn may_bypass_journal(&self, bytes: u64) -> bool {
+    /// The size comes first, so that small writes do not take the lock of the node's view. A fragment
+    /// goes by the size of its blob.
+    fn may_bypass_journal(&self, header: &BlobHeader) -> bool {
+        let bytes = header.payload_bytes() * u64::from(header.name.container.read_quorum());
         let threshold = self.env.tuning().direct_blob_bytes;
         threshold.is_some_and(|threshold| bytes >= u64::from(threshold))
             && self.shards.view().state.feature_level >= LEVEL_STAGING

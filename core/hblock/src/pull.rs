@@ -428,7 +428,12 @@ impl Reader {
 
     /// Proposes what there is to propose, as one batch.
     async fn propose(&mut self) -> Result<(), HBlockRefusal> {
-        let names = self.confirmable();
+        let mut names = self.confirmable();
+        for name in
+            crate::fragments::take_unconfirmable(&self.context, &self.local, &mut names).await
+        {
+            self.feed.unconfirmed(self.context.env.now(), name);
+        }
         let names = match self.under_durable_epochs(names).await {
             Ok(names) => names,
             Err((names, refusal)) => {

@@ -14,7 +14,8 @@ use hedgerow_protocol::{HBlockRefusal, NameState};
 
 use crate::catch_up;
 use crate::context::Context;
-use crate::fetch::{Fetch, payload_bytes};
+use crate::fetch::{Blob, Fetch, payload_bytes};
+use crate::fragments::Rebuild;
 use crate::local::LocalStore;
 
 /// Repairs the copies of one store, one at a time, for as long as the task lives.
@@ -69,10 +70,9 @@ async fn repair(context: &Context, local: &Arc<LocalStore>, name: BlobName) {
         // an answer nothing is known. Either way it stays listed.
         _ => return,
     }
-    let mut fetch = Fetch::new(context, local.id(), vec![name], sources(local, name), false);
-    let blobs = fetch.next().await.unwrap_or_default().blobs;
+    let (blobs, met_busy_source) = fetch(context, local, name).await;
     if blobs.is_empty() {
-        if fetch.met_busy_source() {
+        if met_busy_source {
             local.with_wounds(|repair_queue| repair_queue.discount_attempt(name));
         }
         event!(
@@ -105,6 +105,22 @@ async fn repair(context: &Context, local: &Arc<LocalStore>, name: BlobName) {
         Err(refusal) => {
             event!(context.env, Warn, "hblock", "repair of {name}: {refusal}");
         }
+    }
+}
+
+/// A sound copy or fragment, if there is one, and whether a source was too busy to answer.
+async fn fetch(context: &Context, local: &LocalStore, name: BlobName) -> (Vec<Blob>, bool) {
+    let (own, sources) = (local.id(), sources(local, name));
+    if name.container.scheme().is_none() {
+        let mut fetch = Fetch::new(context, own, vec![name], sources, false);
+        return (
+            fetch.next().await.unwrap_or_default().blobs,
+            fetch.met_busy_source(),
+        );
+    }
+    match Rebuild::new(context, own, name.container, &sources).await {
+        Some(mut rebuild) => (rebuild.round(&[name]).await.blobs, rebuild.met_busy_source),
+        None => (Vec::new(), false),
     }
 }
 

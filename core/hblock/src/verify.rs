@@ -7,7 +7,8 @@
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
-    BLOB_BYTES_MAX, BlobHeader, MOVED_MAX, UNIT_BYTES_MAX, UnitEncoding, UnitRecord,
+    BLOB_BYTES_MAX, BlobHeader, MOVED_MAX, ROW_RECORDS_BYTES_MAX, UNIT_BYTES_MAX, UNIT_GRAINS_MAX,
+    UnitEncoding, UnitRecord,
 };
 
 /// Most units of a blob. Their records, about 24 bytes each, must fit the header that a store keeps
@@ -108,6 +109,7 @@ fn seal_bytes(unit: &UnitRecord) -> u32 {
         UnitEncoding::Grains { .. } | UnitEncoding::CompressedGrains { .. } => {
             unit.grain_count() * SEAL_BYTES
         }
+        UnitEncoding::Parity => UNIT_GRAINS_MAX * SEAL_BYTES + ROW_RECORDS_BYTES_MAX,
         _ => SEAL_BYTES,
     }
 }
@@ -119,6 +121,12 @@ fn verify_header(header: &BlobHeader) -> Result<(), BlobFault> {
     }
     if header.moved.len() > MOVED_MAX {
         return wrong(format!("{} moved ranges", header.moved.len()));
+    }
+    let position = header.position();
+    match (header.name.container.scheme(), position) {
+        (None, None) => {}
+        (Some(scheme), Some(position)) if position < scheme.width() => {}
+        _ => return wrong(format!("{} at the position {position:?}", header.name)),
     }
     let payload = header.payload_bytes();
     let seals = if header.key == 0 {
@@ -143,6 +151,8 @@ fn verify_header(header: &BlobHeader) -> Result<(), BlobFault> {
             UnitEncoding::Grains { .. } | UnitEncoding::CompressedGrains { .. } => {
                 unit.is_in_grains()
             }
+            UnitEncoding::Parity => stored > 0 && position.is_some(),
+            UnitEncoding::Listed { position: own } => stored == 0 && position == Some(own),
             UnitEncoding::Trimmed => false,
         };
         if !is_coherent || stored > logical + seal_bytes(unit) {

@@ -8,6 +8,7 @@
 //! as unknown, never as failed; every queue is bounded, and a full one is refused as busy.
 //! Does not: look for leaders elsewhere (clients do), or keep state of its own beyond the queues.
 
+mod coding;
 mod demand;
 mod levels;
 mod members;
@@ -26,9 +27,9 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, GroupId, Instant};
 use hedgerow_net::{Caller, Directory, Message, Refusal, RefusalCode, Service, VersionRange};
 use hedgerow_protocol::{
-    GroupBody, GroupReply, GroupRequest, MemberId, ROOT_GROUP, RootAnswer, RootCommand, RootReply,
-    RootRequest, ShardRefusal, ShardReply, ShardRequest, SnapshotCommand, WatchReport, decode,
-    encode,
+    CodingQuery, GroupBody, GroupReply, GroupRequest, MemberId, ROOT_GROUP, RootAnswer,
+    RootCommand, RootReply, RootRequest, ShardRefusal, ShardReply, ShardRequest, SnapshotCommand,
+    WatchReport, decode, encode,
 };
 use tokio::sync::Notify;
 
@@ -438,6 +439,9 @@ impl Asked<'_> {
                 topology_index,
                 state_index,
             } => self.replication(topology_index, state_index).await,
+            ShardRequest::Coding(CodingQuery::Jobs { after }) => {
+                Box::pin(self.coding_jobs(after)).await
+            }
             ShardRequest::Heat(report) => Ok(self.note_heat(&report)),
             ShardRequest::Dedup(query) if query.is_hint() => {
                 let request = ShardRequest::Dedup(query);
@@ -514,6 +518,7 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
         ShardRequest::History(query) => crate::shard::history::answer(view, index, &query),
         ShardRequest::Rows(query) => crate::shard::partition::answer(view, &query),
         ShardRequest::Dedup(query) => crate::shard::dedup::answer(view, &query),
+        ShardRequest::Coding(query) => coding::answer(view, index, query),
         ShardRequest::Size => crate::shard::counters::size(view),
         ShardRequest::Damage(query) => crate::shard::damage::answer(view, &query),
         ShardRequest::Moving { to, from } => moving::page(view, to, &from),

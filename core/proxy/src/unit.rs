@@ -4,6 +4,7 @@
 //! that the unit's record names; no grain that its caller needs is one that a store has dropped.
 
 use bytes::{Bytes, BytesMut};
+use hedgerow_env::Scheme;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
     Codec, Digest, GRAIN_BYTES, GrainMask, UNIT_BYTES_MAX, UnitEncoding, UnitRecord,
@@ -40,6 +41,16 @@ pub(crate) struct Format {
     pub(crate) grains: bool,
     /// Each grain is compressed by itself, so that stores can drop it. From feature level 18 on.
     pub(crate) compresses_grains: bool,
+    /// The blob is to be erasure-coded, so its units fill the rows evenly.
+    pub(crate) scheme: Option<Scheme>,
+}
+
+impl Format {
+    /// The most plain bytes in one unit of a blob of `plain_bytes`.
+    pub(crate) fn unit_bytes(self, plain_bytes: usize) -> usize {
+        let even = |scheme| hedgerow_erasure::even_unit_bytes(scheme, plain_bytes);
+        self.scheme.map_or(UNIT_BYTES_MAX as usize, even)
+    }
 }
 
 /// Cuts `data` into units and encodes them; answers their records and their stored bytes in order.
@@ -58,7 +69,7 @@ pub(crate) fn compress_units(
     format: Format,
     digests: bool,
 ) -> (Vec<UnitRecord>, Bytes) {
-    let unit_bytes = UNIT_BYTES_MAX as usize;
+    let unit_bytes = format.unit_bytes(data.len());
     let mut records = Vec::with_capacity(data.len().div_ceil(unit_bytes));
     let mut compressor = format.compression.then(|| Compressor::new(format.codec));
     // Stays empty while every unit is plain.
@@ -178,7 +189,8 @@ pub(crate) fn check(
     if !record.holds(needed) && !is_planted() {
         return Err(UnitError::Trimmed);
     }
-    let differs = record.digest != expected || record.digest_of(stored) != expected;
+    let differs =
+        record.digest != expected || record.is_listed() || record.digest_of(stored) != expected;
     if differs && !active(Mutant::DigestUnchecked) {
         return Err(UnitError::Digest);
     }
@@ -251,6 +263,7 @@ pub(crate) fn decompress(
         }
         UnitEncoding::Trimmed => return Err(UnitError::Trimmed),
         UnitEncoding::Snappy => decompress_whole(Codec::Snappy, record, &stored)?,
+        UnitEncoding::Parity | UnitEncoding::Listed { .. } => return Err(UnitError::Digest),
         UnitEncoding::Zstd => decompress_whole(Codec::Zstd, record, &stored)?,
     };
     if plain.len() == record.logical_bytes as usize {
@@ -302,6 +315,7 @@ mod tests {
             grains: true,
             compresses_grains: true,
             codec: Codec::Zstd,
+            scheme: None,
         };
         let (units, payload) = compress_units(&data.clone().into(), format, true);
         let whole = units[0];

@@ -149,6 +149,10 @@ impl Fields<'_> {
                 3 => UnitEncoding::Trimmed,
                 4 => self.compressed_grains()?,
                 5 => UnitEncoding::Zstd,
+                6 => UnitEncoding::Parity,
+                7 => UnitEncoding::Listed {
+                    position: self.take::<1>()?[0],
+                },
                 _ => return None,
             },
             digest: Digest(self.number()?),

@@ -4,13 +4,16 @@
 //! cluster neither scans nor sends anything for it. While a changed container belongs to an attached
 //! disk, the node reads the disk list once a round, to learn of the detach.
 //!
-//! The same loop starts the flattening of clones (`flattening`), and fences the containers in which a
+//! The same loop starts the flattening of clones (`flattening`) and erasure coding (`coding`), and fences the containers in which a
 //! dead holder has left a range open, which recovers its staged writes.
 //!
 //! Does not: run below feature level 3, or keep anything durable. A new leader counts the garbage of
 //! each container once.
 
 mod backlog;
+mod claims;
+mod coding;
+mod coding_queue;
 mod flattening;
 
 use std::collections::BTreeMap;
@@ -24,6 +27,7 @@ use hedgerow_pages::shard::garbage::{self, Candidate};
 use hedgerow_protocol::{LEVEL_STAGING, ROOT_GROUP, RootAnswer, RootQuery};
 use hedgerow_proxy::{Compacted, Compactor};
 
+use self::claims::Claims;
 use crate::roles::Running;
 use backlog::Backlog;
 use flattening::Flattening;
@@ -43,6 +47,14 @@ pub(crate) async fn run(
     compactor: Compactor,
 ) {
     let (compactor, mut flattening) = (Arc::new(compactor), Flattening::default());
+    let claims = Claims::default();
+    let coder = coding::Coder {
+        env: env.clone(),
+        groups: groups.clone(),
+        compactor: Arc::clone(&compactor),
+        claims: claims.clone(),
+    };
+    env.spawn("coder", coder.run(Arc::clone(&running)));
     let mut backlogs = BTreeMap::<GroupId, Backlog>::new();
     let (mut has_retained, mut can_merge) = (false, false);
     loop {
@@ -83,7 +95,7 @@ pub(crate) async fn run(
         for replica in &shards {
             let backlog = backlogs.entry(replica.group()).or_default();
             let due = backlog.due(env.now(), &attached);
-            take_turn(&env, &compactor, &**replica, backlog, due).await;
+            take_turn(&env, (&compactor, &claims), &**replica, backlog, due).await;
         }
     }
 }
@@ -143,7 +155,7 @@ async fn list_disks(
 
 async fn take_turn(
     env: &Env,
-    compactor: &Compactor,
+    (compactor, claims): (&Compactor, &Claims),
     replica: &dyn GroupReplica,
     backlog: &mut Backlog,
     due: Vec<Candidate>,
@@ -158,6 +170,9 @@ async fn take_turn(
         if in_use == Some(container.disk) {
             continue;
         }
+        let Some(_claim) = claims.take(container) else {
+            continue;
+        };
         match compactor.compact(container, candidate.has_compactor).await {
             Ok(Compacted::Done) => backlog.done(container),
             Ok(Compacted::InUse) => in_use = Some(container.disk),

@@ -12,6 +12,7 @@ mod location;
 mod protection;
 pub(crate) mod replica_plan;
 mod stores;
+pub(crate) mod stripes;
 mod tiers;
 pub(crate) mod watchers;
 

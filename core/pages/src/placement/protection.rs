@@ -8,7 +8,7 @@
 //! with the highest replication factor.
 
 use hedgerow_env::VirtualDiskId;
-use hedgerow_protocol::{KeptCopies, PlacementRule, Residence};
+use hedgerow_protocol::{Erasure, KeptCopies, PlacementRule, Residence};
 
 use super::Rules;
 
@@ -20,6 +20,10 @@ pub(crate) struct Protection {
     owned: Option<Rules>,
     /// An heir that asks for more than the owners, with the highest replication factor.
     heir: Option<(u8, VirtualDiskId)>,
+    /// The owner's option; without an owner, the strongest among the heirs.
+    asked: Option<Erasure>,
+    /// The most losses that an heir has to survive.
+    losses: u8,
 }
 
 impl Protection {
@@ -29,6 +33,8 @@ impl Protection {
             rules: rules.clone(),
             owned: None,
             heir: None,
+            asked: rules.erasure,
+            losses: 0,
         }
     }
 
@@ -45,6 +51,14 @@ impl Protection {
     /// An heir that asks no more than the owners changes nothing, so their data centres and
     /// residence hold. One that asks more adds its data centres: it may need them for its copies.
     pub(crate) fn add_heir(&mut self, disk: VirtualDiskId, heir: &Rules) {
+        if self.owned.is_none() {
+            self.asked = self.asked.max(heir.erasure);
+        }
+        let spare_copies = heir.policy.replication_factor.saturating_sub(1);
+        self.losses = self
+            .losses
+            .max(heir.erasure.map_or(spare_copies, |it| it.scheme.parity()));
+        self.rules.erasure = self.asked.filter(|it| it.scheme.parity() >= self.losses);
         if (self.owned.as_ref()).is_some_and(|owned| owned.protects_as_well_as(heir)) {
             return;
         }
@@ -63,6 +77,13 @@ impl Protection {
             names.dedup();
         }
         self.heir = self.heir.max(Some((policy.replication_factor, disk)));
+    }
+
+    /// Why the data stays as copies, though its disk asks for a scheme.
+    pub(crate) fn why_uncoded(&self) -> Option<String> {
+        let (scheme, losses) = (self.asked?.scheme, self.losses);
+        let why = || format!("a clone has to survive {losses} losses, which {scheme} does not");
+        self.rules.erasure.is_none().then(why)
     }
 
     /// What this disk's containers have beyond its own policy. `shared` is the protection of its

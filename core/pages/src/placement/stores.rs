@@ -6,7 +6,8 @@ use std::sync::Arc;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{NodeId, StoreId};
 use hedgerow_protocol::{
-    ClusterView, Liveness, Location, NodeState, PlacementRule, Policy, Residence, Roles, Topology,
+    ClusterView, Erasure, Liveness, Location, NodeState, PlacementRule, Policy, Residence, Roles,
+    Topology,
 };
 
 /// A store this full gets new copies only where there is no other: the rest of its space is for
@@ -164,11 +165,16 @@ pub(crate) struct Rules {
     pub(crate) policy: Policy,
     /// Empty for any.
     pub(crate) data_centres: Vec<String>,
+    pub(crate) erasure: Option<Erasure>,
+    /// Of a companion: the most members that one failure domain may have.
+    pub(crate) domain_limit: Option<u8>,
 }
 
 /// How badly a store suits a policy beside the other copies: the lower, the better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Misfit {
+    /// Its failure domain has as many fragments as a blob can lose.
+    pub(crate) exceeds_limit: bool,
     wrong_residence: bool,
     /// Other copies in its failure domains, the widest first.
     crowding: (usize, usize),
@@ -187,6 +193,8 @@ impl Rules {
         Self {
             policy: policy.clone(),
             data_centres: Vec::new(),
+            erasure: None,
+            domain_limit: None,
         }
     }
 
@@ -222,7 +230,13 @@ impl Rules {
                 (in_centre.count(), in_rack())
             }
         };
+        let in_domain = || {
+            locations()
+                .filter(|it| self.domain(it) == self.domain(own))
+                .count()
+        };
         Misfit {
+            exceeds_limit: self.domain_limit.is_some_and(|it| in_domain() >= it.into()),
             wrong_residence: !self.has_residence(store),
             crowding,
         }

@@ -1,6 +1,7 @@
 //! What the reconciler knows of one container, and which of its copies are live.
 //!
 //! Invariant: copies are counted by node, so two members of one node are one copy.
+//! Fragments are counted by position.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +16,8 @@ pub(crate) struct Member {
     pub(crate) store: StoreId,
     pub(crate) node: NodeId,
     pub(crate) state: MemberState,
+    /// Which fragment it holds; 0 for a copy.
+    pub(crate) position: u8,
     /// Live blobs that it does not hold.
     pub(crate) missing: u64,
     pub(crate) missing_bytes: u64,
@@ -104,6 +107,37 @@ impl Container {
         self.members.iter().filter(|member| !member.is_writable())
     }
 
+    pub(super) fn is_coded(&self) -> bool {
+        self.id.scheme().is_some()
+    }
+
+    /// Members with the same key count once: they share a position or, for copies, a node.
+    fn key(&self, member: &Member) -> u64 {
+        match self.is_coded() {
+            true => member.position.into(),
+            false => member.node.0,
+        }
+    }
+
+    /// The copies, or distinct fragments, that these members amount to.
+    fn count<'a>(&self, members: impl Iterator<Item = &'a Member>) -> usize {
+        BTreeSet::from_iter(members.map(|member| self.key(member))).len()
+    }
+
+    /// Whether a blob that these members hold can be read.
+    pub(super) fn is_readable<'a>(&self, holders: impl Iterator<Item = &'a Member>) -> bool {
+        self.count(holders) >= self.id.read_quorum().into()
+    }
+
+    /// The writable members that are to hold what `member` holds.
+    pub(super) fn successors(
+        &self,
+        member: &Member,
+    ) -> impl Iterator<Item = &Member> + Clone + use<'_> {
+        let position = member.position;
+        self.writable().filter(move |it| it.position == position)
+    }
+
     pub(super) fn is_log(&self) -> bool {
         self.id.index == LOG_INDEX
     }
@@ -133,12 +167,15 @@ impl Container {
         })
     }
 
-    /// Whether every writable member holds all that `member` holds.
+    /// Whether each of its successors holds all that `member` holds.
     pub(super) fn is_covered(&self, member: &Member) -> bool {
         let is_covered = |holders: Vec<&Member>| {
-            !holders.contains(&member) || self.writable().all(|other| holders.contains(&other))
+            !holders.contains(&member)
+                || self
+                    .successors(member)
+                    .all(|other| holders.contains(&other))
         };
-        self.writable().all(|other| other.missing == 0)
+        self.successors(member).all(|other| other.missing == 0)
             || self.census.is_some() && self.holder_sets().all(|(holders, _)| is_covered(holders))
     }
 
@@ -158,6 +195,11 @@ impl Container {
             .members
             .iter()
             .filter(|member| live(member) && member.missing == 0);
+        if self.is_coded() {
+            let survives =
+                |lost: &Member| self.is_readable(whole.clone().filter(|it| it.node != lost.node));
+            return self.members.iter().all(survives);
+        }
         let nodes: BTreeSet<NodeId> = whole.map(|member| member.node).collect();
         // While all members are active, each blob is on W of them.
         let is_settled = self
@@ -168,11 +210,12 @@ impl Container {
         nodes.len() >= 2 || is_settled && usize::from(self.write_quorum) >= others + 2
     }
 
-    /// Whether `member` holds a blob that no `live` member on another node holds.
+    /// Whether `member` holds a blob that cannot be read from the `live` members on other nodes.
     pub(super) fn has_last_copy(&self, member: &Member, live: impl Fn(&Member) -> bool) -> bool {
         let is_elsewhere = |other: &Member| other.node != member.node && live(other);
         let is_last = |holders: Vec<&Member>| {
-            holders.contains(&member) && !holders.into_iter().any(is_elsewhere)
+            holders.contains(&member)
+                && !self.is_readable(holders.into_iter().filter(|it| is_elsewhere(it)))
         };
         self.log_lacks_copies(is_elsewhere) || self.holder_sets().any(|(set, _)| is_last(set))
     }
@@ -183,7 +226,9 @@ impl Container {
             return BLOCK_UNIT_BYTES;
         }
         let sets = self.holder_sets();
-        let dead = sets.filter(|(holders, _)| !holders.iter().any(|one| stores.is_up(one.store)));
+        let is_up = |one: &&Member| stores.is_up(one.store);
+        let dead =
+            sets.filter(|(holders, _)| !self.is_readable(holders.iter().copied().filter(is_up)));
         dead.map(|(_, bytes)| bytes).sum()
     }
 
@@ -199,31 +244,30 @@ impl Container {
         }
         let lacking = self.holder_sets().map(|(holders, bytes)| {
             let live = holders.iter().filter(|member| stores.is_up(member.store));
-            let nodes: BTreeSet<NodeId> = live.map(|member| member.node).collect();
-            wanted.saturating_sub(nodes.len()) as u64 * bytes
+            wanted.saturating_sub(self.count(live.copied())) as u64 * bytes
         });
         lacking.sum()
     }
 
-    /// Nodes that are up and hold most of the container.
+    /// Nodes that are up and hold most of the container. Of a companion, k of them count as one.
     pub(super) fn live_copies(&self, stores: &Stores) -> usize {
         let held = self.live_bytes(stores).into_iter();
-        held.filter(|held| *held >= self.stored_bytes.div_ceil(2))
-            .count()
+        let holders = held.filter(|held| *held >= self.stored_bytes.div_ceil(2));
+        (holders.count() + 1).saturating_sub(self.id.read_quorum().into())
     }
 
-    /// What each node that is up holds in its best member, the most first.
+    /// What each node or position holds in its best member that is up, the most first.
     fn live_bytes(&self, stores: &Stores) -> Vec<u64> {
-        let mut by_node = BTreeMap::<NodeId, u64>::new();
+        let mut by_key = BTreeMap::<u64, u64>::new();
         for member in self
             .members
             .iter()
             .filter(|member| stores.is_up(member.store))
         {
-            let held = by_node.entry(member.node).or_default();
+            let held = by_key.entry(self.key(member)).or_default();
             *held = self.held_bytes(member).max(*held);
         }
-        let mut held: Vec<u64> = by_node.into_values().collect();
+        let mut held: Vec<u64> = by_key.into_values().collect();
         held.sort_unstable_by(|a, b| b.cmp(a));
         held
     }

@@ -110,14 +110,32 @@ impl<'a> Draft<'a> {
         self.rules.misfit(store, &self.others(Some(leaving)))
     }
 
-    /// Whether `store` may become writable in place of `leaving`, as far as its node goes.
+    /// The position that the substitute of `leaving` gets.
+    fn position_of(&self, leaving: Option<StoreId>) -> u8 {
+        let member = self.members.iter().find(|it| Some(it.store) == leaving);
+        member.map_or(0, |it| it.position)
+    }
+
+    /// Whether `store` keeps to the limit on fragments in its failure domain, in place of `leaving`.
+    pub(super) fn is_within_limit(&self, store: &Store, leaving: Option<StoreId>) -> bool {
+        self.rules.domain_limit.is_none()
+            || !self
+                .rules
+                .misfit(store, &self.others(leaving))
+                .exceeds_limit
+    }
+
+    /// Whether `store` may become writable in place of `leaving`, as far as its node goes. A node that still
+    /// has the fragments of one position gets no other.
     pub(super) fn has_place_for(&self, store: &Store, leaving: Option<StoreId>) -> bool {
         let mut on_node = self
             .members
             .iter()
             .filter(|member| member.node == store.node);
+        let position = self.position_of(leaving);
         on_node.all(|member| match member.store == store.id {
-            true => !member.is_writable(),
+            true => !member.is_writable() && member.position == position,
+            false if member.position != position && self.is_up(member) => false,
             false => {
                 self.container.may_share_node
                     && (!member.is_writable() || Some(member.store) == leaving)
@@ -187,6 +205,10 @@ impl<'a> Draft<'a> {
 
     /// Makes `store` writable: a resting member with what it has, or a new one with nothing.
     pub(super) fn add(&mut self, store: &Store) {
+        self.add_at(store, 0);
+    }
+
+    fn add_at(&mut self, store: &Store, position: u8) {
         match self
             .members
             .iter_mut()
@@ -197,6 +219,7 @@ impl<'a> Draft<'a> {
                 store: store.id,
                 node: store.node,
                 state: MemberState::Filling,
+                position,
                 missing: self.container.live_blobs,
                 missing_bytes: self.container.stored_bytes,
             }),
@@ -217,7 +240,8 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn replace(&mut self, leaving: StoreId, store: &Store) {
+        let position = self.position_of(Some(leaving));
         self.rest(leaving);
-        self.add(store);
+        self.add_at(store, position);
     }
 }

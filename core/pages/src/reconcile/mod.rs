@@ -11,6 +11,7 @@
 //! and has it, or to make room in a full placement.
 //! Does not: read rows (`shard/survey.rs`) or propose (`drivers/reconcile.rs`).
 
+mod coding;
 mod container;
 mod draft;
 mod fill_levels;

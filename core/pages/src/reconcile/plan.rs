@@ -36,6 +36,8 @@ pub(crate) struct Cluster {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) members: Vec<PlacementMember>,
+    /// One for each member.
+    pub(crate) positions: Vec<u8>,
     pub(crate) copies: u8,
     pub(crate) write_quorum: u8,
     pub(crate) lost: Vec<StoreId>,
@@ -48,7 +50,7 @@ pub(crate) struct Step {
 }
 
 /// The verdict on one container.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) step: Option<Step>,
     /// The work that is under way or planned, and the bytes that it still has to copy.
@@ -62,6 +64,13 @@ pub(super) struct Plan {
 
 pub(super) fn plan(cluster: &Cluster, rules: &Rules, container: &Container) -> Plan {
     let mut draft = Draft::new(cluster, rules, container);
+    if draft.is_useless_companion() {
+        draft.members.clear();
+        return Plan {
+            step: Some(draft.step(Vec::new(), None)),
+            ..Plan::default()
+        };
+    }
     draft.follow_moved_stores();
     draft.shrink();
     if draft.has_source() {
@@ -104,13 +113,16 @@ pub(super) fn plan(cluster: &Cluster, rules: &Rules, container: &Container) -> P
 pub(super) fn needs_census(stores: &Stores, container: &Container) -> bool {
     let lags = container.writable().any(|member| member.missing > 0);
     container.members.len() >= MEMBERS_MAX
-        || lags && container.resting().next().is_some() && is_filled(stores, container)
+        || lags
+            && container
+                .resting()
+                .any(|it| is_filled(stores, container, it))
 }
 
-/// Whether every writable member is up and has what is older than its joining.
-fn is_filled(stores: &Stores, container: &Container) -> bool {
+/// Whether each successor of `resting` is up and has what is older than its joining.
+fn is_filled(stores: &Stores, container: &Container, resting: &Member) -> bool {
     container
-        .writable()
+        .successors(resting)
         .all(|member| stores.is_up(member.store) && !member.is_filling())
 }
 
@@ -132,6 +144,15 @@ fn has_room(store: &Store) -> bool {
 impl<'a> Draft<'a> {
     fn may_move(&self) -> bool {
         self.cluster.has_current_rules && self.cluster.moves_copies
+    }
+
+    /// Whether it is an empty companion that is not asked for, or that would have to be repaired.
+    fn is_useless_companion(&self) -> bool {
+        let (container, scheme) = (self.container, self.rules.erasure.map(|it| it.scheme));
+        let is_unwanted = self.may_move() && scheme != container.id.scheme();
+        container.is_coded()
+            && container.live_blobs == 0
+            && (is_unwanted || container.writable().any(|it| self.fault(it).is_some()))
     }
 
     fn wanted(&self) -> usize {
@@ -163,11 +184,11 @@ impl<'a> Draft<'a> {
     /// nobody can send.
     fn has_source(&self) -> bool {
         let blobs = self.container.live_blobs;
-        blobs == 0
-            || self
-                .members
-                .iter()
-                .any(|member| self.is_up(member) && member.missing < blobs)
+        let sources = self
+            .members
+            .iter()
+            .filter(|it| self.is_up(it) && it.missing < blobs);
+        blobs == 0 || self.container.is_readable(sources)
     }
 
     /// A store for the place of `leaving`: a resting member first, as it has less to copy.
@@ -176,8 +197,9 @@ impl<'a> Draft<'a> {
         leaving: Option<StoreId>,
         suitable: impl Fn(&Store) -> bool,
     ) -> Option<&'a Store> {
-        self.returnee(leaving, &suitable)
-            .or_else(|| self.newcomer(leaving, &suitable))
+        let suitable = |store: &Store| suitable(store) && self.is_within_limit(store, leaving);
+        self.returnee(leaving, suitable)
+            .or_else(|| self.newcomer(leaving, suitable))
     }
 
     /// Rests the members that are worth least, down to the replication factor.
@@ -217,8 +239,13 @@ impl<'a> Draft<'a> {
         let writable = self.writable().into_iter();
         let faulty = writable.filter_map(|member| Some((self.fault(&member)?, member.store)));
         for (fault, leaving) in faulty.collect::<BTreeSet<_>>() {
-            // With no other store, a copy on a draining node is better than one that is lost.
-            let last_resort = || self.returnee(Some(leaving), |_| fault == Fault::Failed);
+            // With no other store, a copy on a draining node is better than one that is lost. So is a
+            // fragment in a failure domain that has its share.
+            let last_resort = || {
+                let leaving = Some((fault == Fault::Failed).then_some(leaving)?);
+                self.returnee(leaving, |_| true)
+                    .or_else(|| self.newcomer(leaving, has_room))
+            };
             if let Some(store) = self.successor(Some(leaving), has_room).or_else(last_resort) {
                 self.replace(leaving, store);
             }
@@ -232,14 +259,14 @@ impl<'a> Draft<'a> {
                 self.replace(member.store, store);
             }
         }
-        let waits_to_leave = self.waits_to_leave();
+        let awaited = self.awaited_positions();
         for member in self.writable() {
             let is_down = |store: &Store| store.liveness == Liveness::Down && !store.in_maintenance;
             if !self.store(&member).is_some_and(is_down) {
                 continue;
             }
             let up = self.writable().iter().filter(|it| self.is_up(it)).count();
-            let substitute = match waits_to_leave {
+            let substitute = match awaited.contains(&member.position) {
                 true => self.successor(Some(member.store), has_room),
                 false if up < self.write_quorum().into() => {
                     self.returnee(Some(member.store), has_room)
@@ -272,24 +299,26 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Whether a drain or a policy change waits for a resting member to leave.
-    fn waits_to_leave(&self) -> bool {
-        self.resting().iter().any(|member| {
+    /// The positions at which a drain or a policy change waits for a resting member to leave.
+    fn awaited_positions(&self) -> Vec<u8> {
+        let leaving = self.resting().into_iter().filter(|member| {
             self.fault(member) == Some(Fault::Draining) || self.rests_by_policy(member)
-        })
+        });
+        leaving.map(|member| member.position).collect()
     }
 
-    /// Removes the resting members whose blobs all staying members hold.
+    /// Removes the resting members whose blobs all their successors hold.
     fn retire(&mut self) {
-        let container = self.container;
+        let (container, stores) = (self.container, &self.cluster.stores);
         let is_hasty = active(Mutant::RetireBeforeFilled);
         if container.resting().next().is_some()
-            && (is_hasty || is_filled(&self.cluster.stores, container))
-            && container.is_on_quorum()
+            && (container.is_coded() || container.is_on_quorum())
         {
-            let stays = |member: &Member| !is_hasty && !container.is_covered(member);
+            let leaves = |it: &Member| {
+                is_hasty || is_filled(stores, container, it) && container.is_covered(it)
+            };
             self.members
-                .retain(|member| member.is_writable() || stays(member));
+                .retain(|member| member.is_writable() || !leaves(member));
         }
     }
 
@@ -325,7 +354,9 @@ impl<'a> Draft<'a> {
     /// of its policy, until they or the policy change.
     fn write_quorum(&self) -> u8 {
         let (current, majority) = (self.container.write_quorum, self.copies() / 2 + 1);
-        if usize::from(self.copies()) != self.container.writable().count() {
+        if self.container.is_coded() {
+            current
+        } else if usize::from(self.copies()) != self.container.writable().count() {
             majority
         } else if self.may_move() {
             current.min(self.rules.policy.write_quorum().max(majority))
@@ -350,6 +381,7 @@ impl<'a> Draft<'a> {
         Step {
             relied_on: relied_on.map(|member| member.store).collect(),
             members: members.collect(),
+            positions: self.members.iter().map(|it| it.position).collect(),
             copies: self.copies(),
             write_quorum: self.write_quorum(),
             lost,
@@ -412,6 +444,7 @@ impl Draft<'_> {
             let names: Vec<String> = holders.map(name).collect();
             let lack = match self.container.is_log() {
                 true => "the whole disk waits for its write log",
+                false if self.container.is_coded() => "some data has too few live fragments",
                 false => "some data has no live copy",
             };
             return Some(format!("{lack}; it is on {}", names.join(", ")));
@@ -419,13 +452,18 @@ impl Draft<'_> {
         if writable.len() < self.wanted() || writable.iter().any(|one| self.fault(one).is_some()) {
             return Some(self.shortage());
         }
-        let down = writable.iter().find(|member| !self.is_up(member))?;
-        self.waits_to_leave().then(|| {
-            format!(
+        let awaited = self.awaited_positions();
+        if let Some(down) = writable
+            .iter()
+            .find(|it| !self.is_up(it) && awaited.contains(&it.position))
+        {
+            return Some(format!(
                 "a copy can leave only when {} is up again or replaced",
                 name(down)
-            )
-        })
+            ));
+        }
+        let stores = writable.iter().filter_map(|member| self.store(member));
+        self.rules.overfull_domain(&Vec::from_iter(stores))
     }
 
     fn shortage(&self) -> String {
@@ -438,6 +476,9 @@ impl Draft<'_> {
         };
         let (wanted, scope, up) = (self.wanted(), self.rules.scope(), nodes(Fitness::Full));
         let need = match wanted {
+            _ if self.container.is_coded() => {
+                format!("{wanted} fragments need {wanted} nodes{scope}")
+            }
             1 => format!("1 copy needs 1 node{scope}"),
             _ => format!("{wanted} copies need {wanted} nodes{scope}"),
         };
@@ -448,6 +489,8 @@ impl Draft<'_> {
             format!("{need}; {} up", are(up))
         } else if nodes(Fitness::Avoided) < wanted {
             format!("{need}; {} up and not full", are(nodes(Fitness::Avoided)))
+        } else if let Some(limit) = self.rules.domain_limit {
+            format!("{need}, at most {limit} in a failure domain; no such node is free yet")
         } else if self.container.may_share_node {
             format!("{need}; the placement has no room for another member yet")
         } else {
@@ -482,13 +525,23 @@ impl Draft<'_> {
     }
 
     fn irreplaceable(&self, is_blocked: bool) -> Vec<StoreId> {
-        let mut stores = self.pool.iter().map(|candidate| candidate.store);
-        let has_spare = stores.any(|store| has_room(store) && self.has_place_for(store, None));
+        let has_spare = |member: &Member| {
+            let leaving = Some(member.store);
+            self.pool
+                .iter()
+                .map(|candidate| candidate.store)
+                .any(|store| {
+                    has_room(store)
+                        && store.node != member.node
+                        && self.has_place_for(store, leaving)
+                        && self.is_within_limit(store, leaving)
+                })
+        };
         let members = self
             .members
             .iter()
             .filter(|member| match member.is_writable() {
-                true => !has_spare || self.fault(member).is_some(),
+                true => !has_spare(member) || self.fault(member).is_some(),
                 false => is_blocked,
             });
         members.map(|member| member.store).collect()

@@ -108,8 +108,8 @@ impl Tiering {
             tier.is_some_and(|tier| tier != *former) && 2 * filling > writable.clone().count()
         });
         let (usage, bytes) = (
-            self.usage.entry(container.id.disk).or_default(),
-            container.stored_bytes,
+            self.usage.entry(container.id.disk.home()).or_default(),
+            container.stored_bytes * u64::from(container.id.read_quorum()),
         );
         let (held, moving) = match former.or(tier) {
             Some(Residence::Flash) => (&mut usage.flash_bytes, &mut usage.moving_to_hdd_bytes),

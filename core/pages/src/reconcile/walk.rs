@@ -10,6 +10,7 @@ use hedgerow_protocol::{
     ActivityKind, DiskReplication, Liveness, MemberState, SharedCopies, Shortfall, StoreHolding,
 };
 
+use super::coding::CodingSums;
 use super::plan::{self, Plan};
 use super::progress::Left;
 use super::queue::Queue;
@@ -29,6 +30,8 @@ pub(crate) struct Walk {
     pub(crate) disks: BTreeMap<VirtualDiskId, DiskReplication>,
     /// Goes into `disks` at the end.
     shared: BTreeMap<VirtualDiskId, SharedCopies>,
+    /// Likewise.
+    coding: CodingSums,
     pub(crate) stores: BTreeMap<StoreId, StoreHolding>,
     pub(crate) work: BTreeMap<ActivityKind, Left>,
     /// Bytes that active members lack in containers which are otherwise healthy.
@@ -74,7 +77,7 @@ impl Walk {
         self.tiering
             .count(&self.cluster.stores, is_tiered, container);
         let Some(plan) = plan else {
-            self.unknown_disks.insert(container.id.disk);
+            self.unknown_disks.insert(container.id.disk.home());
             return None;
         };
         self.is_unsettled |=
@@ -94,7 +97,11 @@ impl Walk {
     }
 
     fn rules(&self, container: &Container) -> Option<Cow<'_, Rules>> {
-        (self.policies).rules(container.id.disk, container.pinned_domain)
+        let rules = (self.policies).rules(container.id.disk, container.pinned_domain)?;
+        Some(match container.id.scheme() {
+            Some(scheme) => Cow::Owned(rules.of_companion(scheme, &self.cluster.stores)),
+            None => rules,
+        })
     }
 
     fn plan(&self, container: &Container) -> Option<Plan> {
@@ -139,11 +146,23 @@ impl Walk {
         for (disk, usage) in self.tiering.take_usage() {
             self.disks.entry(disk).or_default().add_tiers(usage);
         }
+        for (disk, usage) in std::mem::take(&mut self.coding).disks {
+            self.disks.entry(disk).or_default().add_coded(usage);
+        }
         for (id, shared) in std::mem::take(&mut self.shared) {
             let disk = self.disks.entry(id).or_default();
             disk.disk = id;
             disk.add_shared(shared);
         }
+    }
+
+    /// Counts what `container` has of coded data, or of data that waits to be coded.
+    pub(crate) fn count_coding(&mut self, container: &Container, dead_bytes: u64) {
+        self.coding.count(
+            (&self.cluster.stores, &self.policies),
+            container,
+            dead_bytes,
+        );
     }
 
     /// Notes blocks of `disk` that are marked as lost.
@@ -176,6 +195,10 @@ impl Walk {
         spans: bool,
         answer: impl Fn(&Member) -> bool,
     ) -> bool {
+        // Writes fall back to copies.
+        if container.is_coded() {
+            return true;
+        }
         let answering = container.writable().filter(|member| answer(member));
         if answering.clone().count() < usize::from(container.write_quorum) {
             return false;
@@ -208,7 +231,7 @@ impl Walk {
     }
 
     fn count_disk(&mut self, container: &Container, plan: Option<&Plan>) {
-        let (id, stores) = (container.id.disk, &self.cluster.stores);
+        let (id, stores) = (container.id.disk.home(), &self.cluster.stores);
         let wanted = match self.rules(container) {
             Some(rules) => usize::from(rules.policy.replication_factor),
             None => container.writable().count(),
@@ -220,7 +243,9 @@ impl Walk {
             false => !self.has_quorum(container, true, is_up),
         };
         let blocked = plan.and_then(|plan| plan.blocked.as_ref());
-        let mut unavailable_bytes = container.unavailable_bytes(stores);
+        // A companion counts the bytes of one fragment, and the report those of the data.
+        let parts = u64::from(container.id.read_quorum());
+        let mut unavailable_bytes = container.unavailable_bytes(stores) * parts;
         if container.is_log() && unavailable_bytes > 0 {
             // Nothing of the disk is served before its log is replayed.
             unavailable_bytes = *self.policies.sizes.get(&id).unwrap_or(&unavailable_bytes);
@@ -245,7 +270,7 @@ impl Walk {
         if shared != SharedCopies::default() {
             self.shared.entry(id).or_default().add_part(shared);
         }
-        disk.stored_bytes += container.stored_bytes;
+        disk.stored_bytes += container.stored_bytes * parts;
         disk.under_replicated_bytes += shortfall.under_replicated_bytes;
         disk.unavailable_bytes += shortfall.unavailable_bytes;
         disk.stalled_containers += u64::from(is_stalled);

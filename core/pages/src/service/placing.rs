@@ -4,16 +4,16 @@
 //! Invariant: whatever the copy says, the shard checks the proposal when it applies it; a proposal
 //! that lost a race is answered with the placement that won.
 
-use hedgerow_env::{ContainerId, Generation, Phase, PlacementEpoch, StoreId, event};
+use hedgerow_env::{ContainerId, Generation, Phase, PlacementEpoch, Scheme, StoreId, event};
 use hedgerow_protocol::{
-    Layout, Placement, Policy, ShardCommand, ShardOutcome, ShardRefusal, ShardReply,
+    LEVEL_ERASURE, Layout, Placement, Policy, ShardCommand, ShardOutcome, ShardRefusal, ShardReply,
 };
 
 use super::{Asked, Failure, reads};
 use crate::placement::{
-    Decision, Stores, Unplaceable, place_among, place_tiered, substitute_among,
+    Decision, Stores, Unplaceable, place_among, place_tiered, stripes, substitute_among,
 };
-use crate::shard::{moving, query};
+use crate::shard::{ShardMachine, moving, query};
 
 /// A race is lost to another placement, which is then the answer; more are odd.
 const ATTEMPTS: usize = 4;
@@ -48,6 +48,9 @@ impl Asked<'_> {
     ) -> Result<ShardReply, Failure> {
         if let Err(reason) = policy.check() {
             return Ok(ShardReply::Refused(ShardRefusal::Malformed { reason }));
+        }
+        if let Some(scheme) = container.scheme() {
+            return Box::pin(self.place_companion((container, scheme), generation, policy)).await;
         }
         let ask = move |view: &dyn crate::View, _| {
             let refusal = moving::refusal(view, container)?;
@@ -90,6 +93,60 @@ impl Asked<'_> {
             members: decision.members,
             layout: Layout::Replicated { copies },
             write_quorum: rules.policy.write_quorum(),
+            lost: Vec::new(),
+        };
+        Ok(match self.place(command).await? {
+            Fared::Answer(reply) => reply,
+            Fared::Lost(placement) => ShardReply::Placed { placement },
+        })
+    }
+
+    /// The same for a companion, which may have been placed before and have lost its members.
+    async fn place_companion(
+        &self,
+        (container, scheme): (ContainerId, Scheme),
+        generation: Generation,
+        policy: &Policy,
+    ) -> Result<ShardReply, Failure> {
+        let ask = move |view: &dyn crate::View, _| {
+            let (refusal, barred) = (
+                moving::refusal(view, container)?,
+                query::retiring(view, container)?,
+            );
+            Ok((refusal, query::placement(view, container)?, barred))
+        };
+        let (epoch, barred) = match reads::local(&self.replica, ask).await? {
+            (Some(refusal), ..) => return Ok(ShardReply::Refused(refusal)),
+            (None, Some(placement), _) if !placement.members.is_empty() => {
+                return Ok(ShardReply::Placed { placement });
+            }
+            (None, former, barred) => (former.map_or(0, |it| it.epoch.0) + 1, barred),
+        };
+        let rules = self.rules(container.disk.home(), policy).await;
+        let _deciding = self.front.reports.deciding();
+        let stores = Stores::of(&self.service.0.directory.view());
+        let is_ready = reads::local(&self.replica, |view, _| ShardMachine::feature_level(view))
+            .await?
+            >= LEVEL_ERASURE;
+        let members = match rules.erasure {
+            Some(it) if it.scheme == scheme && is_ready => {
+                stripes::place(container, scheme, &stores, &rules, &barred)
+            }
+            _ => Err(Unplaceable(format!(
+                "its data is not to be coded with {scheme} now"
+            ))),
+        };
+        let members = match members {
+            Ok(members) => members,
+            Err(error) => return Ok(unplaceable(error)),
+        };
+        let command = ShardCommand::Place {
+            container,
+            generation,
+            epoch: PlacementEpoch(epoch),
+            members,
+            layout: Layout::coded(0..scheme.width()),
+            write_quorum: scheme.width(),
             lost: Vec::new(),
         };
         Ok(match self.place(command).await? {

@@ -20,7 +20,7 @@ use crate::ReadGraph;
 use crate::placement::{Protection, Rules};
 
 /// How long a write that needs a placement waits for the root: half of one attempt of its request.
-const ROOT_WAIT: Duration = Duration::from_millis(750);
+pub(super) const ROOT_WAIT: Duration = Duration::from_millis(750);
 
 /// One listing of the root's disks.
 #[derive(Debug, Default)]
@@ -45,7 +45,8 @@ impl Policies {
         let live = (entries.iter()).filter(|entry| entry.record.state == DiskState::Ready);
         let rules = |entry: &DiskEntry| Rules {
             data_centres: entry.options.data_centres(),
-            policy: entry.record.policy.clone(),
+            erasure: entry.options.erasure(),
+            ..Rules::of_policy(&entry.record.policy)
         };
         for entry in live.clone() {
             let domain = entry.options.dedup_domain().map(DomainId);
@@ -93,7 +94,7 @@ impl Policies {
         disk: VirtualDiskId,
         pinned_domain: Option<DomainId>,
     ) -> Option<Cow<'_, Rules>> {
-        let own = self.disks.get(&disk).map(|own| &own.rules);
+        let own = self.disks.get(&disk.home()).map(|own| &own.rules);
         let Some(shared) = pinned_domain.and_then(|domain| self.domains.get(&domain)) else {
             return own.map(Cow::Borrowed);
         };
@@ -112,6 +113,16 @@ impl Policies {
     ) -> Option<KeptCopies> {
         let shared = pinned_domain.and_then(|domain| self.domains.get(&domain));
         self.disks.get(&disk)?.kept(shared)
+    }
+
+    /// Whether some disk's data is to be erasure-coded.
+    pub(crate) fn has_erasure(&self) -> bool {
+        self.disks.values().any(|it| it.rules.erasure.is_some())
+    }
+
+    /// Why the data of `disk` stays as copies against its own policy.
+    pub(crate) fn why_uncoded(&self, disk: VirtualDiskId) -> Option<String> {
+        self.disks.get(&disk)?.why_uncoded()
     }
 
     /// The disks whose containers move between tiers.

@@ -263,6 +263,7 @@ impl<'a> Apply<'a> {
         container: ContainerId,
         writer: WriterId,
     ) -> Result<Marks, StateError> {
+        let container = container.home();
         if let Some(kept) = self.marks.get(&(container, writer)) {
             return Ok(kept.row.clone());
         }
@@ -277,10 +278,11 @@ impl<'a> Apply<'a> {
 
     pub(super) fn set_marks(&mut self, container: ContainerId, writer: WriterId, row: Marks) {
         let kept = Kept { row, changed: true };
-        self.marks.insert((container, writer), kept);
+        self.marks.insert((container.home(), writer), kept);
     }
 
     pub(super) fn floor(&mut self, disk: VirtualDiskId) -> Result<Option<FloorRow>, StateError> {
+        let disk = disk.home();
         if let Some(row) = self.floors.get(&disk) {
             return Ok(row.clone());
         }
@@ -300,6 +302,7 @@ impl<'a> Apply<'a> {
     }
 
     pub(super) fn retention(&mut self, disk: VirtualDiskId) -> Result<Retention, StateError> {
+        let disk = disk.home();
         if let Some(row) = self.retentions.get(&disk) {
             return Ok(*row);
         }
@@ -331,6 +334,7 @@ impl<'a> Apply<'a> {
     /// Records that this entry changed what refers to the blobs of `container`, so that the search
     /// for garbage looks at it again.
     pub(super) fn note_change(&mut self, container: ContainerId) -> Result<(), StateError> {
+        let container = container.home();
         if let Some(mut row) = self.container(container)? {
             row.last_change = self.index();
             self.set_container(container, Some(row));
@@ -346,7 +350,7 @@ impl<'a> Apply<'a> {
         owner: Owner,
     ) -> Result<(), StateError> {
         if let Owner::Blob(blob) = owner
-            && blob.container != container
+            && blob.container.home() != container
             && self.level()? >= hedgerow_protocol::LEVEL_OBJECTS
         {
             self.note_change(blob.container)?;

@@ -5,7 +5,7 @@
 //! as applied, whatever became of its placement meanwhile; the blob of an attempt is held by W
 //! members that are members now; who lacks it is counted and told.
 
-use hedgerow_env::{BlobName, PlacementEpoch, Sequence, StoreId, mutants};
+use hedgerow_env::{BlobName, PlacementEpoch, Scheme, Sequence, StoreId, mutants};
 use hedgerow_protocol::{AttemptEnd, LEVEL_GRAINS, STORED_IN_GRAINS, ShardRefusal};
 
 use super::apply::{Apply, Stop};
@@ -13,7 +13,7 @@ use super::counting::{Tally, blocks_of};
 use super::grains::{GrainCounts, Span};
 use super::keys;
 use super::marks::Marks;
-use super::rows::{BlobRow, ContainerRow, PlacementRow};
+use super::rows::{BlobRow, ContainerRow};
 use super::tables;
 
 /// Largest sequence: leaves room for arithmetic, and no writer lives that long.
@@ -76,10 +76,28 @@ impl Attempt<'_> {
     }
 
     /// The placement's part: epoch and acknowledgements.
-    pub(super) fn check_members<'a>(
+    pub(super) fn check_members(
         &self,
-        row: Option<&'a ContainerRow>,
-    ) -> Result<&'a PlacementRow, ShardRefusal> {
+        apply: &mut Apply<'_>,
+        home: Option<&ContainerRow>,
+    ) -> Result<(), Stop> {
+        let container = self.name.container;
+        Ok(match container.scheme() {
+            Some(_) => self.check_placement(apply.container(container)?.as_ref()),
+            None => self.check_placement(home),
+        }?)
+    }
+
+    /// Whether a mutant takes k fragments for all of them.
+    fn is_planted_stripe(&self) -> bool {
+        let is_partial = |scheme: Scheme| {
+            (scheme.data().into()..scheme.width().into()).contains(&self.acknowledged.len())
+        };
+        self.name.container.scheme().is_some_and(is_partial)
+            && mutants::active(mutants::Mutant::StripeCommittedEarly)
+    }
+
+    fn check_placement(&self, row: Option<&ContainerRow>) -> Result<(), ShardRefusal> {
         let Some(placement) = row.and_then(|row| row.placement.as_ref()) else {
             return Err(ShardRefusal::NotPlaced);
         };
@@ -104,13 +122,13 @@ impl Attempt<'_> {
         };
         let got = u8::try_from(counted).unwrap_or(u8::MAX);
         let short = u8::from(mutants::active(mutants::Mutant::QuorumOneShort));
-        if got < placement.write_quorum.saturating_sub(short) {
+        if got < placement.write_quorum.saturating_sub(short) && !self.is_planted_stripe() {
             return Err(ShardRefusal::TooFewAcknowledged {
                 got,
                 needed: placement.write_quorum,
             });
         }
-        Ok(placement)
+        Ok(())
     }
 
     /// Whether the name can still take effect.
@@ -156,7 +174,7 @@ impl Attempt<'_> {
         apply.set_marks(self.name.container, self.name.writer, marks);
         let mut row = row.unwrap_or_default();
         row.last_change = apply.index();
-        apply.set_container(self.name.container, Some(row));
+        apply.set_container(self.name.container.home(), Some(row));
     }
 
     /// Counts the blob, which holds `written`, and tells the members that lack it. If the map has
@@ -184,8 +202,10 @@ impl Attempt<'_> {
             committed: apply.position(),
             holders: Vec::new(),
             indexed: None,
-            grains: (apply.level()? >= LEVEL_GRAINS)
-                .then(|| GrainCounts::new(written, taken, self.stored_bytes)),
+            grains: (apply.level()? >= LEVEL_GRAINS).then(|| match name.container.scheme() {
+                Some(_) => GrainCounts::coded(written, taken),
+                None => GrainCounts::new(written, taken, self.stored_bytes),
+            }),
             listed: Vec::new(),
         };
         let mut lacking = Vec::new();
@@ -197,7 +217,8 @@ impl Attempt<'_> {
         let write_quorum = usize::from(placement.write_quorum);
         let mut held = 0;
         for member in &mut placement.members {
-            let acknowledged = member.is_writable() && self.acknowledged.contains(&member.store);
+            let acknowledged = member.is_writable()
+                && (self.acknowledged.contains(&member.store) || self.is_planted_stripe());
             held += usize::from(acknowledged);
             if acknowledged || all_hold {
                 blob.holders.push(member.slot);

@@ -160,7 +160,7 @@ pub(super) fn name_state(
     })
 }
 
-/// The state that `name` has once nothing refers to it.
+/// The state that `name` has once nothing refers to it. `row` is that of its home.
 pub(super) fn state_without_blob(
     floor: Option<&FloorRow>,
     row: Option<&ContainerRow>,
@@ -215,7 +215,7 @@ pub(super) fn collect(
         return Err(too_many_names());
     }
     let floor = apply.floor(container.disk)?;
-    let row = apply.container(container)?;
+    let row = apply.container(container.home())?;
     let low_water = apply.marks(container, writer)?.low_water();
     let (mut collected, mut trimmed) = (Vec::new(), Vec::new());
     for sequence in sequences {
@@ -238,7 +238,7 @@ pub(super) fn collect(
         }
         apply.delete(&key)?;
     }
-    let placement = row.and_then(|row| row.placement);
+    let placement = apply.container(container)?.and_then(|row| row.placement);
     for (sequences, is_trim) in [(collected.clone(), false), (trimmed, true)] {
         if sequences.is_empty() || active(Mutant::CollectionNotTold) {
             continue;

@@ -90,10 +90,10 @@ pub(super) fn commit(
     let has_data = check_shape(commit, references)?;
     let floor = apply.floor(commit.container.disk)?;
     check_not_deleted(floor.as_ref())?;
-    let row = apply.container(commit.container)?;
+    let row = apply.container(commit.container.home())?;
     let standing = standing_fence(floor.as_ref(), row.as_ref());
     let fence = check_admitted(standing, commit.generation, commit.writer)?.clone();
-    check_recovered(apply, commit.container, row.as_ref(), |range| {
+    check_recovered(apply, commit.container.home(), row.as_ref(), |range| {
         range.id.writer == commit.writer
     })?;
     if let Some(index) = enact(apply, (commit, references), has_data, row, fence.layer)? {
@@ -120,7 +120,7 @@ pub(super) fn enact(
         return Ok(Some(index));
     }
     if has_data {
-        attempt.check_members(row.as_ref())?;
+        attempt.check_members(apply, row.as_ref())?;
     }
     let thawed = mutants::active(mutants::Mutant::FrozenLayerWritten);
     if commit.layer != layer && !thawed {
@@ -171,7 +171,7 @@ fn change_map(apply: &mut Apply<'_>, commit: &Commit) -> Result<(Vec<Span>, Vec<
             version,
             pinned_by: None,
         };
-        let done = overwrite(apply, commit.container, at, &entry)?;
+        let done = overwrite(apply, commit.container.home(), at, &entry)?;
         if let Some(span) = entry.span() {
             if !taken.is_empty() && mutants::active(mutants::Mutant::OnlyLastExtentLive) {
                 taken.clear();
@@ -181,7 +181,7 @@ fn change_map(apply: &mut Apply<'_>, commit: &Commit) -> Result<(Vec<Span>, Vec<
         }
         released.extend(done.released);
     }
-    release(apply, commit.container, &released)?;
+    release(apply, commit.container.home(), &released)?;
     Ok((written, taken))
 }
 
@@ -210,14 +210,14 @@ fn add_references(
             },
             pinned_by: Some(name_of(commit)),
         };
-        let done = overwrite(apply, commit.container, at, &entry)?;
+        let done = overwrite(apply, commit.container.home(), at, &entry)?;
         taken.extend(done.taken);
         released.extend(done.released);
     }
     for (owner, spans) in by_owner(&taken) {
         apply.share_blocks(owner, &spans)?;
     }
-    release(apply, commit.container, &released)
+    release(apply, commit.container.home(), &released)
 }
 
 fn release(apply: &mut Apply<'_>, container: ContainerId, released: &[Entry]) -> Result<(), Stop> {
@@ -232,7 +232,7 @@ fn settle_holes(apply: &mut Apply<'_>, commit: &Commit, fence: &Fence) -> Result
     let limit = VANISHING_HOLES + commit.extents.len();
     vanish(
         apply,
-        commit.container,
+        commit.container.home(),
         fence,
         commit.writer,
         commit.low_water,
@@ -281,6 +281,11 @@ pub(super) fn void(
     check_recovered(apply, container, row.as_ref(), |range| {
         range.id.writer == writer
     })?;
+    // Members of any of these may hold blobs of the sequences.
+    let mut placed = Vec::from_iter(row.and_then(|row| row.placement).map(|_| container));
+    for companion in container.companions().filter(|_| !sequences.is_empty()) {
+        placed.extend(apply.container(companion)?.map(|_| companion));
+    }
     let mut marks = apply.marks(container, writer)?;
     let mut ends = Vec::with_capacity(sequences.len());
     let mut new = Vec::new();
@@ -297,7 +302,7 @@ pub(super) fn void(
                 marks_new(&mut new, *sequence);
                 AttemptEnd::Void
             }
-            None if tables::blob(apply.view(), name)?.is_some() => AttemptEnd::Applied,
+            None if has_blob(apply, name, &placed)? => AttemptEnd::Applied,
             None => return Err(ShardRefusal::BelowLowWater.into()),
         };
         ends.push((*sequence, end));
@@ -305,16 +310,14 @@ pub(super) fn void(
     if !marks.has_room(low_water, new.len()) {
         return Err(ShardRefusal::TooManyMarks.into());
     }
-    // Members may hold blobs of these names.
-    let has_members = row.is_some_and(|row| row.placement.is_some());
     for sequence in new {
         marks.record(sequence, AttemptEnd::Void);
-        let name = BlobName {
-            container,
-            writer,
-            sequence,
-        };
-        if has_members {
+        for &container in &placed {
+            let name = BlobName {
+                container,
+                writer,
+                sequence,
+            };
             apply.put(&keys::free(name), &[])?;
         }
     }
@@ -322,6 +325,16 @@ pub(super) fn void(
     apply.set_marks(container, writer, marks);
     vanish(apply, container, &fence, writer, low_water, VANISHING_HOLES)?;
     Ok(ShardOutcome::Ended(ends))
+}
+
+/// Whether the sequence of `name` has a live blob in one of `containers`.
+fn has_blob(apply: &Apply<'_>, name: BlobName, containers: &[ContainerId]) -> Result<bool, Stop> {
+    for &container in containers {
+        if tables::blob(apply.view(), BlobName { container, ..name })?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn marks_new(new: &mut Vec<Sequence>, sequence: Sequence) {

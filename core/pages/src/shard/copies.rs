@@ -25,21 +25,29 @@ pub(crate) fn page(
     let from = after.map(|index| {
         let last = ContainerId {
             family,
-            disk,
+            disk: VirtualDiskId(u64::MAX),
             index,
         };
         after_prefix(&keys::container(last))
     });
     let own = Own::of(view)?;
     let mut held = BTreeMap::<NodeId, (u64, u64)>::new();
-    let (mut containers, mut rows, mut next) = (0, 0, None);
+    let (mut containers, mut rows, mut last, mut next) = (0, 0, None, None);
     walk(view, &keys::containers_of(family), from, |(key, value)| {
         let container = keys::container_of_key(key)?;
-        if container.disk != disk {
+        if container.disk.home() != disk {
             return Ok(true);
         }
+        // A container and its companions are on one page.
+        if rows >= Knob::UsagePage.of(COPIES_PAGE_ROWS) && last != Some(container.index) {
+            next = last;
+            return Ok(false);
+        }
         let row = ContainerRow::decode(value)?;
-        if let Some(placement) = row.placement.filter(|_| own.has(container)) {
+        if let Some(placement) = row
+            .placement
+            .filter(|it| own.has(container) && !it.members.is_empty())
+        {
             containers += 1;
             // A node can have a resting member beside another: that is one copy.
             let mut bytes = BTreeMap::<NodeId, u64>::new();
@@ -53,8 +61,8 @@ pub(crate) fn page(
             }
         }
         rows += 1;
-        next = (rows == Knob::UsagePage.of(COPIES_PAGE_ROWS)).then_some(container.index);
-        Ok(next.is_none())
+        last = Some(container.index);
+        Ok(true)
     })?;
     let held = held.into_iter().map(|(node, sum)| (node, sum.0, sum.1));
     Ok(ShardReply::Copies {

@@ -194,6 +194,7 @@ impl Apply<'_> {
             index::remove(self, name, row.sharing.domain)?;
         }
         row.live_blobs -= 1;
+        row.ages.forget(blob.committed);
         row.stored_bytes -= u64::from(blob.stored_bytes);
         row.counted.change(before, Tally::default());
         if let Some(placement) = &mut row.placement {

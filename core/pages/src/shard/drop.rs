@@ -50,7 +50,7 @@ pub(super) fn drop_step(
         None,
         |(key, value)| {
             let container = keys::container_of_key(key)?;
-            if container.disk == disk && own.has(container) {
+            if container.disk.home() == disk && own.has(container) {
                 let row = ContainerRow::decode(value)?;
                 containers.extend((!row.sharing.is_orphan).then_some((container, row)));
             }
@@ -60,7 +60,7 @@ pub(super) fn drop_step(
     let mut budget = Knob::DropStep.of(DROP_STEP_ROWS);
     for (container, row) in containers {
         staging::discard(apply, container)?;
-        drop_map(apply, (container, &row), layers, &mut budget)?;
+        drop_map(apply, (container.home(), &row), layers, &mut budget)?;
         if budget == 0 {
             return Ok(ShardOutcome::Dropped { finished: false });
         }
@@ -118,7 +118,7 @@ fn release(
 ) -> Result<(), Stop> {
     if let Some((owner, span)) = entry.owned_span() {
         // The container's own names are freed with it, unless it stays; those of others are collected.
-        let own = owner.container() == container;
+        let own = owner.container().home() == container;
         apply.release_blocks(owner, &[span], stays || !own)?;
         if !own {
             apply.note_change(owner.container())?;

@@ -210,7 +210,8 @@ pub fn candidates_and_staged(
             tables::standing_fence(floor.as_ref(), Some(&row)).is_some_and(admits_compactor)
         };
         let is_own = shard.is_none_or(|shard| shard.refusal(container).is_none());
-        let has_changed = row.live_blobs > 0 && row.last_change > since;
+        let has_changed =
+            container.scheme().is_none() && row.live_blobs > 0 && row.last_change > since;
         if is_own && (has_compactor || has_changed || row.open_range().is_some()) {
             staged.extend(row.open_range().map(|_| container));
             found.push(Candidate {

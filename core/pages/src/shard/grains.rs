@@ -14,6 +14,7 @@ use crate::fields::{Put, Take};
 
 const IS_COMPRESSED: u8 = 1;
 const IS_TRIMMED: u8 = 2;
+const IS_CODED: u8 = 4;
 
 /// Blocks of one unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +70,8 @@ pub(super) struct GrainCounts {
     pub(super) is_compressed: bool,
     /// Some grain is dead.
     pub(super) is_trimmed: bool,
+    /// It is stored as fragments, which keep their dead grains.
+    is_coded: bool,
     /// One has died since the row was read.
     has_died: bool,
 }
@@ -96,6 +99,7 @@ impl GrainCounts {
             grains: grains.collect(),
             is_compressed: false,
             is_trimmed: false,
+            is_coded: false,
             has_died: false,
         };
         let plain_bytes = u64::from(counts.kept_blocks()) * BLOCK_UNIT_BYTES;
@@ -106,6 +110,14 @@ impl GrainCounts {
         }
         counts.has_died = counts.grains.iter().any(|grain| grain.count == 0);
         counts
+    }
+
+    /// The same of an erasure-coded blob.
+    pub(super) fn coded(written: &[Span], taken: &[Span]) -> Self {
+        Self {
+            is_coded: true,
+            ..Self::new(written, taken, u32::MAX)
+        }
     }
 
     /// Of the grains that one write refers to through a pin.
@@ -165,7 +177,8 @@ impl GrainCounts {
 
     /// Forgets what stores need not keep any more. True if a grain has died since the row was read.
     pub(super) fn drop_dead(&mut self) -> bool {
-        if !std::mem::take(&mut self.has_died) {
+        if !std::mem::take(&mut self.has_died) || self.is_coded && !active(Mutant::FragmentTrimmed)
+        {
             return false;
         }
         if self.is_compressed {
@@ -204,7 +217,8 @@ impl GrainCounts {
     /// Flags, then runs of neighbours that are alike.
     pub(super) fn put(&self, put: Put) -> Put {
         let flags = (u8::from(self.is_compressed) * IS_COMPRESSED)
-            | (u8::from(self.is_trimmed) * IS_TRIMMED);
+            | (u8::from(self.is_trimmed) * IS_TRIMMED)
+            | (u8::from(self.is_coded) * IS_CODED);
         let runs = self.grains.chunk_by(|one, next| {
             (one.number + 1, one.blocks, one.count) == (next.number, next.blocks, next.count)
         });
@@ -237,6 +251,7 @@ impl GrainCounts {
             grains,
             is_compressed: flags & IS_COMPRESSED != 0,
             is_trimmed: flags & IS_TRIMMED != 0,
+            is_coded: flags & IS_CODED != 0,
             has_died: false,
         })
     }

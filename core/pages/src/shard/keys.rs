@@ -138,11 +138,11 @@ pub(super) fn container_of_key(key: &[u8]) -> Result<ContainerId, StateError> {
 }
 
 pub(super) fn floor(disk: VirtualDiskId) -> Vec<u8> {
-    Put::new(FLOOR).u64(disk.0).done()
+    Put::new(FLOOR).u64(disk.home().0).done()
 }
 
 pub(super) fn retention(disk: VirtualDiskId) -> Vec<u8> {
-    Put::new(RETENTION).u64(disk.0).done()
+    Put::new(RETENTION).u64(disk.home().0).done()
 }
 
 /// The disk of a floor's key, or of a retention's.
@@ -251,7 +251,10 @@ pub(super) fn free_of(container: ContainerId) -> Vec<u8> {
 }
 
 pub(super) fn marks(container: ContainerId, writer: WriterId) -> Vec<u8> {
-    Put::new(MARKS).container(container).u64(writer.0).done()
+    Put::new(MARKS)
+        .container(container.home())
+        .u64(writer.0)
+        .done()
 }
 
 pub(super) fn marks_of(container: ContainerId) -> Vec<u8> {

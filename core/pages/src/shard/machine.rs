@@ -76,6 +76,7 @@ impl Machine for ShardMachine {
 
 fn apply_one(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOutcome, Stop> {
     split::check_serves(apply, command)?;
+    super::coding::check_container(command)?;
     match command {
         ShardCommand::Place { .. } => apply_place(apply, command),
         ShardCommand::Fence {
@@ -130,6 +131,7 @@ fn apply_one(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOutco
         ShardCommand::Merge(command) => merge::merge(apply, command),
         ShardCommand::Finalise { feature_level } => finalise(apply, *feature_level),
         ShardCommand::ForgetStore { store } => forget::forget_store(apply, *store),
+        ShardCommand::Age(command) => super::coding::age(apply, command),
         ShardCommand::Count => counters::count(apply),
         ShardCommand::MarkLost(command) => super::loss::mark_lost(apply, command),
         ShardCommand::Split { .. }

@@ -17,6 +17,7 @@ mod apply;
 mod attempt;
 mod blobs;
 mod change_log;
+pub(crate) mod coding;
 mod commit;
 mod condition;
 pub(crate) mod copies;

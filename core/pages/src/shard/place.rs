@@ -18,6 +18,7 @@ use hedgerow_protocol::{
 
 use super::ShardMachine;
 use super::apply::{Apply, Stop};
+use super::coding::positions;
 use super::fence::check_not_deleted;
 use super::keys::{self, Position};
 use super::rows::{ContainerRow, FeedRow, MemberRow, PlacementRow, RetiringRow};
@@ -35,6 +36,16 @@ pub(super) struct Proposal<'a> {
     pub(super) lost: &'a [StoreId],
 }
 
+impl Proposal<'_> {
+    /// As a placement's row has it.
+    fn copies(&self) -> u8 {
+        match self.layout {
+            Layout::Replicated { copies } => copies,
+            Layout::Coded(_) => 0,
+        }
+    }
+}
+
 fn bad(reason: impl Into<String>, current: Option<&PlacementRow>) -> ShardRefusal {
     ShardRefusal::BadPlacement {
         reason: reason.into(),
@@ -48,7 +59,22 @@ fn check_members(
     current: Option<&PlacementRow>,
     feature_level: u16,
 ) -> Result<(), ShardRefusal> {
-    let Layout::Replicated { copies } = proposal.layout;
+    let copies = match (proposal.layout, proposal.container.scheme()) {
+        (Layout::Replicated { copies }, None) => copies,
+        (Layout::Coded(_), Some(scheme)) => {
+            positions::check(scheme, proposal, current).map_err(|reason| bad(reason, current))?;
+            if proposal.members.is_empty() {
+                return Ok(());
+            }
+            scheme.width()
+        }
+        _ => {
+            return Err(bad(
+                "fragments are in companions, and copies are not",
+                current,
+            ));
+        }
+    };
     if !(1..=REPLICATION_FACTOR_MAX).contains(&copies) {
         return Err(bad(
             format!("{copies} copies: 1 to 6 are possible"),
@@ -95,7 +121,7 @@ fn check_members(
 
 /// Whether `placement` is what the proposal asks for: then it was applied before.
 fn is_same(placement: &PlacementRow, proposal: &Proposal<'_>) -> bool {
-    let Layout::Replicated { copies } = proposal.layout;
+    let copies = proposal.copies();
     placement.epoch == proposal.epoch
         && placement.copies == copies
         && placement.write_quorum == proposal.write_quorum
@@ -116,7 +142,8 @@ pub(super) fn place(apply: &mut Apply<'_>, proposal: &Proposal<'_>) -> Result<Sh
     if !row.as_ref().is_some_and(|row| row.sharing.has_pins()) {
         check_not_deleted(floor.as_ref())?;
     }
-    if let Some(fence) = standing_fence(floor.as_ref(), row.as_ref())
+    let home = apply.container(container.home())?;
+    if let Some(fence) = standing_fence(floor.as_ref(), home.as_ref())
         && !floor.as_ref().is_some_and(|floor| floor.deleted)
         && proposal.generation < fence.generation
     {
@@ -174,7 +201,7 @@ fn successor(
     let current = row.placement.as_ref();
     let mut slots = row.next_slot;
     let mut members = Vec::with_capacity(proposal.members.len());
-    for member in proposal.members {
+    for (index, member) in proposal.members.iter().enumerate() {
         let rests = member.state == MemberState::Resting;
         let known = current.and_then(|placement| placement.member(member.store));
         let mut next = match known {
@@ -199,6 +226,7 @@ fn successor(
                     store: member.store,
                     node: member.node,
                     state: MemberState::Resting,
+                    position: 0,
                     slot: slots,
                     joined,
                     missing: blobs,
@@ -208,7 +236,7 @@ fn successor(
                 }
             }
         };
-        next.node = member.node;
+        (next.node, next.position) = (member.node, proposal.layout.position(index));
         if rests {
             next.state = MemberState::Resting;
         } else if next.state == MemberState::Resting {
@@ -220,11 +248,10 @@ fn successor(
         }
         members.push(next);
     }
-    let Layout::Replicated { copies } = proposal.layout;
     let next = PlacementRow {
         epoch: proposal.epoch,
         generation: proposal.generation,
-        copies,
+        copies: proposal.copies(),
         write_quorum: proposal.write_quorum,
         members,
     };
@@ -242,6 +269,10 @@ fn check_leaving(
     if let Some(store) = row.staged_leaver(|store| next.member(store).is_some()) {
         let reason = format!("{store} cannot leave: it may hold staged writes");
         return Err(bad(reason, current).into());
+    }
+    if proposal.container.scheme().is_some() {
+        let reason = positions::why_kept(apply.view(), proposal, row, next)?;
+        return reason.map_or(Ok(()), |reason| Err(bad(reason, current).into()));
     }
     let leaving = current.iter().flat_map(|placement| &placement.members);
     let not_lost = leaving

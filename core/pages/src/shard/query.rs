@@ -387,7 +387,7 @@ pub fn names(view: &dyn View, names: &[BlobName]) -> Result<ShardReply, StateErr
     let mut states = Vec::with_capacity(names.len());
     for name in names {
         let floor = tables::floor(view, name.container.disk)?;
-        let row = tables::container(view, name.container)?;
+        let row = tables::container(view, name.container.home())?;
         let low_water = tables::marks(view, name.container, name.writer)?.low_water();
         let state = name_state(view, floor.as_ref(), row.as_ref(), *name, low_water)?;
         states.push(state);
@@ -525,8 +525,9 @@ pub fn statistics(view: &dyn View) -> Result<ShardStatistics, StateError> {
         }
         let row = ContainerRow::decode(value)?;
         sum.blobs += row.live_blobs;
-        sum.stored_bytes += row.stored_bytes;
-        if let Some(placement) = &row.placement {
+        sum.stored_bytes +=
+            row.stored_bytes * u64::from(keys::container_of_key(key)?.read_quorum());
+        if let Some(placement) = row.placement.filter(|it| !it.members.is_empty()) {
             sum.containers += 1;
             for member in placement
                 .members

@@ -92,7 +92,7 @@ pub(super) fn apply_once(
     attempt.check_shape()?;
     let floor = apply.floor(command.container.disk)?;
     check_not_deleted(floor.as_ref())?;
-    let row = apply.container(command.container)?;
+    let row = apply.container(command.container.home())?;
     let standing = standing_fence(floor.as_ref(), row.as_ref());
     check_admitted(standing, command.generation, command.writer)?;
     let marks = apply.marks(command.container, command.writer)?;
@@ -100,7 +100,7 @@ pub(super) fn apply_once(
         return Ok(ShardOutcome::Committed { index });
     }
     if has_blob {
-        attempt.check_members(row.as_ref())?;
+        attempt.check_members(apply, row.as_ref())?;
     }
     attempt.check_name(apply, &marks)?;
 
@@ -185,9 +185,11 @@ impl Source {
         container: ContainerId,
         one: &Move,
     ) -> Result<Self, StateError> {
+        let container = container.home();
         Ok(Self {
             container,
-            gives_up_entries: one.from.container == container && !is_pinned(apply, one.from)?,
+            gives_up_entries: one.from.container.home() == container
+                && !is_pinned(apply, one.from)?,
             gives_up_references: moves_references(apply)?,
         })
     }
@@ -218,7 +220,7 @@ pub(super) fn move_entries(
     let source = Source::of(apply, command.container, one)?;
     let change = |part: &Entry| moved_part(part, one, name).filter(|_| source.gives_up(part));
     let range = (one.first_block, one.blocks);
-    replace_parts(apply, command.container, at, range, &change)
+    replace_parts(apply, command.container.home(), at, range, &change)
 }
 
 /// What becomes of a part of an entry that lies within the range of `one`; none when it stays.

@@ -9,6 +9,7 @@ use hedgerow_env::{
 };
 use hedgerow_protocol::{Layout, MemberState, Placement, PlacementMember};
 
+use super::coding::Ages;
 use super::counting::Tally;
 use super::dedup::rows::{Indexed, SharingRow};
 use super::grains::GrainCounts;
@@ -23,6 +24,8 @@ const HAS_DEDUP: u8 = 0x80;
 /// The same when fields of grains follow, from feature level 12 on.
 const HAS_GRAINS: u8 = 0x40;
 const FLAGS: u8 = HAS_DEDUP | HAS_GRAINS;
+/// Set beside a container's *fenced* when its ages follow, from feature level 19 on.
+const HAS_AGES: u8 = 0x20;
 
 /// Who may commit, and to which layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,6 +103,8 @@ pub(super) struct MemberRow {
     pub(super) store: StoreId,
     pub(super) node: NodeId,
     pub(super) state: MemberState,
+    /// Which fragment it holds; 0 for a copy.
+    pub(super) position: u8,
     /// Its number within the container; blobs name their holders by it.
     pub(super) slot: u32,
     /// When it joined, or was taken back.
@@ -153,7 +158,7 @@ impl MemberRow {
         };
         put.u64(self.store.0)
             .u64(self.node.0)
-            .u8(state)
+            .u8(state | self.position << 4)
             .u32(self.slot)
             .u64(self.joined.index)
             .u32(self.joined.sub)
@@ -165,10 +170,12 @@ impl MemberRow {
     }
 
     fn take(take: &mut Take<'_>) -> Result<Self, StateError> {
+        let (store, node, state) = (StoreId(take.u64()?), NodeId(take.u64()?), take.u8()?);
         Ok(Self {
-            store: StoreId(take.u64()?),
-            node: NodeId(take.u64()?),
-            state: match take.u8()? {
+            store,
+            node,
+            position: state >> 4,
+            state: match state & 0xf {
                 0 => MemberState::Active,
                 1 => MemberState::Filling,
                 2 => MemberState::Resting,
@@ -195,6 +202,7 @@ impl MemberRow {
 pub(super) struct PlacementRow {
     pub(super) epoch: PlacementEpoch,
     pub(super) generation: Generation,
+    /// 0 for a companion.
     pub(super) copies: u8,
     pub(super) write_quorum: u8,
     pub(super) members: Vec<MemberRow>,
@@ -215,8 +223,9 @@ impl PlacementRow {
                     state: member.state,
                 })
                 .collect(),
-            layout: Layout::Replicated {
-                copies: self.copies,
+            layout: match self.copies {
+                0 => Layout::coded(self.members.iter().map(|member| member.position)),
+                copies => Layout::Replicated { copies },
             },
             write_quorum: self.write_quorum,
         }
@@ -245,6 +254,7 @@ pub(super) struct ContainerRow {
     pub(super) placement: Option<PlacementRow>,
     pub(super) sharing: SharingRow,
     pub(super) counted: Tally,
+    pub(super) ages: Ages,
     pub(super) staging: Option<Staging>,
 }
 
@@ -257,7 +267,10 @@ impl ContainerRow {
     pub(super) fn encode(&self) -> Vec<u8> {
         let shares = self.sharing != SharingRow::default();
         let counts = self.counted != Tally::default();
-        let flags = (u8::from(shares) * HAS_DEDUP) | (u8::from(counts) * HAS_GRAINS);
+        let has_ages = self.ages != Ages::default();
+        let flags = (u8::from(shares) * HAS_DEDUP)
+            | (u8::from(counts) * HAS_GRAINS)
+            | (u8::from(has_ages) * HAS_AGES);
         let mut put = Put::value()
             .u64(self.last_change)
             .u64(self.live_blobs)
@@ -286,6 +299,9 @@ impl ContainerRow {
         if counts {
             put = self.counted.put(put);
         }
+        if has_ages {
+            put = self.ages.put(put);
+        }
         if let Some(staging) = &self.staging {
             put = staging.put(put);
         }
@@ -304,11 +320,12 @@ impl ContainerRow {
             placement: None,
             sharing: SharingRow::default(),
             counted: Tally::default(),
+            ages: Ages::default(),
             staging: None,
         };
         let flags = take.u8()?;
         let placed = take.u8()? != 0;
-        if flags & !FLAGS != 0 {
+        if flags & !(FLAGS | HAS_AGES) != 0 {
             row.fence = Some(Fence::take(&mut take)?);
         }
         if placed {
@@ -329,6 +346,9 @@ impl ContainerRow {
         }
         if flags & HAS_GRAINS != 0 {
             row.counted = Tally::take(&mut take)?;
+        }
+        if flags & HAS_AGES != 0 {
+            row.ages = Ages::take(&mut take)?;
         }
         if !take.clone().rest().is_empty() {
             row.staging = Some(Staging::take(&mut take)?);

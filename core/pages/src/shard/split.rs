@@ -143,7 +143,7 @@ impl ShardRow {
 
 /// The container whose authority a command needs. CONFIRM and the commands of deduplication ask for
 /// each name; what concerns a whole disk or store concerns every shard.
-fn container_of(command: &ShardCommand) -> Option<ContainerId> {
+pub(super) fn container_of(command: &ShardCommand) -> Option<ContainerId> {
     match command {
         ShardCommand::Place { container, .. }
         | ShardCommand::Fence { container, .. }
@@ -153,6 +153,7 @@ fn container_of(command: &ShardCommand) -> Option<ContainerId> {
         | ShardCommand::Retired { container, .. } => Some(*container),
         ShardCommand::Commit(commit) => Some(commit.container),
         ShardCommand::CommitIf(command) => Some(command.commit.container),
+        ShardCommand::Age(command) => Some(command.container),
         ShardCommand::MarkLost(command) => Some(command.container),
         ShardCommand::History(command) => command.container(),
         ShardCommand::Rows(command) => Some(command.container()),

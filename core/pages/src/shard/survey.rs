@@ -61,10 +61,15 @@ pub(crate) fn step(
         if is_own || counts_moved {
             walk.note_lost(id.disk, Counter::Lost(id.disk).read(view, id)?);
         }
-        let Some(placement) = row.placement.as_ref().filter(|_| is_own || counts_moved) else {
+        let Some(placement) = row
+            .placement
+            .as_ref()
+            .filter(|it| (is_own || counts_moved) && !it.members.is_empty())
+        else {
             continue;
         };
         let mut container = describe(id, &row, placement, may_share_node);
+        walk.count_coding(&container, dead_bytes(&row));
         if walk.needs_census(&container) {
             container.census = Some(census(view, id, placement)?);
             blobs += row.live_blobs;
@@ -94,6 +99,12 @@ pub(crate) fn step(
         walk.end();
     }
     Ok(())
+}
+
+/// The part of a container's stored bytes that only a rewrite frees.
+fn dead_bytes(row: &ContainerRow) -> u64 {
+    let wasted = u128::from(row.stored_bytes) * u128::from(row.counted.wasted_blocks);
+    u64::try_from(wasted / u128::from(row.counted.kept_blocks.max(1))).unwrap_or(row.stored_bytes)
 }
 
 fn offer_tier_move(
@@ -147,6 +158,7 @@ fn describe(
         store: member.store,
         node: member.node,
         state: member.state,
+        position: member.position,
         missing: member.missing,
         missing_bytes: member.missing_bytes,
     });
@@ -203,14 +215,18 @@ fn command(
     if is_deleted && !row.sharing.has_pins() || row.staged_leaver(stays).is_some() {
         return Ok(None);
     }
-    let fence = standing_fence(floor.as_ref(), Some(row)).filter(|_| !is_deleted);
+    let home = tables::container(view, container.home())?;
+    let fence = standing_fence(floor.as_ref(), home.as_ref()).filter(|_| !is_deleted);
     Ok(Some(ShardCommand::Place {
         container,
         generation: fence.map_or(placement.generation, |fence| fence.generation),
         epoch: PlacementEpoch(placement.epoch.0 + 1),
         members: step.members.clone(),
-        layout: Layout::Replicated {
-            copies: step.copies,
+        layout: match container.scheme() {
+            Some(_) => Layout::coded(step.positions.iter().copied()),
+            None => Layout::Replicated {
+                copies: step.copies,
+            },
         },
         write_quorum: step.write_quorum,
         lost: step.lost.clone(),

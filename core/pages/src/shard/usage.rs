@@ -54,7 +54,7 @@ pub fn page(
         let is_counted = counters::is_complete(view)?;
         walk(view, &keys::containers_of(family), None, |(key, value)| {
             let container = keys::container_of_key(key)?;
-            if container.disk != disk || !own.has(container) {
+            if container.disk.home() != disk || !own.has(container) {
                 return Ok(true);
             }
             let row = ContainerRow::decode(value)?;
@@ -63,10 +63,10 @@ pub fn page(
                 let bytes = |counter: Counter| {
                     (counter.read(view, container)).map(|blocks| blocks * BLOCK_UNIT_BYTES)
                 };
-                usage.stored_bytes += row.stored_bytes;
-                usage.used_bytes += bytes(Counter::Used(disk))?;
-                sharing.referenced_bytes += bytes(Counter::Repeated(disk))?;
-                sharing.lent_bytes += bytes(Counter::Lent(disk))?;
+                usage.stored_bytes += row.stored_bytes * u64::from(container.read_quorum());
+                usage.used_bytes += bytes(Counter::Used(container.disk))?;
+                sharing.referenced_bytes += bytes(Counter::Repeated(container.disk))?;
+                sharing.lent_bytes += bytes(Counter::Lent(container.disk))?;
             }
             Ok(true)
         })?;
@@ -81,10 +81,11 @@ pub fn page(
         from,
         |(key, value)| {
             let name = keys::name_of_key(key)?;
-            if name.container.disk == disk && own.has(name.container) {
+            if name.container.disk.home() == disk && own.has(name.container) {
                 let blob = BlobRow::decode(value)?;
                 let blocks = BlobUsage::of(&blob);
-                usage.stored_bytes += u64::from(blob.stored_bytes);
+                usage.stored_bytes +=
+                    u64::from(blob.stored_bytes) * u64::from(name.container.read_quorum());
                 usage.used_bytes += u64::from(blocks.used) * BLOCK_UNIT_BYTES;
                 sharing.referenced_bytes += u64::from(blocks.repeated) * BLOCK_UNIT_BYTES;
                 sharing.lent_bytes += u64::from(blocks.lent) * BLOCK_UNIT_BYTES;

@@ -58,7 +58,7 @@ pub fn collectable(view: &dyn View, cursor: &mut Cursor) -> Result<Vec<ShardComm
             continue;
         }
         let floor = tables::floor(view, container.disk)?;
-        let row = tables::container(view, container)?;
+        let row = tables::container(view, container.home())?;
         let low_water = tables::marks(view, container, writer)?.low_water();
         for name in names {
             let state = state_without_blob(floor.as_ref(), row.as_ref(), *name, low_water);
@@ -131,7 +131,7 @@ pub fn resting(
         let Some(placement) = &row.placement else {
             continue;
         };
-        if placement.members.iter().all(MemberRow::is_writable) {
+        if placement.copies == 0 || placement.members.iter().all(MemberRow::is_writable) {
             continue;
         }
         let container = keys::container_of_key(&key)?;

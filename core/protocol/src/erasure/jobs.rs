@@ -23,10 +23,27 @@ pub struct CodingJob {
     pub target: ContainerId,
     /// The target's own blobs are rewritten if at most this much of them is live.
     pub live_percent: u8,
-    /// Copies are coded even if they are not cold yet.
+    /// Cold copies are coded.
+    pub takes_cold: bool,
+    /// So are the other copies.
     pub takes_fresh: bool,
-    /// A store is nearly full: steps follow without a pause, and the disk's writers keep to their pace.
-    pub is_urgent: bool,
+    /// The blobs of the other companions are rewritten.
+    pub takes_coded: bool,
+    /// How full the fullest store of the container and the target is. It sets the pace.
+    pub used_percent: u8,
+}
+
+impl CodingJob {
+    /// The part of this job that only frees the target's dead data.
+    #[must_use]
+    pub fn garbage_only(self) -> Self {
+        Self {
+            takes_cold: false,
+            takes_fresh: false,
+            takes_coded: false,
+            ..self
+        }
+    }
 }
 
 /// Where a pass over a container goes on. It begins at the default.

@@ -44,6 +44,8 @@ pub(crate) struct ContainerState {
     pub(crate) placement_checked: Option<Instant>,
     /// The layers that the pass under way walks after the disk's own, ascending.
     pub(crate) clone_layers: Vec<hedgerow_env::LayerId>,
+    pub(crate) ingest: crate::write::stripe::Ingest,
+    pub(crate) decodes: crate::read::fetch::Decodes,
     /// Why it could not be placed, as last told in the log.
     waiting: Option<String>,
 }
@@ -102,6 +104,8 @@ impl Container {
                 told_low_water: Sequence(1),
                 placement_checked: None,
                 clone_layers: Vec::new(),
+                ingest: Default::default(),
+                decodes: Default::default(),
                 waiting: None,
             }),
         }
@@ -127,7 +131,12 @@ impl Container {
 
     /// The placement of this container, if it is known.
     pub(crate) fn placement(&self) -> Option<Placement> {
-        self.with(|state| state.placements.get(&self.id).cloned())
+        self.placement_of(self.id)
+    }
+
+    /// The same for a container whose blobs it refers to.
+    pub(crate) fn placement_of(&self, id: ContainerId) -> Option<Placement> {
+        self.with(|state| state.placements.get(&id).cloned())
     }
 
     /// The members that lack a new blob, which `acknowledged` have; `None` if none does.

@@ -143,7 +143,7 @@ impl VirtualDisk {
         inflight: Arc<InflightOperations>,
         ((grant, lineage), keys): ((Grant, Option<Lineage>), Arc<Keys>),
     ) -> Self {
-        let codec = lineage.as_ref().map(Lineage::codec).unwrap_or_default();
+        let policy = KnownPolicy::granted(grant.disk.policy.clone(), lineage.as_ref());
         let size_bytes = AtomicU64::new(grant.disk.size_bytes);
         Self(Arc::new(Attachment {
             fetcher: Fetcher::new(env.clone(), rpc.clone(), groups.clone(), Arc::clone(&keys)),
@@ -157,7 +157,7 @@ impl VirtualDisk {
             state: AttachmentState::new(Term::new(&grant, lineage)),
             clustered: Clustered::of(&grant),
             term_change: Arc::default(),
-            policy: Mutex::new(KnownPolicy::granted(grant.disk.policy.clone(), codec)),
+            policy: Mutex::new(policy),
             heat: DiskHeat::new(&grant.disk.policy),
             staging: Arc::default(),
             dedup: OnceLock::new(),

@@ -110,6 +110,7 @@ impl Proxy {
                 self.env().to_the_end("proxy-release", releasing).await;
                 HolderReply::Done
             }
+            HolderAction::Code(job, from) => self.code(job, from).await,
             HolderAction::Flatten { index, first_block } => {
                 self.flatten_step(disk, index, first_block).await
             }

@@ -1,12 +1,13 @@
 //! Keeps the policy of attached disks current, without attaching them again.
 //!
-//! Invariant: a stale policy is safe. It decides only whether new data is compressed or cached, and
+//! Invariant: a stale policy is safe. It decides only whether new data is compressed, coded or cached, and
 //! which domains a write quorum spans; the members and W of a write come from its container's
 //! placement.
 
 use std::time::Duration;
 
-use hedgerow_protocol::{Codec, Policy};
+use hedgerow_env::Scheme;
+use hedgerow_protocol::{Codec, Lineage, Policy};
 
 use crate::Proxy;
 use crate::attachment::disk::Attachment;
@@ -18,16 +19,18 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct KnownPolicy {
     policy: Policy,
     codec: Codec,
+    scheme: Option<Scheme>,
     /// It includes every change up to this policy index of the root.
     index: u64,
 }
 
 impl KnownPolicy {
     /// A grant does not say how recent it is, so its policy is read once more if any has changed.
-    pub(crate) fn granted(policy: Policy, codec: Codec) -> Self {
+    pub(crate) fn granted(policy: Policy, lineage: Option<&Lineage>) -> Self {
         Self {
             policy,
-            codec,
+            codec: lineage.map(Lineage::codec).unwrap_or_default(),
+            scheme: lineage.and_then(Lineage::erasure).map(|it| it.scheme),
             index: 0,
         }
     }
@@ -41,6 +44,10 @@ impl Attachment {
 
     pub(crate) fn codec(&self) -> Codec {
         self.with_policy(|known| known.codec)
+    }
+
+    pub(crate) fn scheme(&self) -> Option<Scheme> {
+        self.with_policy(|known| known.scheme)
     }
 
     fn with_policy<T>(&self, act: impl FnOnce(&mut KnownPolicy) -> T) -> T {
@@ -67,6 +74,7 @@ impl Proxy {
                 if let Some(entry) = entry {
                     known.policy = entry.record.policy.clone();
                     known.codec = entry.options.codec();
+                    known.scheme = entry.options.erasure().map(|it| it.scheme);
                 }
             });
         }

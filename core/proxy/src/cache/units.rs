@@ -36,7 +36,7 @@ impl DiskCache {
                 let lengths = lengths.map(u16::to_le_bytes);
                 [&[3 + codec as u8][..], lengths.as_flattened()].concat()
             }
-            UnitEncoding::Trimmed => return,
+            UnitEncoding::Trimmed | UnitEncoding::Parity | UnitEncoding::Listed { .. } => return,
         };
         let parts: [&[u8]; 3] = [&record.logical_bytes.to_le_bytes(), &encoding, stored];
         self.node.flash.insert(self.key(blob, unit), &parts);

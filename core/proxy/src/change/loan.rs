@@ -13,10 +13,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, BoxFuture};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, BoxFuture, ContainerId};
 use hedgerow_protocol::{BLOB_BYTES_MAX, BlobHeader, Grant, Loan, Placement, Receipt};
 use tokio::sync::oneshot;
 
+use crate::attachment::container::Container;
 use crate::attachment::disk::{Attachment, IoError, VirtualDisk};
 use crate::attachment::inflight::{Operation, OperationTag};
 use crate::compaction::pacer::Changed;
@@ -24,7 +25,7 @@ use crate::metrics::Trace;
 use crate::pieces::{Piece, pieces};
 use crate::proxy::Proxy;
 use crate::write::map_update::MapUpdate;
-use crate::write::{Attempt, Ended, Frame, Rounds};
+use crate::write::{Attempt, Ended, Frame, Rounds, stripe};
 
 /// How long a name is lent. It covers one coordinator that does not answer; meanwhile the name holds
 /// the low-water mark, and a snapshot waits.
@@ -93,10 +94,11 @@ impl Attachment {
         self.wait_for_compaction(operation).await;
         self.log.before_bypass(self, piece, operation).await?;
         self.ensure_fenced(&container).await?;
-        let Some(placement) = self.ensure_placed(&container).await? else {
+        let Some((target, placement)) = self.place_loan(&container, piece).await? else {
             return Ok(false);
         };
-        let name = self.take_name(&container, operation).await?;
+        let mut name = self.take_name(&container, operation).await?;
+        name.container = target;
         let loan = self.loan(name, piece, placement);
         let _seen_by_the_dropped_receipt = borrower.loan.send(loan);
         let lost = pin!(self.state.wait_lost());
@@ -128,6 +130,9 @@ impl Attachment {
         container.with(|state| state.cache.end_commit(token, Vec::new()));
         let is_applied = ended?.0 == Ended::Applied;
         container.with(|state| state.sequences.settle(name.sequence));
+        if target != container.id {
+            container.with(|state| state.ingest.note(self.env.now(), is_applied));
+        }
         if is_applied {
             self.heat.note_write(container.id);
             let written = Changed::Written(piece.length_bytes());
@@ -137,6 +142,23 @@ impl Attachment {
             container.forget_placement();
         }
         Ok(is_applied)
+    }
+
+    /// Where the borrower is to store `piece`: as fragments if it can, else as copies.
+    async fn place_loan(
+        &self,
+        container: &Container,
+        piece: &Piece,
+    ) -> Result<Option<(ContainerId, Placement)>, IoError> {
+        if let Some(companion) = stripe::ingest_target(self, container, piece.length_bytes())
+            && let Some(placement) = stripe::ingest_placement(self, container, companion).await
+        {
+            return Ok(Some((companion, placement)));
+        }
+        Ok(self
+            .ensure_placed(container)
+            .await?
+            .map(|it| (container.id, it)))
     }
 
     fn loan(&self, name: BlobName, piece: &Piece, placement: Placement) -> Loan {
@@ -203,9 +225,11 @@ impl Proxy {
             borrowed.compaction.set_background();
             let container = borrowed.container(loan.name.container.index);
             borrowed.know_members(&loan.placement).await;
-            container.learn(container.id, loan.placement);
+            container.learn(loan.name.container, loan.placement);
             let range = loan.first_block..loan.first_block.checked_add(loan.blocks)?;
-            let encoded = borrowed.encode(&data).encoded;
+            let encoded = borrowed
+                .encode_for(loan.name.container.scheme(), &data)
+                .encoded;
             let attempt = Attempt {
                 container: &container,
                 operation: &Operation::default(),

@@ -1,4 +1,4 @@
-//! Chooses the way of a change within one container: the write log, a batch, or a commit of its own.
+//! Chooses the way of a change within one container: the write log, a stripe, a batch, or a commit of its own.
 //!
 //! Invariant: a new sequence for the same client write is taken only after the shard answered *void*.
 
@@ -10,8 +10,8 @@ use hedgerow_env::mutants::{Mutant, active};
 use crate::attachment::disk::{Attachment, IoError};
 use crate::attachment::inflight::Operation;
 use crate::pieces::Piece;
-use crate::write::Ended;
 use crate::write::contents::{Contents, Prepared};
+use crate::write::{Ended, stripe};
 
 /// Writes one piece (`None`: zeros); returns when it is logged or committed, or staged.
 pub(crate) async fn write_piece(
@@ -39,6 +39,14 @@ pub(crate) async fn write_piece(
         .before_bypass(attachment, piece, operation)
         .await?;
     let range = piece.first_block..piece.first_block + piece.blocks;
+    if let Some(data) = &data
+        && let Some(companion) = stripe::ingest_target(attachment, &container, piece.length_bytes())
+    {
+        let (target, write) = ((&*container, companion), (range.clone(), data));
+        if Box::pin(stripe::ingest(attachment, target, write, operation)).await? {
+            return Ok(());
+        }
+    }
     let prepared = match (data, attachment.dedup.get()) {
         (None, _) => Prepared::Zeros,
         (Some(data), None) => Prepared::Data(attachment.encode(&data)),

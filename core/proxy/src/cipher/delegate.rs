@@ -7,7 +7,8 @@ use std::time::Duration;
 use hedgerow_env::{BoxFuture, ContainerId, Env, KeyError, VirtualDiskId};
 use hedgerow_net::{GroupClient, Peer};
 use hedgerow_protocol::{
-    FlattenStep, KeyedReply, KeyedRequest, Liveness, NodeReply, NodeRequest, Roles,
+    CodingCursor, CodingJob, CodingTurn, FlattenStep, KeyedReply, KeyedRequest, Liveness,
+    NodeReply, NodeRequest, Roles,
 };
 
 use super::RingError;
@@ -111,6 +112,9 @@ impl Proxy {
 
     async fn work_keyed(&self, request: KeyedRequest) -> Result<KeyedReply, KeyedReply> {
         Ok(match request {
+            KeyedRequest::Code(job, from) => {
+                KeyedReply::Coded(self.compactor().code_here(job, from).await?)
+            }
             KeyedRequest::Check => self.check_keys().await?,
             KeyedRequest::Prepare(disk) => self.prepare_keys(disk).await?,
             // An earlier turn may have ended with the container fenced.
@@ -174,6 +178,18 @@ impl Compactor {
             }
         }
         Err(failure(KeyedReply::NotYet))
+    }
+
+    /// Has a proxy take a turn at coding an encrypted disk.
+    pub(crate) async fn code_elsewhere(
+        &self,
+        job: CodingJob,
+        from: CodingCursor,
+    ) -> Result<CodingTurn, CompactError> {
+        match self.delegate(KeyedRequest::Code(job, from)).await {
+            KeyedReply::Coded(turn) => Ok(turn),
+            other => Err(failure(other)),
+        }
     }
 
     /// Has a proxy take some steps of flattening an encrypted clone.

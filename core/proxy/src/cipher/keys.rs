@@ -121,6 +121,17 @@ impl Keys {
         (expected, needed): (Digest, GrainMask),
     ) -> Result<Bytes, UnitError> {
         check(record, &stored, expected, needed)?;
+        self.open_verified((name, unit), record, stored, needed)
+    }
+
+    /// The same for a unit whose digest has been checked.
+    pub(crate) fn open_verified(
+        &self,
+        (name, unit): (BlobName, u16),
+        record: &UnitRecord,
+        stored: Bytes,
+        needed: GrainMask,
+    ) -> Result<Bytes, UnitError> {
         let unseal = |grain, sealed: Bytes| {
             let associated = associated(name, sealed_number(unit, grain), record);
             (self.unseal(Payload::Unit, &associated, &sealed)).ok_or(UnitError::Seal)
@@ -225,6 +236,8 @@ fn associated(name: BlobName, unit: u16, record: &UnitRecord) -> [u8; 44] {
         UnitEncoding::Grains { .. } | UnitEncoding::Trimmed => 2,
         UnitEncoding::CompressedGrains { codec, .. } => 3 + codec as u8,
         UnitEncoding::Zstd => 5,
+        UnitEncoding::Parity => 6,
+        UnitEncoding::Listed { .. } => 7,
     };
     bytes[40..].copy_from_slice(&record.logical_bytes.to_le_bytes());
     bytes
@@ -314,6 +327,7 @@ mod tests {
                     grains,
                     compresses_grains: grains,
                     codec: hedgerow_protocol::Codec::Zstd,
+                    scheme: None,
                 },
             );
             let (records, mut payload) = keys.seal(&env, name(5), encoded);

@@ -6,7 +6,9 @@
 //! keep a client from getting a sequence, at a pause and at a detach. It ends with the attachment.
 
 pub(crate) mod budget;
+mod coder;
 pub(crate) mod compactor;
+mod credit;
 pub(crate) mod crowding;
 pub(crate) mod cursor;
 pub(crate) mod flatten;
@@ -25,8 +27,8 @@ use std::time::Duration;
 
 use futures_util::future::{Either, MaybeDone, join, maybe_done, select};
 use hedgerow_env::{ContainerIndex, Instant, Sequence};
-use hedgerow_protocol::IoStage;
 use hedgerow_protocol::MARKS_MAX;
+use hedgerow_protocol::{CodingJob, IoStage};
 use tokio::sync::Notify;
 
 use crate::attachment::container::Container;
@@ -64,9 +66,12 @@ struct OpenMove {
 struct State {
     pacer: Pacer,
     merges: MergePlan,
+    credit: credit::Credit,
+    /// The containers in which a turn of erasure coding is under way.
+    coding: std::collections::BTreeSet<ContainerIndex>,
     /// When the pacer is next told how full the stores are.
     crowding_due: Instant,
-    /// One each of compaction, merging and flattening at most.
+    /// Those of compaction, merging, flattening and erasure coding.
     open: Vec<OpenMove>,
     step_began: Option<Instant>,
     stopped: bool,
@@ -126,11 +131,18 @@ impl Compaction {
                 }
             }
             state.merges.note(index);
+            state.credit.spend(changed);
             state.pacer.note(index, changed)
         });
         if is_raised {
             self.pace_raised.notify_one();
         }
+    }
+
+    /// A step of `job` has freed room for `earned_bytes` of writes.
+    fn note_coded(&self, now: Instant, job: CodingJob, earned_bytes: u64) {
+        self.with(|state| state.credit.earn(now, job.used_percent, earned_bytes));
+        self.progress.notify_waiters();
     }
 
     /// A merge has moved `bytes`. They are debt like a client's, for it left as many dead.
@@ -171,10 +183,11 @@ impl Compaction {
     }
 
     /// Until when writers wait at most; `None` if they need not.
-    fn delay_until(&self, now: impl FnOnce() -> Instant) -> Option<Instant> {
+    fn delay_until(&self, now: impl Fn() -> Instant) -> Option<Instant> {
         self.with(|state| {
             let waits = state.pacer.is_over_limit() && !state.stopped;
-            waits.then(|| state.step_began.unwrap_or_else(now) + STALL_TIMEOUT)
+            let until = waits.then(|| state.step_began.unwrap_or_else(&now) + STALL_TIMEOUT);
+            until.max(state.credit.delay_until(&now))
         })
     }
 }

@@ -7,8 +7,8 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::mutants::Mutant;
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName};
-use hedgerow_protocol::{MapTarget, Move, MovedRange, UNIT_BYTES_MAX, UnitRecord};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, Scheme};
+use hedgerow_protocol::{MapTarget, Move, MovedRange, UnitRecord};
 
 use crate::metacache::KnownExtent;
 use crate::read::fetch::{Units, unit_to_copy};
@@ -21,6 +21,8 @@ pub(crate) struct Packed {
     pub(crate) moved: Vec<MovedRange>,
     /// The plain bytes of each unit.
     pub(crate) plain: Vec<Bytes>,
+    /// Set if it is to be erasure-coded.
+    pub(crate) scheme: Option<Scheme>,
 }
 
 /// Blocks of an old unit that are copied in one piece.
@@ -49,8 +51,12 @@ fn add_source(sources: &mut Vec<Source>, new: Source) -> usize {
 }
 
 /// The plain units of the new blob, and for each source its unit and offset in blocks.
-fn copy(sources: &[Source], units: &Units) -> (Vec<BytesMut>, Vec<(u16, u16)>) {
-    let unit_bytes = usize::try_from(UNIT_BYTES_MAX).expect("64 KiB");
+fn copy(sources: &[Source], units: &Units, format: Format) -> (Vec<BytesMut>, Vec<(u16, u16)>) {
+    let blocks = sources
+        .iter()
+        .map(|it| it.blocks.end - it.blocks.start)
+        .sum();
+    let unit_bytes = format.unit_bytes(bytes_of(blocks));
     let (mut plain, mut places) = (Vec::<BytesMut>::new(), Vec::new());
     for Source { blob, unit, blocks } in sources {
         let copied = unit_to_copy(units, *blob, *unit, Mutant::MoveCopiesFirstUnit);
@@ -70,6 +76,39 @@ fn copy(sources: &[Source], units: &Units) -> (Vec<BytesMut>, Vec<(u16, u16)>) {
         plain[last].extend_from_slice(bytes);
     }
     (plain, places)
+}
+
+/// A blob of these units, without ranges yet. A row's parity is as long as its longest unit, so the units of a
+/// coded blob are sorted by length, and `places` follow them.
+fn encode(plain: Vec<BytesMut>, places: &mut [(u16, u16)], mut format: Format) -> Packed {
+    let scheme = format.scheme.take();
+    let plain = plain.into_iter().map(BytesMut::freeze);
+    let mut units = Vec::from_iter(
+        plain
+            .map(|it| (compress_units(&it, format, true), it))
+            .enumerate(),
+    );
+    if scheme.is_some() {
+        units.sort_by_key(|(_, ((_, stored), _))| std::cmp::Reverse(stored.len()));
+    }
+    let (mut records, mut payload, mut plain) = (Vec::new(), BytesMut::new(), Vec::new());
+    let mut numbers = vec![0; units.len()];
+    for (number, (former, ((record, stored), bytes))) in (0..).zip(units) {
+        numbers[former] = number;
+        records.extend(record);
+        payload.extend_from_slice(&stored);
+        plain.push(bytes);
+    }
+    for (unit, _) in places {
+        *unit = numbers[usize::from(*unit)];
+    }
+    Packed {
+        units: records,
+        payload: payload.freeze(),
+        moved: Vec::new(),
+        plain,
+        scheme,
+    }
 }
 
 /// Packs the data of `extents`, which ascend by first block. Also returns a move for each.
@@ -93,21 +132,14 @@ pub(crate) fn pack(extents: &[KnownExtent], units: &Units, format: Format) -> (P
         let at = add_source(&mut sources, Source { blob, unit, blocks });
         wanted.push((extent, at, unit_offset_blocks, digest, version));
     }
-    let (plain, places) = copy(&sources, units);
-    let mut records = Vec::with_capacity(plain.len());
-    let mut payload = BytesMut::new();
-    let plain: Vec<Bytes> = plain.into_iter().map(BytesMut::freeze).collect();
-    for unit in &plain {
-        let (record, stored) = compress_units(unit, format, true);
-        records.extend(record);
-        payload.extend_from_slice(&stored);
-    }
-    let (mut moved, mut moves) = (Vec::new(), Vec::new());
+    let (plain, mut places) = copy(&sources, units, format);
+    let mut packed = encode(plain, &mut places, format);
+    let mut moves = Vec::new();
     for (extent, at, from_offset_blocks, from_digest, version) in wanted {
         let (source, (unit, offset)) = (&sources[at], places[at]);
         let start = u16::try_from(source.blocks.start).expect("it was an offset");
         let unit_offset_blocks = offset + (from_offset_blocks - start);
-        moved.push(MovedRange {
+        packed.moved.push(MovedRange {
             first_block: extent.first_block,
             blocks: extent.blocks,
             unit,
@@ -123,15 +155,9 @@ pub(crate) fn pack(extents: &[KnownExtent], units: &Units, format: Format) -> (P
             from_digest,
             unit,
             unit_offset_blocks,
-            digest: records[usize::from(unit)].digest,
+            digest: packed.units[usize::from(unit)].digest,
         });
     }
-    let packed = Packed {
-        units: records,
-        payload: payload.freeze(),
-        moved,
-        plain,
-    };
     (packed, moves)
 }
 

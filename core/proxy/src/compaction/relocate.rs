@@ -20,8 +20,9 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Knob, Phase, WriterId, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    BlobHeader, ClusterState, HistoryAnswer, HistoryQuery, MapTarget, MapView, RootAnswer,
-    RootQuery, RowPosition, ShardReply, ShardRequest, SnapshotAnswer, SnapshotQuery, Version,
+    BlobHeader, ClusterState, CodingJob, CodingQuery, HistoryAnswer, HistoryQuery, MapTarget,
+    MapView, RootAnswer, RootQuery, RowPosition, ShardReply, ShardRequest, SnapshotAnswer,
+    SnapshotQuery, Version,
 };
 
 use crate::attachment::container::{Container, known_extents};
@@ -34,6 +35,7 @@ use crate::dedup::Freshness;
 use crate::metacache::KnownExtent;
 use crate::metrics::Trace;
 use crate::read::fetch::{FetchError, Units};
+use crate::unit::Format;
 use crate::write::map_update::MapUpdate;
 use crate::write::{Attempt, Ended, Frame};
 
@@ -72,9 +74,14 @@ impl Sparse {
         self.retain(|extent| kept.contains(&blob_of(extent)))
     }
 
-    /// Leaves out the recalled references whose copies would take a full store's reserve, and free space
-    /// only on other stores.
-    fn keep_relieving(&mut self, container: &Container, cluster: &ClusterState) {
+    /// Leaves out the rows whose move to `target` would take a full store's reserve, and free space only
+    /// on other stores.
+    fn keep_relieving(
+        &mut self,
+        container: &Container,
+        target: ContainerId,
+        cluster: &ClusterState,
+    ) {
         let placements = container.with(|state| state.placements.clone());
         let is_full = |store| {
             cluster
@@ -82,7 +89,7 @@ impl Sparse {
                 .is_some_and(|it| it.used_percent >= 100)
         };
         let members = placements
-            .get(&container.id)
+            .get(&target)
             .into_iter()
             .flat_map(|it| it.writable());
         let full = Vec::from_iter(members.filter(|member| is_full(member.store)));
@@ -106,7 +113,7 @@ impl Sparse {
 }
 
 /// The blob that an extent refers to.
-fn blob_of(extent: &KnownExtent) -> Option<BlobName> {
+pub(super) fn blob_of(extent: &KnownExtent) -> Option<BlobName> {
     match extent.target {
         MapTarget::Data { blob, .. } => Some(blob),
         MapTarget::Hole => None,
@@ -160,16 +167,65 @@ impl Attachment {
         from: Cursor,
     ) -> Result<(Outcome, u64), IoError> {
         self.ensure_fenced(container).await?;
-        let Some(mut listed) = self.ask_sparse(container, from).await? else {
+        let request = self.sparse_request(container, from);
+        let Some(mut listed) = self.ask_sparse(container, request).await? else {
             return Ok((Outcome::Failed, 0));
         };
         let mut is_cut = false;
         if self.compaction.crowding() == Crowding::Full {
             self.locate(container, &mut listed.extents, Freshness::Known)
                 .await;
-            listed.keep_relieving(container, &self.groups.directory().view().state);
+            listed.keep_relieving(
+                container,
+                container.id,
+                &self.groups.directory().view().state,
+            );
             is_cut = listed.keep_first_blobs();
         }
+        self.move_listed(container, from, (listed, is_cut), self.format())
+            .await
+    }
+
+    /// The same for the rows that a job of erasure coding moves.
+    pub(crate) async fn relocate_for(
+        &self,
+        container: &Container,
+        from: Cursor,
+        job: CodingJob,
+    ) -> Result<(Outcome, u64), IoError> {
+        let layer = from.clone.unwrap_or(self.layer());
+        let request = ShardRequest::Coding(CodingQuery::Rows {
+            job,
+            layer,
+            from: from.row,
+        });
+        let Some(mut listed) = self.ask_sparse(container, request).await? else {
+            return Ok((Outcome::Failed, 0));
+        };
+        listed.keep_relieving(container, job.target, &self.groups.directory().view().state);
+        let earned_bytes = super::credit::earned_bytes(&listed.extents);
+        let mut format = self.format();
+        format.scheme = job.target.scheme();
+        // Whole units compress better, and fragments never lose a grain.
+        format.compresses_grains &= format.scheme.is_none();
+        let step = self
+            .move_listed(container, from, (listed, false), format)
+            .await?;
+        if let Outcome::Moved { bytes: 1.., .. } = step.0 {
+            self.compaction
+                .note_coded(self.env.now(), job, earned_bytes);
+        }
+        Ok(step)
+    }
+
+    /// Moves the rows of the page at `from`, which `is_cut` if it had more, to a blob of `format`.
+    async fn move_listed(
+        &self,
+        container: &Container,
+        from: Cursor,
+        (listed, is_cut): (Sparse, bool),
+        format: Format,
+    ) -> Result<(Outcome, u64), IoError> {
         let Some(next) = self.cursor_after(container, from, &listed).await else {
             return Ok((Outcome::Failed, 0));
         };
@@ -187,7 +243,7 @@ impl Attachment {
         if extents.is_empty() {
             return Ok((moved, 0));
         }
-        let (packed, moves) = pack(&extents, &units, self.format());
+        let (packed, moves) = pack(&extents, &units, format);
         let transferred = packed.payload.len() + units.values().map(Bytes::len).sum::<usize>();
         drop(units);
         let blobs: BTreeSet<BlobName> = moves.iter().map(|one| one.from).collect();
@@ -221,10 +277,11 @@ impl Attachment {
         if let Some(row) = listed.next {
             return Some(Some(Cursor { row, ..at }));
         }
-        if at.clone.is_none() {
-            if has_listed || self.lineage().is_none() {
-                return Some(None);
-            }
+        if at.clone.is_none() && (has_listed || self.lineage().is_none()) {
+            return Some(None);
+        }
+        // A pass of erasure coding may have begun under another attachment.
+        if at.clone.is_none() || container.with(|state| state.clone_layers.is_empty()) {
             let query = RootQuery::Snapshots(SnapshotQuery::Family(self.record.disk));
             let answer = self.groups.root_query(query, ASK_TIMEOUT).await;
             let Ok(RootAnswer::Snapshots(SnapshotAnswer::Entries(family))) = answer else {
@@ -285,15 +342,11 @@ impl Attachment {
         Some((read, units))
     }
 
-    /// Asks what refers to mostly dead blobs. None: not now.
-    async fn ask_sparse(
-        &self,
-        container: &Container,
-        from: Cursor,
-    ) -> Result<Option<Sparse>, IoError> {
+    /// The question of what refers to mostly dead blobs.
+    fn sparse_request(&self, container: &Container, from: Cursor) -> ShardRequest {
         let (layer, from) = (from.clone.unwrap_or(self.layer()), from.row);
         let crowding = self.compaction.crowding();
-        let request = match self.lineage() {
+        match self.lineage() {
             None if crowding > Crowding::Roomy => ShardRequest::SparseBelow {
                 container: container.id,
                 layer,
@@ -318,7 +371,15 @@ impl Attachment {
                 layer,
                 from,
             }),
-        };
+        }
+    }
+
+    /// Asks for a page of rows to move. None: not now.
+    async fn ask_sparse(
+        &self,
+        container: &Container,
+        request: ShardRequest,
+    ) -> Result<Option<Sparse>, IoError> {
         let (view, overwritten, next) = match self.ask_for_moves(container, request).await? {
             Some(ShardReply::Sparse { view, next }) => {
                 let entry_at = |first_block| RowPosition {
@@ -387,7 +448,9 @@ impl Attachment {
             return Ok(Err(Outcome::Failed));
         };
         let name = BlobName {
-            container: container.id,
+            container: packed
+                .scheme
+                .map_or(container.id, |it| container.id.companion(it)),
             writer: self.writer(),
             sequence,
         };

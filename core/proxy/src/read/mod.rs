@@ -179,7 +179,10 @@ impl Attachment {
         let fetched = fetched.await;
         self.note_fetch(container, fetched.is_ok());
         let lacking: Vec<Lacking> = lacking.into_inner().expect("no panic");
-        if !lacking.is_empty() || self.may_have_nearer_member(container, extents) {
+        let is_coded = |it: &KnownExtent| matches!(it.target, hedgerow_protocol::MapTarget::Data { blob, .. } if blob.container.scheme().is_some());
+        let may_be_healed = extents.iter().any(is_coded)
+            && container.with(|state| state.decodes.take_due(self.env.now()));
+        if !lacking.is_empty() || may_be_healed || self.may_have_nearer_member(container, extents) {
             self.look_again(container, range, lacking);
         }
         fetched

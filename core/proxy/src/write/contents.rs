@@ -10,7 +10,7 @@ use std::pin::pin;
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, StoreId};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Scheme, StoreId};
 use hedgerow_protocol::{
     BUCKET_ADDRESS_BYTES, BlobHeader, CommitExtent, CommitTarget, IoStage, LEVEL_COMPRESSED_GRAINS,
     ManifestChunk, MapTarget, MovedRange, UnitRecord, Version,
@@ -80,12 +80,24 @@ impl Attachment {
             codec: self.codec(),
             grains: level >= hedgerow_protocol::LEVEL_GRAINS,
             compresses_grains: level >= LEVEL_COMPRESSED_GRAINS && !keeps_units,
+            scheme: None,
         }
     }
 
     pub(crate) fn encode(&self, plain: &Bytes) -> Payload {
+        self.encode_for(None, plain)
+    }
+
+    /// The same for a blob that is coded with `scheme`.
+    pub(crate) fn encode_for(&self, scheme: Option<Scheme>, plain: &Bytes) -> Payload {
         Payload {
-            encoded: self.keys.encode(plain, self.format()),
+            encoded: self.keys.encode(
+                plain,
+                Format {
+                    scheme,
+                    ..self.format()
+                },
+            ),
             chunks: Vec::new(),
         }
     }
@@ -122,10 +134,22 @@ impl Attachment {
     pub(crate) async fn name_contents<'a>(
         &self,
         container: &'a Container,
+        contents: Contents,
+        operation: &'a Operation,
+    ) -> Result<Named<'a>, IoError> {
+        self.name_contents_in((container, container.id), contents, operation)
+            .await
+    }
+
+    /// The same with a name in `target`: the container, or a companion of it.
+    pub(crate) async fn name_contents_in<'a>(
+        &self,
+        (container, target): (&'a Container, ContainerId),
         Contents { ranges, data }: Contents,
         operation: &'a Operation,
     ) -> Result<Named<'a>, IoError> {
-        let name = self.take_name(container, operation).await?;
+        let mut name = self.take_name(container, operation).await?;
+        name.container = target;
         let zeroes_beside = data.is_none() && active(Mutant::ZeroLeavesCache);
         let tokens: Vec<CommitToken> = container.with(|state| {
             let concerned = |range: &Range<u32>| if zeroes_beside { 0..0 } else { range.clone() };
@@ -237,7 +261,10 @@ impl Attachment {
             writer: self.writer(),
             sequence: attempt.sequence,
         };
-        let missing = attempt.container.missing(acknowledged);
+        let missing = attempt
+            .container
+            .missing(acknowledged)
+            .filter(|_| !attempt.is_coded());
         // After a void that turned out applied the acknowledging members are not known.
         if attempt.frame.is_some() && acknowledged.is_empty() {
             return Vec::new();

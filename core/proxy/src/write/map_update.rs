@@ -83,7 +83,7 @@ impl Attachment {
         acknowledged: &BTreeSet<StoreId>,
         low_water: Sequence,
     ) -> ShardCommand {
-        let container = attempt.container.id;
+        let container = attempt.target();
         let (layer, generation) = (self.layer_of(&attempt.change), self.generation());
         let (writer, sequence) = (self.writer(), attempt.sequence);
         let frame = attempt.frame.as_ref();

@@ -17,6 +17,7 @@ pub(crate) mod map_update;
 mod reserve;
 pub(crate) mod sequences;
 mod store_queues;
+pub(crate) mod stripe;
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -84,6 +85,19 @@ pub(crate) struct Attempt<'a> {
     pub(crate) sequence: Sequence,
     /// The blob; none for zeros.
     pub(crate) frame: Option<Frame>,
+}
+
+impl Attempt<'_> {
+    /// The container whose members store its blob.
+    pub(crate) fn target(&self) -> hedgerow_env::ContainerId {
+        self.frame
+            .as_ref()
+            .map_or(self.container.id, |it| it.header.name.container)
+    }
+
+    pub(crate) fn is_coded(&self) -> bool {
+        self.target().scheme().is_some()
+    }
 }
 
 pub(crate) struct Frame {
@@ -256,6 +270,9 @@ impl Attachment {
             };
             let (epoch, mut acknowledged) = match stored {
                 Stored::Enough(epoch, acknowledged) => (epoch, acknowledged),
+                Stored::NotYet(_) if attempt.is_coded() => {
+                    return Ok((self.void(attempt).await?, BTreeSet::new()));
+                }
                 Stored::NotYet(lack) => {
                     let now = self.env.now();
                     full_since = (lack == Shortfall::Room).then(|| full_since.unwrap_or(now));
@@ -308,6 +325,9 @@ impl Attachment {
 
     /// Stores the blob on a quorum.
     async fn store(&self, attempt: &Attempt<'_>, rounds: &mut Rounds) -> Result<Stored, IoError> {
+        if attempt.is_coded() {
+            return Box::pin(stripe::store(self, attempt, rounds)).await;
+        }
         let stored = self.try_store(attempt, rounds).await?;
         let container = attempt.container;
         match &stored {
@@ -661,9 +681,7 @@ impl Attachment {
         self.follow(&refusal).await;
         match refusal {
             ShardRefusal::StaleEpoch { current } => {
-                attempt
-                    .container
-                    .learn(attempt.container.id, current.clone());
+                attempt.container.learn(attempt.target(), current.clone());
                 self.know_members(&current).await;
             }
             ShardRefusal::NotFenced => {

@@ -48,7 +48,7 @@ pub(super) fn inherited(
     for Seen { entry, depth } in seen.parts {
         let copied_blocks = match entry.owner() {
             None if depth > 0 => 0,
-            Some(owner) if owner.container() != container => entry.blocks.into(),
+            Some(owner) if owner.container().home() != container => entry.blocks.into(),
             _ => continue,
         };
         if extents.len() == Knob::Moves.of(MOVES_MAX) || room < copied_blocks {
@@ -90,7 +90,7 @@ fn check_shape(fill: &Fill, has_references: bool) -> Result<(), ShardRefusal> {
         next = check_move(one, next)?;
         let from = one.from.container;
         let is_foreign = (from.family, from.index) != (container.family, container.index);
-        if is_foreign && !has_references || from == container {
+        if is_foreign && !has_references || from.home() == container {
             return Err(malformed("a move from no ancestor's container"));
         }
     }

@@ -54,7 +54,7 @@ fn add_sums(deltas: &mut Deltas, at: LayerAt, rows: &[HistoryRow], sign: i64) {
         return;
     };
     let mut add = |(written, until), blocks: u64| {
-        let counter = Counter::Lifetime(at.layer, owner.container().disk, written, until);
+        let counter = Counter::Lifetime(at.layer, owner.container().disk.home(), written, until);
         deltas.add(counter.key_in(at), sign * blocks.cast_signed());
     };
     if let [row] = rows {

@@ -16,7 +16,7 @@ mod fill;
 pub(super) mod lifetimes;
 mod prune;
 mod query;
-mod relocate;
+pub(super) mod relocate;
 pub(super) mod retention;
 mod revert;
 pub(super) mod row;

@@ -74,12 +74,25 @@ pub(super) fn sparse(
     from: RowPosition,
     live_percent: u8,
 ) -> Result<HistoryAnswer, StateError> {
-    let (rows, mut next) = page(view, LayerAt::of(container, layer), from)?;
     let mut sparseness = Sparseness::new(view, container, live_percent);
+    list(view, index, (container, layer), from, &mut |entry| {
+        sparseness.is_to_move(entry)
+    })
+}
+
+/// The same for the rows that `is_to_move` chooses.
+pub(in crate::shard) fn list(
+    view: &dyn View,
+    index: u64,
+    (container, layer): (ContainerId, LayerId),
+    from: RowPosition,
+    is_to_move: &mut dyn FnMut(&Entry) -> Result<bool, StateError>,
+) -> Result<HistoryAnswer, StateError> {
+    let (rows, mut next) = page(view, LayerAt::of(container, layer), from)?;
     let mut room = u64::from(BLOB_BYTES_MAX) / BLOCK_UNIT_BYTES;
     let (mut extents, mut overwritten) = (Vec::new(), Vec::new());
     for (position, entry) in rows {
-        if !sparseness.is_to_move(&entry)? {
+        if !is_to_move(&entry)? {
             continue;
         }
         if extents.len() == Knob::Moves.of(MOVES_MAX) || room < u64::from(entry.blocks) {

@@ -52,7 +52,7 @@ pub(super) fn page(
     let mut inherited_blocks = 0;
     for seen in &live.parts {
         let (entry, overwriter) = (seen.entry, NEVER);
-        if alignment(&entry).is_some_and(|(owner, ..)| owner.container() != container) {
+        if alignment(&entry).is_some_and(|(owner, ..)| owner.container().home() != container) {
             inherited_blocks += u64::from(entry.blocks);
         } else if seen.depth == 0 {
             rows.push(HistoryRow { entry, overwriter });
@@ -60,7 +60,8 @@ pub(super) fn page(
     }
     let mut aligned = BTreeMap::<Alignment, Vec<HistoryRow>>::new();
     for row in rows {
-        if let Some(key) = alignment(&row.entry).filter(|key| key.0.container() == container) {
+        if let Some(key) = alignment(&row.entry).filter(|key| key.0.container().home() == container)
+        {
             aligned.entry(key).or_default().push(row);
         }
     }

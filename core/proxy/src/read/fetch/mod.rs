@@ -5,6 +5,7 @@
 
 mod assemble;
 mod cached;
+mod coded;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -34,6 +35,8 @@ use crate::read::hedge::{EarlyHedges, HedgeDelay, SizeClass};
 use crate::read::nearest::Nearest;
 use crate::read::suspects::{Lacking, suspects};
 use crate::unit::{UnitError, check, is_stored_plain};
+
+pub(crate) use self::coded::Decodes;
 
 /// How long peers are asked for a newer shard table and topology.
 pub(crate) const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -173,6 +176,9 @@ impl Fetcher {
         lacking: &Mutex<Vec<Lacking>>,
         trace: &Trace,
     ) -> Result<Reply, FetchError> {
+        if let Some(scheme) = want.blob.container.scheme() {
+            return Box::pin(self.fetch_coded(container, (want, scheme), lacking, trace)).await;
+        }
         let (blob, readers) = (want.blob, self.readers(container, want));
         let readers = readers.ok_or(FetchError::Unreachable)?;
         let mut error = FetchError::NoIntactCopy(blob);
@@ -341,7 +347,9 @@ impl Fetcher {
 
     async fn read_units(&self, peer: &Peer, store: StoreId, want: &Wanted) -> Fetched {
         let (name, wanted) = (want.blob, &want.units);
-        let units = wanted.iter().map(|(unit, _)| *unit).collect();
+        // In a fragment, a unit has the number of its row.
+        let row_units = u16::from(name.container.read_quorum());
+        let units = wanted.iter().map(|(unit, _)| unit / row_units).collect();
         let request = HBlockRequest::Read { store, name, units };
         let message = Message::new(encode(&request), want.hint());
         let Some(reply) = self.ask_member(peer, message).await else {

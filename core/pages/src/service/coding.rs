@@ -1,0 +1,75 @@
+//! Answers the questions about erasure coding.
+//!
+//! Invariant: jobs come only from policies as new as this node's view, and none while the cluster is held.
+
+use std::sync::Arc;
+
+use hedgerow_env::ContainerId;
+use hedgerow_protocol::{
+    CodingJobs, CodingQuery, LEVEL_ERASURE, ShardRefusal, ShardReply, ShardRequest,
+};
+
+use super::policies::ROOT_WAIT;
+use super::{Asked, Failure, reads};
+use crate::placement::Stores;
+use crate::shard::coding::{self, CodingPlan};
+use crate::shard::{ShardMachine, moving, query};
+use crate::{StateError, View};
+
+/// Answers a question that takes nothing but the state.
+pub(super) fn answer(
+    view: &dyn View,
+    index: u64,
+    question: CodingQuery,
+) -> Result<ShardReply, StateError> {
+    match question {
+        CodingQuery::Rows { job, layer, from } => coding::rows(view, index, job, layer, from),
+        CodingQuery::Placement(container) => Ok(match query::placement(view, container)? {
+            Some(placement) => ShardReply::Placed { placement },
+            None => ShardReply::Refused(ShardRefusal::NotPlaced),
+        }),
+        _ => unreachable!("answered before"),
+    }
+}
+
+impl Asked<'_> {
+    /// Answers a page of jobs, and proposes the AGE commands that are due.
+    pub(super) async fn coding_jobs(
+        &self,
+        after: Option<ContainerId>,
+    ) -> Result<ShardReply, Failure> {
+        let service = &self.service.0;
+        let cluster = service.directory.view();
+        if !service.policies.get().is_current(&cluster.state) {
+            let refresh = service.policies.refreshes.ask(());
+            service.env.timeout(ROOT_WAIT, refresh).await.ok();
+        }
+        let plan = CodingPlan {
+            policies: service.policies.get(),
+            stores: Stores::of(&cluster),
+            time: service.env.cluster_time(),
+        };
+        let may_plan =
+            plan.policies.is_current(&cluster.state) && !cluster.state.settings.settings.is_held();
+        let ask = move |view: &dyn View, _| {
+            let request = ShardRequest::Coding(CodingQuery::Jobs { after });
+            let is_ready = may_plan
+                && moving::refusal_of(view, &request)?.is_none()
+                && ShardMachine::feature_level(view)? >= LEVEL_ERASURE;
+            is_ready.then(|| plan.page(view, after)).transpose()
+        };
+        let Some((page, ages)) = reads::local(&self.replica, ask).await? else {
+            return Ok(ShardReply::CodingJobs(CodingJobs {
+                is_waiting: true,
+                ..CodingJobs::default()
+            }));
+        };
+        if !ages.is_empty() {
+            self.front
+                .shard
+                .propose(Arc::clone(&self.replica), ages)
+                .await?;
+        }
+        Ok(ShardReply::CodingJobs(page))
+    }
+}
