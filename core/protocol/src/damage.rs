@@ -65,7 +65,7 @@ impl DiskReplication {
 pub struct MarkLost {
     /// Its family and index count.
     pub container: ContainerId,
-    /// A blob is lost if only these stores hold it.
+    /// A blob is lost if it cannot be read without these stores.
     pub gone: Vec<StoreId>,
     /// The pins of writes at this index whose blobs are lost.
     pub pins: Vec<Pin>,
@@ -108,7 +108,7 @@ pub enum DamageQuery {
 pub enum ExtentDamage {
     /// It is marked as lost.
     Lost,
-    /// No store that counts holds its blob.
+    /// The stores that count have no copy of its blob, or too few of its fragments.
     Unavailable,
     /// Perhaps nothing: it refers to this blob, of which only that blob's shard can tell.
     Elsewhere(BlobName),

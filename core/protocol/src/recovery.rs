@@ -155,6 +155,31 @@ pub struct StoredCopy {
     pub has_ranges: bool,
 }
 
+/// A store's fragment of a coded blob.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StoredFragment {
+    /// The blob.
+    pub name: BlobName,
+    /// The position in the fragment's header.
+    pub position: u8,
+    /// The length of the fragment's payload.
+    pub stored_bytes: u32,
+}
+
+impl StoredFragment {
+    /// `None` unless `header` is that of a fragment, at a position of its scheme.
+    #[must_use]
+    pub fn of(header: &BlobHeader) -> Option<Self> {
+        let scheme = header.name.container.scheme()?;
+        Some(Self {
+            name: header.name,
+            position: header.position().filter(|it| *it < scheme.width())?,
+            stored_bytes: header.payload_bytes().try_into().ok()?,
+        })
+    }
+}
+
 /// A request of one node to another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecoveryCall {
@@ -216,6 +241,13 @@ pub enum RecoveryAnswer {
     Entered,
     /// To `Dump`; `None` while it is being made.
     Dump(Option<DumpPage>),
+    /// To `Copies` in a companion. Since feature level 19.
+    Fragments {
+        /// Without those that are known to be damaged.
+        fragments: Vec<StoredFragment>,
+        /// What the next page comes after, if there is one.
+        next: Option<BlobName>,
+    },
 }
 
 /// Plans or applies a recovery.

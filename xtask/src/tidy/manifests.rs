@@ -189,7 +189,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
-/// Edges that only a crate's tests may have: here, for the in-memory network.
+/// Edges that only a crate's tests may have: for the in-memory network, and for real fragments.
 const TEST_EDGES: &[(&str, &str)] = &[
     ("hedgerow-nbd", "hedgerow-net"),
     ("hedgerow-nfs", "hedgerow-net"),
@@ -199,6 +199,7 @@ const TEST_EDGES: &[(&str, &str)] = &[
     ("hedgerow-http", "hedgerow-net"),
     ("hedgerow-s3", "hedgerow-net"),
     ("hedgerow-swift", "hedgerow-net"),
+    ("hedgerow-pages", "hedgerow-erasure"),
 ];
 
 /// Stands in [`EDGES`] for everything that `hedgerow-node` wires together.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use hedgerow_disk::Store;
 use hedgerow_env::{BlobName, ContainerId, DiskError, Knob, Sequence, WriterId};
-use hedgerow_protocol::{RecoveryAnswer, StoredCopy};
+use hedgerow_protocol::{RecoveryAnswer, StoredCopy, StoredFragment};
 
 /// Containers or copies of one answer: each costs a look-up in the store's index.
 const PAGE: usize = 1024;
@@ -32,17 +32,25 @@ pub(super) async fn copies(store: &Store, after: BlobName) -> Result<RecoveryAns
     let mut names = store.list(Some(after), Knob::NamesPage.of(PAGE)).await?;
     names.retain(|name| name.container == after.container);
     let damaged = BTreeSet::from_iter(store.damaged_blobs());
-    let mut copies = Vec::new();
+    let (mut copies, mut fragments) = (Vec::new(), Vec::new());
     for name in names.iter().copied().filter(|name| !damaged.contains(name)) {
-        let copy = store.header_and_dead_grains(name).await?;
-        copies.extend(copy.map(|(header, dropped)| StoredCopy {
-            name,
-            dropped,
-            has_ranges: !header.ranges().is_empty(),
-        }));
+        let Some((header, dropped)) = store.header_and_dead_grains(name).await? else {
+            continue;
+        };
+        match name.container.scheme() {
+            Some(_) => fragments.extend(StoredFragment::of(&header)),
+            None => copies.push(StoredCopy {
+                name,
+                dropped,
+                has_ranges: !header.ranges().is_empty(),
+            }),
+        }
     }
     let next = names.pop();
-    Ok(RecoveryAnswer::Copies { copies, next })
+    Ok(match after.container.scheme() {
+        Some(_) => RecoveryAnswer::Fragments { fragments, next },
+        None => RecoveryAnswer::Copies { copies, next },
+    })
 }
 
 pub(super) async fn headers(

@@ -1,7 +1,7 @@
 //! Repairs the drafts of the new groups, so that they agree with each other and with the stores.
 //!
-//! In order: the root; pins, before a replay frees what they keep; each container, under its former
-//! fences; the references that have lost their data; the fences.
+//! In order: the root; pins, before a replay frees what they keep; each container with its companions,
+//! under its former fences; the references that have lost their data; the fences.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use hedgerow_protocol::{
 use super::survivors::{Survivors, call, unexpected};
 use super::{Coordinator, RecoveryError};
 use crate::raft::draft::Draft;
-use crate::root::recovery::{Founding, Outline, Refounded, refound};
+use crate::root::recovery::{Founding, Outline, Refounded, refound, remove_placeholders};
 use crate::shard::loss::Missing;
-use crate::shard::recovery::{self as shard, Copies, DiskRules, Stores, Traces, pins};
+use crate::shard::recovery::{self as shard, Backlog, DiskRules, Found, Stores, Traces, pins};
 
 /// Headers of one request: with 256 ranges each, about 1 MiB.
 const HEADERS_PAGE: usize = 64;
@@ -47,12 +47,16 @@ pub(super) struct Work<'a> {
     /// The layers whose history has lost something.
     pub(super) histories: BTreeSet<LayerId>,
     stores: Arc<Stores>,
+    /// See [`Backlog::placeholders`].
+    placeholders: BTreeSet<StoreId>,
     /// By the container of the write.
     broken_pins: BTreeMap<ContainerId, Vec<(Pin, Missing)>>,
 }
 
-/// The stores that have blobs of each container.
-type Holdings<'a> = BTreeMap<ContainerId, Vec<(&'a NodeRecord, StoreId)>>;
+/// A store with its node, and a container or companion of which it has blobs.
+type Holder<'a> = (&'a NodeRecord, StoreId, ContainerId);
+/// By the home container.
+type Holdings<'a> = BTreeMap<ContainerId, Vec<Holder<'a>>>;
 
 impl<'a> Work<'a> {
     pub(super) fn new(
@@ -84,6 +88,7 @@ impl<'a> Work<'a> {
             unplaced: BTreeSet::new(),
             histories: BTreeSet::new(),
             stores: Arc::new(stores),
+            placeholders: BTreeSet::new(),
             broken_pins: BTreeMap::new(),
         }
     }
@@ -134,6 +139,11 @@ impl<'a> Work<'a> {
         for (at, containers) in containers.iter().enumerate() {
             self.fence(at, containers).await?;
         }
+        if !self.placeholders.is_empty() {
+            let (index, stores) = (self.next_index(), self.placeholders.clone());
+            let root = &self.root;
+            (root.edit(move |it| remove_placeholders(it, index, &stores))).await?;
+        }
         Ok(self)
     }
 
@@ -155,7 +165,8 @@ impl<'a> Work<'a> {
                     let Some(last) = page.last() else { break };
                     after = Some(*last);
                     for container in page {
-                        holdings.entry(container).or_default().push((node, store));
+                        let holders = holdings.entry(container.home()).or_default();
+                        holders.push((node, store, container));
                     }
                 }
             }
@@ -228,12 +239,12 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Replays what the map of `container` lacks, and corrects its holders.
+    /// Replays what the map of `container` lacks, and corrects its holders and its companions'.
     async fn reconcile(
         &mut self,
         at: usize,
         container: ContainerId,
-        held: &[(&'a NodeRecord, StoreId)],
+        held: &[Holder<'a>],
     ) -> Result<(), RecoveryError> {
         let kept = self.disks.disks.get(&container.disk);
         let disk = kept.map(|kept| Arc::new(kept.rules.clone()));
@@ -243,21 +254,18 @@ impl<'a> Work<'a> {
         } else {
             held
         };
-        let (copies, headers_at) = self.list_copies(container, held).await?;
-        let (copies, draft) = (Arc::new(copies), Arc::clone(&self.shards[at].draft));
+        let (mut found, headers_at) = self.list_copies(held).await?;
+        let draft = Arc::clone(&self.shards[at].draft);
         let (index, is_complete) = (self.next_index(), self.shards[at].group.is_complete);
-        let (found, stores, rules) = (Arc::clone(&copies), Arc::clone(&self.stores), disk.clone());
-        let mut names = (draft.edit(move |state| {
-            let names = shard::unmapped(state, container, &found, is_complete)?;
-            shard::place(
-                state,
-                index,
-                (container, rules.as_deref()),
-                (&found, &stores),
-            )?;
-            Ok(names)
-        }))
-        .await?;
+        let (stores, rules) = (Arc::clone(&self.stores), disk.clone());
+        let begin = draft.edit(move |it| {
+            let home = (container, rules.as_deref());
+            let backlog = shard::begin(it, index, home, (&mut found, &stores), is_complete)?;
+            Ok((backlog, Arc::new(found)))
+        });
+        let (backlog, found): (Backlog, _) = begin.await?;
+        self.placeholders.extend(backlog.placeholders);
+        let mut names = backlog.names;
         let is_log = container.index == hedgerow_protocol::LOG_INDEX;
         let logged = Vec::from_iter(names.extract_if(.., |_| is_log));
         // A survivor that was cut off may hold a log that was drained, and overwritten, long ago.
@@ -268,23 +276,26 @@ impl<'a> Work<'a> {
         names.retain(|name| {
             headers_at.contains_key(name) && !active(Mutant::RecoveryReplaysNothing)
         });
-        let disk = disk.filter(|disk| !disk.is_reverting);
         if let Some(disk) = &disk {
             let has_one_writer = names.iter().all(|name| name.writer == names[0].writer);
+            names.extend(backlog.undecodable);
             for names in names.chunks(HEADERS_PAGE) {
                 let headers = self.headers(names, &headers_at, held).await?;
-                let (disk, copies, index) =
-                    (Arc::clone(disk), Arc::clone(&copies), self.next_index());
+                let (disk, found, index) =
+                    (Arc::clone(disk), Arc::clone(&found), self.next_index());
                 let replay = draft.edit(move |it| {
-                    shard::replay(it, index, (&disk, &copies), (&headers, has_one_writer))
+                    shard::replay(it, index, (&disk, &found), (&headers, has_one_writer))
                 });
-                self.shards[at].group.replayed_blobs += replay.await?;
+                let (taken, histories) = replay.await?;
+                self.shards[at].group.replayed_blobs += taken;
+                self.histories.extend(histories);
             }
         }
+        let disk = disk.filter(|disk| !disk.is_reverting);
         let (index, stores) = (self.next_index(), Arc::clone(&self.stores));
         let settle = draft.edit(move |it| {
             let former = shard::FormerLog::read(it, container, is_complete)?;
-            let mut settled = shard::settle(it, index, container, (&copies, &stores))?;
+            let mut settled = shard::settle(it, index, container, (&found.copies, &stores))?;
             settled.may_lack_staged_writes |= !disk.map_or(Ok(true), |disk| {
                 shard::reopen_log(it, index, (container, &disk), (former, &logged))
             })?;
@@ -297,42 +308,50 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
-    /// The copies of a container's blobs, and for each blob a position in `held` whose header has its ranges.
+    /// The copies and fragments at `held`, and for each blob a position in `held` whose header has its ranges.
     async fn list_copies(
         &self,
-        container: ContainerId,
-        held: &[(&NodeRecord, StoreId)],
-    ) -> Result<(Copies, BTreeMap<BlobName, usize>), RecoveryError> {
-        let (mut all, mut headers_at) = (Copies::new(), BTreeMap::new());
-        for (at, (node, store)) in held.iter().copied().enumerate() {
+        held: &[Holder<'_>],
+    ) -> Result<(Found, BTreeMap<BlobName, usize>), RecoveryError> {
+        let (mut all, mut headers_at) = (Found::default(), BTreeMap::new());
+        for (at, (node, store, container)) in held.iter().copied().enumerate() {
             let mut cursor = Some(BlobName {
                 container,
                 ..BlobName::default()
             });
             while let Some(after) = cursor {
                 let asked = call(&self.at.groups, node, RecoveryCall::Copies { store, after });
-                let RecoveryAnswer::Copies { copies, next } = asked.await? else {
-                    return Err(unexpected(node));
+                cursor = match (asked.await?, container.scheme()) {
+                    (RecoveryAnswer::Copies { copies, next }, None) => {
+                        for copy in copies {
+                            headers_at.extend(copy.has_ranges.then_some((copy.name, at)));
+                            (all.copies.entry(copy.name).or_default()).push((store, copy.dropped));
+                        }
+                        next
+                    }
+                    (RecoveryAnswer::Fragments { fragments, next }, Some(_)) => {
+                        for one in fragments {
+                            headers_at.insert(one.name, at);
+                            (all.fragments.entry(one.name).or_default()).push((store, one));
+                        }
+                        next
+                    }
+                    _ => return Err(unexpected(node)),
                 };
-                for copy in copies {
-                    headers_at.extend(copy.has_ranges.then_some((copy.name, at)));
-                    (all.entry(copy.name).or_default()).push((store, copy.dropped));
-                }
-                cursor = next;
             }
         }
         Ok((all, headers_at))
     }
 
-    /// The headers of `names`, ascending.
+    /// The headers of `names`, in that order.
     async fn headers(
         &self,
         names: &[BlobName],
         headers_at: &BTreeMap<BlobName, usize>,
-        held: &[(&NodeRecord, StoreId)],
+        held: &[Holder<'_>],
     ) -> Result<Vec<BlobHeader>, RecoveryError> {
         let mut headers = Vec::new();
-        for (at, (node, store)) in held.iter().copied().enumerate() {
+        for (at, (node, store, _)) in held.iter().copied().enumerate() {
             let names = Vec::from_iter(names.iter().copied().filter(|it| headers_at[it] == at));
             if !names.is_empty() {
                 match call(
@@ -347,7 +366,7 @@ impl<'a> Work<'a> {
                 }
             }
         }
-        headers.sort_by_key(|header| header.name);
+        headers.sort_by_cached_key(|header| names.iter().position(|name| *name == header.name));
         Ok(headers)
     }
 

@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hedgerow_env::{ClusterId, FamilyId, GroupId, NodeId, TenantId, VirtualDiskId, WriterId};
+use hedgerow_env::{
+    ClusterId, FamilyId, GroupId, NodeId, StoreId, TenantId, VirtualDiskId, WriterId,
+};
 use hedgerow_protocol::{
     DiskRecord, DiskState, Encryption, FEATURE_LEVEL, GroupRecord, KeyQuery, LayerView, NodeRecord,
     Policy, RemovedNode, RootCommand, SettingsRow, ShardTable, encode,
@@ -180,6 +182,26 @@ fn replace_nodes(state: &mut dyn Update, index: u64, survivors: &[NodeRecord]) -
         }
     }
     Ok(())
+}
+
+/// Records each of `stores` as that of a removed node with the same number, so that it counts as failed.
+pub(crate) fn remove_placeholders(
+    state: &mut dyn Update,
+    index: u64,
+    stores: &BTreeSet<StoreId>,
+) -> Result<(), StateError> {
+    edit(state, index, |state| {
+        for store in stores {
+            let tombstone = RemovedNode {
+                node: NodeId(store.0),
+                name: format!("unknown-{}", u64::MAX - store.0),
+                stores: vec![*store],
+                ..RemovedNode::default()
+            };
+            state.put(&keys::removed(tombstone.node), &encode(&tombstone))?;
+        }
+        Ok(status::touch(state, index)?)
+    })
 }
 
 /// Has the shards drop the disks without a record. Returns how many of them the root has never seen.

@@ -1,4 +1,4 @@
-//! Questions about data that is lost, or has no copy on a store that is up.
+//! Questions about data that is lost, or cannot be read from the stores that are up.
 //!
 //! Invariant: a page reads a bounded number of rows, and none of a container whose counters show that
 //! it is unaffected.
@@ -16,7 +16,7 @@ use super::counters::{self, Counter};
 use super::dedup::references::Owner;
 use super::dedup::rows::{pin_of_key, put_name};
 use super::history::chain;
-use super::loss::{has_copy, is_unavailable};
+use super::loss::{is_read_quorum, is_readable, is_unavailable};
 use super::moving::Own;
 use super::rows::{BlobRow, ContainerRow};
 use super::{ShardMachine, keys, tables};
@@ -63,10 +63,11 @@ pub(crate) fn answer(view: &dyn View, query: &DamageQuery) -> Result<ShardReply,
     }))
 }
 
-/// False if a member outside `down` holds every blob.
-fn may_lack_copies(row: &ContainerRow, down: &Down) -> bool {
-    let mut members = row.placement.iter().flat_map(|one| &one.members);
-    row.live_blobs > 0 && !members.any(|one| one.missing == 0 && !down.contains(&one.store))
+/// False if the members outside `down` that hold every blob are enough for a read.
+fn may_be_unreadable(container: ContainerId, row: &ContainerRow, down: &Down) -> bool {
+    let members = row.placement.iter().flat_map(|one| &one.members);
+    let whole = members.filter(|one| one.missing == 0 && !down.contains(&one.store));
+    row.live_blobs > 0 && !is_read_quorum(container, whole)
 }
 
 /// One page of the damaged extents that `chain` sees, and where the next begins. An extent at [`LOG_INDEX`]
@@ -92,7 +93,7 @@ pub(crate) fn extents(
                 stop = Some((container, true));
             }
         } else if own.has(container)
-            && (may_lack_copies(&row, down)
+            && (may_be_unreadable(container, &row, down)
                 || !down.is_empty() && row.sharing.referenced_blocks > 0
                 || !is_counted
                 || Counter::Lost(container.disk).read(view, container)? > 0)
@@ -182,12 +183,12 @@ fn containers(view: &dyn View, down: &Down, from: &[u8]) -> Result<DamageAnswer,
         let name = keys::name_of_key(&key)?;
         let row = tables::container(view, name.container)?.unwrap_or_default();
         from = after_prefix(&keys::blobs_of(name.container));
-        let affected = own.has(name.container) && may_lack_copies(&row, down);
+        let affected = own.has(name.container) && may_be_unreadable(name.container, &row, down);
         let Some(placement) = row.placement.as_ref().filter(|_| affected) else {
             continue;
         };
         let blob = BlobRow::decode_head(&value)?;
-        let is_unavailable = !has_copy(placement, &blob, down);
+        let is_unavailable = !is_readable((name.container, placement), &blob, down);
         if is_unavailable && containers.last() != Some(&name.container) {
             containers.push(name.container);
         }

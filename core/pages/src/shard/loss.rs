@@ -1,4 +1,4 @@
-//! MARK LOST: rows whose data has no copy stop referring to it.
+//! MARK LOST: rows whose data has no copy, or too few fragments, stop referring to it.
 //!
 //! Invariants: a row keeps its range and version, so no view changes but for what cannot be read; its
 //! blocks are released as by an overwrite, so the blob is freed and no longer holds up a rebuild.
@@ -14,7 +14,7 @@ use super::attempt::malformed;
 use super::dedup::references::Owner;
 use super::history::row::HistoryRow;
 use super::map::{Entry, LayerAt};
-use super::rows::{BlobRow, PlacementRow};
+use super::rows::{BlobRow, MemberRow, PlacementRow};
 use super::{keys, tables};
 use crate::fields::{Put, after_prefix};
 use crate::{StateError, View};
@@ -32,13 +32,26 @@ pub(crate) enum Missing {
 /// Tells what is missing of the data that an owner counts.
 pub(super) type Judge<'a> = &'a dyn Fn(&dyn View, Owner) -> Result<Option<Missing>, StateError>;
 
-/// Whether a member outside `down` holds `blob`.
-pub(super) fn has_copy(placement: &PlacementRow, blob: &BlobRow, down: &BTreeSet<StoreId>) -> bool {
-    let mut members = placement.members.iter();
-    members.any(|member| !down.contains(&member.store) && blob.is_held_by(member.slot))
+/// Whether `members` of `container` are enough for a read: one of copies, or k positions of a companion.
+pub(super) fn is_read_quorum<'a>(
+    container: ContainerId,
+    members: impl Iterator<Item = &'a MemberRow>,
+) -> bool {
+    let positions = members.fold(0_u16, |all, member| all | 1 << member.position);
+    positions.count_ones() >= u32::from(container.read_quorum())
 }
 
-/// Whether `name` is live, and held by no store outside `down`.
+/// Whether `blob` can be read from the members outside `down`.
+pub(super) fn is_readable(
+    (container, placement): (ContainerId, &PlacementRow),
+    blob: &BlobRow,
+    down: &BTreeSet<StoreId>,
+) -> bool {
+    let holds = |it: &&MemberRow| !down.contains(&it.store) && blob.is_held_by(it.slot);
+    is_read_quorum(container, placement.members.iter().filter(holds))
+}
+
+/// Whether `name` is live, and cannot be read from the stores outside `down`.
 pub(super) fn is_unavailable(
     view: &dyn View,
     name: BlobName,
@@ -46,7 +59,8 @@ pub(super) fn is_unavailable(
 ) -> Result<bool, StateError> {
     let placement = tables::container(view, name.container)?.and_then(|row| row.placement);
     let found = placement.zip(tables::blob(view, name)?);
-    Ok(found.is_some_and(|(placement, blob)| !has_copy(&placement, &blob, down)))
+    Ok(found
+        .is_some_and(|(placement, blob)| !is_readable((name.container, &placement), &blob, down)))
 }
 
 /// MARK LOST.
@@ -117,7 +131,7 @@ pub(super) fn step(
             put(apply, at, entry, overwriter)?;
         }
         histories.extend(overwriter.map(|_| at.layer));
-        let disk = owner.container().disk;
+        let disk = owner.container().disk.home();
         apply.note_change(ContainerId { disk, ..container })?;
     }
     Ok(match rows.last() {
@@ -145,7 +159,7 @@ fn lose(apply: &mut Apply<'_>, entry: Entry) -> Result<Entry, StateError> {
     Ok(Entry {
         target: match active(Mutant::LostRangeIsHole) {
             true => MapTarget::Hole,
-            false => MapTarget::lost(owner.container()),
+            false => MapTarget::lost(owner.container().home()),
         },
         pinned_by: None,
         ..entry

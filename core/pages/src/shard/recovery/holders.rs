@@ -9,10 +9,11 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerId, LayerId, NodeId, PlacementEpoch, StoreId};
 use hedgerow_protocol::{GrainSet, MemberState, Pin};
 
-use super::{Copies, DiskRules, edit};
+use super::{Copies, DiskRules, Found, edit};
 use crate::fields::after_prefix;
 use crate::placement::MEMBERS_MAX;
 use crate::shard::apply::Apply;
+use crate::shard::coding::Ages;
 use crate::shard::damage::pins_of;
 use crate::shard::dedup::references::Owner;
 use crate::shard::keys::{self, Position};
@@ -40,7 +41,7 @@ pub(crate) struct Settled {
 }
 
 /// A member that holds none of the blobs of `row`.
-fn new_member(
+pub(super) fn new_member(
     row: &mut ContainerRow,
     store: StoreId,
     node: NodeId,
@@ -51,6 +52,7 @@ fn new_member(
         store,
         node,
         state,
+        position: 0,
         slot: row.next_slot,
         joined: Position::default(),
         missing: row.live_blobs,
@@ -62,33 +64,37 @@ fn new_member(
 
 /// Makes every survivor with a copy a member. A container that the shard has never placed gets them
 /// as its first members, and lost stores up to the replication factor.
-pub(crate) fn place(
-    state: &mut dyn Update,
-    index: u64,
+pub(super) fn place(
+    apply: &mut Apply<'_>,
     (container, disk): (ContainerId, Option<&DiskRules>),
-    (copies, stores): (&Copies, &Stores),
+    (found, stores): (&Found, &Stores),
 ) -> Result<(), StateError> {
-    let holders = BTreeSet::from_iter(copies.values().flatten().map(|(store, _)| *store));
+    let holders = BTreeSet::from_iter(found.copies.values().flatten().map(|(store, _)| *store));
     let holders = Vec::from_iter(holders.into_iter().map(|it| (it, stores.surviving[&it])));
-    edit(state, index, |apply| {
-        let mut row = apply.container(container)?.unwrap_or_default();
-        let mut placement = match (row.placement.take(), disk) {
-            (Some(placement), _) => placement,
-            (None, Some(disk)) if !holders.is_empty() => {
-                first_placement(&mut row, disk, &holders, stores)
-            }
-            (None, _) => return Ok(()),
-        };
+    let has_blobs = !holders.is_empty() || !found.fragments.is_empty();
+    let mut row = match apply.container(container)? {
+        Some(row) => row,
+        // Fragments need the row too: a map is found, fenced and dropped by it.
+        None if disk.is_some() && has_blobs => ContainerRow::default(),
+        None => return Ok(()),
+    };
+    // The ages are positions in the former cluster's log.
+    row.ages = Ages::default();
+    let mut placement = row.placement.take().or_else(|| {
+        let disk = disk.filter(|_| !holders.is_empty())?;
+        Some(first_placement(&mut row, disk, &holders, stores))
+    });
+    if let Some(placement) = &mut placement {
         for (store, node) in holders {
             if placement.member(store).is_none() && placement.members.len() < MEMBERS_MAX {
                 let member = new_member(&mut row, store, node, MemberState::Resting);
                 placement.members.push(member);
             }
         }
-        row.placement = Some(placement);
-        apply.set_container(container, Some(row));
-        Ok(())
-    })
+    }
+    row.placement = placement;
+    apply.set_container(container, Some(row));
+    Ok(())
 }
 
 fn first_placement(
@@ -115,7 +121,7 @@ fn first_placement(
 }
 
 /// Takes the survivors' holdings from `copies`, marks what has no copy as lost, closes the open range,
-/// and lists the container in its members' feeds.
+/// and lists the container and its companions in their members' feeds.
 pub(crate) fn settle(
     state: &mut dyn Update,
     index: u64,
@@ -124,27 +130,31 @@ pub(crate) fn settle(
 ) -> Result<Settled, StateError> {
     edit(state, index, |apply| {
         let mut settled = Settled::default();
-        let Some(mut row) = apply.container(container)? else {
-            return Ok(settled);
-        };
-        if let Some(range) = row.open_range() {
-            let members = range.members.iter();
-            let lost = members.filter(|one| !stores.surviving.contains_key(&one.store));
-            settled.may_lack_staged_writes = lost.count() >= usize::from(range.write_quorum);
+        if let Some(mut row) = apply.container(container)? {
+            if let Some(range) = row.open_range() {
+                let members = range.members.iter();
+                let lost = members.filter(|one| !stores.surviving.contains_key(&one.store));
+                settled.may_lack_staged_writes = lost.count() >= usize::from(range.write_quorum);
+            }
+            row.close_range();
+            row.last_change = apply.index();
+            apply.set_container(container, Some(row));
         }
-        row.close_range();
-        row.last_change = apply.index();
         let mut missing = BTreeMap::new();
-        if let Some(placement) = &mut row.placement {
-            missing = recount(apply, container, placement, (copies, stores))?;
+        for id in std::iter::once(container).chain(container.companions()) {
+            let mut row = apply.container(id)?.unwrap_or_default();
+            let Some(placement) = &mut row.placement else {
+                continue;
+            };
+            missing.extend(recount(apply, id, placement, (copies, stores))?);
             for member in &mut placement.members {
-                member.placed = apply.tell(member.store, FeedRow::Placed(container))?;
+                member.placed = apply.tell(member.store, FeedRow::Placed(id))?;
                 if member.missing > 0 {
-                    apply.start_sweep(member.store, container)?;
+                    apply.start_sweep(member.store, id)?;
                 }
             }
+            apply.set_container(id, Some(row));
         }
-        apply.set_container(container, Some(row));
         for (owner, lacks) in &missing {
             if let Owner::Blob(name) = owner {
                 let pins = pins_of(apply.view(), *name)?.into_iter();
@@ -198,7 +208,8 @@ fn recount(
                 missing.extend(lacks.map(|lacks| (Owner::Blob(name), lacks)));
                 let holds = |member: &&MemberRow| match stores.surviving.get(&member.store) {
                     Some(_) => holders.contains(&member.store),
-                    None => blob.is_held_by(member.slot),
+                    // A pool that opens again may have had another position meanwhile.
+                    None => container.scheme().is_none() && blob.is_held_by(member.slot),
                 };
                 let members = placement.members.iter();
                 blob.holders = members.filter(holds).map(|member| member.slot).collect();

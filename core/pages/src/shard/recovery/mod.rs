@@ -1,11 +1,14 @@
 //! What a recovery does to the copy of a shard's state, outside any log (docs/protocol/recovery.md).
 //!
-//! This file prepares the copy and fences it; `replay` adds the blobs that its map lacks, `holders`
-//! compares its blobs with the stores' copies, and `pins` compares its references with other shards.
+//! This file prepares the copy and fences it; `replay` adds the blobs that its map lacks, and `history` those
+//! that only snapshots see; `holders` compares its blobs with the stores' copies, `companions` with their
+//! fragments, and `pins` compares its references with other shards.
 //!
 //! Invariant: rows change through [`Apply`], so every counter and invariant of a shard holds afterwards.
-//! Does not: bound its work beyond one container.
+//! Does not: bound its work beyond one container and its companions.
 
+mod companions;
+mod history;
 mod holders;
 pub(crate) mod pins;
 mod replay;
@@ -19,10 +22,11 @@ use hedgerow_env::{
 };
 use hedgerow_protocol::{
     ADDRESS_FLOOR_KEY, DiskRecord, FEATURE_LEVEL, GrainSet, Retention, ShardCommand, ShardRange,
+    StoredFragment,
 };
 
-pub(crate) use self::holders::{Stores, place, settle};
-pub(crate) use self::replay::{replay, unmapped};
+pub(crate) use self::holders::{Stores, settle};
+pub(crate) use self::replay::replay;
 pub(crate) use self::write_log::{FormerLog, reopen_log};
 use super::apply::{Apply, Stop};
 use super::history::retention;
@@ -36,6 +40,61 @@ use crate::{StateError, Update, View};
 
 /// The surviving copies of one container's blobs, each with the grains that it has dropped.
 pub(crate) type Copies = BTreeMap<BlobName, Vec<(StoreId, GrainSet)>>;
+
+/// What the survivors hold of one container and its companions.
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    /// [`begin`] adds the coded blobs that can be decoded, with the members that hold their fragments.
+    pub(crate) copies: Copies,
+    pub(crate) fragments: BTreeMap<BlobName, Vec<(StoreId, StoredFragment)>>,
+}
+
+/// What [`begin`] leaves to do.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
+    /// The blobs to replay, by writer and sequence.
+    pub(crate) names: Vec<BlobName>,
+    /// The coded blobs that may have been committed, and cannot be decoded. They are replayed last.
+    pub(crate) undecodable: Vec<BlobName>,
+    /// Members that stand for lost stores which the root has never heard of.
+    pub(crate) placeholders: BTreeSet<StoreId>,
+}
+
+/// Places `container` and its companions on the survivors, and finds the blobs that its map lacks.
+pub(crate) fn begin(
+    state: &mut dyn Update,
+    index: u64,
+    (container, disk): (ContainerId, Option<&DiskRules>),
+    (found, stores): (&mut Found, &Stores),
+    is_complete: bool,
+) -> Result<Backlog, StateError> {
+    let mut backlog = Backlog {
+        names: replay::unmapped(state, found.copies.keys(), is_complete)?,
+        ..Backlog::default()
+    };
+    let coded = BTreeSet::from_iter(replay::unmapped(
+        state,
+        found.fragments.keys(),
+        is_complete,
+    )?);
+    edit(state, index, |apply| {
+        holders::place(apply, (container, disk), (found, stores))?;
+        for companion in container.companions() {
+            companions::place(
+                apply,
+                (companion, disk),
+                (found, stores),
+                &coded,
+                &mut backlog,
+            )?;
+        }
+        Ok(())
+    })?;
+    backlog
+        .names
+        .sort_by_key(|name| (name.writer, name.sequence));
+    Ok(backlog)
+}
 
 /// Runs `change` as one log entry would.
 fn edit<T>(
@@ -113,7 +172,7 @@ pub(crate) fn prepare(
 /// What shards and stores know of disks. The root may know less.
 #[derive(Debug, Default)]
 pub(crate) struct Traces {
-    /// Every container that has a row or a blob.
+    /// Every container that has a row or a blob. A companion is listed as its home.
     pub(crate) containers: BTreeSet<ContainerId>,
     /// The disks whose drop has begun.
     pub(crate) deleted: BTreeSet<VirtualDiskId>,
@@ -130,7 +189,7 @@ impl Traces {
     pub(crate) fn add(&mut self, view: &dyn View) -> Result<(), StateError> {
         tables::walk(view, &keys::kind(keys::CONTAINER), None, |(key, value)| {
             let row = super::rows::ContainerRow::decode(value)?;
-            self.containers.insert(keys::container_of_key(key)?);
+            self.containers.insert(keys::container_of_key(key)?.home());
             let placed = row.placement.map(|placement| placement.generation);
             let fenced = row.fence.map(|fence| fence.generation);
             self.note(row.highest_writer, placed.max(fenced).unwrap_or_default());
@@ -177,7 +236,7 @@ impl Traces {
 pub(crate) struct DiskRules {
     pub(crate) record: DiskRecord,
     pub(crate) retention: Retention,
-    /// The revert will fence it, and overwrite what is replayed.
+    /// The revert will fence and overwrite it, so only relocations are replayed.
     pub(crate) is_reverting: bool,
 }
 

@@ -1,29 +1,32 @@
 //! Gives a map the blobs that were written after its last entry, by their headers.
 //!
 //! Invariants: a write that the shard has seen end is never replayed; a block only moves to a later
-//! version, or to another copy of its own; snapshots keep what is overwritten, by the usual rule.
+//! version, or to another copy of its own; snapshots keep what is overwritten, by the usual rule; a coded
+//! blob that cannot be decoded displaces no data, and is marked as lost where the map has none.
 //! Does not: know of zeroings and references, which have no blob, or order several writers of a clustered disk.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, ContainerId, PlacementEpoch, Sequence};
+use hedgerow_env::{BlobName, ContainerId, LayerId, PlacementEpoch, Sequence};
 use hedgerow_protocol::{BlobHeader, GrainMask, MapTarget, MovedRange, NameState, Version};
 
-use super::{Copies, DiskRules, edit};
+use super::{Copies, DiskRules, Found, edit, history};
 use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::Attempt;
 use crate::shard::blobs::state_without_blob;
 use crate::shard::counting::by_owner;
+use crate::shard::dedup::references::Owner;
 use crate::shard::grains::Span;
 use crate::shard::history::retention;
-use crate::shard::history::row::{self, HistoryRow};
-use crate::shard::map::{self, Entry, LayerAt};
+use crate::shard::history::row::HistoryRow;
+use crate::shard::map::{self, Entry, LayerAt, Overwritten};
 use crate::shard::rows::ContainerRow;
 use crate::shard::tables;
 use crate::{StateError, Update, View};
 
-/// Whether the write of this version has not ended, as far as the shard knows.
+/// Whether the write of this version has not ended, as far as the shard knows. `container` is a home.
 fn is_unseen(view: &dyn View, container: ContainerId, write: Version) -> Result<bool, StateError> {
     let name = BlobName {
         container,
@@ -46,19 +49,22 @@ fn is_staged(row: Option<&ContainerRow>, name: BlobName) -> bool {
     range.is_some_and(|range| range.id.writer == name.writer)
 }
 
-/// The names among `copies` that are to be replayed. A complete shard lacks only staged writes.
-pub(crate) fn unmapped(
+/// The names among `held` that are to be replayed. A complete shard lacks only staged writes, and those
+/// are never coded.
+pub(super) fn unmapped<'a>(
     view: &dyn View,
-    container: ContainerId,
-    copies: &Copies,
+    held: impl Iterator<Item = &'a BlobName>,
     is_complete: bool,
 ) -> Result<Vec<BlobName>, StateError> {
-    let (row, mut names) = (tables::container(view, container)?, Vec::new());
-    for name in copies.keys().copied() {
+    let (mut names, mut container, mut row) = (Vec::new(), None, None);
+    for name in held.copied() {
+        if container.replace(name.container) != Some(name.container) {
+            row = tables::container(view, name.container)?;
+        }
         let (writer, sequence) = (name.writer, name.sequence);
         if (!is_complete || is_staged(row.as_ref(), name))
             && tables::blob(view, name)?.is_none()
-            && is_unseen(view, container, Version { writer, sequence })?
+            && is_unseen(view, name.container.home(), Version { writer, sequence })?
         {
             names.push(name);
         }
@@ -66,18 +72,17 @@ pub(crate) fn unmapped(
     Ok(names)
 }
 
-/// Replays `headers`, which ascend by name, in a placed container. Returns how many the map has taken.
-/// `has_one_writer` is said of all that the container has to replay.
+/// Replays `headers`, which are in the order of their [`super::Backlog`]. Returns how many the map has taken,
+/// and the layers whose history has lost something. `has_one_writer` is said of the whole backlog.
 pub(crate) fn replay(
     state: &mut dyn Update,
     index: u64,
-    (disk, copies): (&DiskRules, &Copies),
+    (disk, found): (&DiskRules, &Found),
     (headers, has_one_writer): (&[BlobHeader], bool),
-) -> Result<u64, StateError> {
-    let is_own = |header: &&BlobHeader| disk.record.layers.contains(&header.layer);
-    let mut taken = 0;
+) -> Result<(u64, BTreeSet<LayerId>), StateError> {
+    let (mut taken, mut histories) = (0, BTreeSet::new());
     let is_skipped = |it: &BlobHeader| it.is_trimmed() && active(Mutant::TrimmedBlobsNotReplayed);
-    for header in headers.iter().filter(is_own).filter(|it| !is_skipped(it)) {
+    for header in headers.iter().filter(|it| !is_skipped(it)) {
         taken += edit(state, index, |apply| {
             retention::record(apply, disk.record.disk, disk.retention)?;
             let row = apply.container(header.name.container)?;
@@ -85,17 +90,20 @@ pub(crate) fn replay(
                 is_ordered: !disk.record.policy.clustered
                     || has_one_writer
                     || is_staged(row.as_ref(), header.name),
-                fills_gaps: disk.retention.keeps_holes,
+                is_own: disk.record.layers.contains(&header.layer),
                 apply,
                 header,
-                copies,
+                disk,
+                found,
                 taken: Vec::new(),
+                has_lost_history: false,
             };
             replay.blob()?;
+            histories.extend(replay.has_lost_history.then_some(header.layer));
             Ok(u64::from(!replay.taken.is_empty()))
         })?;
     }
-    Ok(taken)
+    Ok((taken, histories))
 }
 
 /// Where the bytes of a blob belong.
@@ -114,19 +122,22 @@ fn ranges_of(header: &BlobHeader) -> Vec<MovedRange> {
 struct Replay<'a, 'b> {
     apply: &'a mut Apply<'b>,
     header: &'a BlobHeader,
-    copies: &'a Copies,
+    disk: &'a DiskRules,
+    found: &'a Found,
     /// Whether a higher version is a later write.
     is_ordered: bool,
-    /// In a clone, where nothing but flattening puts an older write into a gap.
-    fills_gaps: bool,
+    /// Whether the blob is of the disk's own layer. Else it has moved what a reverted clone refers to.
+    is_own: bool,
     taken: Vec<Span>,
+    has_lost_history: bool,
 }
 
 impl Replay<'_, '_> {
     fn blob(&mut self) -> Result<(), Stop> {
         let (name, mut written) = (self.header.name, Vec::new());
+        let is_readable = self.found.copies.contains_key(&name);
         for range in ranges_of(self.header) {
-            let Some(unit) = self.header.units.get(usize::from(range.unit)) else {
+            let Some(unit) = self.header.blob_units().get(usize::from(range.unit)) else {
                 continue;
             };
             let entry = Entry {
@@ -141,9 +152,17 @@ impl Replay<'_, '_> {
                 version: range.version,
                 pinned_by: None,
             };
-            written.extend(entry.span());
-            self.relocate(&entry)?;
-            self.overwrite(&entry)?;
+            if is_readable {
+                written.extend(entry.span());
+                self.relocate(&entry)?;
+                self.overwrite(&entry)?;
+            } else {
+                let target = MapTarget::lost(name.container.home());
+                self.overwrite(&Entry { target, ..entry })?;
+            }
+        }
+        if !is_readable {
+            return Ok(());
         }
         let placement = (self.apply.container(name.container)?).and_then(|row| row.placement);
         let members = placement.expect("placed before its replay").members;
@@ -153,9 +172,18 @@ impl Replay<'_, '_> {
             low_water: Sequence(0),
             // Corrected when the container's holders are.
             acknowledged: &Vec::from_iter(members.iter().map(|member| member.store)),
-            stored_bytes: self.header.committed_size(),
+            stored_bytes: self.stored_bytes(),
         };
         attempt.add_blob(self.apply, &written, &self.taken)
+    }
+
+    /// No one fragment tells the mean length of all, so that of the surviving ones stands for it.
+    fn stored_bytes(&self) -> u32 {
+        let Some(held) = self.found.fragments.get(&self.header.name) else {
+            return self.header.committed_size();
+        };
+        let sum: u64 = held.iter().map(|it| u64::from(it.1.stored_bytes)).sum();
+        u32::try_from(sum.div_ceil(held.len() as u64)).expect("at most the longest")
     }
 
     fn at(&self) -> LayerAt {
@@ -169,44 +197,62 @@ impl Replay<'_, '_> {
         Ok(())
     }
 
+    fn count(&mut self, done: &Overwritten) -> Result<(), StateError> {
+        self.taken.extend(done.taken.iter().filter_map(Entry::span));
+        self.release(&done.released)
+    }
+
     /// Puts `new` over earlier versions and into gaps, if the shard has not seen its write.
     fn overwrite(&mut self, new: &Entry) -> Result<(), StateError> {
-        let (container, at) = (self.header.name.container, self.at());
+        let (container, at) = (self.header.name.container.home(), self.at());
         let is_news = self.is_ordered && is_unseen(self.apply.view(), container, new.version)?;
-        let is_inherited = self.fills_gaps && new.version.writer < self.header.name.writer;
-        if !is_news && !is_inherited {
+        let (own, is_lost) = (self.header.name, new.target.is_lost());
+        // In a clone, nothing but flattening puts an older write into a gap.
+        let is_inherited = self.disk.retention.keeps_holes && new.version.writer < own.writer;
+        if !self.is_own || self.disk.is_reverting || !is_news && !is_inherited {
             return Ok(());
         }
+        // This blob has no row yet, so its blocks could not be released.
+        let may_replace = |old: &Entry| {
+            old.owner()
+                .is_none_or(|it| !is_lost && it != Owner::Blob(own))
+        };
         let olds = map::overlapping(self.apply.view(), at, new.first_block, new.end())?;
         let stays = olds
             .iter()
-            .filter(|old| !is_news || old.version >= new.version);
+            .filter(|old| !is_news || old.version >= new.version || !may_replace(old));
         let stays = stays.map(|old| (old.first_block, old.end()));
         let mut next = new.first_block;
         for (first, end) in stays.chain([(new.end(), new.end())]) {
             if next < first {
                 let done = map::overwrite(self.apply, container, at, &new.part(next, first))?;
-                self.taken.extend(done.taken.iter().filter_map(Entry::span));
-                self.release(&done.released)?;
+                self.count(&done)?;
             }
             next = end;
+        }
+        // A relocation gives what a snapshot sees a later name than that of its overwrite.
+        let is_kept = new.version.writer < self.apply.retention(container.disk)?.keep_below;
+        if is_news && is_kept && !self.disk.record.policy.clustered {
+            let done = history::insert(self.apply, at, new, &may_replace)?;
+            self.has_lost_history |= is_lost && !done.taken.is_empty();
+            self.count(&done)?;
         }
         Ok(())
     }
 
     /// Points the rows that have the bytes of `new`, in a blob that has lost them or through a pin, at `new`.
     fn relocate(&mut self, new: &Entry) -> Result<(), StateError> {
-        let (container, at) = (self.header.name.container, self.at());
-        let (copies, own) = (self.copies, self.header.name);
+        let (container, at) = (self.header.name.container.home(), self.at());
+        let (copies, own) = (&self.found.copies, self.header.name);
         // A merge gives its entries the newest of their versions.
-        let is_merged = self.is_ordered && !is_unseen(self.apply.view(), container, new.version)?;
+        let is_merged = self.is_own
+            && self.is_ordered
+            && !is_unseen(self.apply.view(), container, new.version)?;
         let moved = |part: &Entry, is_merged: bool| {
             let is_same = part.version == new.version || is_merged && part.version < new.version;
             // After a recall, the blob that a reference names may be gone, whatever its container.
             let is_copied_reference = part.version == new.version
-                && part
-                    .pinned_by
-                    .is_some_and(|by| by.container == own.container);
+                && part.pinned_by.is_some_and(|by| by.container == container);
             (is_copied_reference || is_same && has_no_copy(copies, own, part)).then(|| Entry {
                 version: part.version,
                 ..new.part(part.first_block, part.end())
@@ -217,21 +263,17 @@ impl Replay<'_, '_> {
         });
         let mut replaced = map::replace_parts(self.apply, container, at, range, &change)?;
         let range = (new.first_block, new.end());
-        for old in row::beginning_in(self.apply.view(), at, range, usize::MAX)? {
-            if old.entry.end() <= new.end()
-                && let Some(entry) = moved(&old.entry, false)
-            {
-                HistoryRow { entry, ..old }.put(self.apply, at)?;
-                replaced.push(old.entry);
-            }
-        }
+        let is_merged = is_merged && !self.disk.record.policy.clustered;
+        let change =
+            |it: &HistoryRow| moved(&it.entry, is_merged && new.version.writer < it.overwriter);
+        replaced.extend(history::replace_parts(self.apply, at, range, &change)?);
         let parts = replaced.iter().map(|it| new.part(it.first_block, it.end()));
         self.taken.extend(parts.filter_map(|part| part.span()));
         self.release(&replaced)
     }
 }
 
-/// Whether `part` refers to another blob of the container of `own`, and no copy has its bytes.
+/// Whether `part` refers to another blob with the same home as `own`, and no copy has its bytes.
 fn has_no_copy(copies: &Copies, own: BlobName, part: &Entry) -> bool {
     let (MapTarget::Data { blob, .. }, Some(span), None) =
         (part.target, part.span(), part.pinned_by)
@@ -240,7 +282,7 @@ fn has_no_copy(copies: &Copies, own: BlobName, part: &Entry) -> bool {
     };
     let needed = GrainMask::of_blocks(span.offset_blocks.into(), span.blocks);
     let mut held = copies.get(&blob).into_iter().flatten();
-    blob.container == own.container
+    blob.container.home() == own.container.home()
         && blob != own
         && held.all(|(_, dropped)| dropped.of_unit(span.unit).intersects(needed))
 }

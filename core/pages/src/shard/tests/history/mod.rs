@@ -8,6 +8,7 @@ mod moves;
 mod partitions;
 mod prunes;
 mod reads;
+mod recovery;
 mod reverts;
 
 use hedgerow_protocol::{
