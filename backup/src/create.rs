@@ -177,6 +177,8 @@ impl Repository {
                 description: disk.description,
                 policy: disk.policy,
                 access,
+                erasure: details.erasure.map(|scheme| scheme.to_string()),
+                erasure_after_seconds: details.erasure_after_seconds,
             };
             let (id, warning) = self.id_for(client, &disk.name, new.full, progress).await?;
             let hold = format!("{HOLD_PREFIX}{id}");

@@ -100,6 +100,11 @@ pub(crate) struct SourceDisk {
     /// Absent from the backups of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) access: Option<SourceAccess>,
+    /// Its erasure scheme, as text, so that a scheme of a later release leaves the manifest readable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) erasure: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) erasure_after_seconds: Option<u32>,
 }
 
 impl SourceDisk {
@@ -374,6 +379,23 @@ mod tests {
              \"pages\":[{{\"offset\":0,\"sha256\":\"{}\",\"bytes\":4096}}]}}",
             "ab".repeat(32)
         )
+    }
+
+    #[test]
+    fn a_restore_takes_the_recorded_scheme_unless_it_names_another() {
+        let restored = |recorded: &str, given: Option<&str>| {
+            let keys = format!(r#""erasure":"{recorded}","erasure_after_seconds":60,"policy""#);
+            let file = signed(&line().replace(r#""policy""#, &keys));
+            let spec = hedgerow_admin::DiskSpec {
+                erasure: given.map(|it| it.parse().unwrap()),
+                ..Default::default()
+            };
+            let spec = crate::restore::completed(spec, &Manifest::decode(&file, ID).unwrap());
+            (spec.erasure, spec.erasure_after_seconds)
+        };
+        assert_eq!(restored("4+2", None), ("4+2".parse().ok(), Some(60)));
+        assert_eq!(restored("4+2", Some("off")), ("off".parse().ok(), None));
+        assert_eq!(restored("8+3", None), (None, None));
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub struct SkippedRange {
 /// `spec`, with what it leaves open taken from the backup. A class comes before the backup, except
 /// for the block size, on which partition tables and file systems depend, and for encryption, which
 /// only `spec` itself turns off.
-fn completed(mut spec: DiskSpec, manifest: &Manifest) -> DiskSpec {
+pub(crate) fn completed(mut spec: DiskSpec, manifest: &Manifest) -> DiskSpec {
     let policy = &manifest.disk.policy;
     spec.size_bytes = manifest.disk_bytes();
     spec.block_size.get_or_insert(policy.block_size);
@@ -61,6 +61,14 @@ fn completed(mut spec: DiskSpec, manifest: &Manifest) -> DiskSpec {
         // Older nodes refuse a request that names these switches at all.
         spec.deduplication = spec.deduplication.or(policy.deduplication.then_some(true));
         spec.client_cache = spec.client_cache.or(policy.client_cache.then_some(true));
+        let source = &manifest.disk;
+        spec.erasure = spec
+            .erasure
+            .or_else(|| source.erasure.as_ref()?.parse().ok());
+        if spec.erasure.is_some_and(|setting| setting.0.is_some()) {
+            spec.erasure_after_seconds =
+                spec.erasure_after_seconds.or(source.erasure_after_seconds);
+        }
     }
     if policy.encryption != hedgerow_protocol::Encryption::None {
         spec.encryption.get_or_insert(policy.encryption);

@@ -315,6 +315,7 @@ impl Runner {
 
     async fn restore(&self, restore: Restore) -> anyhow::Result<()> {
         let (repository, client) = (self.repository(&restore.location).await?, self.client()?);
+        restore.flags.confirm(&client).await?;
         let spec = restore.flags.into_spec(restore.name, 0)?;
         let (which, progress) = (&restore.backup, &self.progress);
         let restoring = async {

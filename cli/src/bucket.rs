@@ -199,6 +199,7 @@ pub(crate) fn run(
 async fn create(session: &Session, options: CreateBucket) -> anyhow::Result<()> {
     let client = &session.client;
     let spec = options.spec()?;
+    options.common.policy.confirm(client).await?;
     let creating = client.create_bucket(spec, None);
     let bucket = session.wait("creating the bucket", creating).await?;
     if let Some(change) = options.quotas.change() {
@@ -211,6 +212,11 @@ async fn create(session: &Session, options: CreateBucket) -> anyhow::Result<()> 
         return Ok(());
     }
     say!("{}", text::table([&bucket]));
+    if bucket.erasure.is_some()
+        && let Ok(disk) = client.show_disk(&bucket.name).await
+    {
+        confirm::warn(&disk.warnings);
+    }
     let opens = |key: &hedgerow_admin::AccessKey| key.tenant == bucket.tenant;
     if (client.access_keys().await).is_ok_and(|keys| !keys.iter().any(opens)) {
         let tenant = bucket.tenant.map(|name| format!(" --tenant {name}"));
@@ -225,6 +231,7 @@ async fn set(session: &Session, options: SetBucket) -> anyhow::Result<()> {
     let client = &session.client;
     let bucket = find(session, &options.name).await?;
     let change = options.disk_change();
+    options.common.policy.confirm(client).await?;
     let changes_disk = change != DiskChange::default();
     let mut warnings = Vec::new();
     if changes_disk {
@@ -250,6 +257,7 @@ async fn set(session: &Session, options: SetBucket) -> anyhow::Result<()> {
             }
         }
     };
+    warnings.retain(|warning| !details.warnings.contains(warning));
     details.warnings.extend(warnings);
     print_details(session, &details);
     Ok(())

@@ -100,6 +100,7 @@ pub(crate) fn run(
         let client = &session.client;
         match command {
             ClassCommand::Create { name, flags } => {
+                flags.policy.confirm(client).await?;
                 let creating = client.create_class(flags.into_class(name)?, None);
                 let created = session.wait("creating the class", creating).await?;
                 print(session, &created);
@@ -114,12 +115,13 @@ pub(crate) fn run(
             ClassCommand::Show { name } => print(session, &show(session, &name).await?),
             ClassCommand::Set { name, flags } => {
                 let seen = show(session, &name).await?;
+                flags.policy.confirm(client).await?;
                 let changing = client.change_class(&seen, flags.into_change()?);
                 let changed = session.wait("changing the class", changing).await?;
                 print(session, &changed);
-                if !session.options.json
-                    && (&changed.policy, changed.qos) != (&seen.policy, seen.qos)
-                {
+                let erasure = |it: &Class| (it.erasure, it.erasure_after_seconds);
+                let settings = |it: &Class| (it.policy.clone(), it.qos, erasure(it));
+                if !session.options.json && settings(&changed) != settings(&seen) {
                     let apply =
                         (session.options).command_line(&format!("disk set DISK --class {name}"));
                     eprintln!(
@@ -175,7 +177,7 @@ fn table(classes: &[Class]) -> String {
             services::compression_text(policy, class.codec),
             policy.block_size.to_string(),
             qos_text(&class.qos),
-            services::summary(policy),
+            services::summary(policy, class.erasure),
             class.description.clone(),
         ]
     };

@@ -6,6 +6,7 @@
 mod access;
 mod clone;
 mod damage;
+pub(crate) mod erasure;
 mod export;
 mod image_decoder;
 mod image_format;
@@ -29,8 +30,8 @@ use clap::{Args, Subcommand, ValueEnum};
 use futures_util::future::LocalBoxFuture;
 use futures_util::future::join3;
 use hedgerow_admin::{
-    AdminError, Disk, DiskDetails, DiskSpace, DiskSpec, DiskType, ErrorCode, HasPolicy as _,
-    Savings,
+    AdminClient, AdminError, Disk, DiskDetails, DiskSpace, DiskSpec, DiskType, ErrorCode,
+    HasPolicy as _, Savings,
 };
 use hedgerow_env::parse_disk_size;
 use hedgerow_protocol::{BUCKET_ADDRESS_BYTES, Policy, RootRefusal};
@@ -224,6 +225,11 @@ pub(crate) fn trimmed(names: &[String]) -> Vec<String> {
 }
 
 impl DiskFlags {
+    /// See [`PolicyFlags::confirm`].
+    pub(crate) async fn confirm(&self, client: &AdminClient) -> anyhow::Result<()> {
+        self.common.policy.confirm(client).await
+    }
+
     /// The block size that the disk will have.
     pub(crate) async fn block_size(&self, session: &Session) -> anyhow::Result<u32> {
         Ok(match (self.block_size, self.common.class.as_deref()) {
@@ -312,6 +318,7 @@ async fn create(session: &Session, options: CreateDisk) -> anyhow::Result<()> {
         TypeName::Nfs => (DiskType::Nfs, SHARE_UNIT_BYTES),
     };
     let size_bytes = size_bytes(&options.size, unit_bytes)?;
+    options.flags.confirm(&session.client).await?;
     let spec = DiskSpec {
         disk_type,
         ..options.flags.into_spec(options.name, size_bytes)?

@@ -127,7 +127,12 @@ fn totals(status: &ClusterStatus) -> String {
         ),
         ("saved (one copy)", saved.unwrap_or("unknown".into())),
     ];
-    let mut text = render::fields(fields.into_iter().chain(outlook(status)));
+    let [usable, others @ ..] = outlook(status);
+    let fields = fields
+        .into_iter()
+        .chain([usable])
+        .chain(usable_if_coded(status));
+    let mut text = render::fields(fields.chain(others));
     if !status.silent_groups.is_empty() {
         text.push_str(&format!(
             "\nno leader answered for shards {:?}: the bytes above lack theirs",
@@ -199,6 +204,18 @@ fn outlook(status: &ClusterStatus) -> [(&'static str, String); 4] {
         ("a lost node", rebuild.unwrap_or_else(unknown)),
         ("trend", trend.unwrap_or_else(|| "no history yet".into())),
     ]
+}
+
+/// Continues the line `usable`, once for each scheme.
+fn usable_if_coded(status: &ClusterStatus) -> impl Iterator<Item = (&'static str, String)> {
+    status.outlook.erasure.iter().map(|space| {
+        let (left, scheme) = (ByteCount(space.usable_bytes), space.scheme);
+        let all = ByteCount(space.usable_capacity_bytes);
+        (
+            "",
+            format!("{left} left of {all}, with erasure coding {scheme}"),
+        )
+    })
 }
 
 fn roughly(seconds: u64) -> String {

@@ -261,3 +261,16 @@ tests:
           - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1", cause: "mtu" }
             exp_annotations:
               summary: "node-1 has found a fault (mtu); `hedgerow alert list` says where."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_cluster_erasure_blocked_disks{job="hedgerow"}
+        values: 0x9 2x30
+    alert_rule_test:
+      - { alertname: HedgerowCodingBlocked, eval_time: 24m }
+      - alertname: HedgerowCodingBlocked
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning" }
+            exp_annotations:
+              summary: "Disks whose erasure coding is held back: 2."

@@ -70,6 +70,13 @@ groups:
         annotations:
           summary: "Damaged copies that are not repaired: {{ $value }}."
 
+      - alert: HedgerowCodingBlocked
+        expr: max by (job) (hedgerow_cluster_erasure_blocked_disks) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Disks whose erasure coding is held back: {{ $value }}."
+
       - alert: HedgerowBackupsBehind
         expr: max by (job, state) (hedgerow_cluster_scheduled_backups{state=~"failed|overdue"}) > 0
         for: 15m

@@ -183,6 +183,15 @@ def test_a_retyped_or_cloned_disk_is_like_a_new_one_of_its_type(
         assert settings(cloud.create(source_volume=volume, volume_type=other)) == models[other.id]
 
 
+def test_a_retype_turns_erasure_coding_off_and_on(cloud: Cloud, admin: Client) -> None:
+    coded = cloud.volume_type({"hedgerow:erasure": "2+1", "hedgerow:erasure_after_seconds": "60"})
+    volume = cloud.create(volume_type=coded)
+    for wanted, expected in [(cloud.volume_type({}), (None, None)), (coded, ("2+1", 60))]:
+        assert cloud.retype(volume, wanted)
+        found = disk(admin, volume)
+        assert (found["erasure"], found["erasure_after_seconds"]) == expected
+
+
 def test_a_fixed_setting_changes_neither_by_retype_nor_by_clone(
     cloud: Cloud, caplog: pytest.LogCaptureFixture
 ) -> None:

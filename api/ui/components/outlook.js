@@ -2,6 +2,7 @@
 
 import { UNKNOWN, bytes, capitalise, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
+import { schemeRoom } from "./coding.js";
 import { Meter, Stat } from "./layout.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -45,10 +46,11 @@ export function outlookFigures({ usable_bytes: left, outlook, savings }) {
   const { usable_capacity_bytes: all, overcommit_percent: promised } = outlook;
   const isOver = promised != null && promised > 100;
   const ratio = promised == null ? UNKNOWN : `${(promised / 100).toFixed(2)} ×`;
+  const capacity = `Of ${bytes(all)}, with ${plural(outlook.copies, "copy", "copies")}`;
   return html`<section class="columns stats" aria-label="Room left">
     <${Stat} label="Usable space"
       value=${html`${bytes(left)} <span class="muted nowrap">left</span>`}
-      detail=${all != null && `Of ${bytes(all)}, with ${plural(outlook.copies, "copy", "copies")}`}>
+      detail=${all != null && [capacity, outlook.erasure.map(schemeRoom)]}>
       <${Meter} label="Usable space taken" percent=${all ? (1 - (left ?? 0) / all) * 100 : 0} />
     <//>
     ${trend(outlook)}

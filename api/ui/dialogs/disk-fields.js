@@ -27,6 +27,8 @@ const SET_BY_CLASS = [
   "codec",
   "deduplication",
   "clientCache",
+  "erasure",
+  "erasureAfter",
 ];
 
 /** @param {Api.DiskDetails} [disk] */
@@ -95,7 +97,7 @@ export function diskChange(before, after) {
 /** @param {{ classes: Api.Class[], value: string, onValue: (name: string) => void }} props */
 function ClassChoice({ classes, value, onValue }) {
   const group = useId();
-  const choices = classes.map(({ name, policy }) => [name, name, policySummary(policy)]);
+  const choices = classes.map((it) => [it.name, it.name, policySummary(it.policy, it.erasure)]);
   choices.push(["", "Custom", "The settings below"]);
   if (classes.length > CLASS_CARDS_MAX) {
     return html`<${SelectField} label="Class of service" options=${choices} value=${value}

@@ -1,7 +1,13 @@
 // The fields of a storage policy and of QoS limits, which disks and classes share.
 
 import { Checkbox, Segments, SelectField, TextField } from "../components/fields.js";
-import { QuantityField, RATE_UNITS, quantity, valueOf } from "../components/quantity.js";
+import {
+  QuantityField,
+  RATE_UNITS,
+  TIME_UNITS,
+  quantity,
+  valueOf,
+} from "../components/quantity.js";
 import { html } from "../lib/html.js";
 import { CIPHERS, CODECS, RESIDENCES } from "../lib/labels.js";
 
@@ -35,7 +41,17 @@ const PLACEMENT_HINTS = {
   "data-centre-aware": "Copies are spread over data centres.",
 };
 
-/** @param {{ policy: Api.Policy, qos: Api.Qos, codec: Api.Codec }} [source] a disk or a class */
+const SCHEMES = ["Off", "2+1", "2+2", "4+2"].map((label) => [label.toLowerCase(), label]);
+
+/** @type {Record<Api.ErasureSetting, string>} */
+const SCHEME_HINTS = {
+  off: "All data is stored as copies.",
+  "2+1": "1.5 times the data; survives one loss. Needs 3 nodes, and 4 to heal.",
+  "2+2": "Twice the data; survives two losses. Needs 4 nodes, and 5 to heal.",
+  "4+2": "1.5 times the data; survives two losses. Needs 6 nodes, and 7 to heal.",
+};
+
+/** @param {Api.DiskDetails | Api.Class} [source] */
 export function policyValues(source) {
   const { policy, qos, codec } = source ?? {};
   return {
@@ -47,6 +63,8 @@ export function policyValues(source) {
     deduplication: policy?.deduplication ?? false,
     encryption: policy?.encryption ?? "none",
     clientCache: policy?.client_cache ?? false,
+    erasure: /** @type {Api.ErasureSetting} */ (source?.erasure ?? "off"),
+    erasureAfter: quantity(source?.erasure_after_seconds ?? 3600, TIME_UNITS),
     blockSize: String(policy?.block_size ?? 512),
     iops: String(qos?.max_iops ?? ""),
     bandwidth: quantity(qos?.max_bytes_per_second, RATE_UNITS),
@@ -59,7 +77,9 @@ export function policyOf({ copies, placement, residence, compression, blockSize,
   const numbers = { replication_factor: Number(copies), block_size: size };
   const { codec, deduplication, encryption, clientCache } = values;
   const services = { compression, codec, deduplication, encryption, client_cache: clientCache };
-  return { ...numbers, placement, residence, ...services };
+  const delay = values.erasure === "off" ? null : valueOf(values.erasureAfter);
+  const coding = { erasure: values.erasure, erasure_after_seconds: delay };
+  return { ...numbers, placement, residence, ...services, ...coding };
 }
 
 /** @param {PolicyValues} values */
@@ -90,6 +110,13 @@ export function PolicyFields({ form: { values, bind }, fixedBlockSize, exists, c
       }
       <${SelectField} label="Encryption" options=${Object.entries(CIPHERS)} disabled=${exists}
         hint=${fixedHint} ...${bind("encryption")} />
+      <${Segments} label="Erasure coding" options=${SCHEMES} hint=${SCHEME_HINTS[values.erasure]}
+        ...${bind("erasure")} />
+      ${
+        values.erasure !== "off" &&
+        html`<${QuantityField} label="Code after" required
+        hint="Newer data stays as copies, except large objects." ...${bind("erasureAfter")} />`
+      }
     </div>
     <div class="columns fields">
       <${Checkbox} label="Deduplicate" disabled=${exists} hint=${fixedHint}

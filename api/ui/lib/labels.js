@@ -1,6 +1,6 @@
 // The words and tones in which the API's states and policies are shown.
 
-import { count, plural, throughput } from "./format.js";
+import { count, period, plural, throughput } from "./format.js";
 import { INCOMPLETE } from "./snapshots.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -81,19 +81,31 @@ export function nodeStatus(node) {
   return NODE_STATES[node.state];
 }
 
-/** @param {Api.Policy} policy */
-export function copiesSummary({ replication_factor: copies, residence }) {
-  return `${plural(copies, "copy", "copies")} · ${RESIDENCE_POLICIES[residence]}`;
+/**
+ * @param {Api.Policy} policy
+ * @param {Api.ErasureScheme | null} [erasure]
+ */
+export function copiesSummary({ replication_factor: copies, residence }, erasure) {
+  const form = erasure ? `Erasure ${erasure}` : plural(copies, "copy", "copies");
+  return `${form} · ${RESIDENCE_POLICIES[residence]}`;
+}
+
+/** @param {Pick<Api.Class, "erasure" | "erasure_after_seconds">} source a disk or a class */
+export function erasureSummary({ erasure, erasure_after_seconds: seconds }) {
+  return erasure && seconds ? `${erasure}, after ${period(seconds)}` : "Off";
 }
 
 /** @type {Record<Api.Codec, string>} */
 export const CODECS = { snappy: "Snappy", zstd: "zstd" };
 
-/** @param {Api.Policy} policy */
-export function policySummary(policy) {
+/**
+ * @param {Api.Policy} policy
+ * @param {Api.ErasureScheme | null} [erasure]
+ */
+export function policySummary(policy, erasure) {
   const spread = policy.placement !== "agnostic" && PLACEMENTS[policy.placement].toLowerCase();
   const parts = [
-    copiesSummary(policy),
+    copiesSummary(policy, erasure),
     spread,
     policy.deduplication && "deduplicated",
     policy.compression && "compressed",

@@ -1,5 +1,6 @@
 // The page of one bucket: its totals, its objects, and the actions on it.
 
+import { codingFigures } from "../components/coding.js";
 import { openDialog } from "../components/dialog.js";
 import { Badge, Button, Card, Meter, Notice, Page, Stat } from "../components/layout.js";
 import { Empty, Loaded } from "../components/states.js";
@@ -55,6 +56,7 @@ export function Bucket({ item: name }) {
     ${bucket.warnings.map((text) => html`<${Notice} tone="warn">${capitalise(text)}<//>`)}
     ${bucket.object_lock && html`<${Notice} tone="info">${lockText(bucket.object_lock)}<//>`}
     <${Loaded} resource=${resource}>${figures}<//>
+    ${codingFigures(bucket.coding)}
     ${objects}
   <//>`;
 }
@@ -117,6 +119,6 @@ function figures({ quota_bytes: size, quota_objects: objects, versioning, ...buc
     <${Stat} label="Versioning" value=${versioning ? capitalise(versioning) : UNKNOWN}
       detail="${bytes(bucket.total_bytes - bucket.bytes)} in old versions and parts" />
     <${Stat} label="Policy" value=${bucket.class ?? "Custom"}
-      detail=${copiesSummary(bucket.policy)} />
+      detail=${copiesSummary(bucket.policy, bucket.erasure)} />
   </div>`;
 }

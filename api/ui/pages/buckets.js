@@ -39,7 +39,8 @@ function bucketTable(buckets, hasTenants) {
     {
       title: "Policy",
       kind: "minor",
-      cell: (bucket) => twoLines(bucket.class ?? "Custom", copiesSummary(bucket.policy)),
+      cell: (bucket) =>
+        twoLines(bucket.class ?? "Custom", copiesSummary(bucket.policy, bucket.erasure)),
     },
     hasTenants && { title: "Tenant", kind: "minor", cell: ({ tenant }) => tenant ?? UNKNOWN },
     { title: "Created", kind: "minor", cell: (one) => html`<${Ago} time=${one.created_at} />` },

@@ -8,7 +8,7 @@ import { EditClass } from "../dialogs/class.js";
 import { path, send } from "../lib/api.js";
 import { bytes } from "../lib/format.js";
 import { html } from "../lib/html.js";
-import { PLACEMENTS, RESIDENCES, qosSummary, serviceFacts } from "../lib/labels.js";
+import { PLACEMENTS, RESIDENCES, erasureSummary, qosSummary, serviceFacts } from "../lib/labels.js";
 import { SLOW_POLL_MS } from "../lib/resource.js";
 import { may } from "../lib/session.js";
 
@@ -43,6 +43,7 @@ function card(stored) {
       ["Placement", PLACEMENTS[policy.placement]],
       ["Residence", RESIDENCES[policy.residence]],
       ["Block size", bytes(policy.block_size)],
+      ["Erasure coding", erasureSummary(stored)],
       ...serviceFacts(policy, stored.codec),
       ["QoS limits", qosSummary(qos)],
     ]} />

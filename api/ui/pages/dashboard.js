@@ -3,6 +3,7 @@
 import { activity } from "../components/activities.js";
 import { Icon } from "../components/icon.js";
 import { Ago, Card, Meter, Page, Stat } from "../components/layout.js";
+import { clusterCodingFigures } from "../components/coding.js";
 import { outlookFigures } from "../components/outlook.js";
 import { withCommands } from "../components/prose.js";
 import { RateCharts, useRates } from "../components/rates.js";
@@ -167,6 +168,7 @@ function ClusterDashboard() {
     health(data),
     outlookFigures(data),
     figures(data),
+    clusterCodingFigures(data),
   ];
   if (hasCode(status.error, "unavailable")) {
     return html`<${Page} title="Dashboard">

@@ -1,5 +1,6 @@
 // The page of one disk: its tabs, its overview, and the actions on it.
 
+import { codingFigures } from "../components/coding.js";
 import { confirmAction, openDialog } from "../components/dialog.js";
 import {
   Badge,
@@ -25,6 +26,7 @@ import {
   PLACEMENTS,
   RESIDENCE_POLICIES,
   diskStatus,
+  erasureSummary,
   qosSummary,
   serviceFacts,
   sourceFault,
@@ -146,6 +148,7 @@ function Overview({ disk }) {
     ${disk.access_notice && accessNotice(disk.access_notice, disk.closed)}
     ${disk.refused_clients.map((client) => refusedClient(disk, client))}
     ${figures(disk)}
+    ${codingFigures(disk.coding)}
     ${savingsFigures(savings.data)}
     ${disk.parent && html`<${Parent} key=${disk.flattening} disk=${disk} parent=${disk.parent} />`}
     <${RateCharts} rates=${rates} disk=${disk.name} />
@@ -183,7 +186,10 @@ function problemsOf({ replication: copies, faulty_sources: sources, condition, w
   const missing = copies.under_replicated_bytes - copies.in_flight_bytes;
   const stalled = plural(copies.stalled_containers, "container");
   const found = [
-    copies.unavailable_bytes > 0 && ["bad", `${bytes(copies.unavailable_bytes)} has no live copy.`],
+    copies.unavailable_bytes > 0 && [
+      "bad",
+      `${bytes(copies.unavailable_bytes)} has no live copy, nor enough fragments.`,
+    ],
     copies.stalled_containers > 0 && ["bad", `Writes wait for a quorum in ${stalled}.`],
     missing > 0 && ["warn", `${bytes(missing)} of copies are missing or on a node that is down.`],
     !!copies.blocked_reason && ["warn", `The policy cannot be met: ${copies.blocked_reason}`],
@@ -220,8 +226,9 @@ function figures({ size_bytes: size, used_bytes: mapped, policy, share, ...disk 
   const used = share ? share.used_bytes : mapped;
   const copies = policy.replication_factor;
   const proxy = disk.attached_to.join(", ");
+  const each = copies > 1 ? `In each of ${copies} copies` : "In one copy";
   const stored = html`<${Stat} label="Stored" value=${bytes(disk.stored_bytes)}
-    detail=${copies > 1 ? `In each of ${copies} copies` : "In one copy"} />`;
+    detail=${disk.coding ? "Without parity or further copies" : each} />`;
   if (disk.kind === "bucket") {
     return html`<div class="columns stats">
       <${Stat} label="Objects" value=${count(disk.bucket?.objects)}
@@ -277,6 +284,7 @@ function settings({ policy, access, qos, clients, ...disk }) {
       disk.data_centres.length > 0 && ["Data centres", disk.data_centres.join(", ")],
       ["Residence", RESIDENCE_POLICIES[policy.residence]],
       !!disk.tiers && ["Data is on", tierSummary(disk.tiers)],
+      ["Erasure coding", erasureSummary(disk)],
       ...serviceFacts(policy, disk.codec),
       ["Local snapshots", disk.schedule ? scheduleSummary(disk.schedule) : "No schedule"],
       may("view") && ["Backups", html`<${DiskBackups} disk=${disk.name} />`],

@@ -70,7 +70,7 @@ function diskTable(disks, title, hasTenants) {
     {
       title: "Policy",
       kind: "minor",
-      cell: (disk) => twoLines(disk.class ?? "Custom", copiesSummary(disk.policy)),
+      cell: (disk) => twoLines(disk.class ?? "Custom", copiesSummary(disk.policy, disk.erasure)),
     },
     { title: "Snapshots", kind: "minor", cell: (disk) => count(disk.snapshots) },
     hasTenants && { title: "Tenant", kind: "minor", cell: (disk) => disk.tenant ?? UNKNOWN },

@@ -99,7 +99,18 @@ pub(super) fn details(details: &BucketDetails) -> String {
         ("served by", or_none(details.holder.as_ref())),
         ("created", bucket.created_at.clone()),
     ];
-    let optional = [
+    let erasure = bucket.erasure.zip(bucket.erasure_after_seconds);
+    fields.extend(crate::disk::erasure::fields(
+        erasure,
+        details.coding.as_ref(),
+    ));
+    fields.extend(optional_fields(bucket, lock));
+    render::fields(fields) + &render::warnings(&details.warnings)
+}
+
+/// The lines that only some buckets have.
+fn optional_fields(bucket: &Bucket, lock: Option<&ObjectLock>) -> Vec<(&'static str, String)> {
+    let mut fields = vec![
         (
             "locked",
             (lock.map(|lock| or_none(lock.protects.as_ref()))).unwrap_or_default(),
@@ -115,8 +126,8 @@ pub(super) fn details(details: &BucketDetails) -> String {
         ),
         ("description", bucket.description.clone()),
     ];
-    fields.extend(optional.into_iter().filter(|(_, text)| !text.is_empty()));
-    render::fields(fields) + &render::warnings(&details.warnings)
+    fields.retain(|(_, text)| !text.is_empty());
+    fields
 }
 
 /// What a person should know before deleting a bucket by force.

@@ -87,6 +87,7 @@ pub(super) async fn run(session: &Session, options: CloneDisk) -> anyhow::Result
         Some(size) => Some(size_bytes(size, find(session, &disk).await?.block_size)?),
         None => None,
     };
+    options.policy.confirm(&session.client).await?;
     let spec = options.into_spec(size_bytes)?;
     let schedule = schedule.checked(session, None).await?;
     let cloning = session.client.clone_disk(&disk, spec, None);

@@ -48,6 +48,7 @@ pub(super) async fn run(session: &Session, options: ImportDisk) -> anyhow::Resul
     // Decoding can take hours, so whatever does not need the image is checked first.
     check_name(session, &options.name).await?;
     let block_size = options.flags.block_size(session).await?;
+    options.flags.confirm(client).await?;
     let mut spec = options.flags.into_spec(options.name, 0)?;
     let schedule = options.schedule.checked(session, None).await?;
     let limits = ImageLimits {
@@ -122,6 +123,10 @@ async fn room_bytes(session: &Session, spec: &DiskSpec) -> Option<u64> {
     let copies = (spec.replication_factor).unwrap_or(Policy::of_new_disk().replication_factor);
     let asking = session.wait("checking the room", session.client.status());
     let status = asking.await.ok()?;
+    if let Some(scheme) = spec.erasure.and_then(|setting| setting.0) {
+        let space = status.outlook.erasure.iter().find(|it| it.scheme == scheme);
+        return space.map(|it| it.usable_bytes);
+    }
     match copies >= status.outlook.copies {
         true => status.usable_bytes,
         false => status.available_bytes?.checked_div(copies.into()),

@@ -8,9 +8,10 @@ mod tests;
 
 use clap::builder::BoolishValueParser;
 use clap::{Arg, Args, ValueEnum};
-use hedgerow_admin::{AdminError, PolicyFields};
+use hedgerow_admin::{AdminClient, AdminError, ErasureSetting, PolicyFields};
 use hedgerow_protocol::{Codec, PlacementRule, Residence};
 
+use super::erasure;
 use super::services::FixedFlags;
 
 /// The part of a policy that can change on an existing disk.
@@ -36,17 +37,28 @@ pub(crate) struct PolicyFlags {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
     client_cache: Option<bool>,
+    /// Store cold data and large objects as data and parity fragments: 2+1, 2+2, 4+2 or off
+    #[arg(long, value_name = "SCHEME")]
+    erasure: Option<ErasureSetting>,
+    /// Code copies once they are this old, 1s to 365d; the default is 1h
+    #[arg(long, value_name = "DURATION", value_parser = erasure::after_seconds)]
+    erasure_after: Option<u32>,
+    /// Do not ask for confirmation of `--erasure 2+1` on three nodes (only a terminal is asked)
+    #[arg(long, short)]
+    yes: bool,
 }
 
 impl PolicyFlags {
     /// The ids of the flags, for a group of a command.
-    pub(crate) const IDS: [&str; 6] = [
+    pub(crate) const IDS: [&str; 8] = [
         "replication_factor",
         "placement",
         "residence",
         "compression",
         "codec",
         "client_cache",
+        "erasure",
+        "erasure_after",
     ];
 
     /// The policy that the flags ask for.
@@ -58,6 +70,8 @@ impl PolicyFlags {
         fields.compression = self.compression;
         fields.codec = self.codec.map(Into::into);
         fields.client_cache = self.client_cache;
+        fields.erasure = self.erasure;
+        fields.erasure_after_seconds = self.erasure_after;
         fields
     }
 
@@ -72,6 +86,14 @@ impl PolicyFlags {
         fields.encryption = fixed.encryption()?;
         fields.block_size = block_size;
         Ok(fields)
+    }
+
+    /// Has a person confirm a scheme that the cluster could not heal.
+    pub(crate) async fn confirm(&self, client: &AdminClient) -> anyhow::Result<()> {
+        match self.erasure.and_then(|setting| setting.0) {
+            Some(scheme) if !self.yes => Box::pin(erasure::confirm_scheme(client, scheme)).await,
+            _ => Ok(()),
+        }
     }
 
     /// Names the defaults of a new disk or bucket.

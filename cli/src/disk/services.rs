@@ -3,7 +3,7 @@
 use clap::builder::BoolishValueParser;
 use clap::{Args, ValueEnum};
 use hedgerow_admin::{AdminError, ErrorCode, Savings};
-use hedgerow_env::ByteCount;
+use hedgerow_env::{ByteCount, Scheme};
 use hedgerow_protocol::{Codec, Encryption, Policy};
 
 use crate::render::word;
@@ -78,7 +78,7 @@ fn refuse_fixed(_: &str) -> Result<String, &'static str> {
 }
 
 /// The services that a policy has, for a table.
-pub(crate) fn summary(policy: &Policy) -> String {
+pub(crate) fn summary(policy: &Policy, erasure: Option<Scheme>) -> String {
     let services = [
         (policy.deduplication, "deduplication".into()),
         (
@@ -88,7 +88,8 @@ pub(crate) fn summary(policy: &Policy) -> String {
         (policy.client_cache, "client-cache".into()),
     ];
     let on = services.into_iter().filter(|(is_on, _)| *is_on);
-    let on: Vec<String> = on.map(|(_, name)| name).collect();
+    let mut on: Vec<String> = on.map(|(_, name)| name).collect();
+    on.extend(erasure.map(|scheme| format!("erasure-{scheme}")));
     match on.is_empty() {
         true => "none".into(),
         false => on.join(","),

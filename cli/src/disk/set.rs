@@ -98,6 +98,7 @@ impl SetDisk {
 
 pub(super) async fn run(session: &Session, options: SetDisk) -> anyhow::Result<()> {
     let (name, flags) = (options.name.clone(), options.schedule);
+    options.policy.confirm(&session.client).await?;
     let change = options.into_change()?;
     let before = show(session, &name).await?;
     let schedule = flags.checked(session, before.schedule).await?;
@@ -115,6 +116,10 @@ pub(super) async fn run(session: &Session, options: SetDisk) -> anyhow::Result<(
     if !session.options.json && moves_data(&before, &after) {
         let status = session.options.command_line("status");
         eprintln!("The data moves in the background; `{status}` shows the progress.");
+    }
+    if !session.options.json && before.erasure != after.erasure && after.used_bytes != Some(0) {
+        let show = session.options.command_line(&format!("disk show {name}"));
+        eprintln!("The data is converted in the background; `{show}` shows how much is waiting.");
     }
     Ok(())
 }

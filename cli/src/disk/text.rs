@@ -300,6 +300,9 @@ pub(super) fn details(
     fields.splice(4..4, saved.map(|text| ("saved", text)));
     let residence = fields.iter().position(|(label, _)| *label == "residence");
     let below = residence.map_or(fields.len(), |at| at + 1);
+    let erasure = details.erasure.zip(details.erasure_after_seconds);
+    let coding = super::erasure::fields(erasure, details.coding.as_ref());
+    fields.splice(below..below, coding);
     fields.splice(below..below, tier_fields(details));
     fields.extend(super::paths::fields(details));
     fields.extend(tenancy_fields(details));

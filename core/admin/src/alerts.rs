@@ -60,6 +60,8 @@ pub enum AlertKind {
     MtuMismatch,
     /// A drive has not answered for seconds.
     DriveHung,
+    /// Some data of a disk cannot be converted to or from erasure-coded fragments.
+    CodingBlocked,
 }
 
 impl AlertKind {
@@ -85,6 +87,7 @@ impl AlertKind {
             Self::DataLost => "data_lost",
             Self::MtuMismatch => "mtu_mismatch",
             Self::DriveHung => "drive_hung",
+            Self::CodingBlocked => "coding_blocked",
         }
     }
 }
@@ -144,6 +147,7 @@ pub(crate) fn firing(status: &ClusterStatus, now: WallTime) -> Vec<Alert> {
     alerts.extend(availability(status));
     alerts.extend(crate::conditions::alerts(status).cloned());
     alerts.extend(copies(status));
+    alerts.extend(crate::erasure::alerts(status));
     alerts.extend(certificates(status, now));
     let is_of_schedule = |alert: &&Alert| {
         use AlertKind::{BackupFailed, BackupOverdue, SnapshotsRefused};

@@ -114,6 +114,11 @@ pub struct DiskDetails {
     /// The codec of new writes, if `policy` compresses them.
     #[schema(value_type = crate::schema::Codec)]
     pub codec: hedgerow_protocol::Codec,
+    /// The scheme of erasure coding; `null` if that is off.
+    #[schema(value_type = Option<crate::schema::ErasureScheme>)]
+    pub erasure: Option<hedgerow_env::Scheme>,
+    /// Copies are coded once they are this old; `null` without a scheme.
+    pub erasure_after_seconds: Option<u32>,
     /// Whether it is a Cluster Shared Volume of a Windows failover cluster.
     pub csv: bool,
     /// Whether it is for raw device mapping: masked to named hosts, and never shrunk.
@@ -148,10 +153,12 @@ pub struct DiskDetails {
     pub read_only: bool,
     /// Bytes that are mapped: written, and not trimmed since.
     pub used_bytes: Option<u64>,
-    /// Bytes that one copy takes, after compression.
+    /// Bytes that one copy takes, after compression. Erasure-coded data counts without its parity.
     pub stored_bytes: Option<u64>,
     /// Where those are. Known for the residence `auto`, and in a cluster with both kinds of pool.
     pub tiers: Option<crate::DiskTiers>,
+    /// How much is erasure-coded; `null` if nothing is or is to be, or if some shard did not report it.
+    pub coding: Option<crate::Coding>,
     /// Its verdict: the worse of those in `replication` and `condition`.
     pub health: Option<crate::Health>,
     /// What makes its hosts wait or fail, if anything does.
@@ -177,7 +184,8 @@ pub struct DiskDetails {
 impl From<DiskReport> for DiskDetails {
     fn from(report: DiskReport) -> Self {
         let (data_centres, codec) = (report.data_centres(), report.codec());
-        let copies = report.replication();
+        let (copies, erasure) = (report.replication(), report.erasure());
+        let coding = crate::Coding::of(copies.as_ref(), erasure);
         let faulty_sources = crate::FaultySource::all_of(copies.as_ref());
         let replication = copies.map(crate::DiskHealth::from);
         let (tenancy, ancestry) = (report.tenancy(), report.ancestry());
@@ -202,6 +210,9 @@ impl From<DiskReport> for DiskDetails {
             bucket: bucket.and_then(|summary| summary.usage).map(Into::into),
             protected: report.protected,
             codec,
+            erasure: erasure.map(|it| it.scheme),
+            erasure_after_seconds: erasure.map(|it| it.after_seconds),
+            coding,
             csv: scsi.csv,
             rdm: scsi.rdm,
             space_threshold_percent: scsi.space_threshold_percent,
@@ -253,6 +264,9 @@ impl DiskDetails {
             share: None,
             protected: false,
             codec: hedgerow_protocol::Codec::Snappy,
+            erasure: None,
+            erasure_after_seconds: None,
+            coding: None,
             csv: false,
             rdm: false,
             space_threshold_percent: None,

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 use crate::Health;
 
 /// The state of the copies of all data that a disk reads, inherited and shared data included. Bytes
-/// are stored bytes, and every copy counts.
+/// are stored bytes, and every copy or fragment counts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct DiskHealth {
     /// The verdict.
@@ -19,7 +19,7 @@ pub struct DiskHealth {
     pub in_flight_bytes: u64,
     /// Bytes of its own copies that lie against the disk's policy, or are to move.
     pub misplaced_bytes: u64,
-    /// Bytes that cannot be read, because no store that holds them is up.
+    /// Bytes that cannot be read, because no copy and too few fragments are on stores that are up.
     pub unavailable_bytes: u64,
     /// Containers in which writes wait, because too few of their members are up.
     pub stalled_containers: u64,
@@ -68,7 +68,9 @@ impl DiskHealth {
     pub fn outage(&self) -> Option<String> {
         if self.unavailable_bytes > 0 {
             let bytes = ByteCount(self.unavailable_bytes);
-            return Some(format!("{bytes} has no live copy and cannot be read"));
+            return Some(format!(
+                "{bytes} has no live copy, nor enough fragments, and cannot be read"
+            ));
         }
         let stalled = counted(self.stalled_containers, "container");
         (self.stalled_containers > 0).then(|| format!("writes wait for a quorum in {stalled}"))
@@ -105,6 +107,9 @@ pub struct NamedDiskHealth {
     /// The state of its copies.
     #[serde(flatten)]
     pub copies: DiskHealth,
+    /// How much of it is erasure-coded; left out if nothing is or is to be.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub coding: Option<crate::Coding>,
 }
 
 /// The progress of one kind of background work.

@@ -8,6 +8,9 @@
 //! never 0; a time-out is never reported as "did not happen".
 //! Does not: print, prompt, or parse what people type.
 
+// `with_policy_fields!` gives serde a path as a string, in which `$crate` does not work.
+extern crate self as hedgerow_admin;
+
 mod access;
 mod alerts;
 mod backup;
@@ -18,6 +21,7 @@ mod client_cache;
 mod clocks;
 mod conditions;
 mod disk;
+mod erasure;
 mod error;
 mod failover;
 mod healing;
@@ -64,6 +68,7 @@ pub use client::{AdminClient, LocalNode};
 pub use client_cache::ClientCache;
 pub use conditions::DiskCondition;
 pub use disk::{ConnectedClient, Disk, DiskDetails, NewDisk};
+pub use erasure::{Coding, ErasureSetting};
 pub use error::{AdminError, ErrorCode};
 pub use healing::{DiskHealth, NamedDiskHealth, Progress};
 pub use health::{Health, USED_PERCENT_WARNING};
@@ -77,7 +82,7 @@ pub use lifecycle::NodeLifecycle;
 pub use locks::{FileLock, FileLocks};
 pub use mail::{Mail, MailSecurity, MailSettings};
 pub use metrics::*;
-pub use outlook::Outlook;
+pub use outlook::{Outlook, SchemeSpace};
 pub use pairs::{Pair, PairRole, PairedProxy, find_pair};
 pub use paths::{DiskPaths, DiskReservations, PathState, Registration, TargetPath};
 pub use pki::*;

@@ -2,12 +2,12 @@
 //!
 //! Invariant: each copy of a byte is on another node, so a large node's space counts only as far as
 //! the others can match it.
-//! Does not: know racks and data centres, or any policy but the number of copies.
+//! Does not: know racks and data centres, or any policy but the number of copies or fragments.
 
 use std::collections::BTreeMap;
 
-use hedgerow_env::ByteCount;
-use hedgerow_protocol::{Policy, SpaceTrend};
+use hedgerow_env::{ByteCount, Scheme};
+use hedgerow_protocol::{LEVEL_ERASURE, Policy, SpaceTrend};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -42,6 +42,34 @@ pub struct Outlook {
     /// Until `usable_bytes` are gone at that rate; `null` without growth, or with less than an
     /// hour of history.
     pub seconds_until_full: Option<u64>,
+    /// The usable space with each erasure scheme for which enough nodes have reported.
+    pub erasure: Vec<SchemeSpace>,
+}
+
+/// The cluster's space if data is coded with one scheme, without parity.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct SchemeSpace {
+    /// The scheme.
+    #[schema(value_type = crate::schema::ErasureScheme)]
+    pub scheme: Scheme,
+    /// How much more data fits.
+    pub usable_bytes: u64,
+    /// What the pools that have reported could hold if they were empty.
+    pub usable_capacity_bytes: u64,
+}
+
+impl SchemeSpace {
+    /// `free` and `sizes` are those of the nodes, the largest first.
+    fn of(scheme: Scheme, free: &[u64], sizes: &[u64]) -> Option<Self> {
+        let width = usize::from(scheme.width());
+        let usable = |room: &[u64]| fitting(room, width).saturating_mul(scheme.data().into());
+        (free.len() >= width).then(|| Self {
+            scheme,
+            usable_bytes: usable(free),
+            usable_capacity_bytes: usable(sizes),
+        })
+    }
 }
 
 /// How many bytes fit `copies` times into nodes with so much `room`, which descends.
@@ -84,7 +112,12 @@ fn by_node(status: &ClusterStatus, figure: impl Fn(&Pool) -> Option<u64>) -> Vec
 }
 
 /// `sizes` are those of the nodes, and `factors` the disks' replication factors, ascending.
-fn rebuild_obstacle(status: &ClusterStatus, sizes: &[u64], factors: &[u8]) -> Option<String> {
+fn rebuild_obstacle(
+    status: &ClusterStatus,
+    sizes: &[u64],
+    factors: &[u8],
+    widest: Option<Scheme>,
+) -> Option<String> {
     let most = factors
         .last()
         .copied()
@@ -98,6 +131,13 @@ fn rebuild_obstacle(status: &ClusterStatus, sizes: &[u64], factors: &[u8]) -> Op
             most + 1
         ));
     }
+    if let Some(scheme) = widest.filter(|it| sizes.len() <= it.width().into()) {
+        let needed = scheme.width() + 1;
+        return Some(format!(
+            "erasure coding {scheme} needs {needed} data nodes to have one to spare"
+        ));
+    }
+    let most = most.max(widest.map_or(0, Scheme::width));
     let live = status
         .pools
         .iter()
@@ -113,8 +153,8 @@ fn rebuild_obstacle(status: &ClusterStatus, sizes: &[u64], factors: &[u8]) -> Op
 }
 
 impl ClusterStatus {
-    /// Fills in what follows from the pools.
-    pub(crate) fn look_out(&mut self, replication_factors: &[u8]) {
+    /// Fills in what follows from the pools. `widest` is the scheme in use that needs the most nodes.
+    pub(crate) fn look_out(&mut self, replication_factors: &[u8], widest: Option<Scheme>) {
         let free = by_node(self, |pool| pool.available_bytes);
         if free.is_empty() {
             return;
@@ -132,9 +172,15 @@ impl ClusterStatus {
             .last()
             .unwrap_or(&policy.replication_factor);
         let lacks_only_spare_node = replication_factors.first() != Some(&1)
-            && sizes.len() == usize::from(*most)
+            && sizes.len() == usize::from(widest.map_or(0, Scheme::width).max(*most))
             && sizes.len() >= SURVIVING_NODES_MIN;
-        let obstacle = rebuild_obstacle(self, &sizes, replication_factors);
+        let obstacle = rebuild_obstacle(self, &sizes, replication_factors, widest);
+        let offered = Scheme::ALL
+            .iter()
+            .filter(|_| self.feature_level >= LEVEL_ERASURE);
+        let erasure = offered
+            .filter_map(|it| SchemeSpace::of(*it, &free, &sizes))
+            .collect();
         self.usable_bytes = Some(fitting(&free, copies.into()));
         self.outlook = Outlook {
             copies,
@@ -142,6 +188,7 @@ impl ClusterStatus {
             can_rebuild: Some(obstacle.is_none()),
             rebuild_obstacle: obstacle,
             lacks_only_spare_node,
+            erasure,
             ..Outlook::default()
         };
     }

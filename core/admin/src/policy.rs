@@ -4,7 +4,8 @@
 //! `deny_unknown_fields`, and callers name the fields directly.
 //! Does not: validate values (the cluster does).
 
-use hedgerow_protocol::{PolicyEdit, ServicesEdit};
+use hedgerow_protocol::{ErasureEdit, PolicyEdit, ServicesEdit};
+use serde::Deserialize;
 use utoipa::ToSchema;
 
 /// A request that has some or all of the [`PolicyFields`].
@@ -16,7 +17,7 @@ pub trait HasPolicy {
     fn from_policy(policy: PolicyFields) -> Self;
 }
 
-/// Appends policy fields to a struct that derives `Default` and `ToSchema`, and implements
+/// Appends policy fields to a struct that derives `Default`, `Deserialize` and `ToSchema`, and implements
 /// [`HasPolicy`]. The first argument selects the fields:
 ///
 /// - `changeable`: those that can change on an existing disk;
@@ -63,6 +64,13 @@ macro_rules! with_policy_fields {
             codec: hedgerow_protocol::Codec,
             /// Whether proxies cache its blocks on their local flash.
             client_cache: bool,
+            /// The scheme of erasure coding. `off` or `null` turns it off.
+            #[serde(default, deserialize_with = "hedgerow_admin::ErasureSetting::given")]
+            #[schema(value_type = Option<$crate::schema::ErasureSetting>)]
+            erasure: hedgerow_admin::ErasureSetting,
+            /// Copies are coded once they are this old; an hour by default. It needs a scheme.
+            #[schema(minimum = 1, maximum = 31536000)]
+            erasure_after_seconds: u32,
         }
     };
     (
@@ -94,13 +102,20 @@ macro_rules! with_policy_fields {
 with_policy_fields! {
     all,
     /// The policy that a request asks for. `None` means that a field is not given.
-    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ToSchema)]
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, ToSchema)]
     #[non_exhaustive]
     pub struct PolicyFields {}
 }
 
 impl PolicyFields {
-    /// The two wire structs that carry the fields, but for the codec.
+    /// What it changes of erasure coding.
+    #[must_use]
+    pub fn erasure_edit(self) -> ErasureEdit {
+        let scheme = self.erasure.map(|setting| setting.0);
+        ErasureEdit::new(scheme.into(), self.erasure_after_seconds)
+    }
+
+    /// The two wire structs that carry the fields, but for the codec and erasure coding.
     #[must_use]
     pub fn edits(self) -> (PolicyEdit, ServicesEdit) {
         // Exhaustive, so that a new field does not compile until it is sent.
@@ -114,6 +129,8 @@ impl PolicyFields {
             deduplication,
             encryption,
             client_cache,
+            erasure: _,
+            erasure_after_seconds: _,
         } = self;
         let policy = PolicyEdit {
             replication_factor,

@@ -83,6 +83,39 @@ mirror_enum! {
     }
 }
 
+/// The data and parity fragments of an erasure code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[non_exhaustive]
+pub enum ErasureScheme {
+    /// Two data fragments and one parity fragment.
+    #[serde(rename = "2+1")]
+    TwoPlusOne,
+    /// Two data fragments and two parity fragments.
+    #[serde(rename = "2+2")]
+    TwoPlusTwo,
+    /// Four data fragments and two parity fragments.
+    #[serde(rename = "4+2")]
+    FourPlusTwo,
+}
+
+/// An erasure scheme, or none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[non_exhaustive]
+pub enum ErasureSetting {
+    /// Two data fragments and one parity fragment.
+    #[serde(rename = "2+1")]
+    TwoPlusOne,
+    /// Two data fragments and two parity fragments.
+    #[serde(rename = "2+2")]
+    TwoPlusTwo,
+    /// Four data fragments and two parity fragments.
+    #[serde(rename = "4+2")]
+    FourPlusTwo,
+    /// All data is stored as copies.
+    #[serde(rename = "off")]
+    Off,
+}
+
 mirror_enum! {
     /// How a disk's data is encrypted.
     Encryption {

@@ -359,7 +359,7 @@ impl From<ClusterReport> for ClusterStatus {
     fn from(report: ClusterReport) -> Self {
         let nodes = report.status.view.nodes.iter().map(Into::into).collect();
         let mut status = Self::unjudged(&report, nodes);
-        status.look_out(&report.replication_factors);
+        status.look_out(&report.replication_factors, None);
         (status.health, status.warnings) = health::assess(&report, None, &status);
         status
     }
@@ -403,13 +403,14 @@ impl From<HealthReport> for ClusterStatus {
                 name: name.clone(),
                 id: disk.0,
                 copies: report.replication.disk(*disk).into(),
+                coding: report.replication.disk(*disk).coded().map(Into::into),
             });
             let disks: Vec<NamedDiskHealth> = disks.collect();
             status.misplaced_bytes = Some(disks.iter().map(|one| one.copies.misplaced_bytes).sum());
             status.disk_health = Some(disks);
         }
         health::allow_for_tiering(&mut status.pools, report.demotable_bytes());
-        status.look_out(&report.cluster.replication_factors);
+        status.look_out(&report.cluster.replication_factors, report.widest_scheme());
         crate::conditions::apply(&report.conditions(), &mut status);
         (status.health, status.warnings) = health::assess(&report.cluster, Some(&report), &status);
         status

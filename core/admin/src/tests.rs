@@ -210,7 +210,7 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
         "faulty_sources": [],
         "tenant": null, "class": null, "qos": {"max_iops": null, "max_bytes_per_second": null},
         "share": null, "csv": false, "rdm": false, "space_threshold_percent": null,
-        "codec": "snappy",
+        "codec": "snappy", "erasure": null, "erasure_after_seconds": null, "coding": null,
         "access": {
             "initiators": [], "ip_ranges": [], "chap_user": null, "mutual_chap_user": null,
             "exports": [],

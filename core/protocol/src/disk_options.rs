@@ -34,8 +34,9 @@ impl DiskOptions {
     /// # Errors
     /// [`ExtensionError`].
     pub fn check(&self) -> Result<(), ExtensionError> {
-        self.extensions
-            .check(&[crate::TAG_READ_ONLY, crate::TAG_BUCKET, crate::TAG_SHARE])
+        let mut known = vec![crate::TAG_READ_ONLY, crate::TAG_BUCKET, crate::TAG_SHARE];
+        known.extend(self.erasure().map(|_| crate::TAG_ERASURE));
+        self.extensions.check(&known)
     }
 
     /// The data centres that the disk's copies stay within; empty for any.

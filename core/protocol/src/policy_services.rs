@@ -66,10 +66,11 @@ impl ServicesEdit {
     /// # Errors
     /// [`ExtensionError`], also for switches that cannot be decoded.
     pub fn check(extensions: &Extensions) -> Result<(), ExtensionError> {
-        match crate::Codec::in_field(extensions, crate::TAG_CODEC_EDIT) {
-            Some(_) => extensions.check(&[TAG_SERVICES, crate::TAG_CODEC_EDIT])?,
-            None => extensions.check(&[TAG_SERVICES])?,
-        }
+        let mut known = vec![TAG_SERVICES];
+        let codec = crate::Codec::in_field(extensions, crate::TAG_CODEC_EDIT);
+        known.extend(codec.map(|_| crate::TAG_CODEC_EDIT));
+        known.extend(crate::ErasureEdit::in_field(extensions).map(|_| crate::TAG_ERASURE_EDIT));
+        extensions.check(&known)?;
         match extensions.get(TAG_SERVICES).map(decode::<Self>) {
             Some(Err(_)) => Err(ExtensionError::UnknownCritical { tag: TAG_SERVICES }),
             Some(Ok(_)) | None => Ok(()),

@@ -39,6 +39,8 @@ const OPTIONS: &[(&str, &str, Form)] = &[
     ("encryption", "encryption", Form::Switch),
     ("cipher", "cipher", Form::Text),
     ("client-cache", "client_cache", Form::Switch),
+    ("erasure", "erasure", Form::Text),
+    ("erasure-after", "erasure_after_seconds", Form::Duration),
     ("clustered", "clustered", Form::Switch),
     ("protect", "protected", Form::Switch),
     ("allow-ip", "access/ip_ranges", Form::List),
@@ -201,13 +203,15 @@ mod tests {
     #[test]
     fn options_become_fields_of_the_api() {
         let line = "size=1G compression= encryption=True backup=2w max-iops=50 max-bandwidth=1.5M \
-                    data-centres=ams,fra";
+                    data-centres=ams,fra erasure=4+2 erasure-after=2h";
         let fields = json!({
             "compression": true,
             "encryption": "xchacha20-poly1305",
             "schedule": { "every_seconds": 86_400, "keep_seconds": 1_209_600 },
             "qos": { "max_iops": 50, "max_bytes_per_second": 1_572_864 },
             "data_centres": ["ams", "fra"],
+            "erasure": "4+2",
+            "erasure_after_seconds": 7200,
         });
         assert_eq!(parse(line).unwrap(), fields);
     }

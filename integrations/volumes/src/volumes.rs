@@ -77,7 +77,9 @@ impl Volumes {
         let path = format!("/classes/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
         let class: Option<Value> = found(self.0.get(&path).await)?;
         let unknown = || Kind::Invalid.because(format!("no class is called {name:?}"));
-        Ok(class.ok_or_else(unknown)?["policy"][field].clone())
+        let class = class.ok_or_else(unknown)?;
+        // Later settings are beside the policy, which is frozen.
+        Ok(class["policy"].get(field).unwrap_or(&class[field]).clone())
     }
 
     /// The disk that an earlier attempt at `request` made, completed if need be.

@@ -64,7 +64,9 @@ macro_rules! for_each_kind {
             hedgerow_protocol::ShareForward, hedgerow_protocol::ShareForwardReply,
             hedgerow_protocol::HistorySample, hedgerow_protocol::SpaceTrend,
             hedgerow_protocol::HostReport,
-            ObjectRequest, ObjectResponse)
+            ObjectRequest, ObjectResponse, hedgerow_protocol::WorkPeriods,
+            hedgerow_protocol::RowRecords, hedgerow_protocol::CodedUsage,
+            hedgerow_protocol::ErasureEdit)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {
         $(for_each_kind!(# $action $arguments $type);)+
@@ -233,9 +235,10 @@ const RELEASED: &[&str] = &[
     include_str!("../../golden/envelopes-15.txt"),
     include_str!("../../golden/envelopes-16.txt"),
     include_str!("../../golden/envelopes-17.txt"),
+    include_str!("../../golden/envelopes-18.txt"),
 ];
 /// Those of the newest level.
-const GOLDEN: &str = include_str!("../../golden/envelopes-18.txt");
+const GOLDEN: &str = include_str!("../../golden/envelopes-19.txt");
 
 const HEAD: &str = "\
 # Golden vectors of the codec (docs/format/envelope.md). A value as Rust prints it, then its bytes.
@@ -300,7 +303,7 @@ fn every_kind_and_variant_has_a_golden_vector() {
     let mut text = String::from(HEAD);
     for_each_kind!(write_vectors, &mut exemplars, &mut text);
     if std::env::var("HEDGEROW_GOLDEN").as_deref() == Ok("write") {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-18.txt");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-19.txt");
         write_file(path, &text);
         return;
     }

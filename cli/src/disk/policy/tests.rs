@@ -4,7 +4,8 @@ use clap::Parser as _;
 use hedgerow_admin::{
     BucketSpec, ClassChange, CloneSpec, DiskChange, DiskSpec, HasPolicy, NewClass, PolicyFields,
 };
-use hedgerow_protocol::{Encryption, PlacementRule, Policy, Residence};
+use hedgerow_env::Scheme;
+use hedgerow_protocol::{Edit, Encryption, ErasureEdit, PlacementRule, Policy, Residence};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -73,12 +74,43 @@ fn check<T: HasPolicy + DeserializeOwned>(command: &str, body: &Value, refused: 
         assert_eq!(from_json.map(applied), expected, "{command}: {body}");
         assert_eq!(from_flag(command, flag), from_json, "{command} {flag}");
     }
+    check_erasure::<T>(command, body);
     let mut body = body.clone();
     body["codec"] = json!("zstd");
     let from_json = T::deserialize(&body).unwrap().policy();
     assert_eq!(from_json.codec, Some(hedgerow_protocol::Codec::Zstd));
     assert_eq!(from_json.edits().0.compression, Some(true));
     assert_eq!(from_flag(command, "--codec=zstd"), Some(from_json));
+}
+
+fn check_erasure<T: HasPolicy + DeserializeOwned>(command: &str, body: &Value) {
+    let of = |scheme| Some(ErasureEdit::new(scheme, None));
+    let (wide, delay) = (
+        Edit::Set(Scheme::FourPlusTwo),
+        ErasureEdit::new(Edit::Keep, Some(300)),
+    );
+    for (key, value, flag, expected) in [
+        ("erasure", json!("4+2"), "--erasure=4+2 --yes", of(wide)),
+        ("erasure", json!("off"), "--erasure=off", of(Edit::Clear)),
+        ("erasure", Value::Null, "--erasure=off", of(Edit::Clear)),
+        ("erasure", json!("3+1"), "--erasure=3+1", None),
+        (
+            "erasure_after_seconds",
+            json!(300),
+            "--erasure-after=5m",
+            Some(delay),
+        ),
+    ] {
+        let mut body = body.clone();
+        body[key] = value;
+        let from_json = T::deserialize(&body).ok().map(|request| request.policy());
+        assert_eq!(
+            from_json.map(PolicyFields::erasure_edit),
+            expected,
+            "{body}"
+        );
+        assert_eq!(from_flag(command, flag), from_json, "{command} {flag}");
+    }
 }
 
 #[test]

@@ -131,6 +131,11 @@ pub struct Bucket {
     /// The codec of new writes, if `policy` compresses them.
     #[schema(value_type = crate::schema::Codec)]
     pub codec: hedgerow_protocol::Codec,
+    /// The scheme of erasure coding; `null` if that is off.
+    #[schema(value_type = Option<crate::schema::ErasureScheme>)]
+    pub erasure: Option<hedgerow_env::Scheme>,
+    /// Copies are coded once they are this old; `null` without a scheme.
+    pub erasure_after_seconds: Option<u32>,
     /// The data centres that its copies stay within; empty for any.
     pub data_centres: Vec<String>,
     /// The partitions that its keys are spread over.
@@ -171,6 +176,8 @@ impl From<BucketEntry> for Bucket {
             reserved_bytes: entry.reserved_bytes,
             policy: disk.record.policy,
             codec: disk.options.codec(),
+            erasure: disk.options.erasure().map(|it| it.scheme),
+            erasure_after_seconds: disk.options.erasure().map(|it| it.after_seconds),
             data_centres: disk.options.data_centres(),
             partitions: entry.shape.partitions,
             protected: disk.options.protected,
@@ -225,6 +232,8 @@ pub struct BucketDetails {
     pub health: Option<crate::Health>,
     /// The state of its copies; `null` if some shard did not report it.
     pub replication: Option<crate::DiskHealth>,
+    /// How much is erasure-coded; `null` if nothing is or is to be, or if some shard did not report it.
+    pub coding: Option<crate::Coding>,
     /// The other disks whose faults `replication` includes; the worst four.
     pub faulty_sources: Vec<crate::FaultySource>,
     /// What is missing from the fields above, and why.
@@ -235,6 +244,7 @@ impl From<BucketStatus> for BucketDetails {
     fn from(status: BucketStatus) -> Self {
         let (settings, copies) = (status.settings, status.replication());
         let faulty_sources = crate::FaultySource::all_of(copies.as_ref());
+        let coding = crate::Coding::of(copies.as_ref(), status.entry.disk.options.erasure());
         let replication = copies.map(crate::DiskHealth::from);
         let condition = crate::DiskCondition::attached_to(&status.extensions);
         let blocked = condition.as_ref().map(|condition| condition.health);
@@ -243,6 +253,7 @@ impl From<BucketStatus> for BucketDetails {
             health: (replication.as_ref().map(|copies| copies.health)).max(blocked),
             replication,
             faulty_sources,
+            coding,
             bucket: status.entry.into(),
             versioning: settings.map(|known| known.versioning.into()),
             quota_bytes: settings.and_then(|known| known.quota_bytes),
@@ -292,6 +303,7 @@ impl AdminClient {
 
     pub(super) fn new_bucket(&self, spec: BucketSpec, nonce: Option<u64>) -> NewBucket {
         let (policy, services) = spec.policy().edits();
+        let erasure = spec.policy().erasure_edit();
         let mut settings = DiskEdit {
             tenant: spec.tenant.map(Some).into(),
             class: spec.class.map(Some).into(),
@@ -304,6 +316,7 @@ impl AdminClient {
         };
         settings.set_services(&services);
         settings.set_codec(spec.codec);
+        settings.set_erasure(erasure);
         NewBucket {
             nonce: self.nonce_or_drawn(nonce),
             name: spec.name,

@@ -173,6 +173,7 @@ impl AdminClient {
         nonce: Option<u64>,
     ) -> Result<DiskDetails, AdminError> {
         let (policy, services) = spec.policy().edits();
+        let erasure = spec.policy().erasure_edit();
         let mut edit = DiskEdit {
             tenant: spec.tenant.into(),
             class: spec.class.into(),
@@ -185,6 +186,7 @@ impl AdminClient {
         };
         edit.set_services(&services);
         edit.set_codec(spec.codec);
+        edit.set_erasure(erasure);
         let request = SnapshotRequest::Clone(Box::new(NewClone {
             nonce: self.nonce_or_drawn(nonce),
             disk: disk.to_owned(),

@@ -22,6 +22,11 @@ pub struct Class {
     /// The codec of new writes, if `policy` compresses them.
     #[schema(value_type = crate::schema::Codec)]
     pub codec: hedgerow_protocol::Codec,
+    /// The scheme of erasure coding; `null` if that is off.
+    #[schema(value_type = Option<crate::schema::ErasureScheme>)]
+    pub erasure: Option<hedgerow_env::Scheme>,
+    /// Copies are coded once they are this old; `null` without a scheme.
+    pub erasure_after_seconds: Option<u32>,
     /// The limits of each of its disks.
     pub qos: Qos,
     /// A change is conditional on this and on the revision.
@@ -36,6 +41,8 @@ impl From<ClassRecord> for Class {
         Self {
             built_in: ClassRecord::built_in_named(&record.name).is_some(),
             codec: record.codec(),
+            erasure: record.erasure().map(|it| it.scheme),
+            erasure_after_seconds: record.erasure().map(|it| it.after_seconds),
             name: record.name,
             description: record.description,
             policy: record.policy,
@@ -83,6 +90,7 @@ with_policy_fields! {
 impl From<ClassChange> for ClassEdit {
     fn from(change: ClassChange) -> Self {
         let ((policy, services), codec) = (change.policy().edits(), change.codec);
+        let erasure = change.policy().erasure_edit();
         let mut edit = Self {
             description: change.description,
             policy,
@@ -91,6 +99,7 @@ impl From<ClassChange> for ClassEdit {
         };
         edit.set_services(&services);
         edit.set_codec(codec);
+        edit.set_erasure(erasure);
         edit
     }
 }

@@ -5,8 +5,8 @@
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
-    DiskEdit, DiskRange, Edit, Extensions, NodeHolding, NodeState, Policy, PolicyChange, ScsiEdit,
-    ServicesEdit, TenancyReply, TenancyRequest,
+    DiskEdit, DiskRange, Edit, ErasureEdit, Extensions, NodeHolding, NodeState, Policy,
+    PolicyChange, ScsiEdit, ServicesEdit, TenancyReply, TenancyRequest,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -206,6 +206,7 @@ impl AdminClient {
         awaits_restore: bool,
     ) -> Result<DiskDetails, AdminError> {
         let (policy, services) = spec.policy().edits();
+        let erasure = spec.policy().erasure_edit();
         let mut edit = DiskEdit {
             tenant: spec.tenant.map(Some).into(),
             class: spec.class.map(Some).into(),
@@ -218,6 +219,7 @@ impl AdminClient {
         };
         edit.set_services(&services);
         edit.set_codec(spec.codec);
+        edit.set_erasure(erasure);
         edit.set_scsi(&ScsiEdit {
             clustered: spec.clustered,
             csv: spec.csv,
@@ -233,6 +235,7 @@ impl AdminClient {
         let has_labels = edit.tenant != Edit::Keep || edit.class != Edit::Keep;
         let has_services = edit.services() != ServicesEdit::default() || edit.scsi().is_some();
         let has_services = has_services || edit.codec().is_some();
+        let has_services = has_services || edit.erasure() != ErasureEdit::default();
         if has_rules || has_labels || has_services || is_repeatable || edit.share().is_some() {
             let request = TenancyRequest::CreateDisk {
                 nonce,
@@ -265,6 +268,7 @@ impl AdminClient {
         change: DiskChange,
     ) -> Result<DiskDetails, AdminError> {
         let (policy, services) = change.policy().edits();
+        let erasure = change.policy().erasure_edit();
         let mut edit = DiskEdit {
             tenant: change.tenant.into(),
             class: change.class.into(),
@@ -277,6 +281,7 @@ impl AdminClient {
         };
         edit.set_services(&services);
         edit.set_codec(change.codec);
+        edit.set_erasure(erasure);
         edit.set_scsi(&ScsiEdit {
             rdm: change.rdm,
             space_threshold_percent: change.space_threshold_percent.into(),

@@ -1,8 +1,8 @@
 //! The status of a three-node cluster that heals.
 
-use hedgerow_env::{GroupId, NodeId, StoreId, VirtualDiskId};
+use hedgerow_env::{GroupId, NodeId, Scheme, StoreId, VirtualDiskId, WallTime};
 use hedgerow_protocol::{
-    ClusterState, DiskReplication, Extensions, HealthReport, NodeState, NodeStatus,
+    ClusterState, CodedUsage, DiskReplication, Extensions, HealthReport, NodeState, NodeStatus,
     ReplicationReport, StoreHolding, StoreStatus,
 };
 use serde_json::{json, to_value};
@@ -183,4 +183,43 @@ fn copies_in_flight_are_counted_but_degrade_nothing() {
         );
         assert_eq!(status.disk_health.unwrap()[0].copies.health, health);
     }
+}
+
+#[test]
+fn an_obstacle_to_coding_is_an_alert_only_while_data_waits() {
+    for (waiting_bytes, expected) in [(0, vec![]), (1024, vec!["coding_blocked:db"])] {
+        let mut usage = CodedUsage::default();
+        (usage.waiting_bytes, usage.obstacle) = (waiting_bytes, Some("too few racks".into()));
+        let found = status(|report| report.replication.disks[0].add_coded(usage));
+        let alerts = found.alerts_at(WallTime(0));
+        assert_eq!(
+            Vec::from_iter(alerts.iter().map(|it| it.id.as_str())),
+            expected
+        );
+        assert_eq!(
+            (found.health, found.warnings.len()),
+            (Health::Ok, expected.len())
+        );
+    }
+}
+
+#[test]
+fn the_outlook_has_each_scheme_that_fits_and_counts_fragments_for_a_rebuild() {
+    let outlook = |scheme: Option<Scheme>| {
+        let found = status(|report| {
+            report.cluster.replication_factors = vec![2];
+            if let Some(scheme) = scheme {
+                report.set_widest_scheme(scheme);
+            }
+        });
+        found.outlook
+    };
+    let (copied, coded) = (outlook(None), outlook(Some(Scheme::TwoPlusOne)));
+    let space = json!([{"scheme": "2+1", "usable_bytes": 1400, "usable_capacity_bytes": 1600}]);
+    assert_eq!(to_value(&copied.erasure).unwrap(), space);
+    assert_eq!(
+        (copied.can_rebuild, coded.can_rebuild),
+        (Some(true), Some(false))
+    );
+    assert!(coded.lacks_only_spare_node);
 }

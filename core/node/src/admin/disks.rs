@@ -184,6 +184,7 @@ impl AdminService {
         check_size(new.size_bytes, new.policy.block_size)?;
         self.check_policy_level(&new.policy).await?;
         self.check_codec_level(new.options.codec()).await?;
+        self.check_erasure_level(new.options.erasure()).await?;
         // The root checks this too; here it keeps oversized input out of its log.
         if new.description.len() > DESCRIPTION_BYTES_MAX {
             let text = format!("the description is longer than {DESCRIPTION_BYTES_MAX} bytes");

@@ -19,6 +19,7 @@ mod disks;
 mod dispatch;
 pub(crate) mod drain;
 pub(crate) mod endpoint;
+mod erasure;
 mod keys;
 pub(crate) mod kms;
 mod lifecycle;

@@ -16,7 +16,9 @@ use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT};
 impl AdminService {
     pub(super) async fn set_policy(&self, request: SetPolicy) -> Result<AdminReply, AdminError> {
         check_policy_change(&request.change)?;
-        let mut options = self.entry(request.disk).await?.options;
+        let entry = self.entry(request.disk).await?;
+        self.check_room_for_change(&entry, &request.change).await?;
+        let mut options = entry.options;
         options.protected = request.change.protected.unwrap_or(options.protected);
         let record = self.disk_command(RootCommand::SetPolicy(request)).await?;
         Ok(self.report_changed(record, options.protected).await)
@@ -40,8 +42,15 @@ impl AdminService {
     }
 }
 
-/// What an operator should know of the disk's data centres.
-pub(super) fn warning(entry: &DiskEntry, topology: &Topology) -> Option<String> {
+/// What an operator should know of the nodes that can hold the disk.
+pub(super) fn warnings(entry: &DiskEntry, topology: &Topology) -> Vec<String> {
+    let sites = data_centres_warning(entry, topology).into_iter();
+    sites
+        .chain(super::erasure::warning(entry, topology))
+        .collect()
+}
+
+fn data_centres_warning(entry: &DiskEntry, topology: &Topology) -> Option<String> {
     let (policy, named) = (&entry.record.policy, entry.options.data_centres());
     let keepers = topology.nodes.iter().filter(|node| node.keeps_data());
     let sites: Vec<&String> = keepers.map(|node| &node.location.data_centre).collect();

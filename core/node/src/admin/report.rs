@@ -49,6 +49,7 @@ fn settings_of(entry: &DiskEntry) -> Extensions {
     let mut extensions = Extensions::default();
     entry.options.report_data_centres(&mut extensions);
     entry.options.codec().store_in(&mut extensions);
+    entry.options.report_erasure(&mut extensions);
     entry.report_tenancy(&mut extensions);
     extensions
 }
@@ -169,7 +170,7 @@ impl AdminService {
             let attachments = entry.record.attachments.iter();
             let open = (sessions.open.iter()).filter(|(disk, ..)| *disk == entry.record.disk);
             let mut warnings = warnings(usage.as_ref().err().cloned(), &sessions.silent);
-            warnings.extend(super::policy::warning(&entry, &topology));
+            warnings.extend(super::policy::warnings(&entry, &topology));
             let mut extensions = settings_of(&entry);
             let ancestry = entry.ancestry();
             ancestry.attach_to(&mut extensions);

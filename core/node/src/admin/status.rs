@@ -128,6 +128,9 @@ impl AdminService {
                 extensions: Extensions::default(),
             };
             health.set_demotable_bytes(demotable_bytes(&disks, &cluster, &health.replication));
+            if let Some(scheme) = self.widest_scheme(&health.replication).await? {
+                health.set_widest_scheme(scheme);
+            }
             health.set_conditions(&conditions.of_cluster(&disks));
             self.add_refused_schedules(&disks, &mut health).await?;
             if health.cluster.feature_level >= LEVEL_RECOVERY {
@@ -154,7 +157,7 @@ impl AdminService {
     }
 
     /// One reply for each node, in order.
-    async fn ask_unless_down(
+    pub(super) async fn ask_unless_down(
         &self,
         nodes: &[NodeRecord],
         request: &NodeRequest,
@@ -241,8 +244,14 @@ fn demotable_bytes(disks: &[DiskRecord], view: &ClusterView, copies: &Replicatio
         let factor = record.policy.replication_factor;
         let can_move =
             record.policy.residence == Residence::Auto && usize::from(factor) <= hdd_nodes;
-        let usage = can_move.then(|| copies.disk(record.disk).tiers())??;
-        Some(usage.flash_bytes.saturating_mul(factor.into()))
+        let disk = can_move.then(|| copies.disk(record.disk))?;
+        let mut bytes = disk.tiers()?.flash_bytes;
+        if let Some(coded) = disk.coded() {
+            // Only what is not coded has copies.
+            let coded_bytes = coded.coded_bytes + coded.dead_bytes;
+            bytes = bytes.min(disk.stored_bytes.saturating_sub(coded_bytes));
+        }
+        Some(bytes.saturating_mul(factor.into()))
     };
     disks
         .iter()

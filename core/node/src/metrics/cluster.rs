@@ -2,8 +2,8 @@
 //!
 //! Invariant: a label with a fixed set of values has a sample for each, so that rules see zeros.
 
-use hedgerow_admin::{BackupSummary, ClusterStatus, Exposition, Health, Savings, Severity};
-use hedgerow_env::WallTime;
+use hedgerow_admin::{BackupSummary, ClusterStatus, Coding, Exposition, Health, Savings, Severity};
+use hedgerow_env::{Scheme, WallTime};
 use hedgerow_protocol::{ActivityKind, BackupJobState, NodeState};
 
 const HEALTHS: [(Health, &str); 3] = [
@@ -30,6 +30,7 @@ pub(super) fn status(page: &mut Exposition, status: Option<&ClusterStatus>, now:
     if let Some(status) = status {
         health(page, status);
         totals(page, status);
+        erasure(page, status);
         activities(page, status);
         backups(page, &status.backups);
         alerts(page, status, now);
@@ -118,6 +119,49 @@ fn totals(page: &mut Exposition, status: &ClusterStatus) {
         status.silent_groups.len() as u64,
     );
     gauge("hedgerow_cluster_leaderless_shards", help, Some(silent));
+}
+
+fn erasure(page: &mut Exposition, status: &ClusterStatus) {
+    for scheme in Scheme::ALL {
+        let space = status
+            .outlook
+            .erasure
+            .iter()
+            .find(|it| it.scheme == *scheme);
+        let (name, bytes) = (scheme.to_string(), space.map_or(0, |it| it.usable_bytes));
+        let help = "How much more data fits with each erasure scheme; 0 with too few nodes.";
+        let labels = [("scheme", name.as_str())];
+        page.gauge(
+            "hedgerow_cluster_erasure_usable_bytes",
+            help,
+            &labels,
+            bytes,
+        );
+    }
+    let Some(disks) = &status.disk_health else {
+        return;
+    };
+    let coded = || disks.iter().filter_map(|disk| disk.coding.as_ref());
+    let sum = |figure: fn(&Coding) -> u64| coded().map(figure).sum::<u64>();
+    for (state, bytes) in [
+        ("coded", sum(|it| it.coded_bytes)),
+        ("waiting", sum(|it| it.waiting_bytes)),
+        ("dead", sum(|it| it.dead_bytes)),
+    ] {
+        let help = "The data of erasure-coded disks, without parity or further copies.";
+        page.gauge(
+            "hedgerow_cluster_erasure_bytes",
+            help,
+            &[("state", state)],
+            bytes,
+        );
+    }
+    let help = "The raw space that fragments take, with parity and dead data.";
+    let bytes = sum(|it| it.fragment_bytes);
+    page.gauge("hedgerow_cluster_erasure_fragment_bytes", help, &[], bytes);
+    let help = "Disks with waiting data that cannot be converted now.";
+    let blocked = coded().filter_map(Coding::blockage).count();
+    page.gauge("hedgerow_cluster_erasure_blocked_disks", help, &[], blocked);
 }
 
 pub(super) fn savings(page: &mut Exposition, savings: &Savings) {

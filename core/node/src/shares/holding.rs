@@ -134,12 +134,7 @@ impl Holding {
         let (entry, _) = look_up(proxy, disk.id(), &disk.record().name).await?;
         let shape = entry.options.share().ok_or(FileError::Stale)?;
         let rules = entry.access_rules().map_err(unavailable)?;
-        let host = Arc::new(Host::new(
-            proxy.clone(),
-            disk.record(),
-            shape.epoch(),
-            traffic,
-        ));
+        let host = Arc::new(Host::new(proxy.clone(), &entry, shape.epoch(), traffic));
         host.follow(shape.size_bytes, rules.qos);
         let reporter = Reporter {
             proxy: proxy.clone(),

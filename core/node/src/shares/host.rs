@@ -11,7 +11,7 @@ use hedgerow_namespace::files::{
     Admitted, FileError, Reply, ShareHost, ShareReader, SnapshotEntry,
 };
 use hedgerow_protocol::{
-    DiskRecord, IoKind, QosLimits, RootAnswer, RootQuery, SNAPSHOT_PAGE_MAX, SnapshotAnswer,
+    DiskEntry, IoKind, QosLimits, RootAnswer, RootQuery, SNAPSHOT_PAGE_MAX, SnapshotAnswer,
     SnapshotId, SnapshotQuery,
 };
 use hedgerow_proxy::{MeteredRequest, Proxy, Traffic};
@@ -56,11 +56,11 @@ impl Admitted for Metered<'_> {
 
 impl Host {
     /// It has no room until [`Host::follow`].
-    pub(super) fn new(proxy: Proxy, disk: &DiskRecord, epoch: u64, traffic: Arc<Traffic>) -> Self {
+    pub(super) fn new(proxy: Proxy, share: &DiskEntry, epoch: u64, traffic: Arc<Traffic>) -> Self {
         Self {
             proxy,
-            disk: disk.disk,
-            room: ClusterRoom::new(disk.policy.replication_factor),
+            disk: share.record.disk,
+            room: ClusterRoom::new(share),
             epoch,
             traffic,
             size_bytes: AtomicU64::new(0),

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hedgerow_env::Instant;
+use hedgerow_env::{Instant, Scheme};
 use hedgerow_net::Peer;
-use hedgerow_protocol::{Liveness, NodeRecord, NodeReply, NodeRequest, NodeState};
+use hedgerow_protocol::{DiskEntry, Liveness, NodeRecord, NodeReply, NodeRequest, NodeState};
 use hedgerow_proxy::Proxy;
 
 /// How long an answer is used.
@@ -19,14 +19,18 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) struct ClusterRoom {
     copies: u8,
+    scheme: Option<Scheme>,
     /// Held while the nodes are asked.
     known: tokio::sync::Mutex<Option<(Instant, Option<u64>)>>,
 }
 
 impl ClusterRoom {
-    pub(super) fn new(copies: u8) -> Self {
-        let known = tokio::sync::Mutex::default();
-        Self { copies, known }
+    pub(super) fn new(share: &DiskEntry) -> Self {
+        Self {
+            copies: share.record.policy.replication_factor,
+            scheme: share.options.erasure().map(|it| it.scheme),
+            known: tokio::sync::Mutex::default(),
+        }
     }
 
     pub(super) async fn bytes(&self, proxy: &Proxy) -> Option<u64> {
@@ -58,7 +62,10 @@ impl ClusterRoom {
         // With a node down, writes go on with a copy less.
         let answered = free.len();
         let copies = usize::from(self.copies);
-        let bytes = (answered > copies / 2).then(|| fitting(free, copies.min(answered)));
+        let bytes = match self.scheme.filter(|it| answered >= it.width().into()) {
+            Some(it) => Some(fitting(free, it.width().into()).saturating_mul(it.data().into())),
+            None => (answered > copies / 2).then(|| fitting(free, copies.min(answered))),
+        };
         *known = Some((env.now(), bytes));
         bytes
     }

@@ -44,7 +44,7 @@ pub fn stores_of(view: &ClusterView, record: &NodeRecord) -> BTreeSet<StoreId> {
 pub struct Holdings {
     /// Containers that it is a member of.
     pub containers: u64,
-    /// Those with a blob that has no live copy elsewhere.
+    /// Those with a blob that has no live copy elsewhere, or too few live fragments.
     pub last_copy_containers: u64,
     /// Those that would lack a write quorum without it.
     pub quorum_containers: u64,
@@ -181,8 +181,8 @@ pub fn check_removal_of_data(
     }
     if holdings.last_copy_containers > 0 {
         let mut text = format!(
-            "{name} holds data of {} that has no live copy elsewhere{absent}: bring it or another \
-             holder back, and let the data be copied",
+            "{name} holds data of {} that has no live copy elsewhere, nor enough \
+             fragments{absent}: bring it or another holder back, and let the data be copied",
             counted(holdings.last_copy_containers, "container")
         );
         if !unavailable.is_empty() {
@@ -219,7 +219,7 @@ pub fn check_stop(
         loss
     } else if holdings.last_copy_containers > 0 {
         let containers = counted(holdings.last_copy_containers, "container");
-        format!("{containers} would lose the last live copy of some data{absent}")
+        format!("{containers} would lose the last live copy or a needed fragment{absent}")
     } else if holdings.quorum_containers > 0 {
         let containers = counted(holdings.quorum_containers, "container");
         format!("{containers} would lack a write quorum{absent}")

@@ -239,6 +239,7 @@ pub(super) fn set_node_state(
     if record.state != NodeState::Draining && node_state == NodeState::Draining {
         check_others_suffice(state, &record)?;
         super::policy::check_data_centres_suffice(state, &record)?;
+        super::erasure::check_drain(state, &record)?;
     }
     if node_state != NodeState::Draining {
         lifecycle::set_drained(state, index, node, false)?;

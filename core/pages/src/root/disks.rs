@@ -7,7 +7,8 @@
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{FamilyId, Generation, GroupId, LayerId, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskRecord, DiskState, DiskTenancy, NewDisk, Policy, RootOutcome, RootRefusal, check_disk_name,
+    DiskRecord, DiskState, DiskTenancy, NewDisk, Policy, RootOutcome, RootRefusal, TAG_BUCKET,
+    TAG_ERASURE, TAG_READ_ONLY, TAG_SHARE, check_disk_name,
 };
 
 use super::keys::{self, Counter};
@@ -15,7 +16,7 @@ use super::leases::floor_pending;
 use super::snapshots::{reclaim, revert};
 use super::tables::{self, Stop, invalid};
 use super::tenancy::{self, quota};
-use super::{buckets, clients, domains, listing, options, policy, shares, status};
+use super::{buckets, clients, domains, erasure, listing, options, policy, shares, status};
 use crate::{StateError, Update, View};
 
 /// Longest description, in bytes.
@@ -52,7 +53,14 @@ fn check_new(
     }
     check_disk_name(&new.name).map_err(invalid)?;
     new.policy.check_at(feature_level).map_err(invalid)?;
-    options::check(&new.options, is_clone, is_bucket, is_share)?;
+    erasure::check_new(new, feature_level)?;
+    let allowed = [
+        (TAG_READ_ONLY, is_clone),
+        (TAG_BUCKET, is_bucket),
+        (TAG_SHARE, is_share),
+        (TAG_ERASURE, new.options.erasure().is_some()),
+    ];
+    options::check(&new.options, &allowed)?;
     if !CONTAINER_BYTES.contains(&new.container_bytes) || !new.container_bytes.is_power_of_two() {
         return Err(invalid(format!(
             "container size {}: use a power of two from {} to {} bytes",
@@ -125,7 +133,11 @@ pub(super) fn create_for(
     listing::check_room(state, 1)?;
     quota::check(state, tenant, counted_bytes)?;
     let mut options = policy::options_of_new(state, new)?;
-    if !options.data_centres().is_empty() && status::is_enabled(state)? {
+    if family.is_none() {
+        erasure::check_placeable(state, &new.policy, &options)?;
+    }
+    let concerns_shards = !options.data_centres().is_empty() || options.erasure().is_some();
+    if concerns_shards && status::is_enabled(state)? {
         status::touch_policies(state, index)?;
     }
     let disk = tables::next_number(state, Counter::Disk)?;

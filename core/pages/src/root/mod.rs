@@ -14,6 +14,7 @@ mod clients;
 mod cluster;
 mod disks;
 mod domains;
+mod erasure;
 mod key_rings;
 mod keys;
 mod leases;

@@ -8,7 +8,7 @@ use hedgerow_env::VirtualDiskId;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
     Codec, DiskOptions, DiskRecord, LEVEL_CLUSTERED, LEVEL_DISK_OPTIONS, OptionsRow, RootOutcome,
-    RootRefusal, TAG_BUCKET, TAG_READ_ONLY, TAG_SHARE, digest, encode,
+    RootRefusal, TAG_BUCKET, TAG_ERASURE, TAG_READ_ONLY, TAG_SHARE, digest, encode,
 };
 
 use super::tables::{self, Stop, invalid};
@@ -16,33 +16,24 @@ use super::{keys, status};
 use crate::fields::Put;
 use crate::{StateError, Update, View};
 
+const CRITICAL_TAGS: [u16; 4] = [TAG_READ_ONLY, TAG_BUCKET, TAG_SHARE, TAG_ERASURE];
+
 /// The options of `disk`; the defaults where it has no row.
 pub(super) fn read(view: &dyn View, disk: VirtualDiskId) -> Result<OptionsRow, StateError> {
     Ok(tables::read(view, &keys::options(disk))?.unwrap_or_default())
 }
 
-/// Refuses any other critical tag, also one that this build knows: every replica must decide alike.
-pub(super) fn check(
-    options: &DiskOptions,
-    may_be_read_only: bool,
-    may_be_bucket: bool,
-    may_be_share: bool,
-) -> Result<(), RootRefusal> {
-    let allowed = [
-        (TAG_READ_ONLY, may_be_read_only),
-        (TAG_BUCKET, may_be_bucket),
-        (TAG_SHARE, may_be_share),
-    ];
-    let known = allowed
-        .into_iter()
-        .filter_map(|(tag, may)| may.then_some(tag));
+/// Refuses any critical tag that `allowed` does not pair with `true`, also one that this build knows:
+/// every replica must decide alike.
+pub(super) fn check(options: &DiskOptions, allowed: &[(u16, bool)]) -> Result<(), RootRefusal> {
+    let known = allowed.iter().filter_map(|&(tag, may)| may.then_some(tag));
     let checked = options.extensions.check(&Vec::from_iter(known));
     checked.map_err(|error| invalid(format!("disk options: {error}")))
 }
 
 /// As [`check`], for options whose critical tags have been accepted before.
 pub(super) fn check_accepted(options: &DiskOptions) -> Result<(), RootRefusal> {
-    check(options, true, true, true)
+    check(options, &CRITICAL_TAGS.map(|tag| (tag, true)))
 }
 
 /// Stores the options of a new disk, with an identity derived from the cluster's and the disk's.
@@ -86,9 +77,9 @@ pub(super) fn set(
     if is_read_only {
         options.extensions.set(TAG_READ_ONLY, Vec::new());
     }
-    for tag in [TAG_BUCKET, TAG_SHARE] {
-        if let Some(shape) = present.options.extensions.get(tag) {
-            options.extensions.set(tag, shape.to_vec());
+    for tag in [TAG_BUCKET, TAG_SHARE, TAG_ERASURE] {
+        if let Some(value) = present.options.extensions.get(tag) {
+            options.extensions.set(tag, value.to_vec());
         }
     }
     if let Some(domain) = present.options.dedup_domain() {
@@ -97,8 +88,13 @@ pub(super) fn set(
     if present.options.codec() != Codec::Snappy {
         present.options.codec().store_in(&mut options.extensions);
     }
-    let (is_bucket, is_share) = (present.options.is_bucket(), present.options.is_share());
-    check(&options, is_read_only, is_bucket, is_share)?;
+    let allowed = [
+        (TAG_READ_ONLY, is_read_only),
+        (TAG_BUCKET, present.options.is_bucket()),
+        (TAG_SHARE, present.options.is_share()),
+        (TAG_ERASURE, present.options.erasure().is_some()),
+    ];
+    check(&options, &allowed)?;
     let data_centres = present.options.data_centres();
     // Only `SetPolicy` changes them, since it checks them against the cluster.
     if status::is_enabled(state)? && options.data_centres() != data_centres {

@@ -5,10 +5,12 @@
 //! cluster is checked against it, so a degraded cluster still accepts the others.
 //! Does not: move data, or raise the disk's generation. Clients stay attached.
 
+use hedgerow_env::Scheme;
 use hedgerow_protocol::{
-    DiskOptions, DiskRecord, DiskState, LEVEL_COMPRESSED_GRAINS, LEVEL_SERVICES, NewDisk,
-    NodeRecord, OptionsRow, PlacementRule, PolicyChange, RootOutcome, RootRefusal, ServicesEdit,
-    SetPolicy, TAG_SERVICES, check_data_centre_names, encode,
+    DiskOptions, DiskRecord, DiskState, Erasure, LEVEL_COMPRESSED_GRAINS, LEVEL_ERASURE,
+    LEVEL_SERVICES, NewDisk, NodeRecord, OptionsRow, PlacementRule, PolicyChange, RootOutcome,
+    RootRefusal, ServicesEdit, SetPolicy, TAG_ERASURE_EDIT, TAG_SERVICES, check_data_centre_names,
+    encode,
 };
 
 use super::sites::{self, Sites};
@@ -56,13 +58,14 @@ pub(super) fn change(
     let former = present.options.data_centres();
     let protected = change.protected.unwrap_or(present.options.protected);
     let codec = change.codec().unwrap_or(present.options.codec());
-    let keeps_codec = codec == present.options.codec();
+    let erasure = change.erasure().applied_to(present.options.erasure());
+    let keeps_form = (codec, erasure) == (present.options.codec(), present.options.erasure());
     let revision = request.revision.saturating_add(1);
     if present.revision != request.revision {
         let named = change.data_centres.as_deref();
         let is_retry = present.revision == revision
             && record == before
-            && keeps_codec
+            && keeps_form
             && protected == present.options.protected
             && named.is_none_or(|named| sorted(named) == former);
         if is_retry {
@@ -72,8 +75,8 @@ pub(super) fn change(
         return Err(RootRefusal::OptionsChanged { revision }.into());
     }
     record.policy.check().map_err(invalid)?;
-    let sites = read_sites(state)?;
-    let data_centres = decide(&sites, (&before, &former), &record, change).map_err(invalid)?;
+    let (old, new) = ((&before, &present.options), (&record, erasure));
+    let data_centres = decide(&read_sites(state)?, old, new, change).map_err(invalid)?;
     if record.policy.placement != before.policy.placement || data_centres != former {
         domains::check_alone(state, &before, "placement")?;
     }
@@ -89,13 +92,14 @@ pub(super) fn change(
         protected,
         ..present.options
     };
+    options.set_erasure(erasure);
     if data_centres != former {
         options.set_data_centres(&data_centres);
         options::check_accepted(&options)?;
     }
     codec.store_in(&mut options.extensions);
     let row = OptionsRow { revision, options };
-    let is_changed = record.policy != before.policy || data_centres != former || !keeps_codec;
+    let is_changed = record.policy != before.policy || data_centres != former || !keeps_form;
     if is_changed {
         domains::remove(state, index, &before)?;
     }
@@ -111,6 +115,7 @@ pub(super) fn change(
 
 fn check_services(view: &dyn View, change: &PolicyChange, before: &DiskRecord) -> Result<(), Stop> {
     let needed = match (change.codec(), change.extensions.get(TAG_SERVICES)) {
+        _ if change.extensions.get(TAG_ERASURE_EDIT).is_some() => LEVEL_ERASURE,
         (Some(_), _) => LEVEL_COMPRESSED_GRAINS,
         (None, Some(_)) => LEVEL_SERVICES,
         (None, None) => return Ok(()),
@@ -142,17 +147,20 @@ fn changed(before: &DiskRecord, change: &PolicyChange) -> DiskRecord {
 /// The disk's data centres after the change, or why the cluster cannot satisfy it.
 fn decide(
     sites: &Sites,
-    (before, former): (&DiskRecord, &[String]),
-    after: &DiskRecord,
+    (before, options): (&DiskRecord, &DiskOptions),
+    (after, erasure): (&DiskRecord, Option<Erasure>),
     change: &PolicyChange,
 ) -> Result<Vec<String>, String> {
     let (old, new) = (&before.policy, &after.policy);
+    change.erasure().check(options.erasure())?;
+    erasure.map_or(Ok(()), |it| it.check(new))?;
+    let (former, scheme) = (options.data_centres(), scheme_of(erasure));
     let keeps_rule = old.placement == new.placement;
     let data_centres = match &change.data_centres {
         Some(named) => sorted(named),
-        None if keeps_rule && !former.is_empty() => former.to_vec(),
+        None if keeps_rule && !former.is_empty() => former.clone(),
         None if change.placement == Some(PlacementRule::RackAware) => {
-            sites.best_for(new, former).into_iter().collect()
+            sites.best_for(new, scheme, &former).into_iter().collect()
         }
         None => Vec::new(),
     };
@@ -167,7 +175,16 @@ fn decide(
     if new.residence != old.residence {
         sites.check_residence(new, &data_centres)?;
     }
+    let is_placed_anew =
+        scheme != scheme_of(options.erasure()) || !keeps_rule || data_centres != former;
+    if let Some(scheme) = scheme.filter(|_| is_placed_anew) {
+        sites.check_scheme(scheme, new.placement, &data_centres)?;
+    }
     Ok(data_centres)
+}
+
+fn scheme_of(erasure: Option<Erasure>) -> Option<Scheme> {
+    erasure.map(|it| it.scheme)
 }
 
 /// The options of a new disk: its data centres checked, or one chosen if it is rack-aware.
@@ -181,7 +198,7 @@ pub(super) fn options_of_new(view: &dyn View, new: &NewDisk) -> Result<DiskOptio
     }
     let sites = read_sites(view)?;
     if data_centres.is_empty() {
-        data_centres.extend(sites.best_for(policy, &[]));
+        data_centres.extend(sites.best_for(policy, scheme_of(options.erasure()), &[]));
     } else {
         check_data_centre_names(&data_centres)
             .and_then(|()| sites::check_rule(policy.placement, &data_centres))
@@ -227,7 +244,7 @@ pub(super) fn check_data_centres_suffice(view: &dyn View, node: &NodeRecord) -> 
     Ok(())
 }
 
-fn read_sites(view: &dyn View) -> Result<Sites, StateError> {
+pub(super) fn read_sites(view: &dyn View) -> Result<Sites, StateError> {
     Ok(Sites::new(tables::nodes(view)?, &status::read(view)?))
 }
 

@@ -7,6 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use hedgerow_env::Scheme;
 use hedgerow_protocol::{
     ClusterState, NodeRecord, NodeState, PlacementRule, Policy, Residence, StoreRecord,
 };
@@ -103,6 +104,66 @@ impl Sites {
         ))
     }
 
+    /// How many fragments of one blob the nodes in `data_centres` can hold under `rule`.
+    pub(super) fn fragment_places(
+        &self,
+        scheme: Scheme,
+        rule: PlacementRule,
+        data_centres: &[String],
+    ) -> usize {
+        let locations = self.within(data_centres).map(|node| &node.record.location);
+        rule.fragment_places(scheme, locations)
+    }
+
+    /// Why `data_centres` cannot hold all fragments of `scheme` under `rule`, if they cannot.
+    pub(super) fn lack_for(
+        &self,
+        scheme: Scheme,
+        rule: PlacementRule,
+        data_centres: &[String],
+    ) -> Option<String> {
+        let (width, parity) = (usize::from(scheme.width()), scheme.parity());
+        let (nodes, place) = (self.count(data_centres), place(data_centres));
+        if nodes < width {
+            return Some(format!(
+                "erasure coding {scheme} needs {width} nodes that keep data and are neither \
+                 draining nor failed, and there are {nodes} in {place}"
+            ));
+        }
+        let places = self.fragment_places(scheme, rule, data_centres);
+        let domain = match rule {
+            PlacementRule::DataCentreAware => "data centre",
+            PlacementRule::Agnostic | PlacementRule::RackAware => "rack",
+        };
+        (places < width).then(|| {
+            format!(
+                "erasure coding {scheme} survives a lost {domain} only with at most {parity} of \
+                 its {width} fragments in each, and the nodes in {place} can then hold only \
+                 {places}"
+            )
+        })
+    }
+
+    /// Checks that `data_centres` can hold all fragments of `scheme` under `rule`.
+    pub(super) fn check_scheme(
+        &self,
+        scheme: Scheme,
+        rule: PlacementRule,
+        data_centres: &[String],
+    ) -> Result<(), String> {
+        let Some(lack) = self.lack_for(scheme, rule, data_centres) else {
+            return Ok(());
+        };
+        let fits = |other: &&Scheme| self.lack_for(**other, rule, data_centres).is_none();
+        let others = Scheme::ALL.iter().filter(fits).map(Scheme::to_string);
+        let others = Vec::from_iter(others.chain(["off".to_owned()])).join(" or ");
+        let remedy = match self.count(data_centres) < scheme.width().into() {
+            true => "add nodes",
+            false => "add nodes in another failure domain, use --placement agnostic",
+        };
+        Err(format!("{lack}: {remedy}, or use --erasure {others}"))
+    }
+
     /// Checks that `data_centres` have a pool of the policy's residence for each copy.
     pub(super) fn check_residence(
         &self,
@@ -125,17 +186,24 @@ impl Sites {
 
     /// The best data centre for a rack-aware disk among those with a node for each copy.
     ///
-    /// In order: one of `former`, which has data of the disk already; one that can take a write
-    /// now; one with pools of the right residence; the most racks; the most free space.
-    pub(super) fn best_for(&self, policy: &Policy, former: &[String]) -> Option<String> {
+    /// In order: one that can hold `scheme`; one of `former`, which has data of the disk already; one that
+    /// can take a write now; one with pools of the right residence; the most racks; the most free space.
+    pub(super) fn best_for(
+        &self,
+        policy: &Policy,
+        scheme: Option<Scheme>,
+        former: &[String],
+    ) -> Option<String> {
         let copies = usize::from(policy.replication_factor);
         let rank = |name: &String| {
             let nodes: Vec<&Keeper> = self.within(std::slice::from_ref(name)).collect();
             let count = |test: &dyn Fn(&Keeper) -> bool| nodes.iter().filter(|n| test(n)).count();
             let racks: BTreeSet<_> = nodes.iter().map(|n| &n.record.location.rack).collect();
             let up = count(&|node| node.record.state == NodeState::Up);
+            let lack = |it| self.lack_for(it, policy.placement, std::slice::from_ref(name));
             (nodes.len() >= copies).then(|| {
                 (
+                    scheme.and_then(lack).is_none(),
                     former.contains(name),
                     up >= usize::from(policy.write_quorum()),
                     count(&|node| node.has(policy.residence)) >= copies,

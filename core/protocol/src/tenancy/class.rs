@@ -26,7 +26,7 @@ pub struct ClassRecord {
     pub policy: Policy,
     /// The limits of each of its disks.
     pub qos: QosLimits,
-    /// Later fields: [`TAG_CODEC`](crate::TAG_CODEC).
+    /// Later fields: [`TAG_CODEC`](crate::TAG_CODEC), [`crate::TAG_ERASURE_SHOWN`].
     pub extensions: Extensions,
 }
 
@@ -145,6 +145,7 @@ impl ClassEdit {
     #[must_use]
     pub fn applied_to(&self, mut class: ClassRecord) -> ClassRecord {
         (self.codec().unwrap_or(class.codec())).store_in(&mut class.extensions);
+        class.set_erasure(self.erasure().applied_to(class.erasure()));
         let services = self.services();
         ClassRecord {
             description: self.description.clone().unwrap_or(class.description),

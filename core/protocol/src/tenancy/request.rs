@@ -241,6 +241,8 @@ impl Parameters {
         self.policy(&edit.policy, &edit.qos)
             .services(&edit.services())
             .given("codec", edit.codec().map(crate::Codec::name))
+            .given("erasure", edit.erasure().scheme_name())
+            .given("erasure_after_seconds", edit.erasure().after_seconds)
             .given("description", edit.description.as_ref())
     }
 
@@ -254,6 +256,8 @@ impl Parameters {
             .policy(&edit.policy, &edit.qos)
             .services(&edit.services())
             .given("codec", edit.codec().map(crate::Codec::name))
+            .given("erasure", edit.erasure().scheme_name())
+            .given("erasure_after_seconds", edit.erasure().after_seconds)
             .given("protected", edit.protected)
             .given("clustered", scsi.is_clustered().then_some(true))
             .given("csv", scsi.csv.then_some(true))

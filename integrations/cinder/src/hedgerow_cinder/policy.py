@@ -34,10 +34,13 @@ SPECS = {
     "residence": Spec("string", "hdd", "hdd, flash or auto."),
     "compression": Spec("boolean", False, "Compress writes."),
     "client_cache": Spec("boolean", False, "Cache blocks on the flash of proxies."),
+    "erasure": Spec("string", "off", "The scheme of erasure coding: 2+1, 2+2, 4+2 or off."),
+    "erasure_after_seconds": Spec("integer", 3600, "The age at which copies are coded."),
     "block_size": Spec("integer", 512, "512 or 4096 bytes.", fixed=True),
     "deduplication": Spec("boolean", False, "Store equal blocks once.", fixed=True),
     "encryption": Spec("string", "none", "none, xchacha20-poly1305 or aes-256-gcm.", fixed=True),
 }
+ERASURE_KEYS = ("erasure", "erasure_after_seconds")
 
 # Each limit also has the name that Nova gives it, so that one QoS spec serves both consumers.
 LIMITS = {
@@ -74,11 +77,15 @@ def complete(fields: Json, service_class: Json | None) -> tuple[Json, Json]:
     limits: Json = dict(NO_LIMITS)
     if service_class:
         policy |= {name: value for name, value in service_class["policy"].items() if name in SPECS}
+        policy |= {name: service_class[name] for name in ERASURE_KEYS if service_class.get(name)}
         limits |= service_class["qos"]
     policy |= fields | {"qos": limits | fields["qos"]}
     if policy["placement"] == "rack-aware" and not policy["data_centres"]:
         # An empty list would spread it over all; without one it keeps or is given a data centre.
         del policy["data_centres"]
+    if policy["erasure"] == "off" and "erasure_after_seconds" not in fields:
+        # The cluster refuses a delay without a scheme.
+        del policy["erasure_after_seconds"]
     fixed = {name: policy.pop(name) for name, spec in SPECS.items() if spec.fixed}
     return policy, fixed
 

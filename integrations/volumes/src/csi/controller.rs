@@ -63,6 +63,15 @@ impl Controller {
         }
         let copies = self.volumes.policy(options, "replication_factor").await?;
         let status: Value = api.get("/status").await?;
+        let scheme = self.volumes.policy(options, "erasure").await?;
+        let mut spaces = status["outlook"]["erasure"]
+            .as_array()
+            .into_iter()
+            .flatten();
+        let space = spaces.find(|space| space["scheme"] == scheme);
+        if let Some(bytes) = space.and_then(|space| space["usable_bytes"].as_u64()) {
+            return Ok(bytes);
+        }
         let unknown = || Kind::Unavailable.because("the cluster's free space is unknown");
         let bytes = status["available_bytes"].as_u64().ok_or_else(unknown)?;
         Ok(bytes / copies.as_u64().unwrap_or(COPIES_DEFAULT).max(1))

@@ -101,6 +101,8 @@ impl Description {
             .given("residence", change.residence.map(Residence::name))
             .given("compression", change.compression)
             .given("client_cache", change.services().client_cache)
+            .given("erasure", change.erasure().scheme_name())
+            .given("erasure_after_seconds", change.erasure().after_seconds)
             .given("protected", change.protected)
             .given("data_centres", data_centres.map(|names| names.join(",")))
             .given("description", change.description.as_ref())

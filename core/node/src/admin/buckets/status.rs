@@ -52,6 +52,7 @@ impl AdminService {
             .attachments
             .first();
         let topology = self.known_topology().await;
+        warnings.extend(crate::admin::erasure::warning(&entry.disk, &topology));
         let (view, mut extensions) = (self.groups.directory().view(), Extensions::default());
         if let Some(condition) = self.conditions(&view).await.of_disk(&entry.disk.record) {
             condition.clone().redacted().attach_to(&mut extensions);

@@ -130,7 +130,7 @@ impl AdminService {
     }
 
     /// At least the ancestors of `entries`, and the faulty disks whose data they may share.
-    async fn sources_of(
+    pub(super) async fn sources_of(
         &self,
         entries: &[DiskEntry],
         report: &ReplicationReport,

@@ -23,9 +23,12 @@ fn exists(name: &str) -> AdminError {
     AdminError::Refused(RefusalKind::EXISTS, text)
 }
 
-fn check(class: &ClassRecord) -> Result<(), AdminError> {
+/// `class` is the result of `edit`.
+fn check(class: &ClassRecord, edit: &ClassEdit) -> Result<(), AdminError> {
     check_label("class", &class.name, &class.description)
         .and_then(|()| class.policy.check())
+        .and_then(|()| edit.erasure().check(class.erasure()))
+        .and_then(|()| class.erasure().map_or(Ok(()), |it| it.check(&class.policy)))
         .and_then(|()| class.qos.check())
         .map_err(AdminError::invalid)
 }
@@ -79,9 +82,10 @@ impl AdminService {
             policy: Policy::of_new_disk(),
             ..ClassRecord::default()
         });
-        check(&class)?;
+        check(&class, edit)?;
         self.check_policy_level(&class.policy).await?;
         self.check_codec_level(class.codec()).await?;
+        self.check_erasure_level(class.erasure()).await?;
         let key = own_key(name).map_err(|_| exists(name))?;
         // Concurrent creations can pass this together; the table's own limit bounds them.
         let is_full = self.records::<ClassRecord>(TABLE, &[]).await?.len() >= CLASSES_MAX;
@@ -108,11 +112,12 @@ impl AdminService {
         let asked = edit.applied_to(ClassRecord::default());
         self.check_policy_level(&asked.policy).await?;
         self.check_codec_level(asked.codec()).await?;
+        self.check_erasure_level(asked.erasure()).await?;
         let change = |present: Option<ClassRecord>| {
             let present = present.ok_or_else(|| no_such_class(name))?;
             let mut class = edit.applied_to(present.clone());
             class.revision = revision.saturating_add(1);
-            check(&class)?;
+            check(&class, edit)?;
             let is_retry = class == present;
             match present.nonce == nonce && (present.revision == revision || is_retry) {
                 true => Ok(Some(class)),

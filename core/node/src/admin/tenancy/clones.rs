@@ -11,7 +11,7 @@ use hedgerow_protocol::{
 use super::{services, settings};
 use crate::admin::buckets::{check_chosen_name, check_no_access_rules, not_for_buckets};
 use crate::admin::disks::new_disk;
-use crate::admin::{AdminError, AdminService, shares};
+use crate::admin::{AdminError, AdminService, erasure, shares};
 
 impl AdminService {
     /// The disk that `request` asks for, checked as far as a node can.
@@ -54,6 +54,8 @@ impl AdminService {
         new.options.protected = edit.protected.unwrap_or(false);
         let codec = services::codec(edit, class.as_ref(), parent.options.codec());
         codec.store_in(&mut new.options.extensions);
+        let erasure = erasure::after_edit(edit, class.as_ref(), parent.options.erasure())?;
+        new.options.set_erasure(erasure);
         if !data_centres.is_empty() {
             check_data_centre_names(&data_centres).map_err(AdminError::invalid)?;
             new.options.set_data_centres(&data_centres);
@@ -76,6 +78,7 @@ impl AdminService {
         }
         self.pass_on_opening(edit, &mut tenancy).await?;
         self.check_new_disk(&new, AdminError::invalid).await?;
+        self.check_room_for_clone(parent, &new).await?;
         Ok((new, tenancy))
     }
 }

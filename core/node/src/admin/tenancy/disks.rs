@@ -18,7 +18,7 @@ use hedgerow_protocol::{
 use super::{changed_meanwhile, no_such_tenant, services, settings};
 use crate::admin::buckets::check_no_access_rules;
 use crate::admin::disks::{LIST_REPLY_BYTES_MAX, new_disk, no_such_disk, report_bytes};
-use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, scope, shares, unexpected};
+use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, erasure, scope, shares, unexpected};
 
 /// A node releases a disk within three seconds of its last session.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -83,6 +83,8 @@ impl AdminService {
         let mut new = new_disk(nonce, name, size_bytes, policy, description);
         new.options.protected = edit.protected.unwrap_or(false);
         services::codec(edit, class, Codec::Snappy).store_in(&mut new.options.extensions);
+        new.options
+            .set_erasure(erasure::after_edit(edit, class, None)?);
         if let Some(names) = edit.data_centres.as_ref().filter(|names| !names.is_empty()) {
             self.check_data_centres(&new.name, names).await?;
             new.options.set_data_centres(names);
@@ -159,8 +161,14 @@ impl AdminService {
         let codec = services::codec(edit, class.as_ref(), entry.options.codec());
         // A change that leaves the codec alone works below feature level 18.
         policy.set_codec(Some(codec).filter(|codec| *codec != entry.options.codec()));
+        let erasure = erasure::after_edit(edit, class.as_ref(), entry.options.erasure())?;
+        if erasure != entry.options.erasure() {
+            self.check_erasure_level(erasure).await?;
+            policy.set_erasure(erasure.into());
+        }
         if policy != PolicyChange::default() {
             check_policy_change(&policy)?;
+            self.check_room_for_change(&entry, &policy).await?;
         }
         let present = entry.access_rules().map_err(AdminError::invalid)?;
         let former = (entry.labels().tenant, present.clone());

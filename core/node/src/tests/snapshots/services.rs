@@ -1,4 +1,4 @@
-//! Deduplication, encryption and caching as operators meet them: classes, clones and savings.
+//! The data services as operators meet them: classes, clones and savings.
 
 use hedgerow_admin::{AdminClient, AdminError, DiskDetails, ErrorCode, Savings};
 use hedgerow_net::VersionRange;
@@ -61,8 +61,10 @@ async fn silver_gains_its_services_with_the_upgrade_and_older_disks_stay_as_they
         code(create(&admin, "a", json!({"residence": "auto"})).await),
         code(change(&admin, "old", json!({"client_cache": true})).await),
         code(admin.create_class(form(class), None).await),
+        code(create(&admin, "a", json!({"erasure": "2+1"})).await),
+        code(change(&admin, "old", json!({"erasure": "2+1"})).await),
     ];
-    assert_eq!(refused, [ErrorCode::NeedsUpgrade; 5]);
+    assert_eq!(refused, [ErrorCode::NeedsUpgrade; 7]);
 
     admin.finalise(LEVEL_SERVICES, false).await.unwrap();
     let new = create(&admin, "new", silver()).await.unwrap();
@@ -128,4 +130,37 @@ async fn each_saving_is_counted_once_also_after_the_first_writer_is_deleted() {
     assert_eq!(saved(one), (empty_bytes, 0));
     assert_eq!(one.stored_bytes, both.stored_bytes);
     assert_eq!(Host::open(&volumes, "b").await.read(0, 8).await, fills);
+}
+
+#[tokio::test(start_paused = true)]
+async fn erasure_coding_comes_from_a_class_is_inherited_and_can_be_turned_off() {
+    let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    let option = |disk: DiskDetails| json!([disk.erasure, disk.erasure_after_seconds]);
+    let class = json!({"name": "cold", "erasure": "2+1", "erasure_after_seconds": 60});
+    admin.create_class(form(class), None).await.unwrap();
+    let made = create(&admin, "a", json!({"class": "cold"})).await.unwrap();
+    assert!(warns(&made, "no spare node"), "{made:?}");
+    assert_eq!(option(made), json!(["2+1", 60]));
+    let cloned = clone(&admin, "a", json!({"name": "b"})).await.unwrap();
+    assert_eq!(option(cloned), json!(["2+1", 60]));
+    for (edit, expected) in [
+        (json!({"erasure_after_seconds": 5}), json!(["2+1", 5])),
+        (json!({"protected": true}), json!(["2+1", 5])),
+        (json!({"erasure": null}), json!([null, null])),
+        (json!({"erasure": "2+1"}), json!(["2+1", 3600])),
+        (json!({"class": "bronze"}), json!([null, null])),
+    ] {
+        assert_eq!(option(change(&admin, "b", edit).await.unwrap()), expected);
+    }
+
+    let shared = json!({"name": "shared", "erasure": "2+1", "deduplication": true});
+    let refused = [
+        code(admin.create_class(form(shared), None).await),
+        code(create(&admin, "c", json!({"class": "silver", "erasure": "2+1"})).await),
+        code(create(&admin, "c", json!({"erasure": "4+2"})).await),
+        code(create(&admin, "c", json!({"erasure_after_seconds": 5})).await),
+        code(change(&admin, "a", json!({"replication_factor": 1})).await),
+    ];
+    assert_eq!(refused, [ErrorCode::Invalid; 5]);
 }

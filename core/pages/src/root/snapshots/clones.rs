@@ -14,7 +14,7 @@ use super::rows::{self, Summary};
 use super::{delete, heirs, keys, live_disk, live_snapshot, owned_snapshot, reclaim};
 use crate::root::tables::{self, Stop, invalid};
 use crate::root::tenancy::quota;
-use crate::root::{RootMachine, buckets, disks, domains, options, shares, tenancy};
+use crate::root::{RootMachine, buckets, disks, domains, erasure, options, shares, tenancy};
 use crate::{StateError, Update, View};
 
 /// A new clone with so many ancestors is flattened unasked. That leaves time before the limit, and
@@ -48,6 +48,7 @@ pub(super) fn create(
     let (parent, mut snapshot) = owned_snapshot(state, source.id, source.owner)?;
     shares::check_clone(state, (&parent, &snapshot), new)?;
     check_fits(state, &parent, &snapshot, new)?;
+    erasure::check_clone(state, &parent, new)?;
     if source.is_consumed {
         delete::check_deletable(state, &parent, &snapshot, false)?;
     }
@@ -185,13 +186,16 @@ pub(in crate::root) fn granted(
 ) -> Result<RootOutcome, Stop> {
     let summary = Summary::read(view, disk.disk)?;
     let domain = domains::of(view, &disk)?;
-    let codec = options::read(view, disk.disk)?.options.codec();
+    let options = options::read(view, disk.disk)?.options;
+    let (codec, erasure) = (options.codec(), options.erasure());
+    let is_plain = domain.is_none() && codec == Codec::Snappy && erasure.is_none();
     let grant = Grant { disk, writer };
-    if summary.retention == Retention::default() && domain.is_none() && codec == Codec::Snappy {
+    if summary.retention == Retention::default() && is_plain {
         return Ok(RootOutcome::Granted(grant));
     }
     let mut lineage = lineage(view, &summary)?;
     codec.store_in(&mut lineage.extensions);
+    lineage.set_erasure(erasure);
     if let Some(domain) = domain {
         lineage.set_dedup_domain(domain);
     }

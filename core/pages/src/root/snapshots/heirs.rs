@@ -48,13 +48,17 @@ fn is_matched(
     for (key, _) in rows::first(view, &keys::of_disk(keys::LINK, parent), SIBLINGS_MAX)? {
         others.push(keys::disk_in(&key)?);
     }
-    let data_centres = options::read(view, clone.disk)?.options.data_centres();
+    let asked_by = |disk| {
+        let options = options::read(view, disk)?.options;
+        Ok::<_, StateError>((options.data_centres(), options.erasure()))
+    };
+    let asked = asked_by(clone.disk)?;
     for other in others.into_iter().filter(|other| *other != clone.disk) {
         if let Some(record) = live_disk(view, other)?
             && record.policy.replication_factor >= clone.policy.replication_factor
             && record.policy.placement >= clone.policy.placement
             && record.policy.residence == clone.policy.residence
-            && options::read(view, other)?.options.data_centres() == data_centres
+            && asked_by(other)? == asked
         {
             return Ok(true);
         }

@@ -1,5 +1,7 @@
 //! Policy changes, and the data centres that a disk stays within.
 
+mod erasure;
+
 use hedgerow_protocol::{
     DiskEntry, DiskOptions, NewDisk, NodeStatus, PlacementRule, PolicyChange, SetPolicy,
 };

@@ -1,6 +1,7 @@
 //! What the root tells the shards of a disk's readers, and what it leaves a drain to do for them.
 
-use hedgerow_protocol::{DISK_PAGE_MAX, LEVEL_GUARDS};
+use hedgerow_env::Scheme;
+use hedgerow_protocol::{DISK_PAGE_MAX, Erasure, LEVEL_ERASURE, LEVEL_GUARDS};
 
 use super::*;
 
@@ -77,4 +78,25 @@ fn a_list_too_long_for_ancestries_still_names_each_parent() {
     assert!(clones.len() > DISK_PAGE_MAX as usize);
     assert_eq!(clones[0].ancestry(), DiskAncestry::default());
     assert!(clones.iter().all(|one| one.parent_disk() == Some(a.disk)));
+}
+
+#[test]
+fn a_clone_that_is_coded_otherwise_than_its_parent_is_announced() {
+    let (mut root, a) = cluster();
+    let feature_level = LEVEL_ERASURE;
+    root.run(RootCommand::Finalise { feature_level });
+    let id = root.snapshot(&a, "s");
+    let coded = |scheme| {
+        let erasure = Some(Erasure::new(scheme, 60));
+        clone_with(id, "b", |new, _, _| new.options.set_erasure(erasure))
+    };
+    let refusal = root.refused(coded(Scheme::TwoPlusTwo)).to_string();
+    assert!(refusal.contains("needs 4 nodes"), "{refusal}");
+    assert!(root.announces(coded(Scheme::TwoPlusOne)));
+
+    let b = root.named("b");
+    let id = root.snapshot(&b, "t");
+    assert!(root.announces(clone_of(id, "c", 3)), "b becomes copies");
+    let c = root.named("c");
+    assert!(root.announces(delete_disk(&c)), "b is coded again");
 }
