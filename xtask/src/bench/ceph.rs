@@ -1,4 +1,4 @@
-//! Ceph as the peer: a monitor, three BlueStore OSDs on files, an RBD image and radosgw.
+//! Ceph as the peer: a monitor, BlueStore OSDs on files, an RBD image and radosgw.
 //!
 //! Every setting that differs from Ceph's default either confines it to loopback and its directory,
 //! or helps it. No manager runs, since I/O needs none and it would only add to Ceph's costs.
@@ -18,12 +18,14 @@ use super::meter::measure;
 use super::options::AwaitFlush;
 use super::process::{COMMAND_TIMEOUT, Folder, Process, wait_for};
 use super::rounds::{Plan, System};
-use super::s3::Gateway;
+use super::s3::{BUCKET, Gateway};
 use super::workload::{Protocol, Reach, Workload};
 use crate::cluster::free_ports;
 
 pub(super) const OSDS: u64 = 3;
 const KEYRING: &str = "keyring";
+/// radosgw keeps objects here, and creates the pool unless it exists.
+const DATA_POOL: &str = "default.rgw.buckets.data";
 
 /// BlueStore's two ways to write: its defaults for hard disks, and for flash. Either may be the
 /// faster on a given device, and a running OSD can change between them.
@@ -39,6 +41,7 @@ pub(super) struct Ceph {
     radosgw: Option<(Process, Gateway)>,
     /// The monitor and the OSDs.
     daemons: Vec<Process>,
+    osds: u64,
     pub(super) folder: Folder,
     profile: Option<&'static str>,
 }
@@ -51,7 +54,7 @@ impl Ceph {
 
     /// Starts the cluster, and fills what the plan's protocols are compared with.
     pub(super) fn start(parent: &Path, plan: &Plan) -> anyhow::Result<Ceph> {
-        let (mut ceph, gateway_port) = Ceph::start_empty(parent, Ceph::osd_bytes(plan))?;
+        let (mut ceph, gateway_port) = Ceph::start_empty(parent, OSDS, Ceph::osd_bytes(plan))?;
         if plan.has_blocks() {
             ceph.create_pool(plan.size_bytes)?;
             image().prepare(&ceph.folder, plan)?;
@@ -61,24 +64,46 @@ impl Ceph {
             (names.iter()).try_for_each(|name| ceph.create_image(name, bytes))?;
         }
         if plan.protocols.contains(&Protocol::S3) {
-            ceph.start_gateway(gateway_port)?;
+            ceph.start_gateway(gateway_port)?.fill(&ceph.folder)?;
         }
         Ok(ceph)
     }
 
     /// Starts a cluster that has only a full image.
     pub(super) fn with_image(parent: &Path, osd_bytes: u64, bytes: u64) -> anyhow::Result<Ceph> {
-        let (ceph, _) = Ceph::start_empty(parent, osd_bytes)?;
+        let (ceph, _) = Ceph::start_empty(parent, OSDS, osd_bytes)?;
         ceph.create_pool(bytes)?;
         image().fill(&ceph.folder, bytes)?;
         Ok(ceph)
     }
 
+    /// Starts six OSDs and a gateway whose data pool has 4+2. Its index keeps three copies.
+    pub(super) fn with_erasure(parent: &Path, osd_bytes: u64) -> anyhow::Result<(Ceph, Gateway)> {
+        let (mut ceph, port) = Ceph::start_empty(parent, 6, osd_bytes)?;
+        // ISA-L is faster than the default plugin, but is not built for every processor.
+        let plugin = if cfg!(target_arch = "x86_64") {
+            "isa"
+        } else {
+            "jerasure"
+        };
+        ceph.tool(&format!(
+            "ceph osd erasure-code-profile set coded k=4 m=2 plugin={plugin} \
+             crush-failure-domain=osd"
+        ))?;
+        ceph.tool(&format!(
+            "ceph osd pool create {DATA_POOL} 16 16 erasure coded"
+        ))?;
+        ceph.tool(&format!("ceph osd pool application enable {DATA_POOL} rgw"))?;
+        let gateway = ceph.start_gateway(port)?;
+        Ok((ceph, gateway))
+    }
+
     /// Also returns the port for a gateway.
-    fn start_empty(parent: &Path, osd_bytes: u64) -> anyhow::Result<(Ceph, u16)> {
+    fn start_empty(parent: &Path, osds: u64, osd_bytes: u64) -> anyhow::Result<(Ceph, u16)> {
         let mut ceph = Ceph {
             radosgw: None,
             daemons: Vec::new(),
+            osds,
             folder: Folder::create(parent.join("ceph"))?,
             profile: None,
         };
@@ -137,7 +162,7 @@ impl Ceph {
             .replace("{shards}", &shards.to_string());
         self.folder.write("ceph.conf", text)?;
         self.folder.write(KEYRING, "")?;
-        let osds = (0..OSDS).map(|osd| format!("osd.{osd}"));
+        let osds = (0..self.osds).map(|osd| format!("osd.{osd}"));
         for name in osds.chain(["mon.".into(), "client.admin".into()]) {
             let mut command = command(&format!("ceph-authtool {KEYRING} --gen-key -n {name}"));
             command.args(["--cap", "mon", "allow *", "--cap", "osd", "allow *"]);
@@ -154,7 +179,7 @@ impl Ceph {
 
     fn start_osds(&mut self, bytes: u64) -> anyhow::Result<()> {
         let mut formatting = Vec::new();
-        for osd in 0..OSDS {
+        for osd in 0..self.osds {
             let (name, id, blocks) = (format!("osd.{osd}"), uuid()?, bytes >> 24);
             std::fs::create_dir(self.folder.path().join(&name))?;
             // Written in full, so that no measured write waits for the file system to allocate.
@@ -177,12 +202,16 @@ impl Ceph {
         wait_for("Ceph's OSDs", COMMAND_TIMEOUT, || {
             self.daemons()?;
             let osds: Value = serde_json::from_str(&self.tool("ceph osd stat -f json")?)?;
-            Ok((osds["num_up_osds"] == OSDS && osds["num_in_osds"] == OSDS).then_some(()))
+            Ok(
+                (osds["num_up_osds"] == self.osds && osds["num_in_osds"] == self.osds)
+                    .then_some(()),
+            )
         })
     }
 
-    fn start_gateway(&mut self, port: u16) -> anyhow::Result<()> {
+    fn start_gateway(&mut self, port: u16) -> anyhow::Result<Gateway> {
         let gateway = Gateway {
+            bucket: BUCKET,
             address: format!("127.0.0.1:{port}"),
             access_key: "bench".into(),
             secret_key: uuid()?,
@@ -193,10 +222,9 @@ impl Ceph {
             gateway.access_key, gateway.secret_key
         ))?;
         let mut start = command("radosgw -n client.admin -f");
-        self.radosgw = Some((self.folder.spawn("radosgw", &mut start)?, gateway));
+        self.radosgw = Some((self.folder.spawn("radosgw", &mut start)?, gateway.clone()));
         self.await_port("radosgw", port)?;
-        let (_, gateway) = self.radosgw.as_ref().expect("it was just started");
-        gateway.fill(&self.folder)
+        Ok(gateway)
     }
 
     fn await_port(&mut self, what: &str, port: u16) -> anyhow::Result<()> {

@@ -13,7 +13,7 @@ use super::meter::measure;
 use super::options::Scenario;
 use super::process::{COMMAND_TIMEOUT, Folder, Process, sleep, wait_for};
 use super::rounds::{Plan, System};
-use super::s3::Gateway;
+use super::s3::{BUCKET, Gateway};
 use super::workload::{Protocol, Reach, Workload};
 use crate::ci::packages::QEMU_DRIVERS;
 use crate::cluster::{free_ports, whole};
@@ -139,9 +139,13 @@ impl Cluster {
         Ok(())
     }
 
+    pub(super) fn kill_last_node(&mut self) {
+        drop(self.nodes.pop());
+    }
+
     /// Kills the last node, and starts an empty one with its name and address.
     pub(super) fn replace_last_node(&mut self) -> anyhow::Result<()> {
-        drop(self.nodes.pop());
+        self.kill_last_node();
         let node = self.nodes.len();
         std::fs::remove_dir_all(self.folder.path().join(format!("node-{node}")))?;
         self.start_node(node)
@@ -265,6 +269,7 @@ impl Cluster {
         let key = self.ask(&["key", "create", "bench"])?;
         let text = |name: &str| key[name].as_str().context("`key create` printed no key");
         Ok(Gateway {
+            bucket: BUCKET,
             address: format!("127.0.0.1:{}", self.ports.s3),
             access_key: text("id")?.to_owned(),
             secret_key: text("secret")?.to_owned(),

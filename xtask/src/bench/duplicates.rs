@@ -13,6 +13,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 
 use super::cluster::Cluster;
+use super::figures::number;
 use super::process::sleep;
 use super::report::Report;
 use crate::e2e::image::{noise, path_with_sbin};
@@ -30,6 +31,21 @@ pub(super) struct Duplicates {
     pub(super) copy: Pair,
     /// Two file systems of the same files, made in different orders.
     pub(super) ext4: Pair,
+}
+
+impl Duplicates {
+    pub(super) fn rows(&self) -> Vec<(String, String)> {
+        let stored = self.copy.percent(|cost| cost.stored_bytes);
+        let sent = self.copy.percent(|cost| cost.sent_bytes);
+        let saved = 100.0 - self.ext4.percent(|cost| cost.stored_bytes);
+        let rows = [
+            ("a second copy stores, % (aim: under 5)", stored),
+            ("a second copy sends, % (aim: under 5)", sent),
+            ("a second ext4 saves, % (aim: 60 or more)", saved),
+        ];
+        rows.map(|(name, figure)| (name.into(), number(figure)))
+            .into()
+    }
 }
 
 #[derive(Debug, Clone, Serialize)]

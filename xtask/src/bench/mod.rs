@@ -10,6 +10,7 @@ mod comparison;
 mod counters;
 mod dev;
 mod duplicates;
+mod erasure;
 mod figures;
 mod files;
 mod fio;
@@ -61,8 +62,9 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     ensure!(
         !plan.workloads.is_empty()
             || !options.peers
-            || options.scenario.contains(&options::Scenario::Overwrite),
-        "--peers applies to workloads and to the scenario overwrite: add one of them"
+            || options.scenario.contains(&options::Scenario::Overwrite)
+            || options.scenario.contains(&options::Scenario::Erasure),
+        "--peers applies to workloads and to the scenarios overwrite and erasure: add one of them"
     );
     let parent = options.dir.clone();
     let parent = parent.unwrap_or_else(|| repository::target().join("bench"));

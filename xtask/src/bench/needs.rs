@@ -19,7 +19,8 @@ const OTHER_BYTES: u64 = 512 << 20;
 
 pub(super) fn check_programs(options: &Options, plan: &Plan) -> anyhow::Result<()> {
     let has_peers = options.peers;
-    let has_s3 = plan.protocols.contains(&Protocol::S3) && !plan.workloads.is_empty();
+    let has_s3 = plan.protocols.contains(&Protocol::S3) && !plan.workloads.is_empty()
+        || options.scenario.contains(&Scenario::Erasure);
     let has_images = options.scenario.contains(&Scenario::Duplicates);
     let has_objects = options.scenario.contains(&Scenario::Scale);
     let programs = [
@@ -91,8 +92,8 @@ fn needed_bytes(options: &Options, plan: &Plan, builds: usize) -> u64 {
     let workloads =
         clusters as u64 * u64::from(options.nodes) * pool_bytes(plan) + ceph + plan.size_bytes;
     let scenarios = options.scenarios().into_iter();
-    let scenarios =
-        scenarios.map(|one| u64::from(options.nodes) * scenarios::pool_bytes(one, options));
+    let scenarios = scenarios
+        .map(|one| u64::from(scenarios::nodes(one, options)) * scenarios::pool_bytes(one, options));
     let workloads = (!plan.workloads.is_empty()).then_some(workloads);
     scenarios.chain(workloads).max().unwrap_or(0)
 }

@@ -143,6 +143,8 @@ pub(super) enum Scenario {
     Scale,
     /// Filling an empty node, alone and beside a client
     Rebuild,
+    /// S3 on six nodes with 4+2: rates beside three copies, degraded reads, and space
+    Erasure,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

@@ -105,9 +105,11 @@ fn scenario_plot(finding: &Finding) -> String {
                 sizes.map(|one| bar(format!("{} MiB", one.data_bytes >> 20), one.first_read_s));
             bars("Seconds to the first read", &Vec::from_iter(times))
         }
-        Outcome::Duplicates(_) | Outcome::Files(_) | Outcome::Scale(_) | Outcome::Rebuild(_) => {
-            String::new()
-        }
+        Outcome::Duplicates(_)
+        | Outcome::Files(_)
+        | Outcome::Scale(_)
+        | Outcome::Rebuild(_)
+        | Outcome::Erasure(_) => String::new(),
     }
 }
 

@@ -334,12 +334,7 @@ pub(super) fn scenario_table(finding: &Finding) -> Table {
             "Restart after kill -9 of all nodes".into()
         }
         Outcome::Duplicates(run) => {
-            let stored = run.copy.percent(|cost| cost.stored_bytes);
-            row("a second copy stores, % (aim: under 5)", number(stored));
-            let sent = run.copy.percent(|cost| cost.sent_bytes);
-            row("a second copy sends, % (aim: under 5)", number(sent));
-            let saved = 100.0 - run.ext4.percent(|cost| cost.stored_bytes);
-            row("a second ext4 saves, % (aim: 60 or more)", number(saved));
+            rows = run.rows();
             "Deduplication across disks and a restart".into()
         }
         Outcome::Files(run) => {
@@ -349,6 +344,10 @@ pub(super) fn scenario_table(finding: &Finding) -> Table {
         Outcome::Rebuild(run) => {
             rows = run.rows();
             "Rebuild of an empty node".into()
+        }
+        Outcome::Erasure(run) => {
+            rows = run.rows();
+            "Erasure coding with 4+2".into()
         }
         Outcome::Scale(run) => {
             rows = run.rows();

@@ -12,15 +12,17 @@ use super::meter::{Client, Outcome, STARTED, line_after};
 use super::process::Folder;
 use super::workload::{LARGE_BYTES, SMALL_BYTES, Workload};
 
-const BUCKET: &str = "objects";
+pub(super) const BUCKET: &str = "objects";
 const REGION: &str = "us-east-1";
 /// The longest life that SigV4 allows.
 const EXPIRES_S: u32 = 7 * 86_400;
 /// Object sizes with their numbers of keys: several times the deepest queue, and quick to fill.
 const OBJECTS: [(u64, u32); 2] = [(SMALL_BYTES, 512), (LARGE_BYTES, 64)];
 
-/// A gateway and the key that opens it.
+/// A gateway, the key that opens it, and the bucket to use.
+#[derive(Clone)]
 pub(super) struct Gateway {
+    pub(super) bucket: &'static str,
     /// `HOST:PORT`.
     pub(super) address: String,
     pub(super) access_key: String,
@@ -29,7 +31,12 @@ pub(super) struct Gateway {
 
 impl Gateway {
     pub(super) fn create_bucket(&self, folder: &Folder) -> anyhow::Result<()> {
-        let bucket = self.presign("PUT", &format!("/{BUCKET}"), &now(folder)?, EXPIRES_S);
+        let bucket = self.presign(
+            "PUT",
+            &format!("/{}", self.bucket),
+            &now(folder)?,
+            EXPIRES_S,
+        );
         let bucket = format!("http://{}{bucket}", self.address);
         folder.run(curl().args(["--request", "PUT", "--data", "", &bucket]))?;
         Ok(())
@@ -43,7 +50,7 @@ impl Gateway {
     ) -> anyhow::Result<()> {
         let (now, mut uploads) = (now(folder)?, String::new());
         for key in keys {
-            let put = self.presign("PUT", &format!("/{BUCKET}/{key}"), &now, EXPIRES_S);
+            let put = self.presign("PUT", &format!("/{}/{key}", self.bucket), &now, EXPIRES_S);
             writeln!(uploads, "url = \"http://{}{put}\"", self.address)?;
         }
         folder.write("uploads", uploads)?;
@@ -55,7 +62,7 @@ impl Gateway {
 
     /// The seconds that a page of up to 1,000 keys after `key` takes.
     pub(super) fn list(&self, folder: &Folder, key: &str) -> anyhow::Result<f64> {
-        let path = format!("/{BUCKET}?list-type=2&start-after={key}");
+        let path = format!("/{}?list-type=2&start-after={key}", self.bucket);
         let path = self.presign("GET", &path, &now(folder)?, EXPIRES_S);
         let mut command = curl();
         command.args(["--output", "listing", "--write-out", "%{time_total}"]);
@@ -68,23 +75,28 @@ impl Gateway {
     /// Creates the bucket and its objects, and the files that wrk needs.
     pub(super) fn fill(&self, folder: &Folder) -> anyhow::Result<()> {
         self.create_bucket(folder)?;
+        self.upload(folder, &OBJECTS)
+    }
+
+    /// Stores so many objects of each size, and writes the files that wrk needs.
+    pub(super) fn upload(&self, folder: &Folder, objects: &[(u64, u32)]) -> anyhow::Result<()> {
         let now = now(folder)?;
         let sign = |method, path: &str| self.presign(method, path, &now, EXPIRES_S);
         let mut uploads = String::new();
-        for (bytes, keys) in OBJECTS {
+        for &(bytes, keys) in objects {
             let mut content = Vec::new();
             let random = std::fs::File::open("/dev/urandom")?;
             random.take(bytes).read_to_end(&mut content)?;
             folder.write(&format!("object-{bytes}"), content)?;
             let mut paths = String::new();
             for key in 0..keys {
-                let path = format!("/{BUCKET}/{bytes}-{key}");
+                let path = format!("/{}/{bytes}-{key}", self.bucket);
                 let (get, put) = (sign("GET", &path), sign("PUT", &path));
                 writeln!(paths, "{get} {put}")?;
                 writeln!(uploads, "upload-file = object-{bytes}")?;
                 writeln!(uploads, "url = \"http://{}{put}\"", self.address)?;
             }
-            folder.write(&format!("paths-{bytes}"), paths)?;
+            folder.write(&format!("paths-{}-{bytes}", self.bucket), paths)?;
         }
         folder.write("uploads", uploads)?;
         folder.write("s3.lua", include_str!("s3.lua"))?;
@@ -99,7 +111,8 @@ impl Gateway {
         command.args(["--connections", &workload.depth.to_string()]);
         command.args(["--duration", &format!("{seconds}s")]);
         command.args([&format!("http://{}", self.address), "--"]);
-        command.args(["paths", "object"].map(|file| format!("{file}-{}", workload.bytes)));
+        command.arg(format!("paths-{}-{}", self.bucket, workload.bytes));
+        command.arg(format!("object-{}", workload.bytes));
         command.args([&workload.write_percent.to_string(), STARTED]);
         Client {
             command,
@@ -180,6 +193,7 @@ mod tests {
     #[test]
     fn the_signature_is_that_of_the_example_in_the_s3_reference() {
         let gateway = Gateway {
+            bucket: BUCKET,
             address: "examplebucket.s3.amazonaws.com".into(),
             access_key: "AKIAIOSFODNN7EXAMPLE".into(),
             secret_key: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".into(),

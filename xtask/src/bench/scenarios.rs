@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::cluster::{Build, Cluster, JOURNAL_BYTES};
 use super::duplicates::{self, Duplicates};
+use super::erasure::{self, Erasure};
 use super::figures::{Role, Spread, number};
 use super::files::{self, Files};
 use super::meter::await_quiet;
@@ -51,6 +52,7 @@ pub(super) enum Outcome {
     Files(Box<Files>),
     Scale(Box<Scale>),
     Rebuild(Rebuild),
+    Erasure(Box<Erasure>),
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -68,6 +70,13 @@ pub(super) struct Restart {
     pub(super) first_read_s: Spread,
 }
 
+pub(super) fn nodes(scenario: Scenario, options: &Options) -> u8 {
+    match scenario {
+        Scenario::Erasure => erasure::NODES,
+        _ => options.nodes,
+    }
+}
+
 /// The most that a pool will hold in `scenario`.
 pub(super) fn pool_bytes(scenario: Scenario, options: &Options) -> u64 {
     let data_bytes = match scenario {
@@ -77,6 +86,7 @@ pub(super) fn pool_bytes(scenario: Scenario, options: &Options) -> u64 {
         Scenario::Rebuild => options.image_bytes() * 2,
         Scenario::Duplicates => options.image_bytes() * 3,
         Scenario::Files => options.size_bytes() * 8 + options.entries() * ENTRY_BYTES,
+        Scenario::Erasure => erasure::POOL_DATA_BYTES,
         Scenario::Scale => scale::data_bytes(options),
     };
     JOURNAL_BYTES + data_bytes
@@ -95,7 +105,12 @@ pub(super) fn run(
         Scenario::Overwrite => (options.overwrite_bytes(), pool_bytes),
         Scenario::Duplicates | Scenario::Rebuild => (options.image_bytes(), pool_bytes * 4),
         Scenario::Scale => (options.rows() * GROWTH * SMALL_BYTES, pool_bytes * 4),
+        Scenario::Erasure => (erasure::BUCKET_BYTES, pool_bytes * 8),
         _ => (options.size_bytes(), pool_bytes * 4),
+    };
+    let build = &Build {
+        nodes: nodes(scenario, options).into(),
+        ..build.clone()
     };
     let mut running = Cluster::start(parent, build, capacity_bytes, Some(scenario))?;
     let cluster = &mut running;
@@ -108,6 +123,15 @@ pub(super) fn run(
                 found.ceph = ceph.map_err(|error| report.fail(format!("{error:#}"))).ok();
             }
             Outcome::Overwrite(found)
+        }
+        Scenario::Erasure => {
+            let mut found = erasure::run(cluster, report)?;
+            drop(running);
+            if options.peers && build.role == Role::Subject {
+                let ceph = erasure::run_ceph(parent, pool_bytes, report).context("Ceph");
+                found.ceph = ceph.map_err(|error| report.fail(format!("{error:#}"))).ok();
+            }
+            Outcome::Erasure(Box::new(found))
         }
         Scenario::AgedRead => Outcome::AgedRead(aged_read(cluster, options, report)?),
         Scenario::Duplicates => Outcome::Duplicates(duplicates::run(cluster, size_bytes, report)?),

@@ -8,7 +8,7 @@ use super::meter::measure;
 use super::options::AwaitFlush;
 use super::process::{COMMAND_TIMEOUT, Folder, Process, wait_for};
 use super::rounds::{Plan, System};
-use super::s3::Gateway;
+use super::s3::{BUCKET, Gateway};
 use super::workload::{Protocol, Workload};
 use crate::seaweedfs::{ACCESS_KEY, SECRET_KEY, server};
 
@@ -28,6 +28,7 @@ impl SeaweedFs {
         let (mut command, port) = server(folder.path(), 1024)?;
         let mut process = folder.spawn("weed", &mut command)?;
         let gateway = Gateway {
+            bucket: BUCKET,
             address: format!("127.0.0.1:{port}"),
             access_key: ACCESS_KEY.to_owned(),
             secret_key: SECRET_KEY.to_owned(),

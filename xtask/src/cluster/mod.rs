@@ -40,7 +40,7 @@ pub(crate) use self::node::Node;
 pub(crate) use self::plan::Plan;
 pub(crate) use self::ports::free_ports;
 pub(crate) use self::server::{SHARED, Server, User};
-pub(crate) use self::status::{list, url_of, whole};
+pub(crate) use self::status::{has_five_replicas, list, pool_sum, url_of, whole};
 pub(crate) use self::wait::{
     CONVERGE_TIMEOUT, START_TIMEOUT, STOP_TIMEOUT, wait_for, wait_until, wait_while_running,
     wait_within,

@@ -2,6 +2,9 @@
 
 use serde_json::Value;
 
+/// Of each Raft group, in a cluster that has so many nodes or more.
+const REPLICAS_MAX: u64 = 5;
+
 /// The array under `key`; empty if there is none.
 pub(crate) fn list<'a>(answer: &'a Value, key: &str) -> &'a [Value] {
     answer[key].as_array().map_or(&[], Vec::as_slice)
@@ -22,6 +25,20 @@ pub(crate) fn whole(status: &Value, nodes: usize) -> Option<()> {
     let silent = |who: &str| status[who].as_array().map(Vec::len);
     let told = silent("silent_groups")? == 0 && silent("silent_nodes")? == 0;
     (up == nodes && lacking == 0 && told && status["damaged"] == 0).then_some(())
+}
+
+/// Whether the root and every shard have five replicas on nodes that are up, so that two may be lost.
+pub(crate) fn has_five_replicas(status: &Value) -> bool {
+    let up = (list(status, "nodes").iter()).filter(|node| node["state"] == "up");
+    let replicas: Option<u64> = up.map(|node| node["metadata_replicas"].as_u64()).sum();
+    let groups = list(status, "shards").len() as u64 + 1;
+    has_leaders(status) && replicas == Some(REPLICAS_MAX * groups)
+}
+
+/// The sum of one figure of all pools, such as `/space/live_bytes`.
+pub(crate) fn pool_sum(status: &Value, pointer: &str) -> Option<u64> {
+    let pools = status["pools"].as_array()?.iter();
+    pools.map(|pool| pool.pointer(pointer)?.as_u64()).sum()
 }
 
 /// Whether the shards exist, and each has a leader.

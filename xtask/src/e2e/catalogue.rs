@@ -2,9 +2,9 @@
 
 use super::{
     Scenario, admin, alerts, api, backup, cache, chap, checks, counter, dev, doctor, drivers,
-    drives, guards, install, kms, lifecycle, loss, memory, metrics, nbd, nfs, nodes, old_store,
-    overwrite, pair, paths, pools, process, rack, s3, scrub, secure, services, snapshots, space,
-    suites, swift, tenants, tiers, ui, unsynced, volumes,
+    drives, erasure, guards, install, kms, lifecycle, loss, memory, metrics, nbd, nfs, nodes,
+    old_store, overwrite, pair, paths, pools, process, rack, s3, scrub, secure, services,
+    snapshots, space, suites, swift, tenants, tiers, ui, unsynced, volumes,
 };
 use crate::ci::Tool;
 use crate::jepsen;
@@ -65,6 +65,10 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("services", services::tell)
         .claims("deduplicated, compressed, encrypted data outlives its first writer, a node and a key")
         .covers("xtask/src/e2e/services.rs core/proxy/ core/pages/src/shard/"),
+    Scenario::new("erasure", erasure::tell)
+        .claims("a restic repository and an ext4 image with 4+2 outlive three of seven nodes")
+        .covers("xtask/src/e2e/erasure/ core/erasure/ core/hblock/ core/proxy/src/write/ \
+             core/pages/src/shard/coding core/pages/src/reconcile/ core/node/src/compaction"),
     Scenario::new("guards", guards::tell)
         .claims("each guard holds through clone, revert, restore and a new owner, in every protocol")
         .covers("xtask/src/e2e/guards.rs tests/guards/ core/node/src/admin/ core/node/src/gateways/ \
@@ -187,6 +191,9 @@ pub(super) const USUAL: &[Scenario] = &[
 
 /// What `cargo xtask ci --long` adds.
 pub(super) const LONG: &[Scenario] = &[
+    Scenario::new("erasure-space", erasure::space::tell)
+        .claims("nearly full pools free the space of deleted and overwritten coded data")
+        .covers("xtask/src/e2e/erasure/ core/pages/src/shard/coding core/proxy/src/compaction/").heavy(),
     Scenario::new("pair-ipv6", pair::tell_ipv6)
         .claims("a virtual IPv6 address moves under iSCSI, NBD and S3 clients")
         .covers("xtask/src/e2e/pair/"),

@@ -16,6 +16,7 @@ mod dev;
 mod doctor;
 pub(crate) mod drivers;
 mod drives;
+mod erasure;
 mod guards;
 pub(crate) mod image;
 pub(crate) mod install;
