@@ -50,6 +50,7 @@ pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     plan.operators = Vec::new();
     plan.additions = Vec::new();
     plan.losses = Vec::new();
+    plan.erasure = Vec::new();
     plan.management = false;
     plan.snapshots = false;
     plan.objects = false;

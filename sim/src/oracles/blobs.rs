@@ -82,7 +82,11 @@ async fn strays(cluster: &Cluster, disks: &[DiskRecord]) -> Result<Vec<Stray>, F
             placements.extend(found.placements);
         }
     }
-    let is_deleted = |name: BlobName| disks.iter().all(|disk| disk.disk != name.container.disk);
+    let is_deleted = |name: BlobName| {
+        disks
+            .iter()
+            .all(|disk| disk.disk != name.container.disk.home())
+    };
     let mut strays = Vec::new();
     for (node, running) in cluster.nodes() {
         // An exchange of disks can bring blobs to a node that runs no service for them.

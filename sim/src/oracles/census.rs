@@ -8,19 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hedgerow_env::{GroupId, NodeId, StoreId, VirtualDiskId};
+use hedgerow_env::{FamilyId, GroupId, NodeId, Scheme, StoreId, VirtualDiskId};
 use hedgerow_node::Node;
-use hedgerow_pages::shard::inspect::{self, Held, Placed};
+use hedgerow_pages::shard::inspect::{self, Companion, Held, Placed};
 use hedgerow_pages::{GroupReplica, Leadership, View};
 use hedgerow_protocol::{
     ClusterView, DiskEntry, DiskState, DomainId, Location, PlacementRule, Policy, ROOT_GROUP,
-    Residence, Roles, RootAnswer, RootQuery, ShardTable,
+    Residence, Roles, RootAnswer, RootQuery, ShardTable, Topology,
 };
 
 use super::history;
 use super::openings::leads;
 use super::replicas::records;
 use super::sites::Sites;
+use super::stripes::Spread;
 use crate::scenario::{Cluster, on_node};
 use crate::world::NodeIndex;
 
@@ -41,9 +42,49 @@ pub(crate) struct Host {
 pub(crate) struct Wanted {
     pub(crate) policy: Policy,
     pub(crate) sites: Sites,
+    /// The scheme of its cold data.
+    pub(crate) erasure: Option<Scheme>,
+    /// Set for a companion, whose replication factor is its number of fragments.
+    pub(crate) spread: Option<Spread>,
 }
 
 impl Wanted {
+    pub(crate) fn of_disk(entry: &DiskEntry) -> Self {
+        Self {
+            sites: Sites(entry.options.data_centres()),
+            policy: entry.record.policy.clone(),
+            erasure: entry.options.erasure().map(|it| it.scheme),
+            spread: None,
+        }
+    }
+
+    /// What it asks of its companions of `scheme`.
+    pub(crate) fn of_companion(&self, scheme: Scheme, topology: &Topology) -> Self {
+        let keepers = topology.nodes.iter().filter(|node| node.keeps_data());
+        let places = keepers.map(|node| &node.location);
+        let places = places.filter(|place| self.sites.admit(&place.data_centre));
+        let mut wanted = self.clone();
+        wanted.spread = Some(Spread::new(scheme, self.policy.placement, places));
+        wanted.policy.replication_factor = scheme.width();
+        if wanted.policy.residence == Residence::Auto {
+            wanted.policy.residence = Residence::Hdd;
+        }
+        wanted
+    }
+
+    /// Whether `hosts` have the nodes and failure domains for a companion. True for copies.
+    pub(crate) fn fits(&self, hosts: &[Host]) -> bool {
+        let admitted = hosts.iter().filter(|host| self.admits(host));
+        self.spread
+            .is_none_or(|spread| spread.fits(admitted.map(|host| &host.place)))
+    }
+
+    /// How many lost nodes its data has to survive.
+    fn losses(&self) -> u8 {
+        self.erasure
+            .map_or(self.policy.replication_factor - 1, Scheme::parity)
+    }
+
     /// Whether `host` may hold a copy.
     pub(crate) fn admits(&self, host: &Host) -> bool {
         host.roles.contains(Roles::HBLOCK) && self.sites.admit(&host.place.data_centre)
@@ -51,7 +92,7 @@ impl Wanted {
 
     /// Whether it has more copies than `other`, or spreads them more widely.
     fn exceeds(&self, other: &Self) -> bool {
-        let spread = |Self { policy, sites }: &Self| {
+        let spread = |Self { policy, sites, .. }: &Self| {
             let copies = usize::from(policy.replication_factor);
             let is_named = (1..copies).contains(&sites.0.len());
             let most = if is_named { sites.0.len() } else { copies };
@@ -73,11 +114,15 @@ pub(crate) struct Census {
     pub(crate) disks: BTreeMap<VirtualDiskId, Wanted>,
     /// The domains of those that deduplicate.
     pub(crate) domain_of: BTreeMap<VirtualDiskId, DomainId>,
+    /// The live disks.
+    pub(crate) entries: Vec<DiskEntry>,
     /// The live disks, each with its ancestors.
     readers: BTreeMap<VirtualDiskId, Vec<VirtualDiskId>>,
     /// Their placed containers, and those of dropped disks that they refer to.
     pub(crate) containers: Vec<Placed>,
     pub(crate) blobs: Vec<Held>,
+    /// Those of the containers that hold fragments.
+    pub(crate) companions: Vec<Companion>,
     /// Each group as its leader has it.
     pub(crate) groups: BTreeMap<GroupId, Leadership>,
 }
@@ -94,16 +139,20 @@ impl Census {
             census.groups.insert(record.group, replica.leadership());
             if record.group != ROOT_GROUP {
                 let found = read_shard(cluster, &*replica).await;
-                let (containers, blobs) =
+                let (containers, blobs, companions) =
                     found.ok_or("the state of a shard's leader cannot be read")?;
                 census.containers.extend(containers);
                 census.blobs.extend(blobs);
+                census.companions.extend(companions);
             }
         }
         let mut containers = std::mem::take(&mut census.containers);
+        // A dissolved companion keeps only its epoch.
+        containers.retain(|placed| !placed.placement.members.is_empty());
         containers.retain(|placed| census.try_wanted(placed).is_some());
         let kept: BTreeSet<_> = containers.iter().map(|placed| placed.container).collect();
         (census.blobs).retain(|held| kept.contains(&held.name.container));
+        (census.companions).retain(|it| kept.contains(&it.container));
         census.containers = containers;
         Ok(census)
     }
@@ -111,11 +160,32 @@ impl Census {
     /// What one of [`Census::containers`] is to have: the most that any live disk asks for which
     /// may read it. With pins it serves its whole domain, and the clones of those disks.
     pub(crate) fn wanted(&self, placed: &Placed) -> Wanted {
+        let wanted = self.wanted_at_home(placed);
+        match placed.container.scheme() {
+            Some(scheme) => wanted.of_companion(scheme, &self.view.topology),
+            None => wanted,
+        }
+    }
+
+    /// The same, but for a companion what its home is to have.
+    pub(crate) fn wanted_at_home(&self, placed: &Placed) -> Wanted {
         self.try_wanted(placed).expect("others were left out")
     }
 
+    /// The families that have a companion, or ask for a scheme, that `hosts` cannot hold.
+    pub(crate) fn cramped_families(&self, hosts: &[Host]) -> BTreeSet<FamilyId> {
+        let placed = (self.containers.iter()).filter(|it| !self.wanted(it).fits(hosts));
+        let asking = self.entries.iter().filter(|entry| {
+            let wanted = Wanted::of_disk(entry);
+            let coded = |scheme| wanted.of_companion(scheme, &self.view.topology);
+            wanted.erasure.is_some_and(|it| !coded(it).fits(hosts))
+        });
+        let asking = asking.map(|entry| entry.record.family);
+        placed.map(|it| it.container.family).chain(asking).collect()
+    }
+
     fn try_wanted(&self, placed: &Placed) -> Option<Wanted> {
-        let own = self.wanted_of(|disk| *disk == placed.container.disk);
+        let own = self.wanted_of(|disk| *disk == placed.container.disk.home());
         let shared = (placed.pinned_domain)
             .and_then(|domain| self.wanted_of(|disk| self.domain_of.get(disk) == Some(&domain)));
         let mut wanted = shared.or_else(|| own.clone())?;
@@ -143,9 +213,13 @@ impl Census {
         let owned = most(&owners);
         let heirs = (self.readers.iter()).filter(|(_, ancestors)| ancestors.iter().any(&wrote));
         let heirs = heirs.map(|(disk, _)| &self.disks[disk]);
+        let strongest = heirs.clone().filter_map(|heir| heir.erasure).max();
+        let asked = owned.as_ref().map_or(strongest, |owned| owned.erasure);
+        let erasure = asked.filter(|it| heirs.clone().all(|heir| heir.losses() <= it.parity()));
         let heirs = heirs.filter(|heir| owned.as_ref().is_none_or(|owned| heir.exceeds(owned)));
         let all: Vec<&Wanted> = owners.iter().copied().chain(heirs).collect();
         let mut wanted = most(&all)?;
+        wanted.erasure = erasure;
         if has(
             if owners.is_empty() { &all } else { &owners },
             Residence::Flash,
@@ -164,17 +238,14 @@ impl Census {
         };
         for entry in entries {
             let disk = entry.record.disk;
-            let wanted = Wanted {
-                sites: Sites(entry.options.data_centres()),
-                policy: entry.record.policy.clone(),
-            };
-            self.disks.insert(disk, wanted);
+            self.disks.insert(disk, Wanted::of_disk(entry));
             if let Some(domain) = entry.options.dedup_domain() {
                 self.domain_of.insert(disk, DomainId(domain));
             }
             if entry.record.state == DiskState::Ready {
                 let ancestors = std::iter::successors(parent_of(&disk), parent_of);
                 self.readers.insert(disk, ancestors.collect());
+                self.entries.push(entry.clone());
             }
         }
     }
@@ -196,10 +267,8 @@ impl Census {
         let disks = entries
             .filter(|entry| entry.record.state != DiskState::Deleting)
             .chain(history::retained(cluster).await.ok()?);
-        let nodes = cluster.nodes().into_iter();
-        let nodes = nodes.filter(|(index, _)| !cluster.is_gone(*index));
         let mut census = Self {
-            hosts: (nodes.map(|(index, node)| host(cluster, index, &node))).collect(),
+            hosts: running_hosts(cluster),
             view,
             table,
             disks: BTreeMap::new(),
@@ -207,6 +276,8 @@ impl Census {
             readers: BTreeMap::new(),
             containers: Vec::new(),
             blobs: Vec::new(),
+            companions: Vec::new(),
+            entries: Vec::new(),
             groups: BTreeMap::new(),
         };
         census.add_disks(&disks.collect::<Vec<_>>());
@@ -225,6 +296,15 @@ impl Census {
         });
         containers.chain(groups)
     }
+}
+
+/// The nodes that run, and are not lost or removed.
+pub(crate) fn running_hosts(cluster: &Cluster) -> Vec<Host> {
+    let nodes = cluster.nodes().into_iter();
+    let nodes = nodes.filter(|(index, _)| !cluster.is_gone(*index));
+    nodes
+        .map(|(index, node)| host(cluster, index, &node))
+        .collect()
 }
 
 /// The running node that has `store`.
@@ -286,10 +366,11 @@ pub(super) async fn leader(
 async fn read_shard(
     cluster: &Cluster,
     replica: &dyn GroupReplica,
-) -> Option<(Vec<Placed>, Vec<Held>)> {
+) -> Option<(Vec<Placed>, Vec<Held>, Vec<Companion>)> {
     read_replica(cluster, replica, |view| {
         let blobs = inspect::contents(view).map(|contents| contents.blobs);
-        inspect::placements(view).ok().zip(blobs.ok())
+        let companions = inspect::companions(view).ok()?;
+        Some((inspect::placements(view).ok()?, blobs.ok()?, companions))
     })
     .await
 }
@@ -341,6 +422,8 @@ pub(crate) mod fixtures {
                 ..Policy::default()
             },
             sites: Sites::default(),
+            erasure: None,
+            spread: None,
         }
     }
 

@@ -17,6 +17,8 @@
 //!
 //! Where operators change the first disk's policy, a blob may have been committed under any of its policies.
 //! A change of its replication factor also reaches the containers of other disks whose data it shares.
+//!
+//! A coded blob has all its fragments, and no more than m of them in one domain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -28,7 +30,8 @@ use hedgerow_pages::shard::inspect::{self, Contents, Held};
 use hedgerow_protocol::{Location, PlacementRule, Policy, ROOT_GROUP, Topology};
 
 use super::place::holders;
-use crate::scenario::{Cluster, Failure};
+use super::stripes::Spread;
+use crate::scenario::{Cluster, Failure, OperatorOp};
 use crate::world::World;
 
 const ORACLE: &str = "commits";
@@ -51,6 +54,8 @@ pub struct Commits {
     former: BTreeMap<StoreId, Location>,
     /// The policies that the first disk may have had, in a run that changes it.
     policies: Vec<Policy>,
+    /// The first disk may be on its way into one data centre, where its fragments have no limit.
+    changes_sites: bool,
     next_ns: u64,
 }
 
@@ -79,6 +84,9 @@ impl Commits {
         let sound = cluster.indexes().into_iter().all(is_sound) && cluster.lost_stores().is_empty();
         self.next_ns = world.now_ns() + u64::try_from(PAUSE.as_nanos()).expect("a second");
         self.policies = cluster.plan().first_policies();
+        self.changes_sites = cluster.plan().operators.iter().any(|action| {
+            matches!(&action.deed, OperatorOp::SetPolicy(edit) if edit.placement.is_some())
+        });
         let mut looked = BTreeSet::from([ROOT_GROUP]);
         let mut shared = inspect::Shared::default();
         for (_, node) in cluster.nodes() {
@@ -151,12 +159,13 @@ impl Commits {
                 );
                 return Err(Failure::correctness(ORACLE, text));
             }
-            let policies = (self.policies.iter()).filter(|_| container.disk == FIRST_DISK);
+            let policies = (self.policies.iter()).filter(|_| container.disk.home() == FIRST_DISK);
             if !self.names.insert(held.name) || !stands || is_behind {
                 continue;
             }
             // Other disks have rules of their own.
-            let rule = if container.disk == FIRST_DISK {
+            let is_exempt = self.changes_sites && container.scheme().is_some();
+            let rule = if container.disk.home() == FIRST_DISK && !is_exempt {
                 rule
             } else {
                 PlacementRule::Agnostic
@@ -190,6 +199,7 @@ fn has_quorum(cluster: &Cluster, held: &Held) -> Result<(), Failure> {
         cluster.plan().policy.deduplication,
     );
     let former = (cluster.asked_copies().of(family, is_shared)).map(|copies| copies / 2 + 1);
+    let former = former.filter(|_| held.name.container.scheme().is_none());
     if held.holders.len() >= usize::from(former.unwrap_or(u8::MAX).min(held.write_quorum)) {
         return Ok(());
     }
@@ -230,6 +240,11 @@ fn short(
         places.map(|place| domain(place, rule)).collect()
     };
     let all_known = held.writable.iter().all(|store| place(*store).is_some());
+    if let Some(scheme) = held.name.container.scheme() {
+        let places = Vec::from_iter(held.writable.iter().filter_map(|store| place(*store)));
+        let is_crowded = all_known && !Spread::new(scheme, rule, &places).fits(&places);
+        return is_crowded.then_some("with more fragments in one failure domain than it can lose");
+    }
     let spans = all_known && needed >= 2 && domains(&held.writable).len() >= 2;
     (spans && domains(&held.holders).len() < 2).then_some("with every copy in one failure domain")
 }
@@ -240,7 +255,7 @@ fn location(topology: &Topology, store: StoreId) -> Option<Location> {
     Some(node.location.clone())
 }
 
-fn domain(place: Location, rule: PlacementRule) -> (String, String) {
+pub(super) fn domain(place: Location, rule: PlacementRule) -> (String, String) {
     let Location {
         data_centre, rack, ..
     } = place;

@@ -1,5 +1,6 @@
 //! After quiescence every live grain is on every writable member of its container, no two copies
 //! differ, and each container has as many writable members as its policy says, one a node.
+//! Coded blobs are handed to the oracle `fragments`.
 //!
 //! Does not: ask a placement for its domains; the oracle `replication` does.
 //!
@@ -124,7 +125,7 @@ async fn check_container(
     for (container, placement) in &named.placements {
         // A reverted clone refers to its ancestors' blobs.
         // Shared blobs outlive their disk.
-        let owner = disks.iter().find(|disk| disk.disk == container.disk);
+        let owner = disks.iter().find(|disk| disk.disk == container.disk.home());
         let Some(disk) = owner.or(reader.policy.deduplication.then_some(reader)) else {
             let text = format!(
                 "a map still refers to container {container}, though that container's disk is \
@@ -141,6 +142,12 @@ async fn check_container(
                 format!("a map refers to blob {blob}, but its container has no placement"),
             )
         })?;
+        if blob.container.scheme().is_some() {
+            let whole =
+                super::fragments::check_blob(cluster, *blob, units, placement, losses).await?;
+            super::plaintext::check_decoded(disks, &whole)?;
+            continue;
+        }
         check_blob(cluster, *blob, units, placement, losses).await?;
         super::plaintext::check_blob(cluster, disks, *blob).await?;
     }
@@ -163,6 +170,20 @@ async fn check_policy(
         Err(Failure::correctness(ORACLE, text))
     };
     let members: Vec<_> = placement.writable().collect();
+    let nodes: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
+    if nodes.len() != members.len() {
+        return wrong("two of its members are on the same node".into());
+    }
+    if let Some(scheme) = container.scheme() {
+        let positions = super::stripes::positions(placement, members.iter().map(|it| &it.store));
+        return match positions.len() == members.len() && positions.into_iter().eq(0..scheme.width())
+        {
+            true => Ok(()),
+            false => wrong(format!(
+                "it has not one member for each fragment of {scheme}"
+            )),
+        };
+    }
     let factor = |disk: &DiskRecord| usize::from(disk.policy.replication_factor);
     for disk in users
         .into_iter()
@@ -184,10 +205,6 @@ async fn check_policy(
             "it has {} members, though no disk asks for more than {most} copies",
             members.len()
         ));
-    }
-    let nodes: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
-    if nodes.len() != members.len() {
-        return wrong("two of its members are on the same node".into());
     }
     Ok(())
 }
@@ -273,30 +290,30 @@ async fn check_blob(
         let Some(store) = stores.into_iter().find(|store| store.id() == member) else {
             return Err(wrong(member, "no running node has that store"));
         };
-        let (header, payload) = read_copy(&store, blob)
+        let copy = read_copy(&store, blob)
             .await
             .map_err(|text| wrong(member, &text))?;
-        for ((unit, expected), needed) in units {
-            let Some((offset, length)) = header.unit_range(*unit) else {
-                return Err(wrong(
-                    member,
-                    "the copy lacks a unit that the map refers to",
-                ));
-            };
-            let record = header.units[usize::from(*unit)];
-            if !record.holds(*needed) {
-                return Err(wrong(
-                    member,
-                    "the store has trimmed data that the map still refers to",
-                ));
-            }
-            let bytes = &payload[usize::try_from(offset).expect("small")..][..length as usize];
-            if record.digest_of(bytes).0 != *expected {
-                return Err(wrong(
-                    member,
-                    "the copy's bytes do not match the digest in the map",
-                ));
-            }
+        check_units(&copy, units).map_err(|text| wrong(member, text))?;
+    }
+    Ok(())
+}
+
+/// Compares a whole blob with what the map expects of it.
+pub(super) fn check_units(
+    (header, payload): &(BlobHeader, Bytes),
+    units: &Units,
+) -> Result<(), &'static str> {
+    for ((unit, expected), needed) in units {
+        let Some((offset, length)) = header.unit_range(*unit) else {
+            return Err("the copy lacks a unit that the map refers to");
+        };
+        let record = header.units[usize::from(*unit)];
+        if !record.holds(*needed) {
+            return Err("the store has trimmed data that the map still refers to");
+        }
+        let bytes = &payload[usize::try_from(offset).expect("small")..][..length as usize];
+        if record.digest_of(bytes).0 != *expected {
+            return Err("the copy's bytes do not match the digest in the map");
         }
     }
     Ok(())

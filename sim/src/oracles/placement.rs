@@ -20,6 +20,7 @@ use hedgerow_protocol::{
     PlacementMember, PlacementRule, Policy, Residence, Roles, Topology,
 };
 
+use super::census::Census;
 use super::new_disk::{self, NewDisk, eventually};
 use super::sites::Sites;
 use crate::scenario::{Cluster, Failure, LastDisk, disks, on_node};
@@ -97,6 +98,14 @@ async fn replace(
 ) -> Result<(), Failure> {
     let mut members = placed.values().flat_map(Placement::writable);
     let node = members.next().expect("every container was written to").node;
+    if cluster.plan().has_erasure() {
+        // The others must also be enough for every scheme.
+        let mut census = eventually(world, ORACLE, async || Census::take(cluster).await).await?;
+        census.hosts.retain(|host| host.node != node);
+        if !census.cramped_families(&census.hosts).is_empty() {
+            return Ok(());
+        }
+    }
     set_draining(world, cluster, node, true).await?;
     hosts.remove(&node);
     let replaced = placements_without(world, cluster, disk, node).await?;

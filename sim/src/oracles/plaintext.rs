@@ -27,8 +27,7 @@ pub(super) async fn check_blob(
     disks: &[DiskRecord],
     blob: BlobName,
 ) -> Result<(), Failure> {
-    let disk = disks.iter().find(|disk| disk.disk == blob.container.disk);
-    if disk.is_none_or(|disk| disk.policy.encryption == Encryption::None) {
+    if !is_encrypted(disks, blob) {
         return Ok(());
     }
     let nodes = cluster.nodes();
@@ -48,6 +47,28 @@ pub(super) async fn check_blob(
     Ok(())
 }
 
+/// Examines a coded blob. Its fragments hold nothing but these units and their parity.
+pub(super) fn check_decoded(
+    disks: &[DiskRecord],
+    (header, payload): &hedgerow_erasure::Blob,
+) -> Result<(), Failure> {
+    let blob = header.name;
+    if is_encrypted(disks, blob)
+        && let Some(unit) = first_unsealed(header, payload)
+    {
+        let text = format!("blob {blob} is of an encrypted disk, but its unit {unit} is plain");
+        return Err(Failure::correctness(ORACLE, text));
+    }
+    Ok(())
+}
+
+fn is_encrypted(disks: &[DiskRecord], blob: BlobName) -> bool {
+    let disk = disks
+        .iter()
+        .find(|disk| disk.disk == blob.container.disk.home());
+    disk.is_some_and(|disk| disk.policy.encryption != Encryption::None)
+}
+
 fn first_unsealed(header: &BlobHeader, mut payload: &[u8]) -> Option<usize> {
     header.units.iter().position(|unit| {
         let stored;
@@ -59,6 +80,8 @@ fn first_unsealed(header: &BlobHeader, mut payload: &[u8]) -> Option<usize> {
             | UnitEncoding::Zstd
             | UnitEncoding::CompressedGrains { .. }
             | UnitEncoding::Trimmed => true,
+            // Only fragments have these.
+            UnitEncoding::Parity | UnitEncoding::Listed { .. } => false,
         };
         let is_sealed = |stored: &[u8]| {
             // What follows the cipher, the key id and the nonce.

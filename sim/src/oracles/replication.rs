@@ -3,6 +3,7 @@
 //! residence or the placement rule better.
 //!
 //! With fewer nodes than copies, every node that may hold a copy does.
+//! A companion is judged as k + m copies, of which at most m are in one failure domain if the nodes allow that.
 //! Does not: read the copies; [`copies`](super::copies) does.
 
 use std::collections::BTreeSet;
@@ -39,15 +40,23 @@ pub(crate) fn is_blocked(hosts: &[Host], wanted: &Wanted) -> bool {
     admitted.count() < usize::from(wanted.policy.replication_factor)
 }
 
-/// Whether each copy has the wanted residence and a failure domain of its own.
+/// Whether every writable member of a companion runs, and its blobs survive the loss of any failure domain.
+pub(crate) fn is_spread(hosts: &[Host], wanted: &Wanted, placed: &Placed) -> bool {
+    let live = (placed.placement.writable()).filter_map(|member| host_of(hosts, member.store));
+    (wanted.spread).is_none_or(|spread| spread.fits(live.map(|host| &host.place)))
+}
+
+/// Whether each copy has the wanted residence and a failure domain of its own. Fragments may share racks evenly.
 pub(crate) fn is_ideal(hosts: &[Host], wanted: &Wanted, placed: &Placed) -> bool {
     let wanted = &on_tier(hosts, wanted, placed);
+    let by_racks = (wanted.spread).filter(|_| wanted.policy.placement == PlacementRule::RackAware);
+    let share = by_racks.map_or(1, |spread| spread.even_share());
     let mut domains = Vec::new();
     placed.placement.members.iter().all(|member| {
         host_of(hosts, member.store).is_some_and(|host| {
             let rank = rank(wanted, &host.place, host.stores[&member.store], &domains);
             domains.push(&host.place);
-            rank == (false, 0)
+            rank < (false, false, share)
         })
     })
 }
@@ -67,6 +76,11 @@ fn judge(hosts: &[Host], wanted: &Wanted, placed: &Placed) -> Result<(), String>
     let nodes: BTreeSet<NodeId> = live.iter().map(|(host, _)| host.node).collect();
     let admitted = || hosts.iter().filter(|host| wanted.admits(host));
     let free: Vec<&Host> = (admitted().filter(|host| !nodes.contains(&host.node))).collect();
+    // A fragment stays outside its data centres rather than in a failure domain that has its share.
+    let is_whole = nodes.len() == usize::from(wanted.policy.replication_factor);
+    if is_whole && !wanted.fits(hosts) && live.iter().any(|(host, _)| !wanted.admits(host)) {
+        return Ok(());
+    }
     if is_blocked(hosts, wanted) {
         return match free.first() {
             Some(spare) => Err(format!(
@@ -94,8 +108,9 @@ fn judge(hosts: &[Host], wanted: &Wanted, placed: &Placed) -> Result<(), String>
         let others: Vec<&Location> = others.map(|(other, _)| &other.place).collect();
         let own = rank(wanted, &host.place, *residence, &others);
         for other in free.iter().chain([host]) {
-            let mut kinds = other.stores.values();
-            if kinds.any(|kind| rank(wanted, &other.place, *kind, &others) < own) {
+            let mut ranks =
+                (other.stores.values()).map(|kind| rank(wanted, &other.place, *kind, &others));
+            if ranks.any(|rank @ (is_over_limit, ..)| rank < own && !is_over_limit) {
                 return Err(format!(
                     "a copy should move to {other:?}, which fits better than {host:?}"
                 ));
@@ -120,15 +135,23 @@ fn on_tier(hosts: &[Host], wanted: &Wanted, placed: &Placed) -> Wanted {
     wanted
 }
 
-/// Lower is better: whether the residence is unwanted, then the copies in the same domain.
-fn rank(wanted: &Wanted, place: &Location, kind: Residence, others: &[&Location]) -> (bool, usize) {
+/// Lower is better: whether the domain has its limit of fragments already, whether the residence is unwanted,
+/// then the copies in the same domain.
+fn rank(
+    wanted: &Wanted,
+    place: &Location,
+    kind: Residence,
+    others: &[&Location],
+) -> (bool, bool, usize) {
     let shares = |other: &&&Location| match wanted.policy.placement {
         PlacementRule::Agnostic => false,
         PlacementRule::RackAware => **other == place,
         PlacementRule::DataCentreAware => other.data_centre == place.data_centre,
     };
     let is_unwanted = kind != wanted.policy.residence;
-    (is_unwanted, others.iter().filter(shares).count())
+    let neighbours = others.iter().filter(shares).count();
+    let is_over_limit = wanted.spread.is_some_and(|it| neighbours >= it.limit());
+    (is_over_limit, is_unwanted, neighbours)
 }
 
 #[cfg(test)]
@@ -182,5 +205,19 @@ mod tests {
         let six = wanted(6, Agnostic);
         assert!(is_right(&six, &[1, 2, 3, 4, 5, DEAD]));
         assert!(!is_right(&six, &[1, 2, 3, 4, DEAD, DEAD + 1]));
+    }
+
+    #[test]
+    fn a_third_fragment_stays_in_a_rack_only_while_no_other_rack_has_a_spare_node() {
+        let hosts = hosts(&[(0, 0), (0, 0), (0, 0), (0, 1), (0, 1)]);
+        let (scheme, rule) = (hedgerow_env::Scheme::TwoPlusTwo, PlacementRule::RackAware);
+        let mut wanted = wanted(scheme.width(), rule);
+        let places = hosts.iter().map(|host| &host.place);
+        wanted.spread = Some(crate::oracles::stripes::Spread::new(scheme, rule, places));
+        let (crowded, even) = (placed(&[1, 2, 3, 4]), placed(&[1, 2, 4, 5]));
+        assert!(judge(&hosts, &wanted, &crowded).is_err());
+        assert_eq!(judge(&hosts[..4], &wanted, &crowded), Ok(()));
+        assert!(!is_spread(&hosts, &wanted, &crowded) && !is_ideal(&hosts, &wanted, &crowded));
+        assert!(is_spread(&hosts, &wanted, &even) && is_ideal(&hosts, &wanted, &even));
     }
 }

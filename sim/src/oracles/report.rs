@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::{StoreId, VirtualDiskId};
-use hedgerow_protocol::ReplicationReport;
+use hedgerow_protocol::{DiskReplication, ReplicationReport};
 
 use super::census::{ASK_TIMEOUT, Census, host_of};
-use super::replication::{is_blocked, is_ideal};
+use super::coding::{takes_blobs, target_of};
+use super::replication::{is_blocked, is_ideal, is_spread};
 use crate::scenario::{Cluster, on_node};
 
 /// The figures of one disk that are compared.
@@ -36,6 +37,7 @@ pub(crate) async fn check(cluster: &Cluster, census: &Census) -> Result<(), Stri
     }
     compare_disks(census, &reports)?;
     compare_stores(census, &reports)?;
+    compare_coding(census, &reports)?;
     compare_work(census, &reports)
 }
 
@@ -43,23 +45,31 @@ fn compare_disks(census: &Census, reports: &[ReplicationReport]) -> Result<(), S
     let mut truth = BTreeMap::<VirtualDiskId, Figures>::new();
     let mut uncertain = BTreeMap::<VirtualDiskId, u64>::new();
     for placed in &census.containers {
-        let disk = placed.container.disk;
+        let disk = placed.container.disk.home();
         // A disk that lacks nodes keeps its resting members. One of those may share a node with another
         // member, or hold only some of the blobs.
         let nodes = |counts_partial: bool| {
             let members = placed.placement.members.iter();
             let members =
                 members.filter(|it| counts_partial || !placed.lacking.contains(&it.store));
-            let hosts = members.filter_map(|member| host_of(&census.hosts, member.store));
-            BTreeSet::from_iter(hosts.map(|host| host.node)).len() as u64
+            // Copies count once for each node, and fragments for each position.
+            let keys = members.filter_map(|member| {
+                let host = host_of(&census.hosts, member.store)?;
+                match placed.container.scheme() {
+                    Some(_) => placed.placement.position_of(member.store).map(u64::from),
+                    None => Some(host.node.0),
+                }
+            });
+            BTreeSet::from_iter(keys).len() as u64
         };
         let (live, whole) = (nodes(true), nodes(false));
         let copies = u64::from(census.wanted(placed).policy.replication_factor);
         let figures = truth.entry(disk).or_default();
         figures.containers += 1;
-        figures.stored_bytes += placed.stored_bytes;
+        let parts = u64::from(placed.container.read_quorum());
+        figures.stored_bytes += parts * placed.stored_bytes;
         figures.under_replicated_bytes += copies.saturating_sub(live) * placed.stored_bytes;
-        figures.unavailable_bytes += u64::from(live == 0) * placed.stored_bytes;
+        figures.unavailable_bytes += u64::from(live < parts) * parts * placed.stored_bytes;
         let partial = copies.saturating_sub(whole) - copies.saturating_sub(live);
         *uncertain.entry(disk).or_default() += partial * placed.stored_bytes;
     }
@@ -88,6 +98,50 @@ fn compare_disks(census: &Census, reports: &[ReplicationReport]) -> Result<(), S
     }
 }
 
+/// Each disk's coded and waiting bytes are those of its containers, and what holds its data up is reported.
+fn compare_coding(census: &Census, reports: &[ReplicationReport]) -> Result<(), String> {
+    for disk in census.disks.keys() {
+        let (mut sum, mut blocked) = (DiskReplication::default(), 0);
+        let parts = reports.iter().flat_map(|report| &report.disks);
+        for part in parts.filter(|part| part.disk == *disk) {
+            sum.add_coded(part.coded().unwrap_or_default());
+            blocked += part.blocked_containers;
+        }
+        let told = sum.coded().unwrap_or_default();
+        let (mut data, mut fragments, mut waiting) = (0, 0, 0);
+        for placed in (census.containers.iter()).filter(|it| it.container.disk.home() == *disk) {
+            let (id, (target, wanted)) = (placed.container, target_of(census, placed));
+            let bytes = placed.stored_bytes * u64::from(id.read_quorum());
+            waiting += bytes * u64::from(id != target);
+            if let Some(scheme) = id.scheme() {
+                data += bytes;
+                fragments += placed.stored_bytes * u64::from(scheme.width());
+            }
+            if blocked == 0 && !is_spread(&census.hosts, &census.wanted(placed), placed) {
+                return Err(format!(
+                    "container {id} lacks nodes, but is not reported as blocked"
+                ));
+            }
+            let is_held_up = target.scheme().is_some() && !takes_blobs(census, target, &wanted);
+            if is_held_up && told.obstacle.is_none() {
+                return Err(format!(
+                    "container {id} cannot be coded, but no obstacle is reported"
+                ));
+            }
+        }
+        // Dead data does not wait.
+        let waits = waiting.min(1)..=waiting;
+        let sizes = (told.coded_bytes + told.dead_bytes, told.fragment_bytes);
+        if sizes != (data, fragments) || !waits.contains(&told.waiting_bytes) {
+            return Err(format!(
+                "the shards report {told:?} for disk {disk}, which has {data} coded bytes in \
+                 {fragments} of fragments, and {waiting} in another form than it asks for"
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn compare_stores(census: &Census, reports: &[ReplicationReport]) -> Result<(), String> {
     let mut truth = BTreeMap::<StoreId, u64>::new();
     for placed in &census.containers {
@@ -114,18 +168,25 @@ fn compare_stores(census: &Census, reports: &[ReplicationReport]) -> Result<(), 
 fn compare_work(census: &Census, reports: &[ReplicationReport]) -> Result<(), String> {
     let hosts = &census.hosts;
     let containers_of = |disk: VirtualDiskId| {
-        let own = (census.containers.iter()).filter(move |placed| placed.container.disk == disk);
+        let own =
+            (census.containers.iter()).filter(move |placed| placed.container.disk.home() == disk);
         own.map(|placed| (placed, census.wanted(placed)))
     };
-    let lacks_nodes =
-        |disk: VirtualDiskId| containers_of(disk).any(|(_, wanted)| is_blocked(hosts, &wanted));
+    let lacks_nodes = |disk: VirtualDiskId| {
+        containers_of(disk).any(|(placed, _)| is_blocked(hosts, &census.wanted_at_home(placed)))
+    };
     let is_ideal_disk = |disk: VirtualDiskId| {
         !lacks_nodes(disk)
-            && containers_of(disk).all(|(placed, wanted)| is_ideal(hosts, &wanted, placed))
+            && containers_of(disk)
+                .all(|(placed, wanted)| wanted.fits(hosts) && is_ideal(hosts, &wanted, placed))
     };
     let disks = reports.iter().flat_map(|report| &report.disks);
     for disk in disks.filter(|disk| disk.containers > 0) {
-        if lacks_nodes(disk.disk) && disk.blocked_reason.is_none() {
+        // A shard may have only companions of a bucket, and their scheme may need fewer nodes.
+        let has_only_fragments = disk
+            .coded()
+            .is_some_and(|it| it.coded_bytes + it.dead_bytes == disk.stored_bytes);
+        if lacks_nodes(disk.disk) && !has_only_fragments && disk.blocked_reason.is_none() {
             return Err(format!(
                 "too few nodes run for a disk's policy, but it is not reported as blocked: \
                  {disk:?}"
@@ -139,7 +200,10 @@ fn compare_work(census: &Census, reports: &[ReplicationReport]) -> Result<(), St
         }
     }
     let activity = reports.iter().flat_map(|report| &report.activities).next();
-    let owners = census.containers.iter().map(|placed| placed.container.disk);
+    let owners = census
+        .containers
+        .iter()
+        .map(|placed| placed.container.disk.home());
     let mut disks = census.disks.keys().copied().chain(owners);
     match activity.filter(|_| disks.all(is_ideal_disk)) {
         Some(activity) => Err(format!(

@@ -1,5 +1,5 @@
 //! A live member never leaves a placement while that lowers the live copies of a blob below the
-//! policy's number.
+//! policy's number, or takes the last fragment of its position along.
 //!
 //! Judged between two looks at the shards, at feature level 3. Nobody can act on a death that they
 //! have not heard of, so a store counts as live only if every node takes it for up at both looks,
@@ -8,11 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::{BlobName, StoreId};
-use hedgerow_pages::shard::inspect::Held;
+use hedgerow_pages::shard::inspect::{Companion, Held};
 use hedgerow_protocol::{ClusterView, Liveness};
 
 use super::openings::held;
 use super::place::holders;
+use super::stripes;
 use crate::scenario::{Cluster, Failure};
 
 const ORACLE: &str = "retirements";
@@ -53,6 +54,7 @@ impl Stores {
 #[derive(Debug, Default)]
 pub(crate) struct Retirements {
     blobs: BTreeMap<BlobName, Held>,
+    companions: Vec<Companion>,
     stores: Stores,
 }
 
@@ -75,6 +77,7 @@ impl Retirements {
         for (_, now) in held(cluster.world(), cluster).await {
             let earlier = before.blobs.get(&now.name);
             if let Some(earlier) = earlier
+                && now.name.container.scheme().is_none()
                 && let Some(left) = left_early(earlier, &now, &stores, fewest(&now))
             {
                 let dead = &stores.dead;
@@ -92,8 +95,36 @@ impl Retirements {
                 self.blobs.insert(now.name, now);
             }
         }
-        Ok(())
+        self.companions = stripes::of_leaders(cluster).await;
+        self.companions.iter().try_for_each(|now| {
+            let earlier = (before.companions.iter()).find(|it| it.container == now.container);
+            earlier.map_or(Ok(()), |earlier| check_fragments(earlier, now, &stores))
+        })
     }
+}
+
+/// Each position that a live member held is still held by one that is not dead.
+fn check_fragments(before: &Companion, now: &Companion, stores: &Stores) -> Result<(), Failure> {
+    for (name, holders) in &now.blobs {
+        let earlier = before.blobs.get(name).into_iter().flatten();
+        let had = stripes::positions(
+            &before.placement,
+            earlier.filter(|it| stores.live.contains(it)),
+        );
+        let remaining = holders.iter().filter(|store| !stores.dead.contains(store));
+        if let Some(position) = had
+            .difference(&stripes::positions(&now.placement, remaining))
+            .next()
+        {
+            let text = format!(
+                "a live store gave up fragment {position} of blob {name} before another had it\n  \
+                 before: {:?}\n  after: {:?}\n  held by: {holders:?}",
+                before.placement, now.placement
+            );
+            return Err(Failure::correctness(ORACLE, text));
+        }
+    }
+    Ok(())
 }
 
 /// The live holder whose leaving cost the blob a copy that its policy asks for. If that policy may

@@ -3,7 +3,7 @@
 //! Nodes that are away, and nodes whose disks may be damaged, are *lost* here; where only blobs may be damaged, as holders
 //! of blobs alone. Everything must be served while
 //! - the lost members of every Raft group are a minority of it,
-//! - every committed blob has a holder that is not lost,
+//! - every committed blob has a holder that is not lost, and every coded one k fragments,
 //! - the lost members of each open range of staged writes are no quorum of it, and
 //! - as many nodes are there as a write needs, within the disk's data centres, in two of the policy's domains if its members cannot all be replaced by
 //!   nodes of one.
@@ -21,7 +21,7 @@ use hedgerow_protocol::{GroupMember, MemberId, PlacementRule, Policy, ROOT_GROUP
 use crate::oracles::commits::contents_of;
 use crate::oracles::replicas::records;
 use crate::oracles::sites::Sites;
-use crate::oracles::staging;
+use crate::oracles::{staging, stripes};
 use crate::world::{NodeIndex, World};
 
 use super::clients::DISK;
@@ -83,19 +83,9 @@ pub(super) async fn may_be_lost(
     }
     for (_, node) in &present {
         for replica in node.replicas() {
-            let (_, found) = contents_of(world, &*replica).await;
-            let mut blobs = found.blobs.into_iter();
             let is_gone = |store: &StoreId| loses_blobs(places.store(*store));
-            let is_rotten = |name, store: &StoreId| cluster.is_rotten(name, *store);
-            let is_lost = |blob: &Held| {
-                let mut holders = blob.holders.iter();
-                holders.all(|store| is_gone(store) || is_rotten(blob.name, store))
-            };
-            if let Some(blob) = blobs.find(is_lost) {
-                return Some(format!(
-                    "every store that holds blob {} is away or damaged",
-                    blob.name
-                ));
+            if let Some(why) = unreadable(cluster, &*replica, is_gone).await {
+                return Some(why);
             }
             if staging::is_on(cluster)
                 && let Some(why) =
@@ -106,6 +96,26 @@ pub(super) async fn may_be_lost(
         }
     }
     None
+}
+
+/// Why a blob of `replica` cannot be read without the stores that are gone, if there is one.
+async fn unreadable(
+    cluster: &Cluster,
+    replica: &dyn hedgerow_pages::GroupReplica,
+    is_gone: impl Fn(&StoreId) -> bool,
+) -> Option<String> {
+    let is_lost = |name, store| is_gone(&store) || cluster.is_rotten(name, store);
+    let has_no_holder = |blob: &&Held| blob.holders.iter().all(|store| is_lost(blob.name, *store));
+    let (_, found) = contents_of(cluster.world(), replica).await;
+    if let Some(Held { name, .. }) = found.blobs.iter().find(has_no_holder) {
+        return Some(format!(
+            "every store that holds blob {name} is away or damaged"
+        ));
+    }
+    let name = stripes::undecodable(&stripes::of_replica(cluster, replica).await, is_lost)?;
+    Some(format!(
+        "too many fragments of blob {name} are away or damaged"
+    ))
 }
 
 /// Why the nodes that are present cannot take a write, if they cannot.

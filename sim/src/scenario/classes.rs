@@ -138,6 +138,8 @@ classes! {
     Recover = "recover",
     /// Small writes go through tiny write logs, as they do in five seeds of six unasked.
     WriteLog = "write-log",
+    /// An operator turns erasure coding on and off and changes its scheme, on disks, buckets and shares.
+    Erasure = "erasure",
 }
 
 impl Class {
@@ -200,6 +202,7 @@ impl Class {
                 | Self::Incidents
                 | Self::Recover
                 | Self::WriteLog
+                | Self::Erasure
         )
     }
 }

@@ -135,7 +135,8 @@ impl Manner {
             },
             scale: StoreScale::Simulation,
         };
-        let for_pieces = plan.has_rows().then(|| with_large_blobs(plan.tunables));
+        let has_large_blobs = plan.has_rows() || plan.has_erasure();
+        let for_pieces = has_large_blobs.then(|| with_large_blobs(plan.tunables));
         let Some(tunables) = for_pieces.or(plan.tunables) else {
             return plain;
         };

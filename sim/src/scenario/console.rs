@@ -112,9 +112,18 @@ impl Console {
     ) -> Option<String> {
         loop {
             if let Some(request) = self.policy_request(name, change).await {
+                let revision = request.revision;
                 match self.request(AdminRequest::SetPolicy(request)).await {
                     Some(AdminReply::DiskReport(_)) => return None,
-                    Some(AdminReply::Refused(refusal)) => return Some(format!("{refusal:?}")),
+                    Some(AdminReply::Refused(refusal)) => {
+                        // The operator of erasure coding may have raised the revision meanwhile.
+                        let is_final = !self.cluster.plan().has_erasure()
+                            || (self.policy_request(name, change).await)
+                                .is_some_and(|next| next.revision == revision);
+                        if is_final {
+                            return Some(format!("{refusal:?}"));
+                        }
+                    }
                     _ => {}
                 }
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hedgerow_disk::Store;
-use hedgerow_env::StoreId;
+use hedgerow_env::{NodeId, StoreId};
 use hedgerow_node::Node;
 
 use crate::world::{DiskIndex, NodeIndex};
@@ -21,6 +21,8 @@ pub(super) struct Gone {
     pub(super) stores: BTreeSet<StoreId>,
     /// Nodes whose removal an operator has asked for.
     pub(super) removed: BTreeSet<NodeIndex>,
+    /// Nodes that are drained in order to be removed.
+    pub(super) leaving: BTreeSet<NodeId>,
 }
 
 impl Cluster {

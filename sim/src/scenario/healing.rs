@@ -11,7 +11,7 @@ use hedgerow_protocol::LEVEL_GUARDS;
 use crate::oracles::census::Census;
 use crate::oracles::drains::Drains;
 use crate::oracles::retirements::Retirements;
-use crate::oracles::{replication, report, voters};
+use crate::oracles::{coding, replication, report, voters};
 use crate::world::World;
 
 use super::attendance::Attendance;
@@ -92,6 +92,7 @@ pub(super) async fn await_rest(world: &World, cluster: &Cluster) -> Result<bool,
     let mut standing = None;
     while cluster.survival().is_survivable() {
         attend(cluster, &mut attendance).await?;
+        super::erasure::set_slow_clocks(cluster);
         match look(cluster, &mut standing).await {
             Ok(is_whole) => return Ok(is_whole),
             Err((oracle, text)) if world.now_ns() >= give_up_ns => {
@@ -124,6 +125,7 @@ async fn look(
     let (epochs, since_ns) = standing.get_or_insert((epochs, now_ns));
     replication::judge_all(&census).map_err(blame("replication"))?;
     voters::judge_all(&census, cluster.group_replicas()).map_err(blame("voters"))?;
+    coding::judge_all(&census).map_err(blame(coding::ORACLE))?;
     if now_ns < *since_ns + nanoseconds(REST) {
         let text = format!(
             "placements or Raft memberships keep changing\n  before: {before:?}\n  now: \
@@ -133,6 +135,7 @@ async fn look(
     }
     let reported = report::check(cluster, &census).await;
     reported.map_err(blame("report"))?;
-    let mut disks = census.disks.values();
-    Ok(!disks.any(|wanted| replication::is_blocked(&census.hosts, wanted)))
+    let companions = (census.containers.iter()).filter(|it| it.container.scheme().is_some());
+    let mut disks = (census.disks.values().cloned()).chain(companions.map(|it| census.wanted(it)));
+    Ok(!disks.any(|wanted| replication::is_blocked(&census.hosts, &wanted)))
 }

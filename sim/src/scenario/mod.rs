@@ -30,6 +30,7 @@ mod damage_scenarios;
 mod deep_damage;
 mod disk_nemesis;
 mod encryption;
+mod erasure;
 mod failure;
 mod fault_kinds;
 mod feature_levels;

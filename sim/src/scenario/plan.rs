@@ -5,7 +5,7 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use hedgerow_env::{Random, Tuning};
+use hedgerow_env::{Random, Scheme, Tuning};
 use hedgerow_protocol::{PlacementRule, Policy};
 use serde::{Deserialize, Serialize};
 
@@ -251,6 +251,9 @@ pub struct Plan {
     /// Nodes are destroyed. This takes the place of the usual workloads, faults and phases.
     #[serde(default)]
     pub disaster: Option<Disaster>,
+    /// The schemes that an operator gives to disks, buckets and shares.
+    #[serde(default)]
+    pub erasure: Vec<Scheme>,
 }
 
 /// The fewest copies whose write quorum is that of `copies`.
@@ -324,6 +327,7 @@ impl Plan {
             aged: None,
             incidents: None,
             disaster: None,
+            erasure: Vec::new(),
         }
     }
 
@@ -481,6 +485,7 @@ impl Plan {
         let mut disk = stream(seed, 2);
         let mut policy = draw_policy(&mut disk);
         incidents::fit_policy(&mut policy, wanted);
+        super::erasure::fit_policy(&mut policy, wanted);
         let aged = aged::draw_shape(seed, &mut policy, wanted);
         let replication_factor = policy.replication_factor;
         let usual = draw_shape(&mut shape, replication_factor);
@@ -498,7 +503,6 @@ impl Plan {
         let safety = Duration::from_millis(25_000 + work.below(30_000));
         let mut clocks = stream(seed, 4);
         let containers = 1 + u32::try_from(disk.below(4)).expect("small");
-        let container_bytes = 1 << 20;
         let drift = |_| i32::try_from(clocks.below(180_000)).expect("small") - 90_000;
         let safety = match other {
             Some(other) => safety.min(other.longest()),
@@ -524,7 +528,6 @@ impl Plan {
             shards: [1, 2, 4][shape.index(3)],
             policy,
             containers,
-            container_bytes,
             hot_blocks,
             clients: 1 + u32::try_from(work.below(4)).expect("small"),
             initiators: u32::try_from(work.below(4)).expect("small"),
@@ -603,6 +606,7 @@ impl Plan {
         self.tuning = Some(tuning::draw(&mut stream(seed, 201), self, wanted));
         if is_mixed {
             small_limits::draw(&mut stream(seed, 271), self, wanted);
+            super::erasure::draw(&mut stream(seed, 321), self, wanted);
         }
     }
 

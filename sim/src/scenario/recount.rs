@@ -16,6 +16,7 @@ use super::failure::Failure;
 use super::operators::{OperatorAction, OperatorOp};
 use super::plan::Plan;
 use super::run::{nanoseconds, on_node};
+use crate::oracles::census::Census;
 use crate::world::NodeIndex;
 
 const ORACLE: &str = "usage";
@@ -90,8 +91,32 @@ async fn compare(cluster: &Cluster, client: &AdminClient, mapped_bytes: u64) -> 
     } else {
         1
     };
-    compare_live(&status, stored_bytes, copies)?;
+    let (coded_bytes, fragment_bytes) = match is_whole {
+        true => coded(cluster).await?,
+        false => (0, 0),
+    };
+    let copied_bytes = stored_bytes.saturating_sub(coded_bytes) * u64::from(copies);
+    compare_live(&status, copied_bytes + fragment_bytes)?;
     compare_room(&status)
+}
+
+/// The first disk's bytes in coded blobs, and those of their fragments.
+async fn coded(cluster: &Cluster) -> Result<(u64, u64), String> {
+    let (mut data, mut fragments) = (0, 0);
+    if cluster.plan().has_erasure() {
+        let census = Census::take(cluster).await?;
+        let first = census.entries.iter().find(|it| it.record.name == DISK);
+        let first = first.ok_or("the root does not list the first disk")?;
+        for placed in &census.containers {
+            if placed.container.disk.home() == first.record.disk
+                && let Some(scheme) = placed.container.scheme()
+            {
+                data += placed.stored_bytes * u64::from(scheme.data());
+                fragments += placed.stored_bytes * u64::from(scheme.width());
+            }
+        }
+    }
+    Ok((data, fragments))
 }
 
 /// Whether the first disk has compressed or deduplicated at any time.
@@ -163,13 +188,13 @@ fn compare_pool(
     }
 }
 
-/// The pools hold at least so many copies of the first disk's `stored_bytes`.
-fn compare_live(status: &ClusterStatus, stored_bytes: u64, copies: u8) -> Result<(), String> {
+/// The pools hold at least the first disk's copies and fragments.
+fn compare_live(status: &ClusterStatus, least_bytes: u64) -> Result<(), String> {
     let pools = status.pools.iter().filter(|pool| pool.holds_data);
     let live = pools.map(|pool| Some(pool.space.as_ref()?.live_bytes));
     match live.sum::<Option<u64>>() {
-        Some(live) if live < stored_bytes * u64::from(copies) => Err(format!(
-            "the pools count {live} bytes of live data, and the first disk has {copies} copies of {stored_bytes}"
+        Some(live) if live < least_bytes => Err(format!(
+            "the pools count {live} bytes of live data, and the first disk takes {least_bytes}"
         )),
         _ => Ok(()),
     }

@@ -29,6 +29,8 @@ const ORACLE: &str = "removal";
 const DEAD_DISK: FaultNumber = FaultNumber(u32::MAX);
 /// A census that took longer met faults, and may be out of date.
 const CENSUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// When a drain or removal has waited so long, the operator turns off the schemes that block it.
+const GIVE_WAY_AFTER: Duration = Duration::from_secs(16);
 /// Between two attempts to find survivable victims.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -102,7 +104,12 @@ impl Repairs {
     pub(super) async fn finish(&self) -> Result<(), Failure> {
         let give_up_ns = self.world().now_ns() + nanoseconds(TIMEOUT);
         let mut attendance = Attendance::default();
+        let mut gives_way_ns = self.world().now_ns() + nanoseconds(GIVE_WAY_AFTER);
         while self.state().is_at_work {
+            if self.cluster.plan().has_erasure() && self.world().now_ns() >= gives_way_ns {
+                let _tried_again = super::erasure::give_way(&self.console).await;
+                gives_way_ns = self.world().now_ns() + nanoseconds(GIVE_WAY_AFTER);
+            }
             if self.world().now_ns() >= give_up_ns {
                 let text = format!(
                     "the operator's repair of a permanent loss has not finished in {TIMEOUT:?}: \
@@ -182,6 +189,7 @@ impl Repairs {
             }
             Repair::Drain => {
                 for node in victims.nodes.values() {
+                    self.cluster.gone().leaving.insert(*node);
                     self.console.drain(*node).await;
                 }
                 self.abandon(victims);

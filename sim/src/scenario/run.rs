@@ -24,6 +24,7 @@ use super::availability;
 use super::clients::{Agents, DISK};
 use super::cluster::Cluster;
 use super::convergence::converge;
+use super::erasure::{self, Coding};
 use super::failure::{Failure, FailureKind};
 use super::files::Files;
 use super::healing;
@@ -366,11 +367,10 @@ async fn phases(
     let files = Files::start(cluster);
     let hosts = Hosts::start(cluster);
     let ageing = Ageing::start(cluster);
+    let coding = Coding::start(cluster);
     healing::watch(cluster);
     journal.begins(world, FAULTS);
-    let rarely = plan
-        .tunables
-        .is_some_and(|tunables| tunables.sweeps_rarely());
+    let rarely = plan.tunables.is_some_and(|it| it.sweeps_rarely());
     let mut commits = oracles::commits::Commits::default();
     let image = strike(world, script, cluster, agents, &mut commits).await?;
     let seen = rarely.then(|| commits.names());
@@ -386,6 +386,7 @@ async fn phases(
     super::encryption::finish(cluster).await?;
     operators.finish().await?;
     management.finish().await?;
+    coding.finish().await?;
     ageing.finish().await?;
     hosts.finish().await?;
     files.finish().await?;
@@ -515,6 +516,7 @@ async fn judge(
     final_reads(world, cluster, agents).await?;
     other_disks::final_reads(world, cluster, agents, &disks).await?;
     oracles::garbage::check(world, cluster, &disks, lost_disks).await?;
+    erasure::await_coded(cluster).await?;
     // A write that a client gave up may have ended until the last reader fenced it: it has its copies
     // made, too, before they are looked at.
     converge(world, cluster).await?;

@@ -3,6 +3,7 @@
 //!
 //! Invariants: of one blob one copy rots, at most; another one is then durable, where it belongs, on a disk that the plan
 //! does not damage; and the blob has so many that this stays so, wherever they move.
+//! Of a coded blob one fragment rots, while k others stay so.
 //! Does not: strike journals, nor what the nodes know of each other.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,7 @@ use hedgerow_disk::Store;
 use hedgerow_env::{BlobName, GroupId, Random, StoreId};
 
 use crate::oracles::commits::contents_of;
+use crate::oracles::stripes;
 use crate::world::{FaultAction, NodeIndex, TimedFault, World};
 
 use super::classes::Class;
@@ -133,7 +135,7 @@ impl ScatteredRot {
         };
         let blobs = latest.into_values().flat_map(|(_, blobs)| blobs);
         let whole = blobs
-            .filter(|held| !cluster.has_rotten(held.name))
+            .filter(|held| held.name.container.scheme().is_none() && !cluster.has_rotten(held.name))
             .map(|held| {
                 let copies = held
                     .holders
@@ -143,7 +145,22 @@ impl ScatteredRot {
             });
         // A permanent loss may take one more.
         let spare = 1 + usize::from(!cluster.plan().losses.is_empty());
-        whole.filter(|(_, copies)| copies.len() > spare).collect()
+        let mut spared = Vec::from_iter(whole.filter(|(_, copies)| copies.len() > spare));
+        for companion in stripes::of_leaders(cluster).await {
+            let scheme = companion.container.scheme().expect("it is a companion");
+            // Any fragment may move to a victim.
+            let is_bearable = self.victims.len() + spare <= scheme.parity().into();
+            for (&name, holders) in companion.blobs.iter().filter(|_| is_bearable) {
+                let sound = holders.iter().filter(|store| stores.contains_key(store));
+                let count = stripes::positions(&companion.placement, sound).len();
+                let has_spare = count >= usize::from(scheme.data()) + spare;
+                let fragments = Vec::from_iter(holders.iter().filter_map(|it| copy(name, it)));
+                if has_spare && !fragments.is_empty() && !cluster.has_rotten(name) {
+                    spared.push((name, fragments));
+                }
+            }
+        }
+        spared
     }
 }
 

@@ -52,6 +52,10 @@ impl Knobs {
         self.0.keys().filter_map(|name| Knob::find(name))
     }
 
+    pub(super) fn insert(&mut self, knob: Knob, value: u32) {
+        self.0.insert(knob.name().to_owned(), value);
+    }
+
     pub(crate) fn reset(&mut self, knob: Knob) {
         self.0.remove(knob.name());
     }
@@ -93,7 +97,7 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     for knob in Knob::ALL {
         let value = knob.least() * FACTORS[random.index(FACTORS.len())];
         if random.chance(1, one_of) {
-            plan.knobs.0.insert(knob.name().to_owned(), value);
+            plan.knobs.insert(*knob, value);
         }
     }
     if let Some(tuning) = plan.tuning.as_mut().filter(|_| random.chance(1, 2)) {

@@ -4,7 +4,8 @@
 //! A node whose disk may have lost or changed something that was durable is *damaged*, and counts as
 //! that to the end of the run, whatever is repaired meanwhile: nobody can see a rotten sector that
 //! was not read yet. The faults are *survivable* while the damaged nodes are
-//! - fewer than W, so that every acknowledged write has a copy on another node, and
+//! - fewer than W, so that every acknowledged write has a copy on another node,
+//! - no more than the m of any erasure scheme of the plan, and
 //! - as far as they are deeply damaged, a minority of every Raft group, so that every committed entry
 //!   and every vote is known elsewhere.
 //!
@@ -78,8 +79,9 @@ impl Survival {
     /// Nothing has struck the plan's cluster yet.
     #[must_use]
     pub fn new(plan: &Plan) -> Self {
+        let parities = plan.erasure.iter().map(|it| usize::from(it.parity()));
         Self {
-            budget: blob_budget(plan.fewest_copies()),
+            budget: parities.fold(blob_budget(plan.fewest_copies()), usize::min),
             minority: minority(plan.founders()),
             moved: BTreeMap::new(),
             disks: BTreeMap::new(),
@@ -253,7 +255,8 @@ impl Survival {
     /// faults are beyond what is survivable; it may never be wrong, nor break an invariant.
     #[must_use]
     pub fn excuses(&self, failure: &Failure) -> bool {
-        let stops = failure.kind == FailureKind::Liveness || failure.oracle == "copies";
+        let stops = failure.kind == FailureKind::Liveness
+            || ["copies", "fragments"].contains(&failure.oracle);
         // A root whose members forgot what they acknowledged may give away what it gave before.
         let of_root = [
             "leases",

@@ -89,6 +89,7 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
         Class::Pair,
         Class::Tiers,
         Class::Aged,
+        Class::Erasure,
     ];
     if !Class::RollingUpgrade.is_due(random, ONE_UPGRADES_OF, wanted) {
         return;

@@ -2,7 +2,8 @@
 //!
 //! Invariant: the victims are survivable as the cluster stands: with all that is lost already they
 //! are a minority of every Raft group and fewer than a write quorum of every container, and every
-//! blob has a sound copy elsewhere. The oracles on healing, not this file, demand that a cluster at
+//! blob has a sound copy elsewhere. Of a companion they are at most m, and leave each blob k sound fragments.
+//! The oracles on healing, not this file, demand that a cluster at
 //! rest stands so.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use hedgerow_protocol::{Policy, Roles};
 
 use crate::oracles::census::Census;
 use crate::oracles::sites::Sites;
+use crate::oracles::stripes;
 use crate::world::{DiskIndex, NodeIndex};
 
 use super::availability::lacks_nodes;
@@ -113,10 +115,16 @@ impl Choice<'_> {
             group.changes_to.is_none() && 2 * (gone.count() + 1) <= group.voters.len() + 1
         };
         let census = self.census;
+        let is_lost = |name, store| lost.contains(&store) || self.cluster.is_rotten(name, store);
         census.groups.values().all(has_majority)
+            && stripes::undecodable(&census.companions, is_lost).is_none()
             && census.containers.iter().all(|placed| {
                 let gone = (placed.placement.writable()).filter(|one| lost.contains(&one.store));
-                gone.count() < usize::from(placed.placement.write_quorum)
+                let bearable = match placed.container.scheme() {
+                    Some(scheme) => scheme.parity(),
+                    None => placed.placement.write_quorum - 1,
+                };
+                gone.count() <= usize::from(bearable)
             })
             && census.blobs.iter().all(|held| {
                 let mut left = held.holders.iter().filter(|store| !lost.contains(store));

@@ -202,6 +202,8 @@ pub enum Feature {
     Clustered,
     /// No pair of proxies.
     Pair,
+    /// No erasure coding.
+    Erasure,
     /// This limit as on servers, or all of them.
     Knob(Option<hedgerow_env::Knob>),
     /// So many permanent losses at most.
@@ -318,6 +320,7 @@ impl Feature {
             Self::Files => plan.files = false,
             Self::Clustered => plan.clustered = false,
             Self::Pair => plan.pair = false,
+            Self::Erasure => plan.erasure.clear(),
             Self::Knob(Some(knob)) => plan.knobs.reset(knob),
             Self::Knob(None) => plan.knobs = Default::default(),
             Self::Flash => {

@@ -47,6 +47,7 @@ impl Size {
             plan.files,
             plan.clustered,
             plan.pair,
+            plan.has_erasure(),
         ];
         let operators = plan.operators.len() + plan.splits.len() + plan.additions.len();
         let service = usize::try_from(script.service).unwrap_or(usize::MAX);

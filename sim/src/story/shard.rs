@@ -147,7 +147,7 @@ impl Teller<'_> {
         let weight = [Weight::Detail, Weight::Essential][usize::from(is_waiting)];
         match command {
             ShardCommand::Relocate(one) | ShardCommand::Merge(one)
-                if one.container == trail.container =>
+                if one.container.home() == trail.container.home() =>
             {
                 self.relocation(one)
             }

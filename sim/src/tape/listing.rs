@@ -250,7 +250,16 @@ fn release(plan: &Plan) -> String {
         "clients work in bursts
 ",
     ][usize::from(plan.bursts)];
-    release + bursts + &plan.aged.map(Aged::text).unwrap_or_default() + &plan.knobs.text()
+    let schemes = Vec::from_iter(plan.erasure.iter().map(ToString::to_string)).join(", ");
+    let erasure = match plan.has_erasure() {
+        true => format!("an operator turns erasure coding on and off: {schemes}\n"),
+        false => String::new(),
+    };
+    release
+        + bursts
+        + &erasure
+        + &plan.aged.map(Aged::text).unwrap_or_default()
+        + &plan.knobs.text()
 }
 
 fn services(policy: &hedgerow_protocol::Policy) -> String {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use hedgerow_env::{BlobName, ContainerId, PlacementEpoch, StoreId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{AttemptEnd, DomainId, Placement, StagedRange};
 
+use super::counting::Tally;
 use super::marks::Marks;
 use super::rows::PlacementRow;
 use super::split::ShardRow;
@@ -186,7 +187,7 @@ impl<'a> Marking<'a> {
             return Ok(None);
         }
         let floor = tables::floor(self.view, name.container.disk)?;
-        let row = tables::container(self.view, name.container)?;
+        let row = tables::container(self.view, name.container.home())?;
         let fence = tables::standing_fence(floor.as_ref(), row.as_ref());
         let range = row.as_ref().and_then(rows::ContainerRow::open_range);
         let is_staged = range.is_some_and(|range| range.id.writer == name.writer);
@@ -245,6 +246,61 @@ pub fn placements(view: &dyn View) -> Result<Vec<Placed>, StateError> {
         Ok(true)
     })?;
     Ok(placed)
+}
+
+/// A companion that has members.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Companion {
+    /// Its id, which has its scheme.
+    pub container: ContainerId,
+    /// Its members and their positions.
+    pub placement: Placement,
+    /// Its live blobs, each with the members that have its fragment, by their word.
+    pub blobs: BTreeMap<BlobName, Vec<StoreId>>,
+    /// The blocks in those blobs, live or dead.
+    pub blocks: u64,
+    /// The blocks that only a rewrite frees.
+    pub dead_blocks: u64,
+}
+
+/// Every companion that the replica's shard serves. Blocks are counted from the rows of the blobs.
+///
+/// # Errors
+/// [`StateError`].
+pub fn companions(view: &dyn View) -> Result<Vec<Companion>, StateError> {
+    let mut companions = Vec::new();
+    for Placed {
+        container,
+        placement,
+        ..
+    } in placements(view)?
+    {
+        if container.scheme().is_none() || placement.members.is_empty() {
+            continue;
+        }
+        let row = tables::container(view, container)?.and_then(|row| row.placement);
+        let members = row.map(|row| row.members).unwrap_or_default();
+        let (mut blobs, mut tally) = (BTreeMap::new(), Tally::default());
+        tables::walk(view, &keys::blobs_of(container), None, |(key, value)| {
+            let blob = rows::BlobRow::decode(value)?;
+            let holders = members.iter().filter(|member| blob.is_held_by(member.slot));
+            blobs.insert(
+                keys::name_of_key(key)?,
+                holders.map(|it| it.store).collect(),
+            );
+            tally.change(Tally::default(), Tally::of(&blob));
+            Ok(true)
+        })?;
+        companions.push(Companion {
+            container,
+            placement,
+            blobs,
+            blocks: tally.kept_blocks,
+            dead_blocks: tally.wasted_blocks,
+        });
+    }
+    Ok(companions)
 }
 
 /// Every open range of staged writes in the containers that the replica's shard serves.
