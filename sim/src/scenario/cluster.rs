@@ -306,7 +306,7 @@ impl Cluster {
     }
 
     /// What all that was done to disks until now comes to.
-    pub(super) fn survival(&self) -> Survival {
+    pub(crate) fn survival(&self) -> Survival {
         self.damage().survival.clone()
     }
 
