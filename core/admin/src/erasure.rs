@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use hedgerow_env::{ByteCount, Scheme};
 use hedgerow_protocol::{CodedUsage, DiskReplication, Erasure};
-use serde::{Deserialize as _, Deserializer, Serialize, de};
+use serde::{Deserialize, Deserializer, Serialize, de};
 use utoipa::ToSchema;
 
 use crate::health::DISK_WARNINGS_MAX;
@@ -24,15 +24,11 @@ impl FromStr for ErasureSetting {
     }
 }
 
-impl ErasureSetting {
-    /// Reads the value of a key that is present, for `deserialize_with`. `null` means off.
-    ///
-    /// # Errors
-    /// The value is neither a scheme, `"off"` nor `null`.
-    pub fn given<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        let text = Option::<String>::deserialize(deserializer)?;
-        let setting = text.map_or(Ok(Self(None)), |text| text.parse::<Self>());
-        setting.map(Some).map_err(de::Error::custom)
+impl<'de> Deserialize<'de> for ErasureSetting {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?
+            .parse()
+            .map_err(de::Error::custom)
     }
 }
 

@@ -8,9 +8,6 @@
 //! never 0; a time-out is never reported as "did not happen".
 //! Does not: print, prompt, or parse what people type.
 
-// `with_policy_fields!` gives serde a path as a string, in which `$crate` does not work.
-extern crate self as hedgerow_admin;
-
 mod access;
 mod alerts;
 mod backup;

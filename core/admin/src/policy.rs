@@ -5,7 +5,6 @@
 //! Does not: validate values (the cluster does).
 
 use hedgerow_protocol::{ErasureEdit, PolicyEdit, ServicesEdit};
-use serde::Deserialize;
 use utoipa::ToSchema;
 
 /// A request that has some or all of the [`PolicyFields`].
@@ -17,7 +16,7 @@ pub trait HasPolicy {
     fn from_policy(policy: PolicyFields) -> Self;
 }
 
-/// Appends policy fields to a struct that derives `Default`, `Deserialize` and `ToSchema`, and implements
+/// Appends policy fields to a struct that derives `Default` and `ToSchema`, and implements
 /// [`HasPolicy`]. The first argument selects the fields:
 ///
 /// - `changeable`: those that can change on an existing disk;
@@ -64,10 +63,9 @@ macro_rules! with_policy_fields {
             codec: hedgerow_protocol::Codec,
             /// Whether proxies cache its blocks on their local flash.
             client_cache: bool,
-            /// The scheme of erasure coding. `off` or `null` turns it off.
-            #[serde(default, deserialize_with = "hedgerow_admin::ErasureSetting::given")]
+            /// The scheme of erasure coding. `off` turns it off.
             #[schema(value_type = Option<$crate::schema::ErasureSetting>)]
-            erasure: hedgerow_admin::ErasureSetting,
+            erasure: $crate::ErasureSetting,
             /// Copies are coded once they are this old; an hour by default. It needs a scheme.
             #[schema(minimum = 1, maximum = 31536000)]
             erasure_after_seconds: u32,
@@ -102,7 +100,7 @@ macro_rules! with_policy_fields {
 with_policy_fields! {
     all,
     /// The policy that a request asks for. `None` means that a field is not given.
-    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, ToSchema)]
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ToSchema)]
     #[non_exhaustive]
     pub struct PolicyFields {}
 }

@@ -158,7 +158,8 @@ pub(crate) async fn take_unconfirmable(
                 (Some(wanted), Some(held)) => {
                     let text = format!("{name} is fragment {held}, not {wanted}; it is rebuilt");
                     event!(context.env, Warn, "hblock", "{}: {text}", local.id());
-                    let _tried_again_with_the_next_confirm = local.delete(vec![name]).await;
+                    // Also in a held store: its successor had it before this store was retired.
+                    let _tried_again_with_the_next_confirm = local.store().delete(vec![name]).await;
                 }
                 _ => {}
             }

@@ -307,10 +307,14 @@ impl LocalStore {
         let is_moved = |range: &hedgerow_protocol::MovedRange| {
             range.version != header.version && range.version.sequence != Sequence(0)
         };
+        // A rebuilt fragment must leave the reserve to the rewrites that free coded data.
+        let is_rebuilt = sender == Sender::Member && header.position().is_some();
         let state = self.lock();
         if sender == Sender::Proxy && state.member.is_recovered(header.name) {
             WriteClass::Recovery
-        } else if header.moved.iter().any(is_moved) || state.repair_queue.contains(header.name) {
+        } else if header.moved.iter().any(is_moved) && !is_rebuilt
+            || state.repair_queue.contains(header.name)
+        {
             WriteClass::Rewrite
         } else {
             WriteClass::Client

@@ -92,7 +92,6 @@ fn check_erasure<T: HasPolicy + DeserializeOwned>(command: &str, body: &Value) {
     for (key, value, flag, expected) in [
         ("erasure", json!("4+2"), "--erasure=4+2 --yes", of(wide)),
         ("erasure", json!("off"), "--erasure=off", of(Edit::Clear)),
-        ("erasure", Value::Null, "--erasure=off", of(Edit::Clear)),
         ("erasure", json!("3+1"), "--erasure=3+1", None),
         (
             "erasure_after_seconds",

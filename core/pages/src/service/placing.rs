@@ -115,6 +115,13 @@ impl Asked<'_> {
             );
             Ok((refusal, query::placement(view, container)?, barred))
         };
+        let rules = self.rules(container.disk.home(), policy).await;
+        let level =
+            reads::local(&self.replica, |view, _| ShardMachine::feature_level(view)).await?;
+        if level < LEVEL_ERASURE || rules.erasure.is_none_or(|it| it.scheme != scheme) {
+            let reason = format!("its data is not to be coded with {scheme} now");
+            return Ok(unplaceable(Unplaceable(reason)));
+        }
         let (epoch, barred) = match reads::local(&self.replica, ask).await? {
             (Some(refusal), ..) => return Ok(ShardReply::Refused(refusal)),
             (None, Some(placement), _) if !placement.members.is_empty() => {
@@ -122,21 +129,9 @@ impl Asked<'_> {
             }
             (None, former, barred) => (former.map_or(0, |it| it.epoch.0) + 1, barred),
         };
-        let rules = self.rules(container.disk.home(), policy).await;
         let _deciding = self.front.reports.deciding();
         let stores = Stores::of(&self.service.0.directory.view());
-        let is_ready = reads::local(&self.replica, |view, _| ShardMachine::feature_level(view))
-            .await?
-            >= LEVEL_ERASURE;
-        let members = match rules.erasure {
-            Some(it) if it.scheme == scheme && is_ready => {
-                stripes::place(container, scheme, &stores, &rules, &barred)
-            }
-            _ => Err(Unplaceable(format!(
-                "its data is not to be coded with {scheme} now"
-            ))),
-        };
-        let members = match members {
+        let members = match stripes::place(container, scheme, &stores, &rules, &barred) {
             Ok(members) => members,
             Err(error) => return Ok(unplaceable(error)),
         };

@@ -41,10 +41,18 @@ async fn take_turn(
         .ensure_fenced(&container)
         .await
         .map_err(taken_over)?;
+    if job.target.scheme() != attachment.scheme() {
+        // A clone may have overruled the disk's option, so the next write asks the shard.
+        container.with(|state| state.ingest.note(env.now(), false));
+    }
     if job.target != container.id
-        && stripe::place(attachment, &container, job.target)
-            .await
-            .is_none()
+        && stripe::place(
+            attachment,
+            (&container, job.target),
+            job != job.garbage_only(),
+        )
+        .await
+        .is_none()
     {
         return Err(interrupted("not every member can take a fragment"));
     }

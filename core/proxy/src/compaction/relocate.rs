@@ -95,8 +95,12 @@ impl Sparse {
         let full = Vec::from_iter(members.filter(|member| is_full(member.store)));
         self.retain(|extent| {
             let source = blob_of(extent).and_then(|blob| placements.get(&blob.container));
-            full.iter()
-                .all(|member| source.is_some_and(|it| it.has(member.store)))
+            // A stripe is wider than the copies that it replaces, so it cannot relieve all its stores.
+            let relieves_some = source.is_some_and(|it| it.writable().any(|it| is_full(it.store)));
+            target.scheme().is_some() && relieves_some
+                || full
+                    .iter()
+                    .all(|member| source.is_some_and(|it| it.has(member.store)))
         });
     }
 
@@ -525,5 +529,62 @@ impl Attachment {
         attempt.operation.cancel();
         let is_applied = matches!(self.run_attempt(attempt).await?.0, Ended::Applied);
         Ok((!is_applied).then_some(otherwise))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::{ContainerIndex, Generation, NodeId, PlacementEpoch, StoreId};
+    use hedgerow_protocol::{Digest, Layout, MemberState, Placement, PlacementMember, StoreStatus};
+
+    use super::*;
+
+    #[test]
+    fn a_full_store_takes_only_moves_that_free_its_own_space() {
+        let container = Container::new(ContainerId::default());
+        let extent_on = |(index, stores): (u32, [u64; 2])| {
+            let member = |id| PlacementMember {
+                store: StoreId(id),
+                node: NodeId(id),
+                state: MemberState::Active,
+            };
+            let placement = Placement {
+                epoch: PlacementEpoch(1),
+                generation: Generation(1),
+                members: stores.map(member).into(),
+                layout: Layout::Replicated { copies: 2 },
+                write_quorum: 2,
+            };
+            let mut blob = BlobName::default();
+            blob.container.index = ContainerIndex(index);
+            container.learn(blob.container, placement);
+            let target = MapTarget::Data {
+                blob,
+                unit: 0,
+                unit_offset_blocks: 0,
+                digest: Digest(1),
+            };
+            KnownExtent {
+                first_block: index,
+                blocks: 1,
+                target,
+                version: None,
+                missing: None,
+            }
+        };
+        let extents = (0..).zip([[1, 2], [2, 3], [1, 3]]).map(extent_on).collect();
+        let mut listed = Sparse {
+            extents,
+            overwritten: None,
+            next: None,
+        };
+        let mut cluster = ClusterState::default();
+        cluster.stores.push(StoreStatus {
+            store: StoreId(1),
+            used_percent: 100,
+            ..StoreStatus::default()
+        });
+        listed.keep_relieving(&container, container.id, &cluster);
+        assert!(listed.extents.iter().map(|it| it.first_block).eq([0, 2]));
     }
 }

@@ -112,11 +112,6 @@ impl<L: Fn(NodeId) -> u32> Nearest<L> {
         }
     }
 
-    /// Whether `member` is up and not suspect.
-    pub(crate) fn is_healthy(&self, member: &PlacementMember) -> bool {
-        self.health(member) == Health::Good
-    }
-
     fn health(&self, member: &PlacementMember) -> Health {
         match self.view.store_liveness(member.store) {
             Liveness::Failed => Health::Failed,

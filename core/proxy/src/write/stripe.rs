@@ -13,8 +13,8 @@ use futures_util::stream::FuturesUnordered;
 use hedgerow_env::{Backoff, ContainerId, Instant, Knob, Phase, event};
 use hedgerow_net::{Message, Peer};
 use hedgerow_protocol::{
-    BUCKET_ADDRESS_BYTES, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, Liveness, Placement,
-    ShardReply, ShardRequest, WriteTarget, encode,
+    BUCKET_ADDRESS_BYTES, CodingQuery, HBlockRefusal, HBlockReply, HBlockRequest, IoStage,
+    Liveness, Placement, ShardReply, ShardRequest, WriteTarget, encode,
 };
 
 use super::ack_tracker::Shortfall;
@@ -71,17 +71,20 @@ fn usable(
     (nodes.len() == usize::from(scheme.width()) && is_spread).then_some(placement)
 }
 
-/// Asks the shard for the placement of `companion`, which is made if there is none. `None` unless a stripe
-/// can go to it.
+/// Asks the shard for the placement of `companion`; `None` unless a stripe can go to it. For one that
+/// `takes_new_data` the shard checks the policy, and places it if need be.
 pub(crate) async fn place(
     attachment: &Attachment,
-    container: &Container,
-    companion: ContainerId,
+    (container, companion): (&Container, ContainerId),
+    takes_new_data: bool,
 ) -> Option<Placement> {
-    let request = ShardRequest::EnsurePlaced {
-        container: companion,
-        generation: attachment.generation(),
-        policy: attachment.policy(),
+    let request = match takes_new_data {
+        true => ShardRequest::EnsurePlaced {
+            container: companion,
+            generation: attachment.generation(),
+            policy: attachment.policy(),
+        },
+        false => ShardRequest::Coding(CodingQuery::Placement(companion)),
     };
     match attachment
         .groups
@@ -129,7 +132,7 @@ pub(crate) async fn ingest_placement(
     let is_trusted = container.with(|state| state.ingest.failures == 0);
     let placement = match usable(attachment, container, companion) {
         Some(known) if is_trusted => Some(known),
-        _ => place(attachment, container, companion).await,
+        _ => place(attachment, (container, companion), true).await,
     };
     if placement.is_none() {
         container.with(|state| state.ingest.note(attachment.env.now(), false));

@@ -147,7 +147,7 @@ async fn erasure_coding_comes_from_a_class_is_inherited_and_can_be_turned_off() 
     for (edit, expected) in [
         (json!({"erasure_after_seconds": 5}), json!(["2+1", 5])),
         (json!({"protected": true}), json!(["2+1", 5])),
-        (json!({"erasure": null}), json!([null, null])),
+        (json!({"erasure": "off"}), json!([null, null])),
         (json!({"erasure": "2+1"}), json!(["2+1", 3600])),
         (json!({"class": "bronze"}), json!([null, null])),
     ] {

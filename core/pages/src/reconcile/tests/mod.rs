@@ -2,6 +2,7 @@
 //! whatever its feed lists and an up member holds.
 
 mod balance;
+mod erasure;
 mod pins;
 mod policies;
 mod random;
@@ -228,7 +229,11 @@ impl World {
 
     /// Commits a blob that the writable members on `nodes` hold.
     fn write(&mut self, index: u32, nodes: &[u64]) {
-        let placement = self.placement(index);
+        self.write_to(container(index), nodes);
+    }
+
+    fn write_to(&mut self, container: ContainerId, nodes: &[u64]) {
+        let placement = query::placement(&self.shard, container).unwrap().unwrap();
         let holders = placement
             .writable()
             .filter(|member| nodes.contains(&member.node.0));
@@ -239,7 +244,7 @@ impl World {
             digest: Digest(1),
         };
         self.apply(ShardCommand::Commit(Commit {
-            container: container(index),
+            container,
             layer: LayerId(1),
             generation: Generation(1),
             epoch: placement.epoch,
@@ -349,7 +354,10 @@ impl World {
                     blob,
                     epoch,
                     sources,
-                } if limit > 0 && sources.iter().any(|source| stores.is_up(*source)) => {
+                } if limit > 0
+                    && sources.iter().filter(|it| stores.is_up(**it)).count()
+                        >= blob.container.read_quorum().into() =>
+                {
                     limit -= 1;
                     self.copied += 1;
                     let names = vec![(blob, epoch)];

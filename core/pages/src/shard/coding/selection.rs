@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use hedgerow_env::{BlobName, LayerId};
 use hedgerow_protocol::{CodingJob, HistoryAnswer, RowPosition, ShardReply};
 
+use crate::shard::dedup::references::Owner;
 use crate::shard::garbage::garbage_bytes;
 use crate::shard::history::relocate::list;
 use crate::shard::keys::Position;
-use crate::shard::map::{Entry, Owner};
+use crate::shard::map::Entry;
 use crate::shard::rows::BlobRow;
 use crate::shard::tables;
 use crate::{StateError, View};

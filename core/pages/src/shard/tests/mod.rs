@@ -3,6 +3,7 @@
 
 mod audit;
 mod blobs;
+mod coding;
 mod commits;
 mod compactors;
 mod dedup;
