@@ -14,7 +14,7 @@ pub(crate) enum Crowding {
     Roomy,
     /// From 75 % on.
     Crowded,
-    /// From 85 % on. Nothing is merged, since that takes space before it frees any.
+    /// From 85 % on.
     Tight,
     /// From 89 % on.
     Scarce,

@@ -12,15 +12,14 @@ use futures_util::future::join;
 use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerId, Env, LayerId, Phase, Sequence, WriterId};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    LEVEL_STAGING, MapView, RootAnswer, RootQuery, ShardReply, ShardRequest, SnapshotAnswer,
-    SnapshotQuery, Version,
+    LEVEL_COMPRESSED_GRAINS, LEVEL_STAGING, MapView, RootAnswer, RootQuery, ShardReply,
+    ShardRequest, SnapshotAnswer, SnapshotQuery, Version,
 };
 
 use crate::attachment::container::Container;
 use crate::attachment::disk::{Attachment, IoError};
 use crate::compaction::budget::Budget;
 use crate::compaction::compactor::{CompactError, Compactor, STEP_TIMEOUT, interrupted};
-use crate::compaction::crowding::Crowding;
 use crate::compaction::merge_plan::{GENTLE_PAUSE_MAX, GENTLE_PAUSE_MIN, MergeStep};
 use crate::compaction::pack::pack;
 use crate::compaction::relocate::ASK_TIMEOUT;
@@ -63,11 +62,26 @@ fn request(container: ContainerId, layer: LayerId, step: MergeStep) -> ShardRequ
     }
 }
 
+/// Nothing is merged from this fill level on: the rest is for clients.
+const MERGE_PERCENT_MAX: u8 = 97;
+/// The same where a merge may leave garbage that only compaction frees.
+const WHOLE_UNITS_PERCENT_MAX: u8 = 85;
+
 /// Whether the stores of the blobs in `listed` have room for a merge.
 fn has_room(groups: &GroupClient, listed: &MapView) -> bool {
     let state = groups.directory().view().state;
-    let mut placements = listed.placements.iter();
-    placements.all(|(_, placement)| Crowding::of(&state, placement) < Crowding::Tight)
+    // Where stores free every grain that a step has moved, it takes room only for a moment, and frees metadata.
+    let limit_percent = match state.feature_level >= LEVEL_COMPRESSED_GRAINS {
+        true => MERGE_PERCENT_MAX,
+        false => WHOLE_UNITS_PERCENT_MAX,
+    };
+    let members = listed
+        .placements
+        .iter()
+        .flat_map(|(_, placement)| placement.writable());
+    members
+        .filter_map(|it| state.store(it.store))
+        .all(|it| it.used_percent < limit_percent)
 }
 
 impl Attachment {

@@ -175,3 +175,17 @@ async fn a_group_without_an_intact_copy_is_not_written() {
     assert!(compacted.is_err());
     assert_eq!(stage.other.with(|state| state.header.clone()), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_well_filled_store_is_merged_where_every_grain_can_be_freed() {
+    let stage = Stage::with_scattered(1).await;
+    stage.change_cluster(|state| state.feature_level = hedgerow_protocol::LEVEL_COMPRESSED_GRAINS);
+    for (used_percent, groups_left) in [(97, 1), (96, 0)] {
+        stage.fill_stores(used_percent);
+        let compacted = stage.proxy.compactor().compact(container(0), false).await;
+        assert_eq!(
+            (compacted.is_ok(), stage.groups_left()),
+            (groups_left == 0, groups_left)
+        );
+    }
+}
