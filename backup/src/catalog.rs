@@ -6,7 +6,7 @@ use std::collections::btree_map::Entry::Vacant;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use hedgerow_env::{BoxFuture, WallTime};
+use hedgerow_env::{BoxFuture, Scheme, WallTime};
 use hedgerow_protocol::Policy;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -67,6 +67,9 @@ pub struct Backup {
     /// The policy of its disk.
     #[schema(value_type = Option<hedgerow_admin::schema::Policy>)]
     pub policy: Option<Policy>,
+    /// The erasure scheme of its disk, if it had one that this release knows.
+    #[schema(value_type = Option<hedgerow_admin::schema::ErasureScheme>)]
+    pub erasure: Option<Scheme>,
     /// Whether its disk is a bucket.
     pub bucket: bool,
     /// Whether its disk is a share.
@@ -127,6 +130,7 @@ impl Item {
             data_bytes: finished.map(|known| total_bytes(&known.pages)),
             base: manifest.and_then(|known| known.base.clone()),
             policy: manifest.map(|known| known.disk.policy.clone()),
+            erasure: manifest.and_then(|known| known.disk.erasure.as_ref()?.parse().ok()),
             lost_bytes: manifest.and_then(|known| known.lost_bytes).unwrap_or(0),
             bucket: manifest.is_some_and(|known| known.bucket.is_some()),
             share: manifest.is_some_and(|known| known.share.is_some()),

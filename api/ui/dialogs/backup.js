@@ -19,6 +19,7 @@ import { policySummary } from "../lib/labels.js";
 import { link, navigate } from "../lib/router.js";
 import { asDiskName } from "../lib/snapshots.js";
 import { AccessRules, accessChange, accessValues } from "./access-fields.js";
+import { SCHEMES } from "./policy-fields.js";
 
 /** @import * as Api from "hedgerow-api" */
 
@@ -61,7 +62,7 @@ export function BackUp({ target = "", disk = "", snapshot = "" }) {
 /** @param {{ target: string, backup: Api.Backup }} props */
 export function Restore({ target, backup }) {
   const name = asDiskName(`${backup.disk}-restored`);
-  const form = useForm({ name, className: "", tenant: "", ...accessValues() });
+  const form = useForm({ name, className: "", tenant: "", erasure: "", ...accessValues() });
   const { values, bind } = form;
   /** @type {(list: string, none: string) => string[][]} */
   const useOptions = (list, none) => [
@@ -70,12 +71,16 @@ export function Restore({ target, backup }) {
   ];
   const classes = useOptions("/classes", "The policy in the backup");
   const tenants = useOptions("/tenants", "None");
+  const erasure = /** @type {Api.ErasureSetting | null} */ (values.erasure || null);
+  const scheme = erasure === "off" ? null : (erasure ?? backup.erasure);
+  const schemes = [["", values.className ? "As in the class" : "As in the backup"], ...SCHEMES];
   const start = async () => {
     /** @type {Api.RestoreSpec} */
     const spec = {
       name: values.name,
       class: values.className || null,
       tenant: values.tenant || null,
+      erasure,
       access: accessChange(accessValues(), values),
     };
     await send("POST", path`/backup-targets/${target}/backups/${backup.id}/restore`, spec);
@@ -88,7 +93,8 @@ export function Restore({ target, backup }) {
     <${NameField} label="Name of the new disk" maxlength="128" ...${bind("name")} />
     <div class="columns fields">
       <${SelectField} label="Class of service" options=${classes} ...${bind("className")}
-        hint=${!values.className && backup.policy && policySummary(backup.policy)} />
+        hint=${!values.className && backup.policy && policySummary(backup.policy, scheme)} />
+      <${SelectField} label="Erasure coding" options=${schemes} ...${bind("erasure")} />
       ${
         tenants.length > 1 &&
         html`<${SelectField} label="Tenant" options=${tenants} ...${bind("tenant")} />`

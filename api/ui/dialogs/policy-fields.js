@@ -41,7 +41,7 @@ const PLACEMENT_HINTS = {
   "data-centre-aware": "Copies are spread over data centres.",
 };
 
-const SCHEMES = ["Off", "2+1", "2+2", "4+2"].map((label) => [label.toLowerCase(), label]);
+export const SCHEMES = ["Off", "2+1", "2+2", "4+2"].map((label) => [label.toLowerCase(), label]);
 
 /** @type {Record<Api.ErasureSetting, string>} */
 const SCHEME_HINTS = {

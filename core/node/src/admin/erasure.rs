@@ -104,6 +104,23 @@ fn room_bytes(pool: &PoolReport) -> Option<u64> {
     (size / 100 * USED_PERCENT_MAX).checked_sub(used)
 }
 
+/// The widest scheme that a disk may have left from an earlier option, on so many data `nodes`.
+/// `usage` tells neither 2+1 from 4+2, nor whether it is copies or fragments that wait.
+fn widest_leftover(usage: &CodedUsage, nodes: usize) -> Option<Scheme> {
+    if usage.coded_bytes == 0 || usage.waiting_bytes == 0 {
+        return None;
+    }
+    let data_bytes = usage.coded_bytes.saturating_add(usage.dead_bytes);
+    let parity_bytes = usage.fragment_bytes.saturating_sub(data_bytes);
+    if parity_bytes < data_bytes && nodes >= usize::from(Scheme::FourPlusTwo.width()) {
+        Some(Scheme::FourPlusTwo)
+    } else if parity_bytes > data_bytes / 2 {
+        Some(Scheme::TwoPlusTwo)
+    } else {
+        Some(Scheme::TwoPlusOne)
+    }
+}
+
 impl AdminService {
     pub(super) async fn check_erasure_level(
         &self,
@@ -233,8 +250,8 @@ impl AdminService {
         sum
     }
 
-    /// Of the disks' schemes, the one that needs the most nodes. The root is asked only if some data is
-    /// coded, or is to be.
+    /// Of the schemes that disks ask for or may still have, the one that needs the most nodes.
+    /// The root is asked only if some data is coded, or is to be.
     pub(super) async fn widest_scheme(
         &self,
         copies: &ReplicationReport,
@@ -243,16 +260,33 @@ impl AdminService {
             return Ok(None);
         }
         let entries = self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries;
+        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+        let nodes = view.topology.nodes.iter();
+        let nodes = nodes.filter(|it| it.keeps_data()).count();
         let schemes = entries
             .iter()
             .filter_map(|it| Some(it.options.erasure()?.scheme));
-        Ok(schemes.max_by_key(|scheme| scheme.width()))
+        let usages = copies.disks.iter().filter_map(|disk| disk.coded());
+        let leftovers = usages.filter_map(|usage| widest_leftover(&usage, nodes));
+        Ok(schemes.chain(leftovers).max_by_key(|scheme| scheme.width()))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fragments_count_until_they_are_converted() {
+        let mut usage = CodedUsage::default();
+        (usage.coded_bytes, usage.fragment_bytes) = (100, 150);
+        assert_eq!(widest_leftover(&usage, 6), None);
+        usage.waiting_bytes = 100;
+        assert_eq!(widest_leftover(&usage, 6), Some(Scheme::FourPlusTwo));
+        assert_eq!(widest_leftover(&usage, 4), Some(Scheme::TwoPlusOne));
+        usage.fragment_bytes = 200;
+        assert_eq!(widest_leftover(&usage, 6), Some(Scheme::TwoPlusTwo));
+    }
 
     #[test]
     fn a_conversion_takes_what_the_freed_fragments_do_not_cover() {

@@ -164,11 +164,11 @@ impl Holder {
         holding.has_had_clients().then(|| holding.for_client())?
     }
 
-    /// Applies sizes and limits, and releases what is deleted or is no longer this node's to serve.
+    /// Applies changed settings, and releases what is deleted or is no longer this node's to serve.
     pub(super) fn follow(&self, listed: &Listed) {
         for holding in self.holdings() {
             match listed.get(holding.disk().id()) {
-                Some(known) if known.is_served => holding.follow(known.size_bytes, known.qos),
+                Some(known) if known.is_served => holding.follow(known),
                 Some(_) => holding.close(),
                 // Any other may be newer than the list.
                 None if holding.has_had_clients() => holding.note_deleted(),

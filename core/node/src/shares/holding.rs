@@ -16,8 +16,8 @@ use hedgerow_namespace::files::{
     FileCaches, FileCounters, FileError, FileSystem, ForwardedService,
 };
 use hedgerow_protocol::{
-    HolderReply, QosLimits, RefusalKind, RestoreStep, RootAnswer, RootCommand, RootOutcome,
-    RootQuery, RootRefusal, ShareCommand, ShareQuery, ShareReport, ShareUsage,
+    HolderReply, RefusalKind, RestoreStep, RootAnswer, RootCommand, RootOutcome, RootQuery,
+    RootRefusal, ShareCommand, ShareQuery, ShareReport, ShareUsage,
 };
 use hedgerow_proxy::{Proxy, Traffic, VirtualDisk};
 use tokio::sync::Notify;
@@ -25,6 +25,7 @@ use tokio::sync::Notify;
 use super::endpoint::Senders;
 use super::holder::look_up;
 use super::host::Host;
+use super::listing::Known;
 use super::{ROOT_TIMEOUT, restore, root_unavailable, unavailable};
 
 /// A holder gives a share up to whoever asks, once it has had no request for this long.
@@ -205,8 +206,9 @@ impl Holding {
         self.has_had_clients() && !self.state().is_deleted
     }
 
-    pub(super) fn follow(&self, size_bytes: u64, qos: QosLimits) {
-        self.host.follow(size_bytes, qos);
+    pub(super) fn follow(&self, known: &Known) {
+        self.host.follow(known.size_bytes, known.qos);
+        self.host.follow_redundancy(known.redundancy);
     }
 
     /// Counts a request; false once it is closed.

@@ -17,7 +17,7 @@ use hedgerow_protocol::{
 use hedgerow_proxy::{MeteredRequest, Proxy, Traffic};
 
 use super::reader::Reader;
-use super::room::ClusterRoom;
+use super::room::{ClusterRoom, Redundancy};
 use super::{ROOT_TIMEOUT, root_unavailable, unavailable};
 
 /// How long a request waits for QoS limits before its client is told to try again. Clients
@@ -72,6 +72,10 @@ impl Host {
     pub(super) fn follow(&self, size_bytes: u64, qos: QosLimits) {
         self.size_bytes.store(size_bytes, Ordering::SeqCst);
         self.traffic.set_limits(qos);
+    }
+
+    pub(super) fn follow_redundancy(&self, redundancy: Redundancy) {
+        self.room.follow(redundancy);
     }
 
     async fn ask(&self, query: SnapshotQuery) -> Result<SnapshotAnswer, FileError> {

@@ -18,6 +18,7 @@ use hedgerow_protocol::{
 use hedgerow_proxy::Proxy;
 
 use super::holder::Holder;
+use super::room::Redundancy;
 use super::{exports, root_unavailable, unavailable};
 use crate::config::Exports;
 
@@ -38,6 +39,7 @@ pub(super) struct Known {
     pub(super) root: FileHandle,
     pub(super) size_bytes: u64,
     pub(super) qos: QosLimits,
+    pub(super) redundancy: Redundancy,
     /// Its tenant's dedicated proxies let this node hold it.
     pub(super) is_served: bool,
     /// This node offers it to clients.
@@ -247,6 +249,7 @@ impl Listing {
             record: record.clone(),
             root: FileHandle::root_in(record.disk, shape.epoch()),
             size_bytes: shape.size_bytes,
+            redundancy: Redundancy::of(entry),
             qos: rules.map(|rules| rules.qos).unwrap_or_default(),
             is_served,
             is_exported,

@@ -4,6 +4,7 @@
 //! hold the copies, it is unknown.
 //! Does not: know racks, tiers or compression, or refuse a write.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -17,9 +18,24 @@ const AGE_MAX: Duration = Duration::from_secs(2);
 /// A node reports its pools within 200 ms.
 const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
-pub(super) struct ClusterRoom {
+/// How a share's data is stored.
+#[derive(Clone, Copy)]
+pub(super) struct Redundancy {
     copies: u8,
     scheme: Option<Scheme>,
+}
+
+impl Redundancy {
+    pub(super) fn of(share: &DiskEntry) -> Self {
+        Self {
+            copies: share.record.policy.replication_factor,
+            scheme: share.options.erasure().map(|it| it.scheme),
+        }
+    }
+}
+
+pub(super) struct ClusterRoom {
+    redundancy: Mutex<Redundancy>,
     /// Held while the nodes are asked.
     known: tokio::sync::Mutex<Option<(Instant, Option<u64>)>>,
 }
@@ -27,10 +43,14 @@ pub(super) struct ClusterRoom {
 impl ClusterRoom {
     pub(super) fn new(share: &DiskEntry) -> Self {
         Self {
-            copies: share.record.policy.replication_factor,
-            scheme: share.options.erasure().map(|it| it.scheme),
+            redundancy: Mutex::new(Redundancy::of(share)),
             known: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// Takes effect within [`AGE_MAX`].
+    pub(super) fn follow(&self, redundancy: Redundancy) {
+        *self.redundancy.lock().expect("no panic under this lock") = redundancy;
     }
 
     pub(super) async fn bytes(&self, proxy: &Proxy) -> Option<u64> {
@@ -61,8 +81,10 @@ impl ClusterRoom {
         }
         // With a node down, writes go on with a copy less.
         let answered = free.len();
-        let copies = usize::from(self.copies);
-        let bytes = match self.scheme.filter(|it| answered >= it.width().into()) {
+        let Redundancy { copies, scheme } =
+            *self.redundancy.lock().expect("no panic under this lock");
+        let copies = usize::from(copies);
+        let bytes = match scheme.filter(|it| answered >= it.width().into()) {
             Some(it) => Some(fitting(free, it.width().into()).saturating_mul(it.data().into())),
             None => (answered > copies / 2).then(|| fitting(free, copies.min(answered))),
         };

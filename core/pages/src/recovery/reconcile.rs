@@ -44,6 +44,8 @@ pub(super) struct Work<'a> {
     pub(super) unsure: BTreeSet<VirtualDiskId>,
     /// The containers with a surviving blob whose header does not say where it belongs.
     pub(super) unplaced: BTreeSet<ContainerId>,
+    /// The containers in which older data may show for a write that cannot be decoded.
+    pub(super) undecoded: BTreeSet<ContainerId>,
     /// The layers whose history has lost something.
     pub(super) histories: BTreeSet<LayerId>,
     stores: Arc<Stores>,
@@ -86,6 +88,7 @@ impl<'a> Work<'a> {
             traces: Traces::default(),
             unsure: BTreeSet::new(),
             unplaced: BTreeSet::new(),
+            undecoded: BTreeSet::new(),
             histories: BTreeSet::new(),
             stores: Arc::new(stores),
             placeholders: BTreeSet::new(),
@@ -277,7 +280,8 @@ impl<'a> Work<'a> {
             headers_at.contains_key(name) && !active(Mutant::RecoveryReplaysNothing)
         });
         if let Some(disk) = &disk {
-            let has_one_writer = names.iter().all(|name| name.writer == names[0].writer);
+            let has_one_writer = disk.record.policy.clustered
+                && (self.has_one_writer(&draft, disk, &names, &headers_at, held)).await?;
             names.extend(backlog.undecodable);
             for names in names.chunks(HEADERS_PAGE) {
                 let headers = self.headers(names, &headers_at, held).await?;
@@ -286,9 +290,10 @@ impl<'a> Work<'a> {
                 let replay = draft.edit(move |it| {
                     shard::replay(it, index, (&disk, &found), (&headers, has_one_writer))
                 });
-                let (taken, histories) = replay.await?;
-                self.shards[at].group.replayed_blobs += taken;
-                self.histories.extend(histories);
+                let done = replay.await?;
+                self.shards[at].group.replayed_blobs += done.taken;
+                self.histories.extend(done.histories);
+                (self.undecoded).extend(done.may_show_older.then_some(container));
             }
         }
         let disk = disk.filter(|disk| !disk.is_reverting);
@@ -306,6 +311,25 @@ impl<'a> Work<'a> {
         self.histories.extend(settled.histories);
         self.note_broken(settled.broken_pins);
         Ok(())
+    }
+
+    /// Whether the unseen client writes in the blobs `names` are of one writer at most.
+    async fn has_one_writer(
+        &self,
+        draft: &Arc<Draft>,
+        disk: &Arc<DiskRules>,
+        names: &[BlobName],
+        headers_at: &BTreeMap<BlobName, usize>,
+        held: &[Holder<'_>],
+    ) -> Result<bool, RecoveryError> {
+        let mut writers = BTreeSet::new();
+        for names in names.chunks(HEADERS_PAGE) {
+            let headers = self.headers(names, headers_at, held).await?;
+            let disk = Arc::clone(disk);
+            let read = draft.read(move |view| shard::unseen_writers(view, &disk, &headers));
+            writers.append(&mut read.await?);
+        }
+        Ok(writers.len() <= 1)
     }
 
     /// The copies and fragments at `held`, and for each blob a position in `held` whose header has its ranges.

@@ -152,10 +152,10 @@ async fn lost_ranges(
     Ok(all)
 }
 
-/// Names the parts of `disk` in which an earlier release has trimmed blobs that the map lacks.
-fn unplaced(work: &Work<'_>, disk: &KeptDisk) -> Option<String> {
+/// Names the parts of `disk` among `containers`, whose writes are not placed for `reason`.
+fn unplaced(containers: &BTreeSet<ContainerId>, disk: &KeptDisk, reason: &str) -> Option<String> {
     let record = &disk.rules.record;
-    let containers = work.unplaced.iter().filter(|it| it.disk == record.disk);
+    let containers = containers.iter().filter(|it| it.disk == record.disk);
     let indices = Vec::from_iter(containers.map(|it| u64::from(it.index.0)));
     let offset = |index: u64| ByteCount(index * record.container_bytes);
     let runs = indices.chunk_by(|one, next| one + 1 == *next);
@@ -163,8 +163,8 @@ fn unplaced(work: &Work<'_>, disk: &KeptDisk) -> Option<String> {
     let runs = Vec::from_iter(runs.take(DISK_RANGES_MAX));
     (!runs.is_empty()).then(|| {
         format!(
-            "Some surviving writes to {} cannot be placed, because an earlier release trimmed their \
-             blobs. Older data may show from {}.",
+            "Some surviving writes to {} cannot be placed, because {reason}. \
+             Older data may show from {}.",
             record.name,
             runs.join(", from ")
         )
@@ -186,12 +186,13 @@ fn warnings(work: &Work<'_>) -> Vec<String> {
             work.disks.unknown
         ));
     }
-    warnings.extend(
-        work.disks
-            .disks
-            .values()
-            .filter_map(|disk| unplaced(work, disk)),
-    );
+    for (containers, reason) in [
+        (&work.unplaced, "an earlier release trimmed their blobs"),
+        (&work.undecoded, "too few of their fragments are left"),
+    ] {
+        let disks = work.disks.disks.values();
+        warnings.extend(disks.filter_map(|disk| unplaced(containers, disk, reason)));
+    }
     for name in &work.disks.deleted {
         warnings.push(format!("{name} was being deleted, and is gone."));
     }

@@ -291,8 +291,10 @@ fn reconcile_disks(
         let ring = key_rings::answer(state, KeyQuery::OfDisk(disk))?
             .rings
             .pop();
+        let chain = snapshots::clones::chain(state, &record, None)?;
+        let watermark = chain.get(1).and_then(|parent| parent.watermark);
         let kept = KeptDisk {
-            chain: snapshots::clones::chain(state, &record, None)?,
+            chain,
             kind: match (options.is_bucket(), options.is_share()) {
                 (true, _) => "bucket",
                 (_, true) => "share",
@@ -306,6 +308,7 @@ fn reconcile_disks(
                 record,
                 retention,
                 is_reverting,
+                inherited_below: watermark.unwrap_or(WriterId(0)),
             },
         };
         done.disks.insert(disk, kept);

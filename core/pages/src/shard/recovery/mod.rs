@@ -26,7 +26,7 @@ use hedgerow_protocol::{
 };
 
 pub(crate) use self::holders::{Stores, settle};
-pub(crate) use self::replay::replay;
+pub(crate) use self::replay::{replay, unseen_writers};
 pub(crate) use self::write_log::{FormerLog, reopen_log};
 use super::apply::{Apply, Stop};
 use super::history::retention;
@@ -238,6 +238,8 @@ pub(crate) struct DiskRules {
     pub(crate) retention: Retention,
     /// The revert will fence and overwrite it, so only relocations are replayed.
     pub(crate) is_reverting: bool,
+    /// The parent snapshot's watermark: lower writers are its ancestors'. 0 without a parent.
+    pub(crate) inherited_below: WriterId,
 }
 
 impl DiskRules {

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, ContainerId, LayerId, PlacementEpoch, Sequence};
+use hedgerow_env::{BlobName, ContainerId, LayerId, PlacementEpoch, Sequence, WriterId};
 use hedgerow_protocol::{BlobHeader, GrainMask, MapTarget, MovedRange, NameState, Version};
 
 use super::{Copies, DiskRules, Found, edit, history};
@@ -72,15 +72,49 @@ pub(super) fn unmapped<'a>(
     Ok(names)
 }
 
-/// Replays `headers`, which are in the order of their [`super::Backlog`]. Returns how many the map has taken,
-/// and the layers whose history has lost something. `has_one_writer` is said of the whole backlog.
+/// The writers of the unseen client writes in `headers`. A relocation keeps its data's versions.
+pub(crate) fn unseen_writers(
+    view: &dyn View,
+    disk: &DiskRules,
+    headers: &[BlobHeader],
+) -> Result<BTreeSet<WriterId>, StateError> {
+    let mut writers = BTreeSet::new();
+    for header in headers {
+        if !disk.record.layers.contains(&header.layer) {
+            continue;
+        }
+        for MovedRange { version, .. } in ranges_of(header) {
+            if version.writer >= disk.inherited_below
+                && !writers.contains(&version.writer)
+                && is_unseen(view, header.name.container.home(), version)?
+            {
+                writers.insert(version.writer);
+            }
+        }
+    }
+    Ok(writers)
+}
+
+/// What [`replay`] has done.
+#[derive(Debug, Default)]
+pub(crate) struct Replayed {
+    /// The blobs that the map has taken.
+    pub(crate) taken: u64,
+    /// The layers whose history has lost something.
+    pub(crate) histories: BTreeSet<LayerId>,
+    /// Whether older data may show in the place of a write that cannot be decoded.
+    pub(crate) may_show_older: bool,
+}
+
+/// Replays `headers`, which are in the order of their [`super::Backlog`]. `has_one_writer` is said
+/// of the [`unseen_writers`] of all its readable blobs.
 pub(crate) fn replay(
     state: &mut dyn Update,
     index: u64,
     (disk, found): (&DiskRules, &Found),
     (headers, has_one_writer): (&[BlobHeader], bool),
-) -> Result<(u64, BTreeSet<LayerId>), StateError> {
-    let (mut taken, mut histories) = (0, BTreeSet::new());
+) -> Result<Replayed, StateError> {
+    let (mut taken, mut histories, mut may_show_older) = (0, BTreeSet::new(), false);
     let is_skipped = |it: &BlobHeader| it.is_trimmed() && active(Mutant::TrimmedBlobsNotReplayed);
     for header in headers.iter().filter(|it| !is_skipped(it)) {
         taken += edit(state, index, |apply| {
@@ -97,13 +131,19 @@ pub(crate) fn replay(
                 found,
                 taken: Vec::new(),
                 has_lost_history: false,
+                may_show_older: false,
             };
             replay.blob()?;
+            may_show_older |= replay.may_show_older;
             histories.extend(replay.has_lost_history.then_some(header.layer));
             Ok(u64::from(!replay.taken.is_empty()))
         })?;
     }
-    Ok((taken, histories))
+    Ok(Replayed {
+        taken,
+        histories,
+        may_show_older,
+    })
 }
 
 /// Where the bytes of a blob belong.
@@ -130,6 +170,7 @@ struct Replay<'a, 'b> {
     is_own: bool,
     taken: Vec<Span>,
     has_lost_history: bool,
+    may_show_older: bool,
 }
 
 impl Replay<'_, '_> {
@@ -156,9 +197,11 @@ impl Replay<'_, '_> {
                 written.extend(entry.span());
                 self.relocate(&entry)?;
                 self.overwrite(&entry)?;
-            } else {
+            } else if entry.version.writer >= self.disk.inherited_below {
+                // What flattening has copied is left out: a gap still reads it from the parent.
                 let target = MapTarget::lost(name.container.home());
                 self.overwrite(&Entry { target, ..entry })?;
+                self.may_show_older |= self.leaves_older(&entry)?;
             }
         }
         if !is_readable {
@@ -175,6 +218,26 @@ impl Replay<'_, '_> {
             stored_bytes: self.stored_bytes(),
         };
         attempt.add_blob(self.apply, &written, &self.taken)
+    }
+
+    /// Whether the disk or a snapshot may read older data where the undecodable `new` belongs.
+    fn leaves_older(&self, new: &Entry) -> Result<bool, StateError> {
+        let (view, container) = (self.apply.view(), self.header.name.container.home());
+        if !self.is_own || !is_unseen(view, container, new.version)? {
+            return Ok(false);
+        }
+        let is_kept = new.version.writer < self.disk.retention.keep_below;
+        let is_latest_enough = !is_kept && !self.disk.record.policy.clustered;
+        let mut next = new.first_block;
+        for row in map::overlapping(view, self.at(), next, new.end())? {
+            let is_current =
+                row.version == new.version || is_latest_enough && row.version > new.version;
+            if row.first_block > next || !is_current {
+                return Ok(true);
+            }
+            next = row.end();
+        }
+        Ok(next < new.end())
     }
 
     /// No one fragment tells the mean length of all, so that of the surviving ones stands for it.

@@ -590,7 +590,7 @@ fn a_recovery_gives_a_reference_the_copy_that_its_recall_has_made() {
         Version,
     };
 
-    use crate::shard::recovery::{Copies, DiskRules, replay};
+    use crate::shard::recovery::{DiskRules, Found, replay};
 
     let mut shard = shared_compressed_blob(17, 0);
     shard.in_turn(unmap(2, 0, 64));
@@ -642,14 +642,15 @@ fn a_recovery_gives_a_reference_the_copy_that_its_recall_has_made() {
         },
         retention: Retention::default(),
         is_reverting: false,
+        inherited_below: WriterId(0),
     };
     let taken = replay(
         &mut shard.state,
         1000,
-        (&disk, &Copies::new()),
+        (&disk, &Found::default()),
         (&[copy], true),
     );
-    assert_eq!(taken, Ok(1));
+    assert_eq!(taken.map(|it| it.taken), Ok(1));
     shard.drive();
     assert!(
         !shard.is_live(blob(1, 1)),

@@ -15,6 +15,7 @@ use crate::shard::counters::Counter;
 use crate::shard::damage;
 use crate::shard::recovery::{
     DiskRules, Found, Stores, Traces, begin, fence_all, is_copied, prepare, replay, settle,
+    unseen_writers,
 };
 
 const NARROW: Scheme = Scheme::TwoPlusOne;
@@ -103,6 +104,7 @@ fn rules(keep_below: u64) -> DiskRules {
         },
         retention: retention(1, 100, keep_below),
         is_reverting: false,
+        inherited_below: WriterId(0),
     }
 }
 
@@ -432,4 +434,40 @@ fn a_snapshot_gets_an_unseen_write_that_was_coded_after_its_overwrite() {
     assert_eq!(seen(2), "w1:1+0x4 w1:1+4x4 -x8");
     assert_eq!(seen(3), "w1:1+0x4 w3:2+0x4 w3:2+4x4 -x4");
     assert_eq!(shard.map(16), "w3:1+0x8 w3:1+0x8");
+}
+
+#[test]
+fn an_undecodable_stripe_does_not_hide_the_parent() {
+    let moved = relocated((4, 1), &[(0, (1, 1)), (8, (3, 1))]);
+    let held = [coded(moved, NARROW, &[1, 2, 3])];
+    let (mut shard, mut disk) = (with_copies([]), rules(0));
+    (disk.retention.keeps_holes, disk.inherited_below) = (true, WriterId(2));
+    recover(&mut shard, &disk, &nodes(&[1], &[2, 3]), &held);
+    assert_eq!(damaged(&shard, &[]), [(8, ExtentDamage::Lost)]);
+}
+
+#[test]
+fn a_compactor_is_not_counted_as_a_writer() {
+    let shard = with_copies([write(1, 0, 8)]);
+    let headers = [
+        written((2, 1), 1),
+        relocated((4, 1), &[(0, (1, 1)), (8, (3, 1))]),
+    ];
+    let writers = unseen_writers(&shard.state, &rules(0), &headers).unwrap();
+    assert_eq!(Vec::from_iter(writers), [2, 3].map(WriterId));
+}
+
+#[test]
+fn an_undecodable_overwrite_is_reported() {
+    for (range, expected) in [
+        ((0, (1, 2)), true),
+        ((0, (1, 1)), false),
+        ((8, (1, 2)), false),
+    ] {
+        let mut shard = with_copies([write(1, 0, 8)]);
+        let headers = [coded(relocated((2, 1), &[range]), NARROW, &[1]).remove(0).1];
+        let (disk, found) = (rules(0), Found::default());
+        let done = replay(&mut shard.state, 1000, (&disk, &found), (&headers, false));
+        assert_eq!(done.unwrap().may_show_older, expected, "{range:?}");
+    }
 }
