@@ -471,10 +471,9 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
         } => query::look_up(view, index, container, &layers, first_block, blocks),
         ShardRequest::Names { store: _, names } => query::names(view, &names),
         ShardRequest::LiveGrains(names) => query::trimmed(view, &names),
-        ShardRequest::Containers { .. } => {
-            let reason = "ask for the containers of a disk page by page".into();
-            Ok(ShardReply::Refused(ShardRefusal::Malformed { reason }))
-        }
+        ShardRequest::Containers { .. } => Ok(ShardReply::Refused(ShardRefusal::Malformed {
+            reason: "ask for the containers of a disk page by page".into(),
+        })),
         ShardRequest::ContainersAfter {
             family,
             disk,

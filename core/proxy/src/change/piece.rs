@@ -34,10 +34,7 @@ pub(crate) async fn write_piece(
             return Ok(());
         }
     }
-    attachment
-        .log
-        .before_bypass(attachment, piece, operation)
-        .await?;
+    (attachment.log.before_bypass(attachment, piece, operation)).await?;
     let range = piece.first_block..piece.first_block + piece.blocks;
     if let Some(data) = &data
         && let Some(companion) = stripe::ingest_target(attachment, &container, piece.length_bytes())

@@ -69,6 +69,16 @@ pub(crate) enum Ended {
     NoSpace,
 }
 
+impl Ended {
+    /// The end of an attempt that was withdrawn for lack of room.
+    fn or_no_space(self) -> Self {
+        match self {
+            Self::Applied => Self::Applied,
+            Self::Void | Self::NoSpace => Self::NoSpace,
+        }
+    }
+}
+
 /// What an attempt at storing a blob came to.
 enum Stored {
     /// On a quorum, under this epoch.
@@ -278,11 +288,7 @@ impl Attachment {
                     full_since = (lack == Shortfall::Room).then(|| full_since.unwrap_or(now));
                     let timeout = attempt.operation.space_timeout();
                     if full_since.is_some_and(|since| now.since(since) >= timeout) {
-                        let ended = match self.void(attempt).await? {
-                            Ended::Applied => Ended::Applied,
-                            Ended::Void | Ended::NoSpace => Ended::NoSpace,
-                        };
-                        return Ok((ended, BTreeSet::new()));
+                        return Ok((self.void(attempt).await?.or_no_space(), BTreeSet::new()));
                     }
                     let _wait = match lack {
                         Shortfall::Room => trace.wait(IoStage::Space, || None),

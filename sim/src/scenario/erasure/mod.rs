@@ -23,6 +23,8 @@ use crate::world::NodeIndex;
 
 /// Three seeds in ten can have the class. One of so many of them goes without.
 const ONE_LACKS_IT_OF: u64 = 6;
+/// Larger clusters code only when the class is asked for: their runs take minutes of CPU time.
+const DRAWN_NODES_MAX: u16 = 9;
 /// Nodes that are added for 4+2 start within this time.
 const ADDED_WITHIN_NS: u64 = 2_000_000_000;
 
@@ -48,7 +50,9 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
         upgrades::complete_roll(plan);
     }
     // It leaves few copies, so it yields to whoever asks for another class.
-    let is_drawn = !random.chance(1, ONE_LACKS_IT_OF) && matches!(wanted, [] | [Class::Incidents]);
+    let is_drawn = !random.chance(1, ONE_LACKS_IT_OF)
+        && matches!(wanted, [] | [Class::Incidents])
+        && plan.nodes <= DRAWN_NODES_MAX;
     if !(is_drawn || is_wanted) || plan.policy.deduplication || !ends_upgraded(plan) {
         return;
     }
