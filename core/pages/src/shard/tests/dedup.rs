@@ -644,12 +644,11 @@ fn a_recovery_gives_a_reference_the_copy_that_its_recall_has_made() {
         is_reverting: false,
         inherited_below: WriterId(0),
     };
-    let taken = replay(
-        &mut shard.state,
-        1000,
-        (&disk, &Found::default()),
-        (&[copy], true),
-    );
+    let mut found = Found::default();
+    found
+        .copies
+        .insert(copy.name, vec![(StoreId(1), Default::default())]);
+    let taken = replay(&mut shard.state, 1000, (&disk, &found), (&[copy], true));
     assert_eq!(taken.map(|it| it.taken), Ok(1));
     shard.drive();
     assert!(
