@@ -147,6 +147,16 @@ pub fn count_below(
     Ok(ShardReply::Garbage { count, next })
 }
 
+/// Whether a container has copies of its own, or references that were recalled.
+fn may_have_garbage(
+    view: &dyn View,
+    container: ContainerId,
+    row: &ContainerRow,
+) -> Result<bool, StateError> {
+    Ok(container.scheme().is_none() && row.live_blobs > 0
+        || row.sharing.referenced_blocks > 0 && recall::garbage_bytes(view, container)? > 0)
+}
+
 /// A container that may need a compactor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate {
@@ -210,8 +220,7 @@ pub fn candidates_and_staged(
             tables::standing_fence(floor.as_ref(), Some(&row)).is_some_and(admits_compactor)
         };
         let is_own = shard.is_none_or(|shard| shard.refusal(container).is_none());
-        let has_changed =
-            container.scheme().is_none() && row.live_blobs > 0 && row.last_change > since;
+        let has_changed = row.last_change > since && may_have_garbage(view, container, &row)?;
         if is_own && (has_compactor || has_changed || row.open_range().is_some()) {
             staged.extend(row.open_range().map(|_| container));
             found.push(Candidate {

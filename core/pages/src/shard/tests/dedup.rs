@@ -553,6 +553,15 @@ fn an_older_blob_that_only_a_small_reference_keeps_is_recalled_and_freed() {
         assert!(
             matches!(counted, Ok(ShardReply::Garbage { count, .. }) if count.garbage_bytes == 12_288)
         );
+        // It has no blob of its own, and its disk may be detached.
+        let page = garbage::candidates(&shard.state, shard.index, shard.index - 1, None);
+        assert!(
+            page.unwrap()
+                .unwrap()
+                .found
+                .iter()
+                .any(|it| it.container == other())
+        );
         assert_eq!(moving(&shard), 1);
         shard.run(place_other());
         shard.run(ShardCommand::Relocate(Relocate {
