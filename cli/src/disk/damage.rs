@@ -52,7 +52,7 @@ struct Damage {
     kind: DiskKind,
     /// Marked as lost.
     lost_bytes: u64,
-    /// Only on nodes and pools that are away.
+    /// Corrupt, or only on nodes and pools that are away.
     unavailable_bytes: u64,
     /// That is how a write log without a quorum shows.
     #[serde(skip)]

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::{AbortOnDrop, BoxFuture, Env, GroupId, Instant, StoreId, TaskHandle, event};
 use hedgerow_protocol::{
-    CodecError, HBlockReply, HBlockRequest, ScrubAction, ScrubProgress, decode,
+    CodecError, HBlockReply, HBlockRequest, ScrubAction, ScrubProgress, UnrepairableBlobs, decode,
 };
 
 use crate::background::Background;
@@ -224,6 +224,14 @@ impl HBlock {
     #[must_use]
     pub fn damaged(&self) -> u64 {
         self.status().iter().map(|status| status.damaged).sum()
+    }
+
+    /// The damaged blobs whose repair finds no intact source, in all stores that run.
+    #[must_use]
+    pub fn unrepairable(&self) -> UnrepairableBlobs {
+        let locals = self.0.front.locals().into_iter();
+        let running = locals.filter(|local| local.stopped().is_none());
+        UnrepairableBlobs::new(running.flat_map(|it| it.with_wounds(|queue| queue.unrepairable())))
     }
 
     /// Stops: new requests are refused at once, running writes may finish for the configured time,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, Phase, StoreId, event};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, Phase, StoreId, event};
 use hedgerow_protocol::{HBlockRefusal, NameState};
 
 use crate::catch_up;
@@ -74,6 +74,9 @@ async fn repair(context: &Context, local: &Arc<LocalStore>, name: BlobName) {
     if blobs.is_empty() {
         if met_busy_source {
             local.with_wounds(|repair_queue| repair_queue.discount_attempt(name));
+        } else if matches!(states.as_deref(), Some([NameState::Live])) {
+            let bytes = stored_bytes(local, name).await;
+            local.with_wounds(|repair_queue| repair_queue.found_no_source(name, bytes));
         }
         event!(
             context.env,
@@ -83,6 +86,7 @@ async fn repair(context: &Context, local: &Arc<LocalStore>, name: BlobName) {
         );
         return;
     }
+    local.with_wounds(|repair_queue| repair_queue.found_source(name));
     if active(Mutant::RepairSettlesUnwritten) {
         local.with_wounds(|repair_queue| repair_queue.repaired(name));
         return;
@@ -106,6 +110,13 @@ async fn repair(context: &Context, local: &Arc<LocalStore>, name: BlobName) {
             event!(context.env, Warn, "hblock", "repair of {name}: {refusal}");
         }
     }
+}
+
+/// The size of the blob without parity; one block if its header cannot be read.
+async fn stored_bytes(local: &LocalStore, name: BlobName) -> u64 {
+    let header = local.store().read_header(name).await;
+    let held = header.map_or(0, |header| header.payload_bytes());
+    (held * u64::from(name.container.read_quorum())).max(BLOCK_UNIT_BYTES)
 }
 
 /// A sound copy or fragment, if there is one, and whether a source was too busy to answer.

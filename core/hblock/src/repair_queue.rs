@@ -38,6 +38,8 @@ pub struct RepairCounters {
 pub struct RepairQueue {
     listed: BTreeMap<BlobName, (Instant, u32)>,
     due: BTreeSet<(Instant, BlobName)>,
+    /// Those of `listed` whose repair finds no intact source, with their blobs' stored bytes.
+    unrepairable: BTreeMap<BlobName, u64>,
     found: u64,
     repaired: u64,
 }
@@ -92,6 +94,23 @@ impl RepairQueue {
         }
     }
 
+    /// A repair of `name`, a live blob of `bytes`, found no intact source. One such failure may be a lost message.
+    pub(crate) fn found_no_source(&mut self, name: BlobName, bytes: u64) {
+        if self.attempts(name) > Some(1) {
+            self.unrepairable.insert(name, bytes);
+        }
+    }
+
+    /// A repair of `name` found an intact source, though it may yet fail to write.
+    pub(crate) fn found_source(&mut self, name: BlobName) {
+        self.unrepairable.remove(&name);
+    }
+
+    /// The blobs whose repair finds no intact source, with their stored bytes.
+    pub(crate) fn unrepairable(&self) -> BTreeMap<BlobName, u64> {
+        self.unrepairable.clone()
+    }
+
     /// Resets the backoff of `name`, if it is listed.
     pub(crate) fn retry_now(&mut self, now: Instant, name: BlobName) {
         if let Some((at, attempts)) = self.listed.get_mut(&name) {
@@ -115,6 +134,7 @@ impl RepairQueue {
 
     /// The copy of `name` is sound after all, or gone.
     pub fn settled(&mut self, name: BlobName) {
+        self.unrepairable.remove(&name);
         if let Some((at, _)) = self.listed.remove(&name) {
             self.due.remove(&(at, name));
         }

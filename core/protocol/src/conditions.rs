@@ -146,7 +146,7 @@ pub struct NodeConditions {
     pub has_key_service: bool,
     /// At most [`CONDITIONS_MAX`], and one for each disk.
     pub conditions: Vec<Condition>,
-    /// Later fields: [`CatchingUp`] and [`NodeConditions::has_gateways`].
+    /// Later fields: [`CatchingUp`], [`crate::UnrepairableBlobs`] and [`NodeConditions::has_gateways`].
     pub extensions: Extensions,
 }
 

@@ -101,6 +101,19 @@ pub enum DamageQuery {
         /// The cursor of the last page; empty at first.
         from: Vec<u8>,
     },
+    /// As `Extents`, but some blobs count as unavailable whoever holds them. Feature level 19.
+    ExtentsWithUnrepairable {
+        /// The views' family.
+        family: FamilyId,
+        /// Nearest first.
+        chain: Vec<LayerView>,
+        /// The stores that do not count.
+        down: Vec<StoreId>,
+        /// The container index and block at which the page begins.
+        from: (ContainerIndex, u32),
+        /// The names of [`crate::UnrepairableBlobs`].
+        unrepairable: Vec<BlobName>,
+    },
 }
 
 /// What is wrong with an extent.
@@ -157,7 +170,7 @@ pub struct DamagedBytes {
     pub offset: u64,
     /// How many.
     pub length: u64,
-    /// They are marked as lost. Else their copies are on stores that are down or have failed.
+    /// They are marked as lost. Else their copies are corrupt, or on stores that are down or have failed.
     pub is_lost: bool,
 }
 

@@ -77,6 +77,7 @@ mod tasks;
 mod tenancy;
 mod tiers;
 mod topology;
+mod unrepairable;
 mod watch;
 mod work_periods;
 
@@ -153,6 +154,7 @@ pub use tasks::*;
 pub use tenancy::*;
 pub use tiers::*;
 pub use topology::*;
+pub use unrepairable::UnrepairableBlobs;
 pub use watch::*;
 pub use work_periods::*;
 

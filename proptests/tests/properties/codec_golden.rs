@@ -65,6 +65,7 @@ macro_rules! for_each_kind {
             hedgerow_protocol::HistorySample, hedgerow_protocol::SpaceTrend,
             hedgerow_protocol::HostReport,
             ObjectRequest, ObjectResponse, hedgerow_protocol::WorkPeriods,
+            hedgerow_protocol::UnrepairableBlobs,
             hedgerow_protocol::RowRecords, hedgerow_protocol::CodedUsage,
             hedgerow_protocol::ErasureEdit)
     };

@@ -1,9 +1,9 @@
 //! Every process test: what it shows, which files it covers, and what it needs.
 
 use super::{
-    Scenario, admin, alerts, api, backup, cache, chap, checks, counter, dev, doctor, drivers,
-    drives, erasure, guards, install, kms, lifecycle, loss, memory, metrics, nbd, nfs, nodes,
-    old_store, overwrite, pair, paths, pools, process, rack, s3, scrub, secure, services,
+    Scenario, admin, alerts, api, backup, cache, chap, checks, corruption, counter, dev, doctor,
+    drivers, drives, erasure, guards, install, kms, lifecycle, loss, memory, metrics, nbd, nfs,
+    nodes, old_store, overwrite, pair, paths, pools, process, rack, s3, scrub, secure, services,
     snapshots, space, suites, swift, tenants, tiers, ui, unsynced, volumes,
 };
 use crate::ci::Tool;
@@ -165,6 +165,9 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("scrub", scrub::tell)
         .claims("a scrub finds and repairs a flipped byte, and names a node that it could not check")
         .covers("xtask/src/e2e/scrub.rs core/hblock/"),
+    Scenario::new("corruption", corruption::tell)
+        .claims("data that is corrupt beyond repair makes its disks critical, and `disk damage` lists it")
+        .covers("xtask/src/e2e/corruption.rs core/hblock/ core/node/src/admin/"),
     Scenario::new("memory", memory::tell)
         .claims("nodes with the least `memory` keep to it under fio, qemu and rclone at once")
         .covers("xtask/src/e2e/memory.rs core/env/ net/ gateways/http/"),

@@ -11,6 +11,7 @@ mod cache;
 mod catalogue;
 mod chap;
 mod checks;
+mod corruption;
 mod counter;
 mod dev;
 mod doctor;

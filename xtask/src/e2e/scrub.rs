@@ -21,7 +21,7 @@ const PATTERNS: [u8; 2] = [0xa7, 0xb3];
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let (mut cluster, url) = step("start three nodes, write two blobs", || start(folder))?;
     let (file, offset) = step("wait for the flush", || {
-        flushed_blob(&cluster.nodes[1].data_directory)
+        flushed_blob(&cluster.nodes[1].data_directory, PATTERNS[0])
     })?;
     step("a sound cluster passes", || {
         let report = scrub(&cluster, "scrub", true)?;
@@ -57,7 +57,7 @@ fn start(folder: &Path) -> anyhow::Result<(Cluster, String)> {
 }
 
 /// The report of `hedgerow scrub`, which must succeed or fail as `succeeds` says.
-fn scrub(cluster: &Cluster, line: &str, succeeds: bool) -> anyhow::Result<Value> {
+pub(super) fn scrub(cluster: &Cluster, line: &str, succeeds: bool) -> anyhow::Result<Value> {
     let finished = collected(cluster.command(line).arg("--json"))?;
     let (status, text) = (finished.status, finished.text);
     ensure!(status.success() == succeeds, "{status}: {text}");
@@ -79,10 +79,10 @@ fn check(report: &Value, expected: [u64; 5]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The extent file with the first blob, and an offset within its payload, once it was flushed there.
+/// The extent file with the blob of `pattern`, and an offset within its payload, once it was flushed there.
 /// Damage to the journal would race with the flush, which restores the blob from memory.
-fn flushed_blob(node: &Path) -> anyhow::Result<(File, u64)> {
-    let (end, run) = (Instant::now() + CONVERGE_TIMEOUT, [PATTERNS[0]; 512]);
+pub(super) fn flushed_blob(node: &Path, pattern: u8) -> anyhow::Result<(File, u64)> {
+    let (end, run) = (Instant::now() + CONVERGE_TIMEOUT, [pattern; 512]);
     while Instant::now() < end {
         // The first flush creates the directory.
         let entries = std::fs::read_dir(node.join("pool-0/extents"));

@@ -9,6 +9,7 @@ use hedgerow_env::{BoxFuture, KeyError, VirtualDiskId};
 use hedgerow_protocol::{
     CONDITIONS_MAX, CatchingUp, ClusterConditions, ClusterView, Condition, ConditionCause,
     DiskRecord, Encryption, Liveness, NodeConditions, NodeRecord, NodeReply, NodeRequest, Roles,
+    UnrepairableBlobs,
 };
 
 use crate::admin::AdminService;
@@ -27,6 +28,7 @@ pub(super) struct Surveyed {
     unconfigured: Vec<Condition>,
     catching_up: Vec<String>,
     unready: Vec<String>,
+    pub(super) unrepairable: UnrepairableBlobs,
 }
 
 impl AdminService {
@@ -114,6 +116,7 @@ impl Surveyed {
         let some_has_keys = proxies.iter().flatten().any(has_keys);
 
         let reports = replies.iter().filter_map(|(_, report)| report.as_ref());
+        let unrepairable = UnrepairableBlobs::attached_to(reports.clone());
         let unready = reports
             .clone()
             .flat_map(|it| CatchingUp::unready_in(&it.extensions).0);
@@ -135,6 +138,7 @@ impl Surveyed {
         Self {
             catching_up,
             unready,
+            unrepairable,
             of_nodes,
             of_disks: (of_disks.filter_map(|one| Some((one.disk.as_ref()?.0, one)))).collect(),
             unconfigured,

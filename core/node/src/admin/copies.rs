@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use hedgerow_env::GroupId;
 use hedgerow_protocol::{ClusterView, DiskEntry, ReplicationReport, RootAnswer, RootQuery};
 
@@ -44,7 +44,8 @@ impl AdminService {
     /// The state of the data that each of `entries` reads; empty if a shard or the root is silent.
     pub(super) async fn health_of(&self, entries: &[DiskEntry]) -> Vec<DataHealth> {
         let view = self.view_for(entries).await;
-        let copies = self.copies(&view).await;
+        let (mut copies, conditions) = join(self.copies(&view), self.conditions(&view)).await;
+        conditions.unrepairable.add_to(&mut copies.sum);
         if !copies.unreported.is_empty() {
             return Vec::new();
         }

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, ContainerIndex, GroupId, StoreId};
 use hedgerow_protocol::{
     ClusterView, DamageAnswer, DamageCursor, DamageQuery, DamageReply, DamageRequest, DamagedBytes,
-    DamagedExtent, ExtentDamage, LEVEL_RECOVERY, LOG_INDEX, Liveness, MarkLost, NAMES_MAX,
-    PARTITIONS_MAX, Pin, ReadSource, RowAnswer, RowRead, RowScan, SCAN_ROWS_MAX, ShardCommand,
-    ShardOutcome, ShardReply, ShardRequest,
+    DamagedExtent, ExtentDamage, LEVEL_ERASURE, LEVEL_RECOVERY, LOG_INDEX, Liveness, MarkLost,
+    NAMES_MAX, PARTITIONS_MAX, Pin, ReadSource, RowAnswer, RowRead, RowScan, SCAN_ROWS_MAX,
+    ShardCommand, ShardOutcome, ShardReply, ShardRequest,
 };
 
 use super::{AdminError, AdminService, GROUP_TIMEOUT, naming, unexpected_answer};
@@ -29,6 +29,31 @@ fn stores(view: &ClusterView, counts: impl Fn(StoreId) -> bool) -> Vec<StoreId> 
     let removed = view.state.removed.iter().flat_map(|it| it.stores.clone());
     let found = known.filter(|store| counts(*store));
     Vec::from_iter(BTreeSet::from_iter(found.chain(removed)))
+}
+
+/// Shards of an older release know only the form without unrepairable blobs.
+fn extents_query(
+    source: &ReadSource,
+    down: &[StoreId],
+    unrepairable: &[BlobName],
+    from: (ContainerIndex, u32),
+) -> DamageQuery {
+    let (family, chain, down) = (source.disk.family, source.chain.clone(), down.to_vec());
+    match unrepairable {
+        [] => DamageQuery::Extents {
+            family,
+            chain,
+            down,
+            from,
+        },
+        _ => DamageQuery::ExtentsWithUnrepairable {
+            family,
+            chain,
+            down,
+            from,
+            unrepairable: unrepairable.to_vec(),
+        },
+    }
 }
 
 impl AdminService {
@@ -76,8 +101,10 @@ impl AdminService {
         name: &str,
         cursor: DamageCursor,
     ) -> Result<DamageReply, AdminError> {
-        let (source, began) = (self.source_called(name).await?, self.env.now());
+        let source = self.source_called(name).await?;
         let view = self.healing_view().await?;
+        let unrepairable = self.unrepairable_in(&source, &view).await;
+        let began = self.env.now();
         let down = stores(&view, |store| view.store_liveness(store) != Liveness::Up);
         let (mut ranges, mut next) = (Vec::new(), Some(cursor.position));
         for group in self.shards_from(cursor.group).await? {
@@ -91,12 +118,7 @@ impl AdminService {
                     });
                     return Ok(DamageReply::Ranges { ranges, cursor });
                 }
-                let query = DamageQuery::Extents {
-                    family: source.disk.family,
-                    chain: source.chain.clone(),
-                    down: down.clone(),
-                    from,
-                };
+                let query = extents_query(&source, &down, &unrepairable, from);
                 let DamageAnswer::Extents { extents, next } = self.ask_damage(group, query).await?
                 else {
                     return Err(unexpected_answer());
@@ -107,6 +129,17 @@ impl AdminService {
         }
         let cursor = None;
         Ok(DamageReply::Ranges { ranges, cursor })
+    }
+
+    /// The unrepairable blobs that `source` may refer to, if every shard can be asked about them.
+    async fn unrepairable_in(&self, source: &ReadSource, view: &ClusterView) -> Vec<BlobName> {
+        if view.state.feature_level < LEVEL_ERASURE {
+            return Vec::new();
+        }
+        let (disk, all) = (&source.disk, self.conditions(view).await.unrepairable);
+        let may_refer =
+            |it: &BlobName| disk.policy.deduplication || it.container.family == disk.family;
+        all.names().filter(may_refer).collect()
     }
 
     /// Leaves out the references whose blobs have a copy, by the word of those blobs' shards.

@@ -97,11 +97,12 @@ impl AdminService {
                 cluster,
                 mut copies,
             } = self.status().await?;
-            self.add_inherited_faults(&cluster, &mut copies.sum).await?;
-            self.add_retained(&cluster, &mut disks).await?;
             let nodes = &status.view.nodes;
             let replies = self.ask_unless_down(nodes, &NodeRequest::Pools);
             let (replies, conditions) = join(replies, self.conditions(&cluster)).await;
+            conditions.unrepairable.add_to(&mut copies.sum);
+            self.add_inherited_faults(&cluster, &mut copies.sum).await?;
+            self.add_retained(&cluster, &mut disks).await?;
             let pools = nodes
                 .iter()
                 .zip(replies)

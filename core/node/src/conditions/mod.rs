@@ -100,6 +100,9 @@ pub(crate) fn report(
     let mut report = NodeConditions::default();
     (report.has_key_service, report.conditions) = (env.key_service().is_ok(), all);
     report.set_has_gateways(!running.gateways().is_empty());
+    if let Some(hblock) = running.hblock() {
+        hblock.unrepairable().attach_to(&mut report);
+    }
     let (view, replicas) = (groups.directory().view(), running.replicas());
     let positions = (replicas.iter()).flat_map(|replica| lag::positions(&**replica, &view));
     lag::catching_up(positions).attach_to(&mut report.extensions);

@@ -134,7 +134,7 @@ async fn lost_ranges(
             while let Some(from) = cursor {
                 let extents;
                 (extents, cursor) =
-                    damage::extents(view, (family, &chain), &BTreeSet::new(), from)?;
+                    damage::extents(view, (family, &chain), &BTreeSet::new(), &[], from)?;
                 let mut page = Vec::from_iter(extents.iter().map(|extent| DamagedBytes {
                     offset: u64::from(extent.index.0) * container_bytes
                         + u64::from(extent.first_block) * BLOCK_UNIT_BYTES,

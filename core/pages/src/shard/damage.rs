@@ -39,11 +39,22 @@ pub(crate) fn answer(view: &dyn View, query: &DamageQuery) -> Result<ShardReply,
             chain,
             down,
             from,
+        }
+        | DamageQuery::ExtentsWithUnrepairable {
+            family,
+            chain,
+            down,
+            from,
+            ..
         } => {
             if let Err(refusal) = chain::check_length(chain) {
                 return Ok(ShardReply::Refused(refusal));
             }
-            let (extents, next) = extents(view, (*family, chain), &set(down), *from)?;
+            let unrepairable = match query {
+                DamageQuery::ExtentsWithUnrepairable { unrepairable, .. } => &unrepairable[..],
+                _ => &[],
+            };
+            let (extents, next) = extents(view, (*family, chain), &set(down), unrepairable, *from)?;
             DamageAnswer::Extents { extents, next }
         }
         DamageQuery::Among { blobs, .. } if blobs.len() > NAMES_MAX => {
@@ -76,9 +87,13 @@ pub(crate) fn extents(
     view: &dyn View,
     (family, chain): (FamilyId, &[LayerView]),
     down: &Down,
+    unrepairable: &[BlobName],
     (first_index, first_block): (ContainerIndex, u32),
 ) -> Result<(Vec<DamagedExtent>, Option<Cursor>), StateError> {
     let (own, is_counted) = (Own::of(view)?, counters::is_complete(view)?);
+    let corrupt = BTreeSet::from_iter(unrepairable.iter().map(|name| name.container));
+    let unrepairable = BTreeSet::from_iter(unrepairable);
+    let has_faults = !down.is_empty() || !unrepairable.is_empty();
     let from = Put::new(keys::CONTAINER).u64(family.0).u32(first_index.0);
     let (mut looked_at, mut stop) = (0, None);
     let prefix = keys::containers_of(family);
@@ -94,7 +109,8 @@ pub(crate) fn extents(
             }
         } else if own.has(container)
             && (may_be_unreadable(container, &row, down)
-                || !down.is_empty() && row.sharing.referenced_blocks > 0
+                || corrupt.contains(&container)
+                || has_faults && row.sharing.referenced_blocks > 0
                 || !is_counted
                 || Counter::Lost(container.disk).read(view, container)? > 0)
         {
@@ -123,6 +139,8 @@ pub(crate) fn extents(
     for entry in seen.parts.iter().map(|part| part.entry) {
         let damage = match entry.owner() {
             None if entry.target.is_lost() => ExtentDamage::Lost,
+            Some(Owner::Pin(pin)) if unrepairable.contains(&pin.blob) => ExtentDamage::Unavailable,
+            Some(Owner::Blob(name)) if unrepairable.contains(&name) => ExtentDamage::Unavailable,
             Some(Owner::Pin(pin)) if !down.is_empty() => ExtentDamage::Elsewhere(pin.blob),
             Some(Owner::Blob(name)) if is_unavailable(view, name, down)? => {
                 ExtentDamage::Unavailable

@@ -63,7 +63,12 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
 
 /// Waits until a disk or bucket has `least` coded bytes and no copies. Returns its coded bytes, and those of
 /// its fragments.
-fn await_coded(cluster: &Cluster, kind: &str, name: &str, least: u64) -> anyhow::Result<[u64; 2]> {
+pub(super) fn await_coded(
+    cluster: &Cluster,
+    kind: &str,
+    name: &str,
+    least: u64,
+) -> anyhow::Result<[u64; 2]> {
     cluster.wait_for(&format!("{kind} show {name}"), |shown| {
         let coding = &shown[kind]["coding"];
         let coded = coding["coded_bytes"].as_u64()?;

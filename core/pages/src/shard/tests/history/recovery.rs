@@ -213,7 +213,7 @@ fn holders(shard: &Shard) -> Vec<Vec<StoreId>> {
 /// The first block of each extent that cannot be read without `down`, and why.
 fn damaged(shard: &Shard, down: &[u64]) -> Vec<(u32, ExtentDamage)> {
     let (down, from) = (BTreeSet::from_iter(stores(down)), (ContainerIndex(0), 0));
-    let page = damage::extents(&shard.state, (FamilyId(1), &[live(1)]), &down, from);
+    let page = damage::extents(&shard.state, (FamilyId(1), &[live(1)]), &down, &[], from);
     let extents = page.unwrap().0.into_iter();
     extents.map(|it| (it.first_block, it.damage)).collect()
 }
