@@ -322,6 +322,7 @@ def test_a_pool_is_drained_and_what_is_no_drive_is_refused():
     directory = admin.get("/nodes/node-2")["pools"][0]["directory"]
     pool = f"/nodes/node-2/pools/{directory}"
     assert admin.expect(200, "PUT", pool, {}).body["system"]
+    assert "first pool" in admin.refused(422, "invalid", "DELETE", pool)
     assert admin.expect(200, "POST", f"{pool}/drain").body["draining"]
     assert "first pool" in admin.refused(422, "invalid", "DELETE", pool)
     admin.expect(204, "DELETE", f"{pool}/drain")

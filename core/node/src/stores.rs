@@ -27,6 +27,7 @@ use hedgerow_env::{ClusterId, Env, HaltReason, NodeId, StoreId, event};
 use hedgerow_net::{Rpc, StoreStamp};
 use hedgerow_protocol::{PoolChanges, Roles, StoreRecord, decode};
 
+pub(crate) use self::changes::NO_SPARE_DRIVE;
 pub(crate) use self::list::Listed;
 use self::opening::{Opener, Opening, telling};
 use crate::bootstrap::marker::{MARKER_FILE, Marker};

@@ -15,6 +15,7 @@ use hedgerow_protocol::{
 };
 
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, naming};
+use crate::stores::NO_SPARE_DRIVE;
 
 /// For the node to open or close the pool. It goes on after that.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,6 +53,10 @@ impl AdminService {
             (_, None) => {
                 let text = format!("{name} has no pool {directory:?}");
                 return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text));
+            }
+            // No drain would help, so none is advised.
+            (PoolChange::Remove, Some(_)) if pools.len() == 1 => {
+                return Err(AdminError::invalid(format!("{name}: {NO_SPARE_DRIVE}")));
             }
             (PoolChange::Remove, Some(pool)) if pool.failure.is_none() => {
                 self.check_drained(&view, record, pool).await?;

@@ -22,6 +22,10 @@ const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 /// What an empty file system may hold, or a pool whose creation was interrupted.
 const HARMLESS_NAMES: [&str; 2] = ["lost+found", "superblock"];
 
+/// Why the drive of a first pool cannot be removed.
+pub(crate) const NO_SPARE_DRIVE: &str = "the first pool holds the node's identity and metadata, \
+    and the node has no other pool for them: add one first";
+
 impl Stores {
     pub(super) fn listed(&self) -> Vec<Listed> {
         self.pools().into_iter().map(|pool| pool.listed).collect()
@@ -90,11 +94,7 @@ impl Stores {
     /// Asks for a restart, and has the next start put the first pool on another drive.
     async fn leave_first_drive(&self) -> Result<(), String> {
         if !self.has_spare_drive() {
-            return Err(
-                "the first pool holds the node's identity and metadata, and the node has no \
-                other pool for them: add one first"
-                    .into(),
-            );
+            return Err(NO_SPARE_DRIVE.into());
         }
         let marking = self.change_marker(async |marker| marker.first_drive_removed = true);
         marking.await.map_err(|error| error.to_string())?;
