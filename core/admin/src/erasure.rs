@@ -80,10 +80,10 @@ impl Coding {
 
 /// An alert for each of the first disks whose waiting data is held back.
 pub(crate) fn alerts(status: &ClusterStatus) -> impl Iterator<Item = Alert> {
-    let alerts = status.disk_health.iter().flatten().filter_map(|disk| {
-        let message = format!("disk {}: {}", disk.name, disk.coding.as_ref()?.blockage()?);
+    let alerts = status.disk_coding.iter().filter_map(|(name, coding)| {
+        let message = format!("disk {name}: {}", coding.blockage()?);
         let kind = AlertKind::CodingBlocked;
-        Some(Alert::new(kind, Severity::Warning, &disk.name, message))
+        Some(Alert::new(kind, Severity::Warning, name, message))
     });
     alerts.take(DISK_WARNINGS_MAX)
 }

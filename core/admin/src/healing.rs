@@ -107,9 +107,6 @@ pub struct NamedDiskHealth {
     /// The state of its copies.
     #[serde(flatten)]
     pub copies: DiskHealth,
-    /// How much of it is erasure-coded; left out if nothing is or is to be.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub coding: Option<crate::Coding>,
 }
 
 /// The progress of one kind of background work.

@@ -6,6 +6,8 @@
 //! Invariant: a total that lacks some node, pool or shard names it.
 //! Does not: judge the figures (`health` does).
 
+use std::collections::BTreeMap;
+
 use hedgerow_env::{NodeId, WallTime};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, ClientCacheReport, ClusterReport, HealthReport, NodeRecord,
@@ -315,6 +317,10 @@ pub struct ClusterStatus {
     pub misplaced_bytes: Option<u64>,
     /// The health of each disk, by name; `None` if some shard did not report it.
     pub disk_health: Option<Vec<NamedDiskHealth>>,
+    /// By name, the disks of `disk_health` whose data is or is to be erasure-coded; left out if
+    /// there are none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub disk_coding: BTreeMap<String, crate::Coding>,
     /// The rebuild, drain, policy change and rebalancing that are under way.
     pub activities: Vec<Progress>,
     /// Copies that were found damaged and are not repaired yet.
@@ -403,11 +409,14 @@ impl From<HealthReport> for ClusterStatus {
                 name: name.clone(),
                 id: disk.0,
                 copies: report.replication.disk(*disk).into(),
-                coding: report.replication.disk(*disk).coded().map(Into::into),
             });
             let disks: Vec<NamedDiskHealth> = disks.collect();
             status.misplaced_bytes = Some(disks.iter().map(|one| one.copies.misplaced_bytes).sum());
             status.disk_health = Some(disks);
+            let coded = report.disks.iter().filter_map(|(disk, name)| {
+                Some((name.clone(), report.replication.disk(*disk).coded()?.into()))
+            });
+            status.disk_coding = coded.collect();
         }
         health::allow_for_tiering(&mut status.pools, report.demotable_bytes());
         status.look_out(&report.cluster.replication_factors, report.widest_scheme());
@@ -471,6 +480,7 @@ impl ClusterStatus {
             under_replicated_bytes: view.under_replicated_bytes,
             misplaced_bytes: None,
             disk_health: None,
+            disk_coding: BTreeMap::new(),
             activities: Vec::new(),
             damaged: view.damaged,
             silent_nodes: report.status.silent_nodes.clone(),

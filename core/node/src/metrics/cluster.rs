@@ -138,10 +138,10 @@ fn erasure(page: &mut Exposition, status: &ClusterStatus) {
             bytes,
         );
     }
-    let Some(disks) = &status.disk_health else {
+    if status.disk_health.is_none() {
         return;
-    };
-    let coded = || disks.iter().filter_map(|disk| disk.coding.as_ref());
+    }
+    let coded = || status.disk_coding.values();
     let sum = |figure: fn(&Coding) -> u64| coded().map(figure).sum::<u64>();
     for (state, bytes) in [
         ("coded", sum(|it| it.coded_bytes)),
