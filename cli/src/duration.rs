@@ -32,11 +32,12 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
 
 /// As [`parse`], also with weeks, months and years, and in whole seconds from 1 up.
 pub(crate) fn parse_long(text: &str) -> Result<Duration, String> {
-    let is_whole = |time: &Duration| !time.is_zero() && time.subsec_millis() == 0;
     let wrong = || format!("{text:?} is not a time such as 30s, 15m, 12h, 7d, 2w, 6mo or 1y");
-    parse_with(text, &LONG_UNITS)
-        .filter(is_whole)
-        .ok_or_else(wrong)
+    let time = parse_with(text, &LONG_UNITS).ok_or_else(wrong)?;
+    if time.is_zero() || time.subsec_millis() != 0 {
+        return Err(format!("{text:?}: use whole seconds, and at least 1s"));
+    }
+    Ok(time)
 }
 
 fn parse_with(text: &str, more_units: &[Unit]) -> Option<Duration> {

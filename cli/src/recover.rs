@@ -263,6 +263,13 @@ fn text(report: &RecoveryReport) -> String {
             printable(&disk.name),
             &disk.lost[..disk.lost.len().min(RANGES_MAX)],
         );
+        // The offsets of a share or bucket mean nothing to its users.
+        if ["share", "bucket"].contains(&disk.kind.as_str()) {
+            text += &format!(
+                "\n{name}: `hedgerow disk damage {name}` names what is lost, once it is recovered"
+            );
+            continue;
+        }
         for range in listed {
             text += &format!(
                 "\n{name}: {} from byte {} is lost",

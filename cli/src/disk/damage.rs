@@ -116,7 +116,8 @@ pub(crate) async fn accept_loss(
     for damage in survey(session, None, false).await? {
         if damage.is_all_unavailable {
             eprintln!(
-                "warning: all of {} is still unavailable. If its write log was on the lost nodes, it is served \
+                "warning: all of {} is still unavailable. Nothing is given up that a down node outside --nodes \
+                 could bring back. If its write log was on the lost nodes, it is served \
                  again once `hedgerow cluster remove` has removed them all. It may then lack writes of its last \
                  30 s, which no alert shows: restart its hosts, and check it as after a power loss",
                 printable(&damage.name)
