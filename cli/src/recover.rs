@@ -212,8 +212,6 @@ fn document(report: &RecoveryReport) -> Value {
 }
 
 fn text(report: &RecoveryReport) -> String {
-    /// Of each disk; `disk damage` has all, after the recovery.
-    const RANGES_MAX: usize = 10;
     let mut fields = vec![("former cluster", report.former.to_string())];
     fields.extend(
         report
@@ -258,6 +256,17 @@ fn text(report: &RecoveryReport) -> String {
     };
     let disks = render::table(columns, report.disks.iter().map(disk));
     let mut text = format!("{}\n\n{groups}\n\n{disks}\n", render::fields(fields));
+    text += &losses(report);
+    (text + &render::warnings(&report.warnings))
+        .trim_end()
+        .to_owned()
+}
+
+/// What each disk has lost. Every line begins with a line break.
+fn losses(report: &RecoveryReport) -> String {
+    /// Of each disk; `disk damage` has all, after the recovery.
+    const RANGES_MAX: usize = 10;
+    let mut text = String::new();
     for disk in report.disks.iter().filter(|disk| disk.lost_bytes > 0) {
         let (name, listed) = (
             printable(&disk.name),
@@ -283,7 +292,5 @@ fn text(report: &RecoveryReport) -> String {
             );
         }
     }
-    (text + &render::warnings(&report.warnings))
-        .trim_end()
-        .to_owned()
+    text
 }
