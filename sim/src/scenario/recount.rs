@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use hedgerow_admin::{AdminClient, ClusterStatus, Health, Pool};
 use hedgerow_disk::Store;
+use hedgerow_protocol::{GRAIN_BYTES, StoredGrain};
 
 use super::clients::DISK;
 use super::cluster::Cluster;
@@ -65,6 +66,7 @@ async fn compare(cluster: &Cluster, client: &AdminClient, mapped_bytes: u64) -> 
         ));
     }
     let status = client.status().await.map_err(|it| it.message)?;
+    let mut uncertain_bytes = 0;
     for (index, node) in cluster.nodes() {
         for store in cluster.stores_of(index, &node) {
             let id = Some(format!("{:016x}", store.id().0));
@@ -74,15 +76,21 @@ async fn compare(cluster: &Cluster, client: &AdminClient, mapped_bytes: u64) -> 
                 return Err(place("`status` does not list it".to_owned()));
             }
             if let Some(pool) = pool.filter(|pool| pool.holds_data) {
-                let counting = on_node(cluster.world(), &node, live_bytes(store.clone()));
+                let counting = on_node(cluster.world(), &node, recount(store.clone()));
                 let live = counting.await.flatten();
                 let live = live.ok_or_else(|| place("its blobs cannot be listed".to_owned()))?;
-                compare_pool(cluster, (index, &store), pool, live).map_err(place)?;
+                compare_pool(cluster, (index, &store), pool, live.bytes).map_err(place)?;
+                uncertain_bytes += live.uncertain_bytes;
             }
         }
     }
     // Compression and deduplication store less than is mapped, and encryption more.
     let stored_bytes = disk.stored_bytes.unwrap_or_default().min(mapped_bytes);
+    // With further copies, those make up for the error of the estimate.
+    let stored_bytes = match may_shrink(cluster.plan()) && disk.disk.replication_factor == 1 {
+        true => stored_bytes.saturating_sub(uncertain_bytes),
+        false => stored_bytes,
+    };
     // Where data may have shrunk, that figure includes garbage which stores have dropped.
     let is_whole =
         disk.health == Some(Health::Ok) && !cluster.has_rot() && !may_shrink(cluster.plan());
@@ -128,21 +136,35 @@ fn may_shrink(plan: &Plan) -> bool {
     plan.policy.compression || plan.policy.deduplication || plan.operators.iter().any(compresses)
 }
 
-/// The payload of all blobs of a store, without their dead grains.
-async fn live_bytes(store: Store) -> Option<u64> {
-    let (mut after, mut bytes) = (None, 0);
+/// The live data of one store.
+#[derive(Default)]
+struct Live {
+    /// The payload of all blobs, without their dead grains.
+    bytes: u64,
+    /// What compression saves in partly dead blobs. A shard takes all grains of a blob to compress
+    /// alike, so its estimate of what is left may be too high by this much.
+    uncertain_bytes: u64,
+}
+
+async fn recount(store: Store) -> Option<Live> {
+    let (mut after, mut live) = (None, Live::default());
     loop {
         let page = store.list(after, usize::MAX).await.ok()?;
         let Some(last) = page.last() else {
-            return Some(bytes);
+            return Some(live);
         };
         after = Some(*last);
         for name in page {
-            bytes += u64::from(store.blob_length(name)?);
+            live.bytes += u64::from(store.blob_length(name)?);
             if let Some((header, dead)) = store.header_and_dead_grains(name).await.ok()? {
-                let grains = header.stored_grains();
-                let dead = grains.filter(|(unit, it)| dead.of_unit(*unit).intersects(it.mask));
-                bytes -= dead.map(|(_, grain)| grain.bytes.len() as u64).sum::<u64>();
+                let (dead, kept): (Vec<_>, Vec<_>) = (header.stored_grains())
+                    .partition(|(unit, it)| dead.of_unit(*unit).intersects(it.mask));
+                let length = |(_, grain): &(u16, StoredGrain)| grain.bytes.len() as u64;
+                live.bytes -= dead.iter().map(length).sum::<u64>();
+                if header.is_trimmed() || !dead.is_empty() {
+                    let saved = |it| u64::from(GRAIN_BYTES).saturating_sub(length(it));
+                    live.uncertain_bytes += kept.iter().map(saved).sum::<u64>();
+                }
             }
         }
     }
