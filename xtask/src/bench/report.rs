@@ -347,7 +347,7 @@ pub(super) fn scenario_table(finding: &Finding) -> Table {
         }
         Outcome::Erasure(run) => {
             rows = run.rows();
-            "Erasure coding with 4+2".into()
+            "Erasure coding with 4+2, on six nodes".into()
         }
         Outcome::Scale(run) => {
             rows = run.rows();

@@ -194,8 +194,11 @@ pub(super) const USUAL: &[Scenario] = &[
 
 /// What `cargo xtask ci --long` adds.
 pub(super) const LONG: &[Scenario] = &[
-    Scenario::new("erasure-space", erasure::space::tell)
-        .claims("nearly full pools free the space of deleted and overwritten coded data")
+    Scenario::new("erasure-deletions", erasure::space::delete_objects)
+        .claims("nearly full pools free the space of every second small coded object")
+        .covers("xtask/src/e2e/erasure/ core/pages/src/shard/coding core/proxy/src/compaction/").heavy(),
+    Scenario::new("erasure-overwrites", erasure::space::overwrite_disk)
+        .claims("a coded disk on nearly full pools is overwritten at random, and no write is refused")
         .covers("xtask/src/e2e/erasure/ core/pages/src/shard/coding core/proxy/src/compaction/").heavy(),
     Scenario::new("pair-ipv6", pair::tell_ipv6)
         .claims("a virtual IPv6 address moves under iSCSI, NBD and S3 clients")

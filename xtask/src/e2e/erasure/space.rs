@@ -18,9 +18,9 @@ use crate::run::Background;
 const CAPACITY: &str = "1480MiB";
 const NODES: usize = 6;
 const DATA_FRAGMENTS: u64 = 4;
-const OBJECT_BYTES: usize = 16 << 10;
+const OBJECT_BYTES: usize = 64 << 10;
 /// Objects are uploaded in batches, each below a prefix of its own.
-const BATCH_OBJECTS: u64 = 512;
+const BATCH_OBJECTS: u64 = 256;
 const BATCH_BYTES: u64 = BATCH_OBJECTS * OBJECT_BYTES as u64;
 /// What a busy shard's page log, and the reserve for its growth, take of a new pool's room.
 const METADATA_BYTES: u64 = 48 << 20;
@@ -29,15 +29,7 @@ const PASS_TIMEOUT: Duration = Duration::from_secs(900);
 /// A retry would hide a refusal.
 const RCLONE_OPTIONS: &str = "--retries 1 --low-level-retries 1 --transfers 16 --checkers 16";
 
-pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
-    let objects = delete_objects(&folder.join("objects"))?;
-    std::fs::remove_dir_all(folder.join("objects"))?;
-    let mebibytes = overwrite_disk(&folder.join("disk"))?;
-    Ok(format!("{objects} objects; a disk of {mebibytes} MiB"))
-}
-
-/// Returns how many objects filled the pools.
-fn delete_objects(folder: &Path) -> anyhow::Result<u64> {
+pub(in crate::e2e) fn delete_objects(folder: &Path) -> anyhow::Result<String> {
     let mut cluster = step("start six small nodes", || start(folder))?;
     cluster.ask(&format!("bucket create small {POLICY}"))?;
     std::fs::create_dir(folder.join("batch"))?;
@@ -74,12 +66,11 @@ fn delete_objects(folder: &Path) -> anyhow::Result<u64> {
         rclone("check --download batch", added)
     })?;
     cluster.stop()?;
-    Ok(batches * BATCH_OBJECTS)
+    Ok(format!("{} objects", batches * BATCH_OBJECTS))
 }
 
-/// Returns the disk's size in MiB.
-fn overwrite_disk(folder: &Path) -> anyhow::Result<u64> {
-    let cluster = step("start six new nodes", || start(folder))?;
+pub(in crate::e2e) fn overwrite_disk(folder: &Path) -> anyhow::Result<String> {
+    let cluster = step("start six small nodes", || start(folder))?;
     let mebibytes = ((least_room(&cluster)? - METADATA_BYTES) * DATA_FRAGMENTS * 3 / 4) >> 20;
     cluster.ask(&format!("disk create volume {mebibytes}MiB {POLICY}"))?;
     let url = cluster.url("volume")?;
@@ -92,14 +83,16 @@ fn overwrite_disk(folder: &Path) -> anyhow::Result<u64> {
         await_coded(&cluster, "disk", "volume", mebibytes << 20)
     };
     step("fill 75 % with a disk", || pass("--rw=write --bs=1m"))?;
-    step("overwrite it at random, twice", || {
-        pass("--rw=randwrite --bsrange=4k-32k --randseed=1")?;
-        pass("--rw=randwrite --bs=16k --randseed=2")
+    // Both quarters together exceed the free space, even once they are coded.
+    let quarter = format!("--rw=randwrite --io_size={}m", mebibytes / 4);
+    step("overwrite a quarter of it at random, twice", || {
+        pass(&format!("{quarter} --bsrange=4k-32k --randseed=1"))?;
+        pass(&format!("{quarter} --bs=16k --randseed=2"))
     })?;
     step("verify it once it is coded again", || {
-        pass("--rw=randwrite --bs=16k --randseed=2 --verify_only")
+        pass(&format!("{quarter} --bs=16k --randseed=2 --verify_only"))
     })?;
-    Ok(mebibytes)
+    Ok(format!("a disk of {mebibytes} MiB"))
 }
 
 /// The room for blobs, used or not, in the pool that has the least. Each pool holds one fragment of every blob.
