@@ -54,6 +54,8 @@ pub async fn check(
     cluster.references().check(cluster, disks).await?;
     let give_up_ns = world.now_ns() + u64::try_from(TIMEOUT.as_nanos()).expect("a minute");
     loop {
+        // Reading many maps takes a while, and a blob that is written meanwhile looks unreferenced.
+        let is_last = world.now_ns() >= give_up_ns;
         let mut strays = strays(cluster, disks).await?;
         if let Some(seen) = seen {
             let told = |stray: &Stray| {
@@ -65,7 +67,7 @@ pub async fn check(
         if strays.is_empty() {
             return Ok(());
         }
-        if world.now_ns() >= give_up_ns {
+        if is_last {
             return Err(leaked(cluster, &strays).await);
         }
         world.sleep(LOOK_PAUSE).await;

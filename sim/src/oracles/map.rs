@@ -24,8 +24,6 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often everybody is asked, and how long after one another.
 const ROUNDS: usize = 10;
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
-/// Blocks of 512 bytes looked up at once.
-const PAGE_BLOCKS: u32 = 2048;
 
 /// The units of a blob that the map refers to, each with its digest, and the grains that it needs.
 pub(super) type Units = BTreeMap<(u16, u128), GrainMask>;
@@ -129,12 +127,8 @@ async fn used_indices(
 /// The first block and the length of each look-up that it takes to cover a container of `disk`.
 pub(super) fn pages(disk: &DiskRecord) -> impl Iterator<Item = (u32, u32)> + use<> {
     let blocks = u32::try_from(disk.container_bytes / 512).expect("a small container");
-    let page = match is_bucket(disk) {
-        true => LOOKUP_BLOCKS_MAX,
-        false => PAGE_BLOCKS,
-    };
-    let firsts = (0..blocks).step_by(page as usize);
-    firsts.map(move |first| (first, page.min(blocks - first)))
+    let firsts = (0..blocks).step_by(LOOKUP_BLOCKS_MAX as usize);
+    firsts.map(move |first| (first, LOOKUP_BLOCKS_MAX.min(blocks - first)))
 }
 
 /// Everything that one container names, now or in a snapshot.
