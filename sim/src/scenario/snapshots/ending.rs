@@ -4,8 +4,9 @@
 //! can be snapshotted and cloned, prunes, reverts and flattening end, and everything can be read.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use hedgerow_protocol::{DiskRecord, DiskState};
+use hedgerow_protocol::{DiskRecord, DiskState, SnapshotRequest};
 
 use super::workload::{Disk, PREFIX, Workload, reference};
 use super::{clients, first_disk, layout, operator, readers};
@@ -13,6 +14,9 @@ use crate::oracles::{blobs, history, linearizability, map};
 use crate::scenario::failure::Failure;
 use crate::scenario::operating::disks;
 use crate::scenario::requests::demand;
+
+/// A few rounds of the node that expires snapshots.
+const EXPIRY_WAIT: Duration = Duration::from_secs(3);
 
 pub(super) async fn finish(workload: &Workload, have_stopped: &AtomicBool) -> Result<(), Failure> {
     let stopped = async || {
@@ -37,6 +41,7 @@ pub(super) async fn finish(workload: &Workload, have_stopped: &AtomicBool) -> Re
         demand(made.is_some(), "no clone could be made")
     })
     .await?;
+    until(workload, async || let_snapshots_expire(workload).await).await?;
     until(workload, async || settle(workload).await).await?;
     let counts = workload.with(|state| format!("snapshot workload: {:?}", state.counts));
     workload.console.note(counts);
@@ -113,6 +118,22 @@ async fn end_schedules(workload: &Workload) -> Result<(), String> {
             demand(ended.is_some(), "a snapshot schedule could not be removed")?;
         }
     }
+    Ok(())
+}
+
+/// Takes snapshots that expire at once, which must leave all others as they are. Where slow clocks
+/// delay that, `settle` deletes them.
+async fn let_snapshots_expire(workload: &Workload) -> Result<(), String> {
+    let request = SnapshotRequest::Create {
+        nonce: workload.nonce(),
+        disks: Vec::from_iter(known_disks(workload).into_iter().map(|disk| disk.name)),
+        name: format!("s{}", workload.number()),
+        description: String::new(),
+        keep_ms: Some(1),
+    };
+    let made = workload.console.snapshots(request).await.done();
+    demand(made.is_some(), "no snapshot with an expiry could be taken")?;
+    workload.cluster.world().sleep(EXPIRY_WAIT).await;
     Ok(())
 }
 
