@@ -78,6 +78,7 @@ pub(in crate::e2e) fn overwrite_disk(folder: &Path) -> anyhow::Result<String> {
         let mut command = Command::new("fio");
         command.args(["--name=overwrite", "--ioengine=nbd", "--iodepth=16"]);
         command.args(["--verify=crc32c", "--verify_fatal=1"]);
+        command.arg("--verify_interval=4k");
         command.arg(format!("--uri={url}")).args(options.split(' '));
         Background::start("fio", command.current_dir(folder))?.finish(PASS_TIMEOUT)?;
         await_coded(&cluster, "disk", "volume", mebibytes << 20)
@@ -90,7 +91,9 @@ pub(in crate::e2e) fn overwrite_disk(folder: &Path) -> anyhow::Result<String> {
         pass(&format!("{quarter} --bs=16k --randseed=2"))
     })?;
     step("verify it once it is coded again", || {
-        pass(&format!("{quarter} --bs=16k --randseed=2 --verify_only"))
+        pass(&format!("{quarter} --bs=16k --randseed=2 --verify_only"))?;
+        // What was not overwritten has been relocated.
+        pass("--rw=read --bs=1m")
     })?;
     Ok(format!("a disk of {mebibytes} MiB"))
 }
