@@ -7,6 +7,7 @@
 //! Invariant: a lock is released only after the last call that it protects has ended.
 
 use std::collections::BTreeMap;
+use std::mem::ManuallyDrop;
 use std::os::fd::{AsRawFd as _, RawFd};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
@@ -135,7 +136,7 @@ pub(crate) fn finish(runtime: Runtime) -> Option<ExitCode> {
     let error = match hung {
         None => command.exec(),
         Some(disk) => {
-            runtime.shutdown_timeout(HUNG_AFTER);
+            stop_within(runtime, HUNG_AFTER);
             release(disk);
             match supervise(&mut command, disk) {
                 Ok(code) => return Some(ExitCode::from(code)),
@@ -145,6 +146,21 @@ pub(crate) fn finish(runtime: Runtime) -> Option<ExitCode> {
     };
     log::note(Level::Error, "node", &format!("cannot restart: {error}"));
     std::process::exit(EXIT_HALTED)
+}
+
+/// Stops `runtime`, and waits at most `limit` for it.
+///
+/// `Runtime::shutdown_timeout` joins its threads without a limit once they have left their loops. A
+/// thread that has sent a request to a hung drive through io_uring leaves its loop, but cannot exit.
+fn stop_within(runtime: Runtime, limit: Duration) {
+    let deadline = now() + limit;
+    // If no thread can be started, dropping the runtime here would wait.
+    let runtime = ManuallyDrop::new(runtime);
+    let stop = move || ManuallyDrop::into_inner(runtime).shutdown_timeout(limit);
+    let stopping = std::thread::Builder::new().spawn(stop);
+    while stopping.as_ref().is_ok_and(|it| !it.is_finished()) && now() < deadline {
+        pause();
+    }
 }
 
 /// The node's disk if a drive hangs. It is closed then, and the other drives have no call in flight.
@@ -279,5 +295,32 @@ fn run_child(command: &mut Command, disk: &OsDisk) -> std::io::Result<i32> {
         // The drive is free for the child once its calls have ended.
         disk.release();
         pause();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::OnceCell;
+    use std::sync::mpsc::{Receiver, channel};
+
+    use super::*;
+
+    /// Keeps its thread from exiting, as the kernel does, until it gets a message or gives up.
+    struct SlowExit(Receiver<()>);
+
+    impl Drop for SlowExit {
+        fn drop(&mut self) {
+            let _ = self.0.recv_timeout(Duration::from_secs(20));
+        }
+    }
+
+    #[test]
+    fn a_restart_does_not_wait_for_a_thread_that_cannot_exit() {
+        thread_local!(static EXIT: OnceCell<SlowExit> = const { OnceCell::new() });
+        let (runtime, (thaw, frozen)) = (Runtime::new().unwrap(), channel());
+        let hang = move || EXIT.with(|exit| exit.set(SlowExit(frozen)).is_ok());
+        assert!(runtime.block_on(runtime.spawn_blocking(hang)).unwrap());
+        stop_within(runtime, Duration::from_millis(500));
+        assert!(thaw.send(()).is_ok(), "it has waited for the thread");
     }
 }
