@@ -4,7 +4,8 @@
 //! nodes that are up, or that drain where there are too few others; a substitution leaves W members
 //! that take new blobs on nodes that are not down and were not complained about; a resting member
 //! that is up is taken back before anyone new is named; nobody on a node that an operator empties is
-//! substituted for another or taken back; no store outside the disk's data centres is named.
+//! substituted for another or taken back; no store outside the disk's data centres is named, and no
+//! store of a drained node.
 
 use std::collections::BTreeSet;
 
@@ -159,7 +160,8 @@ pub(crate) fn place_among(
     rules: &Rules,
     fewest: u8,
 ) -> Result<Decision, Unplaceable> {
-    let all = candidates(container, stores, rules);
+    let mut all = candidates(container, stores, rules);
+    all.retain(|candidate| !candidate.store.is_drained);
     let staying = all.iter().filter(|candidate| {
         !candidate.store.is_draining && candidate.store.fitness() != Fitness::Failed
     });

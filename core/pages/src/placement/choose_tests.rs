@@ -2,7 +2,8 @@
 
 use hedgerow_env::{ContainerIndex, FamilyId, Generation, PlacementEpoch, VirtualDiskId};
 use hedgerow_protocol::{
-    Layout, Location, NodeRecord, NodeState, PlacementRule, Residence, Roles, StoreRecord,
+    ClusterState, ClusterView, Layout, Location, NodeRecord, NodeState, NodeStatus, PlacementRule,
+    Residence, Roles, StoreRecord,
 };
 
 use super::*;
@@ -182,6 +183,32 @@ fn a_cluster_that_shrank_while_a_node_drains_still_serves() {
     topology.nodes[1].state = NodeState::Down;
     let chosen = place_new(container(1), &topology, &policy).unwrap();
     assert_eq!(nodes_of(&chosen.members), BTreeSet::from([1, 3, 4]));
+}
+
+#[test]
+fn a_drained_node_takes_no_container_and_a_write_quorum_of_others_serves() {
+    let rules = Rules::of_policy(&policy(3, PlacementRule::Agnostic));
+    let place = |drained: bool, second: NodeState| {
+        let mut topology = six();
+        topology.nodes.truncate(3);
+        topology.nodes[0].state = NodeState::Draining;
+        topology.nodes[1].state = second;
+        let mut state = ClusterState::default();
+        state.nodes.push(NodeStatus {
+            node: NodeId(1),
+            drained,
+            ..NodeStatus::default()
+        });
+        let stores = Stores::of(&ClusterView {
+            topology: topology.into(),
+            state: state.into(),
+        });
+        let chosen = place_among(container(1), &stores, &rules, 2).ok();
+        chosen.map(|chosen| Vec::from_iter(nodes_of(&chosen.members)))
+    };
+    assert_eq!(place(false, NodeState::Up), Some(vec![1, 2, 3]));
+    assert_eq!(place(true, NodeState::Up), Some(vec![2, 3]));
+    assert_eq!(place(true, NodeState::Down), None);
 }
 
 #[test]

@@ -26,6 +26,8 @@ pub(crate) struct Store {
     pub(crate) used_percent: u8,
     pub(crate) liveness: Liveness,
     pub(crate) is_draining: bool,
+    /// The root reports its node as empty, so an operator may stop the node at any time.
+    pub(crate) is_drained: bool,
     pub(crate) is_suspect: bool,
     pub(crate) in_maintenance: bool,
 }
@@ -99,6 +101,7 @@ impl Stores {
                     },
                     is_draining: node.state == NodeState::Draining
                         || (record.is_draining() && !active(Mutant::PoolDrainIgnored)),
+                    is_drained: status.is_some_and(|row| row.drained),
                     is_suspect: own.is_some_and(|row| row.suspect.is_some())
                         || status.is_some_and(|row| row.suspect.is_some()),
                     in_maintenance: status.is_some_and(|row| row.maintenance.is_some()),
