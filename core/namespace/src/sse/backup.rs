@@ -4,6 +4,7 @@
 //! wrapped under a master key itself, as the key of an encrypted backup is.
 
 use bytes::Bytes;
+use hedgerow_env::Secret;
 use hedgerow_protocol::{BucketConfig, WrappedBackupKey, encode};
 
 use super::{KEY, Note};
@@ -11,6 +12,12 @@ use crate::format::keys::Table;
 use crate::format::records::{UploadRecord, Version, read};
 
 const EXPORTED_PREFIX: &str = "backup ";
+/// The document with the check value of an exported key. Earlier backups lack it.
+const KEY_CHECK: &str = "sse.key-check";
+
+fn check_value(key: &Secret) -> String {
+    hex::encode(&blake3::derive_key("hedgerow bucket key check", key.expose())[..16])
+}
 
 /// Whether a bucket's row is that of a version or an upload whose bytes need a key of their own.
 #[must_use]
@@ -56,6 +63,21 @@ impl ConfigRow {
         encode(&self.0)
     }
 
+    /// Adds the check value of `key`, the bucket's key in the clear.
+    #[must_use]
+    pub fn with_check(mut self, key: &Secret) -> Self {
+        self.0.documents.insert(KEY_CHECK.into(), check_value(key));
+        self
+    }
+
+    /// Removes the check value; `None` if it is not that of `key`. A row without one takes any key.
+    #[must_use]
+    pub fn checked(mut self, key: &Secret) -> Option<Self> {
+        let stored = self.0.documents.remove(KEY_CHECK);
+        let fits = stored.is_none_or(|stored| stored == check_value(key));
+        fits.then_some(self)
+    }
+
     /// The row's value in a backup.
     #[must_use]
     pub fn with_exported_key(self, key: &WrappedBackupKey) -> Bytes {
@@ -71,5 +93,29 @@ impl ConfigRow {
             master: master.into(),
             wrapped: hex::decode(wrapped).ok()?,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrongly_unwrapped_key_fails_its_check_and_an_older_backup_needs_none() {
+        let [key, wrong] = [1, 2].map(|byte| Secret::new(vec![byte; 32]));
+        let row = |value: &Bytes| ConfigRow::of(&Table::Config.prefix(), value).unwrap();
+        let stored = ConfigRow(BucketConfig::default()).with_key("stored".into());
+        let wrapped = WrappedBackupKey {
+            master: "master 1".into(),
+            wrapped: vec![7; 40],
+        };
+        let older = row(&stored).with_exported_key(&wrapped);
+        let newer = row(&stored).with_check(&key).with_exported_key(&wrapped);
+        assert!(row(&newer).checked(&wrong).is_none());
+        for exported in [older, newer] {
+            assert_eq!(row(&exported).exported_key().as_ref(), Some(&wrapped));
+            let restored = row(&exported).checked(&key).unwrap();
+            assert_eq!(restored.with_key("stored".into()), stored);
+        }
     }
 }
