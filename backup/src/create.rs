@@ -165,7 +165,7 @@ impl Repository {
             let (access, disk) = (Some(SourceAccess::of(&details)), details.disk);
             let bucket = (client.shape_for_backup(&disk).await?).map(|shape| SourceBucket {
                 partitions: shape.partitions,
-                stamp_base: shape.stamp_base(),
+                stamp_base: shape.stamp_offset(),
             });
             if let Some(name) = &new.snapshot {
                 client.find_snapshot(&disk.name, name).await?;
@@ -277,6 +277,12 @@ impl Job<'_> {
         if snapshot.disk_id != self.disk.id {
             let message = format!("{} was replaced by another disk meanwhile", self.disk.name);
             return Err(AdminError::new(ErrorCode::Changed, message).into());
+        }
+        if let Some(bucket) = &mut self.bucket {
+            // A mirror's round may have raised the offset before the snapshot was taken.
+            let client = self.client;
+            let shape = client.with_retries(|| client.bucket_shape(&snapshot.disk));
+            bucket.stamp_base = shape.await?.stamp_offset();
         }
         let hold = || self.client.set_hold(&snapshot, &self.hold, true);
         let snapshot = self.client.with_retries(hold).await?;

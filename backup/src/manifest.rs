@@ -142,7 +142,7 @@ impl SourceSnapshot {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SourceBucket {
     pub(crate) partitions: u16,
-    /// Set if the bucket was itself restored: what its stamps add to a writer id.
+    /// Set if the bucket was itself restored or mirrored: what its stamps add to a writer id.
     pub(crate) stamp_base: Option<u64>,
 }
 

@@ -39,7 +39,10 @@ fn one_disk(reply: SnapshotReply) -> Result<DiskDetails, AdminError> {
 }
 
 impl AdminClient {
-    async fn call_snapshots(&self, request: SnapshotRequest) -> Result<SnapshotReply, AdminError> {
+    pub(crate) async fn call_snapshots(
+        &self,
+        request: SnapshotRequest,
+    ) -> Result<SnapshotReply, AdminError> {
         match self.call(AdminRequest::Snapshots(request)).await? {
             AdminReply::Snapshots(reply) => Ok(*reply),
             other => Err(AdminError::unexpected(&other)),

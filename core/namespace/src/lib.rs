@@ -13,6 +13,7 @@ pub mod files;
 mod format;
 pub mod grants;
 mod held;
+pub mod mirrored;
 mod service;
 pub mod sse;
 mod store;

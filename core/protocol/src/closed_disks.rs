@@ -1,6 +1,6 @@
 //! Closed disks: those that no host may use until their rules name one. Feature level 11.
 //!
-//! Invariants: only the root closes a disk, at its creation; closed rules name no host.
+//! Invariants: a disk is closed only at its creation; closed rules name no host.
 
 use crate::{
     AccessRules, CRITICAL_TAG, DiskEdit, Extensions, Settings, TAG_EXPORTS, TenancyReport,
@@ -65,6 +65,14 @@ impl DiskEdit {
     /// Sets [`DiskEdit::opens_on_purpose`].
     pub fn set_opens_on_purpose(&mut self, opens: bool) {
         set_flag(&mut self.extensions, TAG_OPEN_ON_PURPOSE, opens);
+    }
+}
+
+impl crate::NewClone {
+    /// Whether the clone admits no host, or as a bucket only its owner, whatever its parent does.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.extensions.get(TAG_CLOSED).is_some()
     }
 }
 

@@ -39,6 +39,17 @@ impl Extensions {
         field.map(|(_, value)| value.as_slice())
     }
 
+    /// The field `tag` as a little-endian number, if the record has it with 8 bytes.
+    #[must_use]
+    pub fn number(&self, tag: u16) -> Option<u64> {
+        self.get(tag)?.try_into().ok().map(u64::from_le_bytes)
+    }
+
+    /// Sets [`Extensions::number`].
+    pub fn set_number(&mut self, tag: u16, number: u64) {
+        self.set(tag, number.to_le_bytes().to_vec());
+    }
+
     /// Adds or replaces the field `tag`.
     pub fn set(&mut self, tag: u16, value: Vec<u8>) {
         match self.0.binary_search_by_key(&tag, |(known, _)| *known) {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hedgerow_env::{ContainerId, Generation, Sequence, WriterId};
 use serde::{Deserialize, Serialize};
 
-use crate::{Digest, LayerView};
+use crate::{Digest, LayerView, RowChanges};
 
 /// Container indices below this are partitions in a disk that has rows.
 pub const PARTITIONS_MAX: u32 = 1024;
@@ -221,6 +221,12 @@ pub struct RowQuery {
     pub read: RowRead,
 }
 
+impl RowQuery {
+    pub(crate) const fn is_diff(&self) -> bool {
+        matches!(self.read, RowRead::Diff { .. })
+    }
+}
+
 /// What a [`RowQuery`] asks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RowRead {
@@ -228,6 +234,15 @@ pub enum RowRead {
     Get(Vec<Bytes>),
     /// One page.
     Scan(RowScan),
+    /// One page of the rows whose values differ from those in `base`. RPC version 23.
+    Diff {
+        /// Other views of the same disk. Without any, every row differs.
+        base: Vec<LayerView>,
+        /// Only this key and later ones.
+        from: Bytes,
+        /// The page ends with the row that takes it past so many bytes, or [`ROW_PAGE_BYTES_MAX`].
+        page_bytes: u32,
+    },
 }
 
 /// A shard's answer to a [`RowQuery`].
@@ -237,4 +252,6 @@ pub enum RowAnswer {
     Values(Vec<Option<Bytes>>),
     /// The page.
     Page(RowPage),
+    /// To [`RowRead::Diff`].
+    Changes(RowChanges),
 }

@@ -133,7 +133,7 @@ impl VirtualDisk {
             let container = self.0.partition(partition)?;
             match self.0.read_rows(&container, RowRead::Scan(scan)).await? {
                 RowAnswer::Page(page) => Ok(page),
-                RowAnswer::Values(_) => Err(unexpected(&container)),
+                RowAnswer::Values(_) | RowAnswer::Changes(_) => Err(unexpected(&container)),
             }
         })
     }

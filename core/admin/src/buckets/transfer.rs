@@ -66,10 +66,16 @@ impl AdminClient {
                         every node, then run `hedgerow cluster upgrade`";
             return Err(AdminError::new(ErrorCode::NeedsUpgrade, text));
         }
-        let name = disk.name.clone();
-        Ok(Some(
-            self.one_bucket(BucketRequest::Find { name }).await?.shape,
-        ))
+        self.bucket_shape(&disk.name).await.map(Some)
+    }
+
+    /// The present shape of the bucket `name`.
+    ///
+    /// # Errors
+    /// `NotFound`, or no answer.
+    pub async fn bucket_shape(&self, name: &str) -> Result<BucketShape, AdminError> {
+        let name = name.to_owned();
+        Ok(self.one_bucket(BucketRequest::Find { name }).await?.shape)
     }
 
     /// As [`AdminClient::page_changes`], of a bucket's ranges.

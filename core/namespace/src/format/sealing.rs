@@ -9,7 +9,7 @@ use hedgerow_proxy::{IoError, RowCipher};
 use super::keys::Table;
 
 /// Shards add to the totals, and a recovery writes the floor. An extent's length is in the block map anyway.
-fn is_sealed(row: &[u8]) -> bool {
+pub(crate) fn is_sealed(row: &[u8]) -> bool {
     ![Table::Totals, Table::Used, Table::AddressFloor]
         .iter()
         .any(|table| table.holds(row))

@@ -53,7 +53,7 @@ fn is_role(item: &str) -> bool {
     !item.contains(':') && !item.starts_with('.') && tenant_of_item(item).is_none()
 }
 
-fn is_grant(metadata_name: &str) -> bool {
+pub(super) fn is_grant(metadata_name: &str) -> bool {
     TEMP_URL_KEYS.contains(&metadata_name) || metadata_name.starts_with("access-control-")
 }
 

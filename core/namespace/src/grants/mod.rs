@@ -7,6 +7,7 @@
 
 mod acl;
 mod container;
+pub(crate) mod mirror;
 mod policy;
 mod restore;
 mod review;

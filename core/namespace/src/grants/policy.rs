@@ -65,7 +65,7 @@ pub(super) fn ids(documents: &Documents, name: &str) -> Option<BTreeMap<String, 
     Some(serde_json::from_str(documents.get(name)?).unwrap_or_default())
 }
 
-fn store(documents: &mut Documents, statements: &[Value]) {
+pub(super) fn store(documents: &mut Documents, statements: &[Value]) {
     if statements.is_empty() {
         let own = [POLICY, POLICY_TENANTS, POLICY_KEYS];
         documents.retain(|name, _| !own.contains(&name.as_str()));

@@ -157,3 +157,44 @@ fn a_restore_keeps_a_grant_only_for_the_very_tenant() {
     let (_, _, warnings) = restored(true, cluster(2));
     assert!(warnings.contains("Swift ACL of box grants nothing to partner:*"));
 }
+
+#[test]
+fn a_secondary_gets_no_grant_and_a_failback_keeps_those_of_the_original() {
+    let (original, empty) = (everything().config, BucketConfig::default());
+    let sent = mirror::without_grants(&original);
+    assert_eq!(Vec::from_iter(sent.documents.keys()), ["swift.container"]);
+    let settings = ContainerSettings::of(&sent);
+    assert_eq!(settings.get("colour"), Some("red"));
+    assert_eq!(settings.only_grants(), ContainerSettings::default());
+    // Also if the peer sends its grants.
+    assert_eq!(mirror::merged(&empty, &original), sent);
+
+    let mut expected = original.clone();
+    ContainerSettings::of(&original).store(&mut expected);
+    assert_eq!(mirror::merged(&original, &sent), expected);
+}
+
+#[test]
+fn a_secondary_has_its_own_restrictions_and_the_present_ones_of_its_primary() {
+    let [own, old, new] = ["own", "old", "new"].map(|tenant| statement("Deny", tenant, "box"));
+    let allow = statement("Allow", "*", "box");
+    let round = |present: &BucketConfig, primary: &[(&str, &str)]| {
+        mirror::merged(present, &mirror::without_grants(&bucket(primary).config))
+    };
+    let original = bucket(&[(POLICY, &policy_of(&[&own]))]).config;
+    let block = (PUBLIC_ACCESS, "<IgnorePublicAcls>true</IgnorePublicAcls>");
+    let first = round(&original, &[(POLICY, &policy_of(&[&allow, &old])), block]);
+    assert_eq!(policy::statements(&first.documents), [own.clone(), old]);
+    assert!(first.documents[PUBLIC_ACCESS].contains(block.1));
+
+    let mut second = round(&first, &[(POLICY, &policy_of(&[&own, &new]))]);
+    assert_eq!(policy::statements(&second.documents), [own, new.clone()]);
+    assert_eq!(round(&second, &[]), original);
+
+    // A policy that is set after a promotion is the bucket's own.
+    (second.documents).insert(POLICY.into(), policy_of(&[&allow, &new]));
+    assert_eq!(
+        policy::statements(&round(&second, &[]).documents),
+        [allow, new]
+    );
+}

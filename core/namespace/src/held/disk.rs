@@ -50,8 +50,10 @@ pub(super) struct Geometry {
     pub(super) container_bytes: u64,
     pub(super) size_bytes: u64,
     pub(super) is_read_only: bool,
-    /// Added to the writer id in the stamps of a bucket that comes from a backup.
+    /// Set if it comes from a backup.
     pub(super) stamp_base: Option<u64>,
+    /// Added to the writer id in its stamps.
+    pub(super) stamp_offset: u64,
     /// Its id, if it is a clone that serves only once it has been given its access configuration.
     pub(super) guarded_clone: Option<VirtualDiskId>,
 }

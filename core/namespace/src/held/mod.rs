@@ -149,6 +149,7 @@ impl HeldBucket {
             size_bytes: record.size_bytes,
             is_read_only: entry.disk.options.is_read_only(),
             stamp_base: entry.shape.stamp_base(),
+            stamp_offset: entry.shape.stamp_offset().unwrap_or(0),
             guarded_clone: entry.disk.options.awaits_access().then_some(record.disk),
         };
         Self::over(
@@ -419,9 +420,9 @@ impl Holder {
         Stamp(self.term(), count)
     }
 
-    /// The writer id, raised above those of the cluster that the bucket was backed up in.
+    /// The writer id, raised above those of the cluster that it was backed up or mirrored from.
     fn term(&self) -> u64 {
-        self.disk.writer().0 + self.geometry.stamp_base.unwrap_or(0)
+        self.disk.writer().0 + self.geometry.stamp_offset
     }
 
     fn partition_of(&self, key: &str) -> ContainerIndex {

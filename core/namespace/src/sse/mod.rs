@@ -20,7 +20,7 @@ pub(crate) use self::cipher::{Decryptor, Encryptor};
 /// The note of an encrypted object or upload.
 pub(crate) const NOTE: &str = "sse";
 /// The documents with the bucket's wrapped key, and with its default.
-const KEY: &str = "sse.key";
+pub(crate) const KEY: &str = "sse.key";
 const DEFAULT: &str = "sse.default";
 /// Of every key.
 pub const KEY_BYTES: usize = 32;

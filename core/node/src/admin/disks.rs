@@ -115,6 +115,14 @@ pub(super) fn check_fits(bytes: usize) -> Result<(), AdminError> {
     Ok(())
 }
 
+/// Refuses a request that needs the disk's holder, if the disk is a mirror's standby.
+pub(super) fn refuse_standby(entry: &DiskEntry) -> Result<(), AdminError> {
+    entry.options.standby().map_or(Ok(()), |standby| {
+        let text = standby.refusal(&entry.record.name);
+        Err(AdminError::Refused(RefusalKind::PROTECTED, text))
+    })
+}
+
 pub(super) fn no_such_disk(name: &str) -> AdminError {
     let text = format!("no virtual disk is called {name:?}; `hedgerow disk list` shows them");
     AdminError::Refused(RefusalKind::NOT_FOUND, text)

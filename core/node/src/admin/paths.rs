@@ -62,6 +62,9 @@ impl AdminService {
         entry: &DiskEntry,
         listed: &DiskEntries,
     ) -> Result<PathReply, AdminError> {
+        if entry.options.standby().is_some() {
+            return Ok(PathReply::Ports(Vec::new()));
+        }
         let portals = client.portals(GROUP_TIMEOUT).await?;
         let dedicated = listed.dedicated_proxies().map_err(AdminError::invalid)?;
         let (topology, cluster) = (self.known_topology().await, self.groups.directory().view());

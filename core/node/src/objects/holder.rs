@@ -221,7 +221,14 @@ impl Holder {
         target: &Target,
         attaches: bool,
     ) -> Result<Option<Arc<Holding>>, Miss> {
-        let (DiskEntry { record, .. }, proxies) = look_up(&self.groups, target).await?;
+        let (entry, proxies) = look_up(&self.groups, target).await?;
+        let record = entry.record;
+        // A round may have a standby attached, but it has no holder.
+        match entry.options.standby() {
+            Some(_) if !attaches => return Ok(None),
+            Some(standby) => return Err(ObjectError::Denied(standby.refusal(&record.name)).into()),
+            None => {}
+        }
         let proxy = self.running.proxy();
         let proxy = proxy.filter(|_| !self.state().is_stopping);
         let proxy = proxy.filter(|_| proxies.serves(self.own, record.tenant));

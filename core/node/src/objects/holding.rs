@@ -183,6 +183,9 @@ impl Holding {
         payer: Option<&Account>,
     ) -> Served {
         let _entered = self.enter(&action)?;
+        if matches!(&action, ObjectAction::Configure(config) if config.has_object_lock()) {
+            Box::pin(self.check_lockable()).await?;
+        }
         let Some((kind, operations, bytes)) = cost(&action, &data) else {
             return self.serve_in_time(action, data, None).await;
         };
@@ -199,6 +202,18 @@ impl Holding {
             Err(_) => request.succeed(0),
         }
         served
+    }
+
+    /// Refuses object lock in a mirrored bucket, which a failover must be able to revert.
+    async fn check_lockable(&self) -> Result<(), ObjectError> {
+        let (disk, name) = (self.disk.id(), self.disk.record().name.clone());
+        let (entry, _) = look_up(&self.groups, &Target { disk, name }).await?;
+        entry.options.mirrored().map_or(Ok(()), |mirror| {
+            Err(ObjectError::Invalid(format!(
+                "bucket {} is in mirror {}, and a mirrored bucket cannot have object lock",
+                entry.record.name, mirror.name
+            )))
+        })
     }
 
     async fn serve_in_time(

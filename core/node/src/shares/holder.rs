@@ -54,6 +54,8 @@ pub(super) enum Miss {
     NotYet(String),
     /// None will until an operator has acted.
     Refused(String),
+    /// It is a mirror's standby, as the text says.
+    Standby(String),
 }
 
 impl From<FileError> for Miss {
@@ -72,7 +74,7 @@ impl From<Miss> for HolderReply {
             Miss::HeldBy(node) | Miss::ServedBy(RemoteHolder { node, .. }) => Self::HeldBy(node),
             Miss::Gone => Self::Gone,
             Miss::NotYet(text) => Self::TryAgain(text),
-            Miss::Refused(text) => Self::Refused(text),
+            Miss::Refused(text) | Miss::Standby(text) => Self::Refused(text),
         }
     }
 }
@@ -208,6 +210,7 @@ impl Holder {
                         return Ok(Route::Away(holder));
                     }
                     Err(Miss::Gone) => return Err(FileError::Stale),
+                    Err(Miss::Standby(_)) => return Err(FileError::AccessDenied),
                     Err(Miss::Refused(text)) => return Err(unavailable(text)),
                     Err(Miss::HeldBy(node)) if self.env.now().since(began) >= HANDOVER_TIMEOUT => {
                         return Err(unavailable(format!("share {name} is in use at {node}")));
@@ -313,7 +316,7 @@ impl Holder {
     fn note_attempt(&self, wanted: &Wanted, miss: Option<&Miss>) {
         let share = (wanted.disk, wanted.name.as_str());
         let (cause, detail) = match miss {
-            None | Some(Miss::Gone | Miss::ServedBy(_)) => {
+            None | Some(Miss::Gone | Miss::ServedBy(_) | Miss::Standby(_)) => {
                 return self.proxy.note_attached(wanted.disk);
             }
             Some(Miss::HeldBy(node)) => return self.proxy.note_held(share, *node),
@@ -325,6 +328,9 @@ impl Holder {
 
     async fn find_or_attach(self: &Arc<Self>, wanted: &Wanted) -> Result<Arc<Holding>, Miss> {
         let (entry, proxies) = look_up(&self.proxy, wanted.disk, &wanted.name).await?;
+        if let Some(standby) = entry.options.standby() {
+            return Err(Miss::Standby(standby.refusal(&wanted.name)));
+        }
         let (own, tenant) = (self.proxy.session(), entry.record.tenant);
         let may_hold = proxies.serves(own.node, tenant) && !self.state().is_stopping;
         match entry.record.attachments.first().map(|held| held.session) {

@@ -40,7 +40,7 @@ pub(super) struct Known {
     pub(super) size_bytes: u64,
     pub(super) qos: QosLimits,
     pub(super) redundancy: Redundancy,
-    /// Its tenant's dedicated proxies let this node hold it.
+    /// It is no standby, and its tenant's dedicated proxies let this node hold it.
     pub(super) is_served: bool,
     /// This node offers it to clients.
     pub(super) is_exported: bool,
@@ -235,6 +235,7 @@ impl Listing {
             return None;
         }
         let is_served = entry.options.check().is_ok()
+            && entry.options.standby().is_none()
             && proxies.is_some_and(|proxies| proxies.serves(self.own, record.tenant));
         let is_named = (self.names.as_ref()).is_none_or(|names| names.contains(&record.name));
         let rules = entry.access_rules().ok();

@@ -3,7 +3,10 @@
 use hedgerow_admin::{AdminClient, Snapshot};
 use hedgerow_namespace::Bucket;
 use hedgerow_net::VersionRange;
-use hedgerow_protocol::{Attributes, LEVEL_CLUSTERED, ObjectError, VersionChoice, Versioning};
+use hedgerow_protocol::{
+    AdminReply, AdminRequest, Attributes, DiskEdit, Extensions, LEVEL_CLUSTERED, NewClone,
+    ObjectError, Principal, SnapshotRequest, TAG_CLOSED, VersionChoice, Versioning,
+};
 use serde_json::{from_value, json};
 
 use super::cluster::{A_WHILE, Cluster, Machine};
@@ -153,4 +156,33 @@ async fn a_clone_of_a_snapshot_is_as_closed_as_its_parent_and_stays_so_without_i
         matches!(refused, Err(ObjectError::Denied(_))),
         "{refused:?}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_clone_admits_nobody_whatever_its_parent_does() {
+    let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let (admin, principal) = (n1.admin(), Principal::local());
+    closed_since_a_snapshot(&n1).await;
+    let spec = json!({"name": "db", "size_bytes": 64 << 20, "access": {"initiators": ["iqn.a"]}});
+    (admin.provision_disk(from_value(spec).unwrap(), None).await).unwrap();
+    for (nonce, disk, snapshot) in [(1, "files", Some("monday")), (2, "db", None)] {
+        let mut extensions = Extensions::default();
+        extensions.set(TAG_CLOSED, Vec::new());
+        let request = AdminRequest::Snapshots(SnapshotRequest::Clone(Box::new(NewClone {
+            nonce,
+            disk: disk.into(),
+            snapshot: snapshot.map(str::to_owned),
+            name: format!("{disk}-drill"),
+            size_bytes: None,
+            is_read_only: false,
+            edit: DiskEdit::default(),
+            extensions,
+        })));
+        let reply = n1.node.admin_as(&principal, request).await;
+        assert!(matches!(reply, AdminReply::Snapshots(_)), "{reply:?}");
+    }
+    assert_eq!(public(&n1, "files").await, ["untouched"]);
+    assert!(public(&n1, "files-drill").await.is_empty());
+    let clone = admin.show_disk("db-drill").await.unwrap();
+    assert!(clone.closed && clone.access.initiators.is_empty());
 }

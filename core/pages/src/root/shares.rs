@@ -7,9 +7,10 @@
 
 use hedgerow_env::{ByteCount, Generation, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskRecord, LEVEL_FILES, LEVEL_GUARDS, NewDisk, RefusalKind, RootOutcome, RootRefusal,
-    SHARE_ADDRESS_BYTES, ShareCommand, ShareQuery, ShareReport, ShareShape, ShareStatus,
-    ShareTotals, ShareUsage, SnapshotRecord, check_share_size, encode,
+    DiskRecord, Extensions, LEVEL_FILES, LEVEL_GUARDS, NewDisk, RefusalKind, RootOutcome,
+    RootRefusal, SHARE_ADDRESS_BYTES, ShareCommand, ShareQuery, ShareReport, ShareShape,
+    ShareStatus, ShareTotals, ShareUsage, SnapshotRecord, TAG_SHARE_EPOCH, TAG_SHARE_TOTALS,
+    check_share_size, decode, encode,
 };
 
 use super::snapshots::revert;
@@ -21,6 +22,8 @@ use crate::{StateError, Update, View};
 
 /// The table of shares, by disk. docs/format/pages-state.md has the layout.
 const SHARE: u8 = 120;
+/// A promotion skips so many epochs, which the peer may have used after the last point.
+const PROMOTION_EPOCHS: u64 = 64;
 
 fn key(disk: VirtualDiskId) -> Vec<u8> {
     Put::new(SHARE).u64(disk.0).done()
@@ -318,6 +321,52 @@ pub(super) fn raise_epoch(state: &mut dyn Update, record: &DiskRecord) -> Result
     write_shape(state, record, &shape)
 }
 
+/// Takes in the fields of a mirror's point, if the disk is a share. A peer's malformed field is
+/// ignored.
+pub(super) fn follow(
+    state: &mut dyn Update,
+    record: &DiskRecord,
+    point: &Extensions,
+) -> Result<(), StateError> {
+    let Some((mut row, before)) = read(state, record)? else {
+        return Ok(());
+    };
+    let mut shape = before.clone();
+    if let Some(field) = point.get(TAG_SHARE_TOTALS)
+        && let Ok(totals) = decode::<ShareTotals>(field)
+        && check_share_size(totals.size_bytes).is_ok()
+        && quota::try_recount(state, record.tenant, shape.size_bytes, totals.size_bytes)?
+    {
+        (shape.size_bytes, row.usage) = (totals.size_bytes, totals.usage);
+        row.write(state, record.disk)?;
+    }
+    if let Some(epoch) = point.number(TAG_SHARE_EPOCH)
+        && epoch > shape.epoch()
+        && u32::try_from(epoch).is_ok()
+    {
+        shape.extensions.set_number(TAG_SHARE_EPOCH, epoch);
+    }
+    if shape != before {
+        write_shape(state, record, &shape)?;
+    }
+    Ok(())
+}
+
+/// Makes the file handles of both clusters stale, and has the disk visited, if it is a share.
+pub(super) fn promote(state: &mut dyn Update, record: &DiskRecord) -> Result<(), StateError> {
+    let Some((mut row, mut shape)) = read(state, record)? else {
+        return Ok(());
+    };
+    // Another share of the peer may have this disk's id, so shares do not rise in step.
+    let identity = options::read(state, record.disk)?.options.identity;
+    let spread = identity.map_or(0, |bytes| u64::from(bytes[0]));
+    let epoch = shape.epoch() + PROMOTION_EPOCHS + spread;
+    shape.extensions.set_number(TAG_SHARE_EPOCH, epoch);
+    write_shape(state, record, &shape)?;
+    row.is_settled = false;
+    row.write(state, record.disk)
+}
+
 /// Whether the cluster has a share.
 ///
 /// # Errors
@@ -339,7 +388,11 @@ pub(super) fn answer(view: &dyn View, query: &ShareQuery) -> Result<Vec<ShareSta
             for (key, value) in tables::rows(view, &[SHARE])? {
                 if is_all || !Row::decode(&value)?.is_settled {
                     let record = tables::disk(view, VirtualDiskId(tables::number(&key[1..])?))?;
-                    records.extend(record.filter(|one| is_all || one.attachments.is_empty()));
+                    let Some(record) = record else { continue };
+                    let standby = options::read(view, record.disk)?.options.standby();
+                    if is_all || (record.attachments.is_empty() && standby.is_none()) {
+                        records.push(record);
+                    }
                 }
             }
         }

@@ -179,7 +179,7 @@ pub struct NewClone {
     pub is_read_only: bool,
     /// Where it differs from its parent, whose policy, owner, class and access rules it takes.
     pub edit: DiskEdit,
-    /// Later fields; none is defined.
+    /// Later fields: [`crate::TAG_CLOSED`].
     pub extensions: Extensions,
 }
 

@@ -76,6 +76,7 @@ impl Played {
                 ShardReply::Rows(RowAnswer::Values(values.collect()))
             }
             RowRead::Scan(_) => ShardReply::Rows(RowAnswer::Page(Default::default())),
+            RowRead::Diff { .. } => panic!("an attachment compares no snapshots"),
         })
     }
 }

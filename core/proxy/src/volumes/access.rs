@@ -16,6 +16,8 @@ pub(super) enum Unserved {
     Dedicated,
     #[error("this release cannot read its access rules")]
     Unreadable,
+    #[error("it is a standby copy in a mirror")]
+    Standby,
 }
 
 /// The rules under which this node serves a disk.
@@ -23,6 +25,9 @@ pub(super) type Access = Result<AccessRules, Unserved>;
 
 /// `proxies` is `None` if that part of the list could not be read.
 pub(super) fn of(entry: &DiskEntry, proxies: Option<&DedicatedProxies>, node: NodeId) -> Access {
+    if entry.options.standby().is_some() {
+        return Err(Unserved::Standby);
+    }
     if !proxies
         .ok_or(Unserved::Unreadable)?
         .serves(node, entry.record.tenant)

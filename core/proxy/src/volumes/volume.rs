@@ -387,6 +387,10 @@ impl Volume {
             if self.with(|state| state.withdrawn) {
                 return Err(BlockError::Gone);
             }
+            if self.unserved() == Some(Unserved::Standby) {
+                self.proxy.note_attached(self.id);
+                return Err(BlockError::Unavailable);
+            }
             let attached = self.proxy.attach_exactly(name, self.id, Use::Owned).await;
             match &attached {
                 Ok(_) => self.proxy.note_attached(self.id),

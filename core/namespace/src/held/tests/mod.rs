@@ -32,6 +32,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 const START: WallTime = WallTime(20_000 * 86_400_000 + 43_200_000);
 const GEOMETRY: Geometry = Geometry {
     stamp_base: None,
+    stamp_offset: 0,
     guarded_clone: None,
     partitions: 4,
     block_bytes: 4096,

@@ -48,7 +48,10 @@ impl AdminService {
         )
     }
 
-    async fn access_rows(&self, source: &ReadSource) -> Result<AccessRows, AdminError> {
+    pub(in crate::admin) async fn access_rows(
+        &self,
+        source: &ReadSource,
+    ) -> Result<AccessRows, AdminError> {
         let keys = AccessRows::keys();
         let asked = self.ask_partition(source, 0, RowRead::Get(keys.to_vec()));
         let RowAnswer::Values(values) = asked.await? else {
@@ -63,7 +66,10 @@ impl AdminService {
     }
 
     /// Read from the shard, so the bucket is not attached.
-    async fn present_access(&self, bucket: &DiskRecord) -> Result<AccessRows, AdminError> {
+    pub(super) async fn present_access(
+        &self,
+        bucket: &DiskRecord,
+    ) -> Result<AccessRows, AdminError> {
         let source = self.disk_source(None, &bucket.name).await?;
         if source.disk.disk != bucket.disk {
             return Err(no_such_disk(&bucket.name));
@@ -76,6 +82,20 @@ impl AdminService {
         Ok(self.objects()?.describe(Arc::new(entry)).await?)
     }
 
+    /// Asks the bucket's holder, which refuses if the bucket is incomplete. The holder also begins
+    /// the log of changed ACLs, and tells the root if no version is locked.
+    pub(in crate::admin) async fn uses_object_lock(
+        &self,
+        bucket: &DiskRecord,
+    ) -> Result<bool, AdminError> {
+        let described = self.described(bucket).await?;
+        if described.config().has_object_lock() {
+            return Ok(true);
+        }
+        let locks = self.ask_locks(described.entry(), true).await?;
+        Ok(locks.is_locked() != Some(false))
+    }
+
     /// The access rows of a bucket as they are now, and as they were in a snapshot.
     async fn access_now_and_then(
         &self,
@@ -85,7 +105,9 @@ impl AdminService {
         let record = &bucket.record;
         let mut now = self.present_access(record).await?;
         let is_incomplete = bucket.options.awaits_access() && !now.were_given_to(record.disk);
-        if is_incomplete || (snapshot.is_some() && !now.has_log()) {
+        // A standby without a log has never been served, so none of its objects has an ACL.
+        let needs_log = snapshot.is_some() && bucket.options.standby().is_none();
+        if is_incomplete || (needs_log && !now.has_log()) {
             // Its holder refuses the one, and begins the log of the other.
             self.described(record).await?;
             now = self.present_access(record).await?;
@@ -180,13 +202,16 @@ impl AdminService {
         Ok(())
     }
 
-    /// Gives a clone that [`Self::guard_clone`] has marked its access rows. Idempotent.
+    /// Gives a clone that [`Self::guard_clone`] has marked its access rows, without any grant if it
+    /// `is_closed`. Idempotent.
     pub(in crate::admin) async fn complete_clone(
         &self,
         clone: &DiskRecord,
+        is_closed: bool,
     ) -> Result<(), AdminError> {
         // The clone is committed, so this must not pass for a refusal.
-        self.give_access_rows(clone).await.map_err(|error| {
+        let given = self.give_access_rows(clone, is_closed).await;
+        given.map_err(|error| {
             let (name, cause) = (&clone.name, error.text());
             AdminError::Unknown(format!(
                 "bucket {name} was created, and serves nothing without its access configuration: \
@@ -195,12 +220,16 @@ impl AdminService {
         })
     }
 
-    async fn give_access_rows(&self, clone: &DiskRecord) -> Result<(), AdminError> {
+    async fn give_access_rows(
+        &self,
+        clone: &DiskRecord,
+        is_closed: bool,
+    ) -> Result<(), AdminError> {
         let entry = self.bucket_seen(None, &reference(clone)).await?;
         let then = self.present_access(clone).await?;
         if !then.were_given_to(clone.disk) {
             let parent = entry.disk.ancestry().parent.map(|link| link.id);
-            let parent = self.parent_access(parent).await?;
+            let parent = self.parent_access(parent.filter(|_| !is_closed)).await?;
             let parent_owner = parent.as_ref().map(|(owner, _)| *owner);
             let target = CloneTarget::new(&clone.name, clone.tenant, parent_owner);
             let now = parent.map_or_else(|| AccessRows::closed_after(&then), |(_, rows)| rows);

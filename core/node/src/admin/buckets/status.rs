@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::join;
 use hedgerow_protocol::{
-    BucketEntry, BucketSettings, BucketStatus, BucketUsage, Edit, Extensions, LockStatus,
-    ObjectError, Principal,
+    BucketConfig, BucketEntry, BucketSettings, BucketStatus, BucketUsage, Edit, Extensions,
+    LockStatus, ObjectError, Principal,
 };
 
 use crate::admin::report::name_of;
@@ -15,6 +15,14 @@ use crate::admin::{AdminError, AdminService};
 
 /// Outlasts a dead holder's lease, and stays below the client's time-out of 20 s.
 pub(super) const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
+
+fn settings_of(config: &BucketConfig) -> BucketSettings {
+    BucketSettings {
+        versioning: config.versioning,
+        quota_bytes: config.quota_bytes,
+        quota_objects: config.quota_objects,
+    }
+}
 
 impl AdminService {
     /// Only the root is essential: what the holder does not deliver in time is named in a warning.
@@ -80,14 +88,15 @@ impl AdminService {
         entry: &BucketEntry,
         warnings: &mut Vec<String>,
     ) -> Result<(BucketUsage, BucketSettings, Option<LockStatus>), AdminError> {
+        if let Some(standby) = entry.disk.options.standby() {
+            warnings.push(standby.refusal(&entry.disk.record.name));
+            let rows = self.present_access(&entry.disk.record).boxed().await?;
+            return Ok((entry.usage, settings_of(rows.config()), None));
+        }
         let bucket = self.objects()?.describe(Arc::new(entry.clone())).await?;
         let config = bucket.config();
         warnings.extend(self.review_grants(config, &entry.disk.record.name).await);
-        let settings = BucketSettings {
-            versioning: config.versioning,
-            quota_bytes: config.quota_bytes,
-            quota_objects: config.quota_objects,
-        };
+        let settings = settings_of(config);
         let mut lock = config.has_object_lock().then(LockStatus::default);
         if let Some(lock) = &mut lock {
             lock.default_retention = config.default_retention();

@@ -90,6 +90,7 @@ impl AdminService {
             Err(AdminError::Refused(..)) => return Err(no_such_snapshot(&snapshot.label)),
             other => other?,
         };
+        crate::admin::disks::refuse_standby(&entry)?;
         let grants = self.guard_revert(&entry, snapshot).boxed().await?;
         // Under another generation this is a retry or is refused, and the root knows which.
         let detached = generation_when_detached(&entry.record, seen);
@@ -228,7 +229,7 @@ impl AdminService {
 
     /// The revert bars the clients that the root knows of, so this waits for the reports of those
     /// that have just logged out.
-    async fn await_logouts(&self, seen: &DiskEntry) -> Result<(), AdminError> {
+    pub(in crate::admin) async fn await_logouts(&self, seen: &DiskEntry) -> Result<(), AdminError> {
         let give_up = self.env.now() + RELEASE_TIMEOUT;
         let mut has_clients = !seen.clients.is_empty();
         while has_clients && self.env.now() < give_up {

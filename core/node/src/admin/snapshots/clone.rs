@@ -10,7 +10,8 @@ use futures_util::future::try_join3;
 use hedgerow_env::{TenantId, WriterId, event};
 use hedgerow_protocol::{
     DiskEntry, DiskRecord, DiskTenancy, NewClone, NewDisk, RootCommand, RootRefusal, ShareShape,
-    SnapshotCommand, SnapshotId, SnapshotRecord, SnapshotRef, SnapshotReply, check_disk_name,
+    SnapshotCommand, SnapshotId, SnapshotRecord, SnapshotRef, SnapshotReply, TAG_CLOSED,
+    check_disk_name,
 };
 
 use super::create::Wanted;
@@ -69,7 +70,9 @@ impl AdminService {
         owner: Option<TenantId>,
         request: &NewClone,
     ) -> Result<SnapshotReply, AdminError> {
-        check_extensions(&request.extensions)?;
+        let mut others = request.extensions.clone();
+        others.remove(TAG_CLOSED);
+        check_extensions(&others)?;
         check_disk_name(&request.name).map_err(AdminError::invalid)?;
         let snapshot = async {
             match &request.snapshot {
@@ -112,7 +115,8 @@ impl AdminService {
             }
         };
         if made.awaits_access {
-            self.complete_clone(&made.record).boxed().await?;
+            let completing = self.complete_clone(&made.record, request.is_closed());
+            completing.boxed().await?;
         }
         let protected = request.edit.protected.unwrap_or(false);
         // Measuring what a large clone inherits takes far longer than making it.
@@ -204,6 +208,7 @@ impl AdminService {
             owner,
             keep_ms: Some(TEMPORARY_KEEP_MS),
             is_scheduled: false,
+            point: None,
             description: format!("for the clone {}", request.name),
         };
         let taken = self.take_snapshots(wanted).await?.pop();

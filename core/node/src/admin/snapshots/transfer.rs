@@ -147,6 +147,7 @@ impl AdminService {
                     if entry.options.is_share() {
                         return Err(not_for_shares(name, "be written as an image"));
                     }
+                    crate::admin::disks::refuse_standby(&entry)?;
                     let record = entry.record;
                     self.proxy_for_contents(&record)?;
                     check_within(&record, offset, length)?;

@@ -4,14 +4,26 @@
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    BucketShape, DiskEntry, DiskTenancy, NewClone, NewDisk, ShareShape, TAG_READ_ONLY,
-    check_data_centre_names,
+    AccessRules, BucketShape, DiskEntry, DiskTenancy, NewClone, NewDisk, ShareShape,
+    TAG_AWAITS_ACCESS, TAG_READ_ONLY, check_data_centre_names,
 };
 
 use super::{services, settings};
 use crate::admin::buckets::{check_chosen_name, check_no_access_rules, not_for_buckets};
 use crate::admin::disks::new_disk;
 use crate::admin::{AdminError, AdminService, erasure, shares};
+
+/// Takes away the access that a clone would inherit.
+fn close(new: &mut NewDisk, rules: &mut AccessRules) {
+    *rules = AccessRules {
+        qos: rules.qos,
+        ..AccessRules::default()
+    };
+    match new.options.is_bucket() {
+        true => new.options.extensions.set(TAG_AWAITS_ACCESS, Vec::new()),
+        false => rules.set_closed(true),
+    }
+}
 
 impl AdminService {
     /// The disk that `request` asks for, checked as far as a node can.
@@ -77,6 +89,9 @@ impl AdminService {
             new.options.extensions.set(TAG_READ_ONLY, Vec::new());
         }
         self.pass_on_opening(edit, &mut tenancy).await?;
+        if request.is_closed() {
+            close(&mut new, &mut tenancy.rules);
+        }
         self.check_new_disk(&new, AdminError::invalid).await?;
         self.check_room_for_clone(parent, &new).await?;
         Ok((new, tenancy))

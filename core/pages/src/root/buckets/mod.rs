@@ -6,6 +6,7 @@
 //! Does not: see objects. It takes the holder's word for the totals, and that a bucket is empty.
 
 mod locks;
+mod mirrored;
 mod query;
 mod row;
 
@@ -17,6 +18,7 @@ use hedgerow_protocol::{
 };
 
 pub(super) use self::locks::check_unlocked;
+pub(super) use self::mirrored::{follow, unsettle};
 pub(super) use self::query::answer;
 pub use self::query::has_buckets;
 use self::row::{Row, Totals};
@@ -103,6 +105,7 @@ fn delete(
         let message = format!("bucket {name} was used after its deletion was requested");
         return Err(refusal(RefusalKind::CHANGED, message));
     }
+    super::mirrors::check_not_member(state, &record)?;
     options::check_unprotected(state, &record)?;
     match snapshots::count(state, disk)? {
         0 => {

@@ -9,7 +9,7 @@ use hedgerow_protocol::{
 
 use super::row::{self, Row};
 use crate::fields::after_prefix;
-use crate::root::{query, tables};
+use crate::root::{options, query, tables};
 use crate::{StateError, View};
 
 /// Rows read at once while a page is filled.
@@ -39,12 +39,15 @@ pub(in crate::root) fn answer(
             limit,
         } => {
             let is_owned = |row: &Row| tenant.is_none_or(|tenant| tenant == row.tenant);
-            page(view, after, *limit, is_owned, |_| true)
+            page(view, after, *limit, is_owned, |_| Ok(true))
         }
         BucketQuery::Due { now, after } => {
             let is_due = |row: &Row| !row.is_settled || row.due.is_some_and(|due| due <= *now);
-            let is_detached = |record: &DiskRecord| record.attachments.is_empty();
-            page(view, after, BUCKET_PAGE_MAX, is_due, is_detached)
+            let is_free = |record: &DiskRecord| -> Result<bool, StateError> {
+                let standby = options::read(view, record.disk)?.options.standby();
+                Ok(record.attachments.is_empty() && standby.is_none())
+            };
+            page(view, after, BUCKET_PAGE_MAX, is_due, is_free)
         }
     }
 }
@@ -59,7 +62,7 @@ fn page(
     after: &str,
     limit: u32,
     wants_row: impl Fn(&Row) -> bool,
-    wants_record: impl Fn(&DiskRecord) -> bool,
+    wants_record: impl Fn(&DiskRecord) -> Result<bool, StateError>,
 ) -> Result<BucketPage, StateError> {
     let limit = limit.clamp(1, BUCKET_PAGE_MAX) as usize;
     let (mut from, end) = (row::key(after), after_prefix(&row::key("")));
@@ -75,7 +78,7 @@ fn page(
                 continue;
             }
             let (record, row) = with_record(view, row)?;
-            if !wants_record(&record) {
+            if !wants_record(&record)? {
                 continue;
             }
             if found.len() == limit {

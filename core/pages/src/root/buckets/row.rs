@@ -27,7 +27,7 @@ impl Totals {
         (usage.u64(self.usage.total_bytes).u64(self.reserved_bytes)).done()
     }
 
-    fn take(take: &mut Take<'_>) -> Result<Self, StateError> {
+    pub(super) fn take(take: &mut Take<'_>) -> Result<Self, StateError> {
         Ok(Self {
             usage: BucketUsage {
                 objects: take.u64()?,

@@ -230,3 +230,17 @@ pub(in crate::root) fn recount(
     };
     Ok(update(state, tenant, |usage| usage.bytes = bytes)?)
 }
+
+/// As [`recount`], but never refuses. False, and without effect, if the sum would overflow.
+pub(in crate::root) fn try_recount(
+    state: &mut dyn Update,
+    tenant: TenantId,
+    from_bytes: u64,
+    to_bytes: u64,
+) -> Result<bool, StateError> {
+    match recount(state, tenant, from_bytes, to_bytes) {
+        Ok(()) => Ok(true),
+        Err(Stop::Refused(_)) => Ok(false),
+        Err(Stop::State(error)) => Err(error),
+    }
+}

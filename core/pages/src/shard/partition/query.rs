@@ -1,4 +1,4 @@
-//! GET and SCAN: the rows that a chain of views sees.
+//! GET, SCAN and DIFF: the rows that a chain of views sees.
 //!
 //! Invariants: a reader whose generation is fenced learns nothing; an answer's work and size are
 //! bounded, and each one makes progress.
@@ -6,8 +6,8 @@
 use bytes::Bytes;
 use hedgerow_env::Knob;
 use hedgerow_protocol::{
-    ROW_PAGE_BYTES_MAX, RowAnswer, RowPage, RowQuery, RowRead, RowScan, SCAN_ROWS_MAX,
-    ShardRefusal, ShardReply, TRANSACTION_ROWS_MAX,
+    LayerView, ROW_PAGE_BYTES_MAX, RowAnswer, RowChanges, RowPage, RowQuery, RowRead, RowScan,
+    SCAN_ROWS_MAX, ShardRefusal, ShardReply, TRANSACTION_ROWS_MAX,
 };
 
 use super::merge::{Merge, Merged};
@@ -47,6 +47,11 @@ fn try_answer(view: &dyn View, query: &RowQuery) -> Result<RowAnswer, Stop> {
     match &query.read {
         RowRead::Get(keys) => get(view, query, keys).map(RowAnswer::Values),
         RowRead::Scan(wanted) => scan(view, query, wanted).map(RowAnswer::Page),
+        RowRead::Diff {
+            base,
+            from,
+            page_bytes,
+        } => diff(view, query, base, (from, *page_bytes)).map(RowAnswer::Changes),
     }
 }
 
@@ -96,6 +101,46 @@ fn scan(view: &dyn View, query: &RowQuery, scan: &RowScan) -> Result<RowPage, St
             || merge.work() >= Knob::ScanWork.of(SCAN_WORK);
     }
     Ok(page)
+}
+
+/// Compares values and not writers, since a revert or a flattening rewrites rows unchanged.
+fn diff(
+    view: &dyn View,
+    query: &RowQuery,
+    base: &[LayerView],
+    (from, page_bytes): (&Bytes, u32),
+) -> Result<RowChanges, Stop> {
+    if !base.is_empty() {
+        check_partition(query.container, base)?;
+    }
+    let bytes_max = (page_bytes as usize).min(Knob::PageBytes.of(ROW_PAGE_BYTES_MAX));
+    let mut merges = [&query.chain[..], base]
+        .map(|chain| Merge::new(view, query.container, chain, (&from[..], None)));
+    let mut heads = [merges[0].next()?, merges[1].next()?];
+    let (mut page, mut bytes, mut is_full) = (RowChanges::default(), 0, false);
+    loop {
+        let Some(key) = heads.iter().flatten().map(|head| &head.key).min().cloned() else {
+            return Ok(page);
+        };
+        if is_full {
+            page.next = Some(key.into());
+            return Ok(page);
+        }
+        let mut take = |side: usize| -> Result<Option<Vec<u8>>, StateError> {
+            let Some(head) = heads[side].take_if(|head| head.key == key) else {
+                return Ok(None);
+            };
+            heads[side] = merges[side].next()?;
+            Ok((head.own.or(head.behind)).and_then(|row| row.content.into_value()))
+        };
+        let (new, old) = (take(0)?, take(1)?);
+        if new != old {
+            bytes += key.len() + new.as_ref().map_or(0, Vec::len);
+            page.rows.push((key.into(), new.map(Bytes::from)));
+        }
+        let work = merges[0].work() + merges[1].work();
+        is_full = bytes > bytes_max || work >= Knob::ScanWork.of(SCAN_WORK);
+    }
 }
 
 /// `key` up to the end of the first delimiter after the prefix, if it has one.

@@ -321,3 +321,24 @@ fn clones_and_reverts_have_the_totals_of_their_snapshot_and_are_not_settled() {
     assert_eq!(root.acme_gib(), 20);
     assert_eq!(root.due_buckets(0), "one photos");
 }
+
+#[test]
+fn a_mirrored_buckets_stamps_rise_above_its_peers_and_it_awaits_no_restore() {
+    let mut root = at_level_6();
+    let made = root.disk(bucket("files", ACME));
+    for bound in [1000, 10] {
+        let (mut point, totals) = (Extensions::default(), (30 * GIB).to_be_bytes().repeat(4));
+        point.set_number(hedgerow_protocol::TAG_STAMP_BOUND, bound);
+        point.set(hedgerow_protocol::TAG_BUCKET_TOTALS, totals);
+        crate::root::buckets::follow(&mut root.state, &made, &point).unwrap();
+    }
+    assert_eq!(root.acme_gib(), 30, "beyond the quota of 25");
+    crate::root::buckets::unsettle(&mut root.state, &made).unwrap();
+    assert_eq!(root.due_buckets(0), "files");
+    let (shape, writer) = (
+        root.bucket_entry("files").shape,
+        root.attached(&made).0.writer,
+    );
+    assert_eq!(shape.stamp_base(), None);
+    assert_eq!(shape.stamp_offset().unwrap() + writer.0, 1001);
+}

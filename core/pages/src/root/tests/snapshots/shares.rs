@@ -224,3 +224,25 @@ fn a_share_has_no_snapshot_before_its_restore_has_finished() {
     assert_eq!(root.shares(ShareQuery::Unsettled), "home 0/1");
     root.snapshot(&made, "s");
 }
+
+#[test]
+fn a_mirrored_share_follows_its_peers_size_and_is_promoted_above_its_epoch() {
+    let mut root = at_level(LEVEL_FILES);
+    let made = root.disk(home(1));
+    // The second point has an impossible size and an older epoch.
+    for (gib, epoch) in [(30, 1000), (0, 10)] {
+        let mut point = hedgerow_protocol::Extensions::default();
+        let totals = hedgerow_protocol::encode(&hedgerow_protocol::ShareTotals {
+            size_bytes: gib * GIB,
+            usage: ShareUsage::default(),
+        });
+        point.set(hedgerow_protocol::TAG_SHARE_TOTALS, totals.to_vec());
+        point.set_number(hedgerow_protocol::TAG_SHARE_EPOCH, epoch);
+        crate::root::shares::follow(&mut root.state, &made, &point).unwrap();
+    }
+    assert_eq!(root.provisioned_gib(), 30, "beyond the quota of 25");
+    crate::root::shares::promote(&mut root.state, &made).unwrap();
+    assert_eq!(root.shares(ShareQuery::Unsettled), "home 0/30");
+    let stored = crate::root::options::read(&root.state, made.disk).unwrap();
+    assert!(stored.options.share().unwrap().epoch() > 1001);
+}

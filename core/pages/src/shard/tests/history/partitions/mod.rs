@@ -1,6 +1,7 @@
 //! The rows of partitions: transactions and reads here, what snapshots add in `views`, and a
 //! randomized comparison in `model`.
 
+mod diffs;
 mod model;
 mod views;
 

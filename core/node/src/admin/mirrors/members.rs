@@ -1,0 +1,202 @@
+//! Which disks can be mirrored, what the peer is told of them, and the creation of their standbys.
+//!
+//! Invariants: a new standby admits no host and is not attached; its owner and policy are chosen in
+//! this cluster, except for what the layout of its data or its secrecy depends on.
+
+use std::sync::Arc;
+
+use hedgerow_admin::INCOMPLETE_PREFIX;
+use hedgerow_env::{TenantId, VirtualDiskId};
+use hedgerow_protocol::{
+    BucketQuery, BucketShape, CHUNK_BYTES, DiskEdit, DiskEntry, Edit, Encryption, Extensions,
+    MemberKind, MemberShape, NewDisk, PeerRecord, ReadSource, RefusalKind, ShareShape, ShareTotals,
+    TAG_BUCKET_TOTALS, TAG_MEMBER_CONTAINER, TAG_MEMBER_DEDUPLICATES, TAG_SHARE_EPOCH,
+    TAG_SHARE_TOTALS, TAG_STAMP_BOUND, decode,
+};
+
+use crate::admin::buckets::check_chosen_name;
+use crate::admin::shares::make_share;
+use crate::admin::{AdminError, AdminService, check_extensions, unexpected_answer};
+
+/// The name under which the Swift gateway finds a tenant's container (docs/format/objects.md).
+fn derived_name(tenant: TenantId, container: &str) -> String {
+    let input = [&tenant.0.to_be_bytes()[..], container.as_bytes()].concat();
+    let digest = ring::digest::digest(&ring::digest::SHA256, &input);
+    format!("swift-{}", hex::encode(&digest.as_ref()[..20]))
+}
+
+impl AdminService {
+    /// Refuses a disk that is incomplete, or that a failback could not write or revert.
+    pub(in crate::admin) async fn check_mirrorable(
+        &self,
+        entry: &DiskEntry,
+    ) -> Result<(), AdminError> {
+        let (record, options) = (&entry.record, &entry.options);
+        let is_restoring = options.share().is_some_and(|shape| shape.is_restoring);
+        let reason = if options.is_read_only() {
+            "it is read-only; mirror a writable clone of it"
+        } else if is_restoring || record.description.starts_with(INCOMPLETE_PREFIX) {
+            "its import or restore has not finished"
+        } else if options.is_bucket() && Box::pin(self.uses_object_lock(record)).await? {
+            "it has object lock, which forbids the reverts that a failover needs"
+        } else {
+            return Ok(());
+        };
+        let name = &record.name;
+        Err(AdminError::invalid(format!(
+            "{name} cannot be mirrored: {reason}"
+        )))
+    }
+
+    /// What the peer's copy of `point` must follow.
+    pub(in crate::admin) async fn member_shape(
+        &self,
+        point: &ReadSource,
+    ) -> Result<MemberShape, AdminError> {
+        let (record, mut extensions) = (&point.disk, Extensions::default());
+        let snapshot = point.snapshot.as_ref().ok_or_else(unexpected_answer)?;
+        // Epochs and stamp offsets only rise, so the present ones are bounds for the point's.
+        let options = self.entry(record.disk).await?.options;
+        for tag in [TAG_BUCKET_TOTALS, TAG_SHARE_TOTALS] {
+            if let Some(totals) = snapshot.extensions.get(tag) {
+                extensions.set(tag, totals.to_vec());
+            }
+        }
+        if let Some(share) = options.share() {
+            extensions.set_number(TAG_SHARE_EPOCH, share.epoch());
+        }
+        if let Some(bucket) = options.bucket() {
+            let bound = bucket.stamp_offset().unwrap_or(0) + snapshot.id.watermark.0;
+            extensions.set_number(TAG_STAMP_BOUND, bound);
+            if let Some(container) = bucket.container {
+                extensions.set(TAG_MEMBER_CONTAINER, container.into_bytes());
+            }
+            if record.policy.deduplication {
+                extensions.set(TAG_MEMBER_DEDUPLICATES, Vec::new());
+            }
+        }
+        Ok(MemberShape {
+            name: record.name.clone(),
+            kind: MemberKind::of(&options),
+            size_bytes: snapshot.size_bytes,
+            block_size: record.policy.block_size,
+            container_bytes: record.container_bytes,
+            is_encrypted: record.policy.encryption != Encryption::None,
+            is_clustered: record.policy.clustered,
+            extensions,
+        })
+    }
+
+    /// Creates the disk that is to follow `shape`. A retry with the same `nonce` returns that disk.
+    pub(in crate::admin) async fn create_standby(
+        self: &Arc<Self>,
+        peer: &PeerRecord,
+        shape: &MemberShape,
+        nonce: u64,
+    ) -> Result<VirtualDiskId, AdminError> {
+        let created = Box::pin(self.provision_standby(peer, shape, nonce)).await;
+        created.map_err(|error| match error {
+            AdminError::Refused(kind, cause) => {
+                let (name, peer) = (&shape.name, &peer.name);
+                let encrypted = if shape.is_encrypted { "encrypted " } else { "" };
+                let text = format!(
+                    "the {encrypted}standby of {name:?} cannot be created: {cause}; `hedgerow peer \
+                     set {peer}` chooses its --prefix, --class and --tenant"
+                );
+                AdminError::Refused(kind, text)
+            }
+            other => other,
+        })
+    }
+
+    async fn provision_standby(
+        &self,
+        peer: &PeerRecord,
+        shape: &MemberShape,
+        nonce: u64,
+    ) -> Result<VirtualDiskId, AdminError> {
+        check_extensions(&shape.extensions)?;
+        let edit = DiskEdit {
+            tenant: peer.tenant.clone().map_or(Edit::Keep, Edit::Set),
+            class: peer.class.clone().map_or(Edit::Keep, Edit::Set),
+            ..DiskEdit::default()
+        };
+        let name = format!("{}{}", peer.prefix, shape.name);
+        let planned = self.plan_disk(None, nonce, name, shape.size_bytes, &edit);
+        let (mut new, mut tenancy, _) = planned.await?;
+        (new.policy.block_size, new.policy.clustered) = (shape.block_size, shape.is_clustered);
+        if shape.is_encrypted && new.policy.encryption == Encryption::None {
+            new.policy.encryption = Encryption::XChaCha20Poly1305;
+        }
+        match shape.kind {
+            MemberKind::Disk => {}
+            MemberKind::Share => self.plan_standby_share(&mut new, shape)?,
+            MemberKind::Bucket(_) => {
+                (self.plan_standby_bucket(&mut new, shape, &peer.prefix, tenancy.tenant)).await?;
+            }
+        }
+        // A bucket has no hosts, and is private from the start.
+        tenancy.rules.set_closed(!new.options.is_bucket());
+        Ok(self.create_with(new, Some(tenancy)).await?.disk)
+    }
+
+    fn plan_standby_share(&self, new: &mut NewDisk, shape: &MemberShape) -> Result<(), AdminError> {
+        let field = shape.extensions.get(TAG_SHARE_TOTALS).unwrap_or_default();
+        let totals = decode::<ShareTotals>(field);
+        let totals = totals.map_err(|_| AdminError::invalid("the peer has not sent its size"))?;
+        let share = ShareShape {
+            size_bytes: totals.size_bytes,
+            created: self.env.wall(),
+            ..ShareShape::default()
+        };
+        new.container_bytes = shape.container_bytes;
+        make_share(new, &share)
+    }
+
+    async fn plan_standby_bucket(
+        &self,
+        new: &mut NewDisk,
+        shape: &MemberShape,
+        prefix: &str,
+        tenant: TenantId,
+    ) -> Result<(), AdminError> {
+        let container = shape.extensions.get(TAG_MEMBER_CONTAINER);
+        let container = container.map(|name| format!("{prefix}{}", String::from_utf8_lossy(name)));
+        if let Some(container) = &container {
+            // The derived bucket would hide the tenant's bucket of that name from Swift's clients.
+            let found = self
+                .ask_buckets(BucketQuery::Named(container.clone()))
+                .await?;
+            if (found.buckets.iter()).any(|one| one.disk.record.tenant == tenant) {
+                let text = format!("its tenant has a container called {container:?}");
+                return Err(AdminError::Refused(RefusalKind::EXISTS, text));
+            }
+            new.name = derived_name(tenant, container);
+        } else {
+            check_chosen_name(&new.name).map_err(AdminError::invalid)?;
+        }
+        // Deduplication aligns objects to its chunks, and a mirror keeps their addresses.
+        if shape.block_size < CHUNK_BYTES {
+            new.policy.deduplication = shape.extensions.get(TAG_MEMBER_DEDUPLICATES).is_some();
+        }
+        new.container_bytes = shape.container_bytes;
+        new.options.set_bucket(&BucketShape {
+            partitions: shape.kind.partitions(),
+            created: self.env.wall(),
+            container,
+            extensions: Extensions::default(),
+        });
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_containers_bucket_has_the_documented_name() {
+        let expected = "swift-8e07bde707c9e18d211f7c5d44d5ff4d35785d76";
+        assert_eq!(derived_name(TenantId(2), "My Files"), expected);
+    }
+}
