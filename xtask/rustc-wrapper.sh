@@ -6,6 +6,9 @@
 # so CI lints every crate without a third pass over it (see src/ci/lints.rs).
 #
 # Not sh: dash drops variables such as CARGO_BIN_EXE_hedgerow-sim from the environment.
+
+# Has the compiler's jemalloc ask for huge pages, which save page faults and TLB misses.
+export MALLOC_CONF=${MALLOC_CONF-thp:always,metadata_thp:always}
 for argument; do
     case $argument in
     /*) ;; # Cargo names the sources of the workspace by relative paths.

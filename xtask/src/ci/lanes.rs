@@ -1,8 +1,8 @@
 //! Runs the steps of CI in three phases, so that process tests come early and no core is idle.
 //!
 //! Packages are installed while the programs are built. Process tests follow at once. Beside them
-//! everything else is compiled and the simulator runs, on the CPU time that they leave; the
-//! simulator's limits are on CPU time, so that delays it safely. Unit tests run last, alone.
+//! everything else is compiled, on the CPU time that they leave. Unit tests run last. The simulator
+//! takes the CPU time that either kind of test leaves; its limits are on CPU time, so that is safe.
 //!
 //! Invariant: only the first step that fails is reported. It interrupts the other lanes, whose
 //! errors then say nothing.
@@ -28,8 +28,10 @@ pub(super) enum Lane {
     Processes,
     /// Beside `Processes`, at idle priority.
     Idle,
-    /// Last.
-    Alone,
+    /// After `Idle`, at its priority. It runs no cargo, whose lock would hold `Units` up.
+    Simulator,
+    /// After `Processes` and `Idle`.
+    Units,
 }
 
 /// How often the other lanes are interrupted after a failure, since a step may run several commands.
@@ -148,15 +150,21 @@ pub(super) fn run(
         });
         std::thread::scope(|scope| {
             let processes = scope.spawn(|| run_lane(Lane::Processes));
-            scope.spawn(|| {
-                if let Some(Err(error)) = has_processes.then(use_idle_time) {
-                    eprintln!("the lanes run one after the other: {error:#}");
-                    processes.join().expect("a step does not panic");
-                }
+            let idle = scope.spawn(|| {
+                let result = has_processes.then(use_idle_time)?;
+                let report = |error| eprintln!("the lanes run one after the other: {error:#}");
+                result.map_err(report).ok()?;
                 run_lane(Lane::Idle);
+                // A thread inherits the priority.
+                Some(scope.spawn(|| run_lane(Lane::Simulator)))
             });
+            processes.join().expect("a step does not panic");
+            if idle.join().expect("a step does not panic").is_none() {
+                run_lane(Lane::Idle);
+                run_lane(Lane::Simulator);
+            }
+            run_lane(Lane::Units);
         });
-        run_lane(Lane::Alone);
     };
     std::thread::scope(|scope| {
         let phases = scope.spawn(run_phases);
@@ -209,11 +217,25 @@ mod tests {
     #[test]
     fn process_tests_follow_the_build_and_precede_the_unit_tests() {
         let steps = [
-            ("units", Lane::Alone),
+            ("units", Lane::Units),
             ("e2e", Lane::Processes),
             ("build", Lane::Compile),
         ];
         assert_eq!(check(&steps), (vec![], vec!["build", "e2e", "units"]));
+    }
+
+    #[test]
+    fn the_simulator_runs_once_after_its_build_with_or_without_process_tests() {
+        for first in [Lane::Compile, Lane::Processes] {
+            let steps = [
+                ("seeds", Lane::Simulator),
+                ("build", Lane::Idle),
+                ("first", first),
+            ];
+            let (_, mut began) = check(&steps);
+            began.retain(|name| *name != "first");
+            assert_eq!(began, ["build", "seeds"]);
+        }
     }
 
     #[test]
@@ -227,7 +249,7 @@ mod tests {
                 ("bad", failing),
                 ("later", failing),
                 ("later", other),
-                ("later", Lane::Alone),
+                ("later", Lane::Units),
             ]);
             assert_eq!(notes, ["failed: bad: no"]);
             assert!(!began.contains(&"later"), "{began:?}");

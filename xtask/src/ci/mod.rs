@@ -21,7 +21,7 @@ use anyhow::bail;
 use clap::builder::PossibleValuesParser;
 
 pub(crate) use self::conda::{Tool, conda_forge};
-use self::lanes::Lane::{Alone, Compile, Idle, Install, Processes};
+use self::lanes::Lane::{Compile, Idle, Install, Processes, Simulator, Units};
 use self::lanes::{Lane, Progress};
 pub(crate) use self::unit_tests::UnitTests;
 use crate::e2e::Scenario;
@@ -101,18 +101,18 @@ const STEPS: &[Step] = &[
     Step::always(processes::STEP, Processes, processes::check),
     Step::always("build", Idle, |_| build_all()),
     Step::always("clippy", Idle, |_| lints::workspace()),
-    Step::always("seeds", Idle, |run| match run.is_long {
+    Step::always("ships", Idle, |_| lints::shipped()),
+    Step::always("seeds", Simulator, |run| match run.is_long {
         true => seeds::sweep_long(),
         false => seeds::sweep(),
     }),
-    Step::unless_quick("repeat", Idle, |_| seeds::repeat()),
-    Step::always("regressions", Idle, |run| match run.is_long {
+    Step::unless_quick("repeat", Simulator, |_| seeds::repeat()),
+    Step::always("regressions", Simulator, |run| match run.is_long {
         true => tapes::replay_long(),
         false => tapes::replay(),
     }),
-    Step::always("ships", Idle, |_| lints::shipped()),
-    Step::always("tests", Alone, |_| tests()),
-    Step::unless_quick("mutants", Alone, |run| match run.is_long {
+    Step::always("tests", Units, |_| tests()),
+    Step::unless_quick("mutants", Units, |run| match run.is_long {
         true => mutants::kill_sample(),
         false => mutants::kill_by_tests(),
     }),
