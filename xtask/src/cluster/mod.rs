@@ -14,9 +14,11 @@ mod clients;
 mod config;
 mod dev;
 mod drive;
+mod link;
 pub(crate) mod logs;
 mod network;
 mod node;
+mod peers;
 mod plan;
 mod ports;
 mod server;
@@ -35,8 +37,10 @@ use self::accounts::PublicPaths;
 pub(crate) use self::clients::{isolated, make_certificate, same_trees, text};
 pub(crate) use self::config::{Config, Gateway, Pool};
 pub(crate) use self::dev::{Dev, DevStart, start_with_api};
+pub(crate) use self::link::Link;
 pub(crate) use self::network::{Switch, ip};
 pub(crate) use self::node::Node;
+pub(crate) use self::peers::{await_mid_round, pair};
 pub(crate) use self::plan::Plan;
 pub(crate) use self::ports::free_ports;
 pub(crate) use self::server::{SHARED, Server, User};
@@ -68,6 +72,8 @@ pub(crate) struct Cluster {
     pub(crate) working_directory: PathBuf,
     /// The command line's build.
     program: PathBuf,
+    /// The administrator's, if the cluster is secured. `ca.pem` is beside it.
+    credential: Option<PathBuf>,
     /// The answer of `key create`.
     access_key: OnceLock<Value>,
     /// After the nodes, so that it is unmounted when they have ended.
@@ -108,7 +114,27 @@ impl Cluster {
         let mut command = isolated(&self.working_directory, &self.program);
         command.args(line.split(' '));
         command.args(["--connect", &self.nodes[index].address]);
+        command.envs(self.credential_variable());
         command
+    }
+
+    /// A shell that runs `script`, in which `hedgerow` is connected to the first node that runs.
+    pub(crate) fn shell(&self, script: &str) -> Command {
+        let mut command = isolated(&self.working_directory, "bash");
+        let script = format!("hedgerow() {{ \"$0\" \"$@\"; }}; {script}");
+        command
+            .args(["-euo", "pipefail", "-c", &script])
+            .arg(&self.program);
+        command.env(
+            "HEDGEROW_CONNECT",
+            &self.nodes[self.first_running()].address,
+        );
+        command.envs(self.credential_variable());
+        command
+    }
+
+    fn credential_variable(&self) -> Option<(&str, &Path)> {
+        Some(("HEDGEROW_CREDENTIAL", self.credential.as_ref()?))
     }
 
     /// `hedgerow LINE` as an ordinary user, without a `--connect`. It needs [`Plan::accounts`].
@@ -204,6 +230,9 @@ impl Drop for Cluster {
         if let Some(node) = self.nodes.iter().find(|node| node.is_running()) {
             let mut status = Command::new(&self.program);
             status.args(["status", "--connect", &node.address]);
+            if let Some(credential) = &self.credential {
+                status.arg("--credential").arg(credential);
+            }
             logs::save_status(&self.folder, "cluster", &status);
         }
     }

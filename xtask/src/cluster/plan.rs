@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::accounts::{Account, PublicPaths};
 use super::status::has_leaders;
-use super::{Cluster, Config, Gateway, Node, Switch, program, wait_until, whole};
+use super::{Cluster, Config, Gateway, Node, Switch, isolated, program, text, wait_until, whole};
 use crate::run::{expected, set_up};
 
 /// The master keys of [`Plan::key_file`], in the cluster's folder.
@@ -50,6 +50,7 @@ pub(crate) struct Plan {
     configs: Vec<Config>,
     has_key_file: bool,
     has_accounts: bool,
+    is_secured: bool,
 }
 
 impl Plan {
@@ -60,6 +61,7 @@ impl Plan {
             configs: (0..3).map(Config::new).collect(),
             has_key_file: false,
             has_accounts: false,
+            is_secured: false,
         }
     }
 
@@ -100,6 +102,14 @@ impl Plan {
         self
     }
 
+    /// Requires TLS: the first node makes the authority, and the others join with tokens.
+    pub(crate) fn secured(mut self) -> Self {
+        self.is_secured = true;
+        self.configure(.., |config| {
+            config.set(json!({ "tls": { "mode": "required" } }))
+        })
+    }
+
     /// Starts the nodes with another build of `hedgerow`.
     pub(crate) fn program(mut self, program: &Path) -> Self {
         self.program = program.to_owned();
@@ -111,7 +121,10 @@ impl Plan {
     pub(crate) fn start(self) -> anyhow::Result<Cluster> {
         let mut cluster = self.prepare()?;
         set_up("the cluster's first start", || {
-            cluster.nodes.iter_mut().try_for_each(Node::start)?;
+            match cluster.credential {
+                Some(_) => start_secured(&mut cluster)?,
+                None => cluster.nodes.iter_mut().try_for_each(Node::start)?,
+            }
             wait_until_serving(&cluster)
         })?;
         Ok(cluster)
@@ -134,11 +147,13 @@ impl Plan {
         }
         self.configs.iter_mut().try_for_each(Config::assign_ports)?;
         let has_pages = |one: &&Config| one.roles.is_empty() || one.roles.contains(&"pages");
-        let seeds = self.configs.iter().filter(has_pages).take(SEEDS_MAX);
+        let count = if self.is_secured { 1 } else { SEEDS_MAX };
+        let seeds = self.configs.iter().filter(has_pages).take(count);
         let seeds = Vec::from_iter(seeds.map(|config| config.address(config.rpc_port)));
         let mut cluster = Cluster {
             nodes: Vec::new(),
             working_directory: self.folder.clone(),
+            credential: self.is_secured.then(|| self.folder.join("credential.pem")),
             folder: self.folder,
             program: self.program,
             access_key: OnceLock::new(),
@@ -151,6 +166,30 @@ impl Plan {
         }
         Ok(cluster)
     }
+}
+
+fn start_secured(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let first = &cluster.nodes[0];
+    let (name, address, pool) = (&first.name, &first.address, &first.config().pools[0]);
+    // `init` overwrites no configuration, so it writes one that is not used.
+    let line = format!(
+        "cluster init --config init.toml --name {name} --listen {address} --pool {}:{}",
+        pool.directory, pool.capacity
+    );
+    let mut init = isolated(&cluster.folder, &cluster.program);
+    expected(
+        init.args(line.split(' '))
+            .arg("--data-directory")
+            .arg(&first.data_directory),
+    )?;
+    cluster.nodes[0].start()?;
+    for index in 1..cluster.nodes.len() {
+        let token = cluster.wait_for("cluster join-token", |made| text(made, "/token").ok())?;
+        let mut join = cluster.command(&format!("cluster join {token}"));
+        expected(join.arg("--config").arg(&cluster.nodes[index].config_file))?;
+        cluster.nodes[index].start()?;
+    }
+    Ok(())
 }
 
 fn wait_until_serving(cluster: &Cluster) -> anyhow::Result<()> {

@@ -2,9 +2,9 @@
 
 use super::{
     Scenario, admin, alerts, api, backup, cache, chap, checks, corruption, counter, dev, doctor,
-    drivers, drives, erasure, guards, install, kms, lifecycle, loss, memory, metrics, nbd, nfs,
-    nodes, old_store, overwrite, pair, paths, pools, process, rack, s3, scrub, secure, services,
-    snapshots, space, suites, swift, tenants, tiers, ui, unsynced, volumes,
+    drivers, drives, erasure, guards, install, kms, lifecycle, loss, memory, metrics, mirror, nbd,
+    nfs, nodes, old_store, overwrite, pair, paths, pools, process, rack, s3, scrub, secure,
+    services, snapshots, space, suites, swift, tenants, tiers, ui, unsynced, volumes,
 };
 use crate::ci::Tool;
 use crate::jepsen;
@@ -37,6 +37,12 @@ pub(super) const USUAL: &[Scenario] = &[
         .claims("every node is replaced, the cluster grows and shrinks, and no client sees an error")
         .covers("xtask/src/e2e/lifecycle.rs xtask/src/e2e/load.rs core/pages/ core/hblock/ \
              core/node/src/bootstrap/ core/node/src/watch/"),
+    Scenario::new("mirror", mirror::tell)
+        .claims("SQLite on ext4, a share and a bucket fail over to a second cluster and back, by the runbook")
+        .covers("xtask/src/e2e/mirror/ xtask/src/cluster/ tests/mirror/ core/mirror/ \
+             core/protocol/src/mirrors/ core/pages/src/root/mirrors/ core/node/src/admin/mirrors/ \
+             core/node/src/admin/peers/ cli/src/mirror cli/src/peer net/src/tls \
+             docs/operations/mirror-failover.md"),
     Scenario::new("pair-faults", pair::tell_faults)
         .claims("no client sees an error when a proxy hangs or is cut off, or every node restarts")
         .covers("xtask/src/e2e/pair/ core/node/src/pair/ core/proxy/src/proxy/ \
@@ -123,9 +129,6 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("s3", s3::tell)
         .claims("boto3, aws-cli and rclone work through every node, and wrong requests store nothing")
         .covers("xtask/src/e2e/s3/ gateways/s3/ gateways/http/ core/namespace/ tests/s3/").heavy(),
-    Scenario::new("pair", pair::tell)
-        .claims("a virtual IP moves under iSCSI, NBD, NFS and S3 clients, by plan and after kill -9")
-        .covers("xtask/src/e2e/pair/ core/node/src/pair/ xtask/src/cluster/"),
     Scenario::new("unsynced", unsynced::tell)
         .claims("what was acknowledged survives the loss of everything that was not synced")
         .covers("xtask/src/e2e/unsynced.rs xtask/src/e2e/power.rs xtask/src/e2e/loop_disk.rs disk/ \
@@ -200,6 +203,13 @@ pub(super) const LONG: &[Scenario] = &[
     Scenario::new("erasure-overwrites", erasure::space::overwrite_disk)
         .claims("a coded disk on nearly full pools is overwritten at random, and no write is refused")
         .covers("xtask/src/e2e/erasure/ core/pages/src/shard/coding core/proxy/src/compaction/").heavy(),
+    Scenario::new("mirror-erasure", mirror::tell_coded)
+        .claims("a mirror fails over to an erasure-coded standby on three nodes, and back")
+        .covers("xtask/src/e2e/mirror/ core/node/src/admin/mirrors/"),
+    // `pair-faults` begins with the same steps.
+    Scenario::new("pair", pair::tell)
+        .claims("a virtual IP moves under iSCSI, NBD, NFS and S3 clients, by plan and after kill -9")
+        .covers("xtask/src/e2e/pair/ core/node/src/pair/ xtask/src/cluster/"),
     Scenario::new("pair-ipv6", pair::tell_ipv6)
         .claims("a virtual IPv6 address moves under iSCSI, NBD and S3 clients")
         .covers("xtask/src/e2e/pair/"),

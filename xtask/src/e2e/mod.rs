@@ -28,6 +28,7 @@ mod loop_disk;
 mod loss;
 mod memory;
 mod metrics;
+mod mirror;
 mod monitoring;
 mod nbd;
 pub(crate) mod nfs;

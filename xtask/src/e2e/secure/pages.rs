@@ -6,13 +6,14 @@ use anyhow::{Context as _, ensure};
 
 use crate::repository;
 
-const PAGES: [&str; 6] = [
+const PAGES: [&str; 7] = [
     "install",
     "nodes",
     "drives",
     "backup",
     "encryption",
     "recovery",
+    "mirror-failover",
 ];
 
 /// A scenario or a job of `cargo xtask conformance`, and the headings of the sections that it runs.
@@ -37,6 +38,10 @@ const SECTIONS: &[(&str, &[&str])] = &[
         "Maintenance", "Split a shard", "Upgrade", "Drain and remove a node",
         "Some data has no copy",
     ]),
+    ("mirror", &[
+        "Check the standby", "Planned failover", "Forced failover", "Admit the hosts",
+        "Two primaries", "Read the diverged data", "Fail back", "Run a drill", "End the drill",
+    ]),
 ];
 
 /// One command of a block.
@@ -44,6 +49,8 @@ const SECTIONS: &[(&str, &[&str])] = &[
 pub(crate) struct Line {
     /// The number of the server that its block names in `# on node-N`.
     pub(crate) server: Option<usize>,
+    /// The cluster that its block names in `# in NAME`.
+    pub(crate) cluster: Option<String>,
     pub(crate) text: String,
 }
 
@@ -68,7 +75,7 @@ impl Manual {
     }
 
     /// Fails unless `has_run` holds for every command of the sections of `scenario`.
-    pub(super) fn check_all_ran(
+    pub(crate) fn check_all_ran(
         &self,
         scenario: &str,
         has_run: impl Fn(&Line) -> bool,
@@ -89,10 +96,12 @@ impl Manual {
 
 fn parse(page: &str) -> Vec<(String, Vec<Line>)> {
     let mut sections: Vec<(String, Vec<Line>)> = Vec::new();
-    let (mut language, mut server) = (None, None);
+    let (mut language, mut server, mut cluster) = (None, None, None);
     for line in page.replace("\\\n", " ").lines().map(str::trim) {
         match (language, line.strip_prefix("```")) {
-            (None, Some(opened)) => (language, server) = (Some(opened == "sh"), None),
+            (None, Some(opened)) => {
+                (language, server, cluster) = (Some(opened == "sh"), None, None)
+            }
             (Some(_), Some(_)) => language = None,
             (None, None) if line.starts_with('#') => {
                 sections.push((line.trim_start_matches(['#', ' ']).to_owned(), Vec::new()));
@@ -100,11 +109,16 @@ fn parse(page: &str) -> Vec<(String, Vec<Line>)> {
             (Some(true), None) if line.starts_with('#') => {
                 let named = line.strip_prefix("# on node-");
                 server = named.and_then(|number| number.parse().ok()).or(server);
+                cluster = line.strip_prefix("# in ").or(cluster);
             }
             (Some(true), None) => {
                 let (_, lines) = sections.last_mut().expect("a page begins with its title");
-                let text = line.to_owned();
-                lines.push(Line { server, text });
+                let (cluster, text) = (cluster.map(str::to_owned), line.to_owned());
+                lines.push(Line {
+                    server,
+                    cluster,
+                    text,
+                });
             }
             _ => {}
         }
