@@ -16,6 +16,7 @@ mod files;
 mod fio;
 mod json;
 mod meter;
+mod mirror;
 mod needs;
 mod options;
 mod os;

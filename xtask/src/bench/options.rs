@@ -100,7 +100,8 @@ pub(crate) struct Options {
     /// --quick]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=100_000_000))]
     entries: Option<u64>,
-    /// The rows of the smaller map in the scenario scale [default: 500000; 20000 with --quick]
+    /// The rows of the smaller map in the scenario scale; mirror scatters a tenth as many blocks
+    /// [default: 500000; 20000 with --quick]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1000..=100_000_000))]
     rows: Option<u64>,
     /// Measure this binary, and build nothing
@@ -145,6 +146,8 @@ pub(super) enum Scenario {
     Rebuild,
     /// S3 on six nodes with 4+2: rates beside three copies, degraded reads, and space
     Erasure,
+    /// Two clusters: a round of scattered changes, a distant link, and a forced promotion
+    Mirror,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

@@ -109,6 +109,7 @@ fn scenario_plot(finding: &Finding) -> String {
         | Outcome::Files(_)
         | Outcome::Scale(_)
         | Outcome::Rebuild(_)
+        | Outcome::Mirror(_)
         | Outcome::Erasure(_) => String::new(),
     }
 }

@@ -15,6 +15,7 @@ use super::erasure::{self, Erasure};
 use super::figures::{Role, Spread, number};
 use super::files::{self, Files};
 use super::meter::await_quiet;
+use super::mirror::{self, Mirror};
 use super::options::{Options, Scenario};
 use super::os;
 use super::overwrite::{self, Overwrite};
@@ -53,6 +54,7 @@ pub(super) enum Outcome {
     Scale(Box<Scale>),
     Rebuild(Rebuild),
     Erasure(Box<Erasure>),
+    Mirror(Box<Mirror>),
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -73,6 +75,7 @@ pub(super) struct Restart {
 pub(super) fn nodes(scenario: Scenario, options: &Options) -> u8 {
     match scenario {
         Scenario::Erasure => erasure::NODES,
+        Scenario::Mirror => 2 * options.nodes,
         _ => options.nodes,
     }
 }
@@ -88,6 +91,7 @@ pub(super) fn pool_bytes(scenario: Scenario, options: &Options) -> u64 {
         Scenario::Files => options.size_bytes() * 8 + options.entries() * ENTRY_BYTES,
         Scenario::Erasure => erasure::POOL_DATA_BYTES,
         Scenario::Scale => scale::data_bytes(options),
+        Scenario::Mirror => mirror::data_bytes(options),
     };
     JOURNAL_BYTES + data_bytes
 }
@@ -106,18 +110,17 @@ pub(super) fn run(
         Scenario::Duplicates | Scenario::Rebuild => (options.image_bytes(), pool_bytes * 4),
         Scenario::Scale => (options.rows() * GROWTH * SMALL_BYTES, pool_bytes * 4),
         Scenario::Erasure => (erasure::BUCKET_BYTES, pool_bytes * 8),
+        Scenario::Mirror => (mirror::DISK_BYTES, pool_bytes),
         _ => (options.size_bytes(), pool_bytes * 4),
     };
     let build = &Build {
         nodes: nodes(scenario, options).into(),
         ..build.clone()
     };
-    let mut running = Cluster::start(parent, build, capacity_bytes, Some(scenario))?;
-    let cluster = &mut running;
+    let start = || Cluster::start(parent, build, capacity_bytes, Some(scenario));
     let outcome = match scenario {
         Scenario::Overwrite => {
-            let mut found = overwrite::run(cluster, options, report)?;
-            drop(running);
+            let mut found = overwrite::run(&mut start()?, options, report)?;
             if options.peers && build.role == Role::Subject {
                 let ceph = overwrite::run_ceph(parent, options, report).context("Ceph");
                 found.ceph = ceph.map_err(|error| report.fail(format!("{error:#}"))).ok();
@@ -125,20 +128,23 @@ pub(super) fn run(
             Outcome::Overwrite(found)
         }
         Scenario::Erasure => {
-            let mut found = erasure::run(cluster, report)?;
-            drop(running);
+            let mut found = erasure::run(&mut start()?, report)?;
             if options.peers && build.role == Role::Subject {
                 let ceph = erasure::run_ceph(parent, pool_bytes, report).context("Ceph");
                 found.ceph = ceph.map_err(|error| report.fail(format!("{error:#}"))).ok();
             }
             Outcome::Erasure(Box::new(found))
         }
-        Scenario::AgedRead => Outcome::AgedRead(aged_read(cluster, options, report)?),
-        Scenario::Duplicates => Outcome::Duplicates(duplicates::run(cluster, size_bytes, report)?),
-        Scenario::Files => Outcome::Files(Box::new(files::run(cluster, options, report)?)),
-        Scenario::Scale => Outcome::Scale(Box::new(scale::run(cluster, options, report)?)),
-        Scenario::Rebuild => Outcome::Rebuild(rebuild::run(cluster, size_bytes, report)?),
+        Scenario::AgedRead => Outcome::AgedRead(aged_read(&mut start()?, options, report)?),
+        Scenario::Duplicates => {
+            Outcome::Duplicates(duplicates::run(&mut start()?, size_bytes, report)?)
+        }
+        Scenario::Files => Outcome::Files(Box::new(files::run(&mut start()?, options, report)?)),
+        Scenario::Scale => Outcome::Scale(Box::new(scale::run(&mut start()?, options, report)?)),
+        Scenario::Rebuild => Outcome::Rebuild(rebuild::run(&mut start()?, size_bytes, report)?),
+        Scenario::Mirror => Outcome::Mirror(Box::new(mirror::run(parent, build, options, report)?)),
         Scenario::Restart => {
+            let cluster = &mut start()?;
             cluster.create_disk(size_bytes * GROWTH)?;
             let small = restart(cluster, size_bytes, report)?;
             let sizes = vec![small, restart(cluster, size_bytes * GROWTH, report)?];
