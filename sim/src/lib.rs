@@ -6,7 +6,7 @@
 //! runs differ, `timeline` shows one, `story` explains its failure; `from_test` takes tests of real
 //! processes over, `target` runs them as they are; `coverage` shows which faults struck during what;
 //! `measures` times rebuilds and stalls; `disaster` destroys nodes for good, and recovers the
-//! cluster; `sent` records which requests a run sends.
+//! cluster; `mirror` runs two clusters; `sent` records which requests a run sends.
 //! Invariant: the same plan gives the same trace.
 
 // Whether a client's future is `Send` depends on a node's whole path of an admin request.
@@ -24,6 +24,7 @@ pub mod coverage;
 pub mod disaster;
 pub mod from_test;
 pub mod measures;
+pub mod mirror;
 pub mod oracles;
 pub mod scenario;
 pub mod sent;

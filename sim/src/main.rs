@@ -372,6 +372,7 @@ fn told(name: &str, report: &Report, taken: Taken) -> (String, String) {
     if report.unserved.is_some() {
         counts.push_str(" unserved=outage");
     }
+    counts.push_str(&hedgerow_sim::mirror::counts(report));
     let verdict = match &report.verdict {
         Ok(()) => String::from("pass"),
         Err(failure) => format!("FAIL {} oracle={}", failure.kind.word(), failure.oracle),

@@ -685,6 +685,18 @@ catalogue! {
     FragmentRetiredEarly = "fragment-retired-early",
     /// A decoded unit is not checked against its digest.
     DecodeUnchecked = "decode-unchecked",
+    /// A forced promotion does not revert the disks that an open round has changed.
+    PromotionKeepsPartialRound = "promotion-keeps-partial-round",
+    /// A planned promotion proceeds although the secondary lacks the final point.
+    HandoverBeforeFinalPoint = "handover-before-final-point",
+    /// A mirror's primary keeps only its newest point.
+    CommonPointDeleted = "common-point-deleted",
+    /// A mirror's round leaves out the ranges that were zeroed.
+    RoundSkipsZeroedRanges = "round-skips-zeroed-ranges",
+    /// A resync does not revert the disks to the common point.
+    ResyncWithoutRevert = "resync-without-revert",
+    /// A primary counts the lag from its newest point, which the secondary may lack.
+    LagCountsUnsentPoint = "lag-counts-unsent-point",
 }
 
 #[cfg(feature = "mutants")]

@@ -140,6 +140,8 @@ classes! {
     WriteLog = "write-log",
     /// An operator turns erasure coding on and off and changes its scheme, on disks, buckets and shares.
     Erasure = "erasure",
+    /// Two clusters mirror disks, a share and a bucket, and fail over. No seed has it unasked.
+    Mirror = "mirror",
 }
 
 impl Class {
@@ -203,6 +205,7 @@ impl Class {
                 | Self::Recover
                 | Self::WriteLog
                 | Self::Erasure
+                | Self::Mirror
         )
     }
 }

@@ -193,6 +193,25 @@ impl Cluster {
     }
 
     fn start_all(world: &World, plan: &Plan, manner: Manner, agents: Option<Arc<Agents>>) -> Self {
+        let machines = Self::add_machines(world, plan, &manner, agents.as_ref());
+        Self::start_on(world, plan, manner, agents, machines)
+    }
+
+    /// As [`Cluster::start_small`], but the `first` nodes form one cluster and the rest another.
+    pub(crate) fn start_two(world: &World, plan: &Plan, first: u16) -> [Self; 2] {
+        let (mut indexes, machine) = Self::add_machines(world, plan, &Manner::scenario(plan), None);
+        let rest = indexes.split_off(first.into());
+        [indexes, rest]
+            .map(|own| Self::start_on(world, plan, Manner::scenario(plan), None, (own, machine)))
+    }
+
+    /// Adds the plan's nodes to the world, and starts the machine of the initiators.
+    fn add_machines(
+        world: &World,
+        plan: &Plan,
+        manner: &Manner,
+        agents: Option<&Arc<Agents>>,
+    ) -> (Vec<NodeIndex>, NodeIndex) {
         plan.knobs.apply();
         let mut indexes = Vec::new();
         for number in 0..plan.nodes {
@@ -209,7 +228,7 @@ impl Cluster {
             indexes.push(index);
         }
         let machine = world.add_node(NodeSpec::new("initiators", "rack-0", "dc-0"));
-        match &agents {
+        match agents {
             Some(agents) => {
                 let agents = Arc::clone(agents);
                 drop(world.start(machine, move |env| {
@@ -218,6 +237,16 @@ impl Cluster {
             }
             None => drop(world.start_idle(machine)),
         }
+        (indexes, machine)
+    }
+
+    fn start_on(
+        world: &World,
+        plan: &Plan,
+        manner: Manner,
+        agents: Option<Arc<Agents>>,
+        (indexes, machine): (Vec<NodeIndex>, NodeIndex),
+    ) -> Self {
         let cluster = Self(Arc::new(Inner {
             world: world.clone(),
             plan: plan.clone(),
@@ -655,6 +684,9 @@ impl Cluster {
                 return;
             }
         };
+        if let Some(mirror) = &self.0.plan.mirror {
+            mirror.install_dialer(index, &node);
+        }
         self.live().insert(index, node.clone());
         self.0.openings.compare(self, index, &before);
         match &self.0.agents {

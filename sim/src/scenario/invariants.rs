@@ -6,11 +6,21 @@ use hedgerow_env::HaltReason;
 use super::cluster::Cluster;
 use super::failure::Failure;
 use crate::oracles;
-use crate::world::{DiskIndex, World};
+use crate::world::{DiskIndex, Left, NodeIndex, World};
 
 /// No node may have stopped itself but over a disk, and that only where its disk failed it, or holds
 /// something else than it was given.
 pub(super) async fn no_invariant_broke(world: &World, cluster: &Cluster) -> Result<(), Failure> {
+    check_invariants(cluster, &world.take_left(), &world.take_errors())
+}
+
+/// The same, given what the cluster's nodes have left and logged since the last check.
+pub(crate) fn check_invariants(
+    cluster: &Cluster,
+    left: &[Left],
+    errors: &[(NodeIndex, String)],
+) -> Result<(), Failure> {
+    let world = cluster.world();
     // Clocks run up to a tenth too fast.
     let hangs = SILENCE_TIMEOUT * 9 / 10;
     for index in cluster.indexes() {
@@ -31,17 +41,15 @@ pub(super) async fn no_invariant_broke(world: &World, cluster: &Cluster) -> Resu
             ));
         }
     }
-    let left = world.take_left();
-    cluster.electorates().look(&left, cluster);
-    cluster.incarnations().look(&left, cluster)?;
-    cluster.logs().look(&left, cluster)?;
-    cluster.staged().look(&left);
+    cluster.electorates().look(left, cluster);
+    cluster.incarnations().look(left, cluster)?;
+    cluster.logs().look(left, cluster)?;
+    cluster.staged().look(left);
     cluster.leaders().look(cluster)?;
-    let errors = world.take_errors();
-    oracles::invariants::check(&errors, cluster)?;
-    oracles::damage::check(&errors, cluster)?;
-    oracles::replicas::check_losses(&errors, cluster)?;
-    oracles::leases::check(&errors)?;
+    oracles::invariants::check(errors, cluster)?;
+    oracles::damage::check(errors, cluster)?;
+    oracles::replicas::check_losses(errors, cluster)?;
+    oracles::leases::check(errors)?;
     oracles::plaintext::check_exposure(world)?;
     cluster.alarm().check()
 }

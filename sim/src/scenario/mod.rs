@@ -107,6 +107,7 @@ pub(crate) use convergence::converge;
 pub use failure::{Failure, FailureKind};
 pub use features::FeatureCounts;
 pub use incidents::{Incident, Incidents, NO_INCIDENTS};
+pub(crate) use invariants::check_invariants;
 pub(crate) use large_io::JOURNAL_SEGMENT_PAGES;
 pub use last_disk::LastDisk;
 pub(crate) use locations::{BlockLocation, SECTOR_BYTES, block_name};

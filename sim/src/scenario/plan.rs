@@ -10,6 +10,7 @@ use hedgerow_protocol::{PlacementRule, Policy};
 use serde::{Deserialize, Serialize};
 
 use crate::disaster::Disaster;
+use crate::mirror::Mirroring;
 use crate::world::{DiskIndex, LatencyMatrix, NodeIndex, TimedFault};
 
 use super::additions::{self, Addition};
@@ -254,6 +255,9 @@ pub struct Plan {
     /// The schemes that an operator gives to disks, buckets and shares.
     #[serde(default)]
     pub erasure: Vec<Scheme>,
+    /// The nodes are two clusters. This takes the place of the usual workloads, faults and phases.
+    #[serde(default)]
+    pub mirror: Option<Mirroring>,
 }
 
 /// The fewest copies whose write quorum is that of `copies`.
@@ -328,6 +332,7 @@ impl Plan {
             incidents: None,
             disaster: None,
             erasure: Vec::new(),
+            mirror: None,
         }
     }
 
@@ -473,6 +478,9 @@ impl Plan {
                 plan = Self::draw_usual(seed ^ (attempt << 48), wanted);
                 plan.seed = seed;
             }
+        }
+        if wanted.contains(&Class::Mirror) {
+            return Mirroring::draw(&mut stream(seed, 331)).plan(&plan);
         }
         match wanted.contains(&Class::Recover) {
             true => Disaster::draw(&mut stream(seed, 311)).plan(&plan),

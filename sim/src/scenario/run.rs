@@ -298,6 +298,10 @@ async fn live(world: &World, script: &Script, journal: &Journal) -> Told {
         let verdict = disaster.strike(world, plan).await.map(drop);
         return Told::new(world, verdict, None);
     }
+    if let Some(mirror) = &plan.mirror {
+        let stages = Arc::clone(&journal.stages);
+        return Told::new(world, mirror.run(world, plan, stages).await, None);
+    }
     let agents = Agents::new(world, plan, journal);
     let cluster = Cluster::start(world, plan, Arc::clone(&agents));
     cluster.expect_damage(&script.strikes);

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use hedgerow_net::frame::{HEADER_BYTES, Header, Kind};
 use hedgerow_nfs::rpc::program;
 use hedgerow_protocol::{
-    AdminRequest, Envelope, GroupRequest, HBlockRequest, NodeRequest, ObjectRequest, RootBatch,
-    ShardBatch, ShareForward, decode,
+    AdminRequest, Envelope, GroupRequest, HBlockRequest, NodeRequest, ObjectRequest, PeerCall,
+    RootBatch, ShardBatch, ShareForward, decode,
 };
 use serde::Serialize;
 
@@ -109,6 +109,7 @@ fn note_head(head: &[u8]) {
         Some(HBlockRequest::KIND) => note_encoded::<HBlockRequest>(head),
         Some(NodeRequest::KIND) => note_encoded::<NodeRequest>(head),
         Some(ObjectRequest::KIND) => note_encoded::<ObjectRequest>(head),
+        Some(PeerCall::KIND) => note_encoded::<PeerCall>(head),
         Some(ShareForward::KIND) => note_encoded::<ShareForward>(head),
         _ => {
             note_batches::<RootBatch>(head);

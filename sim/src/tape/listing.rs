@@ -20,16 +20,18 @@ use super::Tape;
 #[must_use]
 pub fn describe(tape: &Tape) -> String {
     let plan = &tape.script.plan;
-    let mut text = plan
-        .disaster
-        .map_or_else(|| shape(plan), |it| it.text() + &plan.knobs.text());
+    let mut text = match (plan.disaster, &plan.mirror) {
+        (Some(disaster), _) => disaster.text() + &plan.knobs.text(),
+        (None, Some(mirror)) => mirror.text() + &plan.knobs.text(),
+        (None, None) => shape(plan),
+    };
     if let Some(mutant) = &tape.mutant {
         push(&mut text, &format!("mutant: {mutant}"));
     }
     for strike in &tape.script.strikes {
         push(&mut text, &format!("struck: {}", strike_words(strike)));
     }
-    if plan.disaster.is_none() {
+    if plan.disaster.is_none() && plan.mirror.is_none() {
         describe_events(tape, &mut text);
     }
     if let Some(failure) = &tape.failure {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use hedgerow_net::frame::{HEADER_BYTES, Header, Kind};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, Envelope, GroupReply, GroupRequest, HBlockReply, HBlockRequest,
-    NodeReply, NodeRequest, decode,
+    NodeReply, NodeRequest, PeerAnswer, PeerCall, decode,
 };
 
 /// Characters of detail kept: more than a line shows.
@@ -65,6 +65,8 @@ fn body(head: &[u8]) -> String {
         NodeReply::KIND => shown::<NodeReply>("node", head),
         AdminRequest::KIND => shown::<AdminRequest>("admin", head),
         AdminReply::KIND => shown::<AdminReply>("admin", head),
+        PeerCall::KIND => shown::<PeerCall>("admin", head),
+        PeerAnswer::KIND => shown::<PeerAnswer>("admin", head),
         _ => match hedgerow_pages::raft::describe(head) {
             Some(text) => {
                 let (word, detail) = text.split_once(' ').unwrap_or((&text, ""));

@@ -16,6 +16,8 @@ use crate::repository;
 const USUAL_SEEDS: Range<u64> = 0..20;
 /// Those that run with the class `aged` too, which none of them draws. The second has an upgrade.
 const AGED_SEEDS: Range<u64> = 1..3;
+/// Those that run with the class `mirror`, which no seed draws by itself.
+const MIRROR_SEEDS: Range<u64> = 0..3;
 /// The seeds of `--long`, within which each sampled mutant has to die. One that one seed in eight
 /// kills survives them with a probability of (7/8)^100, about 2e-6.
 pub(crate) const SEEDS: Range<u64> = 0..100;
@@ -142,19 +144,25 @@ pub(super) fn sweep() -> anyhow::Result<Tally> {
     let usual = all_pass("ci-seeds", USUAL_SEEDS, &["--sent"])?;
     FIRST_TRACES.get_or_init(|| usual.traces.clone());
     let aged = all_pass("ci-aged", AGED_SEEDS, &["--with", "aged"])?;
+    let mirror = all_pass("ci-mirror", MIRROR_SEEDS, &["--with", "mirror", "--sent"])?;
     // A seed that fails ends early.
-    if usual.failures.is_empty() {
-        sent::check(&usual.sent)?;
+    if usual.failures.is_empty() && mirror.failures.is_empty() {
+        sent::check(&(&usual.sent | &mirror.sent))?;
     }
     Ok(Tally {
-        passed: usual.passed + aged.passed,
-        failed: usual.failures.len() + aged.failures.len(),
+        passed: usual.passed + aged.passed + mirror.passed,
+        failed: usual.failures.len() + aged.failures.len() + mirror.failures.len(),
     })
 }
 
-/// The seeds of `--long`.
+/// The seeds of `--long`, also with the class that some sampled mutants need.
 pub(super) fn sweep_long() -> anyhow::Result<Tally> {
-    Ok(all_pass("ci-seeds", SEEDS, &[])?.tally())
+    let usual = all_pass("ci-seeds", SEEDS, &[])?;
+    let mirror = all_pass("ci-mirror", SEEDS, &["--with", "mirror"])?;
+    Ok(Tally {
+        passed: usual.passed + mirror.passed,
+        failed: usual.failures.len() + mirror.failures.len(),
+    })
 }
 
 /// A few seeds have the same trace in two processes. The sweep counts as the first, if it has run.

@@ -40,7 +40,10 @@ fn kill_all(table: &Table) -> anyhow::Result<Tally> {
         verdict.is_ok()
     };
     for (name, oracle) in &table.sample {
-        let options = ["--no-html", "--mutant", name, "--stop-after", "1"];
+        let mut options = vec!["--no-html", "--mutant", name, "--stop-after", "1"];
+        if let Some(class) = table.classes.get(name) {
+            options.extend(["--with", class.as_str()]);
+        }
         let sweep = |range| Ok(seeds::run("ci-mutant", range, &options)?.failures);
         let verdict = by_seeds(oracle, &sweep).context(name.clone())?;
         tally.count(is_killed(name, verdict));

@@ -27,6 +27,8 @@ pub(crate) struct Table {
     unchecked: Vec<String>,
     /// The oracle that must kill the mutant within CI's seeds, or `any`.
     pub(super) sample: BTreeMap<String, String>,
+    /// The class that the seeds of a sampled mutant run with.
+    pub(super) classes: BTreeMap<String, String>,
     /// The unit test that must fail with the mutant.
     pub(super) tests: BTreeMap<String, String>,
     /// Why no seed kills the mutant.
@@ -45,7 +47,12 @@ impl Table {
             names,
             ..toml::from_str(text)?
         };
-        let maps = [&table.sample, &table.tests, &table.explained];
+        let maps = [
+            &table.sample,
+            &table.classes,
+            &table.tests,
+            &table.explained,
+        ];
         let keys = maps.into_iter().flat_map(BTreeMap::keys);
         table.check_names(keys.chain(&table.processes).chain(&table.unchecked))?;
         Ok(table)
@@ -99,7 +106,7 @@ mod tests {
 
     #[test]
     fn unknown_mutants_and_sections_are_errors() {
-        for section in ["sample", "tests", "explained"] {
+        for section in ["sample", "classes", "tests", "explained"] {
             assert!(parse(&format!("[{section}]\na = \"x\"")).is_ok());
             let error = parse(&format!("[{section}]\nc = \"x\"")).unwrap_err();
             assert!(error.contains("no mutant \"c\""), "{error}");

@@ -1,0 +1,139 @@
+//! [`Mirroring`]: what a seed of the class `mirror` draws, and what its tape says.
+
+use hedgerow_env::Random;
+use serde::{Deserialize, Serialize};
+
+use super::model::Member;
+use crate::scenario::{Plan, Tunables};
+
+/// More would not end within a run's time limit.
+const EPISODES_MAX: usize = 16;
+/// A day, in either direction.
+const CLOCK_OFFSET_MS_MAX: u64 = 86_400_000;
+
+/// One task of the operator. It begins and ends with one primary and one secondary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Episode {
+    Sync,
+    Verify,
+    /// Shrinks a disk, and often grows it again before the next point.
+    Resize,
+    /// Demotes the primary, and promotes it again.
+    CancelDemotion,
+    Failover,
+    /// A planned failover, during which the demoted cluster is promoted too.
+    ContestedFailover,
+    /// Both clusters then serve, until one of them is demoted and resynced.
+    ForcedFailover,
+    FullResync,
+}
+
+/// Two clusters, their mirror and the operator's tasks. The seed draws operations and faults.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Mirroring {
+    /// Of each cluster. The first cluster begins as the primary.
+    pub(super) nodes: [u16; 2],
+    pub(super) disks: u8,
+    pub(super) has_share: bool,
+    pub(super) has_bucket: bool,
+    pub(super) is_encrypted: bool,
+    /// In each cluster.
+    pub(super) is_compressed: [bool; 2],
+    pub(super) every_ms: u64,
+    /// One way between the clusters.
+    pub(super) delay_ms: u64,
+    /// How far the second cluster's wall clocks are ahead.
+    pub(super) clock_offset_ms: i64,
+    /// The most faults in each episode, and during the first copy.
+    pub(super) faults: u8,
+    pub(super) episodes: Vec<Episode>,
+}
+
+impl Mirroring {
+    pub(crate) fn draw(random: &mut Random) -> Self {
+        let others = [
+            Episode::Sync,
+            Episode::Verify,
+            Episode::CancelDemotion,
+            Episode::ContestedFailover,
+            Episode::ForcedFailover,
+            Episode::FullResync,
+        ];
+        let [one, another] = [(); 2].map(|()| others[random.index(others.len())]);
+        let mut episodes = vec![Episode::Resize];
+        for episode in [Episode::Failover, Episode::ForcedFailover, one, another] {
+            episodes.insert(random.index(episodes.len() + 1), episode);
+        }
+        Self {
+            nodes: [(); 2].map(|()| [1, 1, 2, 3, 3][random.index(5)]),
+            disks: [2, 3][random.index(2)],
+            has_share: random.chance(1, 2),
+            has_bucket: random.chance(1, 2),
+            is_encrypted: random.chance(1, 3),
+            is_compressed: [(); 2].map(|()| random.chance(1, 3)),
+            every_ms: [1500, 2000, 4000][random.index(3)],
+            delay_ms: [5, 40, 100][random.index(3)],
+            clock_offset_ms: [0, 3_600_000, -3_600_000][random.index(3)],
+            faults: [0, 1, 1, 2, 2, 3][random.index(6)],
+            episodes,
+        }
+    }
+
+    /// Its plan, with the shards, limits and tuning of `usual`.
+    pub(crate) fn plan(&self, usual: &Plan) -> Plan {
+        Plan {
+            seed: usual.seed,
+            nodes: self.nodes[0] + self.nodes[1],
+            shards: usual.shards.min(2),
+            // For journals that take a round's large writes.
+            objects: true,
+            tunables: Some(Tunables {
+                group_replicas: 3,
+                ..Tunables::USUAL
+            }),
+            knobs: usual.knobs.clone(),
+            tuning: usual.tuning,
+            mirror: Some(self.clone()),
+            ..Plan::plain()
+        }
+    }
+
+    /// Why a tape cannot have it with `plan`.
+    pub(crate) fn problem(&self, plan: &Plan) -> Option<&'static str> {
+        let counts = [self.nodes[0], self.nodes[1], u16::from(self.disks)];
+        if !counts.iter().all(|count| (1..=3).contains(count)) {
+            return Some("it needs 1 to 3 nodes in each cluster, and 1 to 3 disks");
+        }
+        if !(1000..=10_000).contains(&self.every_ms) || !(1..=200).contains(&self.delay_ms) {
+            return Some("`every_ms` must be 1000 to 10000, and `delay_ms` 1 to 200");
+        }
+        if self.clock_offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX {
+            return Some("`clock_offset_ms` must be within a day");
+        }
+        if self.episodes.len() > EPISODES_MAX || self.faults > 3 {
+            return Some("it can have 16 episodes with 3 faults each");
+        }
+        let text = "`plan.nodes` must be the sum of its `nodes`; beside it only `seed`, `shards` \
+                    (1 or 2), `knobs` and `tuning` may be edited";
+        (*plan != self.plan(plan)).then_some(text)
+    }
+
+    pub(super) fn members(&self) -> Vec<Member> {
+        let mut members = Vec::from_iter((0..self.disks).map(Member::Disk));
+        members.extend(self.has_share.then_some(Member::Share));
+        members.extend(self.has_bucket.then_some(Member::Bucket));
+        members
+    }
+
+    /// In words, for whoever reads a tape.
+    pub(crate) fn text(&self) -> String {
+        let names = Vec::from_iter(self.members().into_iter().map(Member::name)).join(", ");
+        let ([first, second], faults, episodes) = (self.nodes, self.faults, &self.episodes);
+        format!(
+            "clusters of {first} and {second} nodes mirror {names}\n\
+             episodes, with up to {faults} faults each: {episodes:?}\n"
+        )
+    }
+}

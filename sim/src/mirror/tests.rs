@@ -1,0 +1,86 @@
+//! Tests of the model, of tapes, and of one whole run.
+
+use std::ops::RangeInclusive;
+
+use super::model::{Cell, Cells, END, Image, Member, Tenure, Write};
+use super::plan::Episode;
+use super::{Mirroring, counts};
+use crate::scenario::{Class, Plan, Script, run_script};
+use crate::tape::{Tape, check};
+use crate::world::Recording;
+
+/// Whether two disks of one block can have `values`. A write is its disk, value, start and end.
+fn fits(writes: &[(u8, u64, u64, u64)], values: [u64; 2], window: RangeInclusive<u64>) -> bool {
+    let cells = |value: u64| Cells::from([(Cell::Slot(1), value)]);
+    let image =
+        |values: [u64; 2]| Image::from_iter((0..2).map(Member::Disk).zip(values.map(cells)));
+    let writes = writes
+        .iter()
+        .map(|&(disk, value, began_ns, acknowledged_ns)| Write {
+            member: Member::Disk(disk),
+            cells: cells(value),
+            began_ns,
+            acknowledged_ns,
+        });
+    let tenure = Tenure {
+        base: image([0, 0]),
+        writes: writes.collect(),
+    };
+    tenure.check_cut(&image(values), &window).is_ok()
+}
+
+#[test]
+fn a_cut_has_no_write_without_the_writes_before_it() {
+    let writes = [(0, 1, 10, 20), (1, 2, 30, 40), (0, 3, 50, 60)];
+    for values in [[0, 0], [1, 0], [1, 2], [3, 2]] {
+        assert!(fits(&writes, values, 0..=END), "{values:?}");
+    }
+    for values in [[0, 2], [3, 0], [9, 2]] {
+        assert!(!fits(&writes, values, 0..=END), "{values:?}");
+    }
+    assert!(!fits(&writes, [1, 0], 41..=END), "older than claimed");
+    assert!(!fits(&writes, [3, 2], 0..=49), "newer than its point");
+}
+
+#[test]
+fn only_an_unacknowledged_write_may_be_missing_or_late() {
+    let writes = [(0, 1, 10, END), (0, 2, 20, 30), (0, 0, 40, 50)];
+    assert!(fits(&writes, [0, 0], END..=END));
+    assert!(fits(&writes, [1, 0], END..=END));
+    assert!(!fits(&writes, [2, 0], END..=END));
+}
+
+#[test]
+fn a_mirror_is_drawn_only_on_request_and_its_tape_is_checked() {
+    for seed in 0..32 {
+        assert_eq!(Plan::draw(seed).mirror, None);
+        let mut script = Script::from(Plan::draw_with(seed, &[Class::Mirror]));
+        check(&script).unwrap();
+        script.plan.mirror.as_mut().unwrap().nodes[1] = 0;
+        let error = check(&script).unwrap_err().to_string();
+        assert!(error.starts_with("plan.mirror: "), "{error}");
+    }
+}
+
+#[test]
+fn two_failovers_are_counted_and_their_tape_gives_the_same_trace() {
+    let drawn = Plan::draw_with(0, &[Class::Mirror]);
+    let mirroring = Mirroring {
+        nodes: [1, 1],
+        has_share: true,
+        has_bucket: true,
+        faults: 1,
+        episodes: vec![Episode::ForcedFailover, Episode::Failover],
+        ..drawn.mirror.clone().unwrap()
+    };
+    let script = Script::from(mirroring.plan(&drawn));
+    let report = run_script(&script, Recording::HashOnly, false);
+    assert_eq!(report.verdict, Ok(()));
+    let counts = counts(&report);
+    for count in [" failovers=1", " forced_failovers=1", " resyncs=1"] {
+        assert!(counts.contains(count), "{counts}");
+    }
+    let tape = Tape::parse(&Tape::of_run(&script, &report, "test", None).text()).unwrap();
+    let again = run_script(&tape.script, Recording::HashOnly, false);
+    assert_eq!(again.trace_hash, report.trace_hash);
+}
