@@ -32,8 +32,10 @@ mod lifecycle;
 mod limit;
 mod local_node;
 mod log;
+mod mirror;
 mod node_command;
 mod out;
+mod peer;
 mod pki;
 mod pool;
 mod process;
@@ -165,6 +167,21 @@ enum Command {
         options: ClientOptions,
         #[command(subcommand)]
         command: backup::BackupCommand,
+    },
+    /// Keep standby copies of disks, shares and buckets in a second cluster, and fail over to them
+    #[command(after_help = mirror::EXAMPLES)]
+    Mirror {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: mirror::MirrorCommand,
+    },
+    /// Pair this cluster with another for mirroring, and list, change and remove such peers
+    Peer {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: peer::PeerCommand,
     },
     /// Create key files, and inspect and rotate the master key of encrypted disks
     Kms {
@@ -333,6 +350,8 @@ impl Command {
             | Self::Key { options, .. }
             | Self::Snapshot { options, .. }
             | Self::Backup { options, .. }
+            | Self::Mirror { options, .. }
+            | Self::Peer { options, .. }
             | Self::Kms { options, .. }
             | Self::Tenant { options, .. }
             | Self::Class { options, .. }
@@ -446,6 +465,8 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
         Command::Backup { options, command } => {
             backup::run(client_env(logging), options, command).await
         }
+        Command::Mirror { options, command } => mirror::run(&open(options)?, command).await,
+        Command::Peer { options, command } => peer::run(&open(options)?, command).await,
         Command::Kms { options, command } => kms::run(client_env(logging), options, command).await,
         Command::Tenant { options, command } => tenant::run(&open(options)?, command).await,
         Command::Class { options, command } => class::run(&open(options)?, command).await,

@@ -41,10 +41,18 @@ pub(crate) fn run(session: &Session, wait: bool) -> LocalBoxFuture<'_, anyhow::R
             }
         };
         let status = session.wait("reading the status", status).await?;
+        let mirrors = match status.feature_level >= hedgerow_protocol::LEVEL_MIRRORS {
+            true => session.client.list_mirrors().await?,
+            false => Vec::new(),
+        };
         if session.options.json {
-            say!("{}", render::json(&status));
+            let mut document = serde_json::json!(status);
+            if !mirrors.is_empty() {
+                document["mirrors"] = serde_json::json!(mirrors);
+            }
+            say!("{}", render::json(&document));
         } else {
-            say!("{}", text(&status));
+            say!("{}{}", text(&status), crate::mirror::text::summary(mirrors));
         }
         Ok(())
     })

@@ -274,3 +274,83 @@ tests:
           - exp_labels: { job: "hedgerow", severity: "warning" }
             exp_annotations:
               summary: "Disks whose erasure coding is held back: 2."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_mirror_lag_seconds{job="hedgerow",mirror="db"}
+        values: 900x20
+      - series: hedgerow_mirror_lag_seconds{job="hedgerow",mirror="new"}
+        values: Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf
+      - series: hedgerow_mirror_lag_seconds{job="hedgerow",mirror="good"}
+        values: 300x20
+      - series: hedgerow_mirror_lag_limit_seconds{job="hedgerow",mirror="db"}
+        values: 660x20
+      - series: hedgerow_mirror_lag_limit_seconds{job="hedgerow",mirror="new"}
+        values: 660x20
+      - series: hedgerow_mirror_lag_limit_seconds{job="hedgerow",mirror="good"}
+        values: 660x20
+      - series: hedgerow_mirror_held_bytes{job="hedgerow",mirror="db"}
+        values: 4096x20
+      - series: hedgerow_mirror_failing{job="hedgerow",mirror="new"}
+        values: 1x20
+      - series: hedgerow_mirror_peer_up{job="hedgerow",peer="fra"}
+        values: 0x20
+      - series: hedgerow_mirror_state{job="hedgerow",mirror="db",state="split-brain"}
+        values: 1x20
+      - series: hedgerow_mirror_state{job="hedgerow",mirror="old",state="orphaned"}
+        values: 1x20
+      - series: hedgerow_mirror_state{job="hedgerow",mirror="good",state="mirroring"}
+        values: 1x20
+      - series: hedgerow_mirrors_up{job="hedgerow"}
+        values: 0x20
+      - series: hedgerow_cluster_up{job="hedgerow"}
+        values: 1x20
+    alert_rule_test:
+      - alertname: HedgerowMirrorLagging
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", mirror: "db" }
+            exp_annotations:
+              summary: "Mirror db lags by more than its interval explains; see `hedgerow mirror show db`."
+      - alertname: HedgerowMirrorUnprotected
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", mirror: "new" }
+            exp_annotations:
+              summary: "Mirror new has no finished point; see `hedgerow mirror show new`."
+      - alertname: HedgerowMirrorHoldsSpace
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", mirror: "db" }
+            exp_annotations:
+              summary: "Mirror db holds space for an overdue peer; see `hedgerow mirror show db`."
+      - alertname: HedgerowMirrorFailing
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", mirror: "new" }
+            exp_annotations:
+              summary: "The rounds of mirror new fail; see `hedgerow mirror show new`."
+      - alertname: HedgerowPeerSilent
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", peer: "fra" }
+            exp_annotations:
+              summary: "Peer fra does not answer; see `hedgerow mirror list`."
+      - alertname: HedgerowMirrorSplitBrain
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "critical", mirror: "db" }
+            exp_annotations:
+              summary: "Mirror db is primary here, and so was its peer when last seen; see `hedgerow mirror show db`."
+      - alertname: HedgerowMirrorStopped
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", mirror: "old" }
+            exp_annotations:
+              summary: "Mirror old needs an operator; `hedgerow mirror show old` has the next command."
+      - alertname: HedgerowMirrorsUnknown
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning" }
+            exp_annotations:
+              summary: "No node can list the mirrors; try `hedgerow mirror list`."

@@ -84,6 +84,65 @@ groups:
         annotations:
           summary: "Scheduled backups in the state {{ $labels.state }}: {{ $value }}."
 
+      - alert: HedgerowMirrorLagging
+        expr: max by (job, mirror) ((hedgerow_mirror_lag_seconds < Inf) > hedgerow_mirror_lag_limit_seconds)
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} lags by more than its interval explains; see `hedgerow mirror show {{ $labels.mirror }}`."
+
+      - alert: HedgerowMirrorUnprotected
+        expr: max by (job, mirror) (hedgerow_mirror_lag_seconds) == Inf
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has no finished point; see `hedgerow mirror show {{ $labels.mirror }}`."
+
+      - alert: HedgerowMirrorHoldsSpace
+        expr: max by (job, mirror) (hedgerow_mirror_held_bytes) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} holds space for an overdue peer; see `hedgerow mirror show {{ $labels.mirror }}`."
+
+      - alert: HedgerowMirrorFailing
+        expr: max by (job, mirror) (hedgerow_mirror_failing) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The rounds of mirror {{ $labels.mirror }} fail; see `hedgerow mirror show {{ $labels.mirror }}`."
+
+      - alert: HedgerowPeerSilent
+        expr: min by (job, peer) (hedgerow_mirror_peer_up) == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Peer {{ $labels.peer }} does not answer; see `hedgerow mirror list`."
+
+      - alert: HedgerowMirrorSplitBrain
+        expr: max by (job, mirror) (hedgerow_mirror_state{state="split-brain"})
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is primary here, and so was its peer when last seen; see `hedgerow mirror show {{ $labels.mirror }}`."
+
+      - alert: HedgerowMirrorStopped
+        expr: |
+          max by (job, mirror) (
+            hedgerow_mirror_state{state=~"ready-to-promote|needs-resync|no-primary|unconfirmed|orphaned"}
+          )
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} needs an operator; `hedgerow mirror show {{ $labels.mirror }}` has the next command."
+
+      - alert: HedgerowMirrorsUnknown
+        expr: max by (job) (hedgerow_mirrors_up) == 0 and max by (job) (hedgerow_cluster_up) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "No node can list the mirrors; try `hedgerow mirror list`."
+
       - alert: HedgerowKeyUnavailable
         expr: hedgerow_conditions{cause="key"} > 0
         for: 1m

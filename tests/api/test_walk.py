@@ -420,6 +420,23 @@ def test_an_access_key_shows_its_secret_once():
     admin.refused(404, "not_found", "GET", f"/keys/{key['id']}")
 
 
+def test_without_a_peer_there_are_no_mirrors():
+    assert admin.names("/mirrors") == []
+    admin.refused(422, "invalid", "POST", "/mirrors", {"disks": [], "peer": "fra"})
+    admin.refused(422, "invalid", "POST", "/mirrors/db/verify", {"cursor": "x"})
+    admin.refused(400, "malformed", "POST", "/mirrors/db/promote?force=true")
+    for action in ["sync", "demote", "promote", "resync", "verify", "drill"]:
+        admin.refused(404, "not_found", "POST", f"/mirrors/db/{action}")
+
+
+def test_a_cluster_without_tls_has_no_peers():
+    admin.refused(422, "invalid", "POST", "/peers/fra/invite")
+    admin.refused(422, "invalid", "POST", "/peers", {"name": "fra", "token": "hrp1_"})
+    admin.refused(404, "not_found", "PATCH", "/peers/fra", {"bandwidth": None})
+    admin.refused(404, "not_found", "DELETE", "/peers/fra?force=true")
+    assert admin.names("/peers") == []
+
+
 def test_a_mistake_is_a_problem_that_names_its_cause():
     disk = {"name": "wrong", "size_bytes": GIB}
     for status, code, body, cause in [

@@ -31,6 +31,7 @@ const PAGES = [
   [`buckets/${BUCKET}?prefix=${encodeURIComponent(FOLDER)}`, BUCKET],
   ["keys", "Access keys"],
   ["backups", "Backups"],
+  ["mirrors", "Mirrors"],
   ["classes", "Classes of service"],
   ["nodes", "Nodes"],
   ["proxies", "Proxies"],

@@ -30,6 +30,8 @@ use crate::problem::{PROBLEM_JSON, ProblemBody};
         (name = "access", description = "Bearer tokens and the audit log."),
         (name = "certificates", description = "Join tokens, credentials and the authority."),
         (name = "backups", description = "Backup targets, and the backups at each."),
+        (name = "mirrors", description = "Standby copies in a second cluster, and failover."),
+        (name = "peers", description = "The other clusters with which this one mirrors."),
         (name = "tasks", description = "The progress of long work."),
     )
 )]

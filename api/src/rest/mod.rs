@@ -16,6 +16,7 @@ mod extract;
 mod idempotency;
 mod images;
 mod kms;
+mod mirrors;
 mod monitoring;
 mod nodes;
 mod objects;
@@ -23,6 +24,7 @@ mod order;
 mod page;
 mod pairs;
 mod paths;
+mod peers;
 mod pki;
 mod pools;
 mod reply;
@@ -67,6 +69,8 @@ fn routes() -> OpenApiRouter {
         .merge(kms::routes())
         .merge(backup::routes())
         .merge(backup_schedules::routes())
+        .merge(mirrors::routes())
+        .merge(peers::routes())
         .merge(tasks::routes());
     OpenApiRouter::with_openapi(document::base()).nest(PREFIX, routes)
 }

@@ -71,6 +71,16 @@ export function duration(seconds) {
 }
 
 /**
+ * A duration that is never understated.
+ * @param {Figure} seconds
+ */
+export function atMost(seconds) {
+  if (seconds == null) return UNKNOWN;
+  if (seconds <= 120) return `${Math.ceil(seconds)} s`;
+  return seconds <= 7200 ? `${Math.ceil(seconds / 60)} min` : `${Math.ceil(seconds / 3600)} h`;
+}
+
+/**
  * An exact time, in the largest unit that divides it.
  * @param {number} seconds
  */

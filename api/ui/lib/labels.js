@@ -48,10 +48,11 @@ export const CIPHERS = {
  * @param {Api.DiskDetails} disk
  * @returns {Status}
  */
-export function diskStatus({ state, health, reverting, description }) {
+export function diskStatus({ state, health, reverting, description, mirror }) {
   if (state === "deleting") return { tone: "neutral", label: "Deleting" };
   if (reverting) return { tone: "info", label: "Reverting" };
   if (description.startsWith(INCOMPLETE)) return { tone: "warn", label: "Incomplete" };
+  if (mirror?.standby && health === "ok") return { tone: "info", label: "Standby" };
   return health ? HEALTH[health] : { tone: "neutral", label: "Unknown" };
 }
 

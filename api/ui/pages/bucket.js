@@ -14,6 +14,7 @@ import { link, route } from "../lib/router.js";
 import { may } from "../lib/session.js";
 import { useStore } from "../lib/store.js";
 import { Objects } from "./bucket-objects.js";
+import { mirrorNotice } from "./mirrors.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { Resource } from "../lib/resource.js" */
@@ -55,6 +56,7 @@ export function Bucket({ item: name }) {
     ${bucket.faulty_sources.map(sourceFault).map(notice)}
     ${bucket.warnings.map((text) => html`<${Notice} tone="warn">${capitalise(text)}<//>`)}
     ${bucket.object_lock && html`<${Notice} tone="info">${lockText(bucket.object_lock)}<//>`}
+    ${bucket.mirror && mirrorNotice(bucket.mirror)}
     <${Loaded} resource=${resource}>${figures}<//>
     ${codingFigures(bucket.coding)}
     ${objects}

@@ -44,6 +44,7 @@ import { Paths } from "./disk-paths.js";
 import { Exports, Mount } from "./disk-share.js";
 import { Snapshots } from "./disk-snapshots.js";
 import { Why } from "./disk-why.js";
+import { mirrorNotice } from "./mirrors.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { Resource } from "../lib/resource.js" */
@@ -130,6 +131,7 @@ function Tabs({ disk }) {
       <//>`
     }
     ${disk.reverting && html`<${Notice} tone="info">No host can connect during the revert.<//>`}
+    ${disk.mirror && mirrorNotice(disk.mirror)}
     <nav class="tabs" aria-label="Views of the disk">
       ${disk.kind === "bucket" && html`<a href=${link("buckets", disk.name)}>Objects</a>`}
       ${tabs.map(tab)}

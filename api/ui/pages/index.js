@@ -13,6 +13,7 @@ import { Disk } from "./disk.js";
 import { Disks, Shares } from "./disks.js";
 import { Keys } from "./keys.js";
 import { KeyService } from "./kms.js";
+import { Mirror, Mirrors } from "./mirrors.js";
 import { Node } from "./node.js";
 import { Nodes } from "./nodes.js";
 import { Proxies } from "./proxies.js";
@@ -49,6 +50,7 @@ export const NAVIGATION = {
       detail: BackupTarget,
       needs: "view",
     },
+    { id: "mirrors", label: "Mirrors", icon: "copy", page: Mirrors, detail: Mirror, needs: "view" },
     { id: "classes", label: "Classes", icon: "layers", page: Classes },
   ],
   Cluster: [

@@ -105,6 +105,7 @@ pub(super) fn details(details: &BucketDetails) -> String {
         details.coding.as_ref(),
     ));
     fields.extend(optional_fields(bucket, lock));
+    fields.extend(bucket.mirror.as_ref().map(crate::mirror::text::field));
     render::fields(fields) + &render::warnings(&details.warnings)
 }
 

@@ -1,6 +1,8 @@
 //! `hedgerow disk list`.
 //!
-//! Invariant: without a flag it sends the requests that every release knows.
+//! Invariant: without a flag it needs only requests that every release knows.
+
+use std::collections::BTreeSet;
 
 use clap::Args;
 use hedgerow_admin::{AdminError, Disk, DiskDetails, DiskFilter, ErrorCode};
@@ -43,6 +45,7 @@ pub(super) async fn run(session: &Session, options: ListDisks) -> anyhow::Result
             }
             Some(disks) => {
                 say!("{}", text::table(&disks));
+                note_mirrors(session, disks.iter().map(|it| &*it.name).collect()).await;
                 return Ok(());
             }
             None => None,
@@ -69,7 +72,20 @@ pub(super) async fn run(session: &Session, options: ListDisks) -> anyhow::Result
         say!("{}", text::table_with_buckets(&disks));
     }
     text::warn_of_unhealthy(&disks);
+    note_mirrors(session, disks.iter().map(|it| &*it.disk.name).collect()).await;
     Ok(())
+}
+
+/// Writes to standard error, which leaves the table as scripts know it.
+async fn note_mirrors(session: &Session, listed: BTreeSet<&str>) {
+    let notes = match session.client.list_mirrors().await {
+        Ok(mirrors) => crate::mirror::text::notes(&mirrors, &listed),
+        Err(error) if error.code == ErrorCode::Forbidden => Vec::new(),
+        Err(error) => vec![format!("the mirrors are unknown: {error}")],
+    };
+    for note in notes {
+        eprintln!("note: {}", render::printable(&note));
+    }
 }
 
 /// `None` if the list does not fit one answer.

@@ -307,6 +307,7 @@ pub(super) fn details(
     fields.extend(super::paths::fields(details));
     fields.extend(tenancy_fields(details));
     fields.extend(super::tree::fields(details, space));
+    fields.extend(details.mirror.as_ref().map(crate::mirror::text::field));
     if !disk.description.is_empty() {
         fields.push(("description", disk.description.clone()));
     }

@@ -154,6 +154,13 @@ fn cure(kind: AlertKind) -> &'static str {
         K::DataLost => "restore or delete what `hedgerow disk damage --snapshots` lists",
         K::UnderReplicated => "wait if `hedgerow status` shows a rebuild; else start or add a node",
         K::Damaged => "repair is automatic; check the drive, and run `hedgerow scrub`",
+        K::PeerSilent => "start the peer, and open the RPC ports between the two clusters",
+        K::MirrorLagging | K::MirrorUnprotected | K::MirrorHoldsSpace => {
+            "fix what `hedgerow mirror list` names, or raise the bandwidth limit or the interval"
+        }
+        K::MirrorSplitBrain | K::MirrorStopped | K::MirrorFailing => {
+            "compare `hedgerow mirror list` in both clusters, and do what the message says"
+        }
         _ => "`hedgerow disk show DISK` names the cause",
     }
 }
@@ -171,6 +178,10 @@ fn of_alert(alert: &Alert) -> Finding {
         K::BackupOverdue => ("backups", true),
         K::BackupFailed | K::SnapshotsRefused => ("backups", false),
         K::DataLost => ("data", true),
+        K::MirrorSplitBrain | K::MirrorStopped | K::MirrorLagging => ("mirrors", true),
+        K::PeerSilent | K::MirrorFailing | K::MirrorUnprotected | K::MirrorHoldsSpace => {
+            ("mirrors", false)
+        }
         _ => ("data", false),
     };
     Finding {

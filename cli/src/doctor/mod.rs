@@ -27,7 +27,7 @@ use crate::out::say;
 use crate::render::{self, printable};
 
 /// The checks, in the order in which they are shown.
-const CHECKS: [&str; 11] = [
+const CHECKS: [&str; 12] = [
     "reachability",
     "configuration",
     "clocks",
@@ -37,6 +37,7 @@ const CHECKS: [&str; 11] = [
     "file_systems",
     "exports",
     "backups",
+    "mirrors",
     "data",
     "alerts",
 ];
@@ -92,7 +93,7 @@ fn is_whole(survey: &Survey, check: &str) -> bool {
     let is_down = |name: &&str| status.silent_nodes.iter().any(|silent| silent == name);
     let has_all = survey.unchecked_nodes().iter().all(is_down);
     match check {
-        "backups" | "data" | "alerts" => true,
+        "backups" | "mirrors" | "data" | "alerts" => true,
         "keys" => has_all && survey.has_checked_keys,
         _ => has_all,
     }

@@ -62,6 +62,20 @@ pub enum AlertKind {
     DriveHung,
     /// Some data of a disk cannot be converted to or from erasure-coded fragments.
     CodingBlocked,
+    /// Both clusters of a mirror are primaries, as far as the peer's last answer tells.
+    MirrorSplitBrain,
+    /// A mirror copies nothing until an operator promotes, resyncs or deletes it.
+    MirrorStopped,
+    /// The peer of some mirror does not answer.
+    PeerSilent,
+    /// A mirror's points cannot be taken or copied, in either cluster.
+    MirrorFailing,
+    /// A mirror's lag is more than its interval explains.
+    MirrorLagging,
+    /// A mirror has no finished point to fail over to.
+    MirrorUnprotected,
+    /// Overwritten data is kept for a mirror's overdue peer.
+    MirrorHoldsSpace,
 }
 
 impl AlertKind {
@@ -88,6 +102,13 @@ impl AlertKind {
             Self::MtuMismatch => "mtu_mismatch",
             Self::DriveHung => "drive_hung",
             Self::CodingBlocked => "coding_blocked",
+            Self::MirrorSplitBrain => "mirror_split_brain",
+            Self::MirrorStopped => "mirror_stopped",
+            Self::PeerSilent => "peer_silent",
+            Self::MirrorFailing => "mirror_failing",
+            Self::MirrorLagging => "mirror_lagging",
+            Self::MirrorUnprotected => "mirror_unprotected",
+            Self::MirrorHoldsSpace => "mirror_holds_space",
         }
     }
 }
@@ -111,7 +132,7 @@ pub struct Alert {
     pub kind: AlertKind,
     /// How urgent it is.
     pub severity: Severity,
-    /// The node, pool, disk, certificate or tenant; empty for the whole cluster.
+    /// The node, pool, disk, certificate, tenant, mirror or peer; empty for the whole cluster.
     pub subject: String,
     /// The condition, in a sentence.
     pub message: String,

@@ -151,6 +151,9 @@ pub struct DiskDetails {
     pub reverting: bool,
     /// Whether it refuses writes.
     pub read_only: bool,
+    /// Its mirror; left out if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<crate::DiskMirror>,
     /// Bytes that are mapped: written, and not trimmed since.
     pub used_bytes: Option<u64>,
     /// Bytes that one copy takes, after compression. Erasure-coded data counts without its parity.
@@ -229,6 +232,7 @@ impl From<DiskReport> for DiskDetails {
             flattening: ancestry.flattening.into(),
             reverting: ancestry.is_reverting,
             read_only: ancestry.is_read_only,
+            mirror: crate::DiskMirror::attached_to(&report.extensions),
             used_bytes: report.used_bytes,
             stored_bytes: report.stored_bytes,
             tiers,
@@ -283,6 +287,7 @@ impl DiskDetails {
             flattening: FlatteningState::None,
             reverting: false,
             read_only: false,
+            mirror: None,
             used_bytes: None,
             stored_bytes: None,
             tiers: None,

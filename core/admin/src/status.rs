@@ -427,7 +427,7 @@ impl From<HealthReport> for ClusterStatus {
 }
 
 impl ClusterStatus {
-    /// The alerts that these figures raise at `now`.
+    /// The alerts that these figures raise at `now`, without [those of mirrors](crate::mirror_alerts).
     #[must_use]
     pub fn alerts_at(&self, now: WallTime) -> Vec<crate::Alert> {
         crate::alerts::firing(self, now)
@@ -498,7 +498,7 @@ impl AdminClient {
     pub async fn status(&self) -> Result<ClusterStatus, AdminError> {
         let fallbacks = [AdminRequest::ReportCluster, AdminRequest::StatusInFull];
         let status = match self.call_or(AdminRequest::ReportHealth, fallbacks).await? {
-            AdminReply::HealthReport(report) => (*report).into(),
+            AdminReply::HealthReport(report) => ClusterStatus::from(*report),
             AdminReply::ClusterReport(report) => report.into(),
             AdminReply::StatusInFull(status) => ClusterStatus::from(ClusterReport {
                 status,
@@ -509,9 +509,15 @@ impl AdminClient {
             }),
             other => return Err(AdminError::unexpected(&other)),
         };
+        let mut alerts = crate::alerts::firing(&status, self.env.cluster_time().estimate);
+        if status.feature_level >= hedgerow_protocol::LEVEL_MIRRORS {
+            // A failure must not read as the end of the mirrors' alerts.
+            alerts.extend(crate::mirror_alerts(&self.list_mirrors().await?));
+            alerts.sort_by_key(|alert| (alert.severity, alert.kind));
+        }
         Ok(ClusterStatus {
             split: self.current_split().await?,
-            alerts: crate::alerts::firing(&status, self.env.cluster_time().estimate),
+            alerts,
             ..status
         })
     }

@@ -1,9 +1,11 @@
 //! The client against scripted nodes of this release and the one before, and its JSON forms.
 
 mod alerts;
+mod drills;
 mod healing;
 mod health;
 mod lifecycle;
+mod mirrors;
 mod shares;
 mod snapshots;
 mod tenancy;

@@ -11,10 +11,17 @@ use crate::ci::packages::promtool;
 use crate::repository;
 use crate::run::expected;
 
-/// Metrics that `hedgerow dev` lacks: it has no certificate, and no S3 or NFS client has called.
-const ABSENT: [&str; 3] = [
+/// Metrics that `hedgerow dev` lacks: it has no certificate and no mirror, and no S3 or NFS client
+/// has called.
+const ABSENT: [&str; 9] = [
     "hedgerow_certificate_expiry_timestamp_seconds",
     "hedgerow_http_requests_total",
+    "hedgerow_mirror_failing",
+    "hedgerow_mirror_held_bytes",
+    "hedgerow_mirror_lag_limit_seconds",
+    "hedgerow_mirror_lag_seconds",
+    "hedgerow_mirror_peer_up",
+    "hedgerow_mirror_state",
     "hedgerow_nfs_requests_total",
 ];
 

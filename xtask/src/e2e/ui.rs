@@ -27,6 +27,9 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let report = step("create, load and delete a disk in Chromium", || {
         run("console.test.js")
     })?;
+    step("fail a scripted mirror over on a phone", || {
+        run("mirrors.test.js")
+    })?;
     step("snapshot and clone a disk in the plug-in's frame", || {
         run("vsphere.test.js")
     })?;

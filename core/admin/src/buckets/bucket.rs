@@ -146,6 +146,9 @@ pub struct Bucket {
     pub protected: bool,
     /// Whether it refuses changes.
     pub read_only: bool,
+    /// Its mirror; left out if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<crate::DiskMirror>,
     /// The number of its snapshots.
     pub snapshots: u64,
 }
@@ -182,6 +185,7 @@ impl From<BucketEntry> for Bucket {
             partitions: entry.shape.partitions,
             protected: disk.options.protected,
             read_only: ancestry.is_read_only,
+            mirror: crate::DiskMirror::attached_to(&disk.options.extensions),
             snapshots: ancestry.snapshots,
         }
     }

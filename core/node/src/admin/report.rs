@@ -51,6 +51,9 @@ fn settings_of(entry: &DiskEntry) -> Extensions {
     entry.options.codec().store_in(&mut extensions);
     entry.options.report_erasure(&mut extensions);
     entry.report_tenancy(&mut extensions);
+    if let Some(mirrored) = entry.options.mirrored() {
+        mirrored.store_in(&mut extensions);
+    }
     extensions
 }
 

@@ -195,8 +195,10 @@ impl AdminService {
             | R::Damage(_)
             | R::Recovery(_)
             | R::Kms(_)
+            | R::Mirrors(_)
             | R::Monitoring(_)
             | R::Pairs(_)
+            | R::Peers(_)
             | R::Pki(_)
             | R::WithErrorCodes { .. } => Err(forbidden()),
         }

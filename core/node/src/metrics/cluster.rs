@@ -2,7 +2,10 @@
 //!
 //! Invariant: a label with a fixed set of values has a sample for each, so that rules see zeros.
 
-use hedgerow_admin::{BackupSummary, ClusterStatus, Coding, Exposition, Health, Savings, Severity};
+use hedgerow_admin::{
+    BackupSummary, ClusterStatus, Coding, Exposition, Health, Mirror, Savings, Severity,
+    mirror_alerts,
+};
 use hedgerow_env::{Scheme, WallTime};
 use hedgerow_protocol::{ActivityKind, BackupJobState, NodeState};
 
@@ -23,7 +26,12 @@ const ACTIVITIES: [(ActivityKind, &str); 4] = [
     (ActivityKind::Rebalance, "rebalance"),
 ];
 
-pub(super) fn status(page: &mut Exposition, status: Option<&ClusterStatus>, now: WallTime) {
+pub(super) fn status(
+    page: &mut Exposition,
+    status: Option<&ClusterStatus>,
+    mirrors: &[Mirror],
+    now: WallTime,
+) {
     let help = "Whether this node could collect the cluster's status; if not, the other \
                 hedgerow_cluster series are missing.";
     page.gauge("hedgerow_cluster_up", help, &[], u8::from(status.is_some()));
@@ -33,7 +41,7 @@ pub(super) fn status(page: &mut Exposition, status: Option<&ClusterStatus>, now:
         erasure(page, status);
         activities(page, status);
         backups(page, &status.backups);
-        alerts(page, status, now);
+        alerts(page, status, mirrors, now);
     }
 }
 
@@ -237,8 +245,8 @@ fn activities(page: &mut Exposition, status: &ClusterStatus) {
     }
 }
 
-fn alerts(page: &mut Exposition, status: &ClusterStatus, now: WallTime) {
-    let alerts = status.alerts_at(now);
+fn alerts(page: &mut Exposition, status: &ClusterStatus, mirrors: &[Mirror], now: WallTime) {
+    let alerts = [status.alerts_at(now), mirror_alerts(mirrors)].concat();
     for (severity, name) in [
         (Severity::Critical, "critical"),
         (Severity::Warning, "warning"),

@@ -11,12 +11,13 @@ mod conditions;
 mod io;
 mod local;
 mod memory;
+mod mirrors;
 mod shares;
 mod status_cache;
 
 use std::sync::Arc;
 
-use futures_util::future::join5;
+use futures_util::future::{join, join5};
 use hedgerow_admin::{Exposition, Savings};
 use hedgerow_env::Env;
 use hedgerow_protocol::{NodeRecord, SecurityReport};
@@ -51,8 +52,9 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
     let buckets = async { buckets::collect(env, sources.control.as_deref()?).await };
     let savings = async { Savings::of(&sources.control.clone()?.savings().await) };
     let shares = async { shares::collect(env, sources.control.as_deref()?).await };
-    let (status, pools, buckets, savings, shares) =
-        join5(status, pools, buckets, savings, shares).await;
+    let mirrors = async { mirrors::collect(env, sources.control.clone()?).await };
+    let (status, pools, buckets, savings, (shares, mirrors)) =
+        join5(status, pools, buckets, savings, join(shares, mirrors)).await;
 
     let mut page = Exposition::default();
     let node = own.name.as_str();
@@ -83,7 +85,14 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
         shares::held(&mut page, node, &own.counters());
     }
     page.registry(&env.metrics().snapshot(), &[("node", node)]);
-    cluster::status(&mut page, status.as_deref(), env.cluster_time().estimate);
+    let (now, listed) = (env.cluster_time().estimate, mirrors.as_deref());
+    cluster::status(
+        &mut page,
+        status.as_deref(),
+        listed.unwrap_or_default(),
+        now,
+    );
+    mirrors::series(&mut page, listed);
     if let Some(savings) = &savings {
         cluster::savings(&mut page, savings);
     }

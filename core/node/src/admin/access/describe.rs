@@ -7,9 +7,9 @@ use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
     AccessRequest, AdminRequest, BackupAction, BackupRequest, BackupScheduleRequest, BackupSubject,
     BucketRef, BucketRequest, BucketTransfer, DamageCursor, DamageRequest, DiskEdit, Edit,
-    KmsRequest, NewClone, PkiRequest, PlacementRule, Policy, PolicyChange, PoolChange,
-    RecoveryRequest, Residence, ScrubAction, Settings, SnapshotRef, SnapshotRequest,
-    TenancyRequest, TierSettings, TokenGrant, access_key_id,
+    KmsRequest, MirrorAction, MirrorRequest, NewClone, PkiRequest, PlacementRule, Policy,
+    PolicyChange, PoolChange, RecoveryRequest, Residence, ScrubAction, Settings, SnapshotRef,
+    SnapshotRequest, TenancyRequest, TierSettings, TokenGrant, access_key_id,
 };
 
 use super::roles;
@@ -203,6 +203,7 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::SetSettings { settings, .. } => Description::named("cluster.set", "").settings(settings),
         R::Access(request) => return describe_access(request),
         R::Tenancy(request) => return describe_tenancy(request),
+        R::Peers(request) => return describe_peers(request),
         R::Pki(request) => return describe_pki(request),
         R::Pairs(request) => return describe_pairs(request),
         R::Paths(hedgerow_protocol::PathRequest::ClearReservations { disk, .. }) =>
@@ -212,6 +213,7 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::Backup(request) => return describe_backup(request),
         R::Buckets(request) => return describe_buckets(request),
         R::Kms(request) => return describe_kms(request),
+        R::Mirrors(request) => return describe_mirrors(request),
         R::BackupSchedules(request) => return describe_backup_schedules(request),
         R::Damage(request) => return describe_damage(request),
         R::Recovery(request) => return describe_recovery(request),
@@ -225,6 +227,53 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         | R::ReportSavings { .. }
         | R::Scrub { action: ScrubAction::Follow { .. } | ScrubAction::Latest, .. }
         | R::ListShards | R::ShowSplit | R::Metrics(_) | R::WithErrorCodes { .. } => return None,
+    })
+}
+
+#[rustfmt::skip] // One arm a line or two reads as a table.
+fn describe_mirrors(request: &MirrorRequest) -> Option<Description> {
+    use {MirrorAction as A, MirrorRequest as R};
+    let on = |action, name: &str| Description::named(action, name);
+    Some(match request {
+        R::List(_) | R::Verify { .. } => return None,
+        R::Create { name, disks, peer, every_ms, .. } => on("mirror.create", name)
+            .with("peer", peer)
+            .with("every_ms", every_ms)
+            .with("disks", disks.join(",")),
+        R::Change { name, action, .. } => match *action {
+            A::SetInterval(every_ms) => on("mirror.set", name).with("every_ms", every_ms),
+            A::Sync => on("mirror.sync", name),
+            A::Demote => on("mirror.demote", name),
+            A::Promote { force } => on("mirror.promote", name).flag("force", force),
+            A::Resync { full } => on("mirror.resync", name).flag("full", full),
+            A::Delete { with_disks } => on("mirror.delete", name).flag("with_disks", with_disks),
+        },
+    })
+}
+
+#[rustfmt::skip] // As `describe`.
+fn describe_peers(request: &hedgerow_protocol::PeerRequest) -> Option<Description> {
+    use hedgerow_protocol::PeerRequest as R;
+    let listed = |all: &[String]| (!all.is_empty()).then(|| all.join(","));
+    let label = |edit: &Edit<String>| {
+        (*edit != Edit::Keep).then(|| edit.applied_to(None).unwrap_or_else(|| "none".into()))
+    };
+    Some(match request {
+        R::List(_) => return None,
+        R::Invite { name, lifetime_seconds, addresses, .. } =>
+            Description::named("peer.invite", name)
+                .with("lifetime_seconds", lifetime_seconds)
+                .given("addresses", listed(addresses)),
+        R::Add { name, ticket, addresses, .. } => Description::named("peer.add", name)
+            .with("fingerprint", hex::encode(ticket.offer.identity.authority))
+            .given("addresses", listed(addresses)),
+        R::Set { name, edit } => Description::named("peer.set", name)
+            .edited("bandwidth", &edit.bandwidth)
+            .given("class", label(&edit.class))
+            .given("tenant", label(&edit.tenant))
+            .given("prefix", edit.prefix.as_ref())
+            .given("addresses", edit.addresses.as_ref().map(|all| all.join(","))),
+        R::Remove { name, force } => Description::named("peer.remove", name).flag("force", *force),
     })
 }
 

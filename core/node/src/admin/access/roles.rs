@@ -5,9 +5,9 @@
 
 use hedgerow_protocol::{
     AccessRequest, AdminRequest, AlertsRequest, BackupRequest, BackupScheduleRequest,
-    BackupSubject, BucketRequest, DamageRequest, KmsRequest, MetricsRequest, PkiRequest,
-    PoolChange, Principal, RecoveryRequest, RefusalKind, Role, ScrubAction, SnapshotRequest,
-    TenancyRequest,
+    BackupSubject, BucketRequest, DamageRequest, KmsRequest, MetricsRequest, MirrorAction,
+    MirrorRequest, PkiRequest, PoolChange, Principal, RecoveryRequest, RefusalKind, Role,
+    ScrubAction, SnapshotRequest, TenancyRequest,
 };
 
 use crate::admin::AdminError;
@@ -113,10 +113,13 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Pki(request) => allowed_pki(request),
         R::Pairs(hedgerow_protocol::PairRequest::List) => Allowed::Viewers,
         R::Pairs(_) => Allowed::Operators,
+        R::Peers(request) if request.is_read_only() => Allowed::Viewers,
+        R::Peers(_) => Allowed::Admins,
         R::Metrics(MetricsRequest::Rates { .. } | MetricsRequest::SlowRequests { .. }) => {
             Allowed::Everyone
         }
         R::Monitoring(request) => allowed_monitoring(request),
+        R::Mirrors(request) => allowed_mirrors(request),
         R::Backup(request) => allowed_backup(request),
         R::BackupSchedules(request) => allowed_backup_schedules(request),
         R::Damage(request) => allowed_damage(request),
@@ -127,6 +130,23 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Alerts(AlertsRequest::SetWebhook(_) | AlertsRequest::NoteDelivery { .. }) => {
             Allowed::Admins
         }
+    }
+}
+
+fn allowed_mirrors(request: &MirrorRequest) -> Allowed {
+    use MirrorAction as A;
+    match request {
+        MirrorRequest::List(_) => Allowed::Viewers,
+        // It reads all of the data in both clusters, and a difference may name a file or an object.
+        MirrorRequest::Verify { .. } => Allowed::Operators,
+        // It sends data to another cluster.
+        MirrorRequest::Create { .. } => Allowed::Admins,
+        MirrorRequest::Change { action, .. } => match action {
+            A::SetInterval(_) | A::Sync | A::Demote | A::Promote { force: false } => {
+                Allowed::Operators
+            }
+            A::Promote { force: true } | A::Resync { .. } | A::Delete { .. } => Allowed::Admins,
+        },
     }
 }
 
@@ -352,6 +372,8 @@ mod tests {
             ("ao t", R::ShareLocks(name())),
             ("aov ", R::Pairs(hedgerow_protocol::PairRequest::List)),
             ("ao  ", R::Pairs(hedgerow_protocol::PairRequest::Failover { pair: name(), epoch: 1 })),
+            ("aov ", R::Peers(hedgerow_protocol::PeerRequest::List(None).into())),
+            ("a   ", R::Peers(hedgerow_protocol::PeerRequest::Remove { name: name(), force: true }.into())),
             ("a   ", R::Kms(KmsRequest::Status)),
             ("a   ", R::Kms(KmsRequest::Rotate { key: None, ignore_down: false })),
             ("a   ", R::Kms(KmsRequest::Rewrap { master: name() })),
@@ -359,10 +381,28 @@ mod tests {
         ]
     }
 
+    #[rustfmt::skip]
+    fn mirror_table() -> impl Iterator<Item = (&'static str, AdminRequest)> {
+        use MirrorRequest as M;
+        let (name, id) = (String::new, hedgerow_protocol::MirrorId(1));
+        let change = |action| M::Change { name: name(), id, revision: 1, nonce: 1, action };
+        let rows = [
+            ("aov ", M::List(None)),
+            ("ao  ", M::Verify { name: name(), from: Default::default() }),
+            ("ao  ", change(MirrorAction::Demote)),
+            ("ao  ", change(MirrorAction::Promote { force: false })),
+            ("a   ", change(MirrorAction::Promote { force: true })),
+            ("a   ", change(MirrorAction::Resync { full: false })),
+            ("a   ", change(MirrorAction::Delete { with_disks: false })),
+            ("a   ", M::Create { id, name: name(), disks: Vec::new(), peer: name(), every_ms: 1 }),
+        ];
+        rows.into_iter().map(|(initials, request)| (initials, R::Mirrors(Box::new(request))))
+    }
+
     #[test]
     fn each_role_may_make_the_requests_of_its_column() {
         let tenant = Role::Tenant(TenantId(1));
-        for (initials, request) in table() {
+        for (initials, request) in table().into_iter().chain(mirror_table()) {
             for role in [Role::Admin, Role::Operator, Role::Viewer, tenant] {
                 let principal = Principal {
                     role,
@@ -377,7 +417,7 @@ mod tests {
 
     #[test]
     fn changes_and_reads_of_data_are_audited_and_other_reads_are_not() {
-        for (_, request) in table() {
+        for (_, request) in table().into_iter().chain(mirror_table()) {
             let is_audited = describe(&request).is_some();
             let reads_data = matches!(
                 request,

@@ -1,0 +1,149 @@
+// The dialogs that create a mirror, change its role, try its copy and delete it.
+
+import { FormDialog } from "../components/dialog.js";
+import { Checkbox, NameField, TextField, useForm } from "../components/fields.js";
+import { Notice } from "../components/layout.js";
+import { NameChoice } from "../components/name-choice.js";
+import { useList } from "../components/pager.js";
+import { QuantityField, TIME_UNITS, quantity, valueOf } from "../components/quantity.js";
+import { path, send, withQuery } from "../lib/api.js";
+import { atMost } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { useResource } from "../lib/resource.js";
+import { link, navigate } from "../lib/router.js";
+import { may } from "../lib/session.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @typedef {{ mirror: Api.Mirror }} Props */
+
+const DEFAULT_EVERY_SECONDS = 300;
+
+export function AddMirror() {
+  const every = quantity(DEFAULT_EVERY_SECONDS, TIME_UNITS);
+  const { values, bind } = useForm({ disk: "", others: "", peer: "", name: "", every });
+  const disks = useList("/disks");
+  const peers = useList("/peers");
+  const create = async () => {
+    /** @type {Api.MirrorSpec} */
+    const spec = {
+      name: values.name || null,
+      disks: [values.disk, ...values.others.split(/[\s,]+/).filter(Boolean)],
+      peer: values.peer,
+      every_seconds: valueOf(values.every),
+    };
+    const { name } = await send("POST", "/mirrors", spec);
+    navigate(link("mirrors", name));
+    return `Created mirror ${name}.`;
+  };
+  return html`<${FormDialog} title="Add a mirror" action="Create mirror" onSubmit=${create}>
+    <${NameChoice} label="Disk, share or bucket" required list=${disks} none="Choose one"
+      ...${bind("disk")} />
+    <${TextField} label="Together with" ...${bind("others")}
+      hint="Others that must be consistent with it, with commas. None can be added later." />
+    <${NameChoice} label="Peer" required list=${peers} none="Choose a peer" ...${bind("peer")}
+      hint="That cluster gets all of their data." />
+    <${QuantityField} label="Every" required ...${bind("every")} />
+    <${NameField} required=${false} placeholder=${values.disk} ...${bind("name")} />
+  <//>`;
+}
+
+/** @param {Props} props */
+export function EditMirror({ mirror: { name, every_seconds: every } }) {
+  const { values, bind } = useForm({ every: quantity(every, TIME_UNITS) });
+  const save = async () => {
+    await send("PATCH", path`/mirrors/${name}`, { every_seconds: valueOf(values.every) });
+    return `Changed the interval of ${name}.`;
+  };
+  return html`<${FormDialog} title="Edit ${name}" action="Save" onSubmit=${save}>
+    <${QuantityField} label="Every" required hint="1 second to 30 days." ...${bind("every")} />
+  <//>`;
+}
+
+/** @param {Props} props */
+export function DemoteMirror({ mirror: { name, peer, disks } }) {
+  const demote = () => send("POST", path`/mirrors/${name}/demote`).then(() => `Demoted ${name}.`);
+  return html`<${FormDialog} title="Demote ${name}?" action="Demote" danger onSubmit=${demote}>
+    <p>This cluster stops serving ${disks.join(", ")}. Disconnect their hosts first.</p>
+    <p>To finish a planned failover, promote the mirror at ${peer}.</p>
+  <//>`;
+}
+
+/** @param {Api.Mirror} mirror */
+function startingPoint({ role, point, peer, lag_seconds: lag }) {
+  if (role !== "secondary") return "The disks keep the data that they have in this cluster.";
+  if (!point) return "This cluster has no finished point to serve.";
+  const age = lag == null ? "of unknown age" : `${atMost(lag)} old`;
+  return `The point is ${age}. The disks will lack what ${peer} has written since.`;
+}
+
+/** @param {Props} props */
+export function PromoteMirror({ mirror }) {
+  const { name, peer } = mirror;
+  const { values, bind } = useForm({ force: false });
+  // The point ages while the dialog is open.
+  const current = useResource(path`/mirrors/${name}`).data ?? mirror;
+  const promote = () =>
+    send("POST", path`/mirrors/${name}/promote`, values).then(() => `Promoting ${name}.`);
+  return html`<${FormDialog} title="Promote ${name}?" danger=${values.force} onSubmit=${promote}
+    action=${values.force ? "Promote by force" : "Promote"}>
+    <p>This cluster becomes the primary. To lose nothing, demote the mirror at ${peer} first.</p>
+    <p>Disks and shares that were created as standby copies are closed until access is set.</p>
+    ${
+      may("administer") &&
+      html`<${Checkbox} label="Force" hint="For when ${peer} is lost." ...${bind("force")} />`
+    }
+    ${
+      values.force &&
+      html`<${Notice} tone="warn">
+        ${startingPoint(current)} Keep hosts away from ${peer}, which may still be a primary.
+      <//>`
+    }
+  <//>`;
+}
+
+/** @param {Props} props */
+export function ResyncMirror({ mirror: { name, peer, disks } }) {
+  const { values, bind } = useForm({ full: false });
+  const resync = () =>
+    send("POST", path`/mirrors/${name}/resync`, values).then(() => `Resyncing ${name}.`);
+  return html`<${FormDialog} title="Resync ${name}?" action="Resync" danger onSubmit=${resync}>
+    <p>The data of ${peer} replaces that of ${disks.join(", ")}.</p>
+    <p>What only this cluster has is kept as snapshots.</p>
+    <${Checkbox} label="Copy everything" hint="Otherwise only changes travel." ...${bind("full")} />
+  <//>`;
+}
+
+/** @param {Props} props */
+export function DrillMirror({ mirror: { name } }) {
+  const { values, bind } = useForm({ suffix: "-drill" });
+  const drill = async () => {
+    /** @type {Api.MirrorDrill} */
+    const { disks } = await send("POST", path`/mirrors/${name}/drill`, values);
+    return `Created ${disks.join(", ")}.`;
+  };
+  return html`<${FormDialog} title="Drill ${name}" action="Create clones" onSubmit=${drill}>
+    <p>This clones the newest finished point, while mirroring goes on.</p>
+    <p>The clones are closed until access is set. Delete them after the drill.</p>
+    <${TextField} label="Suffix" required hint="Appended to each name." ...${bind("suffix")} />
+  <//>`;
+}
+
+/** @param {Props} props */
+export function DeleteMirror({ mirror: { name, peer, disks, serving } }) {
+  const { values, bind } = useForm({ with_disks: false });
+  const remove = async () => {
+    await send("DELETE", withQuery(path`/mirrors/${name}`, values));
+    navigate(link("mirrors"));
+    return `Deleted mirror ${name}.`;
+  };
+  return html`<${FormDialog} title="Delete ${name}?" action="Delete mirror" danger
+    disabled=${!serving && !values.with_disks} onSubmit=${remove}>
+    <p>Nothing is deleted at ${peer}. A new mirror starts with a full copy.</p>
+    ${
+      serving
+        ? html`<p>The disks stay, and are served as before.</p>`
+        : html`<${Checkbox} label="Destroy ${disks.join(", ") || "its disks"} in this cluster"
+            hint="To keep the disks, promote the mirror first." ...${bind("with_disks")} />`
+    }
+  <//>`;
+}
