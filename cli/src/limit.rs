@@ -21,7 +21,8 @@ impl Limit {
         Self::parse(text, |text| Ok(parse_byte_count(text)?.0))
     }
 
-    fn rate(text: &str) -> Result<Self, String> {
+    /// Parses a rate such as `100MiB/s`.
+    pub(crate) fn rate(text: &str) -> Result<Self, String> {
         Self::parse(text, crate::settings::rate)
     }
 

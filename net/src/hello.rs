@@ -43,9 +43,10 @@ impl VersionRange {
     /// - 20: it knows feature level 17, and stores a drain's blobs in its reserve.
     /// - 21: it knows feature level 18.
     /// - 22: it knows feature level 19.
+    /// - 23: it knows feature level 20, and answers other clusters.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 22,
+        newest: 23,
     };
 }
 

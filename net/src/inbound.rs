@@ -11,6 +11,7 @@ use std::time::Duration;
 use hedgerow_env::{BoxFuture, Instant, TaskHandle, event};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::admission::Admission;
 use crate::budget::{Account, Charge};
 use crate::frame::{Decoded, Header, Kind, body_checksum};
 use crate::hello::HelloConfirm;
@@ -26,11 +27,6 @@ use crate::{Caller, Message, Refusal, RefusalCode, refusal};
 /// is less). The caller's pings show that the caller lives, and a node has many connections that are idle.
 const PING_INTERVALS: u32 = 4;
 
-/// A connection without a certificate ends after this time: enough to ask to join, with retries.
-const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(60);
-/// Requests of such a connection that are served at once.
-const ANONYMOUS_REQUESTS: u32 = 1;
-
 /// What a request holds while it is served, until its answer is written.
 struct Permits {
     _slot: OwnedSemaphorePermit,
@@ -43,34 +39,20 @@ struct Permits {
 pub(crate) struct Inbound {
     inner: Arc<Inner>,
     running: Arc<Mutex<ServeTable<TaskHandle>>>,
-    slots: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     account: Arc<Account>,
-    trust: Trust,
-    began: Instant,
-    /// One of the accepted connections.
-    _connection: OwnedSemaphorePermit,
+    admission: Arc<Admission>,
 }
 
 impl Inbound {
-    pub(crate) fn new(inner: &Arc<Inner>, connection: OwnedSemaphorePermit, trust: Trust) -> Self {
-        let permits = |count: u32| {
-            Arc::new(Semaphore::new(
-                usize::try_from(count).expect("32 bits fit a usize"),
-            ))
-        };
+    pub(crate) fn new(inner: &Arc<Inner>, admission: Admission) -> Self {
+        let bytes = usize::try_from(inner.config.served_bytes).expect("32 bits fit a usize");
         Self {
             inner: Arc::clone(inner),
             running: Arc::default(),
-            slots: permits(match trust {
-                Trust::Node | Trust::Client => inner.config.served_requests,
-                Trust::Anonymous => ANONYMOUS_REQUESTS,
-            }),
-            bytes: permits(inner.config.served_bytes),
+            bytes: Arc::new(Semaphore::new(bytes)),
             account: inner.serving_budget.account(),
-            trust,
-            began: inner.env.now(),
-            _connection: connection,
+            admission: Arc::new(admission),
         }
     }
 
@@ -86,7 +68,7 @@ impl Inbound {
             inner: Arc::clone(&self.inner),
             link: Arc::clone(link),
             running: Arc::clone(&self.running),
-            trust: self.trust,
+            admission: Arc::clone(&self.admission),
             header,
             deadline,
         };
@@ -97,7 +79,7 @@ impl Inbound {
             _bytes: bytes,
             _serving: serving,
         };
-        let (slots, bytes) = (Arc::clone(&self.slots), Arc::clone(&self.bytes));
+        let (slots, bytes) = (Arc::clone(&self.admission.slots), Arc::clone(&self.bytes));
         if let Ok(slot) = Arc::clone(&slots).try_acquire_owned()
             && let Ok(bytes) = Arc::clone(&bytes).try_acquire_many_owned(size)
             && let Some(charge) = self.account.try_admit(size.into())
@@ -165,13 +147,17 @@ impl Handler for Inbound {
                         stop.abort();
                     }
                 }
-                Kind::HelloConfirm if self.trust == Trust::Node => self.confirmed(link, &message),
+                Kind::HelloConfirm if self.admission.trust == Trust::Node => {
+                    self.confirmed(link, &message);
+                }
                 Kind::HelloConfirm => {}
                 _ => link.close(CloseReason::Protocol(
                     "the caller sent a called side's frame",
                 )),
             },
-            Decoded::Damaged(_) | Decoded::Oversized(_) if self.trust == Trust::Anonymous => {
+            Decoded::Damaged(_) | Decoded::Oversized(_)
+                if self.admission.trust == Trust::Anonymous =>
+            {
                 link.close(CloseReason::Denied("a bad frame without a certificate"));
             }
             Decoded::Damaged(header) => {
@@ -212,14 +198,14 @@ impl Handler for Inbound {
     }
 
     fn round_trip(&self, link: &Link, sample: Duration) {
-        if self.trust == Trust::Node {
+        if self.admission.trust == Trust::Node {
             self.inner
                 .note_latency(&link.agreement.peer.identity, sample);
         }
     }
 
     fn unneeded(&self, now: Instant) -> Option<CloseReason> {
-        let is_over = self.trust == Trust::Anonymous && now.since(self.began) >= ANONYMOUS_LIFETIME;
+        let is_over = self.admission.has_expired(now);
         is_over.then_some(CloseReason::Denied("open too long without a certificate"))
     }
 
@@ -236,7 +222,7 @@ struct Job {
     inner: Arc<Inner>,
     link: Arc<Link>,
     running: Arc<Mutex<ServeTable<TaskHandle>>>,
-    trust: Trust,
+    admission: Arc<Admission>,
     header: Header,
     deadline: Instant,
 }
@@ -274,6 +260,10 @@ impl Job {
             Ok((service, caller)) => {
                 let call = service.call_from(&self.link.origin, caller, message, self.deadline);
                 match env.deadline(self.deadline, call).await {
+                    Ok(Ok(response)) if service.authenticates_callers() => {
+                        self.admission.authenticated(env.now());
+                        Ok(response)
+                    }
                     Ok(result) => result,
                     // The caller has stopped waiting by its own clock, or soon will.
                     Err(_) => return self.finish(),
@@ -308,7 +298,7 @@ impl Job {
             ));
         }
         let service = self.inner.service(self.header.service)?;
-        if self.trust != Trust::Node && !service.open_to_clients() {
+        if self.admission.trust != Trust::Node && !service.open_to_clients() {
             let text = format!("{} is for nodes only", self.header.service);
             return Err(Refusal::new(RefusalCode::Unauthenticated, text));
         }

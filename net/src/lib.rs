@@ -13,6 +13,7 @@
 //! operating system; `tls` wraps it in production.
 
 pub mod admin;
+mod admission;
 mod backoff;
 mod budget;
 mod config;

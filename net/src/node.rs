@@ -16,6 +16,7 @@ use hedgerow_env::{
 };
 use tokio::sync::{Notify, Semaphore};
 
+use crate::admission::Admission;
 use crate::budget::Budget;
 use crate::hello::Verdict;
 use crate::inbound::Inbound;
@@ -396,7 +397,8 @@ impl Inner {
         let (Some((agreement, trust, stream, decoder)), Some(connection)) = (welcome, room) else {
             return;
         };
-        let handler = Arc::new(Inbound::new(&self, connection, trust));
+        let admission = Admission::new(&self, trust, connection, Arc::clone(&connections.served));
+        let handler = Arc::new(Inbound::new(&self, admission));
         let queue = self.config.served_requests;
         let stream = (stream, decoder);
         let link = Link::start(&self.env, &self.config, agreement, stream, queue, handler);

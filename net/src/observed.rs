@@ -130,4 +130,8 @@ impl Service for Observed {
     fn open_to_blank(&self) -> bool {
         self.service.open_to_blank()
     }
+
+    fn authenticates_callers(&self) -> bool {
+        self.service.authenticates_callers()
+    }
 }

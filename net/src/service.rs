@@ -129,6 +129,13 @@ pub trait Service: Send + Sync {
     fn open_to_blank(&self) -> bool {
         false
     }
+
+    /// Whether it checks a secret in each request, and refuses every caller without one. Its
+    /// response then lifts the limits on the number, lifetime and concurrency of connections
+    /// without a certificate.
+    fn authenticates_callers(&self) -> bool {
+        false
+    }
 }
 
 /// Why a request was not served. Numbers are part of the wire format.

@@ -3,9 +3,11 @@
 The cluster is one node with TLS, since a caller without a credential is an admin.
 """
 
+import base64
 import hashlib
 import json
 import os
+import re
 import socket
 import subprocess
 import tarfile
@@ -41,6 +43,11 @@ class Secured:
     def operator(self, line):
         return self.cli(line, who="ann")
 
+    def token_secret(self):
+        token = json.loads(eventually(lambda: self.cli("peer invite fra --json")))["token"]
+        fields = base64.urlsafe_b64decode(token.removeprefix("hrp1_") + "==")
+        return re.findall(rb"[0-9a-f]{32}", fields)[0].decode()
+
     def store_secrets(self):
         (FOLDER / "chap").touch(0o600)
         (FOLDER / "chap").write_text(CHAP)
@@ -55,6 +62,7 @@ class Secured:
             "a CHAP secret": CHAP,
             "an access key": json.loads(self.cli("key create app --json"))["secret"],
             "the webhook": WEBHOOK_KEY,
+            "a peer's token": self.token_secret(),
         }
 
 
@@ -150,7 +158,22 @@ def support_bundle(cluster):
         return b"".join(file.read() for file in files)
 
 
-WAYS = [recovery, metadata_backup, disk_backup, forged_disk_backup, image_import, support_bundle]
+def pairing(cluster):
+    """A peer of the operator's own would get a copy of any disk."""
+    for line in ["peer invite own", "peer set fra --prefix own", "peer remove fra"]:
+        refused(cluster.operator, line, because="role admin")
+    return cluster.operator("peer list --json") + cluster.operator("audit --json")
+
+
+WAYS = [
+    recovery,
+    metadata_backup,
+    disk_backup,
+    forged_disk_backup,
+    image_import,
+    support_bundle,
+    pairing,
+]
 
 
 @pytest.mark.parametrize("way", WAYS, ids=lambda way: way.__name__)

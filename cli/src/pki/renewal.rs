@@ -67,6 +67,7 @@ pub(crate) fn start(node: &Node, site: Site, tls: &NodeTls) -> anyhow::Result<()
         tls.clone(),
         trusted.clone(),
     )));
+    tls.allow_peers(node, trusted.fingerprint());
     env.spawn("revocations", follow_root(node.clone(), site.clone()));
     let renewer = Renewer {
         node: node.clone(),

@@ -4,6 +4,7 @@
 
 mod client;
 mod deny_file;
+mod dialer;
 mod node;
 
 use std::io::Read as _;

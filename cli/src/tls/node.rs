@@ -15,6 +15,7 @@ use hedgerow_node::Node;
 use hedgerow_protocol::TlsMode;
 
 use super::deny_file;
+use super::dialer::TlsDialer;
 use crate::secret_file;
 
 /// A node's credential, below its data directory, unless its configuration names another file.
@@ -117,6 +118,14 @@ impl NodeTls {
     /// The `Env` to start the node with.
     pub(crate) fn env(&self) -> Env {
         self.0.tls.secure(&self.0.env)
+    }
+
+    /// Lets `node`, whose authority has this fingerprint, have peers if it requires TLS.
+    pub(crate) fn allow_peers(&self, node: &Node, authority: [u8; 32]) {
+        if self.0.config.mode == TlsMode::Required {
+            let plain = self.0.env.clone();
+            node.set_peer_dialer(Arc::new(TlsDialer { plain, authority }));
+        }
     }
 
     /// The node that the certificate names.

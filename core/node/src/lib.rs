@@ -38,6 +38,7 @@ mod stores;
 mod tests;
 mod watch;
 
+pub use admin::peers::dialer::PeerDialer;
 pub use admin::pki::signer::{CertificateOrder, LocalAuthority, Signer, TrustedAuthority};
 pub use bootstrap::decision::{Seed, Step, decide};
 pub use bootstrap::marker::{MARKER_FILE, MARKER_OF_JOINED};

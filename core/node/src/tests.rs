@@ -23,6 +23,7 @@ mod logins;
 mod metrics;
 mod objects;
 mod paths;
+mod peers;
 mod pools;
 mod records;
 mod refusals;

@@ -18,3 +18,5 @@ pub const SERVICE_QUIET: u16 = 7;
 pub const SERVICE_OBJECTS: u16 = 8;
 /// Requests to the holder of a share: [`crate::ShareForward`].
 pub const SERVICE_SHARES: u16 = 9;
+/// Requests of other clusters: [`crate::PeerCall`].
+pub const SERVICE_PEERS: u16 = 10;

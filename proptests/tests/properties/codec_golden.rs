@@ -31,6 +31,7 @@ macro_rules! for_each_kind {
         // Small ones first: a variant is shown by the first kind that has it.
         for_each_kind!(@ $action ($($argument),*)
             BlobHeader, Placement, GroupRecord, NodeRecord, DiskRecord, ShardTable, SplitRecord, Topology,
+            hedgerow_protocol::MirrorPulled, hedgerow_protocol::MirrorPull,
             ShardBatch, Vec<ShardOutcome>, RootBatch, Vec<RootOutcome>, HBlockRequest, HBlockReply,
             NodeRequest, NodeReply, AdminRequest, AdminReply, GroupRequest, GroupReply, LogFetch,
             LogFetched, QuietOffers, QuietAnswers, OptionsRow, ClientsRow, SettingsRow,
@@ -67,7 +68,10 @@ macro_rules! for_each_kind {
             ObjectRequest, ObjectResponse, hedgerow_protocol::WorkPeriods,
             hedgerow_protocol::UnrepairableBlobs,
             hedgerow_protocol::RowRecords, hedgerow_protocol::CodedUsage,
-            hedgerow_protocol::ErasureEdit)
+            hedgerow_protocol::ErasureEdit, hedgerow_protocol::MirrorRecord,
+            hedgerow_protocol::Mirrored, hedgerow_protocol::RowChanges,
+            hedgerow_protocol::PeerRecord, hedgerow_protocol::PeerTicket,
+            hedgerow_protocol::PeerCall, hedgerow_protocol::PeerAnswer)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {
         $(for_each_kind!(# $action $arguments $type);)+
@@ -237,9 +241,10 @@ const RELEASED: &[&str] = &[
     include_str!("../../golden/envelopes-16.txt"),
     include_str!("../../golden/envelopes-17.txt"),
     include_str!("../../golden/envelopes-18.txt"),
+    include_str!("../../golden/envelopes-19.txt"),
 ];
 /// Those of the newest level.
-const GOLDEN: &str = include_str!("../../golden/envelopes-19.txt");
+const GOLDEN: &str = include_str!("../../golden/envelopes-20.txt");
 
 const HEAD: &str = "\
 # Golden vectors of the codec (docs/format/envelope.md). A value as Rust prints it, then its bytes.
@@ -304,7 +309,7 @@ fn every_kind_and_variant_has_a_golden_vector() {
     let mut text = String::from(HEAD);
     for_each_kind!(write_vectors, &mut exemplars, &mut text);
     if std::env::var("HEDGEROW_GOLDEN").as_deref() == Ok("write") {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-19.txt");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-20.txt");
         write_file(path, &text);
         return;
     }

@@ -21,6 +21,7 @@ use hedgerow_protocol::{
 use tokio::sync::oneshot;
 
 use crate::admin::AdminService;
+use crate::admin::peers::dialer::DialerSlot;
 use crate::admin::pki::SignerSlot;
 use crate::control::{ControlPlane, ControlSlot};
 use crate::inspector::{self, InspectorSlot};
@@ -42,6 +43,7 @@ pub(crate) struct AdminState {
     name: String,
     state: Mutex<State>,
     pub(crate) signer: SignerSlot,
+    pub(crate) peer_dialer: DialerSlot,
     pub(crate) inspector: InspectorSlot,
     groups: GroupClient,
     /// Set for good on a node that was started with `--recovery`.
@@ -64,6 +66,7 @@ impl AdminState {
             name,
             state: Mutex::new(state),
             signer: SignerSlot::default(),
+            peer_dialer: DialerSlot::default(),
             inspector: InspectorSlot::default(),
             groups,
             recovery: None,

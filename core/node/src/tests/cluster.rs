@@ -144,6 +144,8 @@ pub(super) struct Cluster {
     clock_offsets: ClockOffsets,
     /// What the nodes speak that are started from now on.
     pub(super) versions: VersionRange,
+    /// The numbers of their seeds.
+    pub(super) seed_nodes: std::ops::RangeInclusive<u64>,
     /// Their journals take the largest blob.
     is_large: bool,
     pub(super) roles: hedgerow_protocol::Roles,
@@ -163,6 +165,7 @@ impl Cluster {
             network,
             clock_offsets: Arc::default(),
             versions: VersionRange::SPOKEN,
+            seed_nodes: 1..=3,
             is_large: false,
             roles: hedgerow_protocol::Roles::ALL,
             key_service: None,
@@ -261,7 +264,7 @@ impl Cluster {
             name: format!("n{number}"),
             listen: address(number),
             advertise: address(number),
-            seeds: (1..=3).map(address).collect(),
+            seeds: self.seed_nodes.clone().map(address).collect(),
             versions: self.versions,
             roles: self.roles,
             iscsi: self.has_portals.then(|| IscsiConfig {

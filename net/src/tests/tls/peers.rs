@@ -178,6 +178,59 @@ async fn connections_without_a_certificate_are_limited_and_leave_room_for_nodes(
     assert_eq!(ask(&two, 1, DOOR).await.unwrap(), "serial 2");
 }
 
+/// Takes the head `x` for the secret, and answers after a second.
+struct Guarded(Env);
+
+impl Service for Guarded {
+    fn call(
+        &self,
+        _: Caller,
+        request: Message,
+        _: Instant,
+    ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        let env = self.0.clone();
+        Box::pin(async move {
+            env.sleep(SECOND).await;
+            match request.head == "x" {
+                true => Ok(request),
+                false => Err(Refusal::new(RefusalCode::NotMember, "wrong secret")),
+            }
+        })
+    }
+
+    fn open_to_clients(&self) -> bool {
+        true
+    }
+
+    fn open_to_blank(&self) -> bool {
+        true
+    }
+
+    fn authenticates_callers(&self) -> bool {
+        true
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_secret_lifts_the_limits_of_a_connection_but_opens_no_other_service() {
+    let (cluster, authority) = (Cluster::new(), Authority::new());
+    let node = cluster.secured(&authority.node(1), 1).await;
+    node.serve(DOOR, Arc::new(Guarded(cluster.env.clone())));
+    let (tool, to) = (cluster.tool(&authority.pinned()), peer(1));
+    // Four at once: in turn without the secret, and side by side after its first use.
+    for (secret, seconds) in [("y", 4), ("x", 2), ("x", 1)] {
+        let began = cluster.env.now();
+        let calls = (0..4).map(|_| tool.call(&to, DOOR, message(secret), 9 * SECOND));
+        let results = futures_util::future::join_all(calls).await;
+        assert!(results.iter().all(|it| it.is_ok() == (secret == "x")));
+        assert_eq!(cluster.env.now().since(began).as_secs(), seconds);
+    }
+    for _ in 0..70 {
+        ask(&tool, 1, DOOR).await.unwrap();
+    }
+    assert_refused(ask(&tool, 1, WHO).await, "for nodes only");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_plaintext_client_of_any_version_is_told_to_use_a_credential() {
     let (cluster, authority) = (Cluster::new(), Authority::new());

@@ -186,6 +186,27 @@ impl AdminService {
         result
     }
 
+    /// Records that the cluster with `authority` has used the token for the peer `name`.
+    pub(in crate::admin) async fn audit_pairing(
+        &self,
+        name: &str,
+        source: String,
+        authority: [u8; 32],
+    ) {
+        let principal = Principal {
+            name: format!("peer:{name}"),
+            role: Role::Viewer,
+            source,
+        };
+        let description = Description {
+            action: "peer.pair",
+            target: Target::Named(name.into()),
+            parameters: format!("fingerprint={}", hex::encode(authority)),
+        };
+        let entry = self.audit_entry(&principal, description, name);
+        self.audit_outcome(entry, &Ok(AdminReply::Done)).await;
+    }
+
     fn store_in_background(&self, record: AuditRecord) {
         let (env, groups) = (self.env.clone(), self.groups.clone());
         self.env.spawn("audit-outcome", async move {

@@ -145,6 +145,15 @@ impl AdminService {
         Ok(true)
     }
 
+    /// Whether this node has a certificate, but some node may still accept plaintext.
+    pub(super) async fn is_being_secured(&self) -> Result<bool, AdminError> {
+        let Some(signer) = self.signer.get() else {
+            return Ok(false);
+        };
+        let is_replicated = self.stored_authority(signer.as_ref()).await?.is_some();
+        Ok(!is_replicated && !self.all_require_tls().await?)
+    }
+
     /// A node that does not answer may accept plaintext.
     async fn all_require_tls(&self) -> Result<bool, AdminError> {
         let nodes = self.topology().await?.nodes;

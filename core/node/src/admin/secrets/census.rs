@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_env::KeyError;
 use hedgerow_protocol::{
-    AccessKeyRecord, AccountRecord, BackupTargetRecord, HasSecrets, NodeKeys, NodeRecord,
-    RecordTable, RewrapProgress, SecretsKeyRecord, SecretsKeyReply, SecretsKeyRequest,
+    AccessKeyRecord, AccountRecord, BackupTargetRecord, HasSecrets, LEVEL_MIRRORS, NodeKeys,
+    NodeRecord, RecordTable, RewrapProgress, SecretsKeyRecord, SecretsKeyReply, SecretsKeyRequest,
     SecretsReport, WebhookRecord, split_wrapped_secret,
 };
 
@@ -86,6 +86,12 @@ impl AdminService {
         for (_, mut target) in targets.await? {
             let name = format!("backup target {}", target.name);
             census.count(&mut target, &name);
+        }
+        if self.groups.directory().view().state.feature_level >= LEVEL_MIRRORS {
+            for mut peer in self.peers().await? {
+                let name = format!("peer {}", peer.name);
+                census.count(&mut peer, &name);
+            }
         }
         let accounts = self.records::<AccountRecord>(RecordTable::ACCOUNTS, &[]);
         let accounts = accounts.await?;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use hedgerow_env::{Backoff, BoxFuture, event};
 use hedgerow_protocol::{
     AccessKeyRecord, AccountRecord, BackupTargetRecord, DiskEntry, DiskTenancy, Envelope,
-    HasSecrets, LEVEL_GUARDS, RecordTable, RootCommand, RootOutcome, RootRefusal, TenancyCommand,
-    WebhookRecord, is_wrapped_secret,
+    HasSecrets, LEVEL_GUARDS, PeerRecord, RecordTable, RootCommand, RootOutcome, RootRefusal,
+    TenancyCommand, WebhookRecord, is_wrapped_secret,
 };
 
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT};
@@ -65,6 +65,9 @@ impl AdminService {
         (self.sweep_table::<BackupTargetRecord>(RecordTable::BACKUP_TARGETS, pass)).await?;
         (self.sweep_table::<AccountRecord>(RecordTable::ACCOUNTS, pass)).await?;
         (self.sweep_table::<WebhookRecord>(RecordTable::ALERTS, pass)).await?;
+        if self.can_reach_peers() {
+            (self.sweep_table::<PeerRecord>(RecordTable::PEERS, pass)).await?;
+        }
         for entry in self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries {
             if (entry.access_rules()).is_ok_and(|mut rules| has_clear_secret(&mut rules))
                 && let Some(present) = self.entries_by_id(entry.record.disk).await?.entries.pop()

@@ -1,0 +1,192 @@
+//! Peers: the other clusters with which this one mirrors. Here are their records and operators'
+//! requests; docs/protocol/peers.md has the protocol.
+//!
+//! Invariant: a removal needs neither the peer nor a key service.
+
+mod calls;
+pub(crate) mod dialer;
+pub(crate) mod endpoint;
+mod pairing;
+mod rules;
+
+use futures_util::future::join_all;
+use hedgerow_protocol::{
+    Edit, NodeState, PEER_ADDRESSES_MAX, PeerAdvert, PeerEdit, PeerReach, PeerRecord, PeerReply,
+    PeerReport, PeerRequest, RecordTable, RefusalKind, Roles,
+};
+
+pub(super) use self::calls::Connections;
+use self::dialer::PeerDialer;
+use super::dispatch::match_boxed;
+use super::{AdminError, AdminService};
+use crate::control::Pending;
+
+/// What becomes of a record; `None` is no record.
+type Change<'a> = dyn Fn(Option<PeerRecord>) -> Result<Option<PeerRecord>, AdminError> + Sync + 'a;
+
+fn no_such_peer(name: &str) -> AdminError {
+    let text = format!("there is no peer {name:?}; `hedgerow peer list` shows them");
+    AdminError::Refused(RefusalKind::NOT_FOUND, text)
+}
+
+fn needs_tls() -> AdminError {
+    AdminError::invalid(
+        "peers need a cluster in which every node requires TLS: see `hedgerow cluster secure \
+         --help`",
+    )
+}
+
+impl AdminService {
+    /// False until the process has installed a dialer, which may be after the node's start.
+    pub(crate) fn can_reach_peers(&self) -> bool {
+        self.peer_dialer.get().is_some()
+    }
+
+    /// The clusters that are paired with this one, by name.
+    pub(crate) async fn peers(&self) -> Result<Vec<PeerRecord>, AdminError> {
+        let mut records = self.peer_records().await?;
+        records.retain(|record| record.link.is_some());
+        Ok(records)
+    }
+
+    fn dialer(&self) -> Result<&dyn PeerDialer, AdminError> {
+        Ok(self.peer_dialer.get().ok_or_else(needs_tls)?.as_ref())
+    }
+
+    #[inline(never)]
+    fn peer_records(&self) -> Pending<'_, Vec<PeerRecord>> {
+        Box::pin(async move {
+            let rows = self.records::<PeerRecord>(RecordTable::PEERS, &[]).await?;
+            Ok(rows.into_iter().map(|(_, record)| record).collect())
+        })
+    }
+
+    async fn peer_record(&self, name: &str) -> Result<Option<PeerRecord>, AdminError> {
+        let records = self.peer_records().await?;
+        Ok(records.into_iter().find(|record| record.name == name))
+    }
+
+    async fn existing_peer(&self, name: &str) -> Result<PeerRecord, AdminError> {
+        (self.peer_record(name).await?).ok_or_else(|| no_such_peer(name))
+    }
+
+    #[inline(never)]
+    fn update_peer<'a>(&'a self, name: &'a str, change: &'a Change<'a>) -> Pending<'a, ()> {
+        Box::pin(async move {
+            (self.update_record::<PeerRecord>(RecordTable::PEERS, name.as_bytes(), change)).await?;
+            Ok(())
+        })
+    }
+
+    /// The names of the mirrors with the peer `name`.
+    async fn mirrors_naming(&self, name: &str) -> Result<Vec<String>, AdminError> {
+        let mut mirrors = self.mirrors().await?;
+        mirrors.retain(|mirror| mirror.peer == name);
+        Ok(mirrors.into_iter().map(|mirror| mirror.name).collect())
+    }
+
+    /// What this cluster tells a peer for which it has this limit.
+    async fn advert(&self, bandwidth: Option<u64>) -> PeerAdvert {
+        let topology = self.known_topology().await;
+        let mut proxies = Vec::from_iter(&topology.nodes);
+        proxies.retain(|node| node.roles.contains(Roles::PROXY));
+        proxies.sort_by_key(|node| (node.state != NodeState::Up, &node.address));
+        proxies.truncate(PEER_ADDRESSES_MAX);
+        PeerAdvert {
+            addresses: proxies.iter().map(|node| node.address.clone()).collect(),
+            bandwidth,
+            ..PeerAdvert::default()
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn answer_peers(&self, request: PeerRequest) -> Pending<'_, PeerReply> {
+        match_boxed!(request {
+            PeerRequest::List(None) => Ok(self.report_peers(self.peer_records().await?).await),
+            PeerRequest::List(Some(name)) => self.report_peer(&name).await,
+            PeerRequest::Invite { name, secret, lifetime_seconds, addresses } => {
+                let own = self.own_ticket(&name, secret, addresses).await?;
+                self.invite_peer(&name, own, lifetime_seconds).await
+            },
+            PeerRequest::Add { name, ticket, secret, addresses } => {
+                let own = self.own_ticket(&name, secret, addresses).await?;
+                self.add_peer(&name, own, &ticket).await?;
+                let added = self.existing_peer(&name).await?;
+                let reach = added.link.is_some().then_some(PeerReach::Both);
+                Ok(PeerReply::Peers(vec![self.peer_report(added, reach)]))
+            },
+            PeerRequest::Set { name, edit } => {
+                self.set_peer(&name, &edit).await?;
+                self.report_peer(&name).await
+            },
+            PeerRequest::Remove { name, force } => {
+                self.remove_peer(&name, force).await?;
+                Ok(PeerReply::Peers(Vec::new()))
+            },
+        })
+    }
+
+    async fn report_peer(&self, name: &str) -> Result<PeerReply, AdminError> {
+        let record = self.existing_peer(name).await?;
+        Ok(self.report_peers(vec![record]).await)
+    }
+
+    async fn report_peers(&self, records: Vec<PeerRecord>) -> PeerReply {
+        let reports = records.into_iter().map(|record| async move {
+            let reach = self.try_peer(&record).await;
+            self.peer_report(record, reach)
+        });
+        PeerReply::Peers(join_all(reports).await)
+    }
+
+    fn peer_report(&self, record: PeerRecord, reach: Option<PeerReach>) -> PeerReport {
+        let expires = record.invitation.as_ref().map(|open| open.expires);
+        PeerReport {
+            addresses: record.addresses().to_vec(),
+            bandwidth_limit: record.bandwidth_limit(),
+            invited_until: expires.filter(|time| self.env.cluster_time().estimate < *time),
+            reach,
+            record: PeerRecord {
+                link: None,
+                invitation: None,
+                ..record
+            },
+        }
+    }
+
+    async fn set_peer(&self, name: &str, edit: &PeerEdit) -> Result<(), AdminError> {
+        if let Edit::Set(class) = &edit.class {
+            self.class_named(class).await?;
+        }
+        if let Edit::Set(tenant) = &edit.tenant {
+            self.tenant_named(tenant).await?;
+        }
+        let change = |present: Option<PeerRecord>| match present {
+            Some(record) => rules::edited(record, edit).map(Some),
+            None => Err(no_such_peer(name)),
+        };
+        self.update_peer(name, &change).await
+    }
+
+    async fn remove_peer(&self, name: &str, force: bool) -> Result<(), AdminError> {
+        self.existing_peer(name).await?;
+        let mirrors = self.mirrors_naming(name).await?;
+        if !mirrors.is_empty() && !force {
+            let text = format!(
+                "peer {name} has mirrors ({}): delete them first, or cut the peer off with --force",
+                mirrors.join(", ")
+            );
+            return Err(AdminError::Refused(RefusalKind::IN_USE, text));
+        }
+        let remove = |present: Option<PeerRecord>| match present {
+            // The identity stays, so that the same cluster can resume the mirrors.
+            Some(record) if !mirrors.is_empty() => Ok(Some(PeerRecord {
+                link: None,
+                invitation: None,
+                ..record
+            })),
+            _ => Ok(None),
+        };
+        self.update_peer(name, &remove).await
+    }
+}
