@@ -464,3 +464,20 @@ async fn existing_secrets_are_wrapped_once_a_node_has_a_key_service() {
     assert_eq!(counts(&n1).await, (7, 0));
     check_all(&cluster, (4, &front), &id).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_secret_of_a_pair_is_wrapped_and_counted_in_both_clusters() {
+    use super::peers::{add, invite, only_peer, two};
+    let mut world = Cluster::empty();
+    world.key_service = Some(Arc::new(Service::default()));
+    let (_world, ams, fra) = two(world).await;
+    let token = invite(&ams, "fra", None).await;
+    add(&fra, &token, None).await.unwrap();
+    for machine in [&ams, &fra] {
+        let stored = machine.service().peers().await.unwrap().remove(0);
+        assert!(is_wrapped_secret(&stored.link.unwrap().secret.0));
+        let status = machine.admin().kms_status().await.unwrap();
+        assert_eq!(status.secrets.unwrap().wrapped, 1);
+        assert_eq!(only_peer(machine).await.incoming, Some(true));
+    }
+}
