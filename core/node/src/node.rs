@@ -15,12 +15,14 @@ use hedgerow_env::{
 };
 use hedgerow_net::{GroupClient, Rpc, ServiceId};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, NodeRecord, SERVICE_ADMIN, SERVICE_NODE, SecurityReport,
+    AdminReply, AdminRequest, NodeRecord, SERVICE_ADMIN, SERVICE_NODE, SERVICE_PEERS,
+    SecurityReport,
 };
 use hedgerow_proxy::Proxy;
 use tokio::sync::Notify;
 
 use crate::admin::endpoint::{AdminEndpoint, AdminState};
+use crate::admin::peers::endpoint::PeerEndpoint;
 use crate::admin::snapshots::scheduler::Scheduler;
 use crate::bootstrap;
 use crate::config::NodeConfig;
@@ -293,6 +295,11 @@ impl Node {
             inner.config.scale.drivers(1).down_after,
         );
         inner.env.spawn("watch-peers", watching);
+        let (env, admin_state) = (inner.env.clone(), Arc::clone(&inner.admin_state));
+        inner.env.spawn(
+            "mirrors",
+            crate::admin::mirrors::drive_mirrors(env, admin_state),
+        );
     }
 
     fn spawn_store_reports(&self) {
@@ -372,6 +379,7 @@ impl Node {
             .start_data(&inner.config, &inner.stores, pools)
             .await?;
         admin.signer = Arc::clone(&inner.admin_state.signer);
+        admin.peer_dialer = Arc::clone(&inner.admin_state.peer_dialer);
         admin.objects = Some(inner.objects.store());
         admin.metadata_directory = inner.stores.metadata_directory();
         hold::start(
@@ -539,6 +547,14 @@ impl Node {
     /// Lets the node issue certificates. Only the first call has an effect.
     pub fn install_signer(&self, signer: Arc<dyn crate::Signer>) {
         self.0.admin_state.signer.get_or_init(|| signer);
+    }
+
+    /// Lets the node call other clusters, and answer them. Only the first call has an effect.
+    pub fn set_peer_dialer(&self, dialer: Arc<dyn crate::PeerDialer>) {
+        let state = &self.0.admin_state;
+        let dialer = state.peer_dialer.get_or_init(|| dialer);
+        let endpoint = Arc::new(PeerEndpoint(Arc::clone(state), Arc::clone(dialer)));
+        self.0.rpc.serve(ServiceId(SERVICE_PEERS), endpoint);
     }
 
     /// Passes the root's revocation list to the signer. Does nothing while the root does not answer.

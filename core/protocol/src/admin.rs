@@ -248,6 +248,10 @@ pub enum AdminRequest {
     Monitoring(Box<crate::MonitoringRequest>),
     /// The locks of the share of this name. Protocol version 19.
     ShareLocks(String),
+    /// Lists, changes or compares mirrors. Protocol version 23.
+    Mirrors(Box<crate::MirrorRequest>),
+    /// Lists, pairs, changes or removes other clusters. Protocol version 23.
+    Peers(Box<crate::PeerRequest>),
 }
 
 impl AdminRequest {
@@ -284,6 +288,7 @@ impl AdminRequest {
             Self::ChangePool { .. } => 15,
             Self::Recovery(_) | Self::Damage(_) | Self::BackupSchedules(_) => 16,
             Self::Monitoring(_) => 18,
+            Self::Mirrors(_) | Self::Peers(_) => 23,
             Self::ShareLocks(_) | Self::Backup(crate::BackupRequest::CheckTarget(_)) => 19,
             Self::Kms(
                 crate::KmsRequest::OpenDiskBackupKey { .. }
@@ -319,6 +324,8 @@ impl AdminRequest {
             Self::Buckets(request) => return request.is_read_only(),
             Self::Kms(request) => return request.is_read_only(),
             Self::Paths(request) => return request.is_read_only(),
+            Self::Peers(request) => return request.is_read_only(),
+            Self::Mirrors(request) => return request.is_read_only(),
             Self::Monitoring(request) => return request.is_read_only(),
             Self::BackupSchedules(request) => {
                 return matches!(**request, crate::BackupScheduleRequest::List(_));
@@ -542,6 +549,10 @@ pub enum AdminReply {
     Monitoring(Box<crate::MonitoringReply>),
     /// To `ShareLocks`.
     ShareLocks(crate::ShareLocks),
+    /// To `Mirrors`.
+    Mirrors(Box<crate::MirrorReply>),
+    /// To `Peers`.
+    Peers(Box<crate::PeerReply>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

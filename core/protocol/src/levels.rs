@@ -74,6 +74,8 @@ pub const LEVEL_CHANGE_INDEX: u16 = 18;
 
 /// The feature level that brought erasure coding.
 pub const LEVEL_ERASURE: u16 = 19;
+/// The feature level that brought peers and mirrors.
+pub const LEVEL_MIRRORS: u16 = 20;
 
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
@@ -102,7 +104,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         16 => 18,
         17 => 20,
         18 => 21,
-        19.. => 22,
+        19 => 22,
+        20.. => 23,
     }
 }
 
@@ -180,6 +183,7 @@ impl RootCommand {
             Self::Keys(_) => LEVEL_SERVICES,
             Self::Shares(_) => LEVEL_FILES,
             Self::SplitCopied { .. } => LEVEL_COUNTERS,
+            Self::Mirrors(_) => LEVEL_MIRRORS,
         }
     }
 }
@@ -291,6 +295,8 @@ impl GroupBody {
                 | ShardRequest::History(crate::HistoryQuery::SparseBelow { .. }),
             ) => 14,
             Self::Shard(ShardRequest::Coding(_)) => 22,
+            Self::Root(RootRequest::Query(RootQuery::Mirrors(_))) => 23,
+            Self::Shard(ShardRequest::Rows(query)) if query.is_diff() => 23,
             Self::Shard(ShardRequest::Size) => 15,
             Self::Shard(ShardRequest::Damage(_)) => 16,
             Self::Shard(ShardRequest::Copies { .. }) => 6,

@@ -50,6 +50,8 @@ impl RecordTable {
     pub const BACKUP_JOBS: Self = Self(13);
     /// The history of load and space. Level 16.
     pub const HISTORY: Self = Self(14);
+    /// The paired clusters, by name. Level 20.
+    pub const PEERS: Self = Self(15);
 }
 
 /// Writes or deletes one record, if it is still as the requester saw it.

@@ -363,6 +363,8 @@ pub enum RootCommand {
         /// The new shard.
         group: GroupId,
     },
+    /// Creates or changes a mirror.
+    Mirrors(Box<crate::MirrorCommand>),
 }
 
 /// What [`RootCommand::Drain`] asks for.
@@ -593,6 +595,8 @@ pub enum RootQuery {
     Pairs,
     /// Portals and reservations.
     Paths(crate::PathQuery),
+    /// One mirror, or all of them by id.
+    Mirrors(Option<crate::MirrorId>),
 }
 
 /// A floor or drop that some shards have not applied.
@@ -647,6 +651,8 @@ pub enum RootAnswer {
     Pairs(Vec<crate::PairStatus>),
     /// To [`RootQuery::Paths`].
     Paths(crate::PathAnswer),
+    /// To [`RootQuery::Mirrors`].
+    Mirrors(Vec<crate::MirrorRecord>),
 }
 
 /// A request to the root's leader.

@@ -55,6 +55,7 @@ mod tests;
 pub use attachment::disk::{IoError, VirtualDisk};
 pub use attachment::inflight::OperationTag;
 pub use attachment::lease::Lease;
+pub use attachment::standby::StandbyWriter;
 pub use cache::{CacheAudit, ClientCacheConfig};
 pub use change::loan::Borrower;
 pub use change::{ChangeError, WriteRequest};

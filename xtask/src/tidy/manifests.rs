@@ -12,6 +12,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("hedgerow-env", &[]),
     ("hedgerow-ports", &["hedgerow-env"]),
     ("hedgerow-protocol", &["hedgerow-env"]),
+    ("hedgerow-mirror", &["hedgerow-env", "hedgerow-protocol"]),
     ("hedgerow-erasure", &["hedgerow-env", "hedgerow-protocol"]),
     (
         "hedgerow-admin",
@@ -83,7 +84,13 @@ const EDGES: &[(&str, &[&str])] = &[
     ("hedgerow-nfs", &["hedgerow-env", "hedgerow-namespace"]),
     (
         "hedgerow-node",
-        &[CORES, "hedgerow-iscsi", "hedgerow-nbd", "hedgerow-nfs"],
+        &[
+            CORES,
+            "hedgerow-iscsi",
+            "hedgerow-mirror",
+            "hedgerow-nbd",
+            "hedgerow-nfs",
+        ],
     ),
     ("hedgerow-pki", &["hedgerow-env"]),
     ("hedgerow-kms", &["hedgerow-env", "hedgerow-pki"]),

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use hedgerow_env::Instant;
-use hedgerow_protocol::{Handover, MirrorAction, MirrorRecord, MirrorRole, MirrorState};
+use hedgerow_protocol::{MirrorAction, MirrorHandover, MirrorRecord, MirrorRole, MirrorState};
 
 use super::{Mirror, MirrorVerification};
 use crate::{AdminClient, AdminError, ErrorCode};
@@ -36,7 +36,7 @@ pub enum MirrorGoal {
     Demoted,
     /// This cluster serves the disks.
     Serving,
-    /// This cluster has a new point after a resync, or no new point is due.
+    /// This cluster has a new point after a resync.
     Resynced,
 }
 
@@ -59,16 +59,7 @@ impl MirrorGoal {
                 MirrorRole::Demoted(Some(_)) | MirrorRole::Secondary(_)
             ),
             Self::Serving => record.is_serving(),
-            Self::Resynced => {
-                let peer = record.observed.peer.as_ref();
-                let offered = peer.and_then(|peer| peer.points.last().copied());
-                let newest = record.newest().filter(|_| !record.contents.may_replace);
-                // The peer takes a point that is due only after it has seen the resync.
-                let is_due = mirror
-                    .lag_seconds
-                    .is_none_or(|lag| lag > mirror.every_seconds);
-                newest.is_some() && (newest != first.newest() || newest == offered && !is_due)
-            }
+            Self::Resynced => !record.contents.is_resyncing,
         }
     }
 
@@ -152,7 +143,7 @@ impl Watch {
             name, peer, record, ..
         } = &self.mirror;
         let outlook = match record.role {
-            MirrorRole::Secondary(Some(Handover::Requested(_))) => format!(
+            MirrorRole::Secondary(Some(MirrorHandover::Requested(_))) => format!(
                 "the requested handover stays pending, and this cluster becomes the primary as \
                  soon as {peer} agrees"
             ),

@@ -3,15 +3,15 @@
 use hedgerow_env::{WallTime, WriterId};
 use hedgerow_protocol::MirrorRole::{self, Demoted, Primary, Secondary};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, Extensions, Handover, MemberPosition, MirrorComparison, MirrorCursor,
-    MirrorFault, MirrorPoint, MirrorRecord, MirrorReply, MirrorReport, MirrorRequest,
-    MirrorSummary, PointId, RefusalKind,
+    AdminReply, AdminRequest, Extensions, MemberPosition, MirrorComparison, MirrorCursor,
+    MirrorFault, MirrorHandover, MirrorPoint, MirrorRecord, MirrorReply, MirrorReport,
+    MirrorRequest, MirrorSummary, PointId, RefusalKind,
 };
 
 use super::{NEW, cluster};
 use crate::{Alert, ErrorCode, Mirror, MirrorGoal, Severity, mirror_alerts};
 
-const REQUESTED: MirrorRole = Secondary(Some(Handover::Requested(PointId(1))));
+const REQUESTED: MirrorRole = Secondary(Some(MirrorHandover::Requested(PointId(1))));
 const FINAL: MirrorRole = Demoted(Some(PointId(1)));
 
 fn point(number: u64) -> MirrorPoint {
@@ -167,15 +167,14 @@ async fn a_sync_waits_for_its_own_point() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_resync_waits_for_a_new_point_only_if_one_is_due() {
-    for (age_ms, expected) in [(5000, "point-1"), (90_000, "point-2")] {
-        let reverted = report(Secondary(None), Primary, age_ms);
-        let mut copied = reverted.clone();
-        copied.record.points = vec![point(2)];
-        let (client, _) = cluster(vec![(NEW, vec![listed(&copied)])]).await;
-        let waiting = client.await_mirror(Mirror::from(&reverted), MirrorGoal::Resynced, |_| {});
-        assert_eq!(waiting.await.unwrap().point.unwrap(), expected);
-    }
+async fn a_resync_waits_for_a_new_point() {
+    let mut reverted = report(Secondary(None), Primary, 5000);
+    let mut copied = reverted.clone();
+    reverted.record.contents.is_resyncing = true;
+    copied.record.points = vec![point(2)];
+    let (client, _) = cluster(vec![(NEW, vec![listed(&reverted), listed(&copied)])]).await;
+    let waiting = client.await_mirror(Mirror::from(&reverted), MirrorGoal::Resynced, |_| {});
+    assert_eq!(waiting.await.unwrap().point.unwrap(), "point-2");
 }
 
 #[tokio::test(start_paused = true)]

@@ -24,11 +24,13 @@ mod keys;
 pub(crate) mod kms;
 mod lifecycle;
 mod metrics;
+pub(crate) mod mirrors;
 mod monitoring;
 mod naming;
 mod objects;
 mod pairs;
 mod paths;
+pub(crate) mod peers;
 pub(crate) mod pki;
 mod policy;
 mod pools;
@@ -94,8 +96,12 @@ pub(crate) struct AdminService {
     pub(crate) clearing: Clearing,
     /// Set on a node that has a certificate.
     pub(crate) signer: pki::SignerSlot,
+    /// Set on a node that can have peers.
+    pub(crate) peer_dialer: peers::dialer::DialerSlot,
+    peer_connections: peers::Connections,
     /// Where the node keeps the report of a recovery.
     pub(crate) metadata_directory: String,
+    mirror_memory: mirrors::MirrorMemory,
     write_holders: snapshots::WriteHolders,
     recent_usage: snapshots::RecentUsage,
     savings: savings::SavingsCache,
@@ -133,6 +139,7 @@ impl AdminService {
     /// A service without a proxy or a signer.
     pub(crate) fn new(env: Env, rpc: Rpc, groups: GroupClient) -> Self {
         Self {
+            mirror_memory: mirrors::MirrorMemory::new(&env),
             secret_keys: SecretKeys::new(env.clone(), groups.clone()),
             env,
             rpc,
@@ -142,6 +149,8 @@ impl AdminService {
             objects: None,
             clearing: Clearing::default(),
             signer: pki::SignerSlot::default(),
+            peer_dialer: Arc::default(),
+            peer_connections: peers::Connections::default(),
             metadata_directory: String::new(),
             write_holders: snapshots::WriteHolders::default(),
             recent_usage: snapshots::RecentUsage::default(),

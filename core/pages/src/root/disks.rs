@@ -27,7 +27,11 @@ pub const MAXIMUM_DESCRIPTION_BYTES: usize = DESCRIPTION_BYTES_MAX;
 /// Containers lie between these sizes; blocks within one are numbered by 32 bits of 512 bytes.
 pub const CONTAINER_BYTES: std::ops::RangeInclusive<u64> = (1 << 20)..=(1 << 36);
 
-fn check_size(size_bytes: u64, container_bytes: u64, policy: &Policy) -> Result<(), RootRefusal> {
+pub(super) fn check_size(
+    size_bytes: u64,
+    container_bytes: u64,
+    policy: &Policy,
+) -> Result<(), RootRefusal> {
     let block = u64::from(policy.block_size);
     if size_bytes == 0 || !size_bytes.is_multiple_of(block) {
         return Err(invalid(format!(
@@ -133,6 +137,7 @@ pub(super) fn create_for(
     listing::check_room(state, 1)?;
     quota::check(state, tenant, counted_bytes)?;
     let mut options = policy::options_of_new(state, new)?;
+    options.extensions.remove(hedgerow_protocol::TAG_MIRRORED);
     if family.is_none() {
         erasure::check_placeable(state, &new.policy, &options)?;
     }
@@ -219,6 +224,7 @@ pub(super) fn resize_unseen(
     size_bytes: u64,
 ) -> Result<RootOutcome, Stop> {
     let mut record = ready(state, disk)?;
+    super::mirrors::check_not_standby(state, &record)?;
     check_resizable(state, &record, size_bytes)?;
     if size_bytes > record.size_bytes {
         grow(&record, tables::read_number(state, &keys::cut(disk))?)?;
@@ -243,6 +249,7 @@ pub(super) fn resize(
     size_bytes: u64,
 ) -> Result<RootOutcome, Stop> {
     let mut record = ready(state, disk)?;
+    super::mirrors::check_not_standby(state, &record)?;
     if shares::size_of(state, &record)?.is_some() {
         shares::resize(state, &record, seen.0, size_bytes)?;
         return Ok(RootOutcome::Resized {
@@ -347,6 +354,7 @@ pub(super) fn delete(
     if record.state == DiskState::Deleting {
         return Ok(RootOutcome::Disk(shares::as_deleted(state, record)?));
     }
+    super::mirrors::check_not_member(state, &record)?;
     options::check_unprotected(state, &record)?;
     buckets::check_unlocked(state, &record)?;
     discard(state, index, record)

@@ -21,6 +21,7 @@ mod leases;
 mod lifecycle;
 mod listing;
 mod machine;
+mod mirrors;
 mod options;
 mod pairs;
 mod paths;

@@ -8,7 +8,7 @@ use hedgerow_env::VirtualDiskId;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
     Codec, DiskOptions, DiskRecord, LEVEL_CLUSTERED, LEVEL_DISK_OPTIONS, OptionsRow, RootOutcome,
-    RootRefusal, TAG_BUCKET, TAG_ERASURE, TAG_READ_ONLY, TAG_SHARE, digest, encode,
+    RootRefusal, TAG_BUCKET, TAG_ERASURE, TAG_MIRRORED, TAG_READ_ONLY, TAG_SHARE, digest, encode,
 };
 
 use super::tables::{self, Stop, invalid};
@@ -77,7 +77,8 @@ pub(super) fn set(
     if is_read_only {
         options.extensions.set(TAG_READ_ONLY, Vec::new());
     }
-    for tag in [TAG_BUCKET, TAG_SHARE, TAG_ERASURE] {
+    options.extensions.remove(TAG_MIRRORED);
+    for tag in [TAG_BUCKET, TAG_SHARE, TAG_ERASURE, TAG_MIRRORED] {
         if let Some(value) = present.options.extensions.get(tag) {
             options.extensions.set(tag, value.to_vec());
         }

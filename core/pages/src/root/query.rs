@@ -42,6 +42,7 @@ pub fn answer(view: &dyn View, query: &RootQuery) -> Result<RootAnswer, StateErr
         RootQuery::Snapshots(query) => RootAnswer::Snapshots(snapshots::answer(view, query)?),
         RootQuery::Buckets(query) => RootAnswer::Buckets(super::buckets::answer(view, query)?),
         RootQuery::Shares(query) => RootAnswer::Shares(super::shares::answer(view, query)?),
+        RootQuery::Mirrors(id) => RootAnswer::Mirrors(super::mirrors::list(view, *id)?),
         RootQuery::Keys(query) => RootAnswer::Keys(super::key_rings::answer(view, *query)?),
         RootQuery::ClusterState => {
             RootAnswer::ClusterState(topology(view)?, Box::new(cluster_state(view)?))

@@ -573,7 +573,8 @@ impl Attachment {
     /// The same, since somebody else is fenced in. While the lease stands nobody can be: the disk was
     /// deleted, or the root gave it away too soon.
     pub(crate) fn lose_fenced(&self, reason: &str) {
-        if !self.lease_holds() {
+        // The root ends the attachments of a standby copy without waiting for their leases.
+        if !self.lease_holds() || self.lineage().is_some_and(|it| it.standby().is_some()) {
             self.lose(reason);
             return;
         }

@@ -117,7 +117,19 @@ impl Proxy {
         })
     }
 
-    fn begin_hold(&self, disk: VirtualDiskId, name: String) -> Result<Hold, HolderReply> {
+    /// Has a borrowed attachment released, without postponing a release that is due already.
+    pub(crate) fn release_soon(&self, disk: VirtualDiskId) {
+        let is_due = self.holds().demands().contains_key(&disk);
+        if !is_due {
+            drop(self.begin_hold(disk, String::new()));
+        }
+    }
+
+    pub(crate) fn begin_hold(
+        &self,
+        disk: VirtualDiskId,
+        name: String,
+    ) -> Result<Hold, HolderReply> {
         let mut demands = self.holds().demands();
         let is_first = !demands.contains_key(&disk);
         let demand = demands.entry(disk).or_insert(Demand {
@@ -201,9 +213,7 @@ impl Proxy {
 
 impl Hold {
     pub(crate) async fn attach(&self) -> Result<VirtualDisk, HolderReply> {
-        let attaching = self
-            .proxy
-            .attach_found(&self.name, self.disk, Use::Borrowed);
+        let attaching = self.proxy.attach_found(&self.name, self.disk, Use::Held);
         attaching.await.map_err(|error| match error {
             AttachError::NoSuchDisk(_) => HolderReply::Gone,
             AttachError::Held { holder } if holder.node != self.proxy.session().node => {
@@ -252,6 +262,9 @@ impl Hold {
             )));
         }
         let disk = self.attach().await?;
+        if let Some(standby) = disk.standby() {
+            return Err(refused(&standby.refusal(&self.name)));
+        }
         let is_beyond = disk.check(offset, length) == Err(IoError::OutOfRange);
         if is_beyond || disk.0.state.read_only().is_none() {
             self.refresh(&disk).await?;
@@ -292,9 +305,12 @@ impl Hold {
         Ok(())
     }
 
+    pub(crate) fn next_tag(&self) -> OperationTag {
+        OperationTag(FIRST_TAG + self.proxy.holds().tags.fetch_add(1, Ordering::Relaxed))
+    }
+
     async fn change(&self, disk: &VirtualDisk, request: WriteRequest) -> Result<(), ChangeError> {
-        let number = self.proxy.holds().tags.fetch_add(1, Ordering::Relaxed);
-        let tag = OperationTag(FIRST_TAG + number);
+        let tag = self.next_tag();
         let mut changing = pin!(self.proxy.change(disk, request, tag));
         match self.proxy.env().timeout(WRITE_TIMEOUT, &mut changing).await {
             Ok(result) => result,

@@ -13,5 +13,6 @@ pub(crate) mod inflight;
 pub(crate) mod lease;
 pub(crate) mod pause;
 pub(crate) mod policy;
+pub(crate) mod standby;
 pub(crate) mod state;
 pub(crate) mod term;

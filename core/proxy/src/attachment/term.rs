@@ -33,7 +33,9 @@ impl Term {
         let domain = lineage.as_ref().and_then(Lineage::dedup_domain);
         // A deduplicating disk is granted a lineage even if that only carries its domain.
         let has_history = |lineage: &Lineage| {
-            lineage.retention != Retention::default() || !lineage.ancestors.is_empty()
+            lineage.retention != Retention::default()
+                || !lineage.ancestors.is_empty()
+                || lineage.standby().is_some()
         };
         let lineage = lineage.filter(|lineage| domain.is_none() || has_history(lineage));
         let holders = grant.disk.attachments.iter().map(|held| held.writer);

@@ -101,6 +101,10 @@ impl Proxy {
         let inflight = self.inflight(disk);
         let _one = inflight.attaching.lock().await;
         let attached = self.attach_locked(name, disk, &inflight).await?;
+        if let Some(standby) = attached.standby().filter(|_| usage != Use::Held) {
+            self.release_soon(disk);
+            return Err(AttachError::TryAgain(standby.refusal(name)));
+        }
         if usage == Use::Owned {
             attached.own();
         }

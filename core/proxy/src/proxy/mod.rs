@@ -95,6 +95,8 @@ pub(crate) enum Use {
     Owned,
     /// It leaves that to others.
     Borrowed,
+    /// As `Borrowed`, for a holder request. Nobody else gets a standby copy.
+    Held,
 }
 
 struct Inner {
@@ -369,7 +371,8 @@ impl Proxy {
             return;
         };
         // The holders of a clustered disk expect others in between, and cache no map.
-        if disk.0.is_clustered() || grant.disk.generation.0 == disk.generation().0 + 1 {
+        let is_next = disk.0.is_clustered() || grant.disk.generation.0 == disk.generation().0 + 1;
+        if is_next && lineage.as_ref().and_then(Lineage::standby) == disk.standby() {
             disk.0.begin_term(Term::new(&grant, lineage));
         } else {
             // Something came between, so nothing that the attachment knows can be trusted.

@@ -258,6 +258,7 @@ impl PendingWrite {
         // The write may have attached the disk again; that attachment is the volume's to release.
         if disk.is_lost()
             && let Some(present) = volume.proxy.attachment_of(disk.id())
+            && present.standby().is_none()
         {
             volume.adopt(&present);
         }

@@ -37,15 +37,17 @@ const BACKOFF_MAX: Duration = Duration::from_millis(640);
 
 /// Snapshots of some disks at one instant.
 #[derive(Debug, Clone)]
-pub(super) struct Wanted {
-    pub(super) nonce: u64,
+pub(in crate::admin) struct Wanted {
+    pub(in crate::admin) nonce: u64,
     /// Each disk's name, and its id once that is known: a successor of that name is not found.
-    pub(super) disks: Vec<(String, Option<VirtualDiskId>)>,
-    pub(super) name: String,
-    pub(super) owner: Option<TenantId>,
-    pub(super) keep_ms: Option<u64>,
-    pub(super) is_scheduled: bool,
-    pub(super) description: String,
+    pub(in crate::admin) disks: Vec<(String, Option<VirtualDiskId>)>,
+    pub(in crate::admin) name: String,
+    pub(in crate::admin) owner: Option<TenantId>,
+    pub(in crate::admin) keep_ms: Option<u64>,
+    pub(in crate::admin) is_scheduled: bool,
+    pub(in crate::admin) description: String,
+    /// Set if they are to be a point of a mirror.
+    pub(in crate::admin) point: Option<crate::admin::mirrors::PointTarget>,
 }
 
 impl Wanted {
@@ -71,7 +73,7 @@ impl Wanted {
     }
 
     fn command(&self, disks: Vec<(VirtualDiskId, Generation)>, now: WallTime) -> RootCommand {
-        RootCommand::Snapshots(SnapshotCommand::Create(Box::new(NewSnapshots {
+        let new = NewSnapshots {
             nonce: self.nonce,
             name: self.name.clone(),
             disks,
@@ -80,7 +82,11 @@ impl Wanted {
             expires: (self.keep_ms).map(|keep_ms| WallTime(now.0.saturating_add(keep_ms))),
             is_scheduled: self.is_scheduled,
             description: self.description.clone(),
-        })))
+        };
+        match self.point {
+            Some(point) => point.command(new),
+            None => RootCommand::Snapshots(SnapshotCommand::Create(Box::new(new))),
+        }
     }
 
     /// In the order of the request.
@@ -125,7 +131,7 @@ fn agreed(
 
 impl AdminService {
     /// Takes the snapshots, or returns those that an earlier request with this nonce took.
-    pub(super) async fn take_snapshots(
+    pub(in crate::admin) async fn take_snapshots(
         self: &Arc<Self>,
         mut wanted: Wanted,
     ) -> Result<Vec<SnapshotReport>, AdminError> {
@@ -237,6 +243,13 @@ impl AdminService {
                 "a disk was attached anew, or an earlier writer is not fenced in every shard yet"
                     .into(),
             )),
+            // A mirror's round is writing to a standby copy.
+            RootOutcome::Refused(refusal)
+                if wanted.point.is_none()
+                    && RefusalKind::from(&refusal) == RefusalKind::CHANGED =>
+            {
+                Err(AdminError::TryAgain(refusal.to_string()))
+            }
             RootOutcome::Refused(refusal) => Err(refusal.into()),
             other => Err(unexpected(&other)),
         }

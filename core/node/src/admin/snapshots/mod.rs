@@ -25,6 +25,7 @@ use hedgerow_protocol::{
     SnapshotQuery, SnapshotRecord, SnapshotRef, SnapshotReply, SnapshotReport, SnapshotRequest,
 };
 
+pub(super) use self::create::Wanted;
 pub(super) use self::holders::Holder;
 pub(super) use self::transfer::WriteHolders;
 pub(super) use self::usage::{Measuring, RecentUsage};
@@ -102,6 +103,7 @@ impl AdminService {
                     owner,
                     keep_ms,
                     is_scheduled: false,
+                    point: None,
                     description,
                 };
                 Ok(SnapshotReply::Snapshots(self.take_snapshots(wanted).await?))

@@ -189,13 +189,17 @@ pub(in crate::root) fn granted(
     let options = options::read(view, disk.disk)?.options;
     let (codec, erasure) = (options.codec(), options.erasure());
     let is_plain = domain.is_none() && codec == Codec::Snappy && erasure.is_none();
+    let standby = crate::root::mirrors::standby_grant(view, disk.disk)?;
     let grant = Grant { disk, writer };
-    if summary.retention == Retention::default() && is_plain {
+    if summary.retention == Retention::default() && is_plain && standby.is_none() {
         return Ok(RootOutcome::Granted(grant));
     }
     let mut lineage = lineage(view, &summary)?;
     codec.store_in(&mut lineage.extensions);
     lineage.set_erasure(erasure);
+    if let Some(standby) = standby {
+        standby.store_in(&mut lineage.extensions);
+    }
     if let Some(domain) = domain {
         lineage.set_dedup_domain(domain);
     }

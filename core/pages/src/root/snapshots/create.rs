@@ -8,7 +8,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Generation, WriterId};
 use hedgerow_protocol::{
     DiskRecord, Extensions, GROUP_DISKS_MAX, NewSnapshots, RefusalKind, RootOutcome, RootRefusal,
-    SnapshotId, SnapshotOutcome, SnapshotRecord, check_snapshot_name,
+    SnapshotId, SnapshotOutcome, SnapshotRecord, TAG_MIRROR_POINT, check_snapshot_name,
 };
 
 use super::rows::{self, Summary};
@@ -20,7 +20,18 @@ use crate::{StateError, Update, View};
 
 const NOT_QUIESCENT: RootOutcome = RootOutcome::Snapshots(SnapshotOutcome::NotQuiescent);
 
-pub(super) fn create(state: &mut dyn Update, new: &NewSnapshots) -> Result<RootOutcome, Stop> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Taker {
+    User,
+    /// Its points count against no quota.
+    Mirror,
+}
+
+pub(super) fn create(
+    state: &mut dyn Update,
+    new: &NewSnapshots,
+    taker: Taker,
+) -> Result<RootOutcome, Stop> {
     check(new)?;
     let mut records = Vec::with_capacity(new.disks.len());
     for (disk, _) in &new.disks {
@@ -44,7 +55,12 @@ pub(super) fn create(state: &mut dyn Update, new: &NewSnapshots) -> Result<RootO
             return Err(refusal(RefusalKind::EXISTS, message));
         }
     }
-    quota::check_room(state, &records)?;
+    if taker == Taker::User {
+        quota::check_room(state, &records)?;
+        for record in &records {
+            crate::root::mirrors::check_not_partial(state, record)?;
+        }
+    }
     for (record, (_, generation)) in records.iter().zip(&new.disks) {
         if !is_quiescent(state, record, *generation, new.nonce)? {
             return Ok(NOT_QUIESCENT);
@@ -55,7 +71,9 @@ pub(super) fn create(state: &mut dyn Update, new: &NewSnapshots) -> Result<RootO
         return Ok(NOT_QUIESCENT);
     }
     let watermark = WriterId(tables::next_number(state, Counter::Writer)?);
-    let made = records.iter().map(|disk| add(state, disk, watermark, new));
+    let made = records
+        .iter()
+        .map(|disk| add(state, disk, watermark, new, taker));
     Ok(snapshots_outcome(made.collect::<Result<_, _>>()?))
 }
 
@@ -74,7 +92,10 @@ fn check(new: &NewSnapshots) -> Result<(), RootRefusal> {
 }
 
 /// The snapshots that an earlier attempt made.
-fn made_with(view: &dyn View, new: &NewSnapshots) -> Result<Option<Vec<SnapshotRecord>>, Stop> {
+pub(super) fn made_with(
+    view: &dyn View,
+    new: &NewSnapshots,
+) -> Result<Option<Vec<SnapshotRecord>>, Stop> {
     let mut made = Vec::new();
     for (disk, _) in &new.disks {
         let key = keys::nonce(*disk, new.nonce);
@@ -118,6 +139,7 @@ fn add(
     record: &DiskRecord,
     watermark: WriterId,
     new: &NewSnapshots,
+    taker: Taker,
 ) -> Result<SnapshotRecord, StateError> {
     let disk = record.disk;
     let id = SnapshotId { disk, watermark };
@@ -135,6 +157,9 @@ fn add(
         is_deleted: false,
         extensions: Extensions::default(),
     };
+    if taker == Taker::Mirror {
+        snapshot.extensions.set(TAG_MIRROR_POINT, Vec::new());
+    }
     buckets::note_totals(state, record, &mut snapshot)?;
     shares::note_totals(state, record, &mut snapshot)?;
     quota::add(state, record, &snapshot)?;

@@ -45,6 +45,7 @@ pub(super) fn check_deletable(
     snapshot: &SnapshotRecord,
     force: bool,
 ) -> Result<(), Stop> {
+    crate::root::mirrors::check_not_point(view, snapshot)?;
     let (disk, name) = (&disk.name, &snapshot.name);
     if rows::is_revert_source(view, snapshot.id)? {
         let message = format!("disk {disk} is being reverted to snapshot {name}: wait for that");

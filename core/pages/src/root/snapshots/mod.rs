@@ -14,6 +14,7 @@ mod create;
 mod delete;
 mod heirs;
 mod keys;
+pub(super) mod points;
 mod query;
 pub(super) mod quota;
 pub(super) mod reclaim;
@@ -43,7 +44,7 @@ pub(super) fn apply(
 ) -> Result<RootOutcome, Stop> {
     use SnapshotCommand as C;
     match command {
-        C::Create(new) => create::create(state, new),
+        C::Create(new) => create::create(state, new, create::Taker::User),
         C::Delete { id, owner, force } => delete::delete(state, index, *id, *owner, *force),
         C::Hold {
             id,

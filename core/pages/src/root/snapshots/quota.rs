@@ -34,6 +34,9 @@ pub(in crate::root) fn total_bytes(
 }
 
 fn size_of(snapshot: &SnapshotRecord) -> Result<u64, StateError> {
+    if snapshot.is_from_mirror() {
+        return Ok(0);
+    }
     let of_share = snapshot.share().map(|totals| totals.size_bytes);
     let of_bucket = buckets::reserved_by(snapshot)?;
     Ok(of_share.or(of_bucket).unwrap_or(snapshot.size_bytes))

@@ -5,7 +5,7 @@
 
 use hedgerow_env::{Generation, GroupId, TenantId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{
-    DiskRecord, Flattening, RefusalKind, RootOutcome, RootRefusal, SnapshotId,
+    DiskRecord, Flattening, RefusalKind, RootOutcome, RootRefusal, SnapshotId, SnapshotRecord,
 };
 
 use super::rows::{self, Revert, Summary};
@@ -13,7 +13,7 @@ use super::{clones, keys, owned_snapshot, reclaim};
 use crate::root::keys::{Counter, PENDING_FLOOR, cut, pending};
 use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::tenancy::{check_owner, quota};
-use crate::root::{buckets, clients, disks, options, shares};
+use crate::root::{buckets, clients, disks, mirrors, options, shares};
 use crate::{Update, View};
 
 /// A proxy repeats a write of unknown outcome if the generation rose by at most three between its
@@ -28,9 +28,9 @@ pub(super) fn begin(
     generation: Generation,
     nonce: u64,
 ) -> Result<RootOutcome, Stop> {
-    let mut record = disks::ready(state, id.disk)?;
+    let record = disks::ready(state, id.disk)?;
     check_owner(&record, owner)?;
-    let mut summary = Summary::read(state, id.disk)?;
+    let summary = Summary::read(state, id.disk)?;
     if summary.last_revert == (nonce, id.watermark) && id.watermark > WriterId(0) {
         return Ok(RootOutcome::Disk(record));
     }
@@ -42,6 +42,18 @@ pub(super) fn begin(
         None if snapshot.share().is_some() => shares::revert_to(state, &record, &snapshot)?,
         None => quota::resize(state, record.tenant, record.size_bytes, snapshot.size_bytes)?,
     }
+    start(state, record, &snapshot, nonce).map(RootOutcome::Disk)
+}
+
+/// Begins a revert of a detached disk, whose quota the caller has settled. It refuses nothing.
+pub(in crate::root) fn start(
+    state: &mut dyn Update,
+    mut record: DiskRecord,
+    snapshot: &SnapshotRecord,
+    nonce: u64,
+) -> Result<DiskRecord, Stop> {
+    let id = snapshot.id;
+    let mut summary = Summary::read(state, id.disk)?;
     record.size_bytes = snapshot.size_bytes;
     record.generation.0 += REVERT_RISES;
     tables::write_disk(state, &record)?;
@@ -70,11 +82,12 @@ pub(super) fn begin(
         let key = pending(keys::PENDING_REVERT, id.disk, group);
         tables::write_number(state, &key, revert.writer.0)?;
     }
-    Ok(RootOutcome::Disk(record))
+    Ok(record)
 }
 
 fn check(view: &dyn View, record: &DiskRecord, generation: Generation) -> Result<(), Stop> {
     let (name, options) = (&record.name, options::read(view, record.disk)?.options);
+    mirrors::check_not_standby(view, record)?;
     if options.is_read_only() {
         return Err(invalid(format!("disk {name} is read-only, and cannot be reverted")).into());
     }
@@ -136,6 +149,7 @@ pub(super) fn reverted(
         summary.ancestry.is_reverting = false;
         summary.write(state, &record)?;
         reclaim::advance(state, index, disk)?;
+        mirrors::note_reverted(state, disk)?;
     }
     Ok(RootOutcome::Done)
 }

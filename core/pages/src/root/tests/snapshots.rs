@@ -4,6 +4,7 @@ mod buckets;
 mod cloning;
 mod deleting;
 mod heirs;
+mod mirrors;
 mod quota;
 mod reverting;
 mod scale;

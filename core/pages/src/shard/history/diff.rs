@@ -32,6 +32,8 @@ pub(super) struct Difference {
     pub(super) pinned_by: Option<BlobName>,
 }
 
+type Equality = fn(Option<Entry>, Option<Entry>) -> bool;
+
 /// One page of a comparison.
 pub(super) struct Compared {
     /// Ascending.
@@ -49,9 +51,10 @@ pub(super) fn compare(
     chains: (&[LayerView], &[LayerView]),
     (first, end): (u32, u32),
     limit: usize,
+    is_equal: Equality,
 ) -> Result<Compared, StateError> {
     let Some(changed) = Changed::between(view, container, chains)? else {
-        return compare_all(view, container, chains, (first, end), limit);
+        return compare_all(view, container, chains, (first, end), limit, is_equal);
     };
     let (mut differences, mut reached, mut parts) = (Vec::new(), first, 0);
     while reached < end && parts < limit {
@@ -59,7 +62,7 @@ pub(super) fn compare(
             reached = end;
             break;
         };
-        let compared = compare_all(view, container, chains, range, limit - parts)?;
+        let compared = compare_all(view, container, chains, range, limit - parts, is_equal)?;
         differences.extend(compared.differences);
         (reached, parts) = (compared.end, parts + compared.parts + RANGE_PARTS);
         // It has read its limit of rows, whether or not they were visible.
@@ -81,6 +84,7 @@ fn compare_all(
     (old, new): (&[LayerView], &[LayerView]),
     (first, end): (u32, u32),
     limit: usize,
+    is_equal: Equality,
 ) -> Result<Compared, StateError> {
     let new = chain::resolve(view, container, new, (first, end), limit)?;
     let old = chain::resolve(view, container, old, (first, new.end), limit)?;
@@ -129,9 +133,17 @@ fn target_of(part: Option<Entry>) -> MapTarget {
 }
 
 /// Relocation and flattening change the target and keep the version; a revert does the opposite.
-fn is_equal(old: Option<Entry>, new: Option<Entry>) -> bool {
+pub(super) fn is_equal(old: Option<Entry>, new: Option<Entry>) -> bool {
     let versions = old.zip(new).map(|(old, new)| (old.version, new.version));
     target_of(old) == target_of(new) || versions.is_some_and(|(old, new)| old == new)
+}
+
+/// Two lost ranges have the same target whatever they held, and a copy of the older one may exist.
+fn is_unchanged(old: Option<Entry>, new: Option<Entry>) -> bool {
+    match old.zip(new) {
+        Some((old, new)) if new.target.is_lost() => old.version == new.version,
+        _ => is_equal(old, new),
+    }
 }
 
 /// One page of changed blocks, and where the next begins.
@@ -147,6 +159,7 @@ pub(super) fn page(
         chains,
         (first, end),
         Knob::DiffPage.of(DIFF_PAGE_ROWS),
+        is_unchanged,
     )?;
     let mut changed: Vec<ChangedBlocks> = Vec::new();
     for difference in compared.differences {

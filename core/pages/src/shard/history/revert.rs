@@ -140,6 +140,7 @@ fn revert_blocks(
         chains,
         range,
         Knob::RevertPage.of(PAGE_ROWS),
+        diff::is_equal,
     )?;
     budget.spend(compared.parts + compared.differences.len() * CHANGE_WORK);
     let at = LayerAt::of(container, live[0].layer);

@@ -150,6 +150,7 @@ impl AdminService {
             owner: None,
             keep_ms: Some(schedule.keep_ms),
             is_scheduled: true,
+            point: None,
             description: String::new(),
         };
         let taken = self.take_snapshots(wanted).await;

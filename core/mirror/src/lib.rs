@@ -1,0 +1,15 @@
+//! The decisions of mirroring to a second cluster (docs/protocol/mirroring.md).
+//!
+//! Does not: perform I/O, or read a clock. The driver is in `core/node/src/admin/mirrors`.
+
+mod block_copy;
+mod compare;
+mod pacer;
+mod packing;
+mod roles;
+
+pub use block_copy::{Batch, BlockCopy};
+pub use compare::{differing_rows, union_of};
+pub use pacer::Pacer;
+pub use packing::{pack, unpack};
+pub use roles::{Duty, Obstacle, PeerAnswer, duty, promotion, resync};

@@ -1,0 +1,279 @@
+//! What a cluster does next, given its own record and the peer's answer.
+//!
+//! Invariant: the answer was asked for after the record was read, and the resulting command names
+//! the record's revision. The safety of a handover rests on that order.
+
+use hedgerow_env::WallTime;
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_protocol::MirrorHandover::{Granted, Requested};
+use hedgerow_protocol::MirrorRole::{Demoted, Primary, Promoting, Secondary};
+use hedgerow_protocol::{MirrorRecord, MirrorStep, MirrorSummary, PointId};
+
+/// The peer's summary of a mirror, `None` if it has no such mirror, or why it did not answer.
+pub type PeerAnswer<'a> = Result<Option<&'a MirrorSummary>, &'a str>;
+
+/// What the driver has to do for a mirror.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Duty {
+    /// Take a point.
+    TakePoint,
+    /// Create the disks as this point describes them.
+    CreateDisks(PointId),
+    /// Copy the first point, as its difference from the second.
+    Copy(PointId, Option<PointId>),
+    /// Propose this step.
+    Propose(Box<MirrorStep>),
+}
+
+/// Why an operator's change is not made.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Obstacle {
+    /// It passes by itself.
+    Wait(String),
+    /// The operator has to act.
+    Refuse(String),
+}
+
+/// The driver's next duty. None of them gives up data that the peer lacks.
+#[must_use]
+pub fn duty(own: &MirrorRecord, peer: PeerAnswer<'_>, now: WallTime) -> Option<Duty> {
+    let propose = |step| Some(Duty::Propose(Box::new(step)));
+    if own.role == Demoted(None) || own.is_serving() && own.points.is_empty() {
+        return Some(Duty::TakePoint);
+    }
+    let Some(peer) = peer.ok()? else {
+        let with_disks = true;
+        return propose(MirrorStep::Delete { with_disks }).filter(|_| own.members.is_empty());
+    };
+    if peer.is_recovered {
+        return None;
+    }
+    match (own.role, peer.role) {
+        (Primary, Secondary(None)) if own.is_recovered => propose(MirrorStep::Promote),
+        _ if own.is_recovered => None,
+        (Primary, Secondary(_)) => {
+            let newest = own.points.last()?;
+            // A point from the future shows that the clock was set back.
+            let is_due = (now.0.checked_sub(newest.as_of.0)).is_none_or(|age| age >= own.every_ms);
+            ((is_due || peer.contents.is_resyncing) && peer.points.contains(&newest.id))
+                .then_some(Duty::TakePoint)
+        }
+        (Demoted(Some(last)), Secondary(Some(Requested(point)))) if point == last => {
+            propose(MirrorStep::SetHandover(Some(Granted(last))))
+        }
+        (Secondary(Some(Requested(point))), Secondary(Some(Granted(last)))) if point == last => {
+            propose(MirrorStep::Promote)
+        }
+        (Secondary(Some(Requested(point))), Demoted(Some(last))) if point == last => None,
+        (Secondary(Some(Granted(_))), Secondary(_)) => None,
+        (Secondary(Some(_)), _) => propose(MirrorStep::SetHandover(None)),
+        (Secondary(None), Primary | Demoted(_)) => next_round(own, peer),
+        _ => None,
+    }
+}
+
+fn next_round(own: &MirrorRecord, peer: &MirrorSummary) -> Option<Duty> {
+    let newest = *peer.points.last()?;
+    if own.members.is_empty() {
+        return Some(Duty::CreateDisks(newest));
+    }
+    let base = own.newest().filter(|_| !own.contents.may_replace);
+    if base.is_some_and(|base| base == newest || !peer.points.contains(&base)) {
+        return None;
+    }
+    match &own.round {
+        Some(open) if peer.points.contains(&open.point) => Some(Duty::Copy(open.point, base)),
+        // Only a round without a base removes what another round has written.
+        Some(_) if base.is_some() => None,
+        _ => Some(Duty::Copy(newest, base)),
+    }
+}
+
+fn answered<'a>(own: &MirrorRecord, peer: PeerAnswer<'a>) -> Result<&'a MirrorSummary, String> {
+    peer?.ok_or_else(|| format!("peer {} does not have mirror {}", own.peer, own.name))
+}
+
+/// The step of a promotion without force; `None` if the promotion is done or under way.
+///
+/// # Errors
+/// [`Obstacle`].
+pub fn promotion(own: &MirrorRecord, peer: PeerAnswer<'_>) -> Result<Option<MirrorStep>, Obstacle> {
+    if own.is_serving() || matches!(own.role, Promoting | Secondary(Some(Requested(_)))) {
+        return Ok(None);
+    }
+    let (name, other) = (&own.name, &own.peer);
+    let refuse = |cause: String| {
+        Obstacle::Refuse(format!(
+            "{cause}; `hedgerow mirror promote {name} --force` promotes this cluster without the \
+             writes that only {other} has"
+        ))
+    };
+    let peer = answered(own, peer).map_err(refuse)?;
+    let can_follow = next_round(own, peer).is_some() || own.common_point(peer).is_some();
+    match (own.role, peer.role) {
+        (Demoted(_), Secondary(_)) if !own.is_recovered => Ok(Some(MirrorStep::Promote)),
+        (Primary | Demoted(_), Secondary(None)) => Ok(Some(MirrorStep::Promote)),
+        (Primary | Demoted(_), Demoted(_)) => Err(refuse(format!(
+            "both clusters have been primaries of mirror {name}, so their data may differ"
+        ))),
+        (Demoted(_), Primary | Promoting) => Err(Obstacle::Refuse(format!(
+            "peer {other} is the primary of mirror {name}: run `hedgerow mirror resync {name}` \
+             here, and then `hedgerow mirror demote` there"
+        ))),
+        (_, Primary | Promoting) => Err(refuse(format!(
+            "peer {other} is the primary of mirror {name}: run `hedgerow mirror demote` there first"
+        ))),
+        (Secondary(_), Demoted(last)) if can_follow && !own.is_recovered && !peer.is_recovered => {
+            let has = |last: &PointId| own.newest() == Some(*last) && !own.contents.may_replace;
+            match last.filter(|last| has(last) || active(Mutant::HandoverBeforeFinalPoint)) {
+                Some(last) => Ok(Some(MirrorStep::SetHandover(Some(Requested(last))))),
+                None => Err(Obstacle::Wait(format!(
+                    "the final point of mirror {name} has not arrived from {other} yet"
+                ))),
+            }
+        }
+        (Secondary(Some(Granted(_))), _) => Err(refuse(format!(
+            "this cluster has handed mirror {name} over to {other}"
+        ))),
+        _ => Err(refuse(format!(
+            "peer {other} has no final point of mirror {name} that this cluster could copy"
+        ))),
+    }
+}
+
+/// The step that makes this cluster follow the peer.
+///
+/// # Errors
+/// [`Obstacle`].
+pub fn resync(
+    own: &MirrorRecord,
+    peer: PeerAnswer<'_>,
+    full: bool,
+) -> Result<MirrorStep, Obstacle> {
+    let (name, other) = (&own.name, &own.peer);
+    if matches!(own.role, Primary | Promoting) {
+        return Err(Obstacle::Refuse(format!(
+            "this cluster is a primary of mirror {name}: to replace its data with that of {other}, \
+             run `hedgerow mirror demote {name}` first"
+        )));
+    }
+    let peer = answered(own, peer).map_err(Obstacle::Refuse)?;
+    if peer.role != Primary || peer.is_recovered {
+        return Err(Obstacle::Refuse(format!(
+            "peer {other} is not the primary of mirror {name}: run `hedgerow mirror promote` in the \
+             cluster whose data is to stay"
+        )));
+    }
+    if own.role == Demoted(None) {
+        let text = format!("the snapshot of this cluster's data in mirror {name} is not taken yet");
+        return Err(Obstacle::Wait(text));
+    }
+    let common = own.common_point(peer).map(|point| point.id);
+    Ok(MirrorStep::Resync {
+        common: common.filter(|_| !full && !own.contents.may_replace),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::{VirtualDiskId, WriterId};
+    use hedgerow_protocol::{MemberKind, MirrorMember, MirrorPoint, MirrorRole, MirrorRound};
+
+    use super::*;
+
+    fn side(role: MirrorRole, points: &[u64]) -> MirrorRecord {
+        let point = |id: &u64| MirrorPoint {
+            id: PointId(*id),
+            name: String::new(),
+            watermark: WriterId(*id),
+            as_of: WallTime(1000),
+        };
+        let (disk, name, kind) = (VirtualDiskId(1), "db".into(), MemberKind::Disk);
+        MirrorRecord {
+            role,
+            every_ms: 5000,
+            members: vec![MirrorMember { disk, name, kind }],
+            points: points.iter().map(point).collect(),
+            ..MirrorRecord::default()
+        }
+    }
+
+    fn at(now: u64, own: &MirrorRecord, peer: &MirrorRecord) -> Option<Duty> {
+        duty(own, Ok(Some(&peer.summary())), WallTime(now))
+    }
+
+    #[test]
+    fn a_point_waits_for_the_interval_and_for_the_secondary() {
+        let (primary, current) = (side(Primary, &[1, 2]), side(Secondary(None), &[2]));
+        assert_eq!(at(5999, &primary, &current), None);
+        assert_eq!(at(6000, &primary, &current), Some(Duty::TakePoint));
+        assert_eq!(at(999, &primary, &current), Some(Duty::TakePoint));
+        assert_eq!(at(9000, &primary, &side(Secondary(None), &[1])), None);
+        let mut resynced = current;
+        resynced.contents.is_resyncing = true;
+        assert_eq!(at(1000, &primary, &resynced), Some(Duty::TakePoint));
+        assert_eq!(duty(&primary, Err("silent"), WallTime(9000)), None);
+    }
+
+    #[test]
+    fn an_open_round_is_finished_before_a_newer_one() {
+        let (mut own, primary) = (side(Secondary(None), &[1]), side(Primary, &[1, 2, 3]));
+        let copy = |point| Some(Duty::Copy(PointId(point), Some(PointId(1))));
+        assert_eq!(at(0, &own, &primary), copy(3));
+        own.round = Some(MirrorRound {
+            point: PointId(2),
+            ..MirrorRound::default()
+        });
+        assert_eq!(at(0, &own, &primary), copy(2));
+    }
+
+    #[test]
+    fn diverged_data_is_never_given_up_unasked() {
+        let primary = side(Primary, &[1]);
+        for own in [
+            side(Primary, &[1, 2]),
+            side(Demoted(Some(PointId(2))), &[1, 2]),
+            side(Secondary(None), &[7]),
+        ] {
+            assert_eq!(at(9000, &own, &primary), None, "{own:?}");
+        }
+        assert_eq!(
+            duty(&side(Secondary(None), &[1]), Ok(None), WallTime(0)),
+            None
+        );
+    }
+
+    #[test]
+    fn a_handover_needs_the_final_point_and_a_grant_for_it() {
+        let (last, proposal) = (PointId(2), |step| Some(Duty::Propose(Box::new(step))));
+        let demoted = side(Demoted(Some(last)), &[1, 2]);
+        let promote =
+            |points| promotion(&side(Secondary(None), points), Ok(Some(&demoted.summary())));
+        assert!(matches!(promote(&[1]), Err(Obstacle::Wait(_))));
+        assert!(matches!(promote(&[7]), Err(Obstacle::Refuse(_))));
+        let request = Some(Requested(last));
+        assert_eq!(promote(&[2]), Ok(Some(MirrorStep::SetHandover(request))));
+
+        let asking = side(Secondary(request), &[2]);
+        let granted = |point| side(Secondary(Some(Granted(PointId(point)))), &[point]);
+        assert_eq!(at(0, &asking, &demoted), None);
+        assert_eq!(at(0, &asking, &granted(2)), proposal(MirrorStep::Promote));
+        for other in [granted(1), side(Primary, &[2])] {
+            assert_eq!(
+                at(0, &asking, &other),
+                proposal(MirrorStep::SetHandover(None))
+            );
+        }
+    }
+
+    #[test]
+    fn a_recovered_primary_serves_only_beside_a_secondary() {
+        let mut own = side(Primary, &[9]);
+        own.is_recovered = true;
+        let confirm = Some(Duty::Propose(Box::new(MirrorStep::Promote)));
+        assert_eq!(at(0, &own, &side(Secondary(None), &[1])), confirm);
+        for role in [Primary, Promoting, Secondary(Some(Requested(PointId(1))))] {
+            assert_eq!(at(0, &own, &side(role, &[1])), None);
+        }
+    }
+}

@@ -1,0 +1,395 @@
+//! Polls each peer, records what it says, and runs the duties that follow from that.
+//!
+//! Invariants: the records are read before the peer is asked; a mirror has one job at a time.
+//! Does not: exclude a second driver. The root's revisions and runs make one harmless.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{Either, join_all, select};
+use hedgerow_env::{Backoff, BoxFuture, Env, Instant, WallTime, event};
+use hedgerow_mirror::{Duty, PeerAnswer, duty};
+use hedgerow_protocol::{
+    Digest, Extensions, GROUP_DISKS_MAX, LEVEL_MIRRORS, Liveness, MIRROR_ERROR_BYTES_MAX,
+    MIRROR_POINTS_MAX, MIRRORS_MAX, MirrorCommand, MirrorFault, MirrorId, MirrorObservation,
+    MirrorPull, MirrorPulled, MirrorRecord, MirrorStep, MirrorSummary, NewMirror, PointId,
+    RefusalKind, Roles, digest, encode,
+};
+use tokio::sync::{Notify, oneshot};
+
+use super::link::{Link, POLL_TIMEOUT};
+use super::{malformed_reply, round};
+use crate::admin::endpoint::AdminState;
+use crate::admin::{AdminError, AdminService};
+
+/// Between two looks at the list of peers.
+const PEERS_EVERY: Duration = Duration::from_secs(2);
+/// Between two polls of a peer. An unchanged list costs a few dozen bytes.
+const POLL_EVERY: Duration = Duration::from_millis(900);
+/// The end of a job causes a poll, but no sooner than this after the last one.
+const POLL_GAP: Duration = Duration::from_millis(100);
+/// A failing link's message is rewritten only at every so many polls, since each mirror stores it.
+const REWORD_EVERY: u64 = 16;
+/// Between the attempts at a duty that fails.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
+
+/// Jobs wait only for others of their kind, so that a first copy of days delays no other mirror.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Queue {
+    FullCopies,
+    Rounds,
+    Commands,
+}
+
+impl Queue {
+    const fn jobs_max(self) -> usize {
+        match self {
+            Self::FullCopies => 4,
+            Self::Rounds | Self::Commands => 8,
+        }
+    }
+}
+
+/// Runs `work` in a task of its own, until it ends or the receiver is dropped.
+fn spawn_owned<T: Send + 'static>(
+    env: &Env,
+    work: BoxFuture<'static, T>,
+    ended: Arc<Notify>,
+) -> oneshot::Receiver<T> {
+    let (mut sender, receiver) = oneshot::channel();
+    env.spawn("mirror", async move {
+        let result = match select(pin!(sender.closed()), work).await {
+            Either::Left(_) => return,
+            Either::Right((result, _)) => result,
+        };
+        sender.send(result).ok();
+        ended.notify_one();
+    });
+    receiver
+}
+
+/// Keeps a driver running for each peer that is this node's to drive.
+pub(crate) async fn drive_mirrors(env: Env, state: Arc<AdminState>) {
+    let mut drivers = BTreeMap::<String, (Arc<Link>, oneshot::Receiver<()>)>::new();
+    loop {
+        env.sleep(PEERS_EVERY).await;
+        let Some(admin) = state.service().filter(|admin| admin.may_drive()) else {
+            continue;
+        };
+        let Ok(mut peers) = Box::pin(admin.peers()).await else {
+            continue;
+        };
+        peers.retain(|peer| admin.drives(&peer.name));
+        drivers.retain(|name, _| peers.iter().any(|peer| peer.name == *name));
+        for peer in peers {
+            if let Some((link, _)) = drivers.get(&peer.name) {
+                link.update(peer);
+                continue;
+            }
+            let name = peer.name.clone();
+            let link = Arc::new(Link::new(Arc::clone(&admin), peer));
+            let driving = Box::pin(Driver::new(Arc::clone(&link)).run());
+            drivers.insert(name, (link, spawn_owned(&env, driving, Arc::default())));
+        }
+    }
+}
+
+impl AdminService {
+    fn may_drive(&self) -> bool {
+        self.proxy.is_some()
+            && self.can_reach_peers()
+            && self.groups.directory().view().state.feature_level >= LEVEL_MIRRORS
+    }
+
+    /// Rendezvous hashing: the driver changes only when its node goes down, or a preferred one is back.
+    fn drives(&self, peer: &str) -> bool {
+        let view = self.groups.directory().view();
+        let proxies = (view.topology.nodes.iter()).filter(|it| it.roles.contains(Roles::PROXY));
+        let up = proxies.filter(|it| view.liveness_of(it) == Liveness::Up);
+        let rank = |node: u64| digest(&[&node.to_le_bytes(), peer.as_bytes()].concat()).0;
+        let chosen = up.map(|it| it.node).max_by_key(|node| rank(node.0));
+        chosen == self.proxy.as_ref().map(|proxy| proxy.session().node)
+    }
+}
+
+/// `text` may come from the peer, and is shown in terminals and logs.
+fn printable(text: &str) -> String {
+    text[..text.floor_char_boundary(MIRROR_ERROR_BYTES_MAX)].replace(char::is_control, " ")
+}
+
+fn fault(
+    before: Option<&MirrorFault>,
+    message: Option<&str>,
+    now: WallTime,
+) -> Option<MirrorFault> {
+    message.map(|message| MirrorFault {
+        since: before.map_or(now, |before| before.since),
+        message: printable(message),
+    })
+}
+
+/// The attempts at one mirror's duty.
+struct Job {
+    running: Option<(Queue, oneshot::Receiver<Result<(), AdminError>>)>,
+    error: Option<String>,
+    /// What the round had copied when the running attempt began.
+    copied_bytes: u64,
+    backoff: Backoff,
+    retry_at: Instant,
+}
+
+struct Driver {
+    link: Arc<Link>,
+    /// The peer's last list, and its digest.
+    listed: BTreeMap<MirrorId, MirrorSummary>,
+    known: Option<Digest>,
+    jobs: BTreeMap<MirrorId, Job>,
+    job_ended: Arc<Notify>,
+}
+
+fn copied_bytes(mirror: &MirrorRecord) -> u64 {
+    mirror
+        .round
+        .as_ref()
+        .map_or(0, |round| round.totals.copied_bytes)
+}
+
+impl Driver {
+    fn new(link: Arc<Link>) -> Self {
+        Self {
+            link,
+            listed: BTreeMap::new(),
+            known: None,
+            jobs: BTreeMap::new(),
+            job_ended: Arc::default(),
+        }
+    }
+
+    async fn run(mut self) {
+        let admin = Arc::clone(&self.link.admin);
+        for poll in 0_u64.. {
+            // First, so that the records show what those jobs have done.
+            self.collect_jobs();
+            if let Ok(mirrors) = admin.mirrors().await {
+                self.step(mirrors, poll.is_multiple_of(REWORD_EVERY)).await;
+            }
+            admin.env.sleep(POLL_GAP).await;
+            admin
+                .env
+                .timeout(POLL_EVERY, self.job_ended.notified())
+                .await
+                .ok();
+        }
+    }
+
+    fn collect_jobs(&mut self) {
+        let (env, peer) = (&self.link.admin.env, self.link.peer());
+        self.jobs.retain(|_, job| {
+            let error = match job.running.as_mut().map(|(_, result)| result.try_recv()) {
+                None | Some(Err(_)) => return true,
+                Some(Ok(Ok(()))) => return false,
+                Some(Ok(Err(AdminError::Refused(RefusalKind::CHANGED, _)))) => None,
+                Some(Ok(Err(error))) => Some(printable(error.text())),
+            };
+            if let (None, Some(error)) = (&job.error, &error) {
+                event!(env, Warn, "node", "mirroring with {}: {error}", peer.name);
+            }
+            (job.running, job.error) = (None, error);
+            job.retry_at = env.now() + job.backoff.next_pause();
+            true
+        });
+    }
+
+    async fn poll(&mut self) -> Result<(), AdminError> {
+        let (request, peer) = (MirrorPull::List(self.known), self.link.peer());
+        let reply = Box::pin(self.link.admin.pull(&peer, request, POLL_TIMEOUT)).await?;
+        let known = digest(&encode(&reply));
+        let fits = |summary: &MirrorSummary| summary.points.len() <= MIRROR_POINTS_MAX;
+        match reply {
+            MirrorPulled::Unchanged if self.known.is_some() => {}
+            MirrorPulled::List(list) if list.len() <= MIRRORS_MAX && list.iter().all(fits) => {
+                let entries = list.into_iter().map(|mut summary| {
+                    summary.error = summary.error.as_deref().map(printable);
+                    summary.extensions = Extensions::default();
+                    (summary.id, summary)
+                });
+                (self.listed, self.known) = (entries.collect(), Some(known));
+            }
+            _ => return Err(malformed_reply()),
+        }
+        Ok(())
+    }
+
+    async fn step(&mut self, mut mirrors: Vec<MirrorRecord>, rewords: bool) {
+        let silence = self.poll().await.err();
+        let (link, peer) = (Arc::clone(&self.link), self.link.peer());
+        let is_new =
+            |it: &&MirrorSummary| it.is_offered && mirrors.iter().all(|own| own.id != it.id);
+        let offers = self
+            .listed
+            .values()
+            .filter(is_new)
+            .filter(|_| silence.is_none());
+        let offers = Vec::from_iter(offers.filter_map(|it| Some((it.clone(), *it.points.last()?))));
+        mirrors.retain(|mirror| mirror.peer == peer.name);
+        // The longest lag goes first.
+        mirrors.sort_by_key(|mirror| mirror.points.last().map(|point| point.as_of));
+        let now = link.admin.env.cluster_time().latest;
+        let (mut duties, mut reports) = (Vec::new(), Vec::new());
+        for mirror in &mirrors {
+            if let Some(job) = self.jobs.get_mut(&mirror.id)
+                && job.running.is_some()
+                && copied_bytes(mirror) > job.copied_bytes
+            {
+                job.error = None;
+                job.backoff.reset();
+            }
+            let answer = match &silence {
+                Some(error) => Err(error.text()),
+                None => Ok(self.listed.get(&mirror.id)),
+            };
+            duties.extend(duty(mirror, answer, now).map(|duty| (mirror, duty)));
+            let report = self
+                .observation(mirror, answer, rewords)
+                .map(MirrorStep::Observe);
+            reports.extend(report.map(|step| link.admin.mirror_step(mirror, None, step)));
+        }
+        // A report that fails is made again at the next poll.
+        join_all(reports).await;
+        self.jobs.retain(|id, job| {
+            job.running.is_some()
+                || duties.iter().any(|(mirror, _)| mirror.id == *id)
+                || offers.iter().any(|(offer, _)| offer.id == *id)
+        });
+        for (mirror, duty) in duties {
+            let queue = match duty {
+                Duty::Copy(_, None) => Queue::FullCopies,
+                Duty::Copy(_, Some(_)) => Queue::Rounds,
+                Duty::TakePoint | Duty::CreateDisks(_) | Duty::Propose(_) => Queue::Commands,
+            };
+            let work = Box::pin(perform(Arc::clone(&link), mirror.clone(), duty));
+            self.start((mirror.id, copied_bytes(mirror)), queue, work);
+        }
+        for (offer, point) in offers {
+            let job = (offer.id, 0);
+            self.start(
+                job,
+                Queue::Commands,
+                Box::pin(accept(Arc::clone(&link), offer, point)),
+            );
+        }
+    }
+
+    /// `None` if the record says so already.
+    fn observation(
+        &self,
+        mirror: &MirrorRecord,
+        answer: PeerAnswer<'_>,
+        rewords: bool,
+    ) -> Option<MirrorObservation> {
+        let (before, now) = (
+            &mirror.observed,
+            self.link.admin.env.cluster_time().earliest,
+        );
+        let error = self
+            .jobs
+            .get(&mirror.id)
+            .and_then(|job| job.error.as_deref());
+        let mut observed = MirrorObservation {
+            sequence: before.sequence,
+            peer: answer.unwrap_or(before.peer.as_ref()).cloned(),
+            link_fault: match &before.link_fault {
+                Some(known) if answer.is_err() && !rewords => Some(known.clone()),
+                known => fault(known.as_ref(), answer.err(), now),
+            },
+            fault: fault(before.fault.as_ref(), error, now),
+        };
+        let has_changed = observed != *before;
+        observed.sequence += 1;
+        has_changed.then_some(observed)
+    }
+
+    /// Starts `work`, unless its mirror is busy or backing off, or its queue is full.
+    fn start(
+        &mut self,
+        (id, copied_bytes): (MirrorId, u64),
+        queue: Queue,
+        work: BoxFuture<'static, Result<(), AdminError>>,
+    ) {
+        let env = &self.link.admin.env;
+        let running = self.jobs.values().filter_map(|job| job.running.as_ref());
+        let has_room = running.filter(|(other, _)| *other == queue).count() < queue.jobs_max();
+        let job = self.jobs.entry(id).or_insert_with(|| Job {
+            running: None,
+            error: None,
+            copied_bytes,
+            backoff: RETRY,
+            retry_at: env.now(),
+        });
+        if has_room && job.running.is_none() && env.now() >= job.retry_at {
+            job.copied_bytes = copied_bytes;
+            job.running = Some((queue, spawn_owned(env, work, Arc::clone(&self.job_ended))));
+        }
+    }
+}
+
+/// Creates the record of a mirror that the peer offers.
+async fn accept(link: Arc<Link>, offer: MirrorSummary, point: PointId) -> Result<(), AdminError> {
+    let new = NewMirror {
+        id: offer.id,
+        name: link.describe(offer.id, point).await?.mirror,
+        peer: link.peer().name.clone(),
+        every_ms: offer.every_ms,
+        created: link.admin.env.cluster_time().earliest,
+        disks: Vec::new(),
+    };
+    link.admin.mirror_command(MirrorCommand::Create(new)).await
+}
+
+async fn perform(link: Arc<Link>, mirror: MirrorRecord, duty: Duty) -> Result<(), AdminError> {
+    let admin = &link.admin;
+    match duty {
+        Duty::TakePoint => {
+            let id = PointId(admin.env.random("mirror-point").bits());
+            admin.take_new_point(&mirror, id).await
+        }
+        Duty::CreateDisks(point) => Box::pin(create_disks(&link, &mirror, point)).await,
+        Duty::Copy(point, base) => Box::pin(round::copy(&link, &mirror, (point, base))).await,
+        Duty::Propose(step) => admin.mirror_step(&mirror, None, *step).await,
+    }
+}
+
+async fn create_disks(
+    link: &Link,
+    mirror: &MirrorRecord,
+    point: PointId,
+) -> Result<(), AdminError> {
+    let (admin, peer) = (&link.admin, link.peer());
+    let shapes = link.describe(mirror.id, point).await?.members;
+    if shapes.len() > GROUP_DISKS_MAX {
+        return Err(malformed_reply());
+    }
+    // Those that are likely to be refused go first, so that a refusal leaves no empty disks behind.
+    let mut order = Vec::new();
+    for (position, shape) in shapes.iter().enumerate() {
+        let name = format!("{}{}", peer.prefix, shape.name);
+        let is_free = admin.find_for(None, &name).await.is_err();
+        let seed = format!("{} {} {name}", mirror.id.0, mirror.created.0);
+        let nonce = (digest(seed.as_bytes()).0 >> 64) as u64;
+        order.push((is_free, !shape.is_encrypted, position, nonce));
+    }
+    order.sort_unstable();
+    let mut disks = BTreeMap::new();
+    for (_, _, position, nonce) in order {
+        disks.insert(
+            position,
+            admin
+                .create_standby(&peer, &shapes[position], nonce)
+                .await?,
+        );
+    }
+    let adopt = MirrorStep::Adopt(disks.into_values().collect());
+    admin.mirror_step(mirror, None, adopt).await
+}

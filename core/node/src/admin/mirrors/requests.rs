@@ -1,0 +1,243 @@
+//! Operators' requests on mirrors.
+//!
+//! Invariant: a forced promotion, a demotion and a deletion never wait for the peer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use hedgerow_mirror::{Obstacle, promotion, resync};
+use hedgerow_protocol::{
+    GROUP_DISKS_MAX, LEVEL_MIRRORS, MemberKind, MirrorAction, MirrorCommand, MirrorId,
+    MirrorMember, MirrorPull, MirrorPulled, MirrorRecord, MirrorReply, MirrorRequest, MirrorRole,
+    MirrorStep, MirrorSummary, NewMirror, PeerRecord, PointId, RefusalKind,
+};
+
+use super::link::POLL_TIMEOUT;
+use super::malformed_reply;
+use crate::admin::dispatch::match_boxed;
+use crate::admin::{AdminError, AdminService};
+
+/// A demotion waits this long for the disks to be released. A dead holder's lease ends within it.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(7);
+/// Between its attempts.
+const RELEASE_PAUSE: Duration = Duration::from_millis(200);
+
+impl From<Obstacle> for AdminError {
+    fn from(obstacle: Obstacle) -> Self {
+        match obstacle {
+            Obstacle::Wait(text) => Self::TryAgain(text),
+            Obstacle::Refuse(text) => super::failed(text),
+        }
+    }
+}
+
+fn no_such_mirror(name: &str) -> AdminError {
+    let text = format!("there is no mirror {name:?}; `hedgerow mirror list` shows them");
+    AdminError::Refused(RefusalKind::NOT_FOUND, text)
+}
+
+impl AdminService {
+    pub(crate) async fn answer_mirrors(
+        self: &Arc<Self>,
+        request: MirrorRequest,
+    ) -> Result<MirrorReply, AdminError> {
+        use MirrorRequest as R;
+        match (self.check_level(LEVEL_MIRRORS).await, &request) {
+            (Err(AdminError::Refused(..)), R::List(None)) => {
+                return Ok(MirrorReply::Mirrors(Vec::new()));
+            }
+            (checked, _) => checked?,
+        }
+        let handler = match_boxed!(request {
+            R::List(name) => {
+                let mut mirrors = match name {
+                    Some(name) => vec![self.mirror_named(&name).await?],
+                    None => self.mirrors().await?,
+                };
+                mirrors.sort_by(|one, other| one.name.cmp(&other.name));
+                Ok(MirrorReply::Mirrors(self.report_mirrors(mirrors).await))
+            },
+            R::Create { id, name, disks, peer, every_ms } => {
+                let created = self.env.cluster_time().earliest;
+                let new = NewMirror { id, name, peer, every_ms, created, disks: Vec::new() };
+                self.create_mirror(new, &disks).await?;
+                self.reply_on_mirror(id).await
+            },
+            R::Change { name, id, revision, nonce, action } => {
+                match self.mirror(id).await?.filter(|mirror| mirror.name == name) {
+                    Some(mirror) if mirror.revision == revision => {
+                        self.change_mirror(&mirror, nonce, action).await?;
+                    }
+                    Some(mirror) if mirror.nonce == nonce => {}
+                    Some(_) => {
+                        let text = format!("mirror {name} was changed meanwhile: look at it again");
+                        return Err(AdminError::Refused(RefusalKind::CHANGED, text));
+                    }
+                    None if matches!(action, MirrorAction::Delete { .. }) => {}
+                    None => return Err(no_such_mirror(&name)),
+                }
+                self.reply_on_mirror(id).await
+            },
+            R::Verify { name, from } => {
+                let mirror = self.mirror_named(&name).await?;
+                Ok(MirrorReply::Compared(self.verify_mirror(&mirror, from).await?))
+            },
+        });
+        handler.await
+    }
+
+    async fn mirror_named(&self, name: &str) -> Result<MirrorRecord, AdminError> {
+        let mut mirrors = self.mirrors().await?.into_iter();
+        (mirrors.find(|mirror| mirror.name == name)).ok_or_else(|| no_such_mirror(name))
+    }
+
+    /// The reply after a change, which has taken effect even if the record cannot be read.
+    async fn reply_on_mirror(&self, id: MirrorId) -> Result<MirrorReply, AdminError> {
+        let mirrors = self.ask_mirrors(Some(id)).await;
+        let mirrors = mirrors.map_err(|error| AdminError::Unknown(error.text().into()))?;
+        Ok(MirrorReply::Mirrors(
+            Box::pin(self.report_mirrors(mirrors)).await,
+        ))
+    }
+
+    pub(super) async fn paired_peer(&self, name: &str) -> Result<PeerRecord, AdminError> {
+        let mut peers = Box::pin(self.peers()).await?.into_iter();
+        peers.find(|peer| peer.name == name).ok_or_else(|| {
+            let text = format!("no peer {name:?} is paired; `hedgerow peer list` shows the peers");
+            AdminError::Refused(RefusalKind::NOT_FOUND, text)
+        })
+    }
+
+    /// What the peer says of `mirror` now.
+    pub(super) async fn summary_at_peer(
+        &self,
+        mirror: &MirrorRecord,
+    ) -> Result<Option<MirrorSummary>, AdminError> {
+        let peer = self.paired_peer(&mirror.peer).await?;
+        match Box::pin(self.pull(&peer, MirrorPull::List(None), POLL_TIMEOUT)).await? {
+            MirrorPulled::List(list) => Ok(list.into_iter().find(|it| it.id == mirror.id)),
+            _ => Err(malformed_reply()),
+        }
+    }
+
+    async fn create_mirror(&self, mut new: NewMirror, disks: &[String]) -> Result<(), AdminError> {
+        if !(1..=GROUP_DISKS_MAX).contains(&disks.len()) {
+            let text = format!("a mirror has 1 to {GROUP_DISKS_MAX} disks");
+            return Err(AdminError::invalid(text));
+        }
+        if self.mirror(new.id).await?.is_some() {
+            return Ok(());
+        }
+        self.paired_peer(&new.peer).await?;
+        for name in disks {
+            let entry = self.entry(self.find_for(None, name).await?.disk).await?;
+            Box::pin(self.check_mirrorable(&entry)).await?;
+            new.disks.push(entry.record.disk);
+        }
+        self.mirror_command(MirrorCommand::Create(new)).await
+    }
+
+    async fn change_mirror(
+        self: &Arc<Self>,
+        mirror: &MirrorRecord,
+        nonce: u64,
+        action: MirrorAction,
+    ) -> Result<(), AdminError> {
+        use MirrorAction as A;
+        let step = match action {
+            A::Demote if matches!(mirror.role, MirrorRole::Demoted(_)) => None,
+            A::Demote if mirror.role == MirrorRole::Primary => {
+                return Box::pin(self.demote(mirror, nonce)).await;
+            }
+            A::SetInterval(every_ms) if mirror.is_serving() => {
+                Some(MirrorStep::SetInterval(every_ms))
+            }
+            A::Sync if mirror.point(PointId(nonce)).is_some() => None,
+            A::Sync if mirror.is_serving() => {
+                return self.sync_mirror(mirror, PointId(nonce)).await;
+            }
+            A::Demote | A::SetInterval(_) | A::Sync => {
+                let name = &mirror.name;
+                return Err(AdminError::invalid(format!(
+                    "this cluster is not the primary of mirror {name}: run the command at the primary"
+                )));
+            }
+            A::Promote { .. } if mirror.is_serving() => None,
+            A::Promote { force: true } => Some(MirrorStep::Promote),
+            A::Promote { force: false } | A::Resync { .. } => {
+                let answer = self.summary_at_peer(mirror).await;
+                let answer = answer
+                    .as_ref()
+                    .map(Option::as_ref)
+                    .map_err(AdminError::text);
+                match action {
+                    A::Resync { full } => Some(resync(mirror, answer, full)?),
+                    _ => promotion(mirror, answer)?,
+                }
+            }
+            A::Delete { with_disks } => Some(MirrorStep::Delete { with_disks }),
+        };
+        match step {
+            Some(step) => self.mirror_step(mirror, Some(nonce), step).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The root refuses a repeated proposal, so only the record tells whether the point was taken.
+    async fn sync_mirror(
+        self: &Arc<Self>,
+        mirror: &MirrorRecord,
+        id: PointId,
+    ) -> Result<(), AdminError> {
+        let taken = self.take_new_point(mirror, id).await;
+        if taken.is_err()
+            && let Ok(Some(now)) = self.mirror(mirror.id).await
+            && now.point(id).is_some()
+        {
+            return Ok(());
+        }
+        taken
+    }
+
+    async fn demote(&self, mirror: &MirrorRecord, nonce: u64) -> Result<(), AdminError> {
+        let members = || mirror.members.iter();
+        try_join_all(members().map(|member| self.check_logged_out(member))).await?;
+        let give_up = self.env.now() + RELEASE_TIMEOUT;
+        loop {
+            try_join_all(members().map(|member| self.release_member(member))).await?;
+            match self
+                .mirror_step(mirror, Some(nonce), MirrorStep::Demote)
+                .await
+            {
+                Err(AdminError::Refused(RefusalKind::IN_USE, _)) if self.env.now() < give_up => {
+                    self.env.sleep(RELEASE_PAUSE).await;
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// A host that has logged in has not attached the disk before its first command.
+    async fn check_logged_out(&self, member: &MirrorMember) -> Result<(), AdminError> {
+        if let Some(client) = self.clients_of(member.disk).await.first() {
+            let name = &member.name;
+            let text =
+                format!("{name} is in use by {client}: disconnect it before the mirror is demoted");
+            return Err(AdminError::Refused(RefusalKind::IN_USE, text));
+        }
+        self.await_logouts(&self.entry(member.disk).await?).await
+    }
+
+    async fn release_member(&self, member: &MirrorMember) -> Result<(), AdminError> {
+        if self.entry(member.disk).await?.record.attachments.is_empty() {
+            return Ok(());
+        }
+        match member.kind {
+            // Its node releases it within seconds of the last session.
+            MemberKind::Disk => Ok(()),
+            MemberKind::Share => self.released_share(member.disk).await.map(drop),
+            MemberKind::Bucket(_) => self.release_bucket(&member.name).await,
+        }
+    }
+}

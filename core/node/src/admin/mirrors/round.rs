@@ -1,0 +1,339 @@
+//! One run of a round: copies a point from the peer into the standby disks.
+//!
+//! Invariants: a checkpoint covers only durable changes; any failure ends the run, because a write
+//! of unknown outcome is settled only by the next run's fence.
+
+use std::ops::Range;
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::select;
+use futures_util::stream::{self, FuturesUnordered};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{BoxFuture, Instant, WallTime};
+use hedgerow_mirror::{Batch, BlockCopy, unpack};
+use hedgerow_protocol::{
+    MemberKind, MemberPosition, MirrorCursor, MirrorMember, MirrorPull, MirrorPulled, MirrorRecord,
+    MirrorRound, MirrorStep, PARTITIONS_MAX, PointId, PointMember, ROW_KEY_BYTES_MAX, RefusalKind,
+    RowChanges, decode,
+};
+use hedgerow_proxy::{IoError, StandbyWriter};
+
+use super::link::Link;
+use super::points::Occasion;
+use super::source::snapshot_of;
+use super::{failed, malformed_reply};
+use crate::admin::{AdminError, AdminService};
+
+/// At most this much work is repeated after a crash.
+const CHECKPOINT_EVERY: Duration = Duration::from_secs(2);
+/// A run that waits for a dead peer keeps its disk attached until it learns of a promotion.
+const WATCH_EVERY: Duration = Duration::from_secs(1);
+/// The ranges of one batch that are written at the same time. They share blobs of the write log.
+const WRITES_AT_ONCE: usize = 32;
+/// One page of rows is in flight at a time. It has the size of a round's first window.
+pub(super) const ROW_PAGE_BYTES: u32 = 256 << 10;
+/// Beyond the end of every disk, and a multiple of every block size.
+const END_OF_ADDRESSES: u64 = u64::MAX << 20;
+
+/// Begins or resumes the round of `point`, and finishes it.
+pub(super) async fn copy(
+    link: &Link,
+    mirror: &MirrorRecord,
+    (point, base): (PointId, Option<PointId>),
+) -> Result<(), AdminError> {
+    let admin = &link.admin;
+    let (began, asked) = (admin.env.now(), admin.env.cluster_time().earliest);
+    let description = link.describe(mirror.id, point).await?;
+    let open = mirror.round.clone().filter(|open| open.point == point);
+    let round = open.unwrap_or_else(|| MirrorRound {
+        point,
+        base,
+        as_of: WallTime(asked.0.saturating_sub(description.age_ms)),
+        ..MirrorRound::default()
+    });
+    let number = mirror.run + 1;
+    let begin = MirrorStep::BeginRound {
+        run: number,
+        round: round.clone(),
+        shapes: description.members,
+    };
+    match admin.mirror_step(mirror, None, begin).await {
+        // The revert of a resync is still running.
+        Err(AdminError::Refused(RefusalKind::IN_USE, _)) => {
+            admin.env.sleep(WATCH_EVERY).await;
+            return Ok(());
+        }
+        begun => begun?,
+    }
+    let mut run = Run {
+        link,
+        mirror,
+        number,
+        round,
+        saved_at: began,
+    };
+    let superseded = pin!(superseded(admin, mirror, number));
+    (select(run.copy_members().boxed(), superseded).await)
+        .factor_first()
+        .0?;
+    (admin.take_point(mirror, Occasion::Copied(number), run.round.as_of)).await
+}
+
+/// Fails as soon as `run` may no longer write.
+async fn superseded(admin: &AdminService, seen: &MirrorRecord, run: u64) -> Result<(), AdminError> {
+    loop {
+        admin.env.sleep(WATCH_EVERY).await;
+        if let Ok(now) = admin.mirror(seen.id).await
+            && now.is_none_or(|now| (now.revision, now.run) != (seen.revision, run))
+        {
+            return Err(AdminError::Refused(
+                RefusalKind::CHANGED,
+                "the round was ended".into(),
+            ));
+        }
+    }
+}
+
+pub(super) fn rows_in(reply: &MirrorPulled) -> Result<RowChanges, AdminError> {
+    let page = unpack(reply).and_then(|plain| decode::<RowChanges>(&plain).ok());
+    // The next key may be the longest one with a byte appended.
+    let fits = |page: &RowChanges| page.next.iter().all(|it| it.len() <= ROW_KEY_BYTES_MAX + 1);
+    page.filter(fits).ok_or_else(malformed_reply)
+}
+
+fn unwritable(writer: &StandbyWriter, error: &IoError) -> AdminError {
+    let name = &writer.disk().record().name;
+    failed(format!(
+        "the standby copy {name} cannot be written: {error}"
+    ))
+}
+
+/// What has completed during the copy of a member's blocks.
+enum Event {
+    Listed(MirrorPulled),
+    Applied { start: u64, began: Instant },
+}
+
+struct Run<'a> {
+    link: &'a Link,
+    mirror: &'a MirrorRecord,
+    number: u64,
+    round: MirrorRound,
+    saved_at: Instant,
+}
+
+impl Run<'_> {
+    fn source(&self) -> PointMember {
+        PointMember {
+            mirror: self.mirror.id,
+            point: self.round.point,
+            member: self.round.cursor.member,
+        }
+    }
+
+    async fn checkpoint(&mut self) -> Result<(), AdminError> {
+        let (admin, round) = (&self.link.admin, &mut self.round);
+        let now = admin.env.now();
+        let spent = now.since(std::mem::replace(&mut self.saved_at, now));
+        round.totals.duration_ms += u64::try_from(spent.as_millis()).unwrap_or(0);
+        let step = MirrorStep::Checkpoint(self.number, round.cursor.clone(), round.totals);
+        admin.mirror_step(self.mirror, None, step).await
+    }
+
+    async fn advance(&mut self, position: MemberPosition) -> Result<(), AdminError> {
+        self.round.cursor.position = position;
+        if self.link.admin.env.now().since(self.saved_at) >= CHECKPOINT_EVERY {
+            self.checkpoint().await?;
+        }
+        Ok(())
+    }
+
+    async fn copy_members(&mut self) -> Result<(), AdminError> {
+        let (admin, members) = (&self.link.admin, &self.mirror.members);
+        let proxy = admin.proxy.as_ref().expect("only proxies drive mirrors");
+        while let Some(member) = members.get(usize::from(self.round.cursor.member)) {
+            let name = &member.name;
+            let writer = proxy.standby_writer((member.disk, name.clone()), self.number);
+            let writer =
+                (writer.await).map_err(|it| failed(format!("standby copy {name}: {it}")))?;
+            if let Err(error) = self.copy_member(member, &writer).boxed().await {
+                // A link that breaks every second still lets the round advance.
+                self.checkpoint().await.ok();
+                return Err(error);
+            }
+            self.round.cursor = MirrorCursor {
+                member: self.round.cursor.member + 1,
+                position: MemberPosition::Start,
+            };
+        }
+        self.checkpoint().await
+    }
+
+    async fn copy_member(
+        &mut self,
+        member: &MirrorMember,
+        writer: &StandbyWriter,
+    ) -> Result<(), AdminError> {
+        let record = writer.disk().record();
+        let first = match member.kind {
+            MemberKind::Disk => 0,
+            _ => u64::from(PARTITIONS_MAX) * record.container_bytes,
+        };
+        loop {
+            let next = match self.round.cursor.position.clone() {
+                MemberPosition::Start => {
+                    self.clear_unlisted(member, writer, first).await?;
+                    MemberPosition::Blocks(first)
+                }
+                MemberPosition::Blocks(offset) => {
+                    self.copy_blocks(writer, offset..record.size_bytes).await?;
+                    MemberPosition::Rows(0, Vec::new())
+                }
+                MemberPosition::Rows(partition, from) if partition < member.kind.partitions() => {
+                    self.copy_rows(member.kind, writer, partition, from.into())
+                        .await?
+                }
+                MemberPosition::Rows(..) => return Ok(()),
+            };
+            self.advance(next).await?;
+        }
+    }
+
+    /// Removes what the peer will not list: everything if there is no base, and otherwise what lies
+    /// beyond the end of a disk that has shrunk.
+    async fn clear_unlisted(
+        &self,
+        member: &MirrorMember,
+        writer: &StandbyWriter,
+        first: u64,
+    ) -> Result<(), AdminError> {
+        let admin = &self.link.admin;
+        let stale = if let Some(base) = self.round.base.and_then(|id| self.mirror.point(id)) {
+            let base = admin
+                .snapshot_source(None, &snapshot_of(member, base))
+                .await?;
+            writer.disk().size_bytes()..base.snapshot.map_or(0, |it| it.size_bytes)
+        } else {
+            if member.kind != MemberKind::Disk {
+                Box::pin(admin.clear_rows(member.kind, writer.disk())).await?;
+            }
+            first..END_OF_ADDRESSES
+        };
+        if stale.is_empty() {
+            return Ok(());
+        }
+        (writer.zero(stale).await).map_err(|error| unwritable(writer, &error))
+    }
+
+    async fn copy_blocks(
+        &mut self,
+        writer: &StandbyWriter,
+        bytes: Range<u64>,
+    ) -> Result<(), AdminError> {
+        let (link, source, base) = (self.link, self.source(), self.round.base);
+        let mut copy = BlockCopy::new(bytes);
+        let mut running = FuturesUnordered::<BoxFuture<'_, Result<_, AdminError>>>::new();
+        loop {
+            if let Some(offset) = copy.next_page() {
+                running.push(Box::pin(async move {
+                    let (page, bytes) = link
+                        .pull(MirrorPull::Changes(source, base, offset), 0)
+                        .await?;
+                    Ok((Event::Listed(page), bytes))
+                }));
+            }
+            while let Some(batch) = copy.next_batch() {
+                let (start, began) = (batch.start, link.admin.env.now());
+                running.push(Box::pin(async move {
+                    let bytes = apply(link, writer, source, batch).await?;
+                    Ok((Event::Applied { start, began }, bytes))
+                }));
+            }
+            let Some((event, received_bytes)) = running.try_next().await? else {
+                return Ok(());
+            };
+            self.round.totals.received_bytes += received_bytes;
+            match event {
+                Event::Listed(MirrorPulled::Changes(ranges, next)) => {
+                    copy.listed(ranges, next).map_err(failed)?;
+                }
+                Event::Listed(_) => return Err(malformed_reply()),
+                Event::Applied { start, began } => {
+                    let latency = link.admin.env.now().since(began);
+                    self.round.totals.copied_bytes += copy.done(start, latency);
+                }
+            }
+            self.advance(MemberPosition::Blocks(copy.position()))
+                .await?;
+        }
+    }
+
+    /// Copies one page, and returns where the next begins.
+    async fn copy_rows(
+        &mut self,
+        kind: MemberKind,
+        writer: &StandbyWriter,
+        partition: u16,
+        from: Bytes,
+    ) -> Result<MemberPosition, AdminError> {
+        let admin = &self.link.admin;
+        let _memory = admin.mirror_memory.receiving.acquire().await;
+        let request = MirrorPull::Rows {
+            source: self.source(),
+            base: self.round.base,
+            partition,
+            from,
+            page_bytes: ROW_PAGE_BYTES,
+        };
+        let (reply, received_bytes) = self.link.pull(request, 0).await?;
+        let RowChanges { rows, next } = rows_in(&reply)?;
+        let sizes = rows
+            .iter()
+            .map(|(key, it)| key.len() + it.as_ref().map_or(0, Bytes::len));
+        let copied_bytes = sizes.sum::<usize>() as u64;
+        Box::pin(admin.apply_rows(kind, writer.disk(), partition, rows)).await?;
+        self.round.totals.copied_bytes += copied_bytes;
+        self.round.totals.received_bytes += received_bytes;
+        Ok(match next {
+            Some(key) => MemberPosition::Rows(partition, key.into()),
+            None => MemberPosition::Rows(partition + 1, Vec::new()),
+        })
+    }
+}
+
+/// Fetches a batch and makes it durable. Returns the bytes that were received.
+async fn apply(
+    link: &Link,
+    writer: &StandbyWriter,
+    source: PointMember,
+    batch: Batch,
+) -> Result<u64, AdminError> {
+    let _memory = link.admin.mirror_memory.receiving.acquire().await;
+    let (mut changes, mut received_bytes) = (Vec::new(), 0);
+    if !active(Mutant::RoundSkipsZeroedRanges) {
+        changes.extend(batch.zeros.into_iter().map(|range| (range, None)));
+    }
+    if !batch.data.is_empty() {
+        let request = MirrorPull::Read(source, batch.data.clone());
+        let (reply, bytes) = link.pull(request, batch.data_bytes).await?;
+        let plain = unpack(&reply).filter(|plain| plain.len() as u64 == batch.data_bytes);
+        let mut plain = plain.ok_or_else(malformed_reply)?;
+        for range in batch.data {
+            let length = usize::try_from(range.end - range.start).expect("within a batch");
+            changes.push((range, Some(plain.split_to(length))));
+        }
+        received_bytes = bytes;
+    }
+    let writes = stream::iter(changes).map(|(range, data)| async move {
+        match data {
+            Some(data) => writer.write(range.start, data).await,
+            None => writer.zero(range).await,
+        }
+    });
+    let written = writes.buffer_unordered(WRITES_AT_ONCE).try_collect::<()>();
+    (written.boxed().await).map_err(|error| unwritable(writer, &error))?;
+    Ok(received_bytes)
+}

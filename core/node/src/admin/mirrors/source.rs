@@ -1,0 +1,198 @@
+//! Answers a peer's questions on mirrors.
+//!
+//! Invariants: nothing is changed; a peer reaches only points of the mirrors that name it, and
+//! cannot tell another's mirror from a missing one.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use hedgerow_mirror::pack;
+use hedgerow_protocol::{
+    MIRROR_RANGES_MAX, MIRROR_READ_BYTES_MAX, MirrorId, MirrorMember, MirrorPoint, MirrorPull,
+    MirrorPulled, MirrorRecord, PointDescription, PointId, PointMember, RefusalKind, SnapshotRef,
+    SnapshotReply, digest, encode,
+};
+use hedgerow_proxy::{SnapshotReadError, SnapshotReader};
+
+use super::failed;
+use crate::admin::dispatch::match_boxed;
+use crate::admin::snapshots::Reading;
+use crate::admin::{AdminError, AdminService, unexpected_answer};
+
+/// The ranges of one request that are read at the same time.
+const READS_AT_ONCE: usize = 16;
+/// Below the caller's time-out, so that it learns the cause.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The largest page of rows, whatever the peer asks for.
+const ROW_PAGE_BYTES_MAX: u32 = 512 << 10;
+
+fn not_found() -> AdminError {
+    let text = "the mirror or its point does not exist any more";
+    AdminError::Refused(RefusalKind::NOT_FOUND, text.into())
+}
+
+pub(super) fn snapshot_of(member: &MirrorMember, point: &MirrorPoint) -> SnapshotRef {
+    SnapshotRef {
+        id: point.snapshot_of(member.disk),
+        label: format!("{}@{}", member.name, point.name),
+    }
+}
+
+impl AdminService {
+    /// `peer` is this cluster's name for the authenticated caller.
+    pub(crate) async fn answer_pull(
+        &self,
+        peer: &str,
+        request: MirrorPull,
+    ) -> Result<MirrorPulled, AdminError> {
+        let handler = match_boxed!(request {
+            MirrorPull::List(known) => {
+                let all = self.mirrors().await?;
+                let shared = all.iter().filter(|mirror| mirror.peer == peer);
+                let list = MirrorPulled::List(shared.map(MirrorRecord::summary).collect());
+                let is_known = known == Some(digest(&encode(&list)));
+                Ok(if is_known { MirrorPulled::Unchanged } else { list })
+            },
+            MirrorPull::Describe(mirror, point) => self.describe_point(peer, mirror, point).await,
+            MirrorPull::Changes(source, base, offset) =>
+                self.changed_blocks(peer, (source, base), offset).await,
+            MirrorPull::Read(source, ranges) => {
+                let _memory = self.mirror_memory.sending.acquire().await;
+                let plain = self.read_point(peer, source, ranges).await?.concat();
+                Ok(pack(&plain))
+            },
+            MirrorPull::Digests(source, ranges) => {
+                let _memory = self.mirror_memory.sending.acquire().await;
+                let parts = self.read_point(peer, source, ranges).await?;
+                Ok(MirrorPulled::Digests(parts.iter().map(|part| digest(part)).collect()))
+            },
+            MirrorPull::Rows { source, base, partition, from, page_bytes } => {
+                let _memory = self.mirror_memory.sending.acquire().await;
+                self.rows_of_point(peer, (source, base), (partition, from), page_bytes).await
+            },
+        });
+        let overdue = |_| AdminError::TryAgain("the point could not be read in time".into());
+        (self.env.timeout(ANSWER_TIMEOUT, handler).await).map_err(overdue)?
+    }
+
+    async fn mirror_for(&self, peer: &str, id: MirrorId) -> Result<MirrorRecord, AdminError> {
+        let mirror = self.mirror(id).await?.filter(|mirror| mirror.peer == peer);
+        mirror.ok_or_else(not_found)
+    }
+
+    /// The member, and its snapshots in the point and in the base.
+    async fn resolve_point(
+        &self,
+        peer: &str,
+        (source, base): (PointMember, Option<PointId>),
+    ) -> Result<(MirrorMember, SnapshotRef, Option<SnapshotRef>), AdminError> {
+        let mirror = self.mirror_for(peer, source.mirror).await?;
+        let member = (mirror.members.get(usize::from(source.member))).ok_or_else(not_found)?;
+        let snapshot =
+            |id| (mirror.point(id).map(|it| snapshot_of(member, it))).ok_or_else(not_found);
+        let base = base.map(snapshot).transpose()?;
+        Ok((member.clone(), snapshot(source.point)?, base))
+    }
+
+    async fn describe_point(
+        &self,
+        peer: &str,
+        mirror: MirrorId,
+        point: PointId,
+    ) -> Result<MirrorPulled, AdminError> {
+        let mirror = self.mirror_for(peer, mirror).await?;
+        let point = mirror.point(point).ok_or_else(not_found)?;
+        let shapes = mirror.members.iter().map(|member| async move {
+            let source = self
+                .snapshot_source(None, &snapshot_of(member, point))
+                .await?;
+            self.member_shape(&source).await
+        });
+        let members = try_join_all(shapes).await?;
+        let age_ms = self.env.cluster_time().latest.0.checked_sub(point.as_of.0);
+        Ok(MirrorPulled::Point(PointDescription {
+            mirror: mirror.name.clone(),
+            // After the clock was set back, no bound is known.
+            age_ms: age_ms.unwrap_or(u64::MAX),
+            members,
+        }))
+    }
+
+    async fn changed_blocks(
+        &self,
+        peer: &str,
+        points: (PointMember, Option<PointId>),
+        offset: u64,
+    ) -> Result<MirrorPulled, AdminError> {
+        let (_, point, base) = self.resolve_point(peer, points).await?;
+        let page = (offset, u32::try_from(MIRROR_RANGES_MAX).expect("small"));
+        match (self.diff(None, (&point, base.as_ref()), page, Reading::Bucket)).await? {
+            SnapshotReply::Changes { ranges, next } => Ok(MirrorPulled::Changes(ranges, next)),
+            _ => Err(unexpected_answer()),
+        }
+    }
+
+    async fn read_point(
+        &self,
+        peer: &str,
+        source: PointMember,
+        ranges: Vec<Range<u64>>,
+    ) -> Result<Vec<Bytes>, AdminError> {
+        let add = |sum: u64, it: &Range<u64>| sum.checked_add(it.end.checked_sub(it.start)?);
+        let bytes = ranges.iter().try_fold(0, add);
+        if ranges.len() > MIRROR_RANGES_MAX || bytes.is_none_or(|it| it > MIRROR_READ_BYTES_MAX) {
+            return Err(AdminError::invalid(format!(
+                "a request reads at most {MIRROR_READ_BYTES_MAX} bytes in {MIRROR_RANGES_MAX} ranges"
+            )));
+        }
+        let (_, point, _) = self.resolve_point(peer, (source, None)).await?;
+        let source = self.snapshot_source(None, &point).await?;
+        let unreadable = |offset: u64, error: SnapshotReadError| {
+            let text = format!("{} cannot be read at byte {offset}: {error}", point.label);
+            match error {
+                SnapshotReadError::Deleted => not_found(),
+                SnapshotReadError::Unavailable(_) => AdminError::TryAgain(text),
+                _ => failed(text),
+            }
+        };
+        let (env, rpc, groups) = (self.env.clone(), self.rpc.clone(), self.groups.clone());
+        // The peer then asks another node.
+        let elsewhere = |error: AdminError| AdminError::TryAgain(error.text().into());
+        let reader = &match self.proxy_for_contents(&source.disk).map_err(elsewhere)? {
+            Some(proxy) => (proxy.snapshot_reader(source).await).map_err(|it| unreadable(0, it))?,
+            None => SnapshotReader::new(env, rpc, groups, source),
+        };
+        let reads = stream::iter(ranges).map(|range| async move {
+            let read = reader.read(range.start, range.end - range.start).await;
+            read.map_err(|error| unreadable(range.start, error))
+        });
+        reads.buffered(READS_AT_ONCE).try_collect().boxed().await
+    }
+
+    async fn rows_of_point(
+        &self,
+        peer: &str,
+        points: (PointMember, Option<PointId>),
+        from: (u16, Bytes),
+        page_bytes: u32,
+    ) -> Result<MirrorPulled, AdminError> {
+        let (member, point, base) = self.resolve_point(peer, points).await?;
+        if from.0 >= member.kind.partitions() {
+            return Err(AdminError::invalid("there is no such partition"));
+        }
+        let point = self.snapshot_source(None, &point).await?;
+        let base = match &base {
+            Some(base) => Some(self.snapshot_source(None, base).await?),
+            None => None,
+        };
+        let page_bytes = page_bytes.clamp(1, ROW_PAGE_BYTES_MAX);
+        let rows = self.changed_rows(member.kind, (&point, base.as_ref()), from, page_bytes);
+        let rows = Box::pin(rows).await;
+        // A pruned snapshot would seem to lack rows.
+        self.resolve_point(peer, points).await?;
+        Ok(pack(&encode(&rows?)))
+    }
+}

@@ -1,0 +1,219 @@
+//! Compares a point in both clusters, one part for each request.
+//!
+//! Each part is of the newest point that both have, so a comparison of hours holds no round back.
+//! Blocks are read in both clusters, and only their digests travel.
+
+use std::time::Duration;
+
+use futures_util::future::{try_join, try_join_all};
+use hedgerow_env::Instant;
+use hedgerow_mirror::{BlockCopy, differing_rows, union_of};
+use hedgerow_protocol::{
+    MemberPosition, MirrorComparison, MirrorCursor, MirrorMember, MirrorPull, MirrorPulled,
+    MirrorRecord, PeerRecord, PointId, PointMember, RefusalKind,
+};
+
+use super::round::{ROW_PAGE_BYTES, rows_in};
+use super::{failed, malformed_reply, rows};
+use crate::admin::{AdminError, AdminService};
+
+/// No further step of a part begins after this long.
+const PART_TIME: Duration = Duration::from_secs(2);
+/// For one step. With the part's time it is within the client's time-out of 20 s.
+const STEP_TIMEOUT: Duration = Duration::from_secs(12);
+/// A part ends once it has found so many differences, which bounds its reply.
+const DIFFERENCES_MAX: usize = 100;
+
+impl AdminService {
+    pub(super) async fn verify_mirror(
+        &self,
+        mirror: &MirrorRecord,
+        from: MirrorCursor,
+    ) -> Result<MirrorComparison, AdminError> {
+        let summary = self.summary_at_peer(mirror).await?;
+        let moved_on = || AdminError::TryAgain("a round has replaced the compared point".into());
+        let Some(point) = summary.and_then(|summary| mirror.common_point(&summary)) else {
+            let now = self.mirror(mirror.id).await?;
+            let (name, peer) = (&mirror.name, &mirror.peer);
+            return Err(match now.is_some_and(|now| now.points != mirror.points) {
+                true => moved_on(),
+                false => failed(format!("mirror {name} has no point that {peer} has too")),
+            });
+        };
+        let mut part = Part {
+            admin: self,
+            peer: self.paired_peer(&mirror.peer).await?,
+            mirror,
+            point: point.id,
+            end_at: self.env.now() + PART_TIME,
+            cursor: from.clone(),
+            found: MirrorComparison::default(),
+        };
+        match part.compare().await {
+            // The next part meets the failure again, if it lasts.
+            Err(_) if part.cursor > from => {}
+            Err(AdminError::Refused(RefusalKind::NOT_FOUND, _)) => return Err(moved_on()),
+            done => done?,
+        }
+        let has_more = usize::from(part.cursor.member) < mirror.members.len();
+        part.found.next = has_more.then_some(part.cursor);
+        Ok(part.found)
+    }
+}
+
+struct Part<'a> {
+    admin: &'a AdminService,
+    peer: PeerRecord,
+    mirror: &'a MirrorRecord,
+    point: PointId,
+    end_at: Instant,
+    cursor: MirrorCursor,
+    found: MirrorComparison,
+}
+
+impl Part<'_> {
+    fn source(&self) -> PointMember {
+        PointMember {
+            mirror: self.mirror.id,
+            point: self.point,
+            member: self.cursor.member,
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        self.admin.env.now() >= self.end_at || self.found.differences.len() >= DIFFERENCES_MAX
+    }
+
+    /// This cluster's answer, and the peer's.
+    async fn ask_both(&self, request: MirrorPull) -> Result<[MirrorPulled; 2], AdminError> {
+        let own = Box::pin(self.admin.answer_pull(&self.peer.name, request.clone()));
+        let other = Box::pin(self.admin.pull(&self.peer, request, STEP_TIMEOUT));
+        Ok(try_join(own, other).await?.into())
+    }
+
+    async fn compare(&mut self) -> Result<(), AdminError> {
+        let mirror = self.mirror;
+        let described = self
+            .ask_both(MirrorPull::Describe(mirror.id, self.point))
+            .await?;
+        let [MirrorPulled::Point(own), MirrorPulled::Point(other)] = described else {
+            return Err(malformed_reply());
+        };
+        while let Some(member) = mirror.members.get(usize::from(self.cursor.member)) {
+            let at = usize::from(self.cursor.member);
+            let shapes = own.members.get(at).zip(other.members.get(at));
+            let sizes = shapes.map(|(own, other)| (own.size_bytes, other.size_bytes));
+            let (here, there) = sizes.ok_or_else(malformed_reply)?;
+            match self.cursor.position.clone() {
+                MemberPosition::Start => {
+                    let name = &member.name;
+                    let text = || format!("{name} has {here} bytes here, and {there} at the peer");
+                    self.found.differences.extend((here != there).then(text));
+                    self.cursor.position = MemberPosition::Blocks(0);
+                }
+                MemberPosition::Blocks(offset) if offset < here.min(there) => {
+                    self.compare_blocks(member, offset, here.min(there)).await?;
+                }
+                MemberPosition::Blocks(_) => {
+                    self.cursor.position = MemberPosition::Rows(0, Vec::new())
+                }
+                MemberPosition::Rows(partition, from) if partition < member.kind.partitions() => {
+                    self.compare_rows(member, partition, from).await?;
+                }
+                MemberPosition::Rows(..) => {
+                    self.cursor.member += 1;
+                    self.cursor.position = MemberPosition::Start;
+                }
+            }
+            if self.is_over() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn compare_blocks(
+        &mut self,
+        member: &MirrorMember,
+        offset: u64,
+        size_bytes: u64,
+    ) -> Result<(), AdminError> {
+        use MirrorPulled::{Changes, Digests};
+        let listed = self
+            .ask_both(MirrorPull::Changes(self.source(), None, offset))
+            .await?;
+        let [Changes(own, own_next), Changes(other, other_next)] = listed else {
+            return Err(malformed_reply());
+        };
+        let end = own_next
+            .into_iter()
+            .chain(other_next)
+            .fold(size_bytes, u64::min);
+        let mut batches = BlockCopy::new(offset..end);
+        batches
+            .listed(union_of([own, other], end), None)
+            .map_err(failed)?;
+        // The listing of a large disk may have taken all of the time.
+        let end_at = self.admin.env.now() + PART_TIME;
+        while batches.position() < end
+            && self.admin.env.now() < end_at
+            && self.found.differences.len() < DIFFERENCES_MAX
+        {
+            let (began, source) = (self.admin.env.now(), self.source());
+            let some = Vec::from_iter(std::iter::from_fn(|| batches.next_batch()));
+            let asked = some
+                .iter()
+                .map(|it| self.ask_both(MirrorPull::Digests(source, it.data.clone())));
+            let answers = try_join_all(asked).await?;
+            for (batch, answers) in some.iter().zip(answers) {
+                let [Digests(own), Digests(other)] = answers else {
+                    return Err(malformed_reply());
+                };
+                for (at, range) in batch.data.iter().enumerate() {
+                    let (name, start, end) = (&member.name, range.start, range.end);
+                    let text = || format!("{name} differs between the bytes {start} and {end}");
+                    self.found
+                        .differences
+                        .extend((own.get(at) != other.get(at)).then(text));
+                }
+                self.found.bytes += batches.done(batch.start, self.admin.env.now().since(began));
+            }
+            self.cursor.position = MemberPosition::Blocks(batches.position());
+        }
+        self.cursor.position = MemberPosition::Blocks(batches.position());
+        Ok(())
+    }
+
+    async fn compare_rows(
+        &mut self,
+        member: &MirrorMember,
+        partition: u16,
+        from: Vec<u8>,
+    ) -> Result<(), AdminError> {
+        let request = MirrorPull::Rows {
+            source: self.source(),
+            base: None,
+            partition,
+            from: from.into(),
+            page_bytes: ROW_PAGE_BYTES,
+        };
+        let [own, other] = self.ask_both(request).await?;
+        let pages = [rows_in(&own)?, rows_in(&other)?];
+        let (count, keys, next) = differing_rows(pages, |key, value| {
+            rows::comparable(member.kind, key, value)
+        });
+        self.found.rows += count;
+        if let Some(first) = keys.first() {
+            let (name, count, first) = (&member.name, keys.len(), first.escape_ascii().to_string());
+            self.found.differences.push(format!(
+                "{name} differs in {count} of the metadata rows of partition {partition}, first in \
+                 \"{first:.80}\""
+            ));
+        }
+        self.cursor.position = match next {
+            Some(key) => MemberPosition::Rows(partition, key.into()),
+            None => MemberPosition::Rows(partition + 1, Vec::new()),
+        };
+        Ok(())
+    }
+}

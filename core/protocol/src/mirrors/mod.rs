@@ -1,0 +1,14 @@
+//! Mirroring to a second cluster. Feature level 20, RPC version 23; docs/protocol/mirroring.md has
+//! the protocol.
+
+mod admin;
+mod record;
+mod root;
+mod status;
+mod transfer;
+
+pub use admin::*;
+pub use record::*;
+pub use root::*;
+pub use status::*;
+pub use transfer::*;

@@ -1,0 +1,88 @@
+//! The root's commands on mirrors.
+//!
+//! Invariant: each change names the mirror's revision, so none takes effect across a change of role.
+
+use hedgerow_env::{VirtualDiskId, WallTime};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    MemberShape, MirrorCursor, MirrorHandover, MirrorId, MirrorObservation, MirrorRound,
+    NewSnapshots, PointId, RoundTotals,
+};
+
+/// A mirror that is to be created.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewMirror {
+    /// Its identity; a repeated command changes nothing.
+    pub id: MirrorId,
+    /// Its name.
+    pub name: String,
+    /// The peer's name.
+    pub peer: String,
+    /// The interval between points.
+    pub every_ms: u64,
+    /// The proposer's time.
+    pub created: WallTime,
+    /// The disks of a primary; none for a secondary.
+    pub disks: Vec<VirtualDiskId>,
+}
+
+/// A command of the root's log. Answered [`crate::RootOutcome::Done`], unless it takes snapshots.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MirrorCommand {
+    /// Creates a mirror.
+    Create(NewMirror),
+    /// Changes a mirror that still has this revision.
+    Change {
+        /// The mirror.
+        id: MirrorId,
+        /// The revision that the proposer saw, before it asked the peer.
+        revision: u64,
+        /// Set for an operator's change; a retry is answered as done.
+        nonce: Option<u64>,
+        /// What to do.
+        step: MirrorStep,
+    },
+}
+
+/// One change of a mirror.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MirrorStep {
+    /// Records what the driver has found. Deletes the points before the one that the secondary has.
+    Observe(MirrorObservation),
+    /// Gives a secondary its disks, which nobody has used.
+    Adopt(Vec<VirtualDiskId>),
+    /// Takes a point with this id and [`crate::MirrorPoint::as_of`]. Answered as a snapshot is.
+    TakePoint(PointId, WallTime, NewSnapshots),
+    /// Begins a round, or resumes the open one, and fences every earlier run.
+    BeginRound {
+        /// One above the run that the proposer saw. A repeat is refused.
+        run: u64,
+        /// The round.
+        round: MirrorRound,
+        /// The members in its point.
+        shapes: Vec<MemberShape>,
+    },
+    /// Records the progress of this run.
+    Checkpoint(u64, MirrorCursor, RoundTotals),
+    /// Makes the round of this run the only point. Answered as a snapshot is.
+    FinishRound(u64, NewSnapshots),
+    /// Sets the interval.
+    SetInterval(u64),
+    /// Stops serving. The disks must be detached.
+    Demote,
+    /// Makes this cluster a secondary at that step of a planned failover.
+    SetHandover(Option<MirrorHandover>),
+    /// Makes this cluster the primary, after reverting an open round.
+    Promote,
+    /// Makes this cluster a secondary, and keeps what the peer lacks as snapshots.
+    Resync {
+        /// The point to revert to. Without one, the next round copies everything.
+        common: Option<PointId>,
+    },
+    /// Deletes the mirror and its points.
+    Delete {
+        /// Deletes its standby disks too.
+        with_disks: bool,
+    },
+}

@@ -1,0 +1,97 @@
+//! A mirror's state and lag, derived from its record alone.
+//!
+//! Invariant: the lag counts from a point that the secondary has finished. It therefore grows
+//! whatever stops the mirror, even a driver that reports nothing.
+
+use hedgerow_env::WallTime;
+use hedgerow_env::mutants::{Mutant, active};
+
+use crate::{MirrorHandover, MirrorPoint, MirrorRecord, MirrorRole};
+
+/// What a mirror is doing. Its [faults](crate::MirrorObservation) are reported beside this.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MirrorState {
+    /// The secondary has no finished point yet, or is replacing all of its data.
+    FullCopy,
+    /// Points are taken and copied.
+    Mirroring,
+    /// The primary was demoted, and the final point is on its way.
+    Demoting,
+    /// The secondary has the final point, and can be promoted without loss.
+    ReadyToPromote,
+    /// A promotion is under way in either cluster.
+    Promoting,
+    /// Both clusters are primaries. An operator demotes and resyncs one.
+    SplitBrain,
+    /// The cluster that is not the primary needs a resync.
+    NeedsResync,
+    /// Neither cluster is the primary, and no failover is under way.
+    NoPrimary,
+    /// This cluster was recovered, and its role is not confirmed.
+    Unconfirmed,
+    /// The peer has deleted the mirror.
+    Orphaned,
+}
+
+impl MirrorRecord {
+    /// The state, as far as the peer's last answer tells.
+    #[must_use]
+    pub fn state(&self) -> MirrorState {
+        use MirrorRole::{Demoted, Primary, Promoting, Secondary};
+        if self.is_recovered {
+            return MirrorState::Unconfirmed;
+        }
+        if self.role == Promoting {
+            return MirrorState::Promoting;
+        }
+        let Some(peer) = &self.observed.peer else {
+            return match self.is_accepted && self.observed.sequence > 0 {
+                true => MirrorState::Orphaned,
+                false => MirrorState::FullCopy,
+            };
+        };
+        let common = self.common_point(peer).map(|point| point.id);
+        let is_full_copy = match self.role {
+            Secondary(_) => self.points.is_empty() || self.contents.may_replace,
+            _ => peer.points.is_empty() || peer.contents.may_replace,
+        };
+        match (self.role, peer.role) {
+            (Secondary(_) | Demoted(_), _) if peer.is_recovered => MirrorState::NoPrimary,
+            (Primary, Primary) if peer.is_recovered => MirrorState::NeedsResync,
+            (Primary, Primary | Promoting) => MirrorState::SplitBrain,
+            (Primary, Demoted(_)) | (Demoted(_), Primary) => MirrorState::NeedsResync,
+            (Secondary(Some(MirrorHandover::Requested(_))) | Promoting, _)
+            | (_, Secondary(Some(MirrorHandover::Requested(_))) | Promoting) => {
+                MirrorState::Promoting
+            }
+            (Demoted(_), Demoted(_)) | (Secondary(_), Secondary(_)) => MirrorState::NoPrimary,
+            _ if is_full_copy => MirrorState::FullCopy,
+            _ if common.is_none() => MirrorState::NeedsResync,
+            (Demoted(last), _) | (_, Demoted(last)) if last == common => {
+                MirrorState::ReadyToPromote
+            }
+            (Demoted(_), _) | (_, Demoted(_)) => MirrorState::Demoting,
+            _ => MirrorState::Mirroring,
+        }
+    }
+
+    /// The newest point that the cluster which is not the primary is known to have finished.
+    #[must_use]
+    pub fn safe_point(&self) -> Option<&MirrorPoint> {
+        match self.role {
+            MirrorRole::Secondary(_) | MirrorRole::Promoting => self.points.last(),
+            _ if active(Mutant::LagCountsUnsentPoint) => self.points.last(),
+            MirrorRole::Primary | MirrorRole::Demoted(_) => {
+                self.common_point(self.observed.peer.as_ref()?)
+            }
+        }
+    }
+
+    /// The age of [`MirrorRecord::safe_point`]: a forced failover loses no earlier write. `None` if
+    /// there is no such point, or if the clock was set back to before it.
+    #[must_use]
+    pub fn lag_ms(&self, now: WallTime) -> Option<u64> {
+        now.0.checked_sub(self.safe_point()?.as_of.0)
+    }
+}

@@ -1,0 +1,86 @@
+//! [`StandbyWriter`]: the only way to write to the standby copy of a mirrored disk.
+//!
+//! Invariant: it writes under one attachment, whose grant names its run, and never attaches again.
+//! A write that is delayed past a promotion or a later run is therefore fenced.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use hedgerow_env::{BoxFuture, VirtualDiskId};
+use hedgerow_protocol::{HolderReply, Mirrored};
+
+use crate::attachment::disk::{IoError, VirtualDisk};
+use crate::attachment::holder::Hold;
+use crate::proxy::Proxy;
+
+/// A longer range is zeroed only where containers exist, a few at a time.
+const ZEROED_AT_ONCE_BYTES: u64 = 64 << 20;
+
+/// Keeps a standby disk attached for one run of a round. The disk is released soon after its drop.
+pub struct StandbyWriter {
+    hold: Hold,
+    disk: VirtualDisk,
+}
+
+impl VirtualDisk {
+    /// Set if the disk was a standby copy when it was granted.
+    pub(crate) fn standby(&self) -> Option<Mirrored> {
+        self.0.lineage()?.standby()
+    }
+}
+
+impl Proxy {
+    /// Attaches a standby disk for `run`. The error says why that is not possible now.
+    pub fn standby_writer(
+        &self,
+        (disk, name): (VirtualDiskId, String),
+        run: u64,
+    ) -> BoxFuture<'_, Result<StandbyWriter, String>> {
+        let cause = |reply| match reply {
+            HolderReply::TryAgain(text) | HolderReply::Refused(text) => text,
+            HolderReply::Gone => "it was deleted".into(),
+            _ => "another node has it attached".into(),
+        };
+        Box::pin(async move {
+            let hold = self.begin_hold(disk, name).map_err(cause)?;
+            let mut disk = hold.attach().await.map_err(cause)?;
+            if disk.standby().is_some_and(|grant| grant.run < Some(run)) {
+                // The root has ended this attachment when the run began.
+                disk.detached();
+                disk = hold.attach().await.map_err(cause)?;
+            }
+            match disk.standby().and_then(|grant| grant.run) == Some(run) {
+                true => Ok(StandbyWriter { hold, disk }),
+                false => Err("the round has ended, or another node has taken it over".into()),
+            }
+        })
+    }
+}
+
+impl StandbyWriter {
+    /// The attachment, for its rows.
+    #[must_use]
+    pub const fn disk(&self) -> &VirtualDisk {
+        &self.disk
+    }
+
+    /// As [`VirtualDisk::write`].
+    ///
+    /// # Errors
+    /// [`IoError`].
+    pub async fn write(&self, offset: u64, data: Bytes) -> Result<(), IoError> {
+        self.disk.write(offset, data, self.hold.next_tag()).await
+    }
+
+    /// Zeroes a range of any length, also beyond the end of the disk.
+    ///
+    /// # Errors
+    /// [`IoError`].
+    pub async fn zero(&self, range: Range<u64>) -> Result<(), IoError> {
+        let (length, tag) = (range.end - range.start, self.hold.next_tag());
+        match length <= ZEROED_AT_ONCE_BYTES && range.end <= self.disk.size_bytes() {
+            true => self.disk.zero(range.start, length, tag).await,
+            false => self.disk.clear(range, tag).await,
+        }
+    }
+}
