@@ -26,7 +26,7 @@ pub struct MirrorDrill {
     pub mirror: String,
     /// The name of the snapshots that were cloned.
     pub point: String,
-    /// Their age when the drill began, rounded up.
+    /// Their age when the drill began, rounded up. An unknown age counts from 1970.
     pub age_seconds: u64,
     /// The clones' names. Disks and shares are closed, and buckets private.
     pub disks: Vec<String>,
@@ -94,7 +94,11 @@ impl AdminClient {
             Ok(is_done.then_some(MirrorDrill {
                 mirror: name.to_owned(),
                 point: point.name.clone(),
-                age_seconds: now.0.saturating_sub(point.as_of.0).div_ceil(1000),
+                age_seconds: now
+                    .0
+                    .checked_sub(point.as_of.0)
+                    .unwrap_or(now.0)
+                    .div_ceil(1000),
                 disks: drill.names,
             }))
         })

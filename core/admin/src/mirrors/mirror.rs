@@ -247,7 +247,8 @@ fn advice(record: &MirrorRecord) -> Option<String> {
         ),
         MirrorState::Unconfirmed => format!(
             "this cluster was recovered, and its role may be outdated: run {resync} if {peer} is \
-             the primary, or {force} if {peer} is lost"
+             the primary, or {force} if {peer} is lost. The disks may hold part of a round, so \
+             check them before use"
         ),
         MirrorState::Orphaned if record.is_serving() => {
             format!("{peer} has deleted the mirror: run {delete}, which keeps the disks")

@@ -274,7 +274,7 @@ fn reconcile_disks(
             disks::discard(state, index, record)?;
         }
     }
-    super::mirrors::note_recovery(state, index)?;
+    super::mirrors::note_recovery(state, index, is_complete)?;
     for mut record in records(state)? {
         let disk = record.disk;
         if record.state == DiskState::Deleting && !reclaim::is_retained(state, disk)? {

@@ -14,8 +14,8 @@ use hedgerow_mirror::{Duty, PeerAnswer, duty};
 use hedgerow_protocol::{
     Digest, Extensions, GROUP_DISKS_MAX, LEVEL_MIRRORS, Liveness, MIRROR_ERROR_BYTES_MAX,
     MIRROR_POINTS_MAX, MIRRORS_MAX, MirrorCommand, MirrorFault, MirrorId, MirrorObservation,
-    MirrorPull, MirrorPulled, MirrorRecord, MirrorStep, MirrorSummary, NewMirror, PointId,
-    RefusalKind, Roles, digest, encode,
+    MirrorPull, MirrorPulled, MirrorRecord, MirrorStep, MirrorSummary, NewMirror, NodeRecord,
+    NodeReply, NodeRequest, PointId, RefusalKind, Roles, digest, encode,
 };
 use tokio::sync::{Notify, oneshot};
 
@@ -78,12 +78,15 @@ pub(crate) async fn drive_mirrors(env: Env, state: Arc<AdminState>) {
         let Some(admin) = state.service().filter(|admin| admin.may_drive()) else {
             continue;
         };
-        let Ok(mut peers) = Box::pin(admin.peers()).await else {
+        let Ok(peers) = Box::pin(admin.peers()).await else {
             continue;
         };
-        peers.retain(|peer| admin.drives(&peer.name));
         drivers.retain(|name, _| peers.iter().any(|peer| peer.name == *name));
         for peer in peers {
+            if !admin.drives(&peer.name).await {
+                drivers.remove(&peer.name);
+                continue;
+            }
             if let Some((link, _)) = drivers.get(&peer.name) {
                 link.update(peer);
                 continue;
@@ -104,13 +107,33 @@ impl AdminService {
     }
 
     /// Rendezvous hashing: the driver changes only when its node goes down, or a preferred one is back.
-    fn drives(&self, peer: &str) -> bool {
+    /// A node without a key service drives only if no proxy has one.
+    async fn drives(&self, peer: &str) -> bool {
         let view = self.groups.directory().view();
         let proxies = (view.topology.nodes.iter()).filter(|it| it.roles.contains(Roles::PROXY));
-        let up = proxies.filter(|it| view.liveness_of(it) == Liveness::Up);
-        let rank = |node: u64| digest(&[&node.to_le_bytes(), peer.as_bytes()].concat()).0;
-        let chosen = up.map(|it| it.node).max_by_key(|node| rank(node.0));
-        chosen == self.proxy.as_ref().map(|proxy| proxy.session().node)
+        let mut up = Vec::from_iter(proxies.filter(|it| view.liveness_of(it) == Liveness::Up));
+        up.sort_by_key(|it| digest(&[&it.node.0.to_le_bytes(), peer.as_bytes()].concat()).0);
+        let own = self.proxy.as_ref().map(|proxy| proxy.session().node);
+        let has_keys = self.env.key_service().is_ok();
+        let rivals = match up.iter().position(|it| Some(it.node) == own) {
+            Some(rank) if has_keys => &up[..rank],
+            Some(0) => &up[1..],
+            _ => return false,
+        };
+        for rival in rivals {
+            // A silent node is taken to be configured as this one is.
+            if self.has_key_service(rival).await.unwrap_or(has_keys) {
+                return false;
+            }
+        }
+        true
+    }
+
+    async fn has_key_service(&self, node: &NodeRecord) -> Option<bool> {
+        match self.ask_node(node, &NodeRequest::Conditions).await? {
+            NodeReply::Conditions(report) => Some(report.has_key_service),
+            _ => None,
+        }
     }
 }
 

@@ -33,6 +33,8 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(2);
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 /// The ranges of one batch that are written at the same time. They share blobs of the write log.
 const WRITES_AT_ONCE: usize = 32;
+/// A write without a quorum must not keep the memory that other rounds need.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// One page of rows is in flight at a time. It has the size of a round's first window.
 pub(super) const ROW_PAGE_BYTES: u32 = 256 << 10;
 /// Beyond the end of every disk, and a multiple of every block size.
@@ -108,6 +110,13 @@ fn unwritable(writer: &StandbyWriter, error: &IoError) -> AdminError {
     let name = &writer.disk().record().name;
     failed(format!(
         "the standby copy {name} cannot be written: {error}"
+    ))
+}
+
+fn stuck(writer: &StandbyWriter) -> AdminError {
+    let (name, seconds) = (&writer.disk().record().name, WRITE_TIMEOUT.as_secs());
+    failed(format!(
+        "a write to the standby copy {name} has waited for {seconds} s; `hedgerow status` says why"
     ))
 }
 
@@ -294,7 +303,8 @@ impl Run<'_> {
             .iter()
             .map(|(key, it)| key.len() + it.as_ref().map_or(0, Bytes::len));
         let copied_bytes = sizes.sum::<usize>() as u64;
-        Box::pin(admin.apply_rows(kind, writer.disk(), partition, rows)).await?;
+        let applying = Box::pin(admin.apply_rows(kind, writer.disk(), partition, rows));
+        (admin.env.timeout(WRITE_TIMEOUT, applying).await).map_err(|_| stuck(writer))??;
         self.round.totals.copied_bytes += copied_bytes;
         self.round.totals.received_bytes += received_bytes;
         Ok(match next {
@@ -311,29 +321,26 @@ async fn apply(
     source: PointMember,
     batch: Batch,
 ) -> Result<u64, AdminError> {
-    let _memory = link.admin.mirror_memory.receiving.acquire().await;
-    let (mut changes, mut received_bytes) = (Vec::new(), 0);
     if !active(Mutant::RoundSkipsZeroedRanges) {
-        changes.extend(batch.zeros.into_iter().map(|range| (range, None)));
+        let zeros = stream::iter(batch.zeros).map(|range| writer.zero(range));
+        let zeroed = zeros.buffer_unordered(WRITES_AT_ONCE).try_collect::<()>();
+        (zeroed.boxed().await).map_err(|error| unwritable(writer, &error))?;
     }
-    if !batch.data.is_empty() {
-        let request = MirrorPull::Read(source, batch.data.clone());
-        let (reply, bytes) = link.pull(request, batch.data_bytes).await?;
-        let plain = unpack(&reply).filter(|plain| plain.len() as u64 == batch.data_bytes);
-        let mut plain = plain.ok_or_else(malformed_reply)?;
-        for range in batch.data {
-            let length = usize::try_from(range.end - range.start).expect("within a batch");
-            changes.push((range, Some(plain.split_to(length))));
-        }
-        received_bytes = bytes;
+    if batch.data.is_empty() {
+        return Ok(0);
     }
-    let writes = stream::iter(changes).map(|(range, data)| async move {
-        match data {
-            Some(data) => writer.write(range.start, data).await,
-            None => writer.zero(range).await,
-        }
+    let _memory = link.admin.mirror_memory.receiving.acquire().await;
+    let request = MirrorPull::Read(source, batch.data.clone());
+    let (reply, received_bytes) = link.pull(request, batch.data_bytes).await?;
+    let plain = unpack(&reply).filter(|plain| plain.len() as u64 == batch.data_bytes);
+    let mut plain = plain.ok_or_else(malformed_reply)?;
+    drop(reply);
+    let writes = stream::iter(batch.data).map(|range| {
+        let length = usize::try_from(range.end - range.start).expect("within a batch");
+        writer.write(range.start, plain.split_to(length))
     });
     let written = writes.buffer_unordered(WRITES_AT_ONCE).try_collect::<()>();
-    (written.boxed().await).map_err(|error| unwritable(writer, &error))?;
+    let written = link.admin.env.timeout(WRITE_TIMEOUT, written.boxed()).await;
+    (written.map_err(|_| stuck(writer))?).map_err(|error| unwritable(writer, &error))?;
     Ok(received_bytes)
 }

@@ -154,8 +154,12 @@ impl AdminService {
             let text = format!("{} cannot be read at byte {offset}: {error}", point.label);
             match error {
                 SnapshotReadError::Deleted => not_found(),
-                SnapshotReadError::Unavailable(_) => AdminError::TryAgain(text),
-                _ => failed(text),
+                SnapshotReadError::Invalid(_) => failed(text),
+                SnapshotReadError::Damaged(_) => failed(format!(
+                    "{text}; overwrite that data, then run `hedgerow mirror sync` at the primary \
+                     and `hedgerow mirror resync` at the secondary"
+                )),
+                _ => AdminError::TryAgain(text),
             }
         };
         let (env, rpc, groups) = (self.env.clone(), self.rpc.clone(), self.groups.clone());

@@ -198,6 +198,12 @@ impl Part<'_> {
             page_bytes: ROW_PAGE_BYTES,
         };
         let [own, other] = self.ask_both(request).await?;
+        if let (Some(limit), MirrorPulled::Packed(packed, _)) =
+            (self.peer.bandwidth_limit(), &other)
+        {
+            let due = Duration::from_millis(packed.len() as u64 * 1000 / limit.max(1));
+            self.admin.env.sleep(due.min(STEP_TIMEOUT)).await;
+        }
         let pages = [rows_in(&own)?, rows_in(&other)?];
         let (count, keys, next) = differing_rows(pages, |key, value| {
             rows::comparable(member.kind, key, value)

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join, try_join_all};
@@ -17,6 +18,7 @@ use hedgerow_protocol::{
     PAUSE_MS_MAX, RefusalKind, RootCommand, RootOutcome, SnapshotCommand, SnapshotOutcome,
     SnapshotRecord, SnapshotReport, check_snapshot_name,
 };
+use tokio::sync::Semaphore;
 
 use super::holders::Holder;
 use super::report;
@@ -30,6 +32,8 @@ const RETRY_WINDOW: Duration = Duration::from_millis(LEASE_WAIT_MS + 6_000);
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A pause ends by itself after this long, so a later answer to it or to its resume is of no use.
 const PAUSE_TIMEOUT: Duration = Duration::from_millis(PAUSE_MS_MAX);
+/// A holder releases a disk one second after the last request for it.
+const KEEP_EVERY: Duration = Duration::from_millis(300);
 /// The first backoff: about as long as another coordinator's pause.
 const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 /// The backoff doubles up to this.
@@ -210,8 +214,9 @@ impl AdminService {
         disks: &[DiskRecord],
         mut holders: Vec<Holder>,
     ) -> Result<Vec<SnapshotRecord>, AdminError> {
-        let prepared = join_all(holders.iter_mut().map(|holder| self.prepare(holder))).await;
-        if prepared.iter().any(Result::is_err) {
+        let prepared = self.prepare_all(&mut holders).await;
+        // A mirror's next attempt follows at once, and large disks would be fenced all over again.
+        if prepared.iter().any(Result::is_err) && wanted.point.is_none() {
             let ready = holders.iter().zip(&prepared).filter(|(_, one)| one.is_ok());
             join_all(ready.map(|(holder, _)| self.release_at(holder))).await;
         }
@@ -278,6 +283,29 @@ impl AdminService {
             holders.truncate(1);
         }
         Ok((record.generation, holders))
+    }
+
+    /// A disk that was attached for the snapshot is kept attached while it waits for slower ones.
+    async fn prepare_all(&self, holders: &mut [Holder]) -> Vec<Result<(), AdminError>> {
+        let (pending, all_ended) = (&AtomicUsize::new(holders.len()), &Semaphore::new(0));
+        let preparing = holders.iter_mut().map(|holder| async move {
+            let prepared = self.prepare(holder).await;
+            if pending.fetch_sub(1, Ordering::Relaxed) == 1 {
+                all_ended.close();
+            }
+            while prepared.is_ok()
+                && self
+                    .env
+                    .timeout(KEEP_EVERY, all_ended.acquire())
+                    .await
+                    .is_err()
+            {
+                self.ask_holder(holder, HolderAction::Prepare, KEEP_EVERY)
+                    .await;
+            }
+            prepared
+        });
+        join_all(preparing).await
     }
 
     async fn prepare(&self, holder: &mut Holder) -> Result<(), AdminError> {

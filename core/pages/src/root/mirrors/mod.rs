@@ -184,6 +184,16 @@ fn delete(
         );
         return Err(invalid(reason).into());
     }
+    if let MirrorRole::Demoted(last) = mirror.role
+        && (last.is_none() || last != mirror.safe_point().map(|point| point.id))
+    {
+        let message = format!(
+            "the disks of mirror {name} may have writes that {} lacks: keep them with `hedgerow \
+             mirror promote {name} --force`, and then delete the mirror",
+            mirror.peer
+        );
+        return Err(refusal(RefusalKind::IN_USE, message));
+    }
     if !with_disks && !mirror.is_serving() && !doomed.is_empty() {
         let message = format!(
             "the disks of mirror {name} are standby copies: pass --with-disks to delete them too, \

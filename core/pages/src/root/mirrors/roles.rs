@@ -3,8 +3,8 @@
 //! Invariants: a change of role raises the revision and fences the disks; no disk is served while
 //! another of its mirror is being reverted to the point.
 
-use hedgerow_env::VirtualDiskId;
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{VirtualDiskId, WallTime};
 use hedgerow_protocol::MirrorRole::{Demoted, Primary, Promoting, Secondary};
 use hedgerow_protocol::{
     MemberKind, MirrorContents, MirrorHandover, MirrorRecord, MirrorRole, PointId, RefusalKind,
@@ -163,6 +163,10 @@ pub(super) fn resync(
         // The last step that can refuse, and the first that writes.
         mirror.diverged = points::keep_as_diverged(state, mirror)?;
     }
+    if let (Demoted(_), None, Some(own)) = (mirror.role, common, mirror.points.last_mut()) {
+        // This cluster's own point is no copy of the peer at any time, so it must give no lag.
+        own.as_of = WallTime(u64::MAX);
+    }
     let kept = common.or(mirror.newest());
     points::retain(state, index, mirror, |point| Some(point.id) == kept)?;
     mirror.is_recovered = false;
@@ -179,16 +183,21 @@ pub(super) fn resync(
 }
 
 /// Stops every mirror of a recovered cluster, whose role and points may be outdated.
-pub(in crate::root) fn note_recovery(state: &mut dyn Update, index: u64) -> Result<(), Stop> {
+pub(in crate::root) fn note_recovery(
+    state: &mut dyn Update,
+    index: u64,
+    is_complete: bool,
+) -> Result<(), Stop> {
     for mut mirror in list(state, None)? {
         if let Err(Stop::Refused(_)) = members::records(state, &mirror) {
             // A shard knows that a member was deleted, so the mirror was deleted before that.
             remove(state, index, &mut mirror)?;
             continue;
         }
-        let is_whole = !mirror.contents.is_partial && !mirror.points.is_empty();
+        // Shards that are ahead of the root may have pruned the point, so nothing reverts to it.
+        mirror.contents.is_partial &= is_complete;
         mirror.role = match mirror.role {
-            Secondary(_) if !is_whole => Secondary(None),
+            Secondary(_) if is_complete || mirror.members.is_empty() => Secondary(None),
             // The shards may have writes from after a promotion, which a final point will keep.
             Demoted(_) | Secondary(_) => Demoted(None),
             role @ (Primary | Promoting) => role,

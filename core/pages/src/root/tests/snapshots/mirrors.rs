@@ -189,6 +189,8 @@ fn a_resync_keeps_the_diverged_data_beyond_the_mirror() {
         RefusalKind::CHANGED
     );
     root.take_point(&disks, 2);
+    let destruction = root.proposal(MirrorStep::Delete { with_disks: true });
+    assert_eq!(root.kind(destruction), RefusalKind::IN_USE);
     root.step(MirrorStep::Resync { common });
     assert_eq!((root.work().1.len(), root.mirror().newest()), (2, common));
     while root.round() {}
@@ -207,8 +209,32 @@ fn a_resync_keeps_the_diverged_data_beyond_the_mirror() {
 #[test]
 fn a_recovery_stops_a_primary_and_disowns_its_points() {
     let (mut root, _) = mirrored(true);
-    crate::root::mirrors::note_recovery(&mut root.state, root.index).unwrap();
+    crate::root::mirrors::note_recovery(&mut root.state, root.index, true).unwrap();
     assert!(root.is_standby("a") && root.mirror().point(PointId(1)).is_none());
     root.step(MirrorStep::Promote);
     assert!(!root.is_standby("a") && root.mirror().points.is_empty());
+}
+
+#[test]
+fn an_outdated_root_neither_reverts_to_its_point_nor_reports_a_lag() {
+    let (mut root, disks) = mirrored(false);
+    root.begin_round(5, 10 * GIB);
+    crate::root::mirrors::note_recovery(&mut root.state, root.index, false).unwrap();
+    for (disk, group) in disks
+        .iter()
+        .flat_map(|it| (1..=4).map(|group| (it.disk, GroupId(group))))
+    {
+        let generation = root.record(disk).generation;
+        root.run(RootCommand::FloorApplied {
+            disk,
+            generation,
+            group,
+        });
+    }
+    root.take_point(&disks, 9);
+    root.step(MirrorStep::Resync { common: None });
+    assert_eq!(root.mirror().lag_ms(WallTime(1000)), None);
+    root.step(MirrorStep::Promote);
+    assert!(root.work().1.is_empty() && root.mirror().is_serving());
+    assert_eq!(root.listed(&disks[0]), "diverged-9");
 }
