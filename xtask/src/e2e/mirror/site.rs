@@ -113,8 +113,8 @@ impl Site {
             ("nfs-ls", self.nfs_url("files")),
         ] {
             let finished = collected(limited(REFUSAL_TIMEOUT, client).arg(url))?;
-            // Higher codes are those of `timeout`.
-            let is_refused = matches!(finished.status.code(), Some(1..124));
+            // The codes between are those of `timeout` and of signals. libnfs exits with -errno.
+            let is_refused = matches!(finished.status.code(), Some(1..124 | 193..));
             ensure!(is_refused, "{client} was not refused: {finished:?}");
         }
         Ok(())
