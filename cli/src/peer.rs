@@ -131,7 +131,9 @@ impl Token {
             "-" => Box::new(std::io::stdin()),
             path => Box::new(std::fs::File::open(path).context(NEITHER)?),
         };
-        std::io::read_to_string(source.take(TOKEN_BYTES_MAX)).context(NEITHER)
+        let mut bytes = Vec::new();
+        (source.take(TOKEN_BYTES_MAX).read_to_end(&mut bytes)).context(NEITHER)?;
+        Ok(crate::snitch::text::decode(&bytes))
     }
 }
 

@@ -6,7 +6,7 @@
 pub(crate) mod command;
 pub(crate) mod file;
 pub(crate) mod ranges;
-mod text;
+pub(crate) mod text;
 
 use hedgerow_protocol::Location;
 

@@ -5,7 +5,7 @@ const QUOTED_CHARS_MAX: usize = 80;
 
 /// UTF-8 or UTF-16, with or without a byte-order mark, and with `\n` for every kind of line end.
 /// Bytes of another encoding become U+FFFD, which is an error only outside comments.
-pub(super) fn decode(bytes: &[u8]) -> String {
+pub(crate) fn decode(bytes: &[u8]) -> String {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         let pairs = bytes.chunks(2);
         let units = pairs.map(|pair| pair.try_into().map_or(0xfffd, unit));

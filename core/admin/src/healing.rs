@@ -82,7 +82,7 @@ impl DiskHealth {
         let bytes = ByteCount(self.lost_bytes);
         (self.lost_bytes > 0).then(|| {
             format!(
-                "{bytes} is lost, and cannot be read until it is overwritten: see `hedgerow disk \
+                "{bytes} is lost in it or in its snapshots, and cannot be read: see `hedgerow disk \
                  damage --snapshots`"
             )
         })

@@ -123,6 +123,7 @@ impl Drill<'_> {
     async fn run(&self) -> Result<bool, AdminError> {
         let outcome = match self.set_holds(true).await {
             Ok(true) => self.clone_all().await.map(|()| true),
+            Err(error) if error.code == ErrorCode::Forbidden => return Err(error),
             other => other,
         };
         let Err(mut error) = self.set_holds(false).await else {

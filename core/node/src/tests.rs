@@ -21,6 +21,7 @@ mod holders;
 mod lifecycle;
 mod logins;
 mod metrics;
+mod mirrors;
 mod objects;
 mod paths;
 mod peers;

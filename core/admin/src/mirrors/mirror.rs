@@ -233,7 +233,10 @@ fn advice(record: &MirrorRecord) -> Option<String> {
              {resync} in the cluster whose changes are to be set aside"
         ),
         MirrorState::NeedsResync => {
-            format!("the copies may have diverged, and nothing is copied: run {resync} {follower}")
+            format!(
+                "the copies may have diverged, and nothing is copied: run {resync} {follower}, or \
+                 {force} {follower} if the primary has lost data"
+            )
         }
         MirrorState::Demoting | MirrorState::ReadyToPromote => {
             format!("the primary is demoted: run {promote} {follower} to finish the failover")

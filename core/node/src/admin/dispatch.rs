@@ -45,10 +45,9 @@ impl AdminService {
         let owner = caller.tenant();
         match_boxed!(request {
             // Disks.
-            R::CreateDisk { nonce, name, size_bytes, policy, description } => {
-                let new = new_disk(nonce, name, size_bytes, policy, description);
-                self.create(owner, Creation::plain(new)).await
-            },
+            R::CreateDisk { nonce, name, size_bytes, policy, description } => self.create(
+                owner, Creation::plain(new_disk(nonce, name, size_bytes, policy, description)),
+            ).await,
             R::CreateDiskWithOptions {
                 nonce, name, size_bytes, policy, description, protected, extensions,
             } => {

@@ -20,7 +20,7 @@ use hedgerow_protocol::{
 use tokio::sync::{Notify, oneshot};
 
 use super::link::{Link, POLL_TIMEOUT};
-use super::{malformed_reply, round};
+use super::{failed, malformed_reply, round};
 use crate::admin::endpoint::AdminState;
 use crate::admin::{AdminError, AdminService};
 
@@ -390,7 +390,15 @@ async fn create_disks(
     point: PointId,
 ) -> Result<(), AdminError> {
     let (admin, peer) = (&link.admin, link.peer());
-    let shapes = link.describe(mirror.id, point).await?.members;
+    let description = link.describe(mirror.id, point).await?;
+    let (name, shapes) = (description.mirror, description.members);
+    // Under two names, a command that is copied to the other cluster would hit the wrong mirror.
+    if (admin.mirrors().await?.iter()).any(|it| it.name == name && it.id != mirror.id) {
+        return Err(failed(format!(
+            "another mirror is called {name}: delete that one, or create this one again with \
+             another --name"
+        )));
+    }
     if shapes.len() > GROUP_DISKS_MAX {
         return Err(malformed_reply());
     }

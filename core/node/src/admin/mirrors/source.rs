@@ -156,8 +156,9 @@ impl AdminService {
                 SnapshotReadError::Deleted => not_found(),
                 SnapshotReadError::Invalid(_) => failed(text),
                 SnapshotReadError::Damaged(_) => failed(format!(
-                    "{text}; overwrite that data, then run `hedgerow mirror sync` at the primary \
-                     and `hedgerow mirror resync` at the secondary"
+                    "{text}; the secondary may still have that data, which `hedgerow mirror drill` \
+                     there shows. Promote the secondary, or overwrite the data and run `hedgerow \
+                     mirror sync` at the primary and `hedgerow mirror resync` at the secondary"
                 )),
                 _ => AdminError::TryAgain(text),
             }

@@ -10,7 +10,7 @@ use hedgerow_protocol::{
     Mirrored, RefusalKind, SnapshotRecord, TAG_MIRRORED, encode,
 };
 
-use super::{list, read, require};
+use super::{list, read, require, waiting_suffix};
 use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::{disks, keys, leases, options, snapshots};
 use crate::{StateError, Update, View};
@@ -65,6 +65,10 @@ pub(super) fn adopt(
     wanted: &[VirtualDiskId],
 ) -> Result<(), Stop> {
     require(mirror, mirror.members.is_empty())?;
+    if let Some(name) = mirror.name.strip_suffix(&waiting_suffix(mirror.id)) {
+        require(mirror, list(state, None)?.iter().all(|it| it.name != name))?;
+        mirror.name = name.to_owned();
+    }
     for &disk in wanted {
         let record = disks::ready(state, disk)?;
         if record.generation != Generation(1) {

@@ -134,7 +134,7 @@ fn create(state: &mut dyn Update, new: &NewMirror) -> Result<(), Stop> {
     }
     let is_taken = |name: &str| all.iter().any(|mirror| mirror.name == name);
     let name = match is_secondary && is_taken(&new.name) {
-        true => format!("{:.100}-{:08x}", new.name, new.id.0 >> 32),
+        true => new.name.clone() + &waiting_suffix(new.id),
         false => new.name.clone(),
     };
     if is_taken(&name) {
@@ -156,6 +156,11 @@ fn create(state: &mut dyn Update, new: &NewMirror) -> Result<(), Stop> {
         members::add(state, &mut mirror, &new.disks)?;
     }
     Ok(write(state, &mirror)?)
+}
+
+/// A secondary whose name is taken has this suffix, and no disks, until the name is free.
+fn waiting_suffix(id: MirrorId) -> String {
+    format!("-waiting-{:08x}", id.0 >> 32)
 }
 
 fn check_peer(view: &dyn View, peer: &str) -> Result<(), Stop> {

@@ -24,6 +24,7 @@ fn set_role(
     role: MirrorRole,
 ) -> Result<(), Stop> {
     (mirror.role, mirror.round) = (role, None);
+    mirror.observed.fault = None;
     mirror.revision += 1;
     members::fence(state, mirror)?;
     Ok(members::mark(state, mirror)?)

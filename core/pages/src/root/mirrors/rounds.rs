@@ -134,7 +134,7 @@ fn check_fits(record: &DiskRecord, kind: MemberKind, shape: &MemberShape) -> Res
     )?)
 }
 
-/// `Checkpoint`.
+/// `Checkpoint`. The totals rise only with the cursor, so failing attempts do not look like progress.
 pub(super) fn checkpoint(
     mirror: &mut MirrorRecord,
     run: u64,
@@ -142,7 +142,7 @@ pub(super) fn checkpoint(
     totals: RoundTotals,
 ) -> Result<(), Stop> {
     require(mirror, run == mirror.run && mirror.round.is_some())?;
-    if let Some(round) = mirror.round.as_mut().filter(|open| open.cursor <= *cursor) {
+    if let Some(round) = mirror.round.as_mut().filter(|open| open.cursor < *cursor) {
         (round.cursor, round.totals) = (cursor.clone(), totals);
     }
     Ok(())

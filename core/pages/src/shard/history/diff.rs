@@ -180,3 +180,31 @@ pub(super) fn page(
     }
     Ok((changed, Some(compared.end).filter(|next| *next < end)))
 }
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::{ContainerIndex, FamilyId, Sequence, VirtualDiskId, WriterId};
+    use hedgerow_protocol::Version;
+
+    use super::*;
+
+    #[test]
+    fn a_lost_write_over_a_lost_range_is_a_change() {
+        let container = ContainerId {
+            family: FamilyId(1),
+            disk: VirtualDiskId(1),
+            index: ContainerIndex(0),
+        };
+        let [old, new] = [1, 2].map(|writer| Entry {
+            first_block: 0,
+            blocks: 8,
+            target: MapTarget::lost(container),
+            version: Version {
+                writer: WriterId(writer),
+                sequence: Sequence(1),
+            },
+            pinned_by: None,
+        });
+        assert!(is_unchanged(Some(old), Some(old)) && !is_unchanged(Some(old), Some(new)));
+    }
+}

@@ -151,6 +151,11 @@ fn a_forced_promotion_fences_the_round_and_opens_all_disks_at_once() {
     root.begin_round(2, 20 * GIB);
     let grant = root.attached(&disks[0]).1.unwrap().standby().unwrap();
     assert_eq!(grant.run, Some(2));
+    let wasted = RoundTotals {
+        received_bytes: 9,
+        ..RoundTotals::default()
+    };
+    root.idle(root.proposal(MirrorStep::Checkpoint(2, MirrorCursor::default(), wasted)));
     let of_user = root.paused(&[&disks[0]], "torn");
     assert_eq!(root.kind(take(of_user)), RefusalKind::CHANGED);
     let delayed = root.finish_round(&disks);

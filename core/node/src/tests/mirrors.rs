@@ -1,0 +1,155 @@
+//! Mirrors between two whole nodes: what the simulator's workload does not reach.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use hedgerow_protocol::{
+    AdminReply, AdminRequest, MirrorAction, MirrorId, MirrorPull, MirrorPulled, MirrorRecord,
+    MirrorRequest, PointMember, SnapshotRequest, digest,
+};
+use serde_json::{from_value, json};
+
+use super::cluster::{Cluster, Machine};
+use super::peers::{add, invite, two};
+
+const MIB: u64 = 1 << 20;
+
+/// `ams` has the disk `db`, whose first 512 KiB do not compress. The link takes 8 s for them.
+async fn paired() -> (Cluster, Machine, Machine) {
+    let (world, ams, fra) = two(Cluster::empty()).await;
+    add(&fra, &invite(&ams, "fra", None).await, None)
+        .await
+        .unwrap();
+    let class = from_value(json!({"name": "one", "replication_factor": 1})).unwrap();
+    fra.admin().create_class(class, None).await.unwrap();
+    let change = from_value(json!({"bandwidth": 64 << 10, "class": "one"})).unwrap();
+    fra.admin().change_peer("ams", change).await.unwrap();
+    let spec = from_value(json!({"name": "db", "size_bytes": 2 * MIB, "replication_factor": 1}));
+    let made = ams
+        .admin()
+        .provision_disk(spec.unwrap(), None)
+        .await
+        .unwrap();
+    let noise = (0..32_768_u32).flat_map(|it| digest(&it.to_le_bytes()).0.to_le_bytes());
+    let write = SnapshotRequest::Write {
+        name: "db".into(),
+        disk: hedgerow_env::VirtualDiskId(made.disk.id),
+        offset: 0,
+        data: noise.collect(),
+    };
+    let reply = ams.node.admin(AdminRequest::Snapshots(write)).await;
+    assert!(matches!(reply, AdminReply::Snapshots(_)), "{reply:?}");
+    create(&ams, 1).await;
+    (world, ams, fra)
+}
+
+async fn create(at: &Machine, id: u64) {
+    let create = MirrorRequest::Create {
+        id: MirrorId(id),
+        name: "db".into(),
+        disks: vec!["db".into()],
+        peer: "fra".into(),
+        every_ms: 3_600_000,
+    };
+    at.service().answer_mirrors(create).await.unwrap();
+}
+
+async fn change(at: &Machine, action: MirrorAction) {
+    let seen = at.admin().show_mirror("db").await.unwrap();
+    at.admin().change_mirror(&seen, action).await.unwrap();
+}
+
+/// Waits for a mirror that is `wanted`.
+async fn mirror(at: &Machine, wanted: impl Fn(&MirrorRecord) -> bool) -> MirrorRecord {
+    for _ in 0..600 {
+        if let Some(found) = at
+            .service()
+            .mirrors()
+            .await
+            .unwrap()
+            .into_iter()
+            .find(&wanted)
+        {
+            return found;
+        }
+        at.node.env().sleep(Duration::from_millis(100)).await;
+    }
+    panic!("{:?}", at.service().mirrors().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn verify_finds_a_stray_block_and_a_full_resync_removes_it() {
+    let (_world, ams, fra) = paired().await;
+    let open = mirror(&fra, |it| {
+        it.round.iter().any(|it| it.totals.copied_bytes > 0)
+    })
+    .await;
+    let (proxy, disk) = (fra.service().proxy.clone().unwrap(), open.members[0].disk);
+    assert!(proxy.attach("db").await.is_err());
+    assert!(
+        proxy
+            .standby_writer((disk, "db".into()), open.run - 1)
+            .await
+            .is_err()
+    );
+    let writer = proxy
+        .standby_writer((disk, "db".into()), open.run)
+        .await
+        .unwrap();
+    writer.write(MIB, Bytes::from(vec![1; 4096])).await.unwrap();
+    drop(writer);
+    mirror(&ams, |it| it.safe_point().is_some()).await;
+    let found = ams.admin().verify_mirror("db", |_| {}).await.unwrap();
+    assert_eq!(
+        found.differences,
+        ["db differs between the bytes 1048576 and 1052672"]
+    );
+
+    change(&fra, MirrorAction::Resync { full: true }).await;
+    mirror(&fra, |it| !it.contents.is_resyncing).await;
+    let found = fra.admin().verify_mirror("db", |_| {}).await.unwrap();
+    assert_eq!((found.bytes, found.differences.len()), (MIB / 2, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_peer_sees_nothing_of_a_mirror() {
+    let (_world, ams, _fra) = paired().await;
+    let point = mirror(&ams, |it| it.newest().is_some()).await.points[0].id;
+    let (service, mirror, member) = (ams.service(), MirrorId(1), 0);
+    let source = PointMember {
+        mirror,
+        point,
+        member,
+    };
+    for request in [
+        MirrorPull::Describe(mirror, point),
+        MirrorPull::Changes(source, None, 0),
+        MirrorPull::Read(source, vec![0..512, 512..1024]),
+        MirrorPull::Digests(source, vec![0..512, 512..1024]),
+    ] {
+        service.answer_pull("fra", request.clone()).await.unwrap();
+        service.answer_pull("lon", request).await.unwrap_err();
+    }
+    let listed = service.answer_pull("lon", MirrorPull::List(None)).await;
+    assert_eq!(listed.unwrap(), MirrorPulled::List(Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mirror_waits_until_its_name_is_free_in_both_clusters() {
+    let (_world, ams, fra) = paired().await;
+    mirror(&ams, |it| it.safe_point().is_some()).await;
+    change(&ams, MirrorAction::Delete { with_disks: false }).await;
+    let prefix = from_value(json!({"prefix": "new-"})).unwrap();
+    fra.admin().change_peer("ams", prefix).await.unwrap();
+    create(&ams, 2).await;
+    let error = |it: &MirrorRecord| it.observed.peer.clone()?.error;
+    let waiting = mirror(&ams, |it| error(it).is_some()).await;
+    assert!(
+        error(&waiting)
+            .unwrap()
+            .contains("another mirror is called db")
+    );
+
+    change(&fra, MirrorAction::Delete { with_disks: true }).await;
+    assert_eq!(mirror(&fra, |it| it.newest().is_some()).await.name, "db");
+}
