@@ -46,7 +46,7 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("mount", "mount"),
     ("qemu-img", QEMU),
     ("qemu-io", QEMU),
-    ("qemu-storage-daemon", QEMU),
+    ("nbdfuse", "libnbd-bin"),
     ("iscsi-test-cu", "libiscsi-bin"),
     ("iscsi-inq", "libiscsi-bin"),
     ("nbdinfo", "libnbd-bin"),

@@ -1,4 +1,4 @@
-//! An ext4 file system on an NBD export, such as a [`Power`] device: qemu-storage-daemon shows the device as a file through
+//! An ext4 file system on an NBD export, such as a [`Power`] device: nbdfuse shows the device as a file through
 //! FUSE, and a loop device without a cache of its own makes a disk of that file.
 //!
 //! Invariant: what is mounted and attached is let go of again, whatever happens in between.
@@ -17,6 +17,8 @@ use crate::run::{Background, collected, expected, is_root};
 /// The mounted file system.
 pub(super) struct LoopDisk {
     pub(super) mount: PathBuf,
+    /// The mount point of FUSE.
+    file: PathBuf,
     /// `/dev/loopN`, while attached.
     loop_device: Option<String>,
     mounted: bool,
@@ -53,20 +55,17 @@ impl LoopDisk {
     ) -> anyhow::Result<LoopDisk> {
         let file = folder.join("device");
         std::fs::write(&file, "")?;
-        let mut command = Command::new("qemu-storage-daemon");
-        command.arg("--blockdev").arg(format!(
-            "driver=nbd,node-name=power,server.type=inet,server.host=127.0.0.1,server.port={port},\
-             export={export}"
-        ));
-        command.arg("--export").arg(format!(
-            "type=fuse,id=file,node-name=power,mountpoint={},writable=on,growable=off",
-            file.display()
-        ));
+        // Not qemu-storage-daemon: the FUSE export of QEMU 10.0 reuses a request's buffer while
+        // the write waits for its socket, and so sends the data of a later write.
+        let mut command = Command::new("nbdfuse");
+        command.args(["--connections", "1"]).arg(&file);
+        command.arg(format!("nbd://127.0.0.1:{port}/{export}"));
         let mut disk = LoopDisk {
             mount: folder.join("mount"),
+            file: file.clone(),
             loop_device: None,
             mounted: false,
-            daemon: Background::start("qemu-storage-daemon", &mut command)?,
+            daemon: Background::start("nbdfuse", &mut command)?,
         };
         let end = Instant::now() + START_TIMEOUT;
         while std::fs::metadata(&file)?.len() == 0 {
@@ -97,11 +96,7 @@ impl LoopDisk {
     /// Unmounts and lets go of the device. What the kernel still writes goes to the device as it is.
     pub(super) fn unmount(mut self) -> anyhow::Result<()> {
         self.release()?;
-        let status = self.daemon.stop("TERM", START_TIMEOUT)?;
-        if !status.success() {
-            bail!("qemu-storage-daemon: {status}{}", self.daemon.tail());
-        }
-        Ok(())
+        self.daemon.must_run()
     }
 
     fn release(&mut self) -> anyhow::Result<()> {
@@ -131,7 +126,8 @@ impl Drop for LoopDisk {
             self.mounted = false;
         }
         drop(self.release());
-        // Asked to end it unmounts its export; killed, it would leave a dead mount behind.
+        // Asked to end it unmounts its export, but not if its server has gone before.
         drop(self.daemon.stop("TERM", START_TIMEOUT));
+        drop(collected(system("umount").arg("-l").arg(&self.file)));
     }
 }

@@ -24,7 +24,7 @@ const BLOCK_BYTES: u64 = 4096;
 const PREFERRED_REQUEST_BYTES: u32 = 4096;
 /// An option carries a name; the protocol allows names of this length.
 const LARGEST_OPTION_BYTES: u32 = 4096;
-/// Larger requests are refused; qemu sends at most this.
+/// Larger reads and writes are refused. The protocol exempts requests without data.
 const LARGEST_REQUEST_BYTES: u32 = 32 << 20;
 
 /// The device.
@@ -298,7 +298,7 @@ fn read_request(stream: &mut TcpStream) -> anyhow::Result<Option<Request>> {
         offset: u64::from_be_bytes(read(stream)?),
         length: u32::from_be_bytes(read(stream)?),
     };
-    if request.length > LARGEST_REQUEST_BYTES {
+    if request.kind <= 1 && request.length > LARGEST_REQUEST_BYTES {
         bail!("a request of {} bytes", request.length);
     }
     Ok((request.kind != 2).then_some(request))

@@ -51,7 +51,8 @@ async fn create(at: &Machine, id: u64) {
         peer: "fra".into(),
         every_ms: 3_600_000,
     };
-    at.service().answer_mirrors(create).await.unwrap();
+    let reply = at.node.admin(AdminRequest::Mirrors(create.into())).await;
+    assert!(matches!(reply, AdminReply::Mirrors(_)), "{reply:?}");
 }
 
 async fn change(at: &Machine, action: MirrorAction) {
