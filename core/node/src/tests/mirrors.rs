@@ -16,7 +16,7 @@ const MIB: u64 = 1 << 20;
 
 /// `ams` has the disk `db`, whose first 512 KiB do not compress. The link takes 8 s for them.
 async fn paired() -> (Cluster, Machine, Machine) {
-    let (world, ams, fra) = two(Cluster::empty()).await;
+    let (world, ams, fra) = two(Cluster::large()).await;
     add(&fra, &invite(&ams, "fra", None).await, None)
         .await
         .unwrap();
@@ -85,7 +85,7 @@ async fn verify_finds_a_stray_block_and_a_full_resync_removes_it() {
         it.round.iter().any(|it| it.totals.copied_bytes > 0)
     })
     .await;
-    let (proxy, disk) = (fra.service().proxy.clone().unwrap(), open.members[0].disk);
+    let (proxy, disk) = (fra.node.proxy().unwrap(), open.members[0].disk);
     assert!(proxy.attach("db").await.is_err());
     assert!(
         proxy
