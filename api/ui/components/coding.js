@@ -22,8 +22,8 @@ export function codingFigures(coding) {
 }
 
 /** @param {Api.ClusterStatus} status */
-export function clusterCodingFigures({ disk_coding: disks }) {
-  const all = Object.values(disks ?? {});
+export function clusterCodingFigures({ outlook }) {
+  const all = Object.values(outlook.disk_coding ?? {});
   if (all.length === 0) return false;
   /** @param {(coding: Api.Coding) => number} figure */
   const sum = (figure) => all.reduce((total, one) => total + figure(one), 0);

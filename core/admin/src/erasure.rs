@@ -80,10 +80,14 @@ impl Coding {
 
 /// An alert for each of the first disks whose waiting data is held back.
 pub(crate) fn alerts(status: &ClusterStatus) -> impl Iterator<Item = Alert> {
-    let alerts = status.disk_coding.iter().filter_map(|(name, coding)| {
-        let message = format!("disk {name}: {}", coding.blockage()?);
-        let kind = AlertKind::CodingBlocked;
-        Some(Alert::new(kind, Severity::Warning, name, message))
-    });
+    let alerts = status
+        .outlook
+        .disk_coding
+        .iter()
+        .filter_map(|(name, coding)| {
+            let message = format!("disk {name}: {}", coding.blockage()?);
+            let kind = AlertKind::CodingBlocked;
+            Some(Alert::new(kind, Severity::Warning, name, message))
+        });
     alerts.take(DISK_WARNINGS_MAX)
 }

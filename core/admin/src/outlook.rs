@@ -44,6 +44,10 @@ pub struct Outlook {
     pub seconds_until_full: Option<u64>,
     /// The usable space with each erasure scheme for which enough nodes have reported.
     pub erasure: Vec<SchemeSpace>,
+    /// By name, the disks of `disk_health` whose data is or is to be erasure-coded; left out if
+    /// there are none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub disk_coding: BTreeMap<String, crate::Coding>,
 }
 
 /// The cluster's space if data is coded with one scheme, without parity.
@@ -183,6 +187,7 @@ impl ClusterStatus {
             .collect();
         self.usable_bytes = Some(fitting(&free, copies.into()));
         self.outlook = Outlook {
+            disk_coding: self.outlook.disk_coding.clone(),
             copies,
             usable_capacity_bytes: Some(fitting(&sizes, copies.into())),
             can_rebuild: Some(obstacle.is_none()),

@@ -317,10 +317,6 @@ pub struct ClusterStatus {
     pub misplaced_bytes: Option<u64>,
     /// The health of each disk, by name; `None` if some shard did not report it.
     pub disk_health: Option<Vec<NamedDiskHealth>>,
-    /// By name, the disks of `disk_health` whose data is or is to be erasure-coded; left out if
-    /// there are none.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub disk_coding: BTreeMap<String, crate::Coding>,
     /// The rebuild, drain, policy change and rebalancing that are under way.
     pub activities: Vec<Progress>,
     /// Copies that were found damaged and are not repaired yet.
@@ -416,7 +412,7 @@ impl From<HealthReport> for ClusterStatus {
             let coded = report.disks.iter().filter_map(|(disk, name)| {
                 Some((name.clone(), report.replication.disk(*disk).coded()?.into()))
             });
-            status.disk_coding = coded.collect();
+            status.outlook.disk_coding = coded.collect();
         }
         health::allow_for_tiering(&mut status.pools, report.demotable_bytes());
         status.look_out(&report.cluster.replication_factors, report.widest_scheme());
@@ -480,7 +476,6 @@ impl ClusterStatus {
             under_replicated_bytes: view.under_replicated_bytes,
             misplaced_bytes: None,
             disk_health: None,
-            disk_coding: BTreeMap::new(),
             activities: Vec::new(),
             damaged: view.damaged,
             silent_nodes: report.status.silent_nodes.clone(),

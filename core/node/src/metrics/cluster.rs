@@ -149,7 +149,7 @@ fn erasure(page: &mut Exposition, status: &ClusterStatus) {
     if status.disk_health.is_none() {
         return;
     }
-    let coded = || status.disk_coding.values();
+    let coded = || status.outlook.disk_coding.values();
     let sum = |figure: fn(&Coding) -> u64| coded().map(figure).sum::<u64>();
     for (state, bytes) in [
         ("coded", sum(|it| it.coded_bytes)),
