@@ -6,8 +6,6 @@
 //! Invariant: a total that lacks some node, pool or shard names it.
 //! Does not: judge the figures (`health` does).
 
-use std::collections::BTreeMap;
-
 use hedgerow_env::{NodeId, WallTime};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, ClientCacheReport, ClusterReport, HealthReport, NodeRecord,
