@@ -11,6 +11,7 @@ mod kms;
 mod listener;
 mod location;
 mod nfs;
+mod nvme;
 mod oidc;
 mod pair;
 mod pools;
@@ -35,6 +36,7 @@ use toml::Spanned;
 
 pub(crate) use self::keystone::read_password;
 use self::location::LocationTable;
+pub(crate) use self::nvme::default_discovery;
 use self::tls::TlsTable;
 pub(crate) use self::tuning::performance_within;
 use crate::snitch::Subject;
@@ -64,6 +66,7 @@ impl NodeFile {
         let of_node = [
             self.node.iscsi.as_ref().map(|_| "iscsi"),
             self.node.nbd.as_ref().map(|_| "nbd"),
+            self.options.nvme.as_ref().map(|_| "nvme"),
             self.options.nfs.as_ref().map(|_| "nfs"),
         ];
         let of_objects = self.gateways.iter().map(|gateway| gateway.protocol.name());
@@ -86,6 +89,7 @@ struct File {
     pool: Vec<pools::PoolTable>,
     iscsi: Option<Iscsi>,
     nbd: Option<Nbd>,
+    nvme: Option<nvme::NvmeTable>,
     nfs: Option<nfs::NfsTable>,
     pair: Option<pair::PairTable>,
     api: Option<api::ApiTable>,
@@ -111,6 +115,7 @@ struct File {
 #[serde(deny_unknown_fields)]
 struct Inherited {
     nbd: Option<Nbd>,
+    nvme: Option<nvme::NvmeTable>,
     nfs: Option<nfs::NfsTable>,
     s3: Option<gateways::S3Table>,
     swift: Option<gateways::SwiftTable>,
@@ -123,6 +128,7 @@ impl File {
         let inherited = std::mem::take(&mut file.inherited);
         Ok(Self {
             nbd: file.nbd.or(inherited.nbd),
+            nvme: file.nvme.or(inherited.nvme),
             nfs: file.nfs.or(inherited.nfs),
             s3: file.s3.or(inherited.s3),
             swift: file.swift.or(inherited.swift),
@@ -338,6 +344,7 @@ fn parse_as(text: &str, directory: &Path, edit: fn(&mut File)) -> anyhow::Result
         #[cfg(feature = "testing")]
         test: file.test,
     };
+    let read = nvme::resolve(&mut places, file.nvme, read)?;
     pair::resolve(&mut places, file.pair, read)
 }
 

@@ -58,6 +58,7 @@ pub(super) fn resolve(
     let advertising = [
         (node.iscsi.as_mut()).map(|it| ("iscsi.listen", &it.listen, &mut it.advertise)),
         (node.nbd.as_mut()).map(|it| ("nbd.listen", &it.listen, &mut it.advertise)),
+        (options.nvme.as_mut()).map(|it| ("nvme.listen", &it.listen, &mut it.advertise)),
         (options.nfs.as_mut()).map(|it| ("nfs.listen", &it.listen, &mut it.advertise)),
     ];
     for (key, listen, advertise) in advertising.into_iter().flatten() {
@@ -108,7 +109,9 @@ mod tests {
 
     #[test]
     fn gateways_advertise_the_virtual_address() {
-        let file = parse(NODE).unwrap();
+        let file = parse(&format!("{NODE}[nvme]\nlisten = '0.0.0.0'")).unwrap();
+        let nvme = file.options.nvme.unwrap();
+        assert_eq!(nvme.advertise.unwrap(), "10.0.0.50:4420");
         assert_eq!(
             file.node.iscsi.unwrap().advertise.unwrap(),
             "10.0.0.50:3260"

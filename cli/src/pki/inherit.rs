@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use hedgerow_admin::AdminClient;
 use hedgerow_env::Env;
-use hedgerow_node::{NbdConfig, NfsConfig};
+use hedgerow_node::{NbdConfig, NfsConfig, NvmeConfig};
 use serde_json::{Value, json};
 
 use super::layout::{Layout, host_of, with_port};
@@ -59,6 +59,7 @@ pub(super) fn complete(
                 let copy = |files| format!("Copy {files} from {node}, with its owner and mode.");
                 advice.extend(missing.map(copy));
             }),
+            "nvme" if !layout.has_portal() => Err("it needs [iscsi]".into()),
             _ => adapt_listener(&mut table, name, (host, model))
                 .and_then(|()| check_options(&table, model, directory)),
         };
@@ -97,6 +98,10 @@ fn table_of<'a>(model: &'a Value, name: &str) -> Option<&'a Value> {
         .find(|table| table.is_object())
 }
 
+fn port_of(address: &str) -> Option<u16> {
+    address.rsplit_once(':')?.1.parse().ok()
+}
+
 fn is_loopback(host: &str) -> bool {
     host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
@@ -125,15 +130,13 @@ fn adapt_listener(
 ) -> Result<(), String> {
     let usual = match name {
         "nfs" => NfsConfig::DEFAULT_PORT,
+        "nvme" => NvmeConfig::DEFAULT_PORT,
         _ => NbdConfig::DEFAULT_PORT,
     };
     let theirs = with_port(table["listen"].as_str().unwrap_or_default(), usual);
-    let port = theirs
-        .rsplit_once(':')
-        .and_then(|(_, port)| port.parse().ok());
     let (their_host, port) = (
         host_of(&theirs),
-        port.ok_or("its address is not understood")?,
+        port_of(&theirs).ok_or("its address is not understood")?,
     );
     let is_everywhere = their_host
         .parse()
@@ -149,6 +152,13 @@ fn adapt_listener(
             ));
         }
     };
+    let discovery = table["discovery_listen"].as_str();
+    if let Some(theirs) = discovery.filter(|address| *address != "off") {
+        let theirs = with_port(theirs, NvmeConfig::DISCOVERY_PORT);
+        let port = port_of(&theirs).filter(|_| host_of(&theirs) == their_host);
+        let port = port.ok_or("its discovery_listen is on another network than its listen")?;
+        table["discovery_listen"] = with_port(own, port).into();
+    }
     let own = with_port(own, port);
     if TcpListener::bind(&own).is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
         return Err(format!("{own} is in use"));
@@ -204,6 +214,27 @@ fn check_files(table: &Value, directory: &Path) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nvme_is_inherited_only_together_with_a_portal() {
+        let join = |iscsi: Value| {
+            let nvme = json!({ "listen": "192.0.2.1", "discovery_listen": "192.0.2.1:8010" });
+            let model = json!({ "listen": "192.0.2.1:7100", "iscsi": iscsi, "nvme": nvme });
+            let mut layout = Layout::default();
+            layout.listen = Some("192.0.2.2".into());
+            let advice = complete(&mut layout, &[model], "192.0.2.2", Path::new("/nowhere"));
+            let text = layout.render(&[], &[90]).unwrap();
+            let file = crate::config_file::parse_in(&text, Path::new("/nowhere")).unwrap();
+            (file.options.nvme, advice)
+        };
+        let mut expected = NvmeConfig::new("192.0.2.2:4420");
+        expected.discovery_listen = Some("192.0.2.2:8010".into());
+        let (nvme, advice) = join(json!({ "listen": "192.0.2.1:3260" }));
+        assert_eq!((nvme, advice.len()), (Some(expected), 0));
+        let (nvme, advice) = join(json!({ "listen": "198.51.100.1:3260", "exports": ["a"] }));
+        assert_eq!(nvme, None);
+        assert!(advice[1].ends_with("it needs [iscsi]."), "{advice:?}");
+    }
 
     #[test]
     fn a_table_is_copied_whole_or_left_out_with_advice() {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
-use hedgerow_node::{NbdConfig, NfsConfig, check_address};
+use hedgerow_node::{NbdConfig, NfsConfig, NvmeConfig, check_address};
 
 const RPC_PORT: u16 = 7100;
 const ISCSI_PORT: u16 = 3260;
@@ -49,6 +49,10 @@ pub(crate) struct Layout {
     /// Its NBD server, or `off`; the port is 10809 by default [default: as the other nodes]
     #[arg(long, value_name = "HOST[:PORT]")]
     nbd: Option<String>,
+    /// Its NVMe/TCP gateway, or `off`; the port is 4420 by default. It needs the iSCSI portal
+    /// [default: as the other nodes]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    nvme: Option<String>,
     /// Its NFS server, or `off`; the port is 2049 by default [default: as the other nodes]
     #[arg(long, value_name = "HOST[:PORT]")]
     nfs: Option<String>,
@@ -148,15 +152,23 @@ impl Layout {
     }
 
     /// Each table with a listener: its name, its option, its usual port, and whether it is on by default.
-    fn listeners(&self) -> [(&'static str, Option<&str>, u16, bool); 6] {
+    fn listeners(&self) -> [(&'static str, Option<&str>, u16, bool); 7] {
+        let nvme = self.nvme.as_deref();
         [
             ("iscsi", self.iscsi.as_deref(), ISCSI_PORT, true),
             ("nbd", self.nbd.as_deref(), NbdConfig::DEFAULT_PORT, false),
+            ("nvme", nvme, NvmeConfig::DEFAULT_PORT, false),
             ("nfs", self.nfs.as_deref(), NfsConfig::DEFAULT_PORT, false),
             ("s3", self.s3.as_deref(), S3_PORT, false),
             ("swift", self.swift.as_deref(), SWIFT_PORT, false),
             ("api", self.api.as_deref(), API_PORT, true),
         ]
+    }
+
+    /// Whether the node gets an iSCSI portal, by the options and the tables inherited so far.
+    pub(super) fn has_portal(&self) -> bool {
+        let is_left_out = self.inherited.get("iscsi").is_some_and(String::is_empty);
+        self.iscsi.as_deref() != Some("off") && !is_left_out
     }
 
     /// The tables that no option describes.
