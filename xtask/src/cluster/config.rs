@@ -15,6 +15,8 @@ const RPC_PORT: u16 = 7100;
 pub(crate) enum Gateway {
     Iscsi,
     Nbd,
+    /// Needs [`Gateway::Iscsi`].
+    Nvme,
     Nfs,
     S3,
     Swift,
@@ -27,6 +29,7 @@ impl Gateway {
         match self {
             Self::Iscsi => "iscsi",
             Self::Nbd => "nbd",
+            Self::Nvme => "nvme",
             Self::Nfs => "nfs",
             Self::S3 => "s3",
             Self::Swift => "swift",
@@ -38,6 +41,7 @@ impl Gateway {
         match self {
             Self::Iscsi => 3260,
             Self::Nbd => 10809,
+            Self::Nvme => 4420,
             Self::Nfs => 2049,
             Self::S3 => 7900,
             Self::Swift => 7980,
