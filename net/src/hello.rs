@@ -44,9 +44,10 @@ impl VersionRange {
     /// - 21: it knows feature level 18.
     /// - 22: it knows feature level 19.
     /// - 23: it knows feature level 20, and answers other clusters.
+    /// - 24: it knows feature level 21.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 23,
+        newest: 24,
     };
 }
 

@@ -20,6 +20,7 @@ mod events;
 mod ids;
 mod key_service;
 mod knobs;
+mod latch;
 pub mod metrics;
 pub mod mutants;
 mod network;
@@ -46,6 +47,7 @@ pub use key_service::{
     KeyError, KeyService, MASTER_KEY_NAME_BYTES_MAX, SECRET_BYTES_MAX, Secret, WRAPPED_BYTES_MAX,
 };
 pub use knobs::Knob;
+pub use latch::Latch;
 pub use network::{
     AddressAction, Listener, Network, NetworkError, Stream, StreamKind, StreamReader, StreamWriter,
     VirtualAddress,

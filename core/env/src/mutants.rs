@@ -697,6 +697,18 @@ catalogue! {
     ResyncWithoutRevert = "resync-without-revert",
     /// A primary counts the lag from its newest point, which the secondary may lack.
     LagCountsUnsentPoint = "lag-counts-unsent-point",
+    /// A claim whose attachment was lost attaches the disk again, and goes on writing.
+    ClaimOutlivesAttachment = "claim-outlives-attachment",
+    /// A host gets a second optimized NVMe controller at one node while its first is still open.
+    NvmeSecondPathOptimized = "nvme-second-path-optimized",
+    /// A host's next NVMe controller serves before the writes of its closed one have ended.
+    NvmeSuccessorOvertakes = "nvme-successor-overtakes",
+    /// An NVMe controller that has got a claim serves commands before its host has been told.
+    NvmeUnannouncedPathServes = "nvme-unannounced-path-serves",
+    /// An NVMe controller stays open after its disk was masked from the host.
+    NvmeMaskCheckedOnce = "nvme-mask-checked-once",
+    /// NVMe write data with a wrong digest is stored.
+    NvmeDataDigestUnchecked = "nvme-data-digest-unchecked",
 }
 
 #[cfg(feature = "mutants")]

@@ -4,6 +4,7 @@
 
 mod block;
 mod catalog;
+mod claim;
 mod peer;
 mod sharing;
 
@@ -11,6 +12,7 @@ pub use block::{
     AllocationExtent, BlockDevice, BlockError, COPY_BYTES_MAX, Compared, Geometry, OperationTag,
 };
 pub use catalog::{BlockCatalog, BlockSession, DiskInfo, OpenError};
+pub use claim::{Claim, ClaimState};
 pub use peer::Peer;
 pub use sharing::{
     AccessState, Paths, RESERVATION_BYTES_MAX, ReservationChange, ReservationGuard,

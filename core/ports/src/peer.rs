@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 /// A client as access rules see it. A rule about a part that is unknown does not match.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Peer {
-    /// Its iSCSI initiator name, in lower case; `None` in a protocol without client names.
+    /// Its iSCSI initiator name or host NQN, in lower case; `None` in a protocol without names.
     pub initiator: Option<String>,
     /// The source address of its connection.
     pub address: Option<IpAddr>,

@@ -45,7 +45,8 @@ pub const TAG_DEDICATED_PROXIES: u16 = 1;
 /// The rules of one disk. The default lets everybody in, without limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessRules {
-    /// The iSCSI initiator names that may use the disk, in lower case; empty for any.
+    /// The iSCSI initiator names and NVMe host NQNs that may use the disk, in lower case; empty
+    /// for any.
     pub initiators: Vec<String>,
     /// The addresses that may use the disk; empty for any.
     pub ip_ranges: Vec<IpRange>,
@@ -73,10 +74,17 @@ impl AccessRules {
         is_named && is_in_range && !self.is_closed()
     }
 
-    /// Whether the rules demand an initiator name or CHAP, which only iSCSI has.
+    /// Whether the rules demand an initiator name or CHAP. NBD and NFS have neither.
     #[must_use]
     pub fn needs_iscsi(&self) -> bool {
         !self.initiators.is_empty() || self.chap.is_some()
+    }
+
+    /// Whether a listed name is that of an NVMe host, which needs [`crate::LEVEL_NVME`].
+    #[must_use]
+    pub fn has_host_nqn(&self) -> bool {
+        let is_nqn = |name: &String| name.to_ascii_lowercase().starts_with("nqn.");
+        self.initiators.iter().any(is_nqn)
     }
 
     /// Checks every field.
@@ -119,7 +127,7 @@ impl AccessRules {
     }
 }
 
-/// Checks the form of an iSCSI initiator name (RFC 7143 4.2.7).
+/// Checks the form of an iSCSI initiator name (RFC 7143 4.2.7) or an NVMe host NQN.
 ///
 /// # Errors
 /// A sentence that says what is allowed.
@@ -130,13 +138,14 @@ pub fn check_initiator_name(name: &str) -> Result<(), String> {
         ));
     }
     let lower = name.to_ascii_lowercase();
-    let has_type = (["iqn.", "eui.", "naa."].iter()).any(|prefix| lower.starts_with(*prefix));
+    let has_type = (["iqn.", "eui.", "naa.", "nqn."].iter()).any(|prefix| lower.starts_with(*prefix));
     // The RFC has no underscore, but hosts derive their names from host names that do.
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-.:_".contains(&byte);
     if !has_type || name.len() == 4 || !name.bytes().all(is_plain) {
         return Err(format!(
             "initiator name {name:?}: use a name such as iqn.2004-10.com.example:host1, which \
-             starts with iqn., eui. or naa. and has only letters, digits, '-', '.', ':' and '_'"
+             starts with iqn., eui. or naa. (nqn. for an NVMe host) and has only letters, digits, \
+             '-', '.', ':' and '_'"
         ));
     }
     Ok(())

@@ -76,6 +76,8 @@ pub const LEVEL_CHANGE_INDEX: u16 = 18;
 pub const LEVEL_ERASURE: u16 = 19;
 /// The feature level that brought peers and mirrors.
 pub const LEVEL_MIRRORS: u16 = 20;
+/// The feature level that brought host NQNs in a disk's list of initiators.
+pub const LEVEL_NVME: u16 = 21;
 
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
@@ -105,7 +107,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         17 => 20,
         18 => 21,
         19 => 22,
-        20.. => 23,
+        20 => 23,
+        21.. => 24,
     }
 }
 

@@ -13,14 +13,13 @@ use bytes::Bytes;
 use futures_util::future::{Either, join, select};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Account, BoxFuture, Env, Grant, StreamWriter, event};
+use hedgerow_env::{Account, BoxFuture, Env, Grant, Latch, StreamWriter, event};
 use hedgerow_ports::BlockError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::ending::Ending;
 use crate::execute::{Executor, RETRY_TIMEOUT};
 use crate::input::Input;
-use crate::latch::Latch;
 use crate::order::{DiskOrder, Ticket};
 use crate::transmission::{Export, Output};
 use crate::wire::{self, REQUEST_BYTES, Request, command};

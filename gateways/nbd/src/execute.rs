@@ -10,11 +10,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Backoff, BoxFuture, Env, Instant};
+use hedgerow_env::{Backoff, BoxFuture, Env, Instant, Latch};
 use hedgerow_ports::{BlockDevice, BlockError, OperationTag};
 
 use crate::ending::Ending;
-use crate::latch::Latch;
 use crate::steps::{Step, widened};
 use crate::transmission::Output;
 use crate::wire::{index, length_of};

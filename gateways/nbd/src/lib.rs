@@ -14,7 +14,6 @@ mod ending;
 mod execute;
 mod handshake;
 mod input;
-mod latch;
 mod order;
 mod server;
 mod steps;

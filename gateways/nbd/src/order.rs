@@ -14,11 +14,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Env, Instant};
+use hedgerow_env::{Env, Instant, Latch};
 use hedgerow_ports::BlockDevice;
 
 use crate::ending::Ending;
-use crate::latch::Latch;
 
 /// A connection that could take no request for this long may have been abandoned by its client.
 /// Well below the 30 s after which Linux reconnects, and far above any wait on a working cluster.

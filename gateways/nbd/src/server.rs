@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use hedgerow_env::{
-    Account, BoxFuture, Env, Listener, NetworkError, Stream, StreamKind, StreamWriter, TaskHandle,
-    event,
+    Account, BoxFuture, Env, Latch, Listener, NetworkError, Stream, StreamKind, StreamWriter,
+    TaskHandle, event,
 };
 use hedgerow_ports::{BlockCatalog, BlockSession, DiskInfo, OpenError};
 use thiserror::Error;
@@ -19,7 +19,6 @@ use crate::ending::Ending;
 use crate::execute::Executor;
 use crate::handshake::{Action, Choice, Handshake};
 use crate::input::Input;
-use crate::latch::Latch;
 use crate::order::DiskOrder;
 use crate::transmission::Export;
 use crate::wire::{self, OPTION_HEADER_BYTES};

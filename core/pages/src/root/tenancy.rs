@@ -13,9 +13,9 @@ mod tenants;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{FamilyId, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    AccessRules, DiskRecord, DiskTenancy, LEVEL_CLUSTERED, LEVEL_GUARDS, NewDisk, PolicyChange,
-    RefusalKind, RootOutcome, RootRefusal, SetPolicy, TAG_SCSI_OPTIONS, TenancyCommand,
-    check_label, encode,
+    AccessRules, DiskRecord, DiskTenancy, LEVEL_CLUSTERED, LEVEL_GUARDS, LEVEL_NVME, NewDisk,
+    PolicyChange, RefusalKind, RootOutcome, RootRefusal, SetPolicy, TAG_SCSI_OPTIONS,
+    TenancyCommand, check_label, encode,
 };
 
 pub(super) use self::query::{answer, fill};
@@ -110,6 +110,11 @@ fn check(view: &dyn View, tenancy: &DiskTenancy, is_share: bool) -> Result<(), S
     // Older replicas refuse a wrapped secret too, for its control character.
     if tenancy.rules.is_closed() || tenancy.rules.has_wrapped_secret() {
         check_guards_level(view)?;
+    }
+    // Older replicas refuse a host NQN too, as a malformed initiator name.
+    let (needed, committed) = (LEVEL_NVME, tables::feature_level(view)?);
+    if tenancy.rules.has_host_nqn() && committed < needed {
+        return Err(RootRefusal::FeatureLevel { needed, committed }.into());
     }
     if let Some(class) = &tenancy.class {
         check_label("class", class, "").map_err(invalid)?;

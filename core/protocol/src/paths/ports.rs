@@ -13,6 +13,9 @@ use crate::{ClusterView, DedicatedProxies, DiskEntry, DiskRecord, Extensions, Li
 /// The portal group tag of every portal below feature level 10.
 const FORMER_GROUP_TAG: u16 = 1;
 
+/// The field of a [`Portal`] that holds the address of its node's NVMe/TCP gateway, in UTF-8.
+const TAG_NVME_ADDRESS: u16 = 219;
+
 /// A node's iSCSI portal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Portal {
@@ -20,8 +23,21 @@ pub struct Portal {
     pub address: String,
     /// The names of the disks that it exports, sorted; `None` for all.
     pub exports: Option<Vec<String>>,
-    /// Later fields; none is defined.
+    /// Later fields: [`Portal::nvme_address`].
     pub extensions: Extensions,
+}
+
+impl Portal {
+    /// Where NVMe/TCP hosts reach the same disks: `host:port`. `None` if the node has no such gateway.
+    #[must_use]
+    pub fn nvme_address(&self) -> Option<&str> {
+        std::str::from_utf8(self.extensions.get(TAG_NVME_ADDRESS)?).ok()
+    }
+
+    /// Sets [`Portal::nvme_address`].
+    pub fn set_nvme_address(&mut self, address: &str) {
+        self.extensions.set(TAG_NVME_ADDRESS, address.into());
+    }
 }
 
 /// What the root knows of a node's portal.

@@ -213,6 +213,28 @@ impl Volume {
         self.attach_for(true).await.map(drop)
     }
 
+    /// Releases the disk, and refuses to attach it for a port during `pause`.
+    pub(super) async fn stand_by(self: &Arc<Self>, pause: Duration) {
+        self.ports.state().yields_until = Some(self.env().now() + pause);
+        self.release().await;
+    }
+
+    /// The number and the NVMe/TCP address of each port that exports the disk and has one.
+    pub(super) fn nvme_ports(&self) -> Vec<(u16, String)> {
+        let Some(portals) = self.ports.state().portals.clone() else {
+            return Vec::new();
+        };
+        let Portals { table, dedicated } = &*portals;
+        let cluster = self.proxy.groups().directory().view();
+        let ports = table.ports_of(&self.record(), None, dedicated, &cluster);
+        let with_address = ports.into_iter().filter_map(|port| {
+            let mut portals = port.nodes.iter().filter_map(|node| table.of(*node));
+            let address = portals.find_map(|(_, portal)| portal.nvme_address())?;
+            Some((port.port, address.to_owned()))
+        });
+        with_address.collect()
+    }
+
     /// Releases the disk for the node `to`, if that strands none of the hosts here.
     pub(super) async fn hand_over(self: &Arc<Self>, to: NodeId, clients: &[String]) {
         let is_safe = self.clients().iter().all(|own| clients.contains(own));

@@ -10,7 +10,9 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, event};
-use hedgerow_ports::{BlockCatalog, BlockDevice, BlockSession, DiskInfo, OpenError, Peer};
+use hedgerow_ports::{
+    BlockCatalog, BlockDevice, BlockError, BlockSession, Claim, DiskInfo, OpenError, Peer,
+};
 use hedgerow_protocol::{AccessRules, DiskRecord};
 
 use super::Volumes;
@@ -179,6 +181,30 @@ impl VolumeCatalog {
             .volume(name)
             .filter(|volume| volume.identity() == identity);
         self.session(volume.ok_or(OpenError::NotFound)?, client, None)
+    }
+
+    /// Attaches the disk `name` if it has this `identity`, and returns a claim on that attachment.
+    /// It waits for the lease of a dead holder, and never takes the disk from a live one that has
+    /// clients. The caller keeps the disk attached with a session ([`VolumeCatalog::admit`]).
+    ///
+    /// # Errors
+    /// [`BlockError::Unavailable`] while the disk is in use at another port, [`BlockError::Gone`]
+    /// or [`BlockError::Key`].
+    pub fn claim(
+        &self,
+        name: &str,
+        identity: [u8; 16],
+    ) -> BoxFuture<'static, Result<Arc<dyn Claim>, BlockError>> {
+        let volume = self.volume(name).filter(|it| it.identity() == identity);
+        let scope = self.volumes.new_scope();
+        Box::pin(async move { volume.ok_or(BlockError::Gone)?.claim(scope).await })
+    }
+
+    /// The number and the NVMe/TCP address of each port that exports the disk `name`, by number.
+    #[must_use]
+    pub fn nvme_ports(&self, name: &str) -> Vec<(u16, String)> {
+        self.volume(name)
+            .map_or_else(Vec::new, |volume| volume.nvme_ports())
     }
 
     /// The session is also withdrawn when the disk is masked from `peer`.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Either, join_all, select};
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Instant, event};
 use hedgerow_ports::{
     AccessState, AllocationExtent, BlockDevice, BlockError, COPY_BYTES_MAX, Compared, Geometry,
@@ -184,12 +185,36 @@ impl Volume {
     }
 }
 
+/// Which attachments a handle may use.
+#[derive(Clone)]
+enum Binding {
+    /// Any. A request waits for the disk's holder.
+    Any,
+    /// Any, for a SCSI target port. A request fails at once while the port is standby.
+    Port,
+    /// Only this one, for a [claim](super::claim).
+    Only(VirtualDisk),
+}
+
+impl Binding {
+    async fn attach(&self, volume: &Volume) -> Result<VirtualDisk, BlockError> {
+        match self {
+            Self::Any => volume.attach_for(false).await,
+            Self::Only(disk) if !active(Mutant::ClaimOutlivesAttachment) => {
+                let held = volume.holds(disk).then(|| disk.clone());
+                held.ok_or(BlockError::Unavailable)
+            }
+            Self::Port | Self::Only(_) => volume.attach_for(true).await,
+        }
+    }
+}
+
 /// A write's entry in [`Tags`], until it is dropped.
 struct PendingWrite {
     arrived: Instant,
     volume: Arc<Volume>,
     key: ScopedTag,
-    is_port: bool,
+    binding: Binding,
     gate: Option<ReservationGate>,
 }
 
@@ -214,7 +239,7 @@ impl PendingWrite {
     ) -> Result<VirtualDisk, BlockError> {
         let volume = &self.volume;
         let disk = trace
-            .during(IoStage::Attach, pin!(volume.attach_for(self.is_port)))
+            .during(IoStage::Attach, pin!(self.binding.attach(volume)))
             .await?;
         if volume.is_quarantined(&disk, self.arrived) {
             return Err(BlockError::Unavailable);
@@ -233,7 +258,7 @@ impl PendingWrite {
         // If another node has had the disk meanwhile, the host may have moved there and written
         // newer data. Nothing was begun, so a host that is still here can simply retry.
         let next = trace
-            .during(IoStage::Attach, pin!(volume.attach_for(self.is_port)))
+            .during(IoStage::Attach, pin!(self.binding.attach(volume)))
             .await?;
         (next.follows(&disk) && !next.0.is_clustered())
             .then_some(next)
@@ -276,8 +301,7 @@ pub(super) struct Device {
     volume: Arc<Volume>,
     scope: u64,
     queued: Arc<Queued>,
-    /// It belongs to a SCSI target port, which may be standby.
-    is_port: bool,
+    binding: Binding,
     gate: Option<ReservationGate>,
     session: Option<SessionGuard>,
 }
@@ -288,7 +312,7 @@ impl Device {
             volume,
             scope,
             queued: Arc::default(),
-            is_port: false,
+            binding: Binding::Any,
             gate: None,
             session,
         }
@@ -297,7 +321,15 @@ impl Device {
     /// The handle that all sessions of a SCSI target port share.
     pub(super) fn of_port(volume: Arc<Volume>, scope: u64) -> Self {
         Self {
-            is_port: true,
+            binding: Binding::Port,
+            ..Self::new(volume, scope, None)
+        }
+    }
+
+    /// A handle that works only under the attachment `disk`.
+    pub(super) fn of_claim(volume: Arc<Volume>, scope: u64, disk: VirtualDisk) -> Self {
+        Self {
+            binding: Binding::Only(disk),
             ..Self::new(volume, scope, None)
         }
     }
@@ -313,7 +345,7 @@ impl Device {
         F: Future<Output = Result<T, IoError>> + Send,
     {
         let (volume, queued) = (Arc::clone(&self.volume), Arc::clone(&self.queued));
-        let (is_port, gate) = (self.is_port, self.gate.clone());
+        let (binding, gate) = (self.binding.clone(), self.gate.clone());
         Box::pin(async move {
             let (env, trace) = (volume.env(), timer.trace().clone());
             let throttled = pin!(volume.throttle.wait(env, timer.data_bytes(), &queued));
@@ -321,7 +353,7 @@ impl Device {
             let give_up = env.now() + ATTACH_TIMEOUT;
             loop {
                 let disk = trace
-                    .during(IoStage::Attach, pin!(volume.attach_for(is_port)))
+                    .during(IoStage::Attach, pin!(binding.attach(&volume)))
                     .await?;
                 if let Some(gate) = &gate {
                     gate.pass(&disk).await?;
@@ -365,7 +397,7 @@ impl Device {
             arrived: volume.env().now(),
             volume,
             key,
-            is_port: self.is_port,
+            binding: self.binding.clone(),
             gate: self.gate.clone(),
         };
         let queued = Arc::clone(&self.queued);
@@ -411,8 +443,8 @@ impl Device {
             return Ok(false);
         }
         let (to, from) = (
-            self.volume.attach_for(self.is_port).await?,
-            source.volume.attach_for(source.is_port).await?,
+            self.binding.attach(&self.volume).await?,
+            source.binding.attach(&source.volume).await?,
         );
         if !to.can_refer_to(&from) {
             return Ok(false);
@@ -605,7 +637,7 @@ impl BlockDevice for Device {
             volume: Arc::clone(&volume),
             scope: self.scope,
             queued: Arc::clone(&self.queued),
-            is_port: self.is_port,
+            binding: self.binding.clone(),
             gate: Some(ReservationGate { volume, guard }),
             session: None,
         }))
@@ -634,13 +666,14 @@ impl BlockDevice for Device {
     }
 
     fn settle(&self, take: bool) -> BoxFuture<'static, Result<(), BlockError>> {
-        let (volume, is_port) = (Arc::clone(&self.volume), self.is_port);
+        let (volume, binding) = (Arc::clone(&self.volume), self.binding.clone());
+        let is_port = matches!(binding, Binding::Port);
         Box::pin(async move {
             // A lost attachment may have left writes that no fence has stopped yet.
             if !volume.is_used() && !take {
                 return Ok(());
             }
-            let disk = match volume.attach_for(is_port).await {
+            let disk = match binding.attach(&volume).await {
                 // The holder fences each container before it reads from it.
                 Err(_) if !take && is_port && volume.is_standby().await => return Ok(()),
                 attached => attached?,

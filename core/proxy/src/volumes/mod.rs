@@ -7,6 +7,7 @@
 //! `access` applies LUN masking and dedicated proxies, and `throttle` the QoS limits. A bucket is no
 //! volume; `traffic` gives its holder the same limits and metrics.
 //! `portals`, `access_state`, `reservations` and `threshold` hold what a disk's portals share.
+//! `claim` is a handle that ends with its attachment, for NVMe.
 //!
 //! Invariants: disk lists are fetched one at a time, so an older list never replaces a newer one; a
 //! disk is reported as missing only by a list that was requested after the question; a disk
@@ -17,6 +18,7 @@ mod access;
 mod access_state;
 mod bars;
 mod catalog;
+mod claim;
 mod clients;
 mod detachable;
 mod device;

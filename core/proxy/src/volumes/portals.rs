@@ -36,6 +36,14 @@ impl Volumes {
         });
     }
 
+    /// Adds the address of the node's NVMe/TCP gateway to its portal. Call it after
+    /// [`Volumes::set_portal`] and before [`Volumes::start`].
+    pub fn set_nvme_address(&self, address: &str) {
+        if let Some(portal) = &mut self.state().portal {
+            portal.set_nvme_address(address);
+        }
+    }
+
     /// Tells the root, in the background, that a portal which this node once had is gone.
     pub fn withdraw_portal(&self) {
         let this = self.clone();

@@ -350,6 +350,12 @@ impl Volume {
         attached.filter(|disk| !disk.is_lost())
     }
 
+    /// Whether `disk` is the present attachment, and is neither lost nor being released.
+    pub(super) fn holds(&self, disk: &VirtualDisk) -> bool {
+        let is_same = |own: &VirtualDisk| Arc::ptr_eq(&own.0, &disk.0);
+        self.with(|state| state.attached.as_ref().is_some_and(is_same)) && !disk.is_lost()
+    }
+
     /// Whether there is an attachment that was not released, even a lost one.
     pub(super) fn is_used(&self) -> bool {
         self.with(|state| state.attached.is_some())

@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use hedgerow_env::{BoxFuture, Env};
+use hedgerow_env::{BoxFuture, Env, Latch};
 use hedgerow_ports::{
     AllocationExtent, BlockCatalog, BlockDevice, BlockError, BlockSession, DiskInfo, Geometry,
     OpenError, OperationTag,
 };
 
-use crate::latch::Latch;
 use crate::wire::index;
 
 pub(super) struct Disk {

@@ -140,7 +140,7 @@ async fn no_bytes_from_a_client_harm_the_server() {
     let mut bystander = stage.client().await;
     // The runtime would swallow a panic in a task of the server.
     let thread = std::thread::current().id();
-    let panicked = crate::latch::Latch::new();
+    let panicked = hedgerow_env::Latch::new();
     let (report, previous) = (panicked.clone(), std::panic::take_hook());
     std::panic::set_hook(Box::new(move |panic| {
         if std::thread::current().id() == thread {

@@ -428,3 +428,16 @@ fn a_full_list_refuses_to_grow_and_still_fits_one_message() {
     }
     root.disk(create(u64::MAX, "plain"));
 }
+
+#[test]
+fn a_host_nqn_is_stored_only_once_every_replica_accepts_it() {
+    let (mut root, mut tenancy) = (cluster(), owned_by(NOBODY));
+    tenancy.rules.initiators = vec!["nqn.2014-08.org.example:host".into()];
+    let (needed, committed) = (hedgerow_protocol::LEVEL_NVME, 4);
+    let refusal = root.refused(new_disk(1, 1, tenancy.clone()));
+    assert_eq!(refusal, RootRefusal::FeatureLevel { needed, committed });
+    root.run(RootCommand::Finalise {
+        feature_level: needed,
+    });
+    root.disk(new_disk(2, 1, tenancy));
+}
