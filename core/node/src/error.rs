@@ -75,6 +75,9 @@ pub enum RolesError {
     /// The NFS server or its portmapper cannot listen.
     #[error("nfs: {0}")]
     Nfs(#[from] hedgerow_nfs::ServerError),
+    /// The NVMe/TCP gateway cannot listen.
+    #[error("nvme: the gateway cannot listen: {0}")]
+    Nvme(hedgerow_env::NetworkError),
 }
 
 impl From<ServerError> for RolesError {
@@ -132,6 +135,7 @@ pub(crate) fn of_roles(error: &RolesError) -> HaltReason {
         | RolesError::HBlock(_)
         | RolesError::Iscsi(_)
         | RolesError::Nbd(_)
+        | RolesError::Nvme(_)
         | RolesError::Nfs(_) => false,
     };
     named(disk_failed, error.to_string())

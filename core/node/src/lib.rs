@@ -47,6 +47,7 @@ pub use config::check::{ConfigError, check_address};
 pub use config::flash::PoolFlash;
 pub use config::limits::Limits;
 pub use config::nfs::{NfsConfig, Portmapper};
+pub use config::nvme::NvmeConfig;
 pub use config::options::{Enrolment, NodeOptions, Takeover};
 pub use config::pair::PairConfig;
 pub use config::rpc_knobs::RpcKnobs;

@@ -144,6 +144,7 @@ impl Node {
     ) -> Result<Self, NodeError> {
         config.check()?;
         options.nfs.iter().try_for_each(|nfs| nfs.check(&config))?;
+        options.nvme.iter().try_for_each(|it| it.check(&config))?;
         options.pair.iter().try_for_each(|it| it.check(&config))?;
         env.set_clock_readings(None);
         let _phase = env.phase(Phase::Recovery);
@@ -169,6 +170,7 @@ impl Node {
         let running = Running::new(env.clone(), forwarding, groups.clone());
         running.set_client_cache(options.client_cache.clone());
         running.set_nfs(options.nfs.clone());
+        running.set_nvme(options.nvme.clone());
         running.set_pair(options.pair.map(|pair| Pair::new(&env, pair)));
         let objects = Objects::new(&objects::Parts {
             env: &env,
@@ -518,7 +520,7 @@ impl Node {
         Some(portal.address().to_owned())
     }
 
-    /// The URL of each gateway that listens, by the name of its service (`iscsi`, `nbd`, `nfs`).
+    /// The URL of each gateway that listens, by its service: `iscsi`, `nbd`, `nvme` or `nfs`.
     #[must_use]
     pub fn endpoints(&self) -> BTreeMap<&'static str, String> {
         let all = self.0.running.gateways().into_iter();

@@ -24,6 +24,7 @@ use hedgerow_proxy::{ClientCacheConfig, Compactor, Proxy, Volumes};
 use crate::admin::AdminService;
 use crate::conditions::Conditions;
 use crate::config::nfs::NfsConfig;
+use crate::config::nvme::NvmeConfig;
 use crate::config::{Exports, NodeConfig};
 use crate::error::RolesError;
 use crate::forwarding::Forwarding;
@@ -59,6 +60,7 @@ struct Parts {
     /// Until the proxy starts.
     client_cache: Option<ClientCacheConfig>,
     nfs: Option<NfsConfig>,
+    nvme: Option<NvmeConfig>,
     pair: Option<Arc<Pair>>,
 }
 
@@ -279,7 +281,8 @@ impl Running {
             admin.secret_keys = proxy.secret_keys().clone();
             (self.env).spawn("secrets-key", proxy.secret_keys().clone().follow());
             let volumes = Volumes::new(proxy.clone());
-            let gateways = gateways::start_all(&self.client_env(), config, &volumes).await?;
+            let (env, nvme) = (self.client_env(), self.with(|parts| parts.nvme.take()));
+            let gateways = gateways::start_all(&env, (config, nvme.as_ref()), &volumes).await?;
             if !gateways.is_empty() {
                 volumes.start();
                 admin.catalog = Some(volumes.clone());
@@ -415,6 +418,10 @@ impl Running {
 
     pub(crate) fn set_nfs(&self, nfs: Option<NfsConfig>) {
         self.with(|parts| parts.nfs = nfs);
+    }
+
+    pub(crate) fn set_nvme(&self, nvme: Option<NvmeConfig>) {
+        self.with(|parts| parts.nvme = nvme);
     }
 
     pub(crate) fn set_pair(&self, pair: Option<Arc<Pair>>) {

@@ -9,6 +9,7 @@ mod bucket_grants;
 mod bucket_locks;
 mod bucket_management;
 mod bucket_restore;
+mod claims;
 mod clocks;
 mod closed_disks;
 mod cluster;

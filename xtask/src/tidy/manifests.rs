@@ -81,6 +81,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("hedgerow-iscsi", &["hedgerow-env", "hedgerow-ports"]),
     ("hedgerow-nbd", &["hedgerow-env", "hedgerow-ports"]),
+    ("hedgerow-nvme", &["hedgerow-env", "hedgerow-ports"]),
     ("hedgerow-nfs", &["hedgerow-env", "hedgerow-namespace"]),
     (
         "hedgerow-node",
@@ -89,6 +90,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-iscsi",
             "hedgerow-mirror",
             "hedgerow-nbd",
+            "hedgerow-nvme",
             "hedgerow-nfs",
         ],
     ),
@@ -153,6 +155,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-backup",
             "hedgerow-node",
             "hedgerow-nbd",
+            "hedgerow-nvme",
             "hedgerow-nfs",
             "hedgerow-iscsi",
             "hedgerow-jepsen",
@@ -196,9 +199,12 @@ const EDGES: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
-/// Edges that only a crate's tests may have: for the in-memory network, and for real fragments.
+/// Edges that only a crate's tests and examples may have: for the in-memory network, for real
+/// fragments, and for the benchmark's client.
 const TEST_EDGES: &[(&str, &str)] = &[
     ("hedgerow-nbd", "hedgerow-net"),
+    ("hedgerow-nvme", "hedgerow-net"),
+    ("hedgerow-nvme", "hedgerow-iscsi"),
     ("hedgerow-nfs", "hedgerow-net"),
     ("hedgerow-api", "hedgerow-net"),
     ("hedgerow-backup", "hedgerow-net"),

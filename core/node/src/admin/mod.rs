@@ -274,6 +274,6 @@ pub(crate) fn view(record: DiskRecord, exports: &[Export]) -> DiskView {
         .map(|export| export.url.clone())
         .collect();
     // Scripts pick iSCSI URLs by position, so those of other gateways come after all of them.
-    urls.sort_by_key(|url| !url.starts_with("iscsi://"));
+    urls.sort_by_key(|url| (!url.starts_with("iscsi://"), url.starts_with("nvme://")));
     DiskView { record, urls }
 }

@@ -271,6 +271,43 @@ impl NfsConfig {
     }
 }
 
+impl super::nvme::NvmeConfig {
+    /// Checks it as a part of `node`.
+    ///
+    /// # Errors
+    /// [`ConfigError`].
+    pub fn check(&self, node: &NodeConfig) -> Result<(), ConfigError> {
+        const LISTEN: &str = "nvme.listen";
+        const DISCOVERY: &str = "nvme.discovery_listen";
+        check_listen(LISTEN, &self.listen)?;
+        check_advertise("nvme.advertise", self.advertise.as_deref())?;
+        if let Some(address) = &self.discovery_listen {
+            check_listen(DISCOVERY, address)?;
+        }
+        let Some(iscsi) = &node.iscsi else {
+            let problem = "NVMe/TCP serves the disks of the node's iSCSI portal: add [iscsi]";
+            return Err(wrong(LISTEN, 0, problem));
+        };
+        if iscsi.chap.is_some() {
+            let problem = "NVMe/TCP has no authentication, and `iscsi.chap_secret` demands CHAP \
+                           for every disk: remove [nvme], or set CHAP on single disks instead";
+            return Err(wrong(LISTEN, 0, problem));
+        }
+        for (key, taken) in [
+            ("listen", Some(&node.listen)),
+            ("iscsi.listen", Some(&iscsi.listen)),
+            ("nbd.listen", node.nbd.as_ref().map(|it| &it.listen)),
+            (DISCOVERY, self.discovery_listen.as_ref()),
+        ] {
+            if taken == Some(&self.listen) && !self.listen.ends_with(":0") {
+                let problem = format!("{:?} is also `{key}`: choose another port", self.listen);
+                return Err(wrong(LISTEN, 0, problem));
+            }
+        }
+        Ok(())
+    }
+}
+
 fn check_listen(key: &'static str, address: &str) -> Result<(), ConfigError> {
     check_address(address, true).map_err(|problem| wrong(key, 0, problem))
 }

@@ -7,6 +7,7 @@ pub(crate) mod flash;
 pub(crate) mod knobs;
 pub(crate) mod limits;
 pub(crate) mod nfs;
+pub(crate) mod nvme;
 pub(crate) mod options;
 pub(crate) mod pair;
 pub(crate) mod rpc_knobs;

@@ -19,6 +19,8 @@ pub struct NodeOptions {
     pub client_cache: Option<hedgerow_proxy::ClientCacheConfig>,
     /// The NFS server, which needs the proxy role.
     pub nfs: Option<super::nfs::NfsConfig>,
+    /// The NVMe/TCP gateway, which needs an iSCSI portal.
+    pub nvme: Option<super::nvme::NvmeConfig>,
     /// The pair that its proxy is a member of.
     pub pair: Option<super::pair::PairConfig>,
     /// Recovery mode: it runs no replica and no role, and only takes part in a recovery.

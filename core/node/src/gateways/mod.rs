@@ -6,6 +6,7 @@
 pub(crate) mod iscsi;
 pub(crate) mod nbd;
 pub(crate) mod nfs;
+pub(crate) mod nvme;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use hedgerow_env::{Env, VirtualDiskId};
 use hedgerow_protocol::DiskRecord;
 use hedgerow_proxy::{VolumeCatalog, Volumes};
 
+use crate::config::nvme::NvmeConfig;
 use crate::config::{Exports, NodeConfig};
 use crate::error::RolesError;
 
@@ -47,7 +49,7 @@ pub(crate) trait Gateway: Send + Sync {
 /// Starts the gateways of block disks. iSCSI is first: scripts take a disk's first URL for it.
 pub(crate) async fn start_all(
     env: &Env,
-    config: &NodeConfig,
+    (config, nvme): (&NodeConfig, Option<&NvmeConfig>),
     volumes: &Volumes,
 ) -> Result<Vec<Arc<dyn Gateway>>, RolesError> {
     let mut all = Vec::new();
@@ -58,6 +60,9 @@ pub(crate) async fn start_all(
     }
     if let Some(server) = &config.nbd {
         all.push(nbd::start(env, config, server, volumes).await?);
+    }
+    if let (Some(server), Some(portal)) = (nvme, &config.iscsi) {
+        all.push(nvme::start(env, (config, portal), server, volumes).await?);
     }
     Ok(all)
 }

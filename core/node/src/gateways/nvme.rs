@@ -1,0 +1,212 @@
+//! The NVMe/TCP gateway: each exported disk is a subsystem with one namespace.
+//!
+//! It shares the port number, the exports and the standby state of the node's iSCSI portal.
+//! Invariant: it has no authentication, so a disk that demands CHAP is neither listed nor opened.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use hedgerow_env::{Env, event};
+use hedgerow_nvme::{Catalog, Listing, NvmeServer, Opened, Refusal, Subsystem, subsystem_nqn};
+use hedgerow_ports::{AccessState, BlockDevice, BlockError, Claim, Geometry, OpenError, Peer};
+use hedgerow_protocol::DiskRecord;
+use hedgerow_proxy::{Listed, VolumeCatalog, Volumes};
+
+use super::{Gateway, catalog, reachable};
+use crate::config::nvme::NvmeConfig;
+use crate::config::{IscsiConfig, NodeConfig};
+use crate::error::RolesError;
+
+const SERVICE: &str = "nvme";
+/// Linux cannot use blocks that are larger than a page.
+const BLOCK_BYTES_MAX: u32 = 4096;
+/// How long Identify Namespace waits for a fresh list of disks. A root election fits into it.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Starts the gateway, after the node's `portal`.
+pub(crate) async fn start(
+    env: &Env,
+    (node, portal): (&NodeConfig, &IscsiConfig),
+    config: &NvmeConfig,
+    volumes: &Volumes,
+) -> Result<Arc<dyn Gateway>, RolesError> {
+    let disks = Disks {
+        catalog: catalog(volumes, &portal.exports),
+        volumes: volumes.clone(),
+    };
+    let mut server = NvmeServer::new(env, Arc::new(disks.clone()));
+    let listening = server.listen(&config.listen).await;
+    let listening = listening.map_err(RolesError::Nvme)?;
+    if let Some(address) = &config.discovery_listen
+        && let Err(error) = server.listen(address).await
+    {
+        event!(
+            env,
+            Warn,
+            SERVICE,
+            "{error}: discovery is only at {listening}"
+        );
+    }
+    let own = || reachable(&listening, &node.advertise);
+    let address = config.advertise.clone().unwrap_or_else(own);
+    volumes.set_nvme_address(&address);
+    Ok(Arc::new(NvmeGateway {
+        server,
+        address,
+        disks,
+    }))
+}
+
+struct NvmeGateway {
+    server: NvmeServer,
+    address: String,
+    disks: Disks,
+}
+
+impl Gateway for NvmeGateway {
+    fn service(&self) -> &'static str {
+        SERVICE
+    }
+
+    fn address(&self) -> &str {
+        &self.address
+    }
+
+    fn exports(&self, names: Option<&[String]>) -> Vec<(DiskRecord, String)> {
+        let records = self.disks.catalog.narrowed(names).records().into_iter();
+        let exports = records.filter_map(|record| {
+            let nqn = subsystem_nqn(&record.name, self.disks.served(&record.name).ok()?.identity);
+            Some((record, format!("{SERVICE}://{}/{nqn}", self.address)))
+        });
+        exports.collect()
+    }
+
+    fn stop(&self) -> BoxFuture<'_, ()> {
+        self.server.stop()
+    }
+}
+
+/// The exported disks as subsystems.
+#[derive(Clone)]
+struct Disks {
+    catalog: VolumeCatalog,
+    volumes: Volumes,
+}
+
+impl Disks {
+    /// The disk `name`, if this protocol can serve it to anybody.
+    fn served(&self, name: &str) -> Result<Listed, Refusal> {
+        let listed = self.catalog.find(name).ok_or(OpenError::NotFound)?;
+        let rules = self.catalog.rules(name).ok_or(OpenError::NotFound)?;
+        let policy = &listed.record.policy;
+        if rules.chap.is_some() {
+            Err(Refusal::NeedsAuthentication)
+        } else if policy.clustered {
+            Err(Refusal::Unsupported("clustered disks"))
+        } else if policy.block_size > BLOCK_BYTES_MAX {
+            Err(Refusal::Unsupported("disks with blocks of 64 KiB"))
+        } else if listed.device.paths().is_none() {
+            // The root gives out the port numbers, on which controller ids depend.
+            Err(Refusal::NoControllerId)
+        } else {
+            Ok(listed)
+        }
+    }
+
+    /// The disk that has this name and identity, if `host` may use it. Masking is checked first, so
+    /// that a refusal says nothing about a hidden disk.
+    fn allowed(&self, name: &str, identity: [u8; 16], host: &Peer) -> Result<Listed, Refusal> {
+        let is_same = |listed: Listed| listed.identity == identity;
+        if !self.catalog.is_visible(name, host) || !self.catalog.find(name).is_some_and(is_same) {
+            return Err(OpenError::NotFound.into());
+        }
+        self.served(name)
+    }
+}
+
+impl Catalog for Disks {
+    fn open<'a>(
+        &'a self,
+        disk: &'a str,
+        identity: [u8; 16],
+        host: &'a Peer,
+    ) -> BoxFuture<'a, Result<Opened, Refusal>> {
+        Box::pin(async move {
+            self.catalog.refresh_for(Some(disk), host).await?;
+            let device = self.allowed(disk, identity, host)?.device;
+            let port = device.paths().ok_or(Refusal::NoControllerId)?.own.id;
+            let client = host.initiator.as_deref().ok_or(OpenError::NotFound)?;
+            let session = self.catalog.admit(disk, identity, client)?;
+            let subsystem: Arc<dyn Subsystem> = Arc::new(OpenDisk {
+                disks: self.clone(),
+                name: disk.to_owned(),
+                identity,
+                host: host.clone(),
+                device,
+                port,
+            });
+            Ok((subsystem, session))
+        })
+    }
+
+    fn discover<'a>(&'a self, host: &'a Peer) -> BoxFuture<'a, Result<Vec<Listing>, OpenError>> {
+        Box::pin(async move {
+            self.catalog.refresh_for(None, host).await?;
+            let mut records = self.catalog.records();
+            records.retain(|record| self.catalog.is_visible(&record.name, host));
+            let listings = records.iter().filter_map(|DiskRecord { name, .. }| {
+                let nqn = subsystem_nqn(name, self.served(name).ok()?.identity);
+                Some(Listing::new(nqn, self.catalog.nvme_ports(name)))
+            });
+            Ok(listings.collect())
+        })
+    }
+}
+
+/// One disk as one host sees it.
+struct OpenDisk {
+    disks: Disks,
+    name: String,
+    identity: [u8; 16],
+    host: Peer,
+    /// The port's handle, for the disk's shape and paths. I/O goes through a claim.
+    device: Arc<dyn BlockDevice>,
+    port: u16,
+}
+
+impl Subsystem for OpenDisk {
+    fn port(&self) -> u16 {
+        self.port
+    }
+
+    fn geometry(&self) -> Geometry {
+        self.device.geometry()
+    }
+
+    fn refresh(&self) -> BoxFuture<'_, bool> {
+        Box::pin(self.disks.volumes.refresh(REFRESH_TIMEOUT))
+    }
+
+    fn listed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.disks.volumes.listed())
+    }
+
+    fn is_allowed(&self) -> bool {
+        (self.disks.allowed(&self.name, self.identity, &self.host)).is_ok()
+    }
+
+    fn is_standby(&self) -> bool {
+        let paths = self.device.paths();
+        paths.is_some_and(|paths| paths.own.state == AccessState::Standby)
+    }
+
+    fn has_other_paths(&self) -> bool {
+        let ports = self.disks.catalog.nvme_ports(&self.name);
+        ports.iter().any(|(port, _)| *port != self.port)
+    }
+
+    fn claim(&self) -> BoxFuture<'static, Result<Arc<dyn Claim>, BlockError>> {
+        self.disks.catalog.claim(&self.name, self.identity)
+    }
+}

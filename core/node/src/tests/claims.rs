@@ -1,0 +1,80 @@
+//! Claims on a disk at three nodes, as the NVMe gateway takes them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hedgerow_ports::{BlockError, BlockSession, Claim, ClaimState, OperationTag};
+use serde_json::{from_value, json};
+
+use super::cluster::{Cluster, Machine};
+
+const DISK: &str = "db";
+const HOST: &str = "nqn.2014-08.org.example:host";
+/// Longer than a node takes to release a disk that has no sessions.
+const IDLE_TIME: Duration = Duration::from_secs(5);
+
+async fn cluster_with_disk() -> (Cluster, [Machine; 3]) {
+    let mut cluster = Cluster::empty();
+    cluster.has_portals = true;
+    let (cluster, machines) = cluster.with_three().await;
+    let spec = json!({"name": DISK, "size_bytes": 4 << 20, "access": {"initiators": [HOST]}});
+    let admin = machines[0].admin();
+    let created = admin.provision_disk(from_value(spec).unwrap(), None).await;
+    created.unwrap();
+    (cluster, machines)
+}
+
+async fn session(at: &Machine) -> BlockSession {
+    let catalog = at.node.volumes().unwrap().catalog(|_| true);
+    catalog.refresh(Some(DISK)).await.unwrap();
+    let identity = catalog.find(DISK).unwrap().identity;
+    catalog.admit(DISK, identity, HOST).unwrap()
+}
+
+async fn claim(at: &Machine) -> Result<Arc<dyn Claim>, BlockError> {
+    let catalog = at.node.volumes().unwrap().catalog(|_| true);
+    let identity = catalog.find(DISK).unwrap().identity;
+    catalog.claim(DISK, identity).await
+}
+
+async fn write(claim: &Arc<dyn Claim>, byte: u8) -> Result<(), BlockError> {
+    let data = vec![byte; 4096].into();
+    claim.device().write(0, data, OperationTag(1)).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_writes_nothing_after_another_node_has_had_the_disk() {
+    let (cluster, [one, two, _three]) = cluster_with_disk().await;
+    let (at_one, at_two) = (session(&one).await, session(&two).await);
+    let first = claim(&one).await.unwrap();
+    write(&first, 1).await.unwrap();
+    assert_eq!(claim(&two).await.err(), Some(BlockError::Unavailable));
+
+    drop(at_one);
+    let second = claim(&two).await.unwrap();
+    write(&second, 2).await.unwrap();
+    drop(at_two);
+    cluster.env.sleep(IDLE_TIME).await;
+
+    // The disk is free, and then even back at the first node.
+    assert_eq!(write(&first, 1).await, Err(BlockError::Unavailable));
+    let _at_one = session(&one).await;
+    let third = claim(&one).await.unwrap();
+    assert_eq!(write(&first, 1).await, Err(BlockError::Unavailable));
+    assert_eq!(first.state(), ClaimState::Ended);
+    assert_eq!(third.device().read(0, 4096).await.unwrap()[0], 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_resigns_leaves_the_disk_to_another_although_its_host_stays() {
+    let (cluster, [one, two, _three]) = cluster_with_disk().await;
+    let _sessions = (session(&one).await, session(&two).await);
+    let first = claim(&one).await.unwrap();
+    write(&first, 1).await.unwrap();
+    first.resign();
+    cluster.env.sleep(IDLE_TIME).await;
+    assert_eq!(first.state(), ClaimState::Ended);
+    assert_eq!(claim(&one).await.err(), Some(BlockError::Unavailable));
+    let second = claim(&two).await.unwrap();
+    assert_eq!(second.device().read(0, 4096).await.unwrap()[0], 1);
+}

@@ -1,0 +1,114 @@
+//! [`Catalog`]: what the gateway needs from its node, and the names of subsystems.
+//!
+//! Invariant: a subsystem's name contains its disk's identity, so a host never reaches a new disk
+//! that has taken an old one's name.
+
+use std::sync::Arc;
+
+use hedgerow_env::BoxFuture;
+use hedgerow_ports::{BlockError, BlockSession, Claim, Geometry, OpenError, Peer};
+use thiserror::Error;
+
+/// What the name of every subsystem begins with.
+const NQN_PREFIX: &str = "nqn.2026-11.io.hedgerow:";
+/// The well-known name of the discovery subsystem.
+pub const DISCOVERY_NQN: &str = "nqn.2014-08.org.nvmexpress.discovery";
+
+/// The NVMe qualified name of the subsystem that serves a disk.
+#[must_use]
+pub fn subsystem_nqn(disk: &str, identity: [u8; 16]) -> String {
+    format!("{NQN_PREFIX}{disk}:{:032x}", u128::from_be_bytes(identity))
+}
+
+/// The disk's name and identity in a result of [`subsystem_nqn`].
+pub(crate) fn parse_nqn(nqn: &str) -> Option<(&str, [u8; 16])> {
+    let (disk, digits) = nqn.strip_prefix(NQN_PREFIX)?.rsplit_once(':')?;
+    let identity = u128::from_str_radix(digits, 16).ok()?.to_be_bytes();
+    (subsystem_nqn(disk, identity) == nqn).then_some((disk, identity))
+}
+
+/// A disk that a host has opened, and the session that keeps the disk attached.
+pub type Opened = (Arc<dyn Subsystem>, BlockSession);
+
+/// The disks that a gateway serves. `host` has the host's NQN as its name.
+pub trait Catalog: Send + Sync {
+    /// Opens a session of `host` on the disk that has this name and identity.
+    ///
+    /// # Errors
+    /// [`Refusal`]. A disk that is masked from the host is not found.
+    fn open<'a>(
+        &'a self,
+        disk: &'a str,
+        identity: [u8; 16],
+        host: &'a Peer,
+    ) -> BoxFuture<'a, Result<Opened, Refusal>>;
+
+    /// The subsystems that `host` may open.
+    ///
+    /// # Errors
+    /// [`OpenError::Unavailable`] until the list of disks is known.
+    fn discover<'a>(&'a self, host: &'a Peer) -> BoxFuture<'a, Result<Vec<Listing>, OpenError>>;
+}
+
+/// One disk as one host sees it. The methods that return no future are cheap, and do not block.
+pub trait Subsystem: Send + Sync {
+    /// The number of this node's port: from 1, and unique in the cluster.
+    fn port(&self) -> u16;
+
+    /// The disk's shape in the last list of disks.
+    fn geometry(&self) -> Geometry;
+
+    /// Fetches a list of disks that is newer than this call. False if there is none in time.
+    fn refresh(&self) -> BoxFuture<'_, bool>;
+
+    /// Resolves when the next list of disks has been requested, with or without an answer.
+    fn listed(&self) -> BoxFuture<'_, ()>;
+
+    /// Whether the host may still use the disk at this node.
+    fn is_allowed(&self) -> bool;
+
+    /// Whether the disk was last known to be in use at another node.
+    fn is_standby(&self) -> bool;
+
+    /// Whether another node offers the disk too.
+    fn has_other_paths(&self) -> bool;
+
+    /// Takes the disk, unless a live node uses it. It may wait for the lease of a dead one.
+    fn claim(&self) -> BoxFuture<'static, Result<Arc<dyn Claim>, BlockError>>;
+}
+
+/// A subsystem in the discovery log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Listing {
+    /// Its name.
+    pub nqn: String,
+    /// The number and the `host:port` of each port that offers it.
+    pub ports: Vec<(u16, String)>,
+}
+
+impl Listing {
+    /// The subsystem `nqn` at these `ports`.
+    #[must_use]
+    pub fn new(nqn: String, ports: Vec<(u16, String)>) -> Self {
+        Self { nqn, ports }
+    }
+}
+
+/// Why a host gets no controller.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// As for any gateway.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// Use iSCSI.
+    #[error("the disk demands CHAP, and NVMe/TCP has no authentication")]
+    NeedsAuthentication,
+    /// Use iSCSI. The text names the kind of disk.
+    #[error("NVMe/TCP does not serve {0}")]
+    Unsupported(&'static str),
+    /// Retry when another controller of the disk has closed.
+    #[error("this node has no free controller id for the disk")]
+    NoControllerId,
+}

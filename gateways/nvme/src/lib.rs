@@ -1,0 +1,27 @@
+//! An NVMe/TCP target: each disk is a subsystem with one namespace, and each node offers a path to it.
+//!
+//! `pdu`, `queue`, `connect`, `io`, `discovery` and `controller` decide, and do no I/O. `server`,
+//! `connection`, `target`, `association` and `path` drive them through `Env`.
+//! docs/protocol/nvme.md has the rules that keep an abandoned write from landing after its retry.
+//!
+//! Does not: authenticate, encrypt, or keep reservations.
+
+mod association;
+mod catalog;
+mod command;
+mod connect;
+mod connection;
+mod controller;
+mod discovery;
+mod ending;
+mod io;
+mod path;
+mod pdu;
+mod queue;
+mod server;
+mod target;
+#[cfg(test)]
+mod tests;
+
+pub use catalog::{Catalog, DISCOVERY_NQN, Listing, Opened, Refusal, Subsystem, subsystem_nqn};
+pub use server::NvmeServer;

@@ -1,0 +1,219 @@
+//! [`Target`]: the controllers of one gateway. It creates them, and finds them for their I/O queues.
+//!
+//! Invariant: controller ids of one subsystem differ between nodes, since each port has its own
+//! range. Linux refuses a second controller with the same id.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use hedgerow_env::{Env, Instant, Latch, event};
+use hedgerow_ports::{OpenError, Peer};
+
+use crate::association::{Association, HostIdentity, Turn};
+use crate::catalog::{Catalog, DISCOVERY_NQN, Refusal, Subsystem, parse_nqn};
+use crate::command::{Answer, Status};
+use crate::connect::{Connect, Parameter};
+use crate::controller::{Controller, IO_QUEUES_MAX, Namespace};
+
+/// The controller ids of one port.
+const IDS_PER_PORT: u16 = 64;
+/// The ids of a higher port would reach those that the specification reserves, from 0xfff0 on.
+const PORT_MAX: u16 = 1022;
+/// Discovery controllers have no I/O queues that would look for them, so they share one id.
+const DISCOVERY_CONTROLLER: u16 = 1;
+/// When the node has one connection for each so many bytes of its clients' memory, half of what it
+/// allows, new controllers get one I/O queue.
+const CROWDED_BYTES_PER_CONNECTION: u64 = 256 << 10;
+/// The same warning is logged once in this period. A refused host may try again every second.
+const WARNING_PERIOD: Duration = Duration::from_secs(60);
+/// The most different warnings in that period.
+const WARNINGS_MAX: usize = 256;
+
+/// What the connections of a gateway share.
+pub(crate) struct Target {
+    pub(crate) env: Env,
+    pub(crate) catalog: Arc<dyn Catalog>,
+    pub(crate) stopping: Latch<()>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// By subsystem and id. A controller stays until its last write has ended.
+    controllers: BTreeMap<String, BTreeMap<u16, (Arc<Association>, Turn)>>,
+    /// Ids are used in turn, so that a host does not meet the id of a path that it is reconnecting.
+    last_id: u16,
+    warned: BTreeMap<String, Instant>,
+}
+
+impl Target {
+    pub(crate) fn new(env: Env, catalog: Arc<dyn Catalog>) -> Self {
+        Self {
+            env,
+            catalog,
+            stopping: Latch::new(),
+            state: Mutex::default(),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no panic under this lock")
+    }
+
+    /// Logs a warning, unless the same one was logged lately.
+    pub(crate) fn warn(&self, warning: String) {
+        let (now, mut state) = (self.env.now(), self.state());
+        state.warned.retain(|_, at| now < *at + WARNING_PERIOD);
+        if state.warned.len() < WARNINGS_MAX && !state.warned.contains_key(&warning) {
+            event!(self.env, Warn, "nvme", "{warning}");
+            state.warned.insert(warning, now);
+        }
+    }
+
+    /// The controller for a Connect from `address`, with its id: a new one for an admin queue.
+    pub(crate) async fn connect(
+        self: &Arc<Self>,
+        connect: &Connect,
+        address: &str,
+    ) -> Result<(u16, Arc<Association>), Answer> {
+        let host = HostIdentity {
+            peer: Peer::at(address).named(&connect.host_nqn),
+            id: connect.host_id,
+        };
+        if connect.queue_id != 0 {
+            return Ok((connect.controller_id, self.add_queue(connect, &host)?));
+        }
+        let who = match host.peer.address {
+            Some(ip) => format!("{:?} at {ip}", connect.host_nqn),
+            None => format!("{:?} at {address}", connect.host_nqn),
+        };
+        if connect.subsystem_nqn == DISCOVERY_NQN {
+            let (env, id) = (self.env.clone(), DISCOVERY_CONTROLLER);
+            let controller = Controller::new(id, connect, None, 0, env.now());
+            let association = Arc::new(Association::new(env, (who, host), None, controller));
+            let running = Arc::clone(&association);
+            (self.env).spawn(
+                "nvme-discovery",
+                async move { running.run_discovery().await },
+            );
+            return Ok((id, association));
+        }
+        self.open(connect, &who, host).await.map_err(|refusal| {
+            let nqn = &connect.subsystem_nqn;
+            self.warn(format!("{who}: refused {nqn:?}: {refusal}"));
+            Answer::from(&refusal)
+        })
+    }
+
+    async fn open(
+        self: &Arc<Self>,
+        connect: &Connect,
+        who: &str,
+        host: HostIdentity,
+    ) -> Result<(u16, Arc<Association>), Refusal> {
+        let nqn = connect.subsystem_nqn.clone();
+        let (disk, identity) = parse_nqn(&nqn).ok_or(OpenError::NotFound)?;
+        let (subsystem, session) = self.catalog.open(disk, identity, &host.peer).await?;
+        let geometry = subsystem.geometry();
+        let (env, queues) = (self.env.clone(), self.io_queues());
+        let (id, association, turn) = {
+            let mut state = self.state();
+            let id = state.free_id(&nqn, &*subsystem)?;
+            let namespace = Some(Namespace { identity, geometry });
+            let controller = Controller::new(id, connect, namespace, queues, env.now());
+            let turn = state.of_host(&nqn, &host.peer).next();
+            let turn = turn.map_or_else(Turn::default, |(_, turn)| Arc::clone(turn));
+            let names = (format!("{who} on {disk:?}, controller {id}"), host);
+            let association = Association::new(env, names, Some(subsystem.clone()), controller);
+            let association = Arc::new(association);
+            let entry = (Arc::clone(&association), Arc::clone(&turn));
+            (state.controllers.entry(nqn.clone()).or_default()).insert(id, entry);
+            (id, association, turn)
+        };
+        event!(self.env, Info, "nvme", "{}: connected", association.label);
+        let (this, running) = (Arc::clone(self), Arc::clone(&association));
+        self.env.spawn("nvme-controller", async move {
+            let is_replaced = || {
+                let state = this.state();
+                let mut all = state.of_host(&nqn, &running.host.peer);
+                all.any(|(other, _)| other.closed.get().is_none() && !Arc::ptr_eq(other, &running))
+            };
+            running.run((subsystem, session), turn, is_replaced).await;
+            this.state().remove(&nqn, id);
+        });
+        Ok((id, association))
+    }
+
+    /// An I/O queue must come from the same host and address as its admin queue, so the masking of
+    /// the controller holds for all its queues.
+    fn add_queue(
+        &self,
+        connect: &Connect,
+        host: &HostIdentity,
+    ) -> Result<Arc<Association>, Answer> {
+        let association = {
+            let state = self.state();
+            let controllers = state.controllers.get(&connect.subsystem_nqn);
+            let found = controllers.and_then(|all| all.get(&connect.controller_id));
+            found.map(|(association, _)| Arc::clone(association))
+        };
+        // The controller may have closed a moment ago, and the host must then go on reconnecting.
+        let association = association.filter(|it| it.host == *host).ok_or(Answer {
+            status: Status::CONNECT_INVALID_PARAMETER.retryable(),
+            ..Parameter::ControllerId.into()
+        })?;
+        if !association.is_allowed() {
+            return Err(Parameter::SubsystemNqn.into());
+        }
+        association.step(|controller, now| controller.add_queue(connect.queue_id, now))?;
+        Ok(association)
+    }
+
+    fn io_queues(&self) -> u16 {
+        let memory = self.env.client_memory();
+        match memory.usage().connections < memory.limit_bytes() / CROWDED_BYTES_PER_CONNECTION {
+            true => IO_QUEUES_MAX,
+            false => 1,
+        }
+    }
+}
+
+impl State {
+    fn free_id(&mut self, nqn: &str, subsystem: &dyn Subsystem) -> Result<u16, Refusal> {
+        if subsystem.port() > PORT_MAX {
+            return Err(Refusal::Unsupported("ports with a number above 1,022"));
+        }
+        let (first, used) = (subsystem.port() * IDS_PER_PORT, self.controllers.get(nqn));
+        for _ in 0..IDS_PER_PORT {
+            self.last_id = (self.last_id + 1) % IDS_PER_PORT;
+            if used.is_none_or(|used| !used.contains_key(&(first + self.last_id))) {
+                return Ok(first + self.last_id);
+            }
+        }
+        Err(Refusal::NoControllerId)
+    }
+
+    /// The controllers that a host with this name has for the subsystem `nqn`.
+    fn of_host<'a>(
+        &'a self,
+        nqn: &str,
+        host: &'a Peer,
+    ) -> impl Iterator<Item = &'a (Arc<Association>, Turn)> + use<'a> {
+        let all = self
+            .controllers
+            .get(nqn)
+            .into_iter()
+            .flat_map(BTreeMap::values);
+        all.filter(|(association, _)| association.host.peer.initiator == host.initiator)
+    }
+
+    fn remove(&mut self, nqn: &str, id: u16) {
+        if let Some(controllers) = self.controllers.get_mut(nqn) {
+            controllers.remove(&id);
+            if controllers.is_empty() {
+                self.controllers.remove(nqn);
+            }
+        }
+    }
+}
