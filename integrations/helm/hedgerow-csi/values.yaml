@@ -35,6 +35,8 @@ node:
   iscsiadm: nsenter --target 1 --mount --net iscsiadm
   # What runs the host's multipath and multipathd, whose names follow it.
   multipathPrefix: nsenter --target 1 --mount --net --ipc
+  # Loads nvme-tcp from the host's own modules, when the first volume with `protocol: nvme` is staged.
+  modprobe: nsenter --target 1 --mount modprobe
   nodeSelector: {}
   tolerations:
     - operator: Exists
@@ -48,6 +50,8 @@ dataCentres: {}
 # By name. Each takes `parameters`, `default`, `reclaimPolicy` and `mountOptions`.
 storageClasses:
   hedgerow: {}
+  # hedgerow-nvme:
+  #   parameters: {protocol: nvme}
 
 # Needs the snapshot controller and its CRDs, which are not part of this chart.
 snapshots:

@@ -30,6 +30,9 @@ api:
   # A Secret of the type kubernetes.io/tls. Without one, the API is plain HTTP.
   certificateSecret: ""
 
+# Also serves disks over NVMe/TCP, for storage classes with `protocol: nvme`.
+nvme: false
+
 # A Secret with the key `master.keys`, from `hedgerow kms keygen`. Encrypted disks need it.
 keySecret: ""
 

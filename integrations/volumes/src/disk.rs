@@ -8,7 +8,10 @@ use serde_json::{Value, json};
 use crate::error::{Error, Kind, Result};
 use crate::names::{self, NOBODY};
 use crate::options::{FIXED, Options};
+use crate::protocol::Protocol;
 
+/// Linux takes no block that is larger than a page.
+pub(crate) const BLOCK_BYTES_MAX: u64 = 4096;
 /// A description has at most 1,024 bytes, which must leave room for a label's `server`.
 const LABEL_BYTES_MAX: usize = 800;
 /// Stands in a label for the hosts that it has no room for.
@@ -31,6 +34,8 @@ pub(crate) struct Disk {
     pub(crate) closed: bool,
     #[serde(default)]
     pub(crate) read_only: bool,
+    #[serde(default)]
+    pub(crate) protected: bool,
     /// Only of the nodes that answered, in the same order each time.
     pub(crate) urls: Vec<String>,
     pub(crate) attached_to: Vec<String>,
@@ -40,6 +45,7 @@ pub(crate) struct Disk {
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct Rules {
     pub(crate) initiators: Vec<String>,
+    pub(crate) chap_user: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -55,6 +61,17 @@ pub(crate) struct Shape {
     pub(crate) is_read_only: bool,
 }
 
+impl Shape {
+    /// Of a new disk that is no clone.
+    pub(crate) fn of(options: &Options) -> Self {
+        Self {
+            is_share: options.is_share(),
+            is_clustered: options.0.get("clustered") == Some(&json!(true)),
+            is_read_only: false,
+        }
+    }
+}
+
 /// What the drivers keep in a disk's description, as JSON.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Label {
@@ -64,6 +81,8 @@ pub(crate) struct Label {
     pub(crate) request: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) fs: Option<String>,
+    #[serde(default, skip_serializing_if = "Protocol::is_default")]
+    pub(crate) protocol: Protocol,
     /// The disk that it was cloned from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source: Option<String>,
@@ -112,6 +131,15 @@ impl Disk {
         }
     }
 
+    /// The protocol that it was created for.
+    pub(crate) fn protocol(&self) -> Protocol {
+        self.label().unwrap_or_default().protocol
+    }
+
+    pub(crate) fn block_bytes(&self) -> Option<u64> {
+        self.policy["block_size"].as_u64()
+    }
+
     pub(crate) fn is_bucket(&self) -> bool {
         self.kind == "bucket"
     }
@@ -120,6 +148,11 @@ impl Disk {
     pub(crate) fn holders(&self) -> Vec<&str> {
         let initiators = self.access.initiators.iter().map(String::as_str);
         initiators.filter(|name| *name != NOBODY).collect()
+    }
+
+    /// Whether it is reserved for the host of `initiator` alone, over whichever protocol.
+    pub(crate) fn is_held_by(&self, initiator: &str) -> bool {
+        matches!(self.holders()[..], [holder] if names::is_same_host(holder, initiator))
     }
 
     /// The clients that have a session; `None` if that is unknown.
@@ -153,8 +186,18 @@ impl Disk {
 
     /// The URLs to try. Those at one of the `virtual_addresses` come first, since they outlive their
     /// node. Otherwise the order spreads disks over the nodes (rendezvous hashing).
-    pub(crate) fn portals(&self, virtual_addresses: &[IpAddr]) -> Result<Vec<String>> {
-        let scheme = if self.is_share() { "nfs" } else { "iscsi" };
+    pub(crate) fn portals(
+        &self,
+        protocol: Protocol,
+        virtual_addresses: &[IpAddr],
+    ) -> Result<Vec<String>> {
+        let has_chap = self.access.chap_user.is_some();
+        protocol.check(self.shape(), self.block_bytes(), has_chap)?;
+        let scheme = if self.is_share() {
+            "nfs"
+        } else {
+            protocol.name()
+        };
         let mut urls = self.urls.clone();
         urls.retain(|url| url.starts_with(scheme));
         // A share's holder is the node that its first host asked, and serves it without a detour.
@@ -164,7 +207,10 @@ impl Disk {
             (!is_virtual, server.as_ref() != Some(url), names::hash(url))
         });
         if urls.is_empty() {
-            let message = format!("no node that is up serves {} over {scheme}", self.name);
+            let mut message = format!("no node that is up serves {} over {scheme}", self.name);
+            if protocol == Protocol::Nvme {
+                message.push_str("; the nodes' configuration needs the section [nvme]");
+            }
             return Err(Kind::Unavailable.because(message));
         }
         Ok(urls)
@@ -173,7 +219,7 @@ impl Disk {
     /// The URL of a share in a cluster where only its holder serves it. Hosts stay with the recorded
     /// one until it is down and has lost the share.
     pub(crate) fn sole_server(&self, virtual_addresses: &[IpAddr]) -> Result<String> {
-        let mut urls = self.portals(virtual_addresses)?;
+        let mut urls = self.portals(Protocol::default(), virtual_addresses)?;
         match self.label().and_then(|label| label.server) {
             Some(url) if urls.contains(&url) => Ok(url),
             Some(url) if !self.attached_to.is_empty() => {
@@ -222,7 +268,10 @@ mod tests {
         };
         let initiators = initiators.iter().map(|name| (*name).into()).collect();
         Disk {
-            access: Rules { initiators },
+            access: Rules {
+                initiators,
+                chap_user: None,
+            },
             clients: clients.map(|names| names.iter().map(client).collect()),
             ..Disk::default()
         }
@@ -294,8 +343,26 @@ mod tests {
                 ..Disk::default()
             };
             let wanted = [moving, recorded, 3 - moving - recorded].map(|index| urls[index].clone());
-            assert_eq!(share.portals(&[addresses[moving]]).unwrap(), wanted);
+            let found = share.portals(Protocol::default(), &[addresses[moving]]);
+            assert_eq!(found.unwrap(), wanted);
         }
+    }
+
+    #[test]
+    fn a_volume_uses_iscsi_unless_its_label_says_nvme() {
+        let old = r#"{"volume":"db","request":"","created_seconds":0}"#;
+        let mut disk = Disk {
+            description: old.into(),
+            urls: vec!["iscsi://a/db/0".into(), "nvme://a/db".into()],
+            ..Disk::default()
+        };
+        let portals = |disk: &Disk| disk.portals(disk.protocol(), &[]);
+        assert_eq!(portals(&disk).unwrap(), ["iscsi://a/db/0"]);
+        assert_eq!(serde_json::to_string(&disk.label()).unwrap(), old);
+        disk.description = old.replace('}', r#","protocol":"nvme"}"#);
+        assert_eq!(portals(&disk).unwrap(), ["nvme://a/db"]);
+        disk.urls.pop();
+        assert!(portals(&disk).unwrap_err().message.contains("[nvme]"));
     }
 
     #[test]

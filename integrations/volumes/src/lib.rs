@@ -15,5 +15,6 @@ mod host;
 mod locks;
 mod names;
 mod options;
+mod protocol;
 mod service;
 mod volumes;

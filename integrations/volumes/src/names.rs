@@ -10,6 +10,7 @@ use crate::error::{Kind, Result};
 /// What a free block volume is masked to. An empty list would open it to every host.
 pub(crate) const NOBODY: &str = "iqn.2026-11.io.hedgerow:nobody";
 const HOST: &str = "iqn.2026-11.io.hedgerow.host:";
+const HOST_NQN: &str = "nqn.2026-11.io.hedgerow.host:";
 
 /// The longest file name, and twice what CSI requires.
 const NAME_BYTES_MAX: usize = 255;
@@ -62,9 +63,32 @@ pub(crate) fn initiator(host: &str) -> String {
     format!("{HOST}{}", slug(host))
 }
 
-/// The host's part of a name that [`initiator`] made.
+/// The host NQN of the host that has this [`initiator`] name.
+pub(crate) fn host_nqn(initiator: &str) -> String {
+    format!(
+        "{HOST_NQN}{}",
+        host_of(initiator).expect("the name is a host's")
+    )
+}
+
+/// The NVMe host id that goes with a host NQN: a UUID of version 8 (RFC 9562 5.8) from its hash.
+pub(crate) fn host_id(nqn: &str) -> [u8; 16] {
+    let mut id = [0; 16];
+    id.copy_from_slice(&Sha256::digest(nqn)[..16]);
+    id[6] = id[6] & 0x0f | 0x80;
+    id[8] = id[8] & 0x3f | 0x80;
+    id
+}
+
+/// The host's part of a name that [`initiator`] or [`host_nqn`] made.
 pub(crate) fn host_of(initiator: &str) -> Option<&str> {
-    initiator.strip_prefix(HOST).filter(|host| is_disk(host))
+    let host = initiator.strip_prefix(HOST);
+    (host.or_else(|| initiator.strip_prefix(HOST_NQN))).filter(|host| is_disk(host))
+}
+
+/// Whether both names are of one host, over whichever protocol.
+pub(crate) fn is_same_host(one: &str, other: &str) -> bool {
+    one == other || host_of(one).is_some_and(|host| host_of(other) == Some(host))
 }
 
 pub(crate) fn hash(text: &str) -> String {
@@ -114,5 +138,20 @@ mod tests {
         }
         assert_eq!(host_of(&initiator("worker-1")), Some("worker-1"));
         assert_eq!(host_of(NOBODY), None);
+    }
+
+    #[test]
+    fn a_host_has_one_nqn_and_one_id() {
+        let [one, other] = ["worker-1", "Worker.1"].map(initiator);
+        let [nqn, other_nqn] = [&one, &other].map(|name| host_nqn(name));
+        assert_eq!(nqn, "nqn.2026-11.io.hedgerow.host:worker-1");
+        assert!(is_same_host(&one, &nqn) && is_same_host(&other_nqn, &other));
+        assert!(!is_same_host(&one, &other_nqn) && !is_same_host(NOBODY, "nqn.other"));
+        // A newer driver must keep the id, since the kernel refuses a second one for the NQN.
+        assert_eq!(
+            u128::from_be_bytes(host_id(&nqn)),
+            0x2ab4_5296_0f1f_8246_9676_4b94_dc12_5d2e
+        );
+        assert_ne!(host_id(&nqn), host_id(&other_nqn));
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use crate::error::{Kind, Result};
+use crate::protocol::Protocol;
 
 /// Sizes are multiples of this, which suits every block size.
 pub(crate) const MIB: u64 = 1 << 20;
@@ -27,6 +28,8 @@ enum Form {
 /// An option, its field in the API's `DiskSpec`, and the form of its value.
 const OPTIONS: &[(&str, &str, Form)] = &[
     ("type", "type", Form::Text),
+    // The drivers record it in the label, and do not send it to the API.
+    ("protocol", "protocol", Form::Text),
     ("class", "class", Form::Text),
     ("tenant", "tenant", Form::Text),
     ("replication-factor", "replication_factor", Form::Number),
@@ -82,6 +85,7 @@ impl Options {
             }
         }
         let mut options = Self(fields);
+        options.protocol()?;
         options.combine_encryption()?;
         options.combine_schedule()?;
         Ok(options)
@@ -93,6 +97,18 @@ impl Options {
 
     pub(crate) fn is_share(&self) -> bool {
         self.text("type") == Some("nfs")
+    }
+
+    /// `None` if it was not given.
+    pub(crate) fn protocol(&self) -> Result<Option<Protocol>> {
+        self.text("protocol").map(Protocol::parse).transpose()
+    }
+
+    /// Leaves only fields that the API knows.
+    pub(crate) fn take_protocol(&mut self) -> Result<Option<Protocol>> {
+        let protocol = self.protocol();
+        self.0.remove("protocol");
+        protocol
     }
 
     fn combine_encryption(&mut self) -> Result<()> {
@@ -220,6 +236,7 @@ mod tests {
     fn a_wrong_option_is_named() {
         for (line, cause) in [
             ("colour=red", "\"colour\"; the options are size, type"),
+            ("protocol=fc", "iscsi or nvme"),
             ("compression=yes", "true or false"),
             ("replication-factor=-1", "a number"),
             ("snapshot-every=1h", "both"),

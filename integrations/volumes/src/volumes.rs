@@ -12,19 +12,20 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::api::Api;
-use crate::disk::{Disk, Label};
+use crate::disk::{BLOCK_BYTES_MAX, Disk, Label, Shape};
 use crate::error::{Kind, Result, found};
 use crate::host::Attachment;
 use crate::names::{self, NOBODY};
 use crate::options::Options;
+use crate::protocol::Protocol;
 use crate::service::Patience;
 
 /// A node ends a masked session within about 1 s, and releases an idle disk after 2 s.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The API's largest page.
 const PAGE_DISKS: usize = 500;
-/// Linux takes no block that is larger than a page.
-const BLOCK_BYTES_MAX: u64 = 4096;
+/// Nodes export a new disk within about 1 s.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The feature level from which every node serves every share.
 const LEVEL_SHARES_EVERYWHERE: u64 = 15;
 
@@ -101,7 +102,9 @@ impl Volumes {
     pub(crate) async fn create(&self, new: NewDisk<'_>) -> Result<Disk> {
         let (mut options, mut label) = (new.options.clone(), new.label);
         let is_share = new.source.map_or(options.is_share(), Disk::is_share);
+        label.protocol = options.take_protocol()?.unwrap_or_default();
         let path = if let Some(source) = new.source {
+            (label.protocol).check(source.shape(), source.block_bytes(), false)?;
             source.take_fixed(&mut options)?;
             options.0.remove("schedule");
             label.source = Some(source.name.clone());
@@ -111,6 +114,9 @@ impl Volumes {
             if !is_share && block_bytes > Some(BLOCK_BYTES_MAX) {
                 return Err(Kind::Invalid.because("Linux needs a block-size of 512 or 4096"));
             }
+            label
+                .protocol
+                .check(Shape::of(&options), block_bytes, false)?;
             "/disks".to_owned()
         };
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -123,13 +129,35 @@ impl Volumes {
             body["access"]["initiators"] = json!([NOBODY]);
         }
         match self.0.call(Method::POST, &path, &body).await {
-            Ok(disk) => self.complete(disk, &new.options).await,
+            Ok(disk) => {
+                let disk = self.keep_if_served(disk).await?;
+                self.complete(disk, &new.options).await
+            }
             Err(error) if error.kind == Kind::Exists => {
                 let earlier = self.created(new.name, &label.request, &new.options).await?;
                 earlier.ok_or(error)
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Deletes a disk that was just created for NVMe, and fails, if no node serves it so. Only its
+    /// URLs show that to every token.
+    async fn keep_if_served(&self, mut disk: Disk) -> Result<Disk> {
+        let patience = Patience::new(EXPORT_TIMEOUT);
+        while disk.protocol() == Protocol::Nvme
+            && let Err(error) = disk.portals(Protocol::Nvme, &[])
+        {
+            if error.kind == Kind::Invalid || !patience.wait().await {
+                if disk.protected {
+                    self.change(&disk, json!({ "protected": false })).await?;
+                }
+                self.delete(&disk.name).await?;
+                return Err(error);
+            }
+            disk = self.get(&disk.name).await?;
+        }
+        Ok(disk)
     }
 
     /// The cluster sets a schedule in a second step, and for a clone not at all.
@@ -195,19 +223,21 @@ impl Volumes {
         Ok(())
     }
 
-    /// Lets `initiator` attach the volume; a block volume is then reserved for it. Returns when
+    /// Lets the host `node` attach the volume; a block volume is then reserved for it. Returns when
     /// all other sessions have ended, and unless it `may_be_connected` also those in its own name.
     pub(crate) async fn publish(
         &self,
         mut disk: Disk,
-        initiator: &str,
+        (node, protocol): (&str, Protocol),
         may_be_connected: bool,
     ) -> Result<Attachment> {
         if disk.is_share() {
+            protocol.check(disk.shape(), None, false)?;
             return self.publish_share(&disk).await;
         }
         // A volume that no node serves is not reserved.
-        disk.portals(&[])?;
+        disk.portals(protocol, &[])?;
+        let initiator = &*protocol.initiator(node);
         let patience = Patience::new(SETTLE_TIMEOUT);
         let is_own = |name: &&str| may_be_connected && *name == initiator;
         loop {
@@ -215,7 +245,8 @@ impl Volumes {
             let is_held = disk.access.initiators == [initiator];
             if is_held && disk.sessions().is_some_and(|open| open.iter().all(is_own)) {
                 return Ok(Attachment {
-                    urls: disk.portals(&self.virtual_addresses().await?)?,
+                    urls: disk.portals(protocol, &self.virtual_addresses().await?)?,
+                    protocol,
                     is_empty: self.is_empty(&disk).await?,
                     shape: disk.shape(),
                 });
@@ -230,13 +261,14 @@ impl Volumes {
         }
     }
 
-    /// Lets `initiator` attach a clustered or read-only block volume beside its other hosts.
+    /// Lets the host `node` attach a clustered or read-only block volume beside its other hosts.
     pub(crate) async fn publish_shared(
         &self,
         mut disk: Disk,
-        initiator: &str,
+        (node, protocol): (&str, Protocol),
     ) -> Result<Attachment> {
-        let mut urls = disk.portals(&self.virtual_addresses().await?)?;
+        disk.portals(protocol, &[])?;
+        let initiator = &*protocol.initiator(node);
         let patience = Patience::new(SETTLE_TIMEOUT);
         while !disk.holders().contains(&initiator) {
             if disk.access.initiators.is_empty() {
@@ -250,26 +282,46 @@ impl Volumes {
             }
             disk = self.get(&disk.name).await?;
         }
+        let mut urls = disk.portals(protocol, &self.virtual_addresses().await?)?;
         if !disk.shape().is_clustered {
-            // Only its holder's portal takes I/O, and a host without multipath tries no other.
-            let paths: Value = self.0.get(&(path(&disk.name)? + "/paths")).await?;
-            let paths = paths["paths"].as_array().into_iter().flatten();
-            let mut held = paths.filter(|path| path["attached"] == true);
-            let holder = held.find_map(|path| path["address"].as_str());
-            urls.sort_by_key(|url| url.split('/').nth(2) != holder);
+            self.put_holder_first(&disk, protocol, &mut urls).await?;
         }
         Ok(Attachment {
             urls,
+            protocol,
             is_empty: false,
             shape: disk.shape(),
         })
+    }
+
+    /// Only the holder's portal takes I/O while other hosts use the disk, and a host does not connect
+    /// to every portal. A volume of one host needs no such care: it moves to the first portal.
+    async fn put_holder_first(
+        &self,
+        disk: &Disk,
+        protocol: Protocol,
+        urls: &mut [String],
+    ) -> Result<()> {
+        let paths: Value = self.0.get(&(path(&disk.name)? + "/paths")).await?;
+        let paths = paths["paths"].as_array().into_iter().flatten();
+        let mut held = paths.filter(|path| path["attached"] == true);
+        let Some(holder) = held.find_map(|path| path["address"].as_str()) else {
+            return Ok(());
+        };
+        // That is its iSCSI address. Its NVMe gateway has another port.
+        let start = match (protocol, holder.rsplit_once(':')) {
+            (Protocol::Nvme, Some((host, _))) => format!("nvme://{host}:"),
+            _ => format!("iscsi://{holder}/"),
+        };
+        urls.sort_by_key(|url| !url.starts_with(&start));
+        Ok(())
     }
 
     /// Names every node that is up, because Kubernetes keeps the answer for later mounts.
     async fn publish_share(&self, share: &Disk) -> Result<Attachment> {
         let virtual_addresses = self.virtual_addresses().await?;
         let urls = match self.serves_shares_everywhere().await? {
-            true => share.portals(&virtual_addresses)?,
+            true => share.portals(Protocol::default(), &virtual_addresses)?,
             false => vec![share.sole_server(&virtual_addresses)?],
         };
         if let Some(mut label) = share.label()
@@ -279,6 +331,7 @@ impl Volumes {
         }
         Ok(Attachment {
             urls,
+            protocol: Protocol::default(),
             is_empty: false,
             shape: share.shape(),
         })
@@ -312,12 +365,13 @@ impl Volumes {
         }
     }
 
-    /// Ends the reservation of `initiator`, or of whoever has it. That host is fenced.
+    /// Ends the reservation of the host of `initiator`, or of whoever has it. That host is fenced.
     pub(crate) async fn unpublish(&self, name: &str, initiator: Option<&str>) -> Result<()> {
         let patience = Patience::new(SETTLE_TIMEOUT);
         while let Some(disk) = found(self.get(name).await)? {
             let mut others = disk.holders();
-            others.retain(|holder| initiator.is_some_and(|name| name != *holder));
+            others
+                .retain(|holder| initiator.is_some_and(|name| !names::is_same_host(name, holder)));
             if others == disk.holders() || self.swap(&disk, &others).await? {
                 break;
             }
@@ -333,7 +387,7 @@ impl Volumes {
         let patience = Patience::new(SETTLE_TIMEOUT);
         while let Some(disk) = found(self.get(name).await)? {
             let is_idle = disk.sessions().is_some_and(|open| open.is_empty());
-            if disk.holders() != [initiator] || is_idle && self.swap(&disk, &[]).await? {
+            if !disk.is_held_by(initiator) || is_idle && self.swap(&disk, &[]).await? {
                 break;
             }
             if !patience.wait().await {
@@ -378,5 +432,52 @@ fn path(name: &str) -> Result<String> {
     match names::is_disk(name) {
         true => Ok(format!("/disks/{name}")),
         false => Err(Kind::NotFound.because(format!("no virtual disk is called {name:?}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use axum::{Json, Router};
+    use clap::{Args as _, FromArgMatches as _};
+
+    use super::*;
+    use crate::api::Access;
+
+    /// A cluster that answers every request with `disk`, and records the requests' methods.
+    async fn cluster(disk: Value, methods: Arc<Mutex<Vec<Method>>>) -> Volumes {
+        let answer = move |method: Method| {
+            methods.lock().unwrap().push(method);
+            std::future::ready(Json(disk.clone()))
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let api = format!("--api=http://{}", listener.local_addr().unwrap());
+        tokio::spawn(axum::serve(listener, Router::new().fallback(answer)).into_future());
+        let command = Access::augment_args(clap::Command::new("test"));
+        // Any file of one word will do as the token.
+        let matches = command.get_matches_from(["test", &api, "--token-file=/proc/self/oom_score"]);
+        let access = Access::from_arg_matches(&matches).unwrap();
+        Volumes(Api::new(access).await.unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_new_volume_that_no_node_serves_over_nvme_is_deleted_even_if_protected() {
+        let label = Label {
+            protocol: Protocol::Nvme,
+            ..Label::default()
+        };
+        let disk = json!({
+            "name": "db", "size_bytes": 1, "kind": "block", "description": json!(label).to_string(),
+            "policy": {}, "data_centres": [], "access": { "initiators": [NOBODY] },
+            "protected": true, "urls": ["iscsi://a/db/0"], "attached_to": [],
+        });
+        let methods = Arc::default();
+        let volumes = cluster(disk.clone(), Arc::clone(&methods)).await;
+        let kept = volumes.keep_if_served(serde_json::from_value(disk).unwrap());
+        assert!(kept.await.unwrap_err().message.contains("[nvme]"));
+        let mut changes = methods.lock().unwrap().clone();
+        changes.retain(|method| method != Method::GET);
+        assert_eq!(changes, [Method::PATCH, Method::DELETE]);
     }
 }

@@ -12,6 +12,8 @@ storageClasses:
     reclaimPolicy: Retain
     mountOptions: [noatime]
     parameters: {class: gold, max-iops: 2000000, encryption: true, csi.storage.k8s.io/fstype: xfs}
+  nvme:
+    parameters: {protocol: nvme}
 snapshots:
   enabled: true
 virtualAddresses: [10.0.0.50]

@@ -20,7 +20,7 @@ spec:
         {{- include "hedgerow-csi.labels" $ | nindent 8 }}
         app.kubernetes.io/component: {{ $component }}
     spec:
-      # An NFS mount must outlive the pod's network, and nsenter needs the host's process 1.
+      # NFS mounts and NVMe controllers must outlive the pod's network, and nsenter needs the host's process 1.
       hostNetwork: true
       hostPID: true
       dnsPolicy: ClusterFirstWithHostNet
@@ -39,6 +39,9 @@ spec:
             - --node=$(NODE_NAME)
             - {{ print "--iscsiadm=" $.Values.node.iscsiadm | quote }}
             - {{ print "--multipath-prefix=" ($.Values.node.multipathPrefix | default "") | quote }}
+            {{- with $.Values.node.modprobe }}
+            - {{ print "--modprobe=" . | quote }}
+            {{- end }}
             {{- with $dataCentre }}
             - {{ print "--data-centre=" . | quote }}
             {{- end }}

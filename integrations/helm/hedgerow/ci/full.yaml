@@ -6,6 +6,7 @@ locations:
   - {dataCentre: fra}
 api:
   certificateSecret: hedgerow-api
+nvme: true
 keySecret: hedgerow-keys
 nodeSelector: {storage: "true"}
 tolerations: [{key: storage, operator: Exists}]

@@ -36,6 +36,12 @@ capacity = {{ quote .Values.pool.capacity }}
 [iscsi]
 listen = "0.0.0.0:3260"
 advertise = "{{ $name }}-{{ $number }}.{{ $domain }}:3260"
+{{- if .Values.nvme }}
+
+[nvme]
+listen = "0.0.0.0:4420"
+advertise = "{{ $name }}-{{ $number }}.{{ $domain }}:4420"
+{{- end }}
 
 [nfs]
 listen = "0.0.0.0:2049"

@@ -30,7 +30,12 @@ spec:
   publishNotReadyAddresses: true
   selector:
     statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ . }}
-  ports: [{name: iscsi, port: 3260}, {name: nfs, port: 2049}]
+  ports:
+    - {name: iscsi, port: 3260}
+    - {name: nfs, port: 2049}
+    {{- if $.Values.nvme }}
+    - {name: nvme, port: 4420}
+    {{- end }}
 {{- end }}
 {{- if .Values.networkPolicy }}
 ---
@@ -45,6 +50,9 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: 7480}, {port: 3260}, {port: 2049}]
+    {{- if .Values.nvme }}
+    - ports: [{port: 4420}]
+    {{- end }}
     - ports: [{port: 7100}]
       from:
         - podSelector:

@@ -63,6 +63,9 @@ spec:
             - {name: api, containerPort: 7480}
             - {name: iscsi, containerPort: 3260}
             - {name: nfs, containerPort: 2049}
+            {{- if .Values.nvme }}
+            - {name: nvme, containerPort: 4420}
+            {{- end }}
           # The port is open before the node has joined, and the disruption budget counts ready pods.
           readinessProbe:
             httpGet:

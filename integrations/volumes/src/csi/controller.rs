@@ -14,6 +14,7 @@ use crate::error::{Kind, Result, found};
 use crate::locks::Locks;
 use crate::names::{self, Prefix};
 use crate::options::Options;
+use crate::protocol::Protocol;
 use crate::volumes::Volumes;
 
 const CAPABILITIES: [Type; 9] = [
@@ -146,9 +147,14 @@ impl controller_server::Controller for Controller {
         let _lock = self.locks.lock(id).await?;
         let disk = self.volumes.get(id).await?;
         usage.check(disk.shape())?;
+        // A PersistentVolume that was written by hand names its protocol in `volumeAttributes`.
+        let protocol = match request.volume_context.get("protocol") {
+            Some(name) => Protocol::parse(name)?,
+            None => disk.protocol(),
+        };
         let attachment = match usage.is_multi_node && !disk.is_share() {
-            true => self.volumes.publish_shared(disk, node).await?,
-            false => self.volumes.publish(disk, node, true).await?,
+            true => self.volumes.publish_shared(disk, (node, protocol)).await?,
+            false => self.volumes.publish(disk, (node, protocol), true).await?,
         };
         let publish_context = request::context(&attachment);
         Ok(Response::new(proto::ControllerPublishVolumeResponse {
@@ -250,6 +256,10 @@ impl controller_server::Controller for Controller {
         let disk = self.volumes.get(id).await?;
         let mut options = request::options(request.mutable_parameters)?;
         disk.take_fixed(&mut options)?;
+        if (options.take_protocol()?).is_some_and(|wanted| wanted != disk.protocol()) {
+            let message = format!("{id} keeps its protocol; a clone can have another");
+            return Err(Kind::Invalid.because(message).into());
+        }
         if !options.0.is_empty() {
             self.volumes.change(&disk, options.0.into()).await?;
         }

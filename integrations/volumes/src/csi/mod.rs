@@ -39,7 +39,7 @@ use self::proto::node_server::NodeServer;
 use self::proto::plugin_capability::{self as capability, service::Type, volume_expansion};
 use crate::api::{Access, Api};
 use crate::error::{Error, Kind};
-use crate::host::Host;
+use crate::host::{Host, Tools};
 use crate::locks::Locks;
 use crate::names::Prefix;
 use crate::service;
@@ -80,6 +80,9 @@ struct Arguments {
     /// What comes before `multipath` and `multipathd` in the commands that run the host's
     #[arg(long, default_value = "", value_name = "COMMAND")]
     multipath_prefix: String,
+    /// The command that runs the host's modprobe, to load nvme-tcp for the first NVMe volume
+    #[arg(long, default_value = "modprobe", value_name = "COMMAND")]
+    modprobe: String,
 }
 
 /// Runs the program.
@@ -101,8 +104,13 @@ async fn serve(arguments: Arguments) -> anyhow::Result<()> {
         router = router.route_service("/csi.v1.Controller/{call}", controller);
     }
     if let Some(name) = &arguments.node {
+        let tools = Tools {
+            iscsiadm: &arguments.iscsiadm,
+            multipath_prefix: &arguments.multipath_prefix,
+            modprobe: &arguments.modprobe,
+        };
         let node = Arc::new(Node {
-            host: Host::new(name, &arguments.iscsiadm, &arguments.multipath_prefix)?,
+            host: Host::new(name, tools)?,
             data_centre: arguments.data_centre,
             locks: Locks::default(),
         });

@@ -36,7 +36,7 @@ impl Node {
     /// What a volume is published from, and whether that is read-only.
     fn staged(&self, id: &str, staging_path: &str, is_raw: bool) -> Result<(String, bool)> {
         let staged = match is_raw {
-            true => self.host.initiator.device(id).map(|device| (device, false)),
+            true => self.host.device(id).map(|device| (device, false)),
             false => {
                 let path = mount_point(staging_path)?;
                 (self.host.mount_of(id, &path)?).map(|mount| (path, mount.is_read_only))
@@ -68,7 +68,7 @@ impl node_server::Node for Node {
 
     async fn node_get_info(&self, _: Request<Empty>) -> Reply<proto::NodeGetInfoResponse> {
         Ok(Response::new(proto::NodeGetInfoResponse {
-            node_id: self.host.initiator.name.clone(),
+            node_id: self.host.id.clone(),
             accessible_topology: self.data_centre.as_deref().map(request::topology),
         }))
     }
@@ -88,8 +88,7 @@ impl node_server::Node for Node {
             true => mount_point(path)?,
             false => path.to_owned(),
         };
-        let is_new =
-            self.host.mount_of(id, path)?.is_none() && !self.host.initiator.is_connected(id);
+        let is_new = self.host.mount_of(id, path)?.is_none() && !self.host.is_connected(id);
         let staged = if usage.is_raw {
             self.host.attach(id, &attachment).await.map(drop)
         } else {
@@ -171,7 +170,7 @@ impl node_server::Node for Node {
         let id = required("volume_id", &request.volume_id)?;
         let path = required("volume_path", &request.volume_path)?;
         let usage = if self.mounted(id, path)?.is_raw() {
-            let device = self.host.initiator.device(id).unwrap_or_default();
+            let device = self.host.device(id).unwrap_or_default();
             vec![VolumeUsage {
                 total: signed(sysfs::size_bytes(&device)),
                 unit: Unit::Bytes.into(),

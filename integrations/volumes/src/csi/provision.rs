@@ -47,7 +47,7 @@ impl Controller {
         let size_bytes = sizes.choose(source.as_ref().map(|source| source.size_bytes))?;
         let mut shape = source
             .as_ref()
-            .map_or_else(|| shape_of(&options), Disk::shape);
+            .map_or_else(|| Shape::of(&options), Disk::shape);
         // Nodes can share a copy of a block volume if none of them can write to it.
         let is_read_only_many = |usage: &Usage<'_>| usage.is_multi_node && usage.is_read_only;
         shape.is_read_only =
@@ -146,15 +146,6 @@ fn read_options(request: &CreateVolumeRequest) -> Result<(Options, Vec<Usage<'_>
         }
     }
     Ok((options, usages))
-}
-
-/// Of a new disk that is no clone.
-fn shape_of(options: &Options) -> Shape {
-    Shape {
-        is_share: options.is_share(),
-        is_clustered: options.0.get("clustered") == Some(&json!(true)),
-        is_read_only: false,
-    }
 }
 
 fn label(name: &str, request: String) -> Label {

@@ -9,6 +9,7 @@ use crate::disk::{Disk, Shape};
 use crate::error::{Kind, Result};
 use crate::host::{Attachment, FileSystem};
 use crate::options::{MIB, Options};
+use crate::protocol::Protocol;
 
 /// The node label that the kubelet sets from the driver's topology.
 const DATA_CENTRE: &str = "topology.hedgerow.io/data-centre";
@@ -194,6 +195,10 @@ pub(super) fn attachment(context: &BTreeMap<String, String>) -> Result<Attachmen
     let is_set = |key: &str| context.get(key).is_some_and(|text| text == "true");
     Ok(Attachment {
         urls: urls.split(' ').map(str::to_owned).collect(),
+        protocol: match urls.starts_with("nvme:") {
+            true => Protocol::Nvme,
+            false => Protocol::Iscsi,
+        },
         is_empty: is_set("empty"),
         shape: Shape {
             is_share: urls.starts_with("nfs:"),

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use self::plugin::Plugin;
 use crate::api::{Access, Api};
 use crate::error::{Kind, Result};
-use crate::host::Host;
+use crate::host::{Host, Tools};
 use crate::names::{self, Prefix};
 use crate::service;
 use crate::volumes::Volumes;
@@ -83,11 +83,12 @@ async fn serve(arguments: Arguments) -> anyhow::Result<()> {
         println!("{name} is deleted");
         return Ok(());
     }
-    let host = Host::new(
-        &arguments.host_name.map_or_else(host_name, Ok)?,
-        "iscsiadm",
-        "",
-    )?;
+    let tools = Tools {
+        iscsiadm: "iscsiadm",
+        multipath_prefix: "",
+        modprobe: "modprobe",
+    };
+    let host = Host::new(&arguments.host_name.map_or_else(host_name, Ok)?, tools)?;
     let plugin = Plugin::new(volumes, host, prefix, &arguments.state)
         .with_context(|| arguments.state.display().to_string())?;
     let plugin = Arc::new(plugin);

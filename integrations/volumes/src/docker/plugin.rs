@@ -196,7 +196,7 @@ impl Plugin {
         let disk = names::disk(&self.prefix, name)?;
         let _lock = self.locks.lock(&disk).await?;
         let (details, mut ids) = (self.volumes.get(&disk).await?, self.ids(&disk)?);
-        let is_held = details.is_share() || details.holders() == [&self.host.initiator.name];
+        let is_held = details.is_share() || details.is_held_by(&self.host.id);
         if ids.is_empty() {
             // What is left of an earlier mount may be older than another host's writes.
             self.host.unmount(&disk, &self.mount_point(&disk)).await?;
@@ -220,7 +220,8 @@ impl Plugin {
         let fs = disk.label().and_then(|label| label.fs).unwrap_or_default();
         let (name, wanted) = (disk.name.clone(), FileSystem::parse(&fs)?);
         // This host has no session now. One in its name would be of a host with the same name.
-        let publishing = self.volumes.publish(disk, &self.host.initiator.name, false);
+        let host = (&*self.host.id, disk.protocol());
+        let publishing = self.volumes.publish(disk, host, false);
         let (attachment, path) = (publishing.await?, self.mount_point(&name));
         (self.host.mount((&name, &attachment), &path, wanted, &[])).await?;
         if !attachment.shape.is_share {
@@ -271,7 +272,7 @@ impl Plugin {
         if self.users.read(disk)?.is_none() || !self.ids(disk)?.is_empty() {
             return Ok(());
         }
-        let (path, initiator) = (self.mount_point(disk), &self.host.initiator.name);
+        let (path, initiator) = (self.mount_point(disk), &self.host.id);
         self.host.unmount(disk, &path).await?;
         // A session in this host's name that stays is of a host with the same name.
         self.volumes.unpublish_idle(disk, initiator).await?;
@@ -287,7 +288,7 @@ impl Plugin {
     }
 
     fn host_name(&self) -> &str {
-        names::host_of(&self.host.initiator.name).expect("the name is a host's")
+        names::host_of(&self.host.id).expect("the name is a host's")
     }
 
     fn mount_point(&self, disk: &str) -> String {
@@ -320,6 +321,7 @@ fn status(disk: &Disk) -> Value {
         "size_bytes": disk.size_bytes,
         "used_bytes": disk.used_bytes,
         "policy": disk.policy,
+        "protocol": if disk.is_share() { "nfs" } else { disk.protocol().name() },
         "hosts": holders.collect::<Vec<_>>(),
         "used_by": disk.label().unwrap_or_default().hosts,
     })

@@ -1,28 +1,21 @@
-//! [`Initiator`]: sessions of open-iscsi, under the drivers' own initiator name.
+//! [`Iscsi`]: sessions of open-iscsi, under the drivers' own initiator name.
 //!
 //! Sessions and their devices are found in sysfs, so nothing depends on a state file.
-//! Invariants: a session is not ended while its device is mounted, in any mount namespace. A disk
-//! has one session, or is used only through its multipath map; its sessions' interface says which.
+//! Invariant: a disk has one session, or is used only through its multipath map; its sessions'
+//! interface says which.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::time::Duration;
-
-use rustix::fs::{Mode, OFlags};
-use rustix::io::Errno;
 
 use super::command::Tool;
+use super::initiator::{DEVICE_TIMEOUT, Initiator};
 use super::multipath::Multipath;
+use super::reach;
 use super::sysfs::{self, Map, Session};
-use super::{overlay, reach};
-use crate::error::{Kind, Result, on};
+use crate::error::{Kind, Result};
 use crate::names;
 use crate::service::Patience;
 
-/// The kernel's scan waits if another node has to release the disk first.
-const DEVICE_TIMEOUT: Duration = Duration::from_secs(60);
-/// A container's mounts go a moment after its last process.
-const UNUSED_TIMEOUT: Duration = Duration::from_secs(10);
 /// I/O waits this long for a node that restarts, instead of the default 120 s. For the paths of a
 /// map, multipathd lowers it.
 const REPLACEMENT_SECONDS: &str = "600";
@@ -36,8 +29,8 @@ const MULTIPATH_SUFFIX: &str = "-multipath";
 const EXISTS: i32 = 15;
 const NOT_FOUND: i32 = 21;
 
-pub(crate) struct Initiator {
-    pub(crate) name: String,
+pub(super) struct Iscsi {
+    name: String,
     single: Interface,
     multiple: Interface,
     iscsiadm: Tool,
@@ -51,28 +44,13 @@ struct Interface {
     exists: tokio::sync::OnceCell<()>,
 }
 
-impl Initiator {
-    pub(super) fn new(host: &str, iscsiadm: Tool, multipath: Multipath) -> Self {
-        let name = names::initiator(host);
-        let interface = |suffix: &str| Interface {
-            name: format!("hedgerow-{}{suffix}", names::hash(&name)),
-            exists: tokio::sync::OnceCell::new(),
-        };
-        Self {
-            single: interface(""),
-            multiple: interface(MULTIPATH_SUFFIX),
-            name,
-            iscsiadm,
-            multipath,
-        }
-    }
-
-    pub(crate) fn is_connected(&self, disk: &str) -> bool {
+#[tonic::async_trait]
+impl Initiator for Iscsi {
+    fn is_connected(&self, disk: &str) -> bool {
         !self.sessions(disk).is_empty()
     }
 
-    /// The path of the disk's device, if it is attached.
-    pub(crate) fn device(&self, disk: &str) -> Option<String> {
+    fn device(&self, disk: &str) -> Option<String> {
         match self.is_multipath(disk) {
             true => self.map(disk).map(|map| map.device),
             false => self.paths(disk).pop(),
@@ -81,7 +59,7 @@ impl Initiator {
 
     /// Logs in at the first of `urls` that answers, unless it has a session, and with multipath at
     /// further ones. Returns the device.
-    pub(super) async fn attach(&self, disk: &str, urls: &[String]) -> Result<String> {
+    async fn attach(&self, disk: &str, urls: &[String]) -> Result<String> {
         if !self.is_connected(disk) {
             let (url, portal) = reach(urls).await?;
             let interface = match self.multipath.check_configured().await {
@@ -109,6 +87,83 @@ impl Initiator {
         }
         self.add_paths(disk, urls).await;
         self.assemble(disk).await
+    }
+
+    async fn rescan(&self, disk: &str) -> Result<u64> {
+        let (map, mut sessions) = (self.map(disk), self.sessions(disk));
+        sessions.retain(|one| map.is_none() || one.is_logged_in());
+        let mut sizes = Vec::new();
+        for path in sessions.iter().filter_map(Session::device) {
+            sysfs::rescan(&path).await?;
+            sizes.push(sysfs::size_bytes(&path));
+        }
+        let bytes = sizes.into_iter().min().unwrap_or(0);
+        let Some(map) = map else {
+            return Ok(bytes);
+        };
+        if bytes > sysfs::size_bytes(&map.device) {
+            // A path that is down keeps the old size, and no map is larger than one of its paths.
+            self.drop_failed_paths(disk).await?;
+            self.multipath.resize(&map).await?;
+        }
+        Ok(sysfs::size_bytes(&map.device))
+    }
+
+    async fn detach(&self, disk: &str) -> Result<()> {
+        let Some(session) = self.sessions(disk).pop() else {
+            return Ok(());
+        };
+        if let Some(map) = self.map(disk) {
+            self.multipath.remove(&map).await?;
+        }
+        let target = &session.target;
+        let node = ["-m", "node", "-T", target, "-I", &session.interface];
+        self.run(&node, &["--logout"], &[NOT_FOUND]).await?;
+        if self.is_connected(disk) {
+            return Err(Kind::Host.because(format!("iscsiadm did not log out of {target}")));
+        }
+        self.run(&node, &["-o", "delete"], &[NOT_FOUND]).await
+    }
+
+    /// The multipath disks that have too few paths that are up.
+    fn disks_to_update(&self) -> BTreeSet<String> {
+        let sessions = Session::all_of(&self.name).into_iter();
+        let multipath = sessions.filter(|one| one.interface == self.multiple.name);
+        let mut disks: BTreeSet<String> = multipath.map(|one| one.disk().to_owned()).collect();
+        disks.retain(|disk| lacks_paths(&self.sessions(disk)));
+        disks
+    }
+
+    /// multipathd adds the devices of new paths to the map by itself.
+    async fn update_paths(&self, disk: &str) -> Result<()> {
+        let session = self.sessions(disk).into_iter().find(Session::is_logged_in);
+        let portal = session.as_ref().and_then(Session::portal);
+        let (Some(session), Some(portal), Some(_)) = (session, portal, self.map(disk)) else {
+            return Ok(());
+        };
+        let portal = portal.to_string();
+        let discovery = ["-m", "discovery", "-t", "sendtargets", "-p", &portal];
+        let options = ["-I", &self.multiple.name, "-o", "nonpersistent"];
+        let listing = (self.iscsiadm.output(&[&discovery[..], &options].concat())).await?;
+        self.add_paths(disk, &urls_of(&session.target, &listing))
+            .await;
+        Ok(())
+    }
+}
+
+impl Iscsi {
+    pub(super) fn new(name: String, iscsiadm: Tool, multipath: Multipath) -> Self {
+        let interface = |suffix: &str| Interface {
+            name: format!("hedgerow-{}{suffix}", names::hash(&name)),
+            exists: tokio::sync::OnceCell::new(),
+        };
+        Self {
+            single: interface(""),
+            multiple: interface(MULTIPATH_SUFFIX),
+            name,
+            iscsiadm,
+            multipath,
+        }
     }
 
     /// Logs in at those of `urls` that answer, until the disk has enough paths.
@@ -161,32 +216,6 @@ impl Initiator {
         }
     }
 
-    /// The multipath disks that have too few paths that are up.
-    pub(super) fn disks_lacking_paths(&self) -> BTreeSet<String> {
-        let sessions = Session::all_of(&self.name).into_iter();
-        let multipath = sessions.filter(|one| one.interface == self.multiple.name);
-        let mut disks: BTreeSet<String> = multipath.map(|one| one.disk().to_owned()).collect();
-        disks.retain(|disk| lacks_paths(&self.sessions(disk)));
-        disks
-    }
-
-    /// Adds paths to portals that were down when the disk was attached, or that are new.
-    /// multipathd adds their devices to the map by itself.
-    pub(super) async fn restore_paths(&self, disk: &str) -> Result<()> {
-        let session = self.sessions(disk).into_iter().find(Session::is_logged_in);
-        let portal = session.as_ref().and_then(Session::portal);
-        let (Some(session), Some(portal), Some(_)) = (session, portal, self.map(disk)) else {
-            return Ok(());
-        };
-        let portal = portal.to_string();
-        let discovery = ["-m", "discovery", "-t", "sendtargets", "-p", &portal];
-        let options = ["-I", &self.multiple.name, "-o", "nonpersistent"];
-        let listing = (self.iscsiadm.output(&[&discovery[..], &options].concat())).await?;
-        self.add_paths(disk, &urls_of(&session.target, &listing))
-            .await;
-        Ok(())
-    }
-
     async fn drop_failed_paths(&self, disk: &str) -> Result<()> {
         for session in self.sessions(disk).iter().filter(|one| !one.is_logged_in()) {
             let logout = ["-m", "session", "-r", session.id(), "--logout"];
@@ -219,64 +248,6 @@ impl Initiator {
             self.run(&node, &["-o", "delete"], &[]).await.ok();
         }
         logged_in
-    }
-
-    /// Has the kernel read the disk's size again, until it is at least `wanted_bytes`.
-    pub(super) async fn rescan(&self, disk: &str, wanted_bytes: u64) -> Result<u64> {
-        let patience = Patience::new(DEVICE_TIMEOUT);
-        loop {
-            let bytes = self.rescan_once(disk).await?;
-            if bytes >= wanted_bytes {
-                return Ok(bytes);
-            }
-            if !patience.wait().await {
-                let message = format!("{disk} has {bytes} bytes, not yet {wanted_bytes}");
-                return Err(Kind::Unavailable.because(message));
-            }
-        }
-    }
-
-    async fn rescan_once(&self, disk: &str) -> Result<u64> {
-        let (map, mut sessions) = (self.map(disk), self.sessions(disk));
-        sessions.retain(|one| map.is_none() || one.is_logged_in());
-        let mut sizes = Vec::new();
-        for path in sessions.iter().filter_map(Session::device) {
-            sysfs::rescan(&path).await?;
-            sizes.push(sysfs::size_bytes(&path));
-        }
-        let bytes = sizes.into_iter().min().unwrap_or(0);
-        let Some(map) = map else {
-            return Ok(bytes);
-        };
-        if bytes > sysfs::size_bytes(&map.device) {
-            // A path that is down keeps the old size, and no map is larger than one of its paths.
-            self.drop_failed_paths(disk).await?;
-            self.multipath.resize(&map).await?;
-        }
-        Ok(sysfs::size_bytes(&map.device))
-    }
-
-    pub(crate) async fn detach(&self, disk: &str) -> Result<()> {
-        let Some(session) = self.sessions(disk).pop() else {
-            return Ok(());
-        };
-        if let Some(device) = self.device(disk) {
-            if let Some(overlay) = overlay::over(&device) {
-                wait_until_unmounted(disk, &overlay.device).await?;
-                overlay::remove(&overlay).await?;
-            }
-            wait_until_unmounted(disk, &device).await?;
-        }
-        if let Some(map) = self.map(disk) {
-            self.multipath.remove(&map).await?;
-        }
-        let target = &session.target;
-        let node = ["-m", "node", "-T", target, "-I", &session.interface];
-        self.run(&node, &["--logout"], &[NOT_FOUND]).await?;
-        if self.is_connected(disk) {
-            return Err(Kind::Host.because(format!("iscsiadm did not log out of {target}")));
-        }
-        self.run(&node, &["-o", "delete"], &[NOT_FOUND]).await
     }
 
     fn sessions(&self, disk: &str) -> Vec<Session> {
@@ -322,27 +293,6 @@ fn urls_of(target: &str, listing: &str) -> Vec<String> {
     let mut urls: Vec<String> = listing.lines().filter_map(url).collect();
     urls.sort_by_cached_key(|url| names::hash(url));
     urls
-}
-
-async fn wait_until_unmounted(disk: &str, device: &str) -> Result<()> {
-    let patience = Patience::new(UNUSED_TIMEOUT);
-    while is_mounted(device).await? {
-        if !patience.wait().await {
-            return Err(Kind::InUse.because(format!("{disk} ({device}) is still mounted")));
-        }
-    }
-    Ok(())
-}
-
-/// A mounted file system holds its device exclusively (open(2), `O_EXCL`).
-async fn is_mounted(device: &str) -> Result<bool> {
-    let (path, flags) = (
-        device.to_owned(),
-        OFlags::EXCL | OFlags::NONBLOCK | OFlags::CLOEXEC,
-    );
-    let open = move || rustix::fs::open(path, flags, Mode::empty()).err();
-    let error = tokio::task::spawn_blocking(open).await;
-    Ok(error.map_err(on(device))? == Some(Errno::BUSY))
 }
 
 #[cfg(test)]

@@ -9,7 +9,8 @@ use crate::error::{Result, on};
 
 const SESSIONS: &str = "/sys/class/iscsi_session";
 const CONNECTIONS: &str = "/sys/class/iscsi_connection";
-const SECTOR_BYTES: u64 = 512;
+pub(super) const BLOCK_DEVICES: &str = "/sys/block";
+pub(super) const SECTOR_BYTES: u64 = 512;
 
 /// An iSCSI session, which is one path to a disk.
 pub(super) struct Session {
@@ -113,19 +114,19 @@ pub(super) async fn rescan(device: &str) -> Result<()> {
 }
 
 fn folder_of(device: &str) -> PathBuf {
-    Path::new("/sys/block").join(file_name(Path::new(device)))
+    Path::new(BLOCK_DEVICES).join(file_name(Path::new(device)))
 }
 
-fn attribute(path: &Path) -> Option<String> {
+pub(super) fn attribute(path: &Path) -> Option<String> {
     Some(std::fs::read_to_string(path).ok()?.trim().to_owned())
 }
 
-fn children(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+pub(super) fn children(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = std::fs::read_dir(folder).into_iter().flatten();
     entries.flatten().map(|entry| entry.path())
 }
 
-fn file_name(path: &Path) -> &str {
+pub(super) fn file_name(path: &Path) -> &str {
     let name = path.file_name().and_then(|name| name.to_str());
     name.unwrap_or_default()
 }

@@ -1,0 +1,267 @@
+//! Linux's interface to NVMe over TCP: `/dev/nvme-fabrics` creates a controller, and sysfs shows it.
+//!
+//! Invariant: no look-up sends a command to a controller, so none hangs while a node is down.
+
+use std::io::{ErrorKind, Write as _};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use crate::error::{Kind, Result, on};
+use crate::host::command::Tool;
+use crate::host::sysfs::{self, attribute, children, file_name};
+use crate::names;
+
+const FABRICS: &str = "/dev/nvme-fabrics";
+const CONTROLLERS: &str = "/sys/class/nvme";
+const MODULE: &str = "/sys/module/nvme_tcp";
+const MULTIPATH: &str = "/sys/module/nvme_core/parameters/multipath";
+const SUBSYSTEM_PREFIX: &str = "nqn.2026-11.io.hedgerow:";
+const NGUID_DIGITS: usize = 32;
+
+/// The kernel notices a silent node after 3 s, and reconnects every second without giving up.
+/// I/O fails once all controllers have been down for 600 s, as with iSCSI, and they keep
+/// reconnecting. Each queue is a connection that counts against its node's memory.
+const OPTIONS: &str =
+    "reconnect_delay=1,keep_alive_tmo=3,ctrl_loss_tmo=-1,fast_io_fail_tmo=600,nr_io_queues=2";
+
+/// The names under which this host connects. Linux refuses an NQN with two different ids.
+pub(super) struct Identity {
+    pub(super) nqn: String,
+    pub(super) id: [u8; 16],
+}
+
+/// The subsystem of one disk. Its NQN is `nqn.2026-11.io.hedgerow:DISK:NGUID`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Subsystem {
+    pub(super) nqn: String,
+    pub(super) disk: String,
+    nguid: String,
+}
+
+/// A controller of this host, which is one path to a disk.
+pub(super) struct Controller {
+    folder: PathBuf,
+    pub(super) subsystem: Subsystem,
+    pub(super) portal: SocketAddr,
+    pub(super) state: State,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum State {
+    /// The kernel is reconnecting it, or deleting it.
+    Down,
+    /// Connected to a node that does not hold the disk.
+    Standby,
+    /// Connected to the node that holds the disk.
+    Optimized,
+}
+
+/// Loads `nvme-tcp` if need be. Fails unless the kernel will join a disk's paths into one device.
+pub(super) async fn prepare_kernel(modprobe: &Tool) -> Result<()> {
+    if !Path::new(MODULE).exists() || !Path::new(FABRICS).exists() {
+        let loaded = modprobe.run(&["nvme-tcp"], &[]).await;
+        loaded.map_err(on("protocol=nvme needs the kernel module nvme-tcp"))?;
+    }
+    match attribute(Path::new(MULTIPATH)).as_deref() {
+        Some("Y") => Ok(()),
+        _ => Err(Kind::Host.because(
+            "protocol=nvme needs native NVMe multipath: boot with nvme_core.multipath=Y, on a \
+             kernel that has CONFIG_NVME_MULTIPATH",
+        )),
+    }
+}
+
+impl Subsystem {
+    /// `None` unless it is a disk's. A parsed NQN has no comma, and so cannot add a kernel option.
+    pub(super) fn parse(nqn: &str) -> Option<Self> {
+        let (disk, nguid) = nqn.strip_prefix(SUBSYSTEM_PREFIX)?.split_once(':')?;
+        let is_nguid = nguid.len() == NGUID_DIGITS && nguid.chars().all(|c| c.is_ascii_hexdigit());
+        (is_nguid && names::is_disk(disk)).then(|| Self {
+            nqn: nqn.to_owned(),
+            disk: disk.to_owned(),
+            nguid: nguid.to_ascii_lowercase(),
+        })
+    }
+
+    /// The multipath device, which appears with the first optimized path.
+    pub(super) fn device(&self) -> Option<String> {
+        let name = self.device_in(Path::new(sysfs::BLOCK_DEVICES))?;
+        Some(format!("/dev/{name}"))
+    }
+
+    fn device_in(&self, devices: &Path) -> Option<String> {
+        let is_its = |folder: &PathBuf| {
+            let nguid = attribute(&folder.join("nguid")).map(|text| text.replace('-', ""));
+            // Each path has a hidden device with the same NGUID.
+            nguid.as_ref() == Some(&self.nguid)
+                && attribute(&folder.join("hidden")).as_deref() != Some("1")
+        };
+        Some(file_name(&children(devices).find(is_its)?).to_owned())
+    }
+
+    /// Creates a controller. The kernel creates one at a time, so `portal` should be known to be up.
+    pub(super) async fn connect(&self, host: &Identity, portal: SocketAddr) -> Result<()> {
+        let written = write(FABRICS.into(), self.request(host, portal)).await;
+        written.map_err(on(format!("{portal} (see the kernel's log)")))
+    }
+
+    fn request(&self, host: &Identity, portal: SocketAddr) -> String {
+        let (address, port) = (portal.ip(), portal.port());
+        let digits = format!("{:032x}", u128::from_be_bytes(host.id));
+        let id = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]);
+        format!(
+            "transport=tcp,traddr={address},trsvcid={port},nqn={},hostnqn={},hostid={},{OPTIONS}",
+            self.nqn,
+            host.nqn,
+            id.join("-"),
+        )
+    }
+}
+
+impl Controller {
+    pub(super) fn all_of(host: &Identity) -> Vec<Self> {
+        let folders = children(Path::new(CONTROLLERS));
+        folders.filter_map(|one| Self::read(one, host)).collect()
+    }
+
+    fn read(folder: PathBuf, host: &Identity) -> Option<Self> {
+        let read = |name: &str| attribute(&folder.join(name));
+        read("hostnqn").filter(|name| *name == host.nqn)?;
+        let address = read("address")?;
+        let field = |key: &str| address.split(',').find_map(|one| one.strip_prefix(key));
+        let (address, port) = (field("traddr=")?, field("trsvcid=")?);
+        let state = match (&*read("state")?, path_attribute(&folder, "ana_state")) {
+            ("live", Some(access)) if access == "optimized" => State::Optimized,
+            ("live", _) => State::Standby,
+            _ => State::Down,
+        };
+        Some(Self {
+            subsystem: Subsystem::parse(&read("subsysnqn")?)?,
+            portal: SocketAddr::new(address.parse().ok()?, port.parse().ok()?),
+            state,
+            folder,
+        })
+    }
+
+    /// The disk's size as this path last read it; `None` before its first scan.
+    pub(super) fn size_bytes(&self) -> Option<u64> {
+        let sectors: u64 = path_attribute(&self.folder, "size")?.parse().ok()?;
+        Some(sectors * sysfs::SECTOR_BYTES)
+    }
+
+    /// Starts a scan, and does not wait for it.
+    pub(super) async fn rescan(&self) -> Result<()> {
+        self.trigger("rescan_controller").await
+    }
+
+    /// Shuts the controller down, so that its node knows that this host has left.
+    pub(super) async fn delete(&self) -> Result<()> {
+        self.trigger("delete_controller").await
+    }
+
+    async fn trigger(&self, name: &str) -> Result<()> {
+        let file = self.folder.join(name);
+        match write(file.clone(), "1".into()).await {
+            // The kernel deletes a controller by itself when its node refuses this host.
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            written => written.map_err(on(file.display())),
+        }
+    }
+}
+
+/// An attribute of the hidden device below a controller, such as `nvme0c1n1`.
+fn path_attribute(controller: &Path, name: &str) -> Option<String> {
+    let mut paths = children(controller).filter(|path| file_name(path).starts_with("nvme"));
+    paths.find_map(|path| attribute(&path.join(name)))
+}
+
+/// Never creates the file. The kernel does the whole operation within the `write`.
+async fn write(file: PathBuf, text: String) -> std::io::Result<()> {
+    let writing = move || {
+        let mut file = std::fs::File::options().write(true).open(file)?;
+        file.write_all(text.as_bytes())
+    };
+    tokio::task::spawn_blocking(writing).await?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NQN: &str = "nqn.2026-11.io.hedgerow:db:000102030405060708090a0b0c0d0e0f";
+
+    fn host(nqn: &str) -> Identity {
+        Identity {
+            nqn: nqn.into(),
+            id: [0x0a; 16],
+        }
+    }
+
+    /// A folder in place of sysfs.
+    struct Tree(PathBuf);
+
+    impl Tree {
+        fn new(name: &str) -> Self {
+            Self(std::env::temp_dir().join(format!("hedgerow-{name}-{}", std::process::id())))
+        }
+
+        fn set(&self, file: &str, text: &str) {
+            let file = self.0.join(file);
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, format!("{text}\n")).unwrap();
+        }
+    }
+
+    impl Drop for Tree {
+        fn drop(&mut self) {
+            std::fs::remove_dir_all(&self.0).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_request_has_the_portal_both_host_names_and_no_further_option() {
+        let portal = "[fd00::2]:4420".parse().unwrap();
+        let request = Subsystem::parse(NQN).unwrap().request(&host("me"), portal);
+        let wanted = format!(
+            "transport=tcp,traddr=fd00::2,trsvcid=4420,nqn={NQN},hostnqn=me,\
+             hostid=0a0a0a0a-0a0a-0a0a-0a0a-0a0a0a0a0a0a,{OPTIONS}"
+        );
+        assert_eq!(request, wanted);
+        for nqn in [NQN.replace("db", "db,tls"), format!("{NQN},tls")] {
+            assert_eq!(Subsystem::parse(&nqn), None);
+        }
+    }
+
+    #[test]
+    fn a_controller_is_optimized_only_while_it_is_live() {
+        let tree = Tree::new("controller");
+        tree.set("hostnqn", "me");
+        tree.set("subsysnqn", NQN);
+        tree.set("address", "traddr=10.0.0.1,trsvcid=4420,src_addr=10.0.0.9");
+        tree.set("nvme0c1n1/size", "8");
+        for (state, access, wanted) in [
+            ("live", "optimized", State::Optimized),
+            ("live", "inaccessible", State::Standby),
+            ("connecting", "optimized", State::Down),
+        ] {
+            tree.set("state", state);
+            tree.set("nvme0c1n1/ana_state", access);
+            let found = Controller::read(tree.0.clone(), &host("me")).unwrap();
+            assert_eq!((found.state, found.size_bytes()), (wanted, Some(4096)));
+            assert_eq!(found.portal.to_string(), "10.0.0.1:4420");
+        }
+        assert!(Controller::read(tree.0.clone(), &host("other")).is_none());
+    }
+
+    #[test]
+    fn the_device_is_the_visible_one_with_the_nguid() {
+        let (tree, subsystem) = (Tree::new("devices"), Subsystem::parse(NQN).unwrap());
+        let nguid = "00010203-0405-0607-0809-0a0b0c0d0e0f";
+        tree.set("nvme0n1/nguid", &nguid.replace('f', "0"));
+        tree.set("nvme1c1n1/nguid", nguid);
+        tree.set("nvme1c1n1/hidden", "1");
+        assert_eq!(subsystem.device_in(&tree.0), None);
+        tree.set("nvme1n1/nguid", nguid);
+        assert_eq!(subsystem.device_in(&tree.0).unwrap(), "nvme1n1");
+    }
+}
