@@ -1,11 +1,13 @@
 //! `hedgerow dev`: a three-node cluster in one process, with real TCP between the nodes and real
-//! files, one disk exported over iSCSI and NBD, NFS, S3 and Swift, and the API with the web UI.
+//! files, one disk exported over iSCSI, NVMe/TCP and NBD, NFS, S3 and Swift, and the API with the
+//! web UI.
 //!
 //! The addresses are chosen at the first start and kept in `dev.toml`, so that the nodes find each
 //! other, and the initiators the disk, at every later start.
 
 mod address;
 mod admin;
+mod announcement;
 mod cache;
 mod files;
 mod objects;
@@ -24,16 +26,16 @@ use hedgerow_env::{DiskError, Env, parse_disk_size};
 use hedgerow_kms::{KeyFile, Provider};
 use hedgerow_net::VersionRange;
 use hedgerow_node::{
-    Exports, GroupTiming, IscsiConfig, NbdConfig, NfsConfig, Node, NodeConfig, PoolConfig,
-    StoreScale,
+    Exports, GroupTiming, IscsiConfig, NbdConfig, NfsConfig, Node, NodeConfig, NvmeConfig,
+    PoolConfig, StoreScale,
 };
 use hedgerow_protocol::{AdminReply, AdminRequest, Location, Policy, Residence, Roles};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
-use self::address::{Address, NBD, NFS};
+use self::address::{Address, NBD, NFS, NVME, port};
+use self::announcement::announcement;
 use self::objects::{Gateway, Key};
-use crate::config_file::performance_within;
+use crate::config_file::{default_discovery, performance_within};
 use crate::node_command::stop_signal;
 use crate::production::{Logging, Performance, production_env};
 use crate::{gateway, out, progress};
@@ -48,7 +50,7 @@ const POOL_BYTES: u64 = 100 << 30;
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The one disk.
 const DISK: &str = "demo";
-/// The services that export it.
+/// The services that export it, whatever its policy.
 const SERVICES: [&str; 2] = ["iscsi", "nbd"];
 /// For a server whose usual address is taken.
 const ANY_FREE_PORT: &str = "127.0.0.1:0";
@@ -67,6 +69,10 @@ pub(crate) struct DevOptions {
     /// 127.0.0.1:10809; a free port if that is taken]
     #[arg(long, value_name = "ADDR:PORT")]
     nbd: Option<String>,
+    /// Where the NVMe/TCP gateway listens [default: as the last time; at first
+    /// 127.0.0.1:4420; a free port if that is taken]
+    #[arg(long, value_name = "ADDR:PORT")]
+    nvme: Option<String>,
     /// Where the NFS server listens [default: as the last time; at first
     /// 127.0.0.1:2049; a free port if that is taken]
     #[arg(long, value_name = "ADDR:PORT")]
@@ -103,11 +109,18 @@ pub(crate) struct DevOptions {
 }
 
 impl DevOptions {
-    /// Those of `--nbd` and `--nfs`.
-    fn asked_addresses(&self) -> anyhow::Result<[Option<String>; 2]> {
+    /// Those of `--nbd`, `--nfs` and `--nvme`.
+    fn asked_addresses(&self) -> anyhow::Result<[Option<String>; 3]> {
         let nbd = self.nbd.clone().map(|option| NBD.parse(option));
         let nfs = self.nfs.clone().map(|option| NFS.parse(option));
-        Ok([nbd.transpose()?, nfs.transpose()?])
+        let nvme = self.nvme.clone().map(|option| NVME.parse(option));
+        Ok([nbd.transpose()?, nfs.transpose()?, nvme.transpose()?])
+    }
+
+    /// Those of `--api`, `--s3` and `--swift` that are given.
+    fn http_addresses(&self) -> impl Iterator<Item = &str> {
+        let all = [&self.api, &self.s3, &self.swift].into_iter();
+        all.filter_map(Option::as_deref)
     }
 
     fn check_http_addresses(&self) -> anyhow::Result<()> {
@@ -259,7 +272,7 @@ fn keep(directory: &Path, file: &DevFile) -> anyhow::Result<()> {
 async fn start_nodes(
     directory: &Path,
     file: &DevFile,
-    (nbd, nfs): (&str, &NfsConfig),
+    (nbd, nfs, nvme): (&str, &NfsConfig, &NvmeConfig),
     (performance, cache): (Performance, &cache::CacheOptions),
     logging: Logging,
 ) -> anyhow::Result<Vec<Node>> {
@@ -292,6 +305,7 @@ async fn start_nodes(
         let mut options = hedgerow_node::NodeOptions::default();
         options.client_cache = Some(cache.of(directory, &config.name, performance));
         options.nfs = (number == 0).then(|| nfs.clone());
+        options.nvme = (number == 0).then(|| nvme.clone());
         let node = Node::start_with(env, config, options).await?;
         crate::tls::report(&node, None);
         nodes.push(node);
@@ -416,8 +430,11 @@ pub(crate) fn run(
         let portmapper = files::portmapper(options.portmapper.clone())?;
         options.check_http_addresses()?;
         let Prepared { file, moved } = prepare(&directory, options.iscsi.as_deref())?;
-        let [nbd, nfs] = choose_addresses(&directory, asked, &file.iscsi)?;
-        let servers = (&*nbd.listen, &files::config(&nfs.listen, portmapper));
+        let others = Vec::from_iter(options.http_addresses().chain([&*file.iscsi]));
+        let addresses = choose_addresses(&directory, asked, &others)?;
+        let [nbd, nfs, _] = addresses.each_ref().map(|address| &*address.listen);
+        let nvme = nvme_config(&addresses, &others);
+        let servers = (nbd, &files::config(nfs, portmapper), &nvme);
         let nodes = tokio::select! {
             biased;
             nodes = start_nodes(
@@ -433,8 +450,9 @@ pub(crate) fn run(
             if moved {
                 keep(&directory, &file)?;
             }
-            nbd.save(&directory, &first.endpoints()["nbd"])?;
-            nfs.save(&directory, &endpoints["nfs"])?;
+            for address in &addresses {
+                address.save(&directory, &first.endpoints()[address.service.name])?;
+            }
             out::offer(&announcement(
                 &endpoints,
                 &credentials,
@@ -461,18 +479,23 @@ pub(crate) fn run(
     })
 }
 
-/// Where NBD and NFS are to listen. Says so if that is not where they did the last time.
+/// Where NBD, NFS and NVMe/TCP are to listen, beside the listeners at `others`. Says so if that is
+/// not where they did the last time.
 fn choose_addresses(
     directory: &Path,
-    [nbd, nfs]: [Option<String>; 2],
-    portal: &str,
-) -> anyhow::Result<[Address; 2]> {
-    let others = [portal, nfs.as_deref().unwrap_or_default()];
-    let nbd = Address::choose(NBD, directory, nbd, &others)?;
-    let nfs = Address::choose(NFS, directory, nfs, &[portal, &nbd.listen])?;
+    [nbd, nfs, nvme]: [Option<String>; 3],
+    others: &[&str],
+) -> anyhow::Result<[Address; 3]> {
+    let mut reserved = others.to_vec();
+    reserved.extend([&nfs, &nvme].into_iter().filter_map(Option::as_deref));
+    let nbd = Address::choose(NBD, directory, nbd, &reserved)?;
+    reserved.push(&nbd.listen);
+    let nfs = Address::choose(NFS, directory, nfs.clone(), &reserved)?;
+    reserved.push(&nfs.listen);
+    let nvme = Address::choose(NVME, directory, nvme.clone(), &reserved)?;
     let below = directory.display();
     note(&format!("starting {NODES} nodes below {below}"));
-    for address in [&nbd, &nfs] {
+    for address in [&nbd, &nfs, &nvme] {
         if let Some(taken) = &address.taken {
             let name = address.service.name.to_uppercase();
             note(&format!(
@@ -480,7 +503,16 @@ fn choose_addresses(
             ));
         }
     }
-    Ok([nbd, nfs])
+    Ok([nbd, nfs, nvme])
+}
+
+/// The gateway leaves the discovery port to any other listener of `dev` that is to have it.
+fn nvme_config([nbd, nfs, nvme]: &[Address; 3], others: &[&str]) -> NvmeConfig {
+    let all = [others, &[&*nbd.listen, &*nfs.listen]].concat();
+    let mut config = NvmeConfig::new(&nvme.listen);
+    config.discovery_listen = default_discovery(&nvme.listen)
+        .filter(|own| all.iter().all(|other| port(other) != port(own)));
+    config
 }
 
 /// Starts the HTTP servers and waits for the cluster. Addresses that were asked for are taken
@@ -568,62 +600,7 @@ fn note(line: &str) {
     crate::log::note(hedgerow_env::Level::Info, "", line);
 }
 
-/// What a person, or a script, needs next. Scripts take the one `ready` URL to be iSCSI's.
-fn announcement(
-    endpoints: &Endpoints,
-    Credentials { token, key }: &Credentials,
-    directory: &Path,
-    in_json: bool,
-) -> String {
-    let (url, nbd) = (&endpoints["iscsi"], &endpoints["nbd"]);
-    let own = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("hedgerow"));
-    let here = std::env::current_dir().ok();
-    let own = as_typed(&own, here.as_deref()).display().to_string();
-    let stop = std::process::id();
-    if in_json {
-        let line = json!({
-            "schema_version": 1, "ready": [url], "program": own, "directory": directory, "pid": stop,
-            "endpoints": endpoints, "token": token, "key_file": key_file(directory),
-            "s3_access_key": key.as_ref().map(|key| &key.id),
-            "s3_secret_key": key.as_ref().map(|key| &key.secret),
-        });
-        return line.to_string();
-    }
-    let at = match default_directory() {
-        Ok(default) if default == directory => String::new(),
-        _ => format!(" --dir {}", directory.display()),
-    };
-    let too_old = format!("needs a newer feature level: {own} cluster upgrade{at}");
-    let objects = match key {
-        Some(key) => key.commands(endpoints),
-        None => format!("  S3, Swift    {too_old}"),
-    };
-    let shares = files::commands(&endpoints["nfs"], &own, &at);
-    let ui = match token {
-        Some(token) => web::login_link(&endpoints["api"], token),
-        None => too_old,
-    };
-    format!(
-        "ready {url}\n  also NBD     {nbd}\n  web UI       {ui}\n  \
-         list disks   {own} disk list{at}\n  status       {own} status{at}\n  \
-         try it       qemu-io -f raw -c 'write -P 0xab 0 1M' -c 'read -P 0xab 0 1M' {url}\n\
-         {shares}\n{objects}\n  \
-         stop         Ctrl-C, or kill {stop}"
-    )
-}
-
-/// The shortest that can be typed to run `program` from the folder `here`: its path from there when
-/// it is below, else the whole one. A shell looks up a bare name elsewhere, so that gets a `./`.
-fn as_typed(program: &Path, here: Option<&Path>) -> PathBuf {
-    let below = here.and_then(|here| program.strip_prefix(here).ok());
-    match below {
-        Some(below) if below.components().count() > 1 => below.to_path_buf(),
-        Some(below) => Path::new(".").join(below),
-        None => program.to_path_buf(),
-    }
-}
-
-/// Each service's URL among `urls`; `None` until all have one.
+/// Each service's URL among `urls`; `None` until all of [`SERVICES`] have one.
 fn endpoints(urls: &[String]) -> Option<Endpoints> {
     let of = |service| {
         let scheme = format!("{service}://");
@@ -632,7 +609,9 @@ fn endpoints(urls: &[String]) -> Option<Endpoints> {
             urls.iter().find(|url| url.starts_with(&scheme))?.clone(),
         ))
     };
-    SERVICES.into_iter().map(of).collect()
+    let mut all: Endpoints = SERVICES.into_iter().map(of).collect::<Option<_>>()?;
+    all.extend(of("nvme"));
+    Some(all)
 }
 
 /// Creates the disk if it is not there, and waits until every service exports it.
@@ -701,81 +680,5 @@ mod tests {
         assert_eq!(again.file.iscsi, "127.0.0.1:33001");
         assert_eq!(again.file.rpc, first.file.rpc);
         std::fs::remove_dir_all(&directory).unwrap();
-    }
-
-    #[test]
-    fn a_program_below_the_current_folder_is_named_from_there() {
-        let typed = |program: &str, here: &str| {
-            let typed = as_typed(Path::new(program), Some(Path::new(here)));
-            typed.display().to_string()
-        };
-        let program = "/home/you/hedgerow/target/release/hedgerow";
-        assert_eq!(
-            typed(program, "/home/you/hedgerow"),
-            "target/release/hedgerow"
-        );
-        assert_eq!(
-            typed(program, "/home/you/hedgerow/target/release"),
-            "./hedgerow"
-        );
-        assert_eq!(typed(program, "/home/you/hedge"), program);
-        assert_eq!(as_typed(Path::new(program), None), Path::new(program));
-    }
-
-    fn credentials(token: &str, id: &str, secret: &str) -> Credentials {
-        let (id, secret) = (id.into(), secret.into());
-        Credentials {
-            token: Some(token.into()),
-            key: Some(Key { id, secret }),
-        }
-    }
-
-    /// README's first screen shows what is printed here.
-    #[test]
-    fn the_readme_shows_what_is_printed() {
-        let readme = include_str!("../../README.md");
-        let url = "iscsi://127.0.0.1:3260/iqn.2026-11.io.hedgerow:demo/0";
-        let directory = default_directory().expect("tests have a home");
-        let urls = [url, "nbd://127.0.0.1:10809/demo"].map(String::from);
-        let mut endpoints = endpoints(&urls).unwrap();
-        endpoints.insert("api", "http://127.0.0.1:7480".into());
-        endpoints.insert("nfs", "nfs://127.0.0.1:2049".into());
-        endpoints.insert("s3", "http://127.0.0.1:7900".into());
-        endpoints.insert("swift", "http://127.0.0.1:7980".into());
-        let told = announcement(
-            &endpoints,
-            &credentials("hrt_...", "...", "..."),
-            &directory,
-            false,
-        );
-        let own = as_typed(
-            &std::env::current_exe().unwrap(),
-            std::env::current_dir().ok().as_deref(),
-        );
-        let told = told
-            .replace(&own.display().to_string(), "target/release/hedgerow")
-            .replace(&std::process::id().to_string(), "21685");
-        assert!(readme.contains(&told), "not in README.md:\n{told}");
-        assert!(readme.contains("starting 3 nodes below /home/you/.local/share/hedgerow/dev"));
-    }
-
-    #[test]
-    fn scripts_get_one_line_of_json() {
-        let urls = ["iscsi://a:1/b/0", "nbd://a:2/b"].map(String::from);
-        assert_eq!(endpoints(&urls[..1]), None);
-        let told = announcement(
-            &endpoints(&urls).unwrap(),
-            &credentials("t", "i", "s"),
-            Path::new("/data"),
-            true,
-        );
-        let line: serde_json::Value = serde_json::from_str(&told).unwrap();
-        assert_eq!(line["schema_version"], 1);
-        assert_eq!(line["ready"], json!(["iscsi://a:1/b/0"]));
-        assert_eq!(line["endpoints"], json!({"iscsi": urls[0], "nbd": urls[1]}));
-        assert_eq!(line["directory"], "/data");
-        assert_eq!(line["token"], "t");
-        assert_eq!([&line["s3_access_key"], &line["s3_secret_key"]], ["i", "s"]);
-        assert!(!told.contains('\n'));
     }
 }

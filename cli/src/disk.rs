@@ -16,6 +16,7 @@ mod image_source;
 mod image_target;
 mod import;
 mod list;
+pub(crate) mod nvme;
 mod paths;
 mod policy;
 mod schedule;
@@ -150,7 +151,7 @@ pub(crate) struct CreateDisk {
     /// Its size, such as 10GiB, 10Gi or 10G (all units are binary). A fraction such as 1.1G is
     /// rounded up to a whole block
     size: String,
-    /// A block device for iSCSI and NBD, or a file share
+    /// A block device for iSCSI, NVMe/TCP and NBD, or a file share
     #[arg(
         long = "type",
         value_name = "TYPE",
@@ -383,8 +384,9 @@ async fn show_with_copies(session: &Session, name: &str) -> anyhow::Result<()> {
             .unwrap_or_default();
         let copies = copies.as_ref().map(text::copies).unwrap_or_default();
         say!(
-            "{}{backup}{copies}",
-            text::details(&details, space.as_ref(), savings, &session.options)
+            "{}{backup}{copies}{}",
+            text::details(&details, space.as_ref(), savings, &session.options),
+            nvme::advice(&details)
         );
     }
     Ok(())

@@ -158,6 +158,8 @@ step("writes to the URL on the disk's page show in its chart", async () => {
   const writes = chart.getByRole("definition").last();
   await writes.getByText("0", { exact: true }).waitFor();
   assert.equal(await chart.evaluate(showsWrites), false);
+  await page.getByRole("radio", { name: "NVMe/TCP" }).check();
+  await page.getByText(/nvme connect --transport=tcp --traddr=127/).waitFor();
   await page.getByRole("radio", { name: "NBD" }).check();
   const url = await page.getByText(/^nbd:\/\//).innerText();
   // A deduplicating disk would store nothing of zeros.

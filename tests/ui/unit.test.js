@@ -8,7 +8,7 @@ import { accessChange, accessValues } from "../../api/ui/dialogs/access-fields.j
 import { scheduleOf, scheduleValues } from "../../api/ui/dialogs/schedule-fields.js";
 import { path } from "../../api/ui/lib/api.js";
 import { bytes, latency, printable } from "../../api/ui/lib/format.js";
-import { hostCommands, mountCommands } from "../../api/ui/lib/host-commands.js";
+import { hostCommands, mountCommands, nvmeCommands } from "../../api/ui/lib/host-commands.js";
 import { dataRanges, foreignFormat } from "../../api/ui/lib/images.js";
 import { folders } from "../../api/ui/lib/objects.js";
 
@@ -37,6 +37,17 @@ test("a key keeps its empty folders, and cannot disguise its ending", () => {
 test("nbd-client gets an IPv6 address without brackets", () => {
   const [[, script]] = hostCommands("nbd://[fd00::1]:10809/db", OPEN);
   assert.match(script, /^nbd-client fd00::1 10809 \/dev\/nbd0 -name db$/m);
+});
+
+test("nvme connect is run for every portal, and gets an IPv6 address without brackets", () => {
+  const script = nvmeCommands(["nvme://[fd00::1]:4420/nqn.x:d$b", "nvme://b:4421/nqn.x:d$b"]);
+  const standIns = 'modprobe() { :; }; grep() { :; }; nvme() { echo "$@"; }\n';
+  const printed = execFileSync("sh", ["-c", standIns + script], { encoding: "utf8" });
+  const rest = "--nqn=nqn.x:d$b --reconnect-delay=1 --keep-alive-tmo=3 --ctrl-loss-tmo=-1";
+  assert.deepEqual(printed.trim().split("\n"), [
+    `connect --transport=tcp --traddr=fd00::1 --trsvcid=4420 ${rest}`,
+    `connect --transport=tcp --traddr=b --trsvcid=4421 ${rest}`,
+  ]);
 });
 
 test("mount gets an IPv6 address in brackets, and a port only if it is unusual", () => {

@@ -95,13 +95,13 @@ function AccessFields({ form: { values, bind }, stored }) {
   return html`
     <div class="columns fields">
       <${TextField} label="Allowed initiators" rows="2" placeholder="iqn.2026-01.org.example:vm1"
-        hint="One a line; empty for any." ...${bind("initiators")} />
+        hint="IQNs and NVMe host NQNs, one a line; empty for any." ...${bind("initiators")} />
       <${TextField} label="Allowed IP ranges" rows="2" placeholder="10.0.0.0/24"
         hint="One a line; empty for any. Only the word any opens a closed disk to all."
         ...${bind("ranges")} />
     </div>
     <${Segments} label="CHAP" options=${Object.entries(MODES)} ...${bind("chap")}
-      hint="A disk with CHAP or a list of initiators is not served over NBD." />
+      hint="CHAP leaves only iSCSI. A list of initiators rules out NBD." />
     ${values.chap !== "off" && login("Initiator", "user", "secret", stored?.chap_user)}
     ${
       values.chap === "mutual" &&

@@ -20,7 +20,7 @@ import { ScheduleFields, scheduleOf } from "./schedule-fields.js";
 /** @import * as Api from "hedgerow-api" */
 
 const DEFAULT_SIZE_BYTES = 10 * 2 ** 30;
-const TYPES = Object.entries({ block: "Block (iSCSI, NBD)", nfs: "File share (NFS)" });
+const TYPES = Object.entries({ block: "Block device", nfs: "File share (NFS)" });
 /** A fractional size of a new share is rounded up to this, which every block size divides. */
 const SHARE_UNIT_BYTES = 65_536;
 

@@ -1,5 +1,5 @@
-// The shell commands that connect a host to a disk or a share (docs/operations/connecting.md and
-// files.md).
+// The shell commands that connect a host to a disk or a share (docs/operations/connecting.md,
+// nvme.md and files.md).
 //
 // Invariant: every value from the cluster is quoted for the shell. Secrets are never known here:
 // the commands take them from variables.
@@ -10,7 +10,7 @@ import { shellQuote as quote } from "./format.js";
 /** @typedef {Record<"scheme" | "portal" | "host" | "port" | "name", string>} Endpoint */
 
 /**
- * @param {string} url `iscsi://HOST:PORT/TARGET/0`, `nbd://HOST:PORT/NAME` or the same with `nfs`
+ * @param {string} url `iscsi://HOST:PORT/TARGET/0`, or `SCHEME://HOST:PORT/NAME` for the others
  * @returns {Endpoint}
  */
 export function endpointOf(url) {
@@ -73,6 +73,25 @@ export function hostCommands(url, access) {
     scheme === "nbd" ? ["Linux", script(nbd)] : ["Linux", script(openIscsi(endpoint, access))],
     ["QEMU", script(qemu(url, access))],
   ];
+}
+
+/**
+ * The commands that connect Linux to a disk at all its NVMe/TCP portals. nvme-cli has no option for
+ * `fast_io_fail_tmo` before 2.9, so they set that time-out through sysfs.
+ * @param {string[]} urls at least one
+ */
+export function nvmeCommands(urls) {
+  const connect = (/** @type {Endpoint} */ { host, port }) =>
+    `nvme connect --transport=tcp --traddr=${quote(host)} --trsvcid=${port} --nqn="$N" \\\n` +
+    "  --reconnect-delay=1 --keep-alive-tmo=3 --ctrl-loss-tmo=-1";
+  return [
+    `N=${quote(endpointOf(urls[0]).name)}`,
+    "modprobe nvme-tcp",
+    ...urls.map(endpointOf).map(connect),
+    'for f in $(grep -lxF "$N" /sys/class/nvme/*/subsysnqn); do',
+    '  echo 600 > "${f%/*}/fast_io_fail_tmo"',
+    "done",
+  ].join("\n");
 }
 
 /**

@@ -4,13 +4,14 @@ import { Copyable } from "../components/copy.js";
 import { Segments, SelectField, useForm } from "../components/fields.js";
 import { Card } from "../components/layout.js";
 import { Empty } from "../components/states.js";
-import { endpointOf, hostCommands } from "../lib/host-commands.js";
+import { endpointOf, hostCommands, nvmeCommands } from "../lib/host-commands.js";
 import { html } from "../lib/html.js";
 
 /** @import * as Api from "hedgerow-api" */
 
 const PROTOCOLS = [
   ["iscsi", "iSCSI"],
+  ["nvme", "NVMe/TCP"],
   ["nbd", "NBD"],
 ];
 
@@ -29,12 +30,24 @@ export function Connect({ disk: { urls, access } }) {
   }
   const [scheme] = protocols.find(([id]) => id === values.scheme) ?? protocols[0];
   const choices = urlsOf(scheme);
+  const protocol = html`<${Segments} label="Protocol" options=${protocols} ...${bind("scheme")}
+    value=${scheme} />`;
+  if (scheme === "nvme") {
+    return html`<${Card} title="Connect a host">
+      ${protocol}
+      <${Copyable} label="the commands" text=${nvmeCommands(choices)} />
+      <p class="muted small">
+        Run them as root on Linux, with nvme-cli. The kernel joins the paths into one device.
+        ${access.initiators.length > 0 && " The host's NQN must be among the allowed initiators."}
+      </p>
+    <//>`;
+  }
   const url = choices.includes(values.url) ? values.url : choices[0];
   const commands = new Map(hostCommands(url, access));
   const secrets = access.mutual_chap_user ? "SECRET and TARGET_SECRET" : "SECRET";
   return html`<${Card} title="Connect a host">
     <div class="columns stats">
-      <${Segments} label="Protocol" options=${protocols} ...${bind("scheme")} value=${scheme} />
+      ${protocol}
       <${Segments} label="Client" options=${[...commands.keys()].map((name) => [name, name])}
         ...${bind("client")} />
     </div>

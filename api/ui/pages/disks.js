@@ -82,7 +82,7 @@ const DISKS = {
   noun: "disk",
   title: "Disks",
   icon: "disk",
-  summary: "Thin, replicated block devices for iSCSI and NBD. Shares and buckets are disks too.",
+  summary: "Thin, replicated devices for iSCSI, NVMe and NBD. Shares and buckets are disks too.",
   hint: "A virtual disk is ready at once, and takes space only where it is written.",
 };
 const SHARES = {

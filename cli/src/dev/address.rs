@@ -1,4 +1,4 @@
-//! [`Address`]: where `hedgerow dev` serves NBD or NFS.
+//! [`Address`]: where `hedgerow dev` serves NBD, NFS or NVMe/TCP.
 //!
 //! Invariant: unless an option asks for an address, a service never keeps `dev` from starting: when
 //! its port is taken it moves to a free one. Each address has a file of its own, because earlier
@@ -8,7 +8,7 @@ use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use hedgerow_node::{NbdConfig, NfsConfig, check_address};
+use hedgerow_node::{NbdConfig, NfsConfig, NvmeConfig, check_address};
 use serde::Deserialize;
 
 use super::ANY_FREE_PORT;
@@ -22,12 +22,16 @@ pub(super) const NFS: Service = Service {
     name: "nfs",
     port: NfsConfig::DEFAULT_PORT,
 };
+pub(super) const NVME: Service = Service {
+    name: "nvme",
+    port: NvmeConfig::DEFAULT_PORT,
+};
 
 #[derive(Clone, Copy)]
 pub(super) struct Service {
     /// Also that of its option and of its endpoint.
     pub(super) name: &'static str,
-    /// Its usual port, which is used on loopback because neither service authenticates.
+    /// Its usual port, which is used on loopback because no such service authenticates.
     port: u16,
 }
 
@@ -108,7 +112,7 @@ impl Address {
     }
 }
 
-fn port(address: &str) -> &str {
+pub(super) fn port(address: &str) -> &str {
     address.rsplit_once(':').map_or("", |(_, port)| port)
 }
 

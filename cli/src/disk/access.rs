@@ -19,11 +19,11 @@ const SECRET_LINE_BYTES_MAX: u64 = 1024;
 /// Who may use a disk.
 #[derive(Args, Debug)]
 pub(super) struct AccessFlags {
-    /// Only these iSCSI initiator names may see and use the disk, or `any`. Repeat the flag or
-    /// separate them by commas. Such a disk is not served over NBD
+    /// Only these iSCSI initiator names and NVMe host NQNs may see and use the disk, or `any`.
+    /// Repeat the flag or separate them by commas. Such a disk is not served over NBD
     #[arg(
         long,
-        value_name = "IQN",
+        value_name = "IQN|NQN",
         value_delimiter = ',',
         alias = "allow-initiators"
     )]
@@ -32,7 +32,7 @@ pub(super) struct AccessFlags {
     /// With --allow-initiator, a host must match both. `any` also opens a closed disk or share
     #[arg(long, value_name = "RANGE", value_delimiter = ',', alias = "allow-ips")]
     allow_ip: Option<Vec<String>>,
-    /// Initiators must log in with CHAP as this user. Such a disk is not served over NBD
+    /// Initiators must log in with CHAP as this user. Such a disk is served only over iSCSI
     #[arg(long, value_name = "USER", requires = "chap_secret_file")]
     chap_user: Option<String>,
     /// The file whose first line is the CHAP secret, 12 to 255 bytes; `-` for standard input

@@ -91,7 +91,7 @@ impl From<DiskView> for Disk {
 /// A client with an open session to a disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct ConnectedClient {
-    /// Its name, such as an iSCSI initiator name.
+    /// Its name, such as an iSCSI initiator name or an NVMe host NQN.
     pub name: String,
     /// The node that it is connected to.
     pub node: String,

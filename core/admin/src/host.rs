@@ -20,8 +20,8 @@ pub struct NodeHost {
     pub processors: u32,
     /// The memory of its process.
     pub resident_bytes: Option<u64>,
-    /// The client protocols that it is configured for: `iscsi`, `nbd`, `nfs`, `s3` and `swift`. Null
-    /// if it does not say.
+    /// The client protocols that it is configured for: `iscsi`, `nbd`, `nvme`, `nfs`, `s3` and
+    /// `swift`. Null if it does not say.
     pub gateways: Option<Vec<String>>,
 }
 

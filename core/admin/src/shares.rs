@@ -26,7 +26,7 @@ const NFS_PORT: &str = "2049";
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum DiskType {
-    /// A block device, for iSCSI and NBD.
+    /// A block device, for iSCSI, NVMe/TCP and NBD.
     #[default]
     Block,
     /// A file share.

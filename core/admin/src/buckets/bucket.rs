@@ -22,7 +22,7 @@ const PAGE_BUCKETS_DEFAULT: u32 = 50;
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum DiskKind {
-    /// Blocks, for iSCSI and NBD.
+    /// Blocks, for iSCSI, NVMe/TCP and NBD.
     Block,
     /// Objects, for S3 and Swift. Its `size_bytes` is its address space, and says nothing of its use.
     Bucket,

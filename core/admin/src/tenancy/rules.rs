@@ -10,10 +10,10 @@ use super::{invalid, nullable};
 use crate::{AdminError, Export};
 
 /// Who may use a disk. A host must pass every rule that is set. A disk with initiator names or CHAP
-/// cannot be opened over NBD.
+/// cannot be opened over NBD, and a disk with CHAP cannot be opened over NVMe/TCP.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct DiskAccess {
-    /// The iSCSI initiator names that may use it; empty for any.
+    /// The iSCSI initiator names and NVMe host NQNs that may use it; empty for any.
     pub initiators: Vec<String>,
     /// The IP ranges that may use it; empty for any.
     pub ip_ranges: Vec<String>,
@@ -41,7 +41,7 @@ impl From<&TenancyReport> for DiskAccess {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DiskAccessChange {
-    /// The iSCSI initiator names that may use it; empty or `["any"]` for any.
+    /// The iSCSI initiator names and NVMe host NQNs that may use it; empty or `["any"]` for any.
     #[schema(max_items = 64)]
     pub initiators: Option<Vec<String>>,
     /// The addresses or ranges that may use it, such as `10.0.0.0/24`; empty or `["any"]` for any.

@@ -1,0 +1,85 @@
+//! The commands that connect a Linux host to a disk over NVMe/TCP (docs/operations/nvme.md).
+//!
+//! Invariant: they work with nvme-cli 2.3 and later. It has no option for `fast_io_fail_tmo` before
+//! 2.9, so that time-out is set through sysfs.
+
+use hedgerow_admin::{DiskDetails, DiskKind};
+
+use crate::client::shell_word;
+use crate::render::printable;
+
+/// A host notices a dead node in seconds, and never gives a path up.
+const OPTIONS: &str = "--reconnect-delay=1 --keep-alive-tmo=3 --ctrl-loss-tmo=-1";
+/// Without it, I/O to a disk that has no path left would wait for ever.
+const FAST_IO_FAIL_SECONDS: u32 = 600;
+/// Linux takes no larger blocks than a page.
+const BLOCK_BYTES_MAX: u32 = 4096;
+
+/// The portal and the subsystem's name in `nvme://HOST:PORT/NQN`.
+fn parts(url: &str) -> Option<(&str, &str)> {
+    url.strip_prefix("nvme://")?.split_once('/')
+}
+
+/// `nvme connect` for one URL, with Linux's default time-outs; `None` for another protocol's URL.
+pub(crate) fn connect_command(url: &str) -> Option<String> {
+    let (portal, name) = parts(url)?;
+    let (host, port) = portal.rsplit_once(':')?;
+    let [host, port, name] = [host.trim_matches(['[', ']']), port, name].map(shell_word);
+    Some(format!(
+        "nvme connect --transport=tcp --traddr={host} --trsvcid={port} --nqn={name}"
+    ))
+}
+
+/// The commands that connect to all NVMe/TCP portals among `urls`; `None` if there is none.
+fn script(urls: &[String]) -> Option<Vec<String>> {
+    let name = shell_word(urls.iter().find_map(|url| parts(url))?.1);
+    let connects = urls.iter().filter_map(|url| connect_command(url));
+    let mut lines = vec!["modprobe nvme-tcp".to_owned()];
+    lines.extend(connects.map(|command| format!("{command} {OPTIONS}")));
+    lines.push(format!(
+        "for f in $(grep -lxF {name} /sys/class/nvme/*/subsysnqn); \
+         do echo {FAST_IO_FAIL_SECONDS} > \"${{f%/*}}/fast_io_fail_tmo\"; done"
+    ));
+    Some(lines)
+}
+
+/// The last paragraph of `disk show`, after an empty line: the commands, or why a block disk cannot
+/// have any.
+pub(super) fn advice(details: &DiskDetails) -> String {
+    if let Some(lines) = script(&details.disk.urls) {
+        let lines = Vec::from_iter(lines.iter().map(|line| printable(line)));
+        let lines = lines.join("\n  ");
+        return format!("\n\nTo connect a Linux host over NVMe/TCP, run as root:\n  {lines}");
+    }
+    let obstacle = match &details.disk.policy {
+        _ if details.kind != DiskKind::Block => return String::new(),
+        _ if details.access.chap_user.is_some() => "demands CHAP",
+        policy if policy.clustered => "is clustered",
+        policy if policy.block_size > BLOCK_BYTES_MAX => "has blocks of 64 KiB",
+        _ => return String::new(),
+    };
+    format!("\n\nThe disk {obstacle}, so it is not served over NVMe/TCP.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_shows_the_commands_for_every_portal() {
+        let name = "nqn.2026-11.io.hedgerow:db-1:5f0c2a9e41d7836b0000000000000007";
+        let mut urls = vec!["iscsi://10.0.0.1:3260/iqn.2026-11.io.hedgerow:db-1/0".to_owned()];
+        assert_eq!(script(&urls), None);
+        urls.extend((1..=3).map(|node| format!("nvme://10.0.0.{node}:4420/{name}")));
+        let text = script(&urls).unwrap().join("\n");
+        let manual = include_str!("../../../docs/operations/nvme.md");
+        assert!(manual.contains(&text), "not in nvme.md:\n{text}");
+    }
+
+    #[test]
+    fn an_ipv6_address_loses_its_brackets_and_a_name_is_quoted() {
+        let command = connect_command("nvme://[fd00::1]:4421/a;b").unwrap();
+        let end = "--traddr=fd00::1 --trsvcid=4421 --nqn='a;b'";
+        assert!(command.ends_with(end), "{command}");
+    }
+}
