@@ -12,6 +12,7 @@ from pathlib import Path
 
 import boto3
 import botocore
+import host as nvme
 import swiftclient
 from botocore.config import Config
 from botocore.exceptions import ClientError
@@ -66,6 +67,7 @@ def checked(done, *refusals):
 class Cluster:
     rpc: str
     iscsi: str
+    nvme: str
     nbd: str
     nfs: str
     s3: str
@@ -97,6 +99,28 @@ class Cluster:
         host, port = self.nbd.split(":")
         server = f"server.type=inet,server.host={host},server.port={port}"
         self.qemu(f"driver=nbd,{server},export={disk}", command)
+
+    def subsystem(self, disk):
+        """The NQN in the disk's NVMe URL."""
+        urls = self.cli(f"disk show {disk}")["disk"]["urls"]
+        names = [url.rsplit("/", 1)[1] for url in urls if url.startswith("nvme:")]
+        assert names, urls
+        return names[0]
+
+    def over_nvme(self, subsystem, host=nvme.HOST):
+        """A controller that serves I/O. Discovery must list just the subsystems that connect."""
+        is_listed = nvme.Record(self.nvme, subsystem) in nvme.discover(self.nvme, host)
+        try:
+            controller = nvme.Controller(self.nvme, subsystem, host)
+        except nvme.Failed as failure:
+            assert failure.is_final, failure
+            assert not is_listed or failure.status == nvme.INVALID_HOST, failure
+            raise Refused(failure) from failure
+        controller.await_optimized()
+        if not is_listed:
+            controller.disconnect()
+            raise AssertionError(f"discovery lacks {subsystem}")
+        return controller
 
     def nfs_url(self, path):
         host, port = self.nfs.split(":")

@@ -4,6 +4,7 @@ import json
 import time
 from pathlib import Path
 
+import host as nvme
 from cluster import eventually, refused
 from subjects import DATA, PATTERN
 
@@ -199,12 +200,19 @@ class Protect(Guard):
 
 class Initiators(Guard):
     def set(self, subject):
-        subject.cli("disk set NAME --allow-initiator iqn.2026-01.test:listed")
+        names = "iqn.2026-01.test:listed,nqn.2026-01.test:Known"
+        subject.cli(f"disk set NAME --allow-initiator {names}")
 
     def check(self, subject):
         cluster, name = subject.cluster, subject.name
         eventually(lambda: cluster.over_iscsi(name, READ, host="listed"))
         refused(cluster.over_iscsi, name, READ, host="other")
+        eventually(lambda: subject.read_over_nvme(host="nqn.2026-01.test:known"))
+        refused(subject.read_over_nvme, host="nqn.2026-01.test:listed", because="0x182")
+        subsystem = cluster.subsystem(name)
+        status = nvme.status_of(nvme.Controller, cluster.nvme, subsystem, "iqn.2026-01.test:listed")
+        assert status == nvme.INVALID_HOST
+        refused(cluster.over_iscsi, name, READ, host="known")
         refused(cluster.over_nbd, name, READ)
 
 
@@ -219,9 +227,13 @@ class Addresses(Guard):
         refused(subject.read)
         if subject.kind == "disk":
             refused(subject.cluster.over_nbd, subject.name, READ)
+            refused(subject.read_over_nvme, because="0x182")
 
 
 class Chap(Guard):
+    def prepare(self, subject):
+        self.subsystem = subject.cluster.subsystem(subject.name)
+
     def set(self, subject):
         Path(subject.name).touch(0o600)
         Path(subject.name).write_text("a-long-chap-secret")
@@ -233,6 +245,11 @@ class Chap(Guard):
         refused(subject.read)
         refused(subject.read, secret="another-chap-secret")
         refused(subject.cluster.over_nbd, subject.name, READ)
+        listed = nvme.discover(subject.cluster.nvme)
+        assert not [it for it in listed if f":{subject.name}:" in it.subsystem]
+        # No URL names a copy's NQN, so only the original's is known.
+        if f":{subject.name}:" in self.subsystem:
+            refused(subject.cluster.over_nvme, self.subsystem, because="0x191")
 
 
 class Exports(Guard):
@@ -292,6 +309,8 @@ class Encryption(Guard):
         if subject.kind == "disk":
             command = f"write -P {self.PATTERN} 1M 64k"
             eventually(lambda: subject.cluster.over_iscsi(subject.name, command))
+            with subject.cluster.over_nvme(subject.cluster.subsystem(subject.name)) as controller:
+                controller.write(2 << 20, bytes([self.PATTERN]) * 65536)
         else:
             subject.fill(f"secret-{time.monotonic_ns()}", self.TEXT)
 

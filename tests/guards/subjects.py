@@ -85,6 +85,10 @@ class Subject:
         else:
             assert self.owner.s3_read(self.name) == DATA
 
+    def read_over_nvme(self, **login):
+        with self.cluster.over_nvme(self.cluster.subsystem(self.name), **login) as controller:
+            assert controller.read(0, 65536) == bytes([PATTERN]) * 65536
+
     def repository(self):
         return Path(f"backups-{self.people.row}").absolute()
 

@@ -3,7 +3,7 @@
 use super::{
     Scenario, admin, alerts, api, backup, cache, chap, checks, corruption, counter, dev, doctor,
     drivers, drives, erasure, guards, install, kms, lifecycle, loss, memory, metrics, mirror, nbd,
-    nfs, nodes, old_store, overwrite, pair, paths, pools, process, rack, s3, scrub, secure,
+    nfs, nodes, nvme, old_store, overwrite, pair, paths, pools, process, rack, s3, scrub, secure,
     services, snapshots, space, suites, swift, tenants, tiers, ui, unsynced, volumes,
 };
 use crate::ci::Tool;
@@ -78,7 +78,7 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("guards", guards::tell)
         .claims("each guard holds through clone, revert, restore and a new owner, in every protocol")
         .covers("xtask/src/e2e/guards.rs tests/guards/ core/node/src/admin/ core/node/src/gateways/ \
-             core/namespace/src/grants/ backup/src/access").heavy(),
+             core/namespace/src/grants/ backup/src/access tests/nvme/host.py").heavy(),
     Scenario::new("loss", loss::tell)
         .claims("scheduled backups outlive a node; what only it held is listed, given up and healed")
         .covers("xtask/src/e2e/loss.rs backup/ core/node/src/admin/damage"),
@@ -113,6 +113,10 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("nbd", nbd::tell)
         .claims("NBD and iSCSI clients see the same disk, at once and after kill -9")
         .covers("xtask/src/e2e/nbd.rs gateways/nbd/ core/proxy/src/volumes/"),
+    Scenario::new("nvme", nvme::tell)
+        .claims("an NVMe/TCP host shares a disk with iSCSI and NBD, and changes paths after kill -9")
+        .covers("xtask/src/e2e/nvme.rs tests/nvme/ gateways/nvme/ core/node/src/gateways/nvme \
+             core/proxy/src/volumes/claim"),
     Scenario::new("nfs", nfs::tell)
         .claims("libnfs and qemu keep files in a share through kill -9, snapshots, a clone and a backup")
         .covers("xtask/src/e2e/nfs/ gateways/nfs/ core/namespace/src/files/ core/node/src/shares/"),

@@ -3,11 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 
 use super::{image, qemu, step};
-use crate::cluster::{Dev, DevStart, free_ports, url_of};
+use crate::cluster::{Dev, DevStart, START_TIMEOUT, free_ports, isolated, url_of};
+use crate::repository;
+use crate::run::expected;
 use crate::usage::Usage;
 
 /// Spans several rounds of heartbeats, lease renewals and polls.
@@ -31,6 +33,10 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let url = dev.url.clone();
     check_list(&dev.ask(&["disk", "list"])?, &url)?;
     check_status(&dev.ask(&["status"])?)?;
+    let connect = dev.process.wait_line("nvme connect ", START_TIMEOUT)?;
+    step("connect as the printed command says", || {
+        connect_over_nvme(folder, &connect)
+    })?;
     step("make a disk, cut it, let it grow, delete it", || {
         lifecycle(&dev)
     })?;
@@ -54,6 +60,10 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     })?;
     step("patterns are still there", || patterns_survived(&url))?;
 
+    step("the same command connects again", || {
+        connect_over_nvme(folder, &connect)
+    })?;
+
     step("Ctrl-C, start", || {
         dev.interrupt()?;
         dev = start.start()?;
@@ -70,6 +80,15 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         first_start.as_secs_f64(),
         second_start.as_secs_f64()
     ))
+}
+
+/// `options` are those of `nvme connect`.
+fn connect_over_nvme(folder: &Path, options: &str) -> anyhow::Result<()> {
+    let mut python = isolated(folder, "python3");
+    python.arg(repository::root().join("tests/nvme/connect.py"));
+    let size: u64 = expected(python.args(options.split(' ')))?.trim().parse()?;
+    ensure!(size == 10 << 30, "the namespace has {size} bytes");
+    Ok(())
 }
 
 /// Waits until a cluster with an image on it that nobody uses costs no more than it may.

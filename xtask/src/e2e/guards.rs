@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 
 use super::step;
 use crate::ci::packages::object_clients;
-use crate::cluster::Gateway::{Api, Iscsi, Nbd, Nfs, S3, Swift};
+use crate::cluster::Gateway::{Api, Iscsi, Nbd, Nfs, Nvme, S3, Swift};
 use crate::cluster::{Cluster, Gateway, Node, isolated, program};
 use crate::repository;
 use crate::run::expected;
 
-const GATEWAYS: [Gateway; 6] = [Iscsi, Nbd, Nfs, S3, Swift, Api];
+const GATEWAYS: [Gateway; 7] = [Iscsi, Nvme, Nbd, Nfs, S3, Swift, Api];
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let python = step("install the clients", object_clients)?;
@@ -32,6 +32,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let mut pytest = isolated(folder, &python);
     pytest.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]);
     pytest.arg(repository::root().join("tests/guards"));
+    pytest.env("PYTHONPATH", repository::root().join("tests/nvme"));
     pytest.env("HEDGEROW", program());
     let described = clusters.iter().map(|cluster| describe(&cluster.nodes[0]));
     pytest.env("CLUSTERS", Value::from_iter(described).to_string());

@@ -33,6 +33,7 @@ mod monitoring;
 mod nbd;
 pub(crate) mod nfs;
 mod nodes;
+mod nvme;
 mod old_store;
 mod overwrite;
 mod pair;

@@ -139,7 +139,7 @@ fn by_name(site: &Site) -> anyhow::Result<()> {
     site.check_seen([true; 3])?;
     site.set(&format!("--allow-initiator {HOST}"))?;
     site.check_seen([true, false, false])?;
-    site.check_url_count(DISK, 1)?;
+    site.check_url_count(DISK, 2)?;
     site.set("--allow-initiator any")
 }
 
@@ -164,7 +164,7 @@ fn dedicated(site: &Site) -> anyhow::Result<()> {
     dedicate("node-2")?;
     site.check_seen([false; 3])?;
     site.check_url_count(DISK, 0)?;
-    site.check_url_count("demo", 2)?;
+    site.check_url_count("demo", 3)?;
     dedicate("node-1")?;
     site.check_seen([true; 3])?;
     site.check_url_count("demo", 0)?;
