@@ -14,6 +14,7 @@ mod connection;
 mod controller;
 mod discovery;
 mod ending;
+pub mod host;
 mod io;
 mod path;
 mod pdu;
