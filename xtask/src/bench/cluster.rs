@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use super::figures::{Figures, Role, Target};
 use super::fio::Disk;
-use super::meter::measure;
+use super::load;
+use super::meter::{Client, measure};
 use super::options::Scenario;
 use super::process::{COMMAND_TIMEOUT, Folder, Process, sleep, wait_for};
 use super::rounds::{Plan, System};
@@ -43,6 +44,9 @@ pub(super) struct Build {
     pub(super) with: Option<String>,
     /// A line of `[tuning]`.
     pub(super) setting: Option<String>,
+    /// The client of the direct protocols, if any is measured. Only then do nodes serve NVMe, which a
+    /// baseline may lack.
+    pub(super) load_client: Option<PathBuf>,
     pub(super) nodes: usize,
 }
 
@@ -70,6 +74,7 @@ struct Ports {
     nbd: u16,
     s3: u16,
     nfs: Option<u16>,
+    nvme: Option<u16>,
 }
 
 pub(super) struct Cluster {
@@ -95,7 +100,7 @@ impl Cluster {
         capacity_bytes: u64,
         scenario: Option<Scenario>,
     ) -> anyhow::Result<Cluster> {
-        let ports = free_ports(build.nodes + 4)?;
+        let ports = free_ports(build.nodes + 5)?;
         let mut cluster = Cluster {
             bridge: None,
             holder: None,
@@ -107,7 +112,8 @@ impl Cluster {
                 nbd: ports[1],
                 s3: ports[2],
                 nfs: (scenario == Some(Scenario::Files)).then_some(ports[3]),
-                rpc: ports[4..].to_vec(),
+                nvme: build.load_client.is_some().then_some(ports[4]),
+                rpc: ports[5..].to_vec(),
             },
             gateway: None,
         };
@@ -228,15 +234,21 @@ impl Cluster {
         }
     }
 
-    pub(super) fn attach(&mut self) -> anyhow::Result<()> {
+    /// The disk's URL with this scheme.
+    fn url(&self, scheme: &str) -> anyhow::Result<String> {
         let list = self.ask(&["disk", "list"])?;
         let urls = list["disks"][0]["urls"].as_array().into_iter().flatten();
         let mut urls = urls.filter_map(Value::as_str);
-        let url = urls.find(|url| url.starts_with("iscsi://"));
+        let url = urls.find(|url| url.starts_with(&format!("{scheme}://")));
+        let url = url.with_context(|| format!("the disk has no {scheme} URL: {list}"));
+        url.map(str::to_owned)
+    }
+
+    pub(super) fn attach(&mut self) -> anyhow::Result<()> {
         let mut command = Command::new("qemu-nbd");
         command.args(["--persistent", "--shared=4", "--format=raw", "--cache=none"]);
         command.args(["--socket", BRIDGE_SOCKET, "--pid-file=bridge.pid"]);
-        command.arg(url.with_context(|| format!("the disk has no iSCSI URL: {list}"))?);
+        command.arg(self.url("iscsi")?);
         // It writes this file once it serves.
         let served = self.folder.path().join("bridge.pid");
         drop(std::fs::remove_file(&served));
@@ -247,6 +259,12 @@ impl Cluster {
             bridge.running().with_context(advice)?;
             Ok(served.exists().then_some(()))
         })
+    }
+
+    fn load(&self, scheme: &str, plan: &Plan, workload: Workload) -> anyhow::Result<Client> {
+        let program = self.build.load_client.as_ref();
+        let program = program.expect("a direct protocol has its client");
+        Ok(load::client(program, &self.url(scheme)?, plan, workload))
     }
 
     /// Creates and fills what the plan's protocols use.
@@ -361,6 +379,8 @@ impl System for Cluster {
                 client.helper = Some(bridge.running()?);
                 client
             }
+            (Protocol::Nvme, ..) => self.load("nvme", plan, workload)?,
+            (Protocol::IscsiDirect, ..) => self.load("iscsi", plan, workload)?,
             (Protocol::Nbd, ..) => fio(self.nbd(workload.reach)),
             (protocol, ..) => unreachable!("{protocol:?} was not prepared"),
         };
@@ -402,6 +422,9 @@ fn configuration(
             text += &format!("[{name}]\nlisten = \"127.0.0.1:{port}\"\n");
         }
     }
+    if let (0, Some(port)) = (node, ports.nvme) {
+        text += &format!("[nvme]\nlisten = \"127.0.0.1:{port}\"\n");
+    }
     if let Some(port) = ports.nfs {
         let address = format!("127.0.0.{}:{port}", node + 1);
         text += &format!("[nfs]\nlisten = \"{address}\"\nportmapper = \"off\"\n");
@@ -432,6 +455,7 @@ mod tests {
             without: Some("io_uring".into()),
             with: None,
             setting: None,
+            load_client: None,
             nodes: 3,
         };
         let ports = Ports {
@@ -440,6 +464,7 @@ mod tests {
             nbd: 5,
             s3: 6,
             nfs: None,
+            nvme: None,
         };
         let data = "a \"b\"\\\u{301}/node";
         let text = configuration(&build, &ports, 0, Path::new(data), 3 << 30);

@@ -150,7 +150,7 @@ pub(super) fn comparisons(all: &[Series]) -> Vec<Comparison<'_>> {
 fn corresponds(ours: &Series, other: &Series) -> bool {
     let protocol = match (other.target.role, ours.target.protocol) {
         (Role::Subject | Role::Raw, _) => return false,
-        (Role::Peer, Protocol::Nbd | Protocol::Iscsi) => Protocol::Rbd,
+        (Role::Peer, protocol) if protocol.is_block() => Protocol::Rbd,
         (_, protocol) => protocol,
     };
     other.workload == ours.workload && other.target.protocol == protocol

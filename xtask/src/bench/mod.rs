@@ -1,5 +1,5 @@
-//! `cargo xtask bench`: the speed of three nodes through NBD, iSCSI and S3, beside the raw device
-//! and, on request, beside Ceph and other builds. `docs/benchmark.md` has the method.
+//! `cargo xtask bench`: the speed of three nodes through NBD, iSCSI, NVMe and S3, beside the raw
+//! device and, on request, beside Ceph and other builds. `docs/benchmark.md` has the method.
 //!
 //! A figure means something only next to others of the same run, because the machine and its
 //! neighbours are in all of them. Everything listens on loopback and lives in one new directory.
@@ -15,6 +15,7 @@ mod figures;
 mod files;
 mod fio;
 mod json;
+mod load;
 mod meter;
 mod mirror;
 mod needs;
@@ -131,6 +132,7 @@ fn builds(options: &Options) -> anyhow::Result<Vec<Build>> {
     let folder = if profile == "dev" { "debug" } else { profile };
     let built = repository::target().join(folder).join("hedgerow");
     let binary = options.binary.as_ref().unwrap_or(&built);
+    let load_client = load::client_path(options, binary)?;
     let build = |name: &str, role, binary: &Path, without: Option<&String>| {
         let found = binary.canonicalize();
         anyhow::Ok(Build {
@@ -140,6 +142,7 @@ fn builds(options: &Options) -> anyhow::Result<Vec<Build>> {
             without: without.cloned(),
             with: None,
             setting: None,
+            load_client: load_client.clone(),
             nodes: options.nodes.into(),
         })
     };

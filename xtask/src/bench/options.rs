@@ -63,7 +63,7 @@ pub(crate) struct Options {
     /// Also measure a cluster of this other binary
     #[arg(long, value_name = "PATH")]
     pub(super) baseline: Option<PathBuf>,
-    /// Only these protocols [default: all; proxy only if nothing is compared]
+    /// Only these protocols [default: nbd, iscsi and s3; proxy too if nothing is compared]
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     protocols: Vec<Protocol>,
     /// Only the workloads whose key contains one of these, such as write_4k or read_1m_qd8
@@ -107,6 +107,10 @@ pub(crate) struct Options {
     /// Measure this binary, and build nothing
     #[arg(long, value_name = "PATH")]
     pub(super) binary: Option<PathBuf>,
+    /// The client of nvme and iscsi-direct, the example `load` of hedgerow-nvme [default:
+    /// examples/load beside the binary]
+    #[arg(long, value_name = "PATH")]
+    pub(super) load_client: Option<PathBuf>,
     /// The cargo profile to build and measure [default: release]; or, if it has a dot or a slash,
     /// a file for `perf record` of the nodes during the workloads. Both may be given
     #[arg(long, value_name = "NAME|FILE")]
@@ -174,6 +178,7 @@ impl Options {
 
     pub(super) fn protocols(&self) -> Vec<Protocol> {
         let is_wanted = |protocol: &Protocol| match self.protocols[..] {
+            [] if protocol.is_direct() => false,
             [] => *protocol != Protocol::Proxy || !self.compares(),
             _ => self.protocols.contains(protocol),
         };

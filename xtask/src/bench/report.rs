@@ -12,7 +12,7 @@ use super::overwrite::{Lasting, Overwrite};
 use super::rounds::Plan;
 use super::scenarios::{Finding, Outcome};
 use super::table::Table;
-use super::workload::{Protocol, Workload};
+use super::workload::Workload;
 use crate::repository;
 use crate::run::expected;
 
@@ -182,7 +182,7 @@ impl Report {
     /// The bytes written at random to the measured build's disk, as a multiple of its size.
     fn random_turnover(&self) -> f64 {
         let on_disk = self.series.iter().filter(|one| {
-            let is_block = matches!(one.target.protocol, Protocol::Nbd | Protocol::Iscsi);
+            let is_block = one.target.protocol.is_block();
             is_block && one.target.role == Role::Subject && one.workload.is_random()
         });
         let written_per_s = on_disk.map(|one| {
@@ -376,6 +376,7 @@ fn cell(value: Option<impl ToString>) -> String {
 mod tests {
     use super::*;
     use crate::bench::figures::tests::series;
+    use crate::bench::workload::Protocol;
 
     #[test]
     fn noise_and_too_few_overwrites_are_warned_of() {

@@ -57,7 +57,7 @@ impl Plan {
     }
 
     pub(super) fn has_blocks(&self) -> bool {
-        self.protocols.contains(&Protocol::Nbd) || self.protocols.contains(&Protocol::Iscsi)
+        self.protocols.iter().any(|protocol| protocol.is_block())
     }
 }
 

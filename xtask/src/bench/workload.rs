@@ -16,6 +16,10 @@ const MANY_BYTES: u64 = 1 << 30;
 pub(super) enum Protocol {
     Nbd,
     Iscsi,
+    /// NVMe/TCP, with the project's own host
+    Nvme,
+    /// iSCSI with the same client as nvme, to compare the two
+    IscsiDirect,
     S3,
     /// Directly into the proxy of `hedgerow dev`
     Proxy,
@@ -26,10 +30,22 @@ pub(super) enum Protocol {
 }
 
 impl Protocol {
+    /// Whether its client is the example `load`. Such protocols are measured only if named.
+    pub(super) fn is_direct(self) -> bool {
+        matches!(self, Protocol::Nvme | Protocol::IscsiDirect)
+    }
+
+    /// Whether it reaches the disk of a Hedgerow cluster.
+    pub(super) fn is_block(self) -> bool {
+        self.is_direct() || matches!(self, Protocol::Nbd | Protocol::Iscsi)
+    }
+
     pub(super) fn key(self) -> &'static str {
         match self {
             Protocol::Nbd => "nbd",
             Protocol::Iscsi => "iscsi",
+            Protocol::Nvme => "nvme",
+            Protocol::IscsiDirect => "iscsi-direct",
             Protocol::S3 => "s3",
             Protocol::Proxy => "proxy",
             Protocol::Rbd => "rbd",
