@@ -1,5 +1,5 @@
-# The guest's steps of the jobs `docker` and `docker-multipath`. Debian's Docker engine is the host
-# a. The host b has only a plugin, which gets an engine's calls from curl.
+# The guest's steps of the jobs `docker` and `docker-*`. Debian's Docker engine is the host a.
+# The host b has only a plugin, which gets an engine's calls from curl.
 
 DOCKER_SOCKET=/run/docker/plugins/hedgerow.sock
 
@@ -25,7 +25,7 @@ docker_run() {
 }
 
 docker_set_up() {
-    start_iscsid
+    volumes_start_initiator
     volumes_prepare_containers
     docker_start_plugin
     podman_plugin b
@@ -104,7 +104,7 @@ docker_restarts_the_nodes_of_the_compose_file() {
 
 # The volume is attached while one node is down, whose path must be added later.
 docker_start_writer() {
-    docker volume create --driver hedgerow -o size=64MiB db
+    docker volume create --driver hedgerow -o size=64MiB -o "protocol=$VOLUMES_PROTOCOL" db
     mkdir -m 777 /tmp/db
     docker run -d --name writer --network none --user 1000 -v db:/data -v /tmp/db:/reports \
         busybox writer /data/file /reports

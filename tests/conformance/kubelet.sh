@@ -1,5 +1,5 @@
-# The guest's steps of the job `kubelet`. The guest is the cluster's only worker. It has no network
-# plugin, so all pods use its own network.
+# The guest's steps of the jobs `kubelet` and `kubelet-nvme`. The guest is the cluster's only worker.
+# It has no network plugin, so all pods use its own network.
 
 KUBELET_DRIVER=/var/lib/kubelet/plugins/csi.hedgerow.io/csi.sock
 
@@ -10,7 +10,7 @@ kubelet_import() {
 }
 
 kubelet_set_up() {
-    start_iscsid
+    volumes_start_initiator
     volumes_prepare_containers
     volumes_start_multipathd
     modprobe nfsv4

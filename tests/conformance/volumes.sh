@@ -2,6 +2,22 @@
 # driver and an initiator name of its own.
 
 VOLUMES_API=http://10.0.2.1:7480,http://10.0.2.2:7480
+# Of block volumes. A job sets it in /job/protocol.sh.
+: "${VOLUMES_PROTOCOL:=iscsi}"
+
+volumes_use_nvme() {
+    [ "$VOLUMES_PROTOCOL" = nvme ]
+}
+
+# For NVMe the drivers must need no tool or daemon, and must load the kernel's module themselves.
+volumes_start_initiator() {
+    if volumes_use_nvme; then
+        rm -f /usr/{bin,sbin}/{iscsiadm,iscsid,multipath,multipathd,nvme} /sbin/{iscsi,multipath}*
+        start_udev
+    else
+        start_iscsid
+    fi
+}
 
 # volumes_api PATH [CURL_OPTIONS]
 volumes_api() {
@@ -56,8 +72,9 @@ volumes_prepare_containers() {
     chown -R 1000 /tmp/image/data
 }
 
-# As the manual says.
+# As the manual says. The kernel itself joins the paths of NVMe.
 volumes_start_multipathd() {
+    if volumes_use_nvme; then return; fi
     modprobe -a dm_multipath dm_service_time scsi_dh_alua
     install -D /job/multipath.conf /etc/multipath/conf.d/hedgerow.conf
     multipathd
@@ -66,7 +83,16 @@ volumes_start_multipathd() {
 
 # volumes_has_paths COUNT: so many paths are usable, of all maps together.
 volumes_has_paths() {
-    same "$1" "$(multipathd show paths raw format '%t %T %o' | grep -cE 'active (ready|ghost) running')"
+    if volumes_use_nvme; then
+        same "$1" "$(cat /sys/class/nvme/*/state | grep -cx live)"
+    else
+        same "$1" "$(multipathd show paths raw format '%t %T %o' | grep -cE 'active (ready|ghost) running')"
+    fi
+}
+
+# volumes_has_controllers COUNT: of NVMe, whether they are connected or not.
+volumes_has_controllers() {
+    same "$1" "$(find /sys/class -path '/sys/class/nvme/*' | wc -l)"
 }
 
 # volumes_start_writer NAME TARGET: a writer outside of a container. It reports in /tmp/NAME.
@@ -101,12 +127,13 @@ volumes_check_writer() {
     done
 }
 
-# No disk, session, map, loop device or mount is left.
+# No disk, session, controller, map, loop device or mount is left.
 volumes_none() {
     same '' "$(volumes_api /disks | jq -r '.items[].name')"
-    same '' "$(ls /sys/class/iscsi_session)"
+    same '' "$(find /sys/class -path '/sys/class/iscsi_session/*')"
+    volumes_has_controllers 0
     same '' "$(ls /sys/block | awk '/^dm-/')$(losetup --all)"
-    same '' "$(awk '/^(\/dev\/(sd|dm|mapper)|10\.0\.2\.)/' /proc/mounts)"
+    same '' "$(awk '/^(\/dev\/(sd|nvme|dm|mapper)|10\.0\.2\.)/' /proc/mounts)"
 }
 
 # podman_on HOST ARGUMENTS...
@@ -267,7 +294,7 @@ csi_node() {
 }
 
 csi_set_up() {
-    start_iscsid
+    volumes_start_initiator
     # systemd would make the device files through which these load on demand.
     modprobe -a loop dm_mod
     mkdir /tmp/tools
@@ -278,8 +305,10 @@ csi_set_up() {
 
 # csi_create NAME CAPABILITY MIB [FIELDS]
 csi_create() {
+    local class=.
+    if volumes_use_nvme; then class='.parameters.protocol //= "nvme"'; fi
     csi controller Controller/CreateVolume "{name: \"$1\", volume_capabilities: [$2],
-        capacity_range: {required_bytes: $(($3 << 20))}, ${4:-}}" > /dev/null
+        capacity_range: {required_bytes: $(($3 << 20))}, ${4:-}} | $class" > /dev/null
 }
 
 # csi_publish HOST NAME CAPABILITY: the attacher's call. Kubernetes keeps its answer.
@@ -347,7 +376,7 @@ csi_file_system_moves_and_grows() {
     volumes_kill a
     csi_node a
     csi_attach a db "$CSI_EXT4"
-    same 2 "$(grep -c '^/dev/sd.* ext4' /proc/mounts)"
+    same 2 "$(grep -c "^/dev/$(volumes_use_nvme && echo nvme || echo sd).* ext4" /proc/mounts)"
     refused 'in use by a' csi_attach b db "$CSI_EXT4"
     csi_expand a db 512
     csi_has a db 512
@@ -614,4 +643,52 @@ csi_finish_writers() {
         csi_detach a "$name"
         csi_delete "$name"
     done
+}
+
+csi_nvme_names_what_the_kernel_lacks() {
+    csi_create db "$CSI_RAW" 64
+    ln -s /bin/false /tmp/tools/modprobe
+    refused 'needs the kernel module nvme-tcp' csi_attach a db "$CSI_RAW"
+    rm /tmp/tools/modprobe
+    modprobe nvme_core multipath=N
+    refused 'needs native NVMe multipath' csi_attach a db "$CSI_RAW"
+    modprobe -r nvme_tcp nvme_fabrics nvme_core
+    csi_detach a db
+    csi_delete db
+}
+
+# One kernel would join the paths of two hosts, so only one host reads.
+csi_nvme_restore_is_read_only() {
+    local readers='{mount: {}, access_mode: {mode: 3}}'
+    csi_create old "$CSI_EXT4" 64
+    csi_attach a old "$CSI_EXT4"
+    echo synced | dd of=/srv/a/old/file conv=fsync status=none
+    csi_create copy "$readers" 64 'volume_content_source: {volume: {volume_id: "csi-old"}}'
+    csi_attach b copy "$readers"
+    same synced "$(< /srv/b/copy/file)"
+    refused 'Read-only file system' touch /srv/b/copy/file
+    csi_detach b copy
+    csi_delete copy
+}
+
+# The volume `old` is taken from its host while it is mounted, as by the taint out-of-service.
+csi_nvme_unpublished_host_is_fenced() {
+    csi controller Controller/ControllerUnpublishVolume '{volume_id: "csi-old"}'
+    volumes_until volumes_has_paths 0
+    refused error dd if=/dev/zero of=/srv/a/old/file count=1 conv=notrunc oflag=direct
+    volumes_kill a
+    csi_node a
+    csi_detach a old
+    volumes_has_controllers 0
+    csi_attach b old "$CSI_EXT4"
+    same synced "$(< /srv/b/old/file)"
+    csi_detach b old
+    csi_delete old
+}
+
+# The driver looks at the portals every 15 s, and must not drop the one whose node is down.
+csi_nvme_keeps_the_path_that_is_down() {
+    sleep 20
+    volumes_has_controllers 3
+    same '1 3 off 600' "$(cd /sys/class/nvme/nvme0; cat reconnect_delay kato ctrl_loss_tmo fast_io_fail_tmo | xargs)"
 }

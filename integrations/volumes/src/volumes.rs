@@ -294,8 +294,8 @@ impl Volumes {
         })
     }
 
-    /// Only the holder's portal takes I/O while other hosts use the disk, and a host does not connect
-    /// to every portal. A volume of one host needs no such care: it moves to the first portal.
+    /// Only the holder's portal takes I/O while other hosts use the disk, and a host does not
+    /// connect to every portal. A volume of one host simply moves to the first portal.
     async fn put_holder_first(
         &self,
         disk: &Disk,

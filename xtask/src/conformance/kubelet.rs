@@ -1,4 +1,4 @@
-//! The job `kubelet`: the guest is a worker of a real control plane, which runs on the host.
+//! The jobs `kubelet` and `kubelet-nvme`: the guest is a worker of a control plane on the host.
 //!
 //! The driver's node service runs as the chart's DaemonSet, from the project's container image.
 //! The steps in the guest are in `tests/conformance/kubelet.sh`.
@@ -8,8 +8,9 @@ use std::process::Command;
 
 use super::guest::Guest;
 use super::lab::{HOSTS, Lab};
+use super::root;
 use super::sidecars::Sidecars;
-use super::{root, volumes};
+use super::volumes::{self, Protocol};
 use crate::ci::Tool;
 use crate::ci::packages::require;
 use crate::cluster::program;
@@ -45,7 +46,7 @@ fn images() -> PathBuf {
     repository::target().join("conformance/images")
 }
 
-pub(super) fn pods(lab: &mut Lab) -> anyhow::Result<()> {
+pub(super) fn pods(lab: &mut Lab, protocol: Protocol) -> anyhow::Result<()> {
     let server = step("start kube-apiserver", || {
         Server::start(&lab.folder, HOSTS[2])
     })?;
@@ -58,13 +59,17 @@ pub(super) fn pods(lab: &mut Lab) -> anyhow::Result<()> {
     let mut helm = Command::new(kubernetes::helm()?);
     helm.args(["template", "hedgerow-csi"]);
     helm.arg(repository::root().join("integrations/helm/hedgerow-csi"));
+    if protocol == Protocol::Nvme {
+        helm.args(["--set", "storageClasses.hedgerow.parameters.protocol=nvme"]);
+    }
     let manifests = expected(helm.args(CHART_OPTIONS.split_whitespace()))?;
     server.with_manifests("create", &manifests)?;
 
+    protocol.give(lab)?;
     let mut guest = boot(lab)?;
     guest.run("kubelet_set_up")?;
     guest.run("kubelet_register_driver")?;
-    let told = use_volumes(lab, &mut guest, &server);
+    let told = use_volumes(lab, &mut guest, &server, protocol);
     if told.is_err() {
         guest.run("kubelet_show_logs")?;
         eprintln!("{}", server.kubectl("get events")?);
@@ -88,7 +93,12 @@ fn boot(lab: &Lab) -> anyhow::Result<Guest> {
     lab.boot()
 }
 
-fn use_volumes(lab: &mut Lab, guest: &mut Guest, server: &Server) -> anyhow::Result<()> {
+fn use_volumes(
+    lab: &mut Lab,
+    guest: &mut Guest,
+    server: &Server,
+    protocol: Protocol,
+) -> anyhow::Result<()> {
     let sidecars = step("the driver is registered", || {
         Sidecars::start(server, &lab.folder)
     })?;
@@ -96,7 +106,12 @@ fn use_volumes(lab: &mut Lab, guest: &mut Guest, server: &Server) -> anyhow::Res
         let names = claims.join(" ");
         guest.run(&format!("cd /tmp; mkdir -m 777 {names}"))?;
         let file = root::scripts().join(format!("kubernetes/{pod}.yaml"));
-        server.with_manifests("create", &std::fs::read_to_string(file)?)?;
+        let mut manifests = std::fs::read_to_string(file)?;
+        if protocol == Protocol::Nvme {
+            // NVMe/TCP serves no volume that several nodes write to.
+            manifests = manifests.replace("ReadWriteMany", "ReadWriteOnce");
+        }
+        server.with_manifests("create", &manifests)?;
         step(&format!("provision and attach {names}"), || {
             claims
                 .iter()
@@ -118,6 +133,9 @@ fn use_volumes(lab: &mut Lab, guest: &mut Guest, server: &Server) -> anyhow::Res
     volumes::lose_each_node(lab, guest, &["db", "raw"])?;
     guest.run("volumes_check_writer db raw")?;
     delete("block", &["db", "raw"])?;
+    if protocol == Protocol::Nvme {
+        return Ok(());
+    }
 
     start(guest, "files", &["home"])?;
     guest.run("volumes_check_writer home; grep -q '^10.0.2.1:/csi-home' /proc/mounts")?;

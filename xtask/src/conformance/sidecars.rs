@@ -51,8 +51,10 @@ impl<'a> Sidecars<'a> {
         let spec = &claim["spec"];
         let size = spec["resources"]["requests"]["storage"].as_str();
         let mib = size.and_then(|size| size.strip_suffix("Mi")?.parse::<u64>().ok());
+        let class = spec["storageClassName"].as_str().context("a class")?;
         let request = json!({
             "name": name,
+            "parameters": self.server.get(&format!("storageclass {class}"))?["parameters"],
             "capacity_range": { "required_bytes": mib.context("a size in Mi")? << 20 },
             "volume_capabilities": [capability(spec)],
         });

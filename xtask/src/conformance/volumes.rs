@@ -3,12 +3,43 @@
 //!
 //! Invariant: each job ends with no disk, session or mount left.
 
+use serde_json::json;
+
 use super::guest::Guest;
 use super::lab::{HOSTS, Lab};
 use super::proxies::{self, ADDRESS};
 use crate::ci::Tool;
 use crate::cluster::program;
 use crate::repository;
+
+/// Of a job's block volumes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Iscsi,
+    Nvme,
+}
+
+impl Protocol {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Iscsi => "iscsi",
+            Self::Nvme => "nvme",
+        }
+    }
+
+    /// Sets `VOLUMES_PROTOCOL` in the guests that boot from now on.
+    pub(super) fn give(self, lab: &Lab) -> anyhow::Result<()> {
+        let file = lab.folder.join("protocol.sh");
+        std::fs::write(&file, format!("VOLUMES_PROTOCOL={}\n", self.name()))?;
+        lab.give(&file, "protocol.sh")
+    }
+}
+
+const BLOCK_STEPS: [&str; 3] = [
+    "csi_file_system_moves_and_grows",
+    "csi_snapshot_is_restored_beside_its_volume",
+    "csi_raw_volume_is_cloned_and_never_formatted",
+];
 
 pub(super) fn podman(lab: &mut Lab) -> anyhow::Result<()> {
     let steps = [
@@ -38,7 +69,8 @@ pub(super) fn docker(lab: &mut Lab) -> anyhow::Result<()> {
 }
 
 /// A container that starts while one node is down writes on through the loss of each.
-pub(super) fn docker_multipath(lab: &mut Lab) -> anyhow::Result<()> {
+pub(super) fn docker_multipath(lab: &mut Lab, protocol: Protocol) -> anyhow::Result<()> {
+    protocol.give(lab)?;
     let mut guest = boot(lab, "hedgerow-docker")?;
     guest.run("docker_set_up; volumes_start_multipathd")?;
     lab.kill(1)?;
@@ -66,12 +98,39 @@ pub(super) fn lose_each_node(
 }
 
 pub(super) fn csi_block(lab: &mut Lab) -> anyhow::Result<()> {
+    finish(csi(lab)?, &BLOCK_STEPS)
+}
+
+/// The steps of `csi-block` and `csi-multipath` over NVMe/TCP, and a portal that moves.
+pub(super) fn csi_nvme(lab: &mut Lab) -> anyhow::Result<()> {
+    Protocol::Nvme.give(lab)?;
+    let mut guest = csi(lab)?;
+    run(&mut guest, &["csi_nvme_names_what_the_kernel_lacks"])?;
+    run(&mut guest, &BLOCK_STEPS)?;
     let steps = [
-        "csi_file_system_moves_and_grows",
-        "csi_snapshot_is_restored_beside_its_volume",
-        "csi_raw_volume_is_cloned_and_never_formatted",
+        "csi_nvme_restore_is_read_only",
+        "csi_nvme_unpublished_host_is_fenced",
+        "csi_start_multipath_writer",
     ];
-    finish(csi(lab)?, &steps)
+    run(&mut guest, &steps)?;
+    lab.kill(1)?;
+    let steps = [
+        "csi_multipath_volume_grows",
+        "csi_nvme_keeps_the_path_that_is_down",
+    ];
+    run(&mut guest, &steps)?;
+    lab.start_again(1)?;
+    lose_each_node(lab, &mut guest, &["db"])?;
+
+    lab.kill(1)?;
+    let moved = json!({ "nvme": { "listen": format!("{}:4421", HOSTS[1]) } });
+    lab.cluster.nodes[1].reconfigure(|config| config.set(moved))?;
+    lab.start_again(1)?;
+    let steps = [
+        "volumes_until volumes_has_paths 3; volumes_until volumes_has_controllers 3",
+        "csi_finish_writers db",
+    ];
+    finish(guest, &steps)
 }
 
 pub(super) fn csi_share(lab: &mut Lab) -> anyhow::Result<()> {
@@ -168,9 +227,15 @@ fn boot(lab: &Lab, driver: &str) -> anyhow::Result<Guest> {
 }
 
 fn finish(mut guest: Guest, steps: &[&str]) -> anyhow::Result<()> {
+    run(&mut guest, steps)?;
+    guest.run("volumes_none")
+}
+
+/// Shows the drivers' logs if a step fails.
+fn run(guest: &mut Guest, steps: &[&str]) -> anyhow::Result<()> {
     let ran = steps.iter().try_for_each(|step| guest.run(step));
     if ran.is_err() {
         guest.run("tail -n 20 /tmp/*.out")?;
     }
-    ran.and_then(|()| guest.run("volumes_none"))
+    ran
 }

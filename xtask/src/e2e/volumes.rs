@@ -40,6 +40,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         snapshot(&csi[1], &cluster)
     })?;
     step("CSI: volumes of several nodes", || many(&csi[0], &cluster))?;
+    step("CSI: NVMe/TCP", || nvme(&csi[0], &cluster))?;
     let plugin = start("docker-a", &urls, &saved)?;
     let other = start("docker-b", &urls, &saved)?;
     step("Docker: two hosts and a refused token", || {
@@ -224,6 +225,55 @@ fn many(driver: &Driver, cluster: &Cluster) -> anyhow::Result<()> {
     (driver.csi("DeleteVolume", &json!({ "volume_id": "csi-one" }))).map(drop)
 }
 
+/// The protocol stays with a volume, whose lock is then a host NQN. A clone follows its own class.
+fn nvme(driver: &Driver, cluster: &Cluster) -> anyhow::Result<()> {
+    let mut request = volume("fast", MIB);
+    for (key, value, cause) in [
+        ("type", "nfs", "a share"),
+        ("clustered", "true", "a clustered disk"),
+        ("block-size", "64K", "block-size"),
+    ] {
+        request["parameters"] = json!({ "protocol": "nvme", key: value });
+        let created = driver.csi("CreateVolume", &request);
+        refused(created, &["InvalidArgument", cause])?;
+    }
+    request["parameters"] = json!({ "protocol": "nvme" });
+    driver.csi("CreateVolume", &request)?;
+    let mut request = volume("copy", MIB);
+    request["volume_content_source"] = json!({ "volume": { "volume_id": "csi-fast" } });
+    driver.csi("CreateVolume", &request)?;
+    let change = json!({ "volume_id": "csi-copy", "mutable_parameters": { "protocol": "nvme" } });
+    let changed = driver.csi("ControllerModifyVolume", &change);
+    refused(changed, &["keeps its protocol"])?;
+
+    let (nqn, by_hand) = (
+        "nqn.2026-11.io.hedgerow.host:a",
+        json!({ "protocol": "nvme" }),
+    );
+    for (id, attributes, scheme, holder) in [
+        ("csi-fast", json!({}), "nvme://", nqn),
+        ("csi-copy", json!({}), "iscsi://", HOSTS[0]),
+        ("csi-copy", by_hand, "nvme://", nqn),
+    ] {
+        let on = |host: usize| json!({ "volume_id": id, "node_id": HOSTS[host] });
+        let publish = |host: usize| {
+            let mut request = on(host);
+            request["volume_capability"] = capability();
+            request["volume_context"] = attributes.clone();
+            driver.csi("ControllerPublishVolume", &request)
+        };
+        let urls = publish(0)?["publishContext"]["urls"].to_string();
+        ensure!(urls.contains(scheme), "{id}: {urls}");
+        refused(publish(1), &["in use by a"])?;
+        driver.csi("ControllerUnpublishVolume", &on(1))?;
+        let disk = cluster.get(&format!("/disks/{id}"))?;
+        same(&disk["access"]["initiators"], &json!([holder]))?;
+        driver.csi("ControllerUnpublishVolume", &on(0))?;
+    }
+    driver.csi("DeleteVolume", &json!({ "volume_id": "csi-copy" }))?;
+    (driver.csi("DeleteVolume", &json!({ "volume_id": "csi-fast" }))).map(drop)
+}
+
 fn two_hosts(own: &Driver, other: &Driver, token: &str) -> anyhow::Result<()> {
     let name = json!({ "Name": "db" });
     own.docker("Create", &name)?;
@@ -256,6 +306,7 @@ fn docker(plugin: &Driver, cluster: &Cluster) -> anyhow::Result<()> {
         "residence": "hdd", "block-size": "4096", "compression": "", "deduplication": "true",
         "cipher": "aes-256-gcm", "client-cache": "true", "max-bandwidth": "10M",
         "allow-ip": "10.0.0.0/24", "snapshot-every": "1h", "snapshot-keep": "1d",
+        "protocol": "nvme",
     });
     for options in [&options, &options, &Value::Null] {
         create(options.clone())?;
@@ -263,6 +314,7 @@ fn docker(plugin: &Driver, cluster: &Cluster) -> anyhow::Result<()> {
     refused(create(json!({ "size": "2G" })), &["other settings"])?;
     let name = json!({ "Name": "My_db" });
     let status = plugin.docker("Get", &name)?["Volume"]["Status"].take();
+    same(&status["protocol"], &json!("nvme"))?;
     let disk = cluster.get(&format!(
         "/disks/{}",
         status["disk"].as_str().context("no disk")?

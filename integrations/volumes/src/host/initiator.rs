@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::error::Result;
 
-/// How long a device may take to appear or to grow. Another node may have to release the disk first.
+/// How long a device may take to appear or grow. Another node may have to release the disk first.
 pub(super) const DEVICE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The caller holds the volume's lock during each asynchronous call.

@@ -1,4 +1,4 @@
-//! Linux's interface to NVMe over TCP: `/dev/nvme-fabrics` creates a controller, and sysfs shows it.
+//! Linux's NVMe/TCP interface: `/dev/nvme-fabrics` creates a controller, and sysfs shows it.
 //!
 //! Invariant: no look-up sends a command to a controller, so none hangs while a node is down.
 
@@ -99,7 +99,7 @@ impl Subsystem {
         Some(file_name(&children(devices).find(is_its)?).to_owned())
     }
 
-    /// Creates a controller. The kernel creates one at a time, so `portal` should be known to be up.
+    /// Creates a controller. The kernel creates one at a time, so check first that `portal` is up.
     pub(super) async fn connect(&self, host: &Identity, portal: SocketAddr) -> Result<()> {
         let written = write(FABRICS.into(), self.request(host, portal)).await;
         written.map_err(on(format!("{portal} (see the kernel's log)")))

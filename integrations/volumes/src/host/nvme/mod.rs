@@ -165,7 +165,7 @@ impl Nvme {
         causes
     }
 
-    /// The URLs of the subsystem's portals, also of those that are down. Empty if no path is connected.
+    /// The URLs of its portals, also of those that are down. Empty if no path is connected.
     async fn discover_urls(&self, subsystem: &Subsystem) -> Result<Vec<String>> {
         let urls_in = |entries: &[Entry]| {
             let own = entries.iter().filter(|entry| entry.nqn == subsystem.nqn);
