@@ -138,3 +138,24 @@ async fn a_disk_shows_its_assigned_identity_and_an_old_one_keeps_its_own() {
         assert_eq!(catalog.find("demo").unwrap().identity, shown);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_barred_client_cannot_write_under_the_attachment_that_its_fenced_write_has_made() {
+    let stage = Stage::set().await;
+    let (_volumes, _catalog, session) = connected(&stage).await;
+    let write =
+        |tag| (session.device).write_zeroes(0, 4096, true, hedgerow_ports::OperationTag(tag));
+    write(1).await.unwrap();
+    // The disk is reverted between two lists.
+    let mut reverted = demo();
+    reverted.generation.0 += 9;
+    stage.list(&[reverted]);
+    stage.with(|state| {
+        state.grants += 8;
+        state.raise_floor();
+        state.barred = vec!["host".into()];
+    });
+    assert_eq!(write(2).await, Err(BlockError::OutcomeUnknown));
+    assert_eq!(write(3).await, Err(BlockError::Unavailable));
+    assert_eq!(stage.with(|state| state.commits), 1);
+}

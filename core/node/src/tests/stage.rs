@@ -95,6 +95,13 @@ impl State {
                 self.lists += 1;
                 RootReply::Answer(RootAnswer::Entries(self.entries()))
             }
+            RootRequest::Query(RootQuery::Entries { name: Some(name) })
+                if self.listed.is_some() =>
+            {
+                let mut named = self.entries();
+                named.entries.retain(|entry| entry.record.name == name);
+                RootReply::Answer(RootAnswer::Entries(named))
+            }
             RootRequest::Query(RootQuery::Entries { name: None }) => {
                 RootReply::Outcomes(Vec::new())
             }

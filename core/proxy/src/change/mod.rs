@@ -70,6 +70,8 @@ pub struct WriteRequest {
     trace: Trace,
     /// Asked before it is done anew.
     gate: Option<ReservationGate>,
+    /// It is never done anew: the loss of its attachment makes its outcome unknown.
+    is_bound: bool,
 }
 
 impl WriteRequest {
@@ -88,6 +90,7 @@ impl WriteRequest {
             space_timeout: NO_SPACE_TIMEOUT,
             trace: Trace::default(),
             gate: None,
+            is_bound: false,
         }
     }
 
@@ -128,6 +131,7 @@ impl WriteRequest {
             space_timeout: NO_SPACE_TIMEOUT,
             trace: Trace::default(),
             gate: None,
+            is_bound: false,
         }
     }
 
@@ -147,6 +151,11 @@ impl WriteRequest {
     /// Does it anew under another attachment only if `gate` still admits it.
     pub(crate) fn gated(self, gate: Option<ReservationGate>) -> Self {
         Self { gate, ..self }
+    }
+
+    /// With `is_bound`, the disk is not attached again for it.
+    pub(crate) fn bound(self, is_bound: bool) -> Self {
+        Self { is_bound, ..self }
     }
 
     /// The class that it is counted in.
@@ -346,6 +355,7 @@ impl Proxy {
             Err(IoError::Fenced) if active(Mutant::FencedWriteAnsweredAsFailed) => {
                 return Err(IoError::Unavailable("fenced".into()).into());
             }
+            Err(IoError::Fenced) if change.is_bound => return Err(ChangeError::OutcomeUnknown),
             Err(IoError::Fenced) => {}
             known => return Ok(known?),
         }

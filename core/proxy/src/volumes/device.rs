@@ -278,14 +278,15 @@ impl PendingWrite {
         gate.map_or(Ok(()), ReservationGate::check)?;
         let request = request
             .waiting_for_space(SPACE_TIMEOUT)
-            .gated(gate.cloned());
+            .gated(gate.cloned())
+            .bound(matches!(self.binding, Binding::Only(_)));
         let result = volume.proxy.change_in_task(disk, request, tag).await;
         // The write may have attached the disk again; that attachment is the volume's to release.
         if disk.is_lost()
             && let Some(present) = volume.proxy.attachment_of(disk.id())
             && present.standby().is_none()
         {
-            volume.adopt(&present);
+            Box::pin(volume.adopt_successor(present)).await;
         }
         if let Err(ChangeError::Io(IoError::NoRoom { .. })) = result {
             volume.warn_full();

@@ -404,11 +404,9 @@ impl Volume {
             }
             match attached {
                 Ok(disk) => {
-                    if self.follow_reverts(&disk).await {
-                        self.adopt(&disk);
+                    if self.adopt_successor(disk.clone()).await {
                         return Ok(disk);
                     }
-                    self.proxy.release(disk);
                 }
                 Err(AttachError::NoSuchDisk(_)) => {
                     self.note_failure(&BlockError::Gone);
@@ -465,8 +463,21 @@ impl Volume {
         })
     }
 
-    /// Makes `disk` the attachment that this volume uses and releases.
-    pub(super) fn adopt(&self, disk: &VirtualDisk) {
+    /// Makes `disk` the attachment that this volume uses and releases, once it is known whom a revert
+    /// since the last one has barred. Otherwise it releases `disk`, and returns false.
+    pub(super) async fn adopt_successor(&self, disk: VirtualDisk) -> bool {
+        if self.holds(&disk) {
+            return true;
+        }
+        let is_known = self.follow_reverts(&disk).await || self.holds(&disk);
+        match is_known {
+            true => self.adopt(&disk),
+            false => self.proxy.release(disk),
+        }
+        is_known
+    }
+
+    fn adopt(&self, disk: &VirtualDisk) {
         self.with(|state| {
             if state.withdrawn {
                 return disk.lose("the disk was deleted");
