@@ -76,7 +76,8 @@ pub const LEVEL_CHANGE_INDEX: u16 = 18;
 pub const LEVEL_ERASURE: u16 = 19;
 /// The feature level that brought peers and mirrors.
 pub const LEVEL_MIRRORS: u16 = 20;
-/// The feature level that brought host NQNs in a disk's list of initiators.
+/// The feature level that brought host NQNs in a disk's list of initiators, and holders that
+/// abandon a disk.
 pub const LEVEL_NVME: u16 = 21;
 
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
@@ -182,6 +183,7 @@ impl RootCommand {
                 | crate::BucketCommand::RevertLocked { .. },
             ) => LEVEL_GUARDS,
             Self::Buckets(_) => LEVEL_OBJECTS,
+            Self::Paths(crate::PathCommand::Abandon { .. }) => LEVEL_NVME,
             Self::Pair(_) | Self::Paths(_) => LEVEL_CLUSTERED,
             Self::Keys(_) => LEVEL_SERVICES,
             Self::Shares(_) => LEVEL_FILES,

@@ -28,6 +28,9 @@ const CLAIM_PERIOD: Duration = Duration::from_secs(1);
 /// How long Connect waits for the first claim, so that a host with one path finds its disk at once.
 const FIRST_CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// How long a controller that has lost its claim waits for a list of disks that says why.
+const CAUSE_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Whoever locks it may serve a host's I/O for one disk.
 pub(crate) type Turn = Arc<tokio::sync::Mutex<()>>;
 /// Resolves when the host's session is over: the disk was reverted under it.
@@ -203,7 +206,7 @@ impl Association {
         let serving = async {
             self.serve(subsystem, turn, &withdrawn).await;
             // No other host can write while a session from before a revert lasts.
-            if self.stopped.get() != Some(&Ending::Withdrawn) {
+            if !self.state().controller.is_withdrawn() {
                 self.closed.wait().await;
             }
             let has_left = self.state().controller.has_host_left();
@@ -234,12 +237,13 @@ impl Association {
             return self.stop(Ending::Withdrawn);
         }
         let (env, stopped) = (self.env.clone(), self.stopped.clone());
-        let (path, drained) = ActivePath::new(env, subsystem, Arc::clone(&claim), stopped);
+        let (path, drained) =
+            ActivePath::new(env, Arc::clone(&subsystem), Arc::clone(&claim), stopped);
         self.state().path = Some(path);
         self.step(|controller, _| controller.claimed());
         self.tried.set(());
         event!(self.env, Info, "nvme", "{}: serving I/O", self.label);
-        let ending = self.stopped.wait().await;
+        let ending = self.cause_of_stop(&*subsystem, withdrawn).await;
         self.stop(ending.clone());
         if active(Mutant::NvmeSuccessorOvertakes) {
             turn = None;
@@ -249,6 +253,19 @@ impl Association {
         }
         let _dropped = drained.await;
         drop(turn);
+    }
+
+    /// Waits until I/O has stopped. A deletion or a revert ends the claim before a list of disks shows
+    /// it. The host must then be told that the namespace is gone, or it would queue its I/O.
+    async fn cause_of_stop(&self, subsystem: &dyn Subsystem, withdrawn: &Withdrawn) -> Ending {
+        let ending = self.stopped.wait().await;
+        if matches!(ending, Ending::ClaimEnded | Ending::OutcomeUnknown) {
+            let _listed_or_overdue = self.env.timeout(CAUSE_TIMEOUT, subsystem.refresh()).await;
+            if !self.is_allowed() || withdrawn.clone().now_or_never().is_some() {
+                return Ending::Withdrawn;
+            }
+        }
+        ending
     }
 
     async fn wait_for(&self, turn: Turn) -> Option<tokio::sync::OwnedMutexGuard<()>> {
@@ -305,13 +322,16 @@ impl Association {
             self.stop(Ending::Withdrawn);
         }
         let geometry = self.subsystem.as_ref().map(|it| it.geometry());
-        let claim = self.state().path.clone().map(|path| path.claim.state());
+        let health = self.state().path.as_ref().map(ActivePath::health);
         let ticked = self.step(|controller, now| {
             geometry.inspect(|geometry| controller.set_geometry(*geometry, now));
-            controller.tick(claim, now)
+            controller.tick(health, now)
         });
-        if let Err(ending) = ticked {
-            self.close(ending);
+        match ticked {
+            Ok(()) => {}
+            // `serve` finds out whether the disk is still there.
+            Err(Ending::ClaimEnded) => self.stopped.set(Ending::ClaimEnded),
+            Err(ending) => self.close(ending),
         }
     }
 }

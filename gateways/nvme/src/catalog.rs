@@ -70,7 +70,7 @@ pub trait Subsystem: Send + Sync {
     /// Whether the disk was last known to be in use at another node.
     fn is_standby(&self) -> bool;
 
-    /// Whether another node offers the disk too.
+    /// Whether another node that is not down offers the disk too.
     fn has_other_paths(&self) -> bool;
 
     /// Takes the disk, unless a live node uses it. It may wait for the lease of a dead one.
@@ -111,4 +111,7 @@ pub enum Refusal {
     /// Retry when another controller of the disk has closed.
     #[error("this node has no free controller id for the disk")]
     NoControllerId,
+    /// Use another node, or raise this node's `memory`.
+    #[error("the node's `memory` allows no more connections")]
+    NoConnections,
 }

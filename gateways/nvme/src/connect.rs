@@ -43,9 +43,9 @@ impl From<&Refusal> for Answer {
                 Parameter::SubsystemNqn.into()
             }
             Refusal::Open(OpenError::NotAdmitted) => Status::CONNECT_INVALID_HOST.into(),
-            Refusal::Open(OpenError::Unavailable | OpenError::Key(_)) | Refusal::NoControllerId => {
-                Status::CONNECT_BUSY.into()
-            }
+            Refusal::Open(OpenError::Unavailable | OpenError::Key(_))
+            | Refusal::NoControllerId
+            | Refusal::NoConnections => Status::CONNECT_BUSY.into(),
             Refusal::NeedsAuthentication => Status::AUTHENTICATION_REQUIRED.into(),
         }
     }

@@ -34,6 +34,8 @@ pub(crate) enum Ending {
     Withdrawn,
     #[error("this node no longer holds the disk")]
     ClaimEnded,
+    #[error("this node has lost its lease, and commands get no answer")]
+    CutOff,
     #[error("the outcome of a write is unknown")]
     OutcomeUnknown,
     #[error("no command succeeds at this node")]

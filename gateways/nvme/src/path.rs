@@ -16,12 +16,15 @@ use tokio::sync::oneshot;
 
 use crate::catalog::Subsystem;
 use crate::command::Status;
+use crate::controller::PathHealth;
 use crate::ending::Ending;
 use crate::io::{DEALLOCATE_BYTES_MAX, DEALLOCATE_RANGES_MAX};
 
 /// A command that takes longer is cancelled, and the host sends it again. Linux would reset the
 /// controller after 30 s. A write waits 15 s for space, and that error must reach the host.
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
+/// A path has stalled only if a request has waited this long for the disk, and not for memory or data.
+const STALL_TIME: Duration = Duration::from_secs(10);
 /// The pause before a request that found the disk unavailable is made again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -29,7 +32,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct ActivePath {
     env: Env,
     subsystem: Arc<dyn Subsystem>,
-    pub(crate) claim: Arc<dyn Claim>,
+    claim: Arc<dyn Claim>,
     pub(crate) device: Arc<dyn BlockDevice>,
     /// The controller's: why its I/O has ended.
     stopped: Latch<Ending>,
@@ -42,6 +45,7 @@ pub(crate) struct ActivePath {
 /// What a command needs to know when its time is up.
 #[derive(Clone, Copy)]
 struct Attempt {
+    began: Instant,
     deadline: Instant,
     answered_before: u64,
     /// The status for a failure of the medium.
@@ -68,6 +72,15 @@ impl ActivePath {
             _in_use: in_use,
         };
         (Arc::new(path), unused)
+    }
+
+    /// For the controller's timers. The caller's reference must be the only one that is no command's.
+    pub(crate) fn health(self: &Arc<Self>) -> PathHealth {
+        PathHealth {
+            claim: self.claim.state(),
+            is_busy: Arc::strong_count(self) > 1,
+            answered: self.answered.load(Relaxed),
+        }
     }
 
     pub(crate) async fn read(
@@ -159,6 +172,7 @@ impl ActivePath {
 
     fn attempt(&self, deadline: Instant, medium_error: Status) -> Attempt {
         Attempt {
+            began: self.env.now(),
             deadline,
             answered_before: self.answered.load(Relaxed),
             medium_error,
@@ -190,7 +204,8 @@ impl ActivePath {
     /// Ends the path if the disk has answered nothing during a command's whole time. Hosts cannot
     /// choose another path, so they would resend their commands here for ever.
     fn note_overdue(&self, attempt: Attempt) {
-        let is_silent = self.answered.load(Relaxed) == attempt.answered_before;
+        let is_silent = self.answered.load(Relaxed) == attempt.answered_before
+            && self.env.now() >= attempt.began + STALL_TIME;
         if is_silent && !self.device.is_throttled() && self.subsystem.has_other_paths() {
             self.stopped.set(Ending::Stalled);
         }

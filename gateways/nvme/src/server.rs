@@ -6,15 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_env::{BoxFuture, Env, Listener, NetworkError, StreamKind, TaskHandle, event};
-use tokio::sync::Semaphore;
 
 use crate::catalog::Catalog;
-use crate::command::index;
 use crate::connection::Connection;
-use crate::target::Target;
+use crate::target::{CONNECTIONS_MAX, Target};
 
-/// The most connections at a time, whatever the node's memory allows. Each queue is one.
-const CONNECTIONS_MAX: u32 = 16_384;
 /// The pause after a failed accept, such as for lack of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long [`NvmeServer::stop`] waits for connections to cancel their writes.
@@ -23,7 +19,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// A running NVMe/TCP gateway. Dropping it leaves it running; use [`NvmeServer::stop`].
 pub struct NvmeServer {
     target: Arc<Target>,
-    places: Arc<Semaphore>,
     accepting: Vec<TaskHandle>,
 }
 
@@ -33,7 +28,6 @@ impl NvmeServer {
     pub fn new(env: &Env, catalog: Arc<dyn Catalog>) -> Self {
         Self {
             target: Arc::new(Target::new(env.clone(), catalog)),
-            places: Arc::new(Semaphore::new(index(CONNECTIONS_MAX))),
             accepting: Vec::new(),
         }
     }
@@ -52,7 +46,7 @@ impl NvmeServer {
             let listener = env.network().listen(address, StreamKind::Client).await?;
             let address = listener.local_address();
             event!(env, Info, "nvme", "listening at {address}");
-            let accepting = accept(Arc::clone(&self.target), Arc::clone(&self.places), listener);
+            let accepting = accept(Arc::clone(&self.target), listener);
             self.accepting.push(env.spawn("nvme-accept", accepting));
             Ok(address)
         })
@@ -65,7 +59,10 @@ impl NvmeServer {
             let env = &self.target.env;
             self.accepting.iter().for_each(TaskHandle::abort);
             self.target.stopping.set(());
-            let ended = env.timeout(STOP_TIMEOUT, self.places.acquire_many(CONNECTIONS_MAX));
+            let ended = env.timeout(
+                STOP_TIMEOUT,
+                self.target.places.acquire_many(CONNECTIONS_MAX),
+            );
             if ended.await.is_err() {
                 event!(env, Warn, "nvme", "some connections did not end in time");
             }
@@ -73,7 +70,7 @@ impl NvmeServer {
     }
 }
 
-async fn accept(target: Arc<Target>, places: Arc<Semaphore>, mut listener: Box<dyn Listener>) {
+async fn accept(target: Arc<Target>, mut listener: Box<dyn Listener>) {
     let env = &target.env;
     loop {
         let stream = match listener.accept().await {
@@ -84,13 +81,10 @@ async fn accept(target: Arc<Target>, places: Arc<Semaphore>, mut listener: Box<d
                 continue;
             }
         };
-        let open = index(CONNECTIONS_MAX) - places.available_permits();
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
-            target.warn(format!("refusing connections: {CONNECTIONS_MAX} are open"));
-            continue;
-        };
-        let Some(account) = env.client_memory().connect(open) else {
-            target.warn("refusing connections: the node's `memory` allows no more".to_owned());
+        let Some((place, account)) = target.admit_connection() else {
+            let limits =
+                format!("the node's `memory` allows no more, or {CONNECTIONS_MAX} are open");
+            target.warn(format!("refusing connections: {limits}"));
             continue;
         };
         let target = Arc::clone(&target);

@@ -7,15 +7,18 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use hedgerow_env::{Env, Instant, Latch, event};
+use hedgerow_env::{Account, Env, Instant, Latch, event};
 use hedgerow_ports::{OpenError, Peer};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::association::{Association, HostIdentity, Turn};
 use crate::catalog::{Catalog, DISCOVERY_NQN, Refusal, Subsystem, parse_nqn};
-use crate::command::{Answer, Status};
+use crate::command::{Answer, Status, index};
 use crate::connect::{Connect, Parameter};
 use crate::controller::{Controller, IO_QUEUES_MAX, Namespace};
 
+/// The most connections at a time, whatever the node's memory allows. Each queue is one.
+pub(crate) const CONNECTIONS_MAX: u32 = 16_384;
 /// The controller ids of one port.
 const IDS_PER_PORT: u16 = 64;
 /// The ids of a higher port would reach those that the specification reserves, from 0xfff0 on.
@@ -35,6 +38,8 @@ pub(crate) struct Target {
     pub(crate) env: Env,
     pub(crate) catalog: Arc<dyn Catalog>,
     pub(crate) stopping: Latch<()>,
+    /// A permit for each connection.
+    pub(crate) places: Arc<Semaphore>,
     state: Mutex<State>,
 }
 
@@ -53,6 +58,7 @@ impl Target {
             env,
             catalog,
             stopping: Latch::new(),
+            places: Arc::new(Semaphore::new(index(CONNECTIONS_MAX))),
             state: Mutex::default(),
         }
     }
@@ -69,6 +75,13 @@ impl Target {
             event!(self.env, Warn, "nvme", "{warning}");
             state.warned.insert(warning, now);
         }
+    }
+
+    /// A place for one more connection, if the gateway and the node's memory have one.
+    pub(crate) fn admit_connection(&self) -> Option<(OwnedSemaphorePermit, Account)> {
+        let open = index(CONNECTIONS_MAX) - self.places.available_permits();
+        let place = Arc::clone(&self.places).try_acquire_owned().ok()?;
+        Some((place, self.env.client_memory().connect(open)?))
     }
 
     /// The controller for a Connect from `address`, with its id: a new one for an admin queue.
@@ -114,9 +127,11 @@ impl Target {
     ) -> Result<(u16, Arc<Association>), Refusal> {
         let nqn = connect.subsystem_nqn.clone();
         let (disk, identity) = parse_nqn(&nqn).ok_or(OpenError::NotFound)?;
+        // A controller whose I/O queues are refused would take the disk, and serve nothing.
+        let queues = self.io_queues().ok_or(Refusal::NoConnections)?;
         let (subsystem, session) = self.catalog.open(disk, identity, &host.peer).await?;
         let geometry = subsystem.geometry();
-        let (env, queues) = (self.env.clone(), self.io_queues());
+        let env = self.env.clone();
         let (id, association, turn) = {
             let mut state = self.state();
             let id = state.free_id(&nqn, &*subsystem)?;
@@ -170,12 +185,14 @@ impl Target {
         Ok(association)
     }
 
-    fn io_queues(&self) -> u16 {
+    /// How many I/O queues a new controller gets. `None` if there is no room for one.
+    fn io_queues(&self) -> Option<u16> {
         let memory = self.env.client_memory();
-        match memory.usage().connections < memory.limit_bytes() / CROWDED_BYTES_PER_CONNECTION {
-            true => IO_QUEUES_MAX,
-            false => 1,
-        }
+        let uncrowded = memory.limit_bytes() / CROWDED_BYTES_PER_CONNECTION;
+        let is_crowded = memory.usage().connections >= uncrowded;
+        let wanted = if is_crowded { 1 } else { IO_QUEUES_MAX };
+        let trial = Vec::from_iter((0..wanted).map_while(|_| self.admit_connection()));
+        u16::try_from(trial.len()).ok().filter(|count| *count > 0)
     }
 }
 

@@ -202,8 +202,14 @@ impl Subsystem for OpenDisk {
     }
 
     fn has_other_paths(&self) -> bool {
-        let ports = self.disks.catalog.nvme_ports(&self.name);
-        ports.iter().any(|(port, _)| *port != self.port)
+        let (paths, ports) = (
+            self.device.paths(),
+            self.disks.catalog.nvme_ports(&self.name),
+        );
+        let mut others = paths.iter().flat_map(|paths| &paths.others);
+        others.any(|other| {
+            other.state != AccessState::Unavailable && ports.iter().any(|(id, _)| *id == other.id)
+        })
     }
 
     fn claim(&self) -> BoxFuture<'static, Result<Arc<dyn Claim>, BlockError>> {

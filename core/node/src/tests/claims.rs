@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_ports::{BlockError, BlockSession, Claim, ClaimState, OperationTag};
+use hedgerow_protocol::Roles;
 use serde_json::{from_value, json};
 
 use super::cluster::{Cluster, Machine};
@@ -13,15 +14,21 @@ const HOST: &str = "nqn.2014-08.org.example:host";
 /// Longer than a node takes to release a disk that has no sessions.
 const IDLE_TIME: Duration = Duration::from_secs(5);
 
-async fn cluster_with_disk() -> (Cluster, [Machine; 3]) {
+/// Three proxies with the metadata, and a fourth node with the disk's only copy.
+async fn cluster_with_disk() -> (Cluster, [Machine; 3], Machine) {
     let mut cluster = Cluster::empty();
-    cluster.has_portals = true;
-    let (cluster, machines) = cluster.with_three().await;
-    let spec = json!({"name": DISK, "size_bytes": 4 << 20, "access": {"initiators": [HOST]}});
-    let admin = machines[0].admin();
+    (cluster.has_portals, cluster.roles) = (true, Roles::PAGES.with(Roles::PROXY));
+    let (mut cluster, proxies) = cluster.with_three().await;
+    (cluster.has_portals, cluster.roles) = (false, Roles::HBLOCK);
+    let store = cluster.add(4).await;
+    let spec = json!({
+        "name": DISK, "size_bytes": 4 << 20, "replication_factor": 1,
+        "access": {"initiators": [HOST]},
+    });
+    let admin = proxies[0].admin();
     let created = admin.provision_disk(from_value(spec).unwrap(), None).await;
     created.unwrap();
-    (cluster, machines)
+    (cluster, proxies, store)
 }
 
 async fn session(at: &Machine) -> BlockSession {
@@ -44,7 +51,7 @@ async fn write(claim: &Arc<dyn Claim>, byte: u8) -> Result<(), BlockError> {
 
 #[tokio::test(start_paused = true)]
 async fn a_claim_writes_nothing_after_another_node_has_had_the_disk() {
-    let (cluster, [one, two, _three]) = cluster_with_disk().await;
+    let (cluster, [one, two, _three], _store) = cluster_with_disk().await;
     let (at_one, at_two) = (session(&one).await, session(&two).await);
     let first = claim(&one).await.unwrap();
     write(&first, 1).await.unwrap();
@@ -66,15 +73,20 @@ async fn a_claim_writes_nothing_after_another_node_has_had_the_disk() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_resigns_leaves_the_disk_to_another_although_its_host_stays() {
-    let (cluster, [one, two, _three]) = cluster_with_disk().await;
+async fn a_node_that_resigns_leaves_the_disk_to_another_although_its_write_hangs() {
+    let (cluster, [one, two, _three], store) = cluster_with_disk().await;
     let _sessions = (session(&one).await, session(&two).await);
     let first = claim(&one).await.unwrap();
     write(&first, 1).await.unwrap();
+    let drive = cluster.kill(4, store);
+    let mut hanging = Box::pin(write(&first, 2));
+    assert!(cluster.env.timeout(IDLE_TIME, &mut hanging).await.is_err());
+
     first.resign();
-    cluster.env.sleep(IDLE_TIME).await;
-    assert_eq!(first.state(), ClaimState::Ended);
+    let ended = cluster.env.timeout(IDLE_TIME, hanging).await;
+    assert_eq!(ended, Ok(Err(BlockError::OutcomeUnknown)));
     assert_eq!(claim(&one).await.err(), Some(BlockError::Unavailable));
     let second = claim(&two).await.unwrap();
+    let _store = cluster.start(4, drive).await;
     assert_eq!(second.device().read(0, 4096).await.unwrap()[0], 1);
 }

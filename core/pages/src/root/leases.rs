@@ -227,6 +227,20 @@ pub(super) fn detach(
     Ok(RootOutcome::Done)
 }
 
+/// Abandon: a detach whose writes may still be on their way.
+pub(super) fn abandon(
+    state: &mut dyn Update,
+    disk: VirtualDiskId,
+    writer: WriterId,
+) -> Result<(), Stop> {
+    let before = tables::disk(state, disk)?;
+    detach(state, disk, writer)?;
+    match tables::disk(state, disk)? {
+        Some(record) if before.as_ref() != Some(&record) => Ok(floor_pending(state, &record)?),
+        _ => Ok(()),
+    }
+}
+
 /// Renew.
 pub(super) fn renew(
     state: &mut dyn Update,

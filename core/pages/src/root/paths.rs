@@ -3,7 +3,7 @@
 //! Invariants: a port number is never given to another address while a node advertises its own; a
 //! reservation record changes only by compare-and-set; every portal that holds the disk at a change
 //! lags until it confirms that version or loses its attachment.
-//! Does not: read a reservation record, or raise a disk's generation.
+//! Does not: read a reservation record.
 
 use bytes::Bytes;
 use hedgerow_env::{NodeId, VirtualDiskId};
@@ -15,7 +15,7 @@ use hedgerow_protocol::{
 
 use super::keys::{self, Counter};
 use super::tables::{self, Stop, invalid, refusal};
-use super::{clients, disks, lifecycle, tenancy};
+use super::{clients, disks, leases, lifecycle, tenancy};
 use crate::fields::Put;
 use crate::{StateError, Update, View};
 
@@ -61,6 +61,7 @@ pub(super) fn apply(state: &mut dyn Update, command: &PathCommand) -> Result<Roo
             session,
             version,
         } => enforced(state, *disk, *session, *version)?,
+        PathCommand::Abandon { disk, writer } => leases::abandon(state, *disk, *writer)?,
     }
     Ok(RootOutcome::Done)
 }

@@ -48,6 +48,14 @@ pub enum PathCommand {
         /// The version.
         version: u64,
     },
+    /// Ends one attachment as the end of its lease would, so every shard gets a floor. For a holder
+    /// that cannot finish its writes, and has stopped using the disk. Idempotent. Level 21.
+    Abandon {
+        /// The disk.
+        disk: VirtualDiskId,
+        /// The attachment's writer id.
+        writer: hedgerow_env::WriterId,
+    },
 }
 
 /// A question to the root.

@@ -1,5 +1,6 @@
 //! [`Proxy`]: the session of one process; attaches disks, keeps the lease, detaches.
 
+mod abandon;
 mod attach;
 pub(crate) mod gate;
 pub(crate) mod in_doubt;

@@ -213,10 +213,9 @@ impl Volume {
         self.attach_for(true).await.map(drop)
     }
 
-    /// Releases the disk, and refuses to attach it for a port during `pause`.
-    pub(super) async fn stand_by(self: &Arc<Self>, pause: Duration) {
+    /// Refuses to attach the disk for a port during `pause`.
+    pub(super) fn stand_by(&self, pause: Duration) {
         self.ports.state().yields_until = Some(self.env().now() + pause);
-        self.release().await;
     }
 
     /// The number and the NVMe/TCP address of each port that exports the disk and has one.

@@ -9,9 +9,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::event;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_ports::{BlockDevice, BlockError, Claim, ClaimState};
+use hedgerow_protocol::LEVEL_NVME;
 
 use super::device::Device;
 use super::volume::Volume;
@@ -29,7 +29,10 @@ struct VolumeClaim {
 impl Volume {
     /// Attaches the disk unless another port uses it. `scope` is that of the claim's operation tags.
     pub(super) async fn claim(self: Arc<Self>, scope: u64) -> Result<Arc<dyn Claim>, BlockError> {
-        let disk = self.attach_for(true).await?;
+        // The caller may go away at any time, and nobody would release an attachment in mid-adoption.
+        let (this, env) = (Arc::clone(&self), self.env().clone());
+        let attaching = async move { this.attach_for(true).await };
+        let disk = env.to_the_end("volume-claim", attaching).await?;
         let device = Device::of_claim(Arc::clone(&self), scope, disk.clone());
         Ok(Arc::new(VolumeClaim {
             volume: self,
@@ -56,15 +59,18 @@ impl Claim for VolumeClaim {
     }
 
     fn resign(&self) {
-        if !self.volume.holds(&self.disk) {
+        // Without a lease the root takes the disk away by itself, or cannot give it to anybody.
+        if self.state() != ClaimState::Held {
             return;
         }
-        let (volume, name) = (Arc::clone(&self.volume), self.volume.name());
-        let env = self.volume.env();
-        let what = "no request succeeds at this node; leaving the disk to the other nodes";
-        event!(env, Warn, "volumes", "{name}: {what}");
-        env.spawn("volume-resign", async move {
-            volume.stand_by(RESIGN_TIME).await;
+        let (volume, disk) = (Arc::clone(&self.volume), self.disk.clone());
+        volume.stand_by(RESIGN_TIME);
+        self.volume.env().spawn("volume-resign", async move {
+            let level = volume.proxy.groups().directory().view().state.feature_level;
+            match level >= LEVEL_NVME && volume.holds(&disk) {
+                true => volume.proxy.abandon_disk(&disk).await,
+                false => volume.release().await,
+            }
         });
     }
 }

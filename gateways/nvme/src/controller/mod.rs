@@ -33,8 +33,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the admin queue outlives the end of I/O: Linux closes its I/O queues before it shuts the
 /// controller down, and must scan a withdrawn namespace to remove it.
 const STOP_GRACE: Duration = Duration::from_secs(5);
-/// A controller closes when its node's lease has lapsed for this long. The node is probably cut off,
-/// and its host would otherwise wait here while another node serves the disk.
+/// A controller closes when its commands have got no answer for this long while its node's lease had
+/// lapsed. The node is probably cut off, and another one serves the disk. A lapse alone may only mean
+/// that the root is down, and I/O goes on without the root.
 const LAPSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A resize is announced again after this long. Linux disables a path whose size differs from the
 /// one that it scanned last, and only another scan of that path enables it.
@@ -52,6 +53,16 @@ enum Path {
     Serving,
     /// It closes at this time.
     Stopped(Instant),
+}
+
+/// How the I/O under a claim is doing.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PathHealth {
+    pub(crate) claim: ClaimState,
+    /// Commands are using the disk.
+    pub(crate) is_busy: bool,
+    /// The requests that the disk has answered so far.
+    pub(crate) answered: u64,
 }
 
 /// The disk of an I/O controller.
@@ -73,7 +84,8 @@ pub(crate) struct Controller {
     /// The change count of the ANA log.
     path_changes: u64,
     has_read_path_state: bool,
-    lapsed_since: Option<Instant>,
+    /// Since when commands wait without a lease, and how many had been answered by then.
+    stuck: Option<(Instant, u64)>,
     /// The property CC.
     configuration: u32,
     io_queues: u16,
@@ -105,7 +117,7 @@ impl Controller {
             path: Path::Waiting,
             path_changes: 0,
             has_read_path_state: false,
-            lapsed_since: None,
+            stuck: None,
             configuration: 0,
             io_queues,
             connected_queues: 0,
@@ -197,24 +209,29 @@ impl Controller {
         self.rescan_at = Some(now + RESIZE_REPEAT);
     }
 
-    /// Checks the timers. `claim` is the state of its claim, if it has one.
+    /// Checks the timers. `health` is that of its claim, if it has one.
     ///
     /// # Errors
     /// The controller must close.
-    pub(crate) fn tick(&mut self, claim: Option<ClaimState>, now: Instant) -> Result<(), Ending> {
+    pub(crate) fn tick(&mut self, health: Option<PathHealth>, now: Instant) -> Result<(), Ending> {
         if self.rescan_at.take_if(|at| now >= *at).is_some() {
             self.change_namespace();
         }
-        let is_lapsed = claim == Some(ClaimState::Lapsed);
-        self.lapsed_since = self.lapsed_since.or(Some(now)).filter(|_| is_lapsed);
-        let is_cut_off = (self.lapsed_since).is_some_and(|since| now >= since + LAPSE_TIMEOUT);
+        let waiting = health.filter(|it| it.claim == ClaimState::Lapsed && it.is_busy);
+        self.stuck = waiting.map(|PathHealth { answered, .. }| {
+            let unchanged = self.stuck.filter(|(_, before)| *before == answered);
+            unchanged.unwrap_or((now, answered))
+        });
+        let is_cut_off = (self.stuck).is_some_and(|(since, _)| now >= since + LAPSE_TIMEOUT);
+        let has_ended = health.is_some_and(|it| it.claim == ClaimState::Ended);
         let silence_max = match self.keep_alive.is_zero() {
             true => IDLE_TIMEOUT,
             false => self.keep_alive + KEEP_ALIVE_GRACE,
         };
         match self.path {
             Path::Stopped(close_at) if now >= close_at => Err(Ending::Closed),
-            _ if is_cut_off || claim == Some(ClaimState::Ended) => Err(Ending::ClaimEnded),
+            _ if is_cut_off => Err(Ending::CutOff),
+            _ if has_ended => Err(Ending::ClaimEnded),
             _ if now > self.last_command + silence_max => Err(Ending::KeepAliveTimeout),
             _ => Ok(()),
         }
@@ -223,6 +240,11 @@ impl Controller {
     /// The result for an outstanding Asynchronous Event Request, if an event is due.
     pub(crate) fn take_event(&mut self) -> Option<u32> {
         self.events.take()
+    }
+
+    /// Whether the host may no longer use the disk.
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn
     }
 
     /// Whether the host has let go of the disk, so that it holds no cached data of it any more.

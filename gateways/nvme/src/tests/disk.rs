@@ -30,6 +30,8 @@ pub(super) struct State {
     pub(super) refusal: Option<Refusal>,
     pub(super) is_allowed: bool,
     pub(super) is_list_fresh: bool,
+    /// Only a fresh list shows it.
+    pub(super) is_deleted: bool,
     /// Another node uses the disk.
     pub(super) is_standby: bool,
     pub(super) claim: ClaimState,
@@ -54,6 +56,7 @@ impl Disk {
             refusal: None,
             is_allowed: true,
             is_list_fresh: true,
+            is_deleted: false,
             is_standby: false,
             claim: ClaimState::Held,
             listings: Vec::new(),
@@ -127,7 +130,9 @@ impl Subsystem for Disks {
     }
 
     fn refresh(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async { self.0.state().is_list_fresh })
+        let mut state = self.0.state();
+        state.is_allowed &= !state.is_deleted;
+        std::future::ready(state.is_list_fresh).boxed()
     }
 
     fn listed(&self) -> BoxFuture<'_, ()> {

@@ -63,3 +63,21 @@ async fn more_commands_than_a_queue_has_entries_end_the_connection() {
     }
     assert_eq!(host.io.termination().await, (2, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_controller_without_room_for_an_io_queue_is_refused() {
+    let stage = Stage::within(SMALL_MEMORY).await;
+    let mut wires = Vec::new();
+    // Half of the clients' memory, at 64 KiB each.
+    for _ in 0..32 {
+        wires.push(stage.wire().await);
+    }
+    let names = (&*stage.nqn, super::HOST);
+    let answer = wires[0].connect(names, (0, 0xffff), 0).await;
+    assert_eq!(answer.status, Status::CONNECT_BUSY);
+    assert_eq!(stage.disk.state().sessions, 0);
+
+    wires.truncate(29);
+    stage.sleep_ms(100).await;
+    assert_eq!(stage.host().await.write(0, 1).await, Status::SUCCESS);
+}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hedgerow_ports::{BlockError, ClaimState};
 
-use super::wire::Host;
+use super::wire::{Host, WRITE, capsule, data_pdu, transfer};
 use super::{HOST, Stage};
 use crate::command::Status;
 
@@ -81,17 +81,11 @@ async fn a_retry_waits_for_the_write_that_a_closed_controller_has_begun() {
 
 #[tokio::test(start_paused = true)]
 async fn a_controller_closes_with_its_claim_or_on_an_unknown_outcome() {
-    for claim in [ClaimState::Ended, ClaimState::Lapsed] {
-        let stage = Stage::new().await;
-        let mut host = stage.host().await;
-        stage.disk.state().claim = ClaimState::Lapsed;
-        stage.sleep_ms(1500).await;
-        stage.disk.state().claim = ClaimState::Held;
-        stage.sleep_ms(5000).await;
-        assert_eq!(host.write(0, 1).await, Status::SUCCESS);
-        stage.disk.state().claim = claim;
-        assert_eq!(host.io.receive().await, None);
-    }
+    let stage = Stage::new().await;
+    let mut host = stage.host().await;
+    stage.disk.state().claim = ClaimState::Ended;
+    assert_eq!(host.io.receive().await, None);
+
     let stage = Stage::new().await;
     let mut host = stage.host().await;
     (stage.disk.state().errors).push_back(BlockError::OutcomeUnknown);
@@ -128,4 +122,46 @@ async fn a_node_at_which_nothing_succeeds_leaves_the_disk_to_the_others() {
         assert_eq!(host.io.receive().await, None);
         assert_eq!(stage.disk.state().resignations, 1);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_lease_a_controller_closes_only_if_its_commands_hang() {
+    let stage = Stage::new().await;
+    let mut host = stage.host().await;
+    stage.disk.state().claim = ClaimState::Lapsed;
+    stage.sleep_ms(10_000).await;
+    stage.disk.state().write_time = Duration::from_secs(1);
+    for byte in 0..10 {
+        assert_eq!(host.write(0, byte).await, Status::SUCCESS);
+    }
+    stage.disk.state().write_time = Duration::from_secs(3600);
+    let sent = stage.env.now();
+    host.begin_write(0, 1).await;
+    assert_eq!(host.io.receive().await, None);
+    assert_eq!(stage.env.now().since(sent).as_secs(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_meets_a_deletion_does_not_keep_the_news_from_its_host() {
+    let stage = Stage::new().await;
+    let mut host = stage.host().await;
+    assert_eq!((host.event().await, host.path_state().await), (0x0c, 1));
+    (stage.disk.state().errors).push_back(BlockError::OutcomeUnknown);
+    stage.disk.state().is_deleted = true;
+    host.begin_write(0, 1).await;
+    assert_eq!((host.event().await, host.path_state().await), (0x0c, 4));
+    assert_eq!(host.event().await, 0x04);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_that_is_slow_with_its_data_does_not_make_the_node_resign() {
+    let stage = Stage::new().await;
+    let mut host = stage.host().await;
+    stage.disk.state().write_time = Duration::from_secs(2);
+    host.io.send(capsule(&transfer(WRITE, 0, 1), &[])).await;
+    let r2t = host.io.receive().await.unwrap();
+    stage.sleep_ms(19_000).await;
+    host.io.send(data_pdu(&r2t, 0, &[1; 512], true)).await;
+    assert_eq!(host.io.answer().await.status, Status::SUCCESS);
+    assert_eq!(stage.disk.state().resignations, 0);
 }

@@ -152,3 +152,26 @@ fn a_silent_holder_is_waited_for_until_every_shard_has_fenced_it() {
     }
     assert!(root.reservations(&disk).is_enforced(1));
 }
+
+#[test]
+fn an_abandoned_attachment_ends_with_a_floor_and_only_once() {
+    let (mut root, disk) = held();
+    let record = |root: &Root| {
+        crate::root::tables::disk(&root.state, disk.disk)
+            .unwrap()
+            .unwrap()
+    };
+    let floors = |root: &Root| root.pending(&RootQuery::PendingFloors).len();
+    let abandon = RootCommand::Paths(PathCommand::Abandon {
+        disk: disk.disk,
+        writer: record(&root).attachments[0].writer,
+    });
+    assert_eq!(floors(&root), 0);
+    root.run(abandon.clone());
+    assert!(record(&root).attachments.is_empty() && floors(&root) > 0);
+
+    root.run(attach(&disk, session(2, 1), 1));
+    let taken = record(&root);
+    root.run(abandon);
+    assert_eq!((taken.attachments.len(), record(&root)), (1, taken));
+}
