@@ -50,6 +50,12 @@ test("nvme connect is run for every portal, and gets an IPv6 address without bra
   ]);
 });
 
+test("a large cluster gives the same four NVMe paths as `disk show`", () => {
+  const urls = Array.from({ length: 9 }, (_, at) => `nvme://10.0.0.${at + 1}:4420/nqn.x:db`);
+  const nodes = [...nvmeCommands(urls).matchAll(/traddr=10.0.0.(\d)/g)].map(([, node]) => +node);
+  assert.deepEqual(nodes, [1, 2, 4, 6]);
+});
+
 test("mount gets an IPv6 address in brackets, and a port only if it is unusual", () => {
   const linux = (/** @type {string} */ url) => mountCommands(url)[0][1].split("\n")[1];
   assert.equal(linux("nfs://node-1:2049/a"), "mount -t nfs node-1:/a /mnt/a");

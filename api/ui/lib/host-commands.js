@@ -9,6 +9,9 @@ import { shellQuote as quote } from "./format.js";
 /** @import * as Api from "hedgerow-api" */
 /** @typedef {Record<"scheme" | "portal" | "host" | "port" | "name", string>} Endpoint */
 
+/** Each path costs its node up to five connections, and four outlive the loss of three nodes. */
+const NVME_PATHS_MAX = 4;
+
 /**
  * @param {string} url `iscsi://HOST:PORT/TARGET/0`, or `SCHEME://HOST:PORT/NAME` for the others
  * @returns {Endpoint}
@@ -76,18 +79,32 @@ export function hostCommands(url, access) {
 }
 
 /**
- * The commands that connect Linux to a disk at all its NVMe/TCP portals. nvme-cli has no option for
+ * The NVMe/TCP URLs to connect to, in their order. Of too many it keeps those with the lowest
+ * FNV-1a hashes, as `disk show` does: a disk's hosts then agree, and disks spread over the nodes.
+ * @param {string[]} urls
+ */
+function nvmePaths(urls) {
+  const hash = (/** @type {string} */ url) =>
+    new TextEncoder()
+      .encode(url)
+      .reduce((sum, byte) => Math.imul(sum ^ byte, 0x01000193) >>> 0, 0x811c9dc5);
+  const lowest = [...urls].sort((a, b) => hash(a) - hash(b)).slice(0, NVME_PATHS_MAX);
+  return urls.filter((url) => lowest.includes(url));
+}
+
+/**
+ * The commands that connect Linux to a disk at its NVMe/TCP portals. nvme-cli has no option for
  * `fast_io_fail_tmo` before 2.9, so they set that time-out through sysfs.
  * @param {string[]} urls at least one
  */
 export function nvmeCommands(urls) {
   const connect = (/** @type {Endpoint} */ { host, port }) =>
-    `nvme connect --transport=tcp --traddr=${quote(host)} --trsvcid=${port} --nqn="$N" \\\n` +
-    "  --reconnect-delay=1 --keep-alive-tmo=3 --ctrl-loss-tmo=-1";
+    `nvme connect --transport=tcp --traddr=${quote(host)} --trsvcid=${port} --nqn="$N"` +
+    " --reconnect-delay=1 --keep-alive-tmo=3 --ctrl-loss-tmo=-1";
   return [
     `N=${quote(endpointOf(urls[0]).name)}`,
     "modprobe nvme-tcp",
-    ...urls.map(endpointOf).map(connect),
+    ...nvmePaths(urls).map(endpointOf).map(connect),
     'for f in $(grep -lxF "$N" /sys/class/nvme/*/subsysnqn); do',
     '  echo 600 > "${f%/*}/fast_io_fail_tmo"',
     "done",

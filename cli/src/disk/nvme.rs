@@ -12,6 +12,8 @@ use crate::render::printable;
 const OPTIONS: &str = "--reconnect-delay=1 --keep-alive-tmo=3 --ctrl-loss-tmo=-1";
 /// Without it, I/O to a disk that has no path left would wait for ever.
 const FAST_IO_FAIL_SECONDS: u32 = 600;
+/// Each path costs its node up to five connections, and four outlive the loss of three nodes.
+const PATHS_MAX: usize = 4;
 /// Linux takes no larger blocks than a page.
 const BLOCK_BYTES_MAX: u32 = 4096;
 
@@ -30,9 +32,20 @@ pub(crate) fn connect_command(url: &str) -> Option<String> {
     ))
 }
 
-/// The commands that connect to all NVMe/TCP portals among `urls`; `None` if there is none.
+/// The NVMe/TCP URLs to connect to, in their order. Of too many it keeps those with the lowest
+/// FNV-1a hashes, as the web UI does: a disk's hosts then agree, and disks spread over the nodes.
+fn chosen(urls: &[String]) -> Vec<&String> {
+    let mix = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    let mut lowest = Vec::from_iter(urls.iter().filter(|url| parts(url).is_some()));
+    lowest.sort_by_cached_key(|url| url.bytes().fold(0x811c_9dc5, mix));
+    lowest.truncate(PATHS_MAX);
+    urls.iter().filter(|url| lowest.contains(url)).collect()
+}
+
+/// The commands that connect to the NVMe/TCP portals among `urls`; `None` if there is none.
 fn script(urls: &[String]) -> Option<Vec<String>> {
-    let name = shell_word(urls.iter().find_map(|url| parts(url))?.1);
+    let urls = chosen(urls);
+    let name = shell_word(parts(urls.first()?)?.1);
     let connects = urls.iter().filter_map(|url| connect_command(url));
     let mut lines = vec!["modprobe nvme-tcp".to_owned()];
     lines.extend(connects.map(|command| format!("{command} {OPTIONS}")));
@@ -74,6 +87,14 @@ mod tests {
         let text = script(&urls).unwrap().join("\n");
         let manual = include_str!("../../../docs/operations/nvme.md");
         assert!(manual.contains(&text), "not in nvme.md:\n{text}");
+    }
+
+    /// `tests/ui/unit.test.js` expects the same choice.
+    #[test]
+    fn a_large_cluster_gives_four_paths() {
+        let url = |node| format!("nvme://10.0.0.{node}:4420/nqn.x:db");
+        let urls = Vec::from_iter((1..=9).map(url));
+        assert_eq!(chosen(&urls), [1, 2, 4, 6].map(url).each_ref());
     }
 
     #[test]
