@@ -55,7 +55,7 @@ pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     plan.snapshots = false;
     plan.objects = false;
     plan.files = false;
-    (plan.clustered, plan.pair) = (false, false);
+    (plan.clustered, plan.pair, plan.nvme) = (false, false, false);
     (plan.incidents, plan.disaster) = (None, None);
     plan.release = Release::default();
     plan.tunables = None;

@@ -126,6 +126,8 @@ classes! {
     Clustered = "clustered",
     /// Two proxies are an active/passive pair, which is paused and failed over under such hosts.
     Pair = "pair",
+    /// Multipath hosts use NVMe/TCP, and resend writes whose first attempts arrive late.
+    Nvme = "nvme",
     /// Page sizes, batch limits and cache budgets are tiny.
     SmallLimits = "small-limits",
     /// Many clients write at once, and crashes wait for staged recovery, pins, prunes and reverts.
@@ -198,6 +200,7 @@ impl Class {
                 | Self::Files
                 | Self::Clustered
                 | Self::Pair
+                | Self::Nvme
                 | Self::SmallLimits
                 | Self::Bursts
                 | Self::Aged

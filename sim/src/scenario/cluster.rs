@@ -8,7 +8,7 @@ use hedgerow_disk::Store;
 use hedgerow_env::{BlobName, Env, GroupId, HaltReason, StoreId, Tuning, event};
 use hedgerow_node::{
     Exports, GroupTiming, IscsiConfig, NbdConfig, NfsConfig, Node, NodeConfig, NodeOptions,
-    PoolConfig, StoreScale, Takeover,
+    NvmeConfig, PoolConfig, StoreScale, Takeover,
 };
 use hedgerow_protocol::{Location, Residence};
 
@@ -584,6 +584,12 @@ impl Cluster {
         format!("{}:{port}", self.0.world.spec(index).name)
     }
 
+    /// Where a node serves NVMe/TCP, if the plan has that class.
+    pub(super) fn nvme_address(&self, index: NodeIndex) -> String {
+        let port = NvmeConfig::DEFAULT_PORT;
+        format!("{}:{port}", self.0.world.spec(index).name)
+    }
+
     /// The nodes.
     #[must_use]
     pub fn indexes(&self) -> Vec<NodeIndex> {
@@ -671,6 +677,7 @@ impl Cluster {
         options.takeover = self.rescue().takeover;
         options.client_cache = caches::config(&env, &self.0.plan, self.0.agents.is_some());
         options.nfs = (self.0.plan.files).then(|| NfsConfig::new(self.nfs_address(index)));
+        options.nvme = (self.0.plan.nvme).then(|| NvmeConfig::new(self.nvme_address(index)));
         options.pair = super::hosts::pair_of(&self.0.plan, index);
         options.pool_flash = self
             .0

@@ -234,6 +234,9 @@ pub struct Plan {
     /// Whether the second and third node are an active/passive pair, which hosts use.
     #[serde(default)]
     pub pair: bool,
+    /// Whether nodes serve NVMe/TCP, and multipath hosts use one more disk through it.
+    #[serde(default)]
+    pub nvme: bool,
     /// The nodes' optimisations. `None`: [`Tuning::PLAIN`].
     #[serde(default)]
     pub tuning: Option<Tuning>,
@@ -325,6 +328,7 @@ impl Plan {
             files: false,
             clustered: false,
             pair: false,
+            nvme: false,
             tuning: None,
             knobs: Knobs::default(),
             bursts: false,
@@ -354,7 +358,7 @@ impl Plan {
 
     /// Whether disks, buckets or shares are snapshotted and cloned.
     pub(crate) fn has_clones(&self) -> bool {
-        self.snapshots || self.has_rows() || self.has_hosts() || self.aged.is_some()
+        self.snapshots || self.has_rows() || self.has_hosts() || self.nvme || self.aged.is_some()
     }
 
     /// Where its faults strike.
@@ -607,6 +611,7 @@ impl Plan {
             super::services::draw(&mut stream(seed, 211), self, wanted);
             tiers::draw(&mut stream(seed, 231), self, wanted);
             super::hosts::draw(&mut stream(seed, 251), self, wanted);
+            super::hosts::nvme::draw(&mut stream(seed, 341), self, wanted);
             super::bursts::draw(&mut stream(seed, 261), self, wanted);
             super::pool_changes::draw(&mut stream(seed, 291), self);
             incidents::draw(&mut stream(seed, 301), self, wanted);

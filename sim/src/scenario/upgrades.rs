@@ -87,6 +87,7 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
         Class::Files,
         Class::Clustered,
         Class::Pair,
+        Class::Nvme,
         Class::Tiers,
         Class::Aged,
         Class::Erasure,

@@ -202,6 +202,8 @@ pub enum Feature {
     Clustered,
     /// No pair of proxies.
     Pair,
+    /// No NVMe hosts.
+    Nvme,
     /// No erasure coding.
     Erasure,
     /// This limit as on servers, or all of them.
@@ -320,6 +322,7 @@ impl Feature {
             Self::Files => plan.files = false,
             Self::Clustered => plan.clustered = false,
             Self::Pair => plan.pair = false,
+            Self::Nvme => plan.nvme = false,
             Self::Erasure => plan.erasure.clear(),
             Self::Knob(Some(knob)) => plan.knobs.reset(knob),
             Self::Knob(None) => plan.knobs = Default::default(),

@@ -392,6 +392,7 @@ fn features(script: &Script) -> Vec<Edit> {
         Feature::Files,
         Feature::Clustered,
         Feature::Pair,
+        Feature::Nvme,
         Feature::Erasure,
         Feature::Containers(1),
         Feature::Containers(2),

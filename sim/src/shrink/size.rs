@@ -47,6 +47,7 @@ impl Size {
             plan.files,
             plan.clustered,
             plan.pair,
+            plan.nvme,
             plan.has_erasure(),
         ];
         let operators = plan.operators.len() + plan.splits.len() + plan.additions.len();

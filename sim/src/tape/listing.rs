@@ -157,12 +157,16 @@ fn push(text: &mut String, line: &str) {
     writeln!(text, "{line}").expect("text takes every line");
 }
 
-fn hosts(plan: &Plan) -> &'static str {
-    match (plan.clustered, plan.pair) {
+fn hosts(plan: &Plan) -> String {
+    let iscsi = match (plan.clustered, plan.pair) {
         (false, false) => "",
         (true, false) => "hosts share a clustered disk\n",
         (false, true) => "hosts share a disk through a pair, the second and third node\n",
         (true, true) => "hosts share a clustered disk; the second and third node are a pair\n",
+    };
+    match plan.nvme {
+        true => format!("{iscsi}multipath hosts use a disk over NVMe/TCP\n"),
+        false => iscsi.to_owned(),
     }
 }
 
@@ -226,7 +230,7 @@ fn shape(plan: &Plan) -> String {
         } else {
             ""
         }
-        + hosts(plan)
+        + &hosts(plan)
         + plan.flash.text()
         + &plan.tiers.text()
         + &plan

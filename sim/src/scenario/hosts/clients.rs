@@ -108,7 +108,7 @@ pub(super) async fn work(workload: Arc<Workload>, number: u64) {
     }
 }
 
-fn pause_ms(workload: &Workload) -> u64 {
+pub(super) fn pause_ms(workload: &Workload) -> u64 {
     match workload.with(|state| state.hurry_until_ns) > workload.now_ns() {
         true => HURRIED_MS,
         false => until_beat_ms(workload.now_ns()),

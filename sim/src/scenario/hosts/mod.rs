@@ -4,7 +4,7 @@
 //! active/passive pair, which is paused and failed over. The `clients` read, write and
 //! compare-and-write; `fencing` preempts them; the `operator` takes snapshots and moves the pair.
 //! [`registers`](crate::oracles::registers) judges their history. The `copier` has disks of its
-//! own, which are cloned and reverted.
+//! own, which are cloned and reverted. The class [`nvme`] runs a second such workload, on another disk.
 //!
 //! Oracle `pair`: both members are never active at once. Oracle `host-service`: after the faults
 //! every portal, or one member of the pair, serves.
@@ -15,6 +15,7 @@
 mod clients;
 mod copier;
 mod fencing;
+pub(super) mod nvme;
 mod operator;
 mod workload;
 
@@ -27,7 +28,7 @@ use std::sync::Arc;
 use hedgerow_env::{Random, VirtualAddress};
 use hedgerow_node::PairConfig;
 
-use self::workload::Workload;
+use self::workload::{DISK, Workload};
 use super::classes::Class;
 use super::cluster::Cluster;
 use super::failure::Failure;
@@ -38,6 +39,7 @@ use crate::world::{FaultAction, NodeIndex, TimedFault};
 
 /// Concurrent hosts, beside the one that fences.
 const HOSTS: u64 = 3;
+const SERVICE: &str = "host-service";
 const PAIR: &str = "pair";
 /// Not the first node, whose portal the other initiators need after the faults.
 const MEMBERS: [NodeIndex; 2] = [NodeIndex(1), NodeIndex(2)];
@@ -83,16 +85,26 @@ pub(super) fn pair_of(plan: &Plan, index: NodeIndex) -> Option<PairConfig> {
     (plan.pair && MEMBERS.contains(&index)).then(|| PairConfig::new(PAIR, address))
 }
 
-/// The running workload, if the plan has one.
-pub(super) struct Hosts(Option<Arc<Workload>>);
+/// The running workloads that the plan has.
+pub(super) struct Hosts {
+    iscsi: Option<Arc<Workload>>,
+    nvme: Option<Arc<Workload>>,
+}
 
 impl Hosts {
     /// Starts the actors, which begin steps until the faults end.
     pub(super) fn start(cluster: &Cluster) -> Self {
-        if !cluster.plan().has_hosts() || !cluster.plan().has_features() {
-            return Self(None);
+        Self {
+            iscsi: Self::start_iscsi(cluster),
+            nvme: nvme::start(cluster),
         }
-        let workload = Arc::new(Workload::new(cluster));
+    }
+
+    fn start_iscsi(cluster: &Cluster) -> Option<Arc<Workload>> {
+        if !cluster.plan().has_hosts() || !cluster.plan().has_features() {
+            return None;
+        }
+        let workload = Arc::new(Workload::new(cluster, DISK));
         workload.spawn(operator::take_snapshots(Arc::clone(&workload)));
         workload.spawn(fencing::work(Arc::clone(&workload)));
         workload.spawn(copier::work(Arc::clone(&workload)));
@@ -103,7 +115,7 @@ impl Hosts {
             workload.spawn(operator::fail_over(Arc::clone(&workload)));
             workload.spawn(operator::watch_pair(Arc::clone(&workload)));
         }
-        Self(Some(workload))
+        Some(workload)
     }
 
     /// Waits for the actors, uses the healed cluster once more, and judges the history.
@@ -111,10 +123,13 @@ impl Hosts {
     /// # Errors
     /// An oracle has fired, or something does not end.
     pub(super) async fn finish(&self) -> Result<(), Failure> {
-        let Some(workload) = &self.0 else {
+        if let Some(workload) = &self.nvme {
+            nvme::finish(workload).await?;
+        }
+        let Some(workload) = &self.iscsi else {
             return Ok(());
         };
-        await_idle(workload).await?;
+        await_idle(workload, SERVICE).await?;
         let last = Arc::clone(workload);
         workload.spawn(async move {
             operator::create_disk(&last).await;
@@ -122,7 +137,7 @@ impl Hosts {
             operator::read_snapshots(&last).await;
             fencing::clear(&last).await;
         });
-        await_idle(workload).await?;
+        await_idle(workload, SERVICE).await?;
         let counts = workload.with(|state| format!("host workload: {:?}", state.counts));
         workload.console.note(counts);
         Ok(())
@@ -130,8 +145,8 @@ impl Hosts {
 }
 
 /// A wrong answer weighs more than a missing one.
-async fn await_idle(workload: &Workload) -> Result<(), Failure> {
+async fn await_idle(workload: &Workload, oracle: &'static str) -> Result<(), Failure> {
     let is_idle = async || demand(workload.is_idle(), "a host's command still hangs");
-    let ended = workload.console.until("host-service", is_idle).await;
+    let ended = workload.console.until(oracle, is_idle).await;
     workload.with(|state| state.history.check()).and(ended)
 }

@@ -7,7 +7,7 @@ use hedgerow_protocol::{
     SnapshotRequest,
 };
 
-use super::workload::{BLOCKS, CONTAINER_BYTES, DISK, Workload};
+use super::workload::{BLOCKS, CONTAINER_BYTES, Workload};
 use super::{MEMBERS, PAIR};
 use crate::scenario::run::ask;
 use crate::scenario::snapshots::reference;
@@ -30,7 +30,7 @@ pub(super) struct Snapshot {
 pub(super) async fn create_disk(workload: &Workload) {
     let command = RootCommand::CreateDisk {
         nonce: workload.random("shared disk", 1).bits(),
-        name: DISK.into(),
+        name: workload.disk.into(),
         size_bytes: 2 * CONTAINER_BYTES,
         container_bytes: CONTAINER_BYTES,
         policy: workload.policy.clone(),
@@ -40,7 +40,7 @@ pub(super) async fn create_disk(workload: &Workload) {
         if let Some(node) = workload.console.any_node() {
             let outcome = ask(workload.cluster.world(), &node, command.clone()).await;
             workload.with(|state| state.has_disk = matches!(outcome, Some(RootOutcome::Disk(_))));
-            (workload.console).note(format!("creating {DISK}: {outcome:?}"));
+            (workload.console).note(format!("creating {}: {outcome:?}", workload.disk));
         }
         workload.pause(RETRY_PAUSE_MS).await;
     }
@@ -65,7 +65,7 @@ async fn snapshot(workload: &Workload, nonce: u64) -> Option<usize> {
     let asked = workload.tick();
     let request = SnapshotRequest::Create {
         nonce,
-        disks: vec![DISK.into()],
+        disks: vec![workload.disk.into()],
         name: format!("s{asked}"),
         description: String::new(),
         keep_ms: None,
@@ -75,7 +75,7 @@ async fn snapshot(workload: &Workload, nonce: u64) -> Option<usize> {
         panic!("unexpected reply to creating a snapshot: {reply:?}");
     };
     let snapshot = Snapshot {
-        reference: reference(DISK, &made[0].record),
+        reference: reference(workload.disk, &made[0].record),
         span: (asked, workload.tick()),
         values: None,
     };

@@ -1,4 +1,4 @@
-//! Tests of the two classes: how often they are drawn, and that every step takes place.
+//! Tests of the classes: how often they are drawn, and that every step takes place.
 
 use std::time::Duration;
 
@@ -19,15 +19,18 @@ fn about_one_seed_in_seven_has_each_class() {
 
 /// Without faults the run passes, and has all these steps.
 fn check(plan: Plan, steps: &str) {
-    let plan = Plan {
+    step_coverage::check(without_faults(plan), "host workload", steps);
+}
+
+fn without_faults(plan: Plan) -> Plan {
+    Plan {
         seed: 5,
         nodes: 3,
         shards: 2,
         pause: Duration::from_millis(500),
         safety: Duration::from_secs(25),
         ..plan
-    };
-    step_coverage::check(plan, "host workload", steps);
+    }
 }
 
 #[test]
@@ -48,4 +51,18 @@ fn hosts_follow_a_pair_through_planned_failovers() {
         ..Plan::plain()
     };
     check(plan, "read write swap preempt conflict snapshot failover");
+}
+
+#[test]
+fn nvme_hosts_resend_writes_whose_first_attempts_arrive_late() {
+    let drawn = (0..1_000).filter(|seed| Plan::draw(*seed).nvme).count();
+    assert!((70..=150).contains(&drawn), "{drawn}");
+    assert!((0..30).all(|seed| Plan::draw_with(seed, &[Class::Nvme]).nvme));
+    let plan = Plan {
+        nvme: true,
+        ..Plan::plain()
+    };
+    let steps = "read write write-zeroes deallocate flush resend reset stall takeover shutdown \
+                 snapshot resize";
+    step_coverage::check(without_faults(plan), "NVMe workload", steps);
 }

@@ -45,24 +45,33 @@ pub(super) struct Workload {
     pub(super) console: Console,
     /// Of the hosts' machine.
     pub(super) env: Env,
+    pub(super) disk: &'static str,
     pub(super) policy: Policy,
-    ends_ns: u64,
+    /// When the faults end.
+    pub(super) ends_ns: u64,
+    seed: u64,
     state: Mutex<State>,
     /// Every running task has a clone.
     tasks: Arc<()>,
 }
 
 impl Workload {
-    pub(super) fn new(cluster: &Cluster) -> Self {
+    pub(super) fn new(cluster: &Cluster, disk: &'static str) -> Self {
         let (plan, world) = (cluster.plan(), cluster.world());
-        let mut random = Random::from_seed(identity_seed(plan.seed, "shared disk", [0]));
+        let seed = match disk {
+            DISK => plan.seed,
+            other => identity_seed(plan.seed, other, [0]),
+        };
+        let mut random = Random::from_seed(identity_seed(seed, "shared disk", [0]));
         let env = world.env(cluster.machine());
         Self {
             cluster: cluster.clone(),
             console: Console::new(cluster),
             env: env.expect("the machine of the initiators runs as long as the world"),
+            disk,
+            seed,
             policy: Policy {
-                clustered: plan.clustered,
+                clustered: plan.clustered && disk == DISK,
                 ..any_policy(plan, &mut random)
             },
             ends_ns: world.now_ns() + nanoseconds(plan.safety),
@@ -82,7 +91,8 @@ impl Workload {
         let cluster = &self.cluster;
         let mut nodes = cluster.indexes();
         nodes.retain(|node| cluster.has_appeared(*node) && !cluster.is_gone(*node));
-        nodes.retain(|node| cluster.plan().clustered || MEMBERS.contains(node));
+        let uses_pair = self.disk == DISK && !self.policy.clustered;
+        nodes.retain(|node| !uses_pair || MEMBERS.contains(node));
         nodes
     }
 
@@ -118,7 +128,7 @@ impl Workload {
 
     /// The choices of one actor.
     pub(super) fn random(&self, actor: &str, number: u64) -> Random {
-        Random::from_seed(identity_seed(self.cluster.plan().seed, actor, [number]))
+        Random::from_seed(identity_seed(self.seed, actor, [number]))
     }
 
     pub(super) fn now_ns(&self) -> u64 {
@@ -128,6 +138,10 @@ impl Workload {
     /// Pauses an actor; false once the faults have ended.
     pub(super) async fn pause(&self, ms: u64) -> bool {
         self.cluster.world().sleep(Duration::from_millis(ms)).await;
+        self.has_faults()
+    }
+
+    pub(super) fn has_faults(&self) -> bool {
         self.now_ns() < self.ends_ns
     }
 
