@@ -16,7 +16,7 @@ use crate::run::Background;
 const SILENCE_MAX: Duration = Duration::from_secs(600);
 
 const MACHINE: &str = "-nodefaults -no-user-config -no-reboot -display none -serial stdio \
-    -machine q35 -accel tcg -smp 1 -m 1024 -kernel vmlinuz -initrd initrd.img \
+    -machine q35 -accel tcg -m 1024 -kernel vmlinuz -initrd initrd.img \
     -device virtio-rng-pci -device virtio-net-pci,netdev=lab,romfile=";
 /// A busy host must not make the kernel distrust its clock.
 const KERNEL: &str = "root=/dev/vda rw init=/sbin/guest-init console=ttyS0 quiet loglevel=3 \
@@ -26,10 +26,11 @@ pub(super) struct Guest(Background);
 
 impl Guest {
     /// Boots with the tar file `payload` unpacked in `/job`, and its changed blocks in `folder`.
-    pub(super) fn boot(folder: &Path, payload: &Path) -> anyhow::Result<Self> {
+    pub(super) fn boot(folder: &Path, payload: &Path, cpus: u8) -> anyhow::Result<Self> {
         let root = "file=root.img,if=virtio,format=raw,snapshot=on";
         let network = format!("tap,id=lab,ifname={TAP},script=no,downscript=no");
-        let devices = ["-drive", root, "-netdev", &network].map(String::from);
+        let cpus = cpus.to_string();
+        let devices = ["-smp", &cpus, "-drive", root, "-netdev", &network].map(String::from);
         step("the guest boots", || {
             Self::start(folder, payload, &devices)?.booted()
         })

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context as _;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::guest::Guest;
 use super::root;
-use crate::cluster::Gateway::{Api, Iscsi, Nbd, Nfs};
+use crate::cluster::Gateway::{Api, Iscsi, Nbd, Nfs, Nvme};
 use crate::cluster::{Cluster, Switch, ip};
 use crate::e2e::step;
 use crate::run::expected;
@@ -25,6 +25,8 @@ pub(super) const SWITCH: Switch = Switch {
 const BRIDGE: &str = "lab";
 /// Of the nodes' gateways. The guest has 10.0.2.15.
 pub(super) const HOSTS: [&str; 3] = ["10.0.2.1", "10.0.2.2", "10.0.2.3"];
+/// The standard port of NVMe's discovery.
+pub(super) const DISCOVERY_PORT: u16 = 8009;
 
 /// Sets up the new network namespace of this thread.
 pub(super) fn make_network() -> anyhow::Result<()> {
@@ -42,17 +44,23 @@ pub(super) fn make_network() -> anyhow::Result<()> {
 pub(super) struct Lab {
     pub(super) folder: PathBuf,
     pub(super) cluster: Cluster,
+    /// Of the guests that boot from now on.
+    pub(super) cpus: u8,
 }
 
 impl Lab {
     pub(super) fn start(folder: &Path) -> anyhow::Result<Self> {
         let plan = Cluster::plan(folder).configure(.., |config| {
-            config.host = Some(HOSTS[config.index].to_owned());
-            config.serve(&[Iscsi, Api, Nfs, Nbd]);
+            let host = HOSTS[config.index];
+            config.host = Some(host.to_owned());
+            config.serve(&[Iscsi, Api, Nfs, Nbd, Nvme]);
+            let discovery = format!("{host}:{DISCOVERY_PORT}");
+            config.set(json!({ "nvme": { "discovery_listen": discovery } }));
         });
         let lab = Self {
             folder: folder.to_owned(),
             cluster: step("three nodes start", || plan.start())?,
+            cpus: 1,
         };
         lab.give(&root::scripts(), "")?;
         Ok(lab)
@@ -68,7 +76,7 @@ impl Lab {
     }
 
     pub(super) fn boot(&self) -> anyhow::Result<Guest> {
-        Guest::boot(&self.folder, &self.payload()?)
+        Guest::boot(&self.folder, &self.payload()?, self.cpus)
     }
 
     /// A tar file of all that was given.
