@@ -41,12 +41,14 @@ test("nbd-client gets an IPv6 address without brackets", () => {
 
 test("nvme connect is run for every portal, and gets an IPv6 address without brackets", () => {
   const script = nvmeCommands(["nvme://[fd00::1]:4420/nqn.x:d$b", "nvme://b:4421/nqn.x:d$b"]);
-  const standIns = 'modprobe() { :; }; grep() { :; }; nvme() { echo "$@"; }\n';
+  const standIns =
+    'modprobe() { :; }; grep() { :; }; nvme() { echo "$@"; }\n' +
+    'getent() { echo "192.0.2.2 STREAM $2"; echo "192.0.2.2 DGRAM"; }\n';
   const printed = execFileSync("sh", ["-c", standIns + script], { encoding: "utf8" });
   const rest = "--nqn=nqn.x:d$b --reconnect-delay=1 --keep-alive-tmo=3 --ctrl-loss-tmo=-1";
   assert.deepEqual(printed.trim().split("\n"), [
     `connect --transport=tcp --traddr=fd00::1 --trsvcid=4420 ${rest}`,
-    `connect --transport=tcp --traddr=b --trsvcid=4421 ${rest}`,
+    `connect --transport=tcp --traddr=192.0.2.2 --trsvcid=4421 ${rest}`,
   ]);
 });
 

@@ -98,8 +98,11 @@ function nvmePaths(urls) {
  * @param {string[]} urls at least one
  */
 export function nvmeCommands(urls) {
+  // Debian's nvme-cli resolves no names.
+  const address = (/** @type {string} */ host) =>
+    /^[\d.]+$|:/.test(host) ? quote(host) : `$(getent ahosts ${quote(host)} | sed 's/ .*//;q')`;
   const connect = (/** @type {Endpoint} */ { host, port }) =>
-    `nvme connect --transport=tcp --traddr=${quote(host)} --trsvcid=${port} --nqn="$N"` +
+    `nvme connect --transport=tcp --traddr=${address(host)} --trsvcid=${port} --nqn="$N"` +
     " --reconnect-delay=1 --keep-alive-tmo=3 --ctrl-loss-tmo=-1";
   return [
     `N=${quote(endpointOf(urls[0]).name)}`,

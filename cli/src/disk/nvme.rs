@@ -26,7 +26,13 @@ fn parts(url: &str) -> Option<(&str, &str)> {
 pub(crate) fn connect_command(url: &str) -> Option<String> {
     let (portal, name) = parts(url)?;
     let (host, port) = portal.rsplit_once(':')?;
-    let [host, port, name] = [host.trim_matches(['[', ']']), port, name].map(shell_word);
+    let host = host.trim_matches(['[', ']']);
+    let is_numeric = host.parse::<std::net::IpAddr>().is_ok();
+    let [mut host, port, name] = [host, port, name].map(shell_word);
+    if !is_numeric {
+        // Debian's nvme-cli resolves no names.
+        host = format!("$(getent ahosts {host} | sed 's/ .*//;q')");
+    }
     Some(format!(
         "nvme connect --transport=tcp --traddr={host} --trsvcid={port} --nqn={name}"
     ))
@@ -95,6 +101,13 @@ mod tests {
         let url = |node| format!("nvme://10.0.0.{node}:4420/nqn.x:db");
         let urls = Vec::from_iter((1..=9).map(url));
         assert_eq!(chosen(&urls), [1, 2, 4, 6].map(url).each_ref());
+    }
+
+    #[test]
+    fn a_host_name_is_resolved_by_the_shell() {
+        let command = connect_command("nvme://node-1:4420/a").unwrap();
+        let address = "--traddr=$(getent ahosts node-1 | sed 's/ .*//;q') ";
+        assert!(command.contains(address), "{command}");
     }
 
     #[test]

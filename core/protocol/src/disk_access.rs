@@ -138,7 +138,8 @@ pub fn check_initiator_name(name: &str) -> Result<(), String> {
         ));
     }
     let lower = name.to_ascii_lowercase();
-    let has_type = (["iqn.", "eui.", "naa.", "nqn."].iter()).any(|prefix| lower.starts_with(*prefix));
+    let has_type =
+        (["iqn.", "eui.", "naa.", "nqn."].iter()).any(|prefix| lower.starts_with(*prefix));
     // The RFC has no underscore, but hosts derive their names from host names that do.
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-.:_".contains(&byte);
     if !has_type || name.len() == 4 || !name.bytes().all(is_plain) {

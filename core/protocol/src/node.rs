@@ -137,6 +137,7 @@ impl NodeRequest {
             Self::Keyed(_) => 10,
             Self::Share(call) if matches!(call.action, crate::ShareAction::Locks) => 19,
             Self::Share(_) => 11,
+            Self::Path(call) if matches!(call.action, crate::PathAction::HasSession(_)) => 24,
             Self::Path(_) => 12,
             Self::Conditions | Self::SecretsKey(_) => 13,
             Self::ChangePool { .. } => 15,

@@ -35,7 +35,7 @@ pub trait Catalog: Send + Sync {
     /// Opens a session of `host` on the disk that has this name and identity.
     ///
     /// # Errors
-    /// [`Refusal`]. A disk that is masked from the host is not found.
+    /// [`Refusal`].
     fn open<'a>(
         &'a self,
         disk: &'a str,
@@ -102,6 +102,9 @@ pub enum Refusal {
     /// As for any gateway.
     #[error(transparent)]
     Open(#[from] OpenError),
+    /// The host gets the answer for a disk that does not exist; only the log differs.
+    #[error("the disk's access rules do not allow this host NQN and address")]
+    Masked,
     /// Use iSCSI.
     #[error("the disk demands CHAP, and NVMe/TCP has no authentication")]
     NeedsAuthentication,

@@ -39,7 +39,7 @@ impl From<Parameter> for Answer {
 impl From<&Refusal> for Answer {
     fn from(refusal: &Refusal) -> Self {
         match refusal {
-            Refusal::Open(OpenError::NotFound) | Refusal::Unsupported(_) => {
+            Refusal::Open(OpenError::NotFound) | Refusal::Masked | Refusal::Unsupported(_) => {
                 Parameter::SubsystemNqn.into()
             }
             Refusal::Open(OpenError::NotAdmitted) => Status::CONNECT_INVALID_HOST.into(),

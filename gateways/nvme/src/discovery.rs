@@ -94,11 +94,12 @@ impl Entry {
     fn write(&self, page: &mut Page) {
         const TCP: u8 = 3;
         const NVM_SUBSYSTEM: u8 = 2;
-        const NO_SECURE_CHANNEL_REQUIRED: u8 = 2;
+        // libnvme 1.3 reads "not required" as an offer of TLS, and then cannot connect.
+        const SECURE_CHANNEL_UNSPECIFIED: u8 = 0;
         let (host, service) = self.address.rsplit_once(':').unwrap_or_default();
         let host = host.trim_matches(['[', ']']);
         let family = if host.contains(':') { 2 } else { 1 };
-        page.bytes(0, &[TCP, family, NVM_SUBSYSTEM, NO_SECURE_CHANNEL_REQUIRED]);
+        page.bytes(0, &[TCP, family, NVM_SUBSYSTEM, SECURE_CHANNEL_UNSPECIFIED]);
         page.u16(4, self.port);
         // Controllers are created on demand.
         page.u16(6, 0xffff);

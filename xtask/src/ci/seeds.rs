@@ -155,13 +155,14 @@ pub(super) fn sweep() -> anyhow::Result<Tally> {
     })
 }
 
-/// The seeds of `--long`, also with the class that some sampled mutants need.
+/// The seeds of `--long`, also with the classes that some sampled mutants need.
 pub(super) fn sweep_long() -> anyhow::Result<Tally> {
     let usual = all_pass("ci-seeds", SEEDS, &[])?;
     let mirror = all_pass("ci-mirror", SEEDS, &["--with", "mirror"])?;
+    let nvme = all_pass("ci-nvme", SEEDS, &["--with", "nvme"])?;
     Ok(Tally {
-        passed: usual.passed + mirror.passed,
-        failed: usual.failures.len() + mirror.failures.len(),
+        passed: usual.passed + mirror.passed + nvme.passed,
+        failed: usual.failures.len() + mirror.failures.len() + nvme.failures.len(),
     })
 }
 

@@ -130,7 +130,7 @@ fn boot(lab: &mut Lab) -> anyhow::Result<Guest> {
 pub(super) fn commands(lab: &mut Lab) -> anyhow::Result<()> {
     let mine = Disk::create(lab, "mine", &format!("--allow-initiator {GUEST}"))?;
     let other = Disk::create(lab, "other", &format!("--allow-initiator {OTHER}"))?;
-    Disk::create(lab, "open", "")?;
+    let open = Disk::create(lab, "open", "")?;
     let mut guest = boot(lab)?;
     let port = Gateway::Nvme.standard_port();
     let portals = |disk: &str| HOSTS.map(|host| format!("{disk}@{host}:{port}")).join(" ");
@@ -164,7 +164,11 @@ pub(super) fn commands(lab: &mut Lab) -> anyhow::Result<()> {
 
     let command = other.command(HOSTS[0])?;
     guest.run(&format!("refused 'Failed to write' {command}"))?;
-    guest.run("dmesg | grep 'Connect Invalid Data Parameter, subsysnqn'")
+    guest.run("dmesg | grep 'Connect Invalid Data Parameter, subsysnqn'")?;
+
+    guest.run(&format!("nvme connect-all -t tcp -a {}", HOSTS[0]))?;
+    guest.run(&format!("nvme_name open {}", open.nqn))?;
+    open.await_paths(&mut guest, HOSTS.len(), "")
 }
 
 pub(super) fn ext4(lab: &mut Lab) -> anyhow::Result<()> {

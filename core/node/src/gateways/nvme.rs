@@ -4,6 +4,7 @@
 //! Invariant: it has no authentication, so a disk that demands CHAP is neither listed nor opened.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -23,6 +24,8 @@ const SERVICE: &str = "nvme";
 const BLOCK_BYTES_MAX: u32 = 4096;
 /// How long Identify Namespace waits for a fresh list of disks. A root election fits into it.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(4);
+/// After so many refused claims, a second apart, the holder is asked whether the host has a path there.
+const CLAIMS_PER_PATH_CHECK: u32 = 5;
 
 /// Starts the gateway, after the node's `portal`.
 pub(crate) async fn start(
@@ -32,6 +35,7 @@ pub(crate) async fn start(
     volumes: &Volumes,
 ) -> Result<Arc<dyn Gateway>, RolesError> {
     let disks = Disks {
+        env: env.clone(),
         catalog: catalog(volumes, &portal.exports),
         volumes: volumes.clone(),
     };
@@ -90,6 +94,7 @@ impl Gateway for NvmeGateway {
 /// The exported disks as subsystems.
 #[derive(Clone)]
 struct Disks {
+    env: Env,
     catalog: VolumeCatalog,
     volumes: Volumes,
 }
@@ -118,8 +123,11 @@ impl Disks {
     /// that a refusal says nothing about a hidden disk.
     fn allowed(&self, name: &str, identity: [u8; 16], host: &Peer) -> Result<Listed, Refusal> {
         let is_same = |listed: Listed| listed.identity == identity;
-        if !self.catalog.is_visible(name, host) || !self.catalog.find(name).is_some_and(is_same) {
+        if !self.catalog.find(name).is_some_and(is_same) {
             return Err(OpenError::NotFound.into());
+        }
+        if !self.catalog.is_visible(name, host) {
+            return Err(Refusal::Masked);
         }
         self.served(name)
     }
@@ -145,6 +153,7 @@ impl Catalog for Disks {
                 host: host.clone(),
                 device,
                 port,
+                claims: AtomicU32::new(0),
             });
             Ok((subsystem, session))
         })
@@ -173,6 +182,8 @@ struct OpenDisk {
     /// The port's handle, for the disk's shape and paths. I/O goes through a claim.
     device: Arc<dyn BlockDevice>,
     port: u16,
+    /// Its attempts to claim the disk.
+    claims: AtomicU32,
 }
 
 impl Subsystem for OpenDisk {
@@ -213,6 +224,19 @@ impl Subsystem for OpenDisk {
     }
 
     fn claim(&self) -> BoxFuture<'static, Result<Arc<dyn Claim>, BlockError>> {
-        self.disks.catalog.claim(&self.name, self.identity)
+        let (catalog, host) = (&self.disks.catalog, self.host.initiator.as_deref());
+        let claiming = catalog.claim(&self.name, self.identity);
+        let attempts = self.claims.fetch_add(1, Ordering::Relaxed) + 1;
+        let host = host.filter(|_| attempts.is_multiple_of(CLAIMS_PER_PATH_CHECK));
+        let checking = host.map(|host| catalog.check_path(&self.name, host));
+        let env = self.disks.env.clone();
+        Box::pin(async move {
+            let claimed = claiming.await;
+            if let (Err(_), Some(checking)) = (&claimed, checking) {
+                // Beside the next attempts, which must not wait for a dead holder's answer.
+                env.spawn("nvme-path-check", checking);
+            }
+            claimed
+        })
     }
 }

@@ -90,3 +90,30 @@ async fn a_node_that_resigns_leaves_the_disk_to_another_although_its_write_hangs
     let _store = cluster.start(4, drive).await;
     assert_eq!(second.device().read(0, 4096).await.unwrap()[0], 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_host_without_a_path_to_the_holder_shows_in_the_health() {
+    let (cluster, [one, two, _three], _store) = cluster_with_disk().await;
+    let (at_one, _at_two) = (session(&one).await, session(&two).await);
+    let _claim = claim(&one).await.unwrap();
+    let conditions_after_waiting = async || {
+        for _ in 0..5 {
+            assert!(claim(&two).await.is_err());
+            let catalog = two.node.volumes().unwrap().catalog(|_| true);
+            catalog.check_path(DISK, HOST).await;
+            cluster.env.sleep(IDLE_TIME).await;
+        }
+        format!("{:?}", two.node.proxy().unwrap().conditions("n2"))
+    };
+    assert_eq!(conditions_after_waiting().await, "[]");
+
+    // The holder keeps the disk for another client, and still reports the lost host as its own.
+    let catalog = one.node.volumes().unwrap().catalog(|_| true);
+    let identity = catalog.find(DISK).unwrap().identity;
+    let _other = catalog.admit(DISK, identity, "iqn.other").unwrap();
+    at_one.device.client_lost();
+    drop(at_one);
+    let conditions = conditions_after_waiting().await;
+    let expected = format!("n1 holds it for other clients, and {HOST} has no path there");
+    assert!(conditions.contains(&expected), "{conditions}");
+}

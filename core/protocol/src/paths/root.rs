@@ -146,6 +146,8 @@ pub enum PathAction {
     Offer,
     /// Release the disk, if it has not been used since that answer.
     Yield(crate::IdleHolder),
+    /// Answer [`PathUse::InUse`] if this client has a session there. RPC version 24.
+    HasSession(String),
 }
 
 /// The answer to a [`PathCall`].

@@ -27,6 +27,8 @@ const STALLS_MAX: usize = 8192;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
     Attach,
+    /// A host's wait for a usable path, by a hash of the host's name.
+    Path(u64),
     /// Getting a new term after a pause.
     Resume,
     Fence(ContainerIndex),

@@ -125,10 +125,37 @@ impl Proxy {
 
     /// Notes that a host wants the disk `name` here while `holder` has it.
     pub fn note_held(&self, disk: (VirtualDiskId, &str), holder: NodeId) {
-        let topology = self.groups().directory().topology();
-        let record = topology.nodes.iter().find(|record| record.node == holder);
-        let name = record.map_or_else(|| holder.to_string(), |record| record.name.clone());
+        let name = self.node_name(holder);
         self.note_unattached(disk, ConditionCause::HELD, format!("{name} holds it"));
+    }
+
+    /// Notes that `host` has no path to `holder`, which keeps the disk for other clients. `None` notes
+    /// that the host has a usable path.
+    pub(crate) fn note_path(
+        &self,
+        (disk, name): (VirtualDiskId, &str),
+        host: &str,
+        holder: Option<NodeId>,
+    ) {
+        let mix = |hash: u64, byte| hash.wrapping_mul(31).wrapping_add(u64::from(byte));
+        let key = (disk, Step::Path(host.bytes().fold(0, mix)));
+        let Some(holder) = holder.map(|holder| self.node_name(holder)) else {
+            return self.stalls().succeeded(key);
+        };
+        let since = self.env().now();
+        let failure = Failure {
+            name,
+            cause: ConditionCause::HELD,
+            detail: format!("{holder} holds it for other clients, and {host} has no path there"),
+            since,
+        };
+        self.stalls().failed(key, failure, since);
+    }
+
+    fn node_name(&self, node: NodeId) -> String {
+        let topology = self.groups().directory().topology();
+        let record = topology.nodes.iter().find(|record| record.node == node);
+        record.map_or_else(|| node.to_string(), |record| record.name.clone())
     }
 
     /// Notes that hosts are served, here or by the holder that they were sent to.

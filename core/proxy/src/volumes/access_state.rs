@@ -213,6 +213,19 @@ impl Volume {
         self.attach_for(true).await.map(drop)
     }
 
+    /// Tells the cluster's health whether `host`, which waits here, lacks a session at the node that
+    /// uses the disk. The list of disks cannot say, since it keeps a lost client for an hour.
+    pub(super) async fn check_path(&self, host: &str) {
+        let (user, disk) = (self.ports.state().user, (self.id(), self.name()));
+        let mut stranded_by = None;
+        if let Some(user) = user.filter(|user| *user != self.node()) {
+            let (client, action) = (self.path_client(), PathAction::HasSession(host.to_owned()));
+            let answer = client.call(user, disk, action, PROBE_TIMEOUT).await;
+            stranded_by = (answer == Some(PathUse::Unused)).then_some(user);
+        }
+        self.proxy.note_path(disk, host, stranded_by);
+    }
+
     /// Refuses to attach the disk for a port during `pause`.
     pub(super) fn stand_by(&self, pause: Duration) {
         self.ports.state().yields_until = Some(self.env().now() + pause);

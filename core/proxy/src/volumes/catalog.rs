@@ -200,6 +200,17 @@ impl VolumeCatalog {
         Box::pin(async move { volume.ok_or(BlockError::Gone)?.claim(scope).await })
     }
 
+    /// Reports in the cluster's health whether `client`, whose claim on the disk `name` was refused,
+    /// has no session at the disk's holder either. Call it every few seconds while that lasts.
+    pub fn check_path(&self, name: &str, client: &str) -> BoxFuture<'static, ()> {
+        let (volume, client) = (self.volume(name), client.to_ascii_lowercase());
+        Box::pin(async move {
+            if let Some(volume) = volume {
+                volume.check_path(&client).await;
+            }
+        })
+    }
+
     /// The number and the NVMe/TCP address of each port that exports the disk `name`, by number.
     #[must_use]
     pub fn nvme_ports(&self, name: &str) -> Vec<(u16, String)> {

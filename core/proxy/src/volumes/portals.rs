@@ -81,6 +81,10 @@ impl Volumes {
                     }
                 }
                 PathAction::Yield(offer) => volume.yield_disk(&offer).await,
+                PathAction::HasSession(client) if volume.clients().contains(&client) => {
+                    return PathUse::InUse;
+                }
+                PathAction::HasSession(_) => return PathUse::Unused,
             }
             match volume.is_in_use() {
                 true => PathUse::InUse,

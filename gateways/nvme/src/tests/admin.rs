@@ -19,6 +19,7 @@ async fn a_refused_connect_ends_reconnecting_only_if_the_cause_lasts() {
         ((&*recreated, HOST), None, 0x4182),
         (("nqn.other", HOST), None, 0x4182),
         ((nqn, "nqn.line\nfeed"), None, 0x4182),
+        ((nqn, HOST), Some(Refusal::Masked), 0x4182),
         ((nqn, iqn), None, 0x4184),
         ((nqn, HOST), Some(OpenError::NotAdmitted.into()), 0x4184),
         ((nqn, HOST), Some(Refusal::NeedsAuthentication), 0x4191),
@@ -91,7 +92,7 @@ async fn the_discovery_log_changes_only_between_whole_reads() {
 
     stage.disk.state().listings.clear();
     let entry = read(2048, 4096).await.data;
-    assert_eq!((entry.len(), &entry[..6]), (4096, &[3, 2, 2, 2, 2, 0][..]));
+    assert_eq!((entry.len(), &entry[..6]), (4096, &[3, 2, 2, 0, 2, 0][..]));
     assert_eq!(entry[32..64].trim_ascii(), b"44");
     assert_eq!(entry[512..768].trim_ascii(), b"fd00::2");
     assert!(entry[256..].starts_with(stage.nqn.as_bytes()));
