@@ -45,9 +45,10 @@ impl VersionRange {
     /// - 22: it knows feature level 19.
     /// - 23: it knows feature level 20, and answers other clusters.
     /// - 24: it knows feature level 21.
+    /// - 25: it knows feature level 22, and answers requests on buckets' settings and destinations.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 24,
+        newest: 25,
     };
 }
 

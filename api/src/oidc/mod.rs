@@ -30,11 +30,11 @@ use tokio::sync::Semaphore;
 
 use self::config::NoGroups;
 pub use self::config::OidcConfig;
-pub use self::provider::is_secure_url;
 use self::provider::{Attempt, Error, Provider};
 use crate::problem::Problem;
 use crate::server::FailedLogins;
 use crate::{Caller, Host};
+pub use hedgerow_http::client::is_secure_url;
 
 const COOKIE: &str = "hedgerow_login";
 /// For the user to log in at the provider.

@@ -4,7 +4,6 @@
 //! are checked.
 //! Does not: keep anything of a login between requests, so any node can finish a login.
 
-use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, Instant};
-use hedgerow_http::client::{HttpClient, Transport};
+use hedgerow_http::client::{HttpClient, Transport, is_secure_url};
 use http_body_util::Full;
 use hyper::header;
 use openidconnect::core::{
@@ -25,9 +24,6 @@ use openidconnect::{
     OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
     SubjectIdentifier, TokenResponse as _,
 };
-use rustls::RootCertStore;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -139,18 +135,10 @@ impl Provider {
     }
 
     fn transport(&self, uri: &hyper::Uri) -> Result<Transport, Error> {
-        match (uri.scheme_str(), &self.config.ca_pem) {
-            (Some("https"), None) => Ok(Transport::Tls),
-            (Some("https"), Some(pem)) => {
-                let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(
-                    CertificateDer::pem_slice_iter(pem.as_bytes()).flatten(),
-                );
-                Ok(Transport::TlsWithRoots(roots))
-            }
-            _ if is_secure_url(&uri.to_string()) => Ok(Transport::Plain),
-            _ => Err("the provider names an endpoint without HTTPS".into()),
+        if !is_secure_url(&uri.to_string()) {
+            return Err("the provider names an endpoint without HTTPS".into());
         }
+        Ok(Transport::of_url(uri, self.config.ca_pem.as_deref())?)
     }
 
     async fn fetch(&self, request: HttpRequest) -> Result<HttpResponse, Error> {
@@ -204,18 +192,6 @@ fn verify(
         return Err("the ID token has other audiences, and its azp is not this client".into());
     }
     Ok(claims.subject().clone())
-}
-
-/// Whether `url` is one of HTTPS, or of HTTP on this machine.
-#[must_use]
-pub fn is_secure_url(url: &str) -> bool {
-    let Ok(uri) = url.parse::<hyper::Uri>() else {
-        return false;
-    };
-    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());
-    uri.scheme_str()
-        .is_some_and(|scheme| scheme == "https" || (scheme == "http" && is_local))
 }
 
 impl<'c> AsyncHttpClient<'c> for Provider {

@@ -22,17 +22,16 @@ macro_rules! catalogue {
             /// The name used on command lines and in tables.
             #[must_use]
             pub fn name(self) -> &'static str {
-                match self {
-                    $(Self::$variant => $name,)+
-                }
+                const NAMES: &[&str] = &[$($name,)+];
+                NAMES[self as usize]
             }
 
             /// What goes wrong with it, in a sentence.
             #[must_use]
             pub fn description(self) -> &'static str {
-                match self {
-                    $(Self::$variant => concat!($($doc),+).trim_ascii(),)+
-                }
+                // A table: the optimizer takes a minute over a `match` with a call in each arm.
+                const DESCRIPTIONS: &[&str] = &[$(concat!($($doc),+),)+];
+                DESCRIPTIONS[self as usize].trim_ascii()
             }
         }
     };
@@ -709,6 +708,18 @@ catalogue! {
     NvmeMaskCheckedOnce = "nvme-mask-checked-once",
     /// NVMe write data with a wrong digest is stored.
     NvmeDataDigestUnchecked = "nvme-data-digest-unchecked",
+    /// An event is stored in a transaction of its own, after that of its change.
+    EventStoredAfterChange = "event-stored-after-change",
+    /// An event is removed from the queue although its destination refused it.
+    RefusedEventRemoved = "refused-event-removed",
+    /// The events of one key are posted at the same time.
+    EventsOfKeyOvertake = "events-of-key-overtake",
+    /// A new holder does not look for the events that an earlier one left.
+    QueuedEventsForgotten = "queued-events-forgotten",
+    /// A session policy takes the place of its key's limits instead of narrowing them.
+    SessionPolicyWidens = "session-policy-widens",
+    /// Swift does not check a key's limits for the segments of a large object.
+    SegmentsEscapeKeyLimits = "segments-escape-key-limits",
 }
 
 #[cfg(feature = "mutants")]

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hedgerow_protocol::{
     Attributes, BucketConfig, BucketEntry, BucketUsage, CompleteUpload, DeleteObject, Deletion,
-    ListRange, Listing, ObjectAction, ObjectError, ObjectHead, ObjectPart, ObjectRange,
-    ObjectReply, PartsOf, Precondition, PutObject, PutPart, Stamp, TransferId, UpdateObject,
-    Upload, VersionChoice,
+    EventOrigin, EventQueueStatus, ListRange, Listing, ObjectAction, ObjectChange, ObjectError,
+    ObjectHead, ObjectPart, ObjectRange, ObjectReply, PartsOf, Precondition, PutObject, PutPart,
+    Stamp, TransferId, UpdateObject, Upload, VersionChoice,
 };
 
+use crate::events;
 use crate::sse::{CustomerKey, Encryptor};
 use crate::{Download, ObjectStore, Staged, Staging};
 
@@ -39,6 +40,7 @@ pub struct Bucket {
     store: ObjectStore,
     entry: Arc<BucketEntry>,
     config: Arc<BucketConfig>,
+    origin: Option<Arc<EventOrigin>>,
 }
 
 impl Bucket {
@@ -51,7 +53,32 @@ impl Bucket {
             store,
             entry,
             config,
+            origin: None,
         }
+    }
+
+    /// Has the events of its changes name this request. `origin` runs only if there may be any.
+    #[must_use]
+    pub fn attributed_to(mut self, origin: impl FnOnce() -> EventOrigin) -> Self {
+        // Only a holder at the feature level of that document understands an origin.
+        let has_rules = self.config.documents.contains_key(events::DOCUMENT);
+        self.origin = has_rules.then(|| origin().into());
+        self
+    }
+
+    fn action_of(&self, change: ObjectChange) -> ObjectAction {
+        match &self.origin {
+            Some(origin) => ObjectAction::Attributed {
+                change,
+                origin: Box::new(EventOrigin::clone(origin)),
+            },
+            None => change.into(),
+        }
+    }
+
+    /// Its undelivered events. It needs feature level 22.
+    pub async fn event_queue(&self) -> Result<EventQueueStatus, ObjectError> {
+        ask!(self, ObjectAction::EventQueue, ObjectReply::EventQueue(status) => *status)
     }
 
     /// The store that it belongs to.
@@ -135,13 +162,13 @@ impl Bucket {
     ) -> Result<ObjectHead, ObjectError> {
         body.describe(&mut attributes);
         let (content, data) = body.into_content();
-        let action = ObjectAction::Put(Box::new(PutObject {
+        let change = ObjectChange::Put(Box::new(PutObject {
             key: key.into(),
             content,
             attributes,
             precondition,
         }));
-        ask!(self, action, data, ObjectReply::Head(head) => *head)
+        ask!(self, self.action_of(change), data, ObjectReply::Head(head) => *head)
     }
 
     /// One version, without its bytes.
@@ -204,7 +231,8 @@ impl Bucket {
 
     /// Deletes a key or a version.
     pub async fn delete(&self, request: DeleteObject) -> Result<Deletion, ObjectError> {
-        ask!(self, ObjectAction::Delete(Box::new(request)), ObjectReply::Deleted(done) => done)
+        let action = self.action_of(ObjectChange::Delete(Box::new(request)));
+        ask!(self, action, ObjectReply::Deleted(done) => done)
     }
 
     /// One page of the current objects.
@@ -266,7 +294,8 @@ impl Bucket {
 
     /// Makes an object of an upload's parts.
     pub async fn complete(&self, request: CompleteUpload) -> Result<ObjectHead, ObjectError> {
-        ask!(self, ObjectAction::Complete(Box::new(request)), ObjectReply::Head(head) => *head)
+        let action = self.action_of(ObjectChange::Complete(Box::new(request)));
+        ask!(self, action, ObjectReply::Head(head) => *head)
     }
 
     /// Ends an upload and frees its parts.

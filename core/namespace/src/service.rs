@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, KeyError, Secret, TenantId};
 use hedgerow_protocol::{
-    AccessKeyRecord, AccessKeyView, AccountRecord, BucketEntry, ClassRecord, NewBucket,
-    ObjectAction, ObjectError, ObjectReply, Principal,
+    AccessKeyRecord, AccessKeyView, AccountRecord, BucketEntry, ClassRecord, DestinationView,
+    NewBucket, ObjectAction, ObjectError, ObjectReply, Principal,
 };
 
 type Answer<T> = BoxFuture<'static, Result<T, ObjectError>>;
@@ -51,6 +51,11 @@ pub trait ObjectService: Send + Sync {
     /// Every access key, for binding a grant to the one that has a name now.
     fn access_keys(&self) -> Answer<Vec<AccessKeyView>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
+    /// The destination of events that has this name.
+    fn destination(&self, _name: &str) -> Answer<Option<DestinationView>> {
+        Box::pin(std::future::ready(Ok(None)))
     }
 
     /// The account of the tenant of this name, or of no tenant; `None` if there is no such tenant.

@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, Knob, VirtualDiskId};
+use hedgerow_iam::{Caller, CredentialError, key_of_session};
 use hedgerow_protocol::{
-    BucketConfig, BucketEntry, ObjectAction, ObjectError, ObjectReply, encode,
+    BucketConfig, BucketEntry, ObjectAction, ObjectError, ObjectReply, encode, is_access_key_id,
 };
 
 use crate::{Bucket, ObjectService};
@@ -69,6 +70,41 @@ impl ObjectStore {
     #[must_use]
     pub fn service(&self) -> &Arc<dyn ObjectService> {
         &self.0.service
+    }
+
+    /// The holder of the access key `id`, if that is valid now.
+    ///
+    /// # Errors
+    /// The outer one says that the key could not be looked up.
+    pub async fn key_holder(
+        &self,
+        id: &str,
+    ) -> Result<Result<Caller, CredentialError>, ObjectError> {
+        let key = match is_access_key_id(id) {
+            true => self.service().access_key(id).await?,
+            false => None,
+        };
+        let now = self.env().cluster_time().estimate;
+        Ok((key.ok_or(CredentialError::UnknownKey)).and_then(|key| Caller::of_key(key, now)))
+    }
+
+    /// The holder of a session token, if that and its key are valid now.
+    ///
+    /// # Errors
+    /// As [`ObjectStore::key_holder`].
+    pub async fn session_holder(
+        &self,
+        token: &str,
+    ) -> Result<Result<Caller, CredentialError>, ObjectError> {
+        let key = match key_of_session(token).filter(|id| is_access_key_id(id)) {
+            Some(id) => self.service().access_key(&id).await?,
+            None => None,
+        };
+        let (key, now) = (
+            key.ok_or(CredentialError::InvalidSession),
+            self.env().cluster_time(),
+        );
+        Ok(key.and_then(|key| Caller::of_session(key, token, now.estimate)))
     }
 
     /// The bucket of this name, with its configuration as it is now.

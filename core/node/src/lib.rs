@@ -60,6 +60,7 @@ pub use hedgerow_pages::placement::location_of_name;
 pub use hedgerow_proxy::{ClientCacheConfig, OperationTag, VirtualDisk};
 pub use inspector::Inspector;
 pub use node::Node;
+pub use objects::events::WebhookSender;
 
 #[expect(deprecated, reason = "former names stay exported")]
 pub use config::MAXIMUM_POOLS;

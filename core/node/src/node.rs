@@ -382,6 +382,7 @@ impl Node {
             .await?;
         admin.signer = Arc::clone(&inner.admin_state.signer);
         admin.peer_dialer = Arc::clone(&inner.admin_state.peer_dialer);
+        admin.webhooks = inner.running.objects.webhooks.clone();
         admin.objects = Some(inner.objects.store());
         admin.metadata_directory = inner.stores.metadata_directory();
         hold::start(
@@ -549,6 +550,16 @@ impl Node {
     /// Lets the node issue certificates. Only the first call has an effect.
     pub fn install_signer(&self, signer: Arc<dyn crate::Signer>) {
         self.0.admin_state.signer.get_or_init(|| signer);
+    }
+
+    /// Lets the node deliver its buckets' events. Only the first call has an effect.
+    pub fn set_webhook_sender(&self, sender: Arc<dyn crate::WebhookSender>) {
+        self.0.running.objects.webhooks.install(sender);
+    }
+
+    /// Tells the cluster that this node serves `protocol`, `s3` or `swift`, at `url`.
+    pub fn advertise_object_endpoint(&self, protocol: &str, url: &str) {
+        (self.0.running.objects).add_endpoint(protocol, url, &self.0.config.advertise);
     }
 
     /// Lets the node call other clusters, and answer them. Only the first call has an effect.

@@ -29,6 +29,7 @@ use crate::config::{Exports, NodeConfig};
 use crate::error::RolesError;
 use crate::forwarding::Forwarding;
 use crate::gateways::{self, Gateway};
+use crate::objects::ObjectFront;
 use crate::pair::Pair;
 use crate::removal;
 use crate::shares::Shares;
@@ -71,6 +72,7 @@ pub(crate) struct Running {
     groups: GroupClient,
     parts: Mutex<Parts>,
     pub(crate) conditions: Conditions,
+    pub(crate) objects: ObjectFront,
     pub(crate) forwarding: Arc<Forwarding>,
 }
 
@@ -83,6 +85,7 @@ impl Running {
             groups,
             parts: Mutex::default(),
             conditions: Conditions::default(),
+            objects: ObjectFront::default(),
         })
     }
 

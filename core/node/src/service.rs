@@ -165,11 +165,16 @@ impl NodeService {
             NodeRequest::Pools => self.report_pools().await,
             NodeRequest::ChangePool { directory, change } => self.change(directory, change).await,
             NodeRequest::Scrub(action) => self.scrub(action).await,
+            NodeRequest::ObjectEndpoints => NodeReply::ObjectEndpoints(self.object_endpoints()),
             NodeRequest::Clients => NodeReply::Clients(self.running.clients()),
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
             NodeRequest::ProbeTarget { target, step } => self.probe(*target, step).await,
             NodeRequest::Recovery(call) => Box::pin(self.recovery(*call)).await,
         }
+    }
+
+    fn object_endpoints(&self) -> Vec<hedgerow_protocol::ObjectEndpoint> {
+        self.running.objects.endpoints()
     }
 
     fn vitals(&self) -> NodeReply {

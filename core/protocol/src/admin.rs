@@ -306,6 +306,11 @@ impl AdminRequest {
             | Self::Alerts(_) => 6,
             Self::Snapshots(_) | Self::Backup(_) => 7,
             Self::Kms(_) | Self::Buckets(crate::BucketRequest::Transfer(_)) => 10,
+            Self::Buckets(
+                crate::BucketRequest::ShowConfig { .. }
+                | crate::BucketRequest::Configure { .. }
+                | crate::BucketRequest::Destinations(_),
+            ) => 25,
             Self::Buckets(_) => 8,
         }
     }

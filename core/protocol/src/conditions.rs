@@ -51,6 +51,8 @@ impl ConditionCause {
     pub const DRIVE_HUNG: Self = Self(120);
     /// The master key behind a bucket's server-side encryption is lost.
     pub const BUCKET_KEY: Self = Self(130);
+    /// A bucket's events are not being delivered; critical once its queue is full.
+    pub const EVENTS: Self = Self(140);
 
     /// The causes that this release knows, with their names in JSON and metrics.
     pub const NAMED: &[(Self, &str)] = &[
@@ -67,6 +69,7 @@ impl ConditionCause {
         (Self::MTU, "mtu"),
         (Self::DRIVE_HUNG, "drive_hung"),
         (Self::BUCKET_KEY, "bucket_key"),
+        (Self::EVENTS, "events"),
     ];
 
     /// Its name; `other` for a cause of a later release.

@@ -79,6 +79,9 @@ pub const LEVEL_MIRRORS: u16 = 20;
 /// The feature level that brought host NQNs in a disk's list of initiators, and holders that
 /// abandon a disk.
 pub const LEVEL_NVME: u16 = 21;
+/// The feature level that brought limited and imported access keys, temporary credentials, policy
+/// variables and event notifications.
+pub const LEVEL_APPLICATIONS: u16 = 22;
 
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
@@ -109,7 +112,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         18 => 21,
         19 => 22,
         20 => 23,
-        21.. => 24,
+        21 => 24,
+        22.. => 25,
     }
 }
 

@@ -119,6 +119,8 @@ pub enum NodeRequest {
         /// What to do there.
         step: crate::ProbeStep,
     },
+    /// Where this node serves buckets. Since protocol version 25.
+    ObjectEndpoints,
 }
 
 impl NodeRequest {
@@ -143,6 +145,7 @@ impl NodeRequest {
             Self::ChangePool { .. } => 15,
             Self::Recovery(_) => 16,
             Self::ProbeTarget { .. } => 19,
+            Self::ObjectEndpoints => 25,
             _ => 1,
         }
     }
@@ -248,6 +251,8 @@ pub enum NodeReply {
     Recovery(Box<crate::RecoveryAnswer>),
     /// To `ProbeTarget`.
     Target(crate::TargetProbe),
+    /// To `ObjectEndpoints`.
+    ObjectEndpoints(Vec<crate::ObjectEndpoint>),
 }
 
 envelope! {

@@ -3,9 +3,13 @@
 
 mod admin;
 mod bucket;
+mod configure;
+mod destination;
 mod error;
+mod events;
 mod grants;
 mod key;
+mod key_limits;
 mod lock;
 mod mirrored;
 mod object;
@@ -15,9 +19,13 @@ mod transfer;
 
 pub use self::admin::*;
 pub use self::bucket::*;
+pub use self::configure::*;
+pub use self::destination::*;
 pub use self::error::*;
+pub use self::events::*;
 pub use self::grants::*;
 pub use self::key::*;
+pub use self::key_limits::*;
 pub use self::lock::*;
 pub use self::mirrored::*;
 pub use self::object::*;

@@ -52,6 +52,8 @@ impl RecordTable {
     pub const HISTORY: Self = Self(14);
     /// The paired clusters, by name. Level 20.
     pub const PEERS: Self = Self(15);
+    /// The destinations of buckets' events, by name. Level 22.
+    pub const DESTINATIONS: Self = Self(16);
 }
 
 /// Writes or deletes one record, if it is still as the requester saw it.

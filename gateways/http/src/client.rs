@@ -6,15 +6,17 @@
 #[cfg(test)]
 mod tests;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::{AbortOnDrop, BoxFuture, Env, NetworkError, StreamKind};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
-use rustls::pki_types::{InvalidDnsNameError, ServerName};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, InvalidDnsNameError, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OnceCell;
@@ -39,6 +41,26 @@ pub enum Transport {
     Tls,
     /// HTTPS with only these authorities.
     TlsWithRoots(RootCertStore),
+}
+
+impl Transport {
+    /// That of a URL. With HTTPS it trusts the authorities in `ca_pem`, or else the system's.
+    ///
+    /// # Errors
+    /// `ca_pem` has no usable certificate.
+    pub fn of_url(uri: &Uri, ca_pem: Option<&str>) -> Result<Self, String> {
+        let pem = match (uri.scheme_str(), ca_pem) {
+            (Some("https"), Some(pem)) => pem,
+            (Some("https"), None) => return Ok(Self::Tls),
+            _ => return Ok(Self::Plain),
+        };
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+        match roots.is_empty() {
+            true => Err("the certificate authority is not a certificate in PEM".into()),
+            false => Ok(Self::TlsWithRoots(roots)),
+        }
+    }
 }
 
 /// Why there is no response.
@@ -192,4 +214,16 @@ pub fn system_roots() -> RootCertStore {
 /// `host` is neither a DNS name nor an IP address.
 pub fn server_name(host: &str) -> Result<ServerName<'static>, InvalidDnsNameError> {
     ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
+}
+
+/// Whether `url` is one of HTTPS, or of HTTP on this machine.
+#[must_use]
+pub fn is_secure_url(url: &str) -> bool {
+    let Ok(uri) = url.parse::<Uri>() else {
+        return false;
+    };
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());
+    uri.scheme_str()
+        .is_some_and(|scheme| scheme == "https" || (scheme == "http" && is_local))
 }

@@ -1,6 +1,7 @@
 //! [`Error`]: a refusal in S3's terms, and what each failure of the store becomes.
 
 use hedgerow_http::BodyError;
+use hedgerow_iam::{CredentialError, PolicyError};
 use hedgerow_protocol::ObjectError;
 use hyper::StatusCode;
 use s3s::S3ErrorCode;
@@ -96,7 +97,7 @@ impl From<ObjectError> for Error {
             ObjectError::NameTaken => S3ErrorCode::BucketAlreadyExists,
             ObjectError::NotEmpty(_) => S3ErrorCode::BucketNotEmpty,
             ObjectError::Invalid(_) => S3ErrorCode::InvalidRequest,
-            ObjectError::Busy => S3ErrorCode::SlowDown,
+            ObjectError::Busy | ObjectError::EventQueueFull(_) => S3ErrorCode::SlowDown,
             ObjectError::Interrupted | ObjectError::Unavailable(_) => {
                 S3ErrorCode::ServiceUnavailable
             }
@@ -121,6 +122,25 @@ impl From<ObjectError> for Error {
         Self {
             is_unknown: matches!(error, ObjectError::Unknown(_)),
             ..Self::new(code, error.to_string())
+        }
+    }
+}
+
+impl From<PolicyError> for Error {
+    fn from(error: PolicyError) -> Self {
+        match error {
+            PolicyError::Unsupported(_) => error!(NotImplemented, "{error}"),
+            _ => error!(MalformedPolicy, "{error}"),
+        }
+    }
+}
+
+impl From<CredentialError> for Error {
+    fn from(error: CredentialError) -> Self {
+        match error {
+            CredentialError::InvalidSession => error!(InvalidToken, "{error}"),
+            CredentialError::SessionExpired(_) => error!(ExpiredToken, "{error}"),
+            _ => error!(InvalidAccessKeyId, "{error}"),
         }
     }
 }

@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use hedgerow_env::{BoxFuture, Env};
 use hedgerow_http::{Body, BodyError, Client, Handler};
 use hedgerow_namespace::{Bucket, ObjectStore};
-use hedgerow_protocol::{AccessKeyView, check_bucket_name};
+use hedgerow_protocol::{AccessKeyView, EventOrigin, UploadMethod, check_bucket_name};
 use hedgerow_swift::LargeObjects;
 use http_body_util::BodyExt as _;
 use hyper::{Method, Uri};
@@ -20,6 +20,7 @@ use crate::request::Request;
 use crate::response::{self, Response, SetHeader as _};
 use crate::routes::Operation;
 use crate::signature::{self, Signed};
+use crate::sts::Issuers;
 use crate::text::percent_encode;
 use crate::xml::DECLARATION;
 use crate::{S3Config, S3Options};
@@ -32,6 +33,7 @@ pub(crate) struct Gateway {
     pub(crate) config: S3Config,
     pub(crate) options: S3Options,
     pub(crate) large_objects: LargeObjects,
+    pub(crate) issuers: Issuers,
     next_request_id: AtomicU64,
 }
 
@@ -42,13 +44,29 @@ pub(crate) struct Call {
     pub(crate) client: Client,
     pub(crate) operation: Operation,
     pub(crate) request: Request,
+    /// What the response has in `x-amz-request-id`.
+    id: String,
     /// `None` if it is anonymous.
     pub(crate) signed: Option<Signed>,
 }
 
 impl Call {
     pub(crate) fn caller(&self) -> Option<&AccessKeyView> {
-        self.signed.as_ref().map(|signed| &signed.key.view)
+        self.signed.as_ref().map(|signed| signed.caller.key())
+    }
+
+    /// What the events of its changes say about it.
+    pub(crate) fn origin(&self) -> EventOrigin {
+        let mut origin = EventOrigin::default();
+        origin.method = match self.operation {
+            Operation::PostObject => UploadMethod::Post,
+            Operation::CopyObject => UploadMethod::Copy,
+            _ => UploadMethod::Put,
+        };
+        origin.principal = self.caller().map(|key| key.id.clone()).unwrap_or_default();
+        let address = self.client.address.map(|ip| ip.to_canonical().to_string());
+        (origin.address, origin.request_id) = (address.unwrap_or_default(), self.id.clone());
+        origin
     }
 
     pub(crate) fn env(&self) -> &Env {
@@ -110,15 +128,20 @@ struct Labels {
 }
 
 impl Gateway {
-    pub(crate) fn new(store: ObjectStore, config: S3Config, options: S3Options) -> Self {
+    pub(crate) fn new(
+        store: ObjectStore,
+        config: S3Config,
+        options: S3Options,
+    ) -> std::result::Result<Self, String> {
         let first = store.env().random("s3-request-id").bits();
-        Self {
+        Ok(Self {
+            issuers: Issuers::new(store.env(), &options.issuers)?,
             large_objects: LargeObjects::new(store.clone()),
             store,
             config,
             options,
             next_request_id: AtomicU64::new(first),
-        }
+        })
     }
 
     pub(crate) async fn bucket(&self, name: &str) -> Result<Bucket> {
@@ -141,14 +164,16 @@ impl Gateway {
             return Ok(response::ok());
         }
         if crate::sts::is_meant(&request) {
-            labels.operation = crate::sts::OPERATION;
-            return Ok(Box::pin(crate::sts::serve(&self.store, request, &parts.uri, body)).await);
+            let serving = crate::sts::serve(&self, (request, &parts.uri), body, id);
+            let (operation, response) = Box::pin(serving).await;
+            labels.operation = operation;
+            return Ok(response);
         }
         labels.cors = cors::headers(&self, &request).await;
         let operation = Operation::of(&request)?;
         labels.operation = operation.name();
         let call = self
-            .authenticate(client, operation, request, &parts.uri)
+            .authenticate((client, id), operation, request, &parts.uri)
             .await?;
         let env = call.env().clone();
         let work = Box::pin(operations::serve(call, body));
@@ -160,7 +185,7 @@ impl Gateway {
 
     async fn authenticate(
         self: Arc<Self>,
-        client: Client,
+        (client, id): (Client, &str),
         operation: Operation,
         mut request: Request,
         uri: &Uri,
@@ -175,6 +200,7 @@ impl Gateway {
             client,
             operation,
             request,
+            id: id.into(),
             signed,
         })
     }

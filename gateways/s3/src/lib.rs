@@ -18,6 +18,7 @@ mod request;
 mod response;
 mod routes;
 mod signature;
+mod storage_class;
 mod sts;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,8 @@ use std::sync::Arc;
 
 use hedgerow_http::Handler;
 use hedgerow_namespace::ObjectStore;
+
+pub use self::sts::IssuerConfig;
 
 /// The section `[s3]`, without what the HTTP server takes.
 #[derive(Debug, Clone)]
@@ -45,11 +48,19 @@ pub struct S3Config {
 pub struct S3Options {
     /// Whether Signature Version 2 is accepted.
     pub signature_v2: bool,
+    /// The issuers whose tokens `AssumeRoleWithWebIdentity` accepts.
+    pub issuers: Vec<IssuerConfig>,
+    /// The node's own names, short or fully qualified. Below a domain, none of them names a bucket.
+    pub own_names: Vec<String>,
 }
 
 impl Default for S3Options {
     fn default() -> Self {
-        Self { signature_v2: true }
+        Self {
+            signature_v2: true,
+            issuers: Vec::new(),
+            own_names: Vec::new(),
+        }
     }
 }
 
@@ -88,5 +99,7 @@ pub fn handler_with(
             ));
         }
     }
-    Ok(Arc::new(gateway::Gateway::new(store, config, options)))
+    let own = request::own_hosts(&options.own_names, &config.domains);
+    config.domains.extend(own);
+    Ok(Arc::new(gateway::Gateway::new(store, config, options)?))
 }

@@ -178,3 +178,16 @@ fn bucket_of<'a>(host: &'a str, domains: &[String]) -> Option<&'a str> {
     let labels = before.filter(|before| before.is_empty() || before.ends_with('.'));
     labels.min_by_key(|before| before.len())?.strip_suffix('.')
 }
+
+/// The hosts below `domains` that are the node itself. Each counts as a domain of its own, so that
+/// a client can use it in either style.
+pub(crate) fn own_hosts(names: &[String], domains: &[String]) -> Vec<String> {
+    let mut hosts = Vec::new();
+    for name in names.iter().map(|name| name.to_ascii_lowercase()) {
+        match bucket_of(&name, domains) {
+            Some(_) => hosts.push(name),
+            None => hosts.extend(domains.iter().map(|domain| format!("{name}.{domain}"))),
+        }
+    }
+    hosts
+}

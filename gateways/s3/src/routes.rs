@@ -8,7 +8,7 @@ use crate::request::Request;
 use crate::signature::v2;
 
 /// Subresources of S3 that no operation here has.
-const UNSUPPORTED: [&str; 20] = [
+const UNSUPPORTED: [&str; 19] = [
     "abac",
     "accelerate",
     "analytics",
@@ -21,7 +21,6 @@ const UNSUPPORTED: [&str; 20] = [
     "metadataJournalTable",
     "metadataTable",
     "metrics",
-    "notification",
     "renameObject",
     "replication",
     "requestPayment",
@@ -102,6 +101,8 @@ operations! {
     GetBucketLifecycle: "GET" Bucket "lifecycle" GetLifecycleConfiguration,
     PutBucketLifecycle: "PUT" Bucket "lifecycle" PutLifecycleConfiguration,
     DeleteBucketLifecycle: "DELETE" Bucket "lifecycle" PutLifecycleConfiguration,
+    GetBucketNotification: "GET" Bucket "notification" GetBucketNotification,
+    PutBucketNotification: "PUT" Bucket "notification" PutBucketNotification,
     GetBucketTagging: "GET" Bucket "tagging" GetBucketTagging,
     PutBucketTagging: "PUT" Bucket "tagging" PutBucketTagging,
     DeleteBucketTagging: "DELETE" Bucket "tagging" PutBucketTagging,

@@ -136,50 +136,9 @@ pub(crate) fn parse_version(id: Option<&str>) -> Result<VersionChoice> {
     }
 }
 
-/// Whether `text` matches `pattern`, in which `*` is any characters and `?` is one.
-pub(crate) fn is_like(pattern: &str, text: &str) -> bool {
-    let (mut pattern, mut text) = (pattern.chars(), text.chars());
-    // Where to resume with one more character given to the last `*`: no exponential backtracking.
-    let mut star = None;
-    loop {
-        let wanted = pattern.next();
-        if wanted == Some('*') {
-            star = Some((pattern.clone(), text.clone()));
-            continue;
-        }
-        match (wanted, text.next()) {
-            (None, None) => return true,
-            (Some(wanted), Some(found)) if wanted == '?' || wanted == found => {}
-            _ => {
-                let Some((after_star, rest)) = &mut star else {
-                    return false;
-                };
-                if rest.next().is_none() {
-                    return false;
-                }
-                (pattern, text) = (after_star.clone(), rest.clone());
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn wildcards_match_characters_not_bytes() {
-        for (pattern, text) in [("*", ""), ("a*c", "abcbc"), ("?", "é"), ("*a*b", "xaxb")] {
-            assert!(is_like(pattern, text), "{pattern} {text}");
-        }
-        for (pattern, text) in [("", "a"), ("a*c", "abcb"), ("??", "é"), ("a/*", "a")] {
-            assert!(!is_like(pattern, text), "{pattern} {text}");
-        }
-        assert!(!is_like(
-            &"*a".repeat(200),
-            &format!("{}b", "a".repeat(999))
-        ));
-    }
 
     #[test]
     fn a_date_keeps_its_offset_and_milliseconds() {

@@ -4,6 +4,7 @@ use crate::error::Result;
 use crate::operations::encryption::{CUSTOMER, ENCRYPTION, KEY_ID, SOURCE_CUSTOMER};
 use crate::request::Request;
 use crate::routes::Operation;
+use crate::storage_class;
 
 /// Beginnings of header names.
 const UNSUPPORTED: [&str; 8] = [
@@ -21,11 +22,7 @@ pub(crate) fn check(operation: Operation, request: &Request) -> Result {
     let is_copy = matches!(operation, Operation::CopyObject | Operation::UploadPartCopy);
     for (name, value) in &request.headers {
         let is_supported = match name.as_str() {
-            "x-amz-storage-class" if value != "STANDARD" => refuse!(
-                InvalidStorageClass,
-                "the only storage class is STANDARD; a bucket's class of service decides how it \
-                 is stored"
-            ),
+            storage_class::HEADER => storage_class::check(value).map(|()| true)?,
             ENCRYPTION if request.method.is_safe() => {
                 refuse!(InvalidArgument, "{ENCRYPTION} is only for writes")
             }

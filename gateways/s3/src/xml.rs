@@ -12,14 +12,16 @@ pub(crate) const DECLARATION: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
 /// Elements that mean something when they are empty, and never have text.
-const CONTAINERS: [&str; 8] = [
+const CONTAINERS: [&str; 10] = [
     "AccessControlList",
     "And",
     "CreateBucketConfiguration",
     "Expiration",
     "Filter",
+    "NotificationConfiguration",
     "PublicAccessBlockConfiguration",
     "Retention",
+    "S3Key",
     "TagSet",
 ];
 /// Elements that hold an integer.
@@ -44,7 +46,11 @@ pub(crate) struct Xml {
 
 impl Xml {
     pub(crate) fn new(root: &'static str) -> Self {
-        let text = format!("<{root} xmlns=\"{NAMESPACE}\">");
+        Self::with_namespace(root, NAMESPACE)
+    }
+
+    pub(crate) fn with_namespace(root: &'static str, namespace: &str) -> Self {
+        let text = format!("<{root} xmlns=\"{namespace}\">");
         Self { text, root }
     }
 

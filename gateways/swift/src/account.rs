@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use hedgerow_protocol::{BucketEntry, ObjectError};
+use hedgerow_iam::{Action, Verdict};
+use hedgerow_protocol::{BucketEntry, BucketUsage, ObjectError};
 use hyper::{Method, StatusCode};
 
 use crate::auth::Level;
@@ -30,7 +31,18 @@ async fn get(session: &Session, tenant: &Tenant, name: &str) -> Result<Response>
     let (request, names) = (&session.request, &session.gateway.names);
     let (format, query) = (Format::of(request)?, Query::of(request)?);
     let account = names.account(tenant).await?;
-    let containers = names.containers(tenant.id).await?;
+    let mut containers = names.containers(tenant.id).await?;
+    let verdict = session.verdict("", Action::ListAllMyBuckets, "");
+    if matches!(verdict, Verdict::Deny { .. }) {
+        session.check_limits("", Action::ListAllMyBuckets, "")?;
+    }
+    containers.retain(|_, entry| {
+        let bucket = &entry.disk.record.name;
+        if !session.may_list_all(bucket) {
+            entry.usage = BucketUsage::default();
+        }
+        verdict == Verdict::Allow || session.may_see(bucket)
+    });
     let mut response = if request.method == Method::HEAD {
         format.without_listing()
     } else {
@@ -45,7 +57,7 @@ async fn get(session: &Session, tenant: &Tenant, name: &str) -> Result<Response>
         let prefix = format!("x-account-storage-policy-{policy}");
         show_totals(&mut response, &prefix, entries.into_iter());
     }
-    let is_owner = session.level(tenant) == Level::Full;
+    let is_owner = session.level(tenant) == Level::Full && !session.is_narrowed();
     metadata::show(&mut response, "account", &account.record.metadata, is_owner);
     if let Some(quota) = account.quota_bytes {
         response.set("x-account-meta-quota-bytes", quota);
@@ -71,6 +83,11 @@ fn show_totals<'a>(
 
 async fn post(session: &Session, tenant: &Tenant) -> Result<Response> {
     session.require(tenant, Level::Full)?;
+    if session.is_narrowed() {
+        return Err(Error::forbidden(
+            "access denied: a limited key or a session cannot change its account",
+        ));
+    }
     let changes = metadata::changes(&session.request, "account")?;
     let is_quota = |header: &String| {
         header.starts_with("x-account-quota-") || header.starts_with("x-remove-account-quota-")

@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use hedgerow_http::Body;
+use hedgerow_iam::Action;
 use hyper::StatusCode;
 use serde_json::json;
 
 use crate::error::{Error, Result};
+use crate::limits::{Intent, name_of};
 use crate::listing::Format;
 use crate::names::Tenant;
 use crate::object::{self, concurrently};
@@ -88,11 +90,17 @@ impl Report {
             containers.entry(container).or_default().push(key);
         }
         for (container, keys) in containers {
-            let outcomes = match session.open(tenant, &container, Access::Write).await {
+            let outcomes = match session
+                .open(tenant, &container, Access::Write, Intent::CheckedLater)
+                .await
+            {
                 Ok(bucket) => {
                     let mut deletions = Vec::new();
                     for key in &keys {
-                        deletions.push(object::remove(&bucket, key, Default::default()));
+                        deletions.push(async {
+                            session.check_limits(name_of(&bucket), Action::DeleteObject, key)?;
+                            object::remove(&bucket, key, Default::default()).await
+                        });
                     }
                     concurrently(deletions).await
                 }

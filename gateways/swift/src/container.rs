@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 
 use hedgerow_env::{TenantId, WallTime};
+use hedgerow_iam::Action;
 use hedgerow_namespace::Bucket;
 use hedgerow_namespace::grants::{TenantIds, tenant_of_item};
-use hedgerow_protocol::{BucketConfig, BucketEntry, Versioning};
+use hedgerow_protocol::{BucketConfig, BucketEntry, BucketUsage, Versioning};
 use hyper::{Method, StatusCode};
 
 use crate::auth::{Level, acl};
 use crate::error::{Error, Result};
+use crate::limits::{Intent, name_of};
 use crate::listing::{Format, Query};
 use crate::metadata::{self, Metadata};
 use crate::names::{Tenant, is_tenant_name};
@@ -32,8 +34,9 @@ pub(crate) async fn serve(session: &Session, tenant: &Tenant, name: &str) -> Res
     match session.request.method {
         Method::PUT => put(session, tenant, name).await,
         Method::POST => {
-            let bucket = session.open(tenant, name, Access::Manage).await?;
+            let bucket = (session.open(tenant, name, Access::Manage, Intent::CheckedLater)).await?;
             let changes = Changes::of(session).await?;
+            changes.check_limits(session, name_of(&bucket))?;
             changes.store(&bucket).await?;
             Ok(changes.response(StatusCode::NO_CONTENT))
         }
@@ -46,15 +49,26 @@ pub(crate) async fn serve(session: &Session, tenant: &Tenant, name: &str) -> Res
 }
 
 pub(crate) async fn delete(session: &Session, tenant: &Tenant, name: &str) -> Result<()> {
-    let bucket = session.open(tenant, name, Access::Manage).await?;
+    let intent = Intent::Do(Action::DeleteBucket, "");
+    let bucket = session.open(tenant, name, Access::Manage, intent).await?;
     Ok(bucket.delete_bucket().await?)
 }
 
 async fn get(session: &Session, tenant: &Tenant, name: &str) -> Result<Response> {
-    let bucket = session.open(tenant, name, Access::List).await?;
+    let bucket = (session.open(tenant, name, Access::List, Intent::CheckedLater)).await?;
     let request = &session.request;
     let (format, query) = (Format::of(request)?, Query::of(request)?);
-    let usage = bucket.usage().await?;
+    let action = match request.parameter("versions") {
+        Some(_) => Action::ListBucketVersions,
+        None => Action::ListBucket,
+    };
+    if request.method != Method::HEAD || !session.may_see(name_of(&bucket)) {
+        session.check_limits(name_of(&bucket), action, query.prefix())?;
+    }
+    let usage = match session.may_list_all(name_of(&bucket)) {
+        true => bucket.usage().await?,
+        false => BucketUsage::default(),
+    };
     let mut response = if request.method == Method::HEAD {
         format.without_listing()
     } else if request.parameter("versions").is_some() {
@@ -82,7 +96,7 @@ async fn get(session: &Session, tenant: &Tenant, name: &str) -> Result<Response>
     response.set("x-storage-policy", policy_of(bucket.entry()));
     response.set("x-timestamp", text::timestamp(created));
     response.set_modified(created.max(settings.modified));
-    let is_owner = session.level(tenant) == Level::Full;
+    let is_owner = session.level(tenant) == Level::Full && !session.is_narrowed();
     metadata::show(&mut response, "container", &settings.metadata, is_owner);
     for (name, quota) in [
         ("bytes", config.quota_bytes),
@@ -105,9 +119,12 @@ async fn put(session: &Session, tenant: &Tenant, name: &str) -> Result<Response>
     let (request, names) = (&session.request, &session.gateway.names);
     let changes = Changes::of(session).await?;
     let policy = requested_policy(session).await?;
-    let (bucket, is_new) = match names.bucket(tenant.id, name).await? {
+    let found = names.bucket(tenant.id, name).await?;
+    changes.check_limits(session, found.as_ref().map_or(name, name_of))?;
+    let (bucket, is_new) = match found {
         Some(bucket) => (bucket, false),
         None => {
+            session.check_limits(name, Action::CreateBucket, "")?;
             // A request that will be refused must not leave a container behind.
             changes.apply(&mut BucketConfig::default(), tenant.id)?;
             let class = policy.clone().or_else(|| user.class.clone());
@@ -219,6 +236,22 @@ impl Changes {
                 .header("x-versions-enabled")
                 .map(text::is_true),
         })
+    }
+
+    /// Metadata can hold a key of temporary URLs, which opens the container as a policy could.
+    fn check_limits(&self, session: &Session, bucket: &str) -> Result<()> {
+        if self.keeps_versions.is_some() {
+            session.check_limits(bucket, Action::PutBucketVersioning, "")?;
+        }
+        let only_versions = Self {
+            keeps_versions: self.keeps_versions,
+            ..Self::default()
+        };
+        match *self == only_versions {
+            true if session.may_see(bucket) => Ok(()),
+            true => session.check_limits(bucket, Action::CreateBucket, ""),
+            false => session.check_limits(bucket, Action::PutBucketPolicy, ""),
+        }
     }
 
     /// An unknown name is not refused, since it may be that of a Keystone project.

@@ -87,7 +87,7 @@ impl From<ObjectError> for Error {
             E::Locked | E::Denied(_) => StatusCode::FORBIDDEN,
             E::QuotaExceeded(_) => StatusCode::PAYLOAD_TOO_LARGE,
             E::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
-            E::Busy | E::Interrupted | E::Unavailable(_) | E::Key(_) => {
+            E::Busy | E::Interrupted | E::Unavailable(_) | E::Key(_) | E::EventQueueFull(_) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             E::Damaged(_) => StatusCode::INTERNAL_SERVER_ERROR,

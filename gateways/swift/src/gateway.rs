@@ -48,7 +48,7 @@ impl Handler for Gateway {
             let (head, body) = request.into_parts();
             let number = self.requests.fetch_add(1, Ordering::Relaxed);
             let id = format!("tx{}-{number:010x}", self.id_prefix);
-            let (name, mut response) = match Request::parse(client, &head) {
+            let (name, mut response) = match Request::parse(client, &head, &id) {
                 Ok(request) => {
                     let request = Arc::new(request);
                     let outcome = self.route(&request, body).await;

@@ -16,6 +16,7 @@ mod cors;
 mod error;
 mod gateway;
 mod info;
+mod limits;
 mod listing;
 mod metadata;
 mod names;

@@ -34,6 +34,8 @@ const UNSUPPORTED_PARAMETERS: &[&str] = &["extract-archive"];
 /// A request's head, as text.
 pub(crate) struct Request {
     pub(crate) client: Client,
+    /// What the response has in `x-trans-id`.
+    pub(crate) id: String,
     pub(crate) method: Method,
     /// Percent-decoded.
     pub(crate) path: String,
@@ -43,7 +45,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    pub(crate) fn parse(client: Client, head: &Parts) -> Result<Self> {
+    pub(crate) fn parse(client: Client, head: &Parts, id: &str) -> Result<Self> {
         let path = text::decode(head.uri.path()).ok_or_else(invalid_name)?;
         let mut headers = BTreeMap::<String, String>::new();
         for (name, value) in &head.headers {
@@ -67,6 +69,7 @@ impl Request {
         }
         Ok(Self {
             client,
+            id: id.into(),
             method: head.method.clone(),
             path,
             headers,

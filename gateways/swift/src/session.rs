@@ -7,15 +7,19 @@ use std::sync::Arc;
 
 use hedgerow_env::Env;
 use hedgerow_namespace::Bucket;
-use hedgerow_protocol::BucketConfig;
+use hedgerow_protocol::{BucketConfig, EventOrigin, UploadMethod};
 use serde_json::Value;
 
-use crate::auth::{Caller, Level, User, acl};
+use crate::auth::{Caller, Identity, Level, User, acl};
 use crate::error::{Error, Result};
 use crate::gateway::Gateway;
+use crate::limits::{Intent, name_of};
 use crate::names::Tenant;
 use crate::request::Request;
 use crate::settings::settings_of;
+
+/// Of the caller's name in an event. Keystone's ids have 32 or 64.
+const PRINCIPAL_CHARS_MAX: usize = 128;
 
 /// What a request does with a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,7 +89,13 @@ impl Session {
     }
 
     /// The bucket of a container, if the caller may do this with it.
-    pub(crate) async fn open(&self, tenant: &Tenant, name: &str, access: Access) -> Result<Bucket> {
+    pub(crate) async fn open(
+        &self,
+        tenant: &Tenant,
+        name: &str,
+        access: Access,
+        intent: Intent<'_>,
+    ) -> Result<Bucket> {
         let is_granted = self.is_granted(tenant, name, access);
         if !is_granted && access == Access::Manage {
             return Err(self.denial());
@@ -95,9 +105,37 @@ impl Session {
         if !is_granted && !bucket.as_ref().is_some_and(is_listed) {
             return Err(self.denial());
         }
+        let known_as = bucket.as_ref().map_or(name, name_of);
+        match intent {
+            Intent::Do(action, target) => self.check_limits(known_as, action, target)?,
+            Intent::CheckedLater if bucket.is_none() && !self.may_see(name) => {
+                return Err(self.denial());
+            }
+            Intent::CheckedLater => {}
+        }
         let bucket = bucket.ok_or_else(|| Error::not_found("no such container"))?;
         self.check_restrictions(&bucket)?;
-        Ok(bucket)
+        Ok(bucket.attributed_to(|| self.origin()))
+    }
+
+    /// What the events of its changes say about the request.
+    fn origin(&self) -> EventOrigin {
+        let (request, mut origin) = (&self.request, EventOrigin::default());
+        if request.method == "COPY" || request.header("x-copy-from").is_some() {
+            origin.method = UploadMethod::Copy;
+        }
+        origin.principal = match self.user().map(|user| &user.identity) {
+            Some(Identity::Key { id: name, .. } | Identity::Keystone { user: name, .. }) => {
+                name.chars().take(PRINCIPAL_CHARS_MAX).collect()
+            }
+            None => String::new(),
+        };
+        let address = request
+            .client
+            .address
+            .map(|ip| ip.to_canonical().to_string());
+        (origin.address, origin.request_id) = (address.unwrap_or_default(), request.id.clone());
+        origin
     }
 
     /// Whether the caller has this access without an ACL.

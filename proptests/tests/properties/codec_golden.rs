@@ -243,9 +243,10 @@ const RELEASED: &[&str] = &[
     include_str!("../../golden/envelopes-18.txt"),
     include_str!("../../golden/envelopes-19.txt"),
     include_str!("../../golden/envelopes-20.txt"),
+    include_str!("../../golden/envelopes-21.txt"),
 ];
 /// Those of the newest level.
-const GOLDEN: &str = include_str!("../../golden/envelopes-21.txt");
+const GOLDEN: &str = include_str!("../../golden/envelopes-22.txt");
 
 const HEAD: &str = "\
 # Golden vectors of the codec (docs/format/envelope.md). A value as Rust prints it, then its bytes.
@@ -310,7 +311,7 @@ fn every_kind_and_variant_has_a_golden_vector() {
     let mut text = String::from(HEAD);
     for_each_kind!(write_vectors, &mut exemplars, &mut text);
     if std::env::var("HEDGEROW_GOLDEN").as_deref() == Ok("write") {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-21.txt");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-22.txt");
         write_file(path, &text);
         return;
     }

@@ -12,6 +12,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("hedgerow-env", &[]),
     ("hedgerow-ports", &["hedgerow-env"]),
     ("hedgerow-protocol", &["hedgerow-env"]),
+    ("hedgerow-iam", &["hedgerow-env", "hedgerow-protocol"]),
     ("hedgerow-mirror", &["hedgerow-env", "hedgerow-protocol"]),
     ("hedgerow-erasure", &["hedgerow-env", "hedgerow-protocol"]),
     (
@@ -55,6 +56,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "hedgerow-env",
             "hedgerow-protocol",
+            "hedgerow-iam",
             "hedgerow-net",
             "hedgerow-proxy",
         ],
@@ -65,6 +67,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "hedgerow-env",
             "hedgerow-protocol",
+            "hedgerow-iam",
             "hedgerow-namespace",
             "hedgerow-http",
             "hedgerow-swift",
@@ -75,6 +78,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "hedgerow-env",
             "hedgerow-protocol",
+            "hedgerow-iam",
             "hedgerow-namespace",
             "hedgerow-http",
         ],
@@ -87,6 +91,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "hedgerow-node",
         &[
             CORES,
+            "hedgerow-iam",
             "hedgerow-iscsi",
             "hedgerow-mirror",
             "hedgerow-nbd",

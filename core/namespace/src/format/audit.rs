@@ -8,8 +8,8 @@ use hedgerow_protocol::{BucketUsage, ObjectError};
 
 use super::keys::{self, Table};
 use super::records::{
-    Body, Extent, Freed, Garbage, Manifest, Newest, PartRecord, Totals, UploadRecord, Version,
-    damaged, read, read_object_key,
+    Body, EventRecord, Extent, Freed, Garbage, Manifest, Newest, PartRecord, Totals, UploadRecord,
+    Version, damaged, read, read_object_key,
 };
 
 /// What the rows of a bucket say. Ranges are byte addresses of its disk, in ascending order.
@@ -101,6 +101,10 @@ impl<'a> Partition<'a> {
         }
         for (_, value) in within(self.rows, Table::Garbage.prefix()) {
             self.check_garbage(read(value)?)?;
+        }
+        for (_, value) in within(self.rows, Table::Event.prefix()) {
+            read::<EventRecord>(value)?;
+            self.totals.events += 1;
         }
         let dependent = [
             Table::Used,

@@ -119,12 +119,38 @@ fn rows_of_the_bucket() -> Vec<(Bytes, RowChange)> {
         bytes: 2,
         total_bytes: 3,
         versions: 4,
+        events: 0,
     };
     vec![
         (Table::Cursors.prefix(), put(&cursors)),
         (Table::RuleScan.prefix(), put(&scan)),
         (Table::Config.prefix(), RowChange::Delete),
         (Table::Arena.at(EXTENT.address), RowChange::Delete),
+        totals.row().unwrap(),
+    ]
+}
+
+fn rows_of_events() -> Vec<(Bytes, RowChange)> {
+    let mut origin = hedgerow_protocol::EventOrigin::default();
+    (origin.principal, origin.address, origin.request_id) = ("p".into(), "a".into(), "r".into());
+    let event = EventRecord {
+        queue: 9,
+        name: crate::events::EventName::ExpiredMarker,
+        rule: "id".into(),
+        time: TIME,
+        key: "k".into(),
+        version: Some("null".into()),
+        size: 5,
+        etag: "e".into(),
+        origin,
+        extensions: Extensions::default(),
+    };
+    let totals = Totals {
+        events: 1,
+        ..Totals::default()
+    };
+    vec![
+        (keys::event("hook", STAMP), put(&event)),
         totals.row().unwrap(),
     ]
 }
@@ -136,7 +162,13 @@ fn rows_keep_their_bytes() {
         RowChange::Put(value) => format!("{} {}\n", hex(&key), hex(&value)),
         other => format!("{} {other:?}\n", hex(&key)),
     };
-    let rows = [rows_of_objects(), rows_of_uploads(), rows_of_the_bucket()].concat();
+    let rows = [
+        rows_of_objects(),
+        rows_of_uploads(),
+        rows_of_the_bucket(),
+        rows_of_events(),
+    ]
+    .concat();
     let found: String = rows.into_iter().map(line).collect();
     assert!(
         found == include_str!("golden.txt"),

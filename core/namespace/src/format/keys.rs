@@ -22,6 +22,7 @@ pub(crate) enum Table {
     Manifest = b'm',
     Cursors = b'n',
     Part = b'p',
+    Event = b'q',
     Arena = b'r',
     Revocations = b'k',
     RuleScan = b's',
@@ -166,4 +167,23 @@ pub(crate) fn unused_parts(upload: Stamp) -> Bytes {
 
 pub(crate) fn all_parts(upload: Stamp) -> Bytes {
     Table::Garbage.row(&[&[2], &stamp_bytes(upload)])
+}
+
+/// The prefix of a destination's events. Its name has no NUL.
+pub(crate) fn events_of(destination: &str) -> Bytes {
+    Table::Event.row(&[destination.as_bytes(), &[TERMINATOR]])
+}
+
+/// Oldest first.
+pub(crate) fn event(destination: &str, stamp: Stamp) -> Bytes {
+    Table::Event.row(&[destination.as_bytes(), &[TERMINATOR], &stamp_bytes(stamp)])
+}
+
+/// The inverse of [`event`].
+pub(crate) fn parse_event(row: &[u8]) -> Option<(&str, Stamp)> {
+    let (rest, count) = row.get(1..)?.split_last_chunk()?;
+    let (rest, term) = rest.split_last_chunk()?;
+    let destination = std::str::from_utf8(rest.strip_suffix(&[TERMINATOR])?).ok()?;
+    let stamp = Stamp(u64::from_be_bytes(*term), u64::from_be_bytes(*count));
+    Some((destination, stamp))
 }

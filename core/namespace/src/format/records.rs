@@ -5,12 +5,13 @@ use std::ops::Range;
 use bytes::Bytes;
 use hedgerow_env::WallTime;
 use hedgerow_protocol::{
-    Attributes, BucketUsage, Digest, Envelope, Extensions, ObjectError, ObjectHead, ObjectPart,
-    RowChange, Stamp, Upload, decode, encode,
+    Attributes, BucketUsage, Digest, Envelope, EventOrigin, Extensions, ObjectError, ObjectHead,
+    ObjectPart, RowChange, Stamp, Upload, decode, encode,
 };
 use serde::{Deserialize, Serialize};
 
 use super::keys::{self, LockKind, Table};
+use crate::events::EventName;
 
 /// Whole blocks of the bucket's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -290,6 +291,24 @@ pub(crate) struct RuleScan {
     pub(crate) extensions: Extensions,
 }
 
+/// An event that one destination has yet to accept.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EventRecord {
+    /// The queue of the bucket in which it happened.
+    pub(crate) queue: u64,
+    pub(crate) name: EventName,
+    /// The id of the rule that asked for it.
+    pub(crate) rule: String,
+    pub(crate) time: WallTime,
+    pub(crate) key: String,
+    /// As clients name it; `None` in a bucket that never had versioning.
+    pub(crate) version: Option<String>,
+    pub(crate) size: u64,
+    pub(crate) etag: String,
+    pub(crate) origin: EventOrigin,
+    pub(crate) extensions: Extensions,
+}
+
 /// A partition's counters, their sum over a bucket, or a change of either.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
@@ -298,6 +317,8 @@ pub(crate) struct Totals {
     pub(crate) total_bytes: i64,
     /// Delete markers included.
     pub(crate) versions: i64,
+    /// Undelivered events.
+    pub(crate) events: i64,
 }
 
 impl Totals {
@@ -309,12 +330,14 @@ impl Totals {
             bytes: counter(1),
             total_bytes: counter(2),
             versions: counter(3),
+            events: counter(4),
         }
     }
 
     /// The change that adds them to a partition's; `None` if all are 0.
     pub(crate) fn row(self) -> Option<(Bytes, RowChange)> {
-        let counters = vec![self.objects, self.bytes, self.total_bytes, self.versions];
+        let mut counters = vec![self.objects, self.bytes, self.total_bytes, self.versions];
+        counters.extend(Some(self.events).filter(|events| *events != 0));
         (self != Self::default()).then(|| (Table::Totals.prefix(), RowChange::Add(counters)))
     }
 
@@ -323,6 +346,7 @@ impl Totals {
         self.bytes += other.bytes;
         self.total_bytes += other.total_bytes;
         self.versions += other.versions;
+        self.events += other.events;
     }
 
     pub(crate) fn usage(self) -> BucketUsage {
@@ -346,7 +370,7 @@ macro_rules! envelope {
 envelope! {
     Version = 140, Newest = 141, UploadRecord = 142, PartRecord = 143, Garbage = 144,
     Expiring = 145, Cursors = 146, RuleScan = 147,
-    super::revocations::Revocations = 260,
+    super::revocations::Revocations = 260, EventRecord = 422,
 }
 
 pub(crate) fn put<T: Envelope>(record: &T) -> RowChange {

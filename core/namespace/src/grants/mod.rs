@@ -25,6 +25,7 @@ pub use self::container::{ContainerSettings, TEMP_URL_KEYS, TenantIds, tenant_of
 pub use self::policy::{POLICY, POLICY_KEYS, POLICY_TENANTS};
 pub use self::restore::GrantRestorer;
 pub use self::review::{Identities, kept_grants_warning, names_identities, review};
+use crate::events;
 use crate::format::keys::Table;
 use crate::format::records::read;
 use crate::format::revocations::{Revocations, Voided, read_position};
@@ -131,6 +132,7 @@ impl AccessRows {
             let mut documents = config.documents.clone();
             documents.retain(|name, _| !matches!(name.as_str(), "s3.tags" | "s3.lifecycle"));
             documents.remove(container::DOCUMENT);
+            documents.remove(events::DOCUMENT);
             let container = ContainerSettings::of(config).only_grants();
             (config.versioning, documents, container)
         };
@@ -160,6 +162,8 @@ impl AccessRows {
     pub fn config_of_clone(&self, snapshot: &Self, clone: CloneTarget<'_>) -> BucketConfig {
         let (mut config, present) = (snapshot.config.clone(), &self.config.documents);
         let documents = &mut config.documents;
+        // Its changes are not the ones that the receivers of its parent's events expect.
+        documents.remove(events::DOCUMENT);
         policy::intersect(documents, present);
         policy::drop_allows_for(documents, clone.name);
         acl::intersect(documents, present);
@@ -210,12 +214,18 @@ impl AccessRows {
     }
 }
 
+/// Whether the bucket's public access block refuses a policy that is public.
+pub(crate) fn blocks_public_policies(config: &BucketConfig) -> bool {
+    is_on(&config.documents, "BlockPublicPolicy")
+}
+
+fn is_on(documents: &Documents, switch: &str) -> bool {
+    let block = documents.get(PUBLIC_ACCESS);
+    block.is_some_and(|block| block.contains(&format!("<{switch}>true<")))
+}
+
 /// Turns on every switch of the public access block that `other` has on.
 fn unite_blocks(documents: &mut Documents, other: &Documents) {
-    let is_on = |documents: &Documents, name: &str| {
-        let block = documents.get(PUBLIC_ACCESS);
-        block.is_some_and(|block| block.contains(&format!("<{name}>true<")))
-    };
     if (BLOCKS.iter()).all(|name| is_on(documents, name) || !is_on(other, name)) {
         return;
     }

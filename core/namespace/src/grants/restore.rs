@@ -11,6 +11,7 @@ use hedgerow_protocol::{Attributes, BucketConfig, Envelope, ObjectError, encode}
 
 use super::review::{Identities, kept_grants_warning, listed, review};
 use super::{AccessRows, CloneTarget, ContainerSettings, Documents, TenantIds, acl, policy};
+use crate::events;
 use crate::format::keys::Table;
 use crate::format::records::{Newest, UploadRecord, Version, read};
 
@@ -100,8 +101,15 @@ impl GrantRestorer {
         mut self,
         source: Option<AccessRows>,
     ) -> Result<(Rows, Vec<String>), ObjectError> {
-        let then = AccessRows::read(&self.access_rows)?;
-        let (mut config, mut warnings) = (then.config.clone(), Vec::new());
+        let (mut then, mut warnings) = (AccessRows::read(&self.access_rows)?, Vec::new());
+        let stored = then.config.clone();
+        if self.is_renamed && then.config.documents.remove(events::DOCUMENT).is_some() {
+            let name = &self.name;
+            warnings.push(format!(
+                "{name} has none of its backup's notification rules"
+            ));
+        }
+        let mut config = then.config.clone();
         let mut rows = BTreeMap::from_iter(std::mem::take(&mut self.access_rows));
         if let Some(now) = source {
             let name = &self.name;
@@ -118,7 +126,7 @@ impl GrantRestorer {
             warnings.extend(now.voided_acls_warning(&then, name));
         }
         warnings.extend(self.restrict_config(&mut config));
-        if config != then.config {
+        if config != stored {
             rows.insert(Table::Config.prefix(), encode(&config));
         }
         if !self.removed.is_empty() {

@@ -12,6 +12,7 @@ use hedgerow_protocol::{
 use super::Holder;
 use super::io::run_all;
 use super::shared::Shared;
+use crate::events::Notifications;
 use crate::format::keys::{FIRST_PARTITION, Table};
 use crate::format::records::Totals;
 
@@ -138,7 +139,8 @@ impl Holder {
         self.account.with(|account| Arc::clone(&account.config))
     }
 
-    pub(super) fn set_config(&self, config: BucketConfig) {
+    pub(super) fn set_config(&self, config: BucketConfig, notifications: Notifications) {
+        (self.outbox).with(|outbox| outbox.settings = notifications.into());
         if !self.geometry.is_read_only {
             (self.schedule).update(|schedule| schedule.set_rules(&config.expiry));
         }
@@ -180,6 +182,7 @@ impl Holder {
                 "versioning can be suspended, but not turned off".into(),
             ));
         }
+        let notifications = Notifications::of(&config)?;
         config.revision = (before.revision + 1).max(self.term() << REVISION_COUNT_BITS);
         let value = encode(&config);
         if value.len() > BUCKET_CONFIG_BYTES_MAX {
@@ -199,7 +202,7 @@ impl Holder {
             if is_indexed {
                 self.note_locks_indexed(self.geometry.partitions);
             }
-            self.set_config(config.clone());
+            self.set_config(config.clone(), notifications);
         }
         set_doubt(false);
         stored.map(|()| ObjectReply::Config(Some(Box::new(config))))

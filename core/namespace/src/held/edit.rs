@@ -15,6 +15,7 @@ use hedgerow_protocol::{
 
 use super::disk::BucketDisk;
 use super::heads::Head;
+use super::queueing::Announcement;
 use crate::format::keys::{self, Table};
 use crate::format::records::{Body, Freed, Garbage, Newest, Totals, Version, put};
 
@@ -32,6 +33,7 @@ pub(super) struct Edit<'a> {
     changes: BTreeMap<Bytes, RowChange>,
     totals: Totals,
     due: Option<WallTime>,
+    announcement: Option<Announcement>,
 }
 
 /// What an [`Edit`] comes to.
@@ -41,6 +43,8 @@ pub(super) struct Edited {
     pub(super) head: Head,
     /// When a version that it writes expires.
     pub(super) due: Option<WallTime>,
+    /// `None` for a change that causes no event.
+    pub(super) announcement: Option<Announcement>,
 }
 
 impl<'a> Edit<'a> {
@@ -54,6 +58,7 @@ impl<'a> Edit<'a> {
             changes: BTreeMap::new(),
             totals: Totals::default(),
             due: None,
+            announcement: None,
         }
     }
 
@@ -65,6 +70,11 @@ impl<'a> Edit<'a> {
     ) {
         self.changes.extend(changes);
         self.totals.total_bytes += total_bytes;
+    }
+
+    /// Says what the change is, for the rules of notification.
+    pub(super) fn announce(&mut self, announcement: Announcement) {
+        self.announcement = Some(announcement);
     }
 
     /// Adds the newest version. If it is a null version, the former one has been removed.
@@ -193,6 +203,7 @@ impl<'a> Edit<'a> {
             totals: self.totals,
             head,
             due: self.due,
+            announcement: self.announcement,
         }
     }
 }

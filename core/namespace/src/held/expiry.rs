@@ -17,6 +17,7 @@ use hedgerow_protocol::{
 use super::edit::Edit;
 use super::io::{holder_gone, run_all};
 use super::life::BACKOFF;
+use super::objects::Deleter;
 use super::{Holder, rules};
 use crate::format::keys::{self, FIRST_PARTITION, Table};
 use crate::format::records::{
@@ -172,6 +173,7 @@ impl Holder {
         };
         let mut edit = Edit::new(&entry.key, &head, now.latest);
         edit.remove(&version);
+        edit.announce(Deleter::Lifecycle.announcement(&version, false));
         // Without a marker an older version would come back.
         if version.superseded.is_none() && self.config().versioning != Versioning::Off {
             edit.push(Version::marker(self.stamp(), false, now.latest));
@@ -304,7 +306,7 @@ impl Holder {
             version,
             ..DeleteObject::default()
         };
-        match self.delete_locked(&lock, &head, &request).await {
+        match (self.delete_locked(&lock, &head, &request, Deleter::Lifecycle)).await {
             Ok(_) | Err(ObjectError::Locked) => Ok(()),
             Err(error) => Err(error),
         }

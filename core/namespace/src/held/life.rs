@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{Either, join3, select};
+use futures_util::future::{Either, join3, join4, select};
 use hedgerow_env::{Backoff, WallTime, event};
 use hedgerow_protocol::ObjectError;
 
 use super::Holder;
 use super::io::holder_gone;
 use super::shared::Shared;
+use crate::events::Notifications;
 use crate::format::keys::{FIRST_PARTITION, Table};
 use crate::format::records::{Extent, read};
 
@@ -201,7 +202,14 @@ impl Holder {
             self.keep_applying_rules(),
             self.keep_indexing_locks(),
         );
-        join3(self.end_idle_transfers(), self.keep_cleaning(), expiring).await;
+        let delivering = Box::pin(self.keep_delivering());
+        join4(
+            self.end_idle_transfers(),
+            self.keep_cleaning(),
+            expiring,
+            delivering,
+        )
+        .await;
     }
 
     pub(super) async fn load(&self) -> Result<(), ObjectError> {
@@ -228,7 +236,8 @@ impl Holder {
         )
         .await;
         let (totals, [config, cursors, scan, locks, floor]) = (totals?, singles?);
-        let config = config.as_deref().map(read).transpose()?;
+        let config = config.as_deref().map(read).transpose()?.unwrap_or_default();
+        let notifications = Notifications::of(&config)?;
         let cursors = cursors.as_deref().map(read).transpose()?;
         let scan = scan.as_deref().map(read).transpose()?;
         let floor = floor.map_or(Ok([0; 8]), |value| value[..].try_into());
@@ -240,8 +249,9 @@ impl Holder {
             abandoned.push(Extent::of_row(&row, &value)?.range());
         }
         self.account.with(|account| account.totals = totals);
+        self.load_outbox().await?;
         self.load_lock_index(locks.as_deref());
-        self.set_config(config.unwrap_or_default());
+        self.set_config(config, notifications);
         if !self.geometry.is_read_only {
             self.space
                 .with(|space| space.load(cursors, floor, abandoned));
@@ -271,7 +281,10 @@ impl Holder {
         self.life.update(|life| life.is_closing = true);
         match select(pin!(self.finish_work()), self.disk.lost()).await {
             _ if self.check_exists().is_err() => Ok(None),
-            Either::Left((finished, _)) => finished.map(|()| self.next_due()),
+            Either::Left((finished, _)) => finished.map(|()| match self.queued_events() {
+                0 => self.next_due(),
+                _ => Some(WallTime(0)),
+            }),
             Either::Right(_) => Err(holder_gone()),
         }
     }
@@ -295,9 +308,11 @@ impl Holder {
     pub(super) async fn delete_bucket(&self) -> Result<(), ObjectError> {
         // A bucket that is in use is refused without holding its changes back.
         self.check_empty().await?;
+        self.check_delivered().await?;
         let _alone = self.gate.write().await;
         self.check_exists()?;
         self.check_empty().await?;
+        self.check_delivered().await?;
         match self.ledger.delete().await {
             Ok(()) => self.life.update(|life| {
                 life.is_deleted = true;

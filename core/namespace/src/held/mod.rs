@@ -1,11 +1,13 @@
 //! [`HeldBucket`]: a bucket at its holder, for the length of one attachment.
 //!
 //! Pure cores: `edit` (a change of one key), `heads` (which cached rows may be used), `space`
-//! (arenas), `merge` (listings), `rules` (what has expired). The other files drive them.
+//! (arenas), `merge` (listings), `rules` (what has expired), `outbox` (where events wait). The other
+//! files drive them.
 //! Invariants: those of docs/protocol/objects.md; a change runs in a task of its own, to its end.
 
 mod account;
 mod cleaner;
+mod delivering;
 mod disk;
 mod edit;
 mod expiry;
@@ -18,7 +20,9 @@ mod locks;
 mod merge;
 mod multipart;
 mod objects;
+mod outbox;
 mod pins;
+mod queueing;
 mod reading;
 mod restore;
 mod revoking;
@@ -37,8 +41,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, ContainerIndex, Env, WallTime};
 use hedgerow_protocol::{
-    BucketEntry, BucketUsage, CHUNK_BYTES, OBJECT_PIECE_BYTES, ObjectAction, ObjectError,
-    ObjectReply, Stamp,
+    BucketEntry, BucketUsage, CHUNK_BYTES, EventOrigin, EventQueueStatus, OBJECT_PIECE_BYTES,
+    ObjectAction, ObjectError, ObjectReply, Stamp,
 };
 use hedgerow_proxy::VirtualDisk;
 use tokio::sync::{Mutex, Notify, RwLock};
@@ -50,11 +54,13 @@ pub use self::heads::HeadCaches;
 use self::heads::Heads;
 use self::life::Life;
 use self::locks::LockIndex;
+use self::outbox::Outbox;
 use self::pins::Pins;
 use self::shared::Shared;
 use self::space::Space;
 use self::transfers::Transfers;
 use self::writing::{Batches, Source};
+use crate::events::FoundDestination;
 use crate::format::keys;
 use crate::format::revocations::Revocations;
 
@@ -79,6 +85,11 @@ pub trait Ledger: Send + Sync {
     /// feature level 11.
     fn keeps_guards(&self) -> bool {
         false
+    }
+
+    /// Looks up a destination of the bucket's events.
+    fn destination<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, FoundDestination> {
+        Box::pin(std::future::ready(Err("this node posts no events".into())))
     }
 }
 
@@ -105,6 +116,7 @@ struct Holder {
     transfers: Shared<Transfers>,
     schedule: Shared<Schedule>,
     lock_index: Shared<LockIndex>,
+    outbox: Shared<Outbox>,
     /// Shared by changes; the bucket's deletion and `settle` exclude them.
     gate: RwLock<()>,
     /// Held while an arena is claimed.
@@ -188,6 +200,7 @@ impl HeldBucket {
             transfers: Shared::new(Transfers::default(), &changed),
             schedule: Shared::new(Schedule::default(), &changed),
             lock_index: Shared::new(LockIndex::default(), &changed),
+            outbox: Shared::new(Outbox::default(), &changed),
             changed,
             gate: RwLock::new(()),
             claiming: Mutex::new(()),
@@ -240,6 +253,10 @@ impl HeldBucket {
 
     async fn admit_and_serve(&self, action: ObjectAction, data: Bytes) -> Served {
         let holder = &self.0;
+        let (action, origin) = match action {
+            ObjectAction::Attributed { change, origin } => (change.into(), *origin),
+            action => (action, EventOrigin::default()),
+        };
         let stage = match &action {
             ObjectAction::Put(put) => put.content.stage,
             ObjectAction::PutPart(put) => put.content.stage,
@@ -287,7 +304,7 @@ impl HeldBucket {
         }
         let owner = Arc::clone(holder);
         let changing = Box::pin(async move {
-            let reply = owner.change(action, Source { stage, data }).await;
+            let reply = owner.change(action, Source { stage, data }, origin).await;
             drop(admitted);
             reply
         });
@@ -309,14 +326,21 @@ impl HeldBucket {
         self.0.is_loaded().then(committed)
     }
 
-    /// Whether it has no request, transfer, garbage or due expiry.
+    /// Its undelivered events.
+    #[must_use]
+    pub fn event_queue(&self) -> EventQueueStatus {
+        self.0.event_queue()
+    }
+
+    /// Whether it has no request, transfer, garbage or due expiry. It may have events.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.0.is_idle()
     }
 
     /// Admits no more requests, ends its transfers, frees what they leave and closes its arenas.
-    /// Returns when something next expires. Nothing is written under this attachment afterwards.
+    /// Returns when it next has work: something expires, or events wait. Nothing is written under
+    /// this attachment afterwards.
     ///
     /// # Errors
     /// [`ObjectError`]: it is not settled, and serves no more.
@@ -363,6 +387,7 @@ impl Holder {
                 limit,
             } => self.list_parts(key, of, after, limit).await?,
             ObjectAction::Locks { record } => ObjectReply::Locks(self.locks(record).await?),
+            ObjectAction::EventQueue => ObjectReply::EventQueue(Box::new(self.event_queue())),
             ObjectAction::Maintain => ObjectReply::Done,
             _ => return Err(not_served()),
         };
@@ -374,6 +399,7 @@ impl Holder {
         self: Arc<Self>,
         action: ObjectAction,
         source: Source,
+        origin: EventOrigin,
     ) -> Result<ObjectReply, ObjectError> {
         let head = |head| ObjectReply::Head(Box::new(head));
         let done = |()| ObjectReply::Done;
@@ -398,15 +424,17 @@ impl Holder {
                 piece,
                 receipt,
             } => self.commit_piece(stage, piece, *receipt).await,
-            ObjectAction::Put(put) => self.put(*put, source).await.map(head),
+            ObjectAction::Put(put) => self.put(*put, source, origin).await.map(head),
             ObjectAction::Update(update) => self.update(*update).await.map(head),
-            ObjectAction::Delete(delete) => self.delete(&delete).await.map(ObjectReply::Deleted),
+            ObjectAction::Delete(delete) => {
+                (self.delete(&delete, origin).await).map(ObjectReply::Deleted)
+            }
             ObjectAction::CreateUpload { key, attributes } => {
                 let upload = self.create_upload(key, *attributes).await?;
                 Ok(ObjectReply::Upload(Box::new(upload)))
             }
             ObjectAction::PutPart(put) => self.put_part(*put, source).await.map(ObjectReply::Part),
-            ObjectAction::Complete(complete) => self.complete(*complete).await.map(head),
+            ObjectAction::Complete(complete) => self.complete(*complete, origin).await.map(head),
             ObjectAction::Abort { key, upload } => self.abort(&key, upload).await.map(done),
             ObjectAction::DeleteBucket => self.delete_bucket().await.map(done),
             ObjectAction::Restore(step) => self.restore(step, source.data).await.map(done),

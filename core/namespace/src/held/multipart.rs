@@ -8,16 +8,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hedgerow_protocol::{
-    Attributes, CompleteUpload, Extensions, LISTED_MAX, ObjectError, ObjectHead, ObjectPart,
-    ObjectReply, PARTS_MAX, PartsOf, PutPart, RowChange, Stamp, TRANSACTION_ROWS_MAX, Transaction,
-    Upload, VersionChoice,
+    Attributes, CompleteUpload, EventOrigin, Extensions, LISTED_MAX, ObjectError, ObjectHead,
+    ObjectPart, ObjectReply, PARTS_MAX, PartsOf, PutPart, RowChange, Stamp, TRANSACTION_ROWS_MAX,
+    Transaction, Upload, VersionChoice,
 };
 
 use super::Holder;
 use super::edit::{check_attributes, check_etag, check_key};
 use super::io::run_all;
 use super::objects::KeyLock;
+use super::queueing::Announcement;
 use super::writing::Source;
+use crate::events::EventName;
 use crate::format::keys::{self, Table};
 use crate::format::records::{
     Body, Freed, Garbage, Manifest, PartRecord, Totals, UploadRecord, Version, damaged, put, read,
@@ -141,6 +143,7 @@ impl Holder {
     pub(super) async fn complete(
         &self,
         request: CompleteUpload,
+        origin: EventOrigin,
     ) -> Result<ObjectHead, ObjectError> {
         check_etag(&request.etag)?;
         let (key, id) = (&request.key, request.upload);
@@ -172,6 +175,7 @@ impl Holder {
             ..blank
         };
         edit.push(version.clone());
+        edit.announce(Announcement::new(EventName::Complete, &version, origin));
         let mut changes = vec![
             (keys::upload(key, id), RowChange::Delete),
             (keys::manifest(id), RowChange::Put(manifest.encode())),

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use futures_util::future::join;
 use hedgerow_env::ContainerIndex;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
-    DeleteObject, Deletion, ObjectError, ObjectHead, Precondition, PutObject, Stamp, UpdateObject,
-    VersionChoice, Versioning,
+    DeleteObject, Deletion, EventOrigin, ObjectError, ObjectHead, Precondition, PutObject, Stamp,
+    Transaction, UpdateObject, VersionChoice, Versioning,
 };
 use tokio::sync::{OwnedMutexGuard, RwLockReadGuard};
 
@@ -18,12 +19,33 @@ use super::edit::{
     check_retention_kept, check_unlocked,
 };
 use super::heads::{Head, KeyUse};
+use super::queueing::Announcement;
 use super::writing::Source;
+use crate::events::EventName;
 use crate::format::keys::{self, Table};
-use crate::format::records::{Body, Version, damaged, read};
+use crate::format::records::{Body, Totals, Version, damaged, read};
 
 /// How often a read follows a null version that is being replaced.
 const LOOK_UPS_MAX: usize = 16;
+
+/// Who deletes a version.
+pub(super) enum Deleter {
+    Client(EventOrigin),
+    Lifecycle,
+}
+
+impl Deleter {
+    /// `version` is the one that is removed, or the marker that is added.
+    pub(super) fn announcement(self, version: &Version, adds_marker: bool) -> Announcement {
+        let (name, origin) = match (self, adds_marker) {
+            (Self::Client(origin), false) => (EventName::Delete, origin),
+            (Self::Client(origin), true) => (EventName::DeleteMarker, origin),
+            (Self::Lifecycle, false) => (EventName::Expired, EventOrigin::default()),
+            (Self::Lifecycle, true) => (EventName::ExpiredMarker, EventOrigin::default()),
+        };
+        Announcement::new(name, version, origin)
+    }
+}
 
 /// The right to change a key.
 pub(super) struct KeyLock<'a> {
@@ -141,8 +163,13 @@ impl Holder {
     pub(super) async fn commit(
         &self,
         lock: &KeyLock<'_>,
-        edited: Edited,
+        mut edited: Edited,
     ) -> Result<(), ObjectError> {
+        let events = self.new_events(lock, edited.announcement.take())?;
+        let is_apart = active(Mutant::EventStoredAfterChange);
+        if let Some(events) = events.as_ref().filter(|_| !is_apart) {
+            events.add_to(&mut edited.transaction, &mut edited.totals);
+        }
         let mut rows = edited.transaction.changes.iter();
         let has_garbage = rows.any(|(row, _)| Table::Garbage.holds(row));
         self.report_locks(&edited.transaction).await?;
@@ -150,6 +177,14 @@ impl Holder {
         let applied = (self.transact(lock.partition, edited.transaction, edited.totals)).await;
         (lock.in_use).end_change(applied.is_ok().then_some(edited.head));
         applied?;
+        if let Some(events) = events {
+            if is_apart {
+                let (mut transaction, mut totals) = (Transaction::default(), Totals::default());
+                events.add_to(&mut transaction, &mut totals);
+                Box::pin(self.transact(lock.partition, transaction, totals)).await?;
+            }
+            events.note(lock.partition);
+        }
         if has_garbage {
             self.note_garbage(lock.partition);
         }
@@ -210,6 +245,7 @@ impl Holder {
         self: &Arc<Self>,
         put: PutObject,
         source: Source,
+        origin: EventOrigin,
     ) -> Result<ObjectHead, ObjectError> {
         check_key(&put.key)?;
         check_etag(&put.content.etag)?;
@@ -231,6 +267,7 @@ impl Holder {
             ..blank
         };
         edit.push(version.clone());
+        edit.announce(Announcement::new(origin.method.into(), &version, origin));
         written.settle(self.publish(&lock, edit).await)?;
         Ok(version.into_head(put.key.clone()))
     }
@@ -273,10 +310,14 @@ impl Holder {
         Ok(after.into_head(wanted.key.clone()))
     }
 
-    pub(super) async fn delete(&self, request: &DeleteObject) -> Result<Deletion, ObjectError> {
+    pub(super) async fn delete(
+        &self,
+        request: &DeleteObject,
+        origin: EventOrigin,
+    ) -> Result<Deletion, ObjectError> {
         let lock = self.lock_key(&request.key).await?;
         let head = self.head(&request.key).await?;
-        self.delete_locked(&lock, &head, request).await
+        (self.delete_locked(&lock, &head, request, Deleter::Client(origin))).await
     }
 
     pub(super) async fn delete_locked(
@@ -284,6 +325,7 @@ impl Holder {
         lock: &KeyLock<'_>,
         head: &Head,
         request: &DeleteObject,
+        deleter: Deleter,
     ) -> Result<Deletion, ObjectError> {
         let key = lock.key();
         let chosen = self.choose(key, head, request.version).await?;
@@ -302,6 +344,7 @@ impl Holder {
             }
             let (mut edit, marker) = self.supersede(key, head, request.bypass_retention).await?;
             edit.push(marker.clone());
+            edit.announce(deleter.announcement(&marker, true));
             self.commit(lock, edit.finish(&*self.disk)).await?;
             let marker = Some(Box::new(marker.into_head(key.into())));
             return Ok(Deletion { found, marker });
@@ -312,6 +355,7 @@ impl Holder {
         check_unlocked(&version, request.bypass_retention, now.earliest)?;
         let mut edit = Edit::new(key, head, now.latest);
         edit.remove(&version);
+        edit.announce(deleter.announcement(&version, false));
         if version.superseded.is_none()
             && let Some(next) = self.older(lock, version.stamp).await?
         {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use hedgerow_env::{BoxFuture, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, AccountRecord, AdminReply, AdminRequest, BucketPage,
-    BucketQuery, ClassRecord, HealthReport, Principal, RecordTable, RootCommand, RootOutcome,
-    SavingsReport, ShareQuery, ShareStatus,
+    BucketQuery, ClassRecord, DestinationRecord, HealthReport, Principal, RecordTable, RootCommand,
+    RootOutcome, SavingsReport, ShareQuery, ShareStatus,
 };
 
 use super::AdminService;
@@ -39,6 +39,14 @@ impl ControlPlane for AdminService {
 
     fn access_keys(&self) -> Pending<'_, Vec<AccessKeyView>> {
         Box::pin(Self::access_keys(self))
+    }
+
+    fn destination<'a>(&'a self, name: &'a str) -> Pending<'a, Option<DestinationRecord>> {
+        Box::pin(Self::destination(self, name))
+    }
+
+    fn stored_destination<'a>(&'a self, name: &'a str) -> Pending<'a, Option<DestinationRecord>> {
+        Box::pin(Self::stored_destination(self, name))
     }
 
     fn account(&self, tenant: TenantId) -> Pending<'_, (Option<AccountRecord>, u64)> {

@@ -99,6 +99,7 @@ pub(crate) struct AdminService {
     /// Set on a node that can have peers.
     pub(crate) peer_dialer: peers::dialer::DialerSlot,
     peer_connections: peers::Connections,
+    pub(crate) webhooks: crate::objects::events::Webhooks,
     /// Where the node keeps the report of a recovery.
     pub(crate) metadata_directory: String,
     mirror_memory: mirrors::MirrorMemory,
@@ -150,6 +151,7 @@ impl AdminService {
             clearing: Clearing::default(),
             signer: pki::SignerSlot::default(),
             peer_dialer: Arc::default(),
+            webhooks: crate::objects::events::Webhooks::default(),
             peer_connections: peers::Connections::default(),
             metadata_directory: String::new(),
             write_holders: snapshots::WriteHolders::default(),

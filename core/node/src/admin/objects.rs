@@ -23,7 +23,7 @@ impl From<ObjectError> for AdminError {
             E::NotEmpty(_) => RefusalKind::IN_USE,
             E::QuotaExceeded(_) | E::NoSpace => RefusalKind::QUOTA_EXCEEDED,
             E::Damaged(_) => RefusalKind::OTHER,
-            E::Busy | E::Interrupted => return Self::TryAgain(text),
+            E::Busy | E::Interrupted | E::EventQueueFull(_) => return Self::TryAgain(text),
             E::Unavailable(text) => return Self::TryAgain(text),
             E::Unknown(text) => return Self::Unknown(text),
             E::Key(error) => return error.into(),

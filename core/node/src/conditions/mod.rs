@@ -93,6 +93,8 @@ pub(crate) fn report(
         of_disks.extend(recoveries.conditions(name, env.now()));
     }
     of_disks.extend(locked(&own.buckets).iter().cloned());
+    let (queues, now) = (running.objects.event_queues(), env.cluster_time().estimate);
+    of_disks.extend(queues.iter().filter_map(|queue| queue.condition(name, now)));
     all.extend(worst_of_each_disk(of_disks));
     // Those of the node come first, so that many blocked disks do not crowd them out.
     all.truncate(CONDITIONS_MAX);

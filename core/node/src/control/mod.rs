@@ -10,8 +10,8 @@ use std::sync::Arc;
 use hedgerow_env::{BoxFuture, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, AccountRecord, AdminReply, AdminRequest, BucketPage,
-    BucketQuery, ClassRecord, HealthReport, Principal, RootCommand, RootOutcome, SavingsReport,
-    ShareQuery, ShareStatus,
+    BucketQuery, ClassRecord, DestinationRecord, HealthReport, Principal, RootCommand, RootOutcome,
+    SavingsReport, ShareQuery, ShareStatus,
 };
 
 pub(crate) use self::error::AdminError;
@@ -42,6 +42,12 @@ pub(crate) trait ControlPlane: Send + Sync {
 
     /// The keys whose tenants exist.
     fn access_keys(&self) -> Pending<'_, Vec<AccessKeyView>>;
+
+    /// The destination of this name, with its secrets in the clear.
+    fn destination<'a>(&'a self, name: &'a str) -> Pending<'a, Option<DestinationRecord>>;
+
+    /// The same with its secrets as they are stored, which needs no key service.
+    fn stored_destination<'a>(&'a self, name: &'a str) -> Pending<'a, Option<DestinationRecord>>;
 
     /// A tenant's account record, and the revision to name in a change of it. A temp URL key that
     /// cannot be unwrapped stays wrapped.

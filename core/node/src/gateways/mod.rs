@@ -80,7 +80,7 @@ fn catalog(volumes: &Volumes, exports: &Exports) -> VolumeCatalog {
 
 /// Where clients reach a server that listens at `listening`. One that listens at every address is
 /// at the host of the node's `advertised` address.
-fn reachable(listening: &str, advertised: &str) -> String {
+pub(crate) fn reachable(listening: &str, advertised: &str) -> String {
     let host = advertised.rsplit_once(':').map(|(host, _)| host);
     match (listening.parse::<std::net::SocketAddr>(), host) {
         (Ok(address), Some(host)) if address.ip().is_unspecified() => {

@@ -7,6 +7,7 @@ use hedgerow_env::Env;
 use hedgerow_protocol::{BUCKET_PAGE_MAX, BucketEntry, BucketQuery, LEVEL_OBJECTS};
 
 use crate::control::ControlPlane;
+use crate::objects::events::EventQueue;
 
 /// Buckets with series of their own on one page, as for disks.
 const BUCKETS_MAX: usize = 2000;
@@ -64,6 +65,32 @@ pub(super) fn series(page: &mut Exposition, (buckets, has_more): &Listed) {
             help,
             &[],
             u8::from(*has_more),
+        );
+    }
+}
+
+/// The series of the buckets that this node holds and that have undelivered events.
+pub(super) fn events(page: &mut Exposition, node: &str, env: &Env, queues: &[EventQueue]) {
+    let total: u64 = queues.iter().map(|queue| queue.status.queued).sum();
+    let help = "The undelivered events of all buckets that this node holds.";
+    page.gauge("hedgerow_events_queued", help, &[("node", node)], total);
+    let now = env.cluster_time().estimate;
+    for queue in queues {
+        let labels = [("node", node), ("bucket", queue.bucket.as_str())];
+        let mut gauge = |name, help, value: u64| page.gauge(name, help, &labels, value);
+        let help = "The undelivered events of a bucket.";
+        gauge("hedgerow_bucket_events_queued", help, queue.status.queued);
+        let help = "The undelivered events at which a bucket refuses changes.";
+        gauge(
+            "hedgerow_bucket_events_limit",
+            help,
+            queue.status.limit.into(),
+        );
+        let help = "For how long the oldest undelivered event of a bucket has waited.";
+        gauge(
+            "hedgerow_bucket_events_waited_seconds",
+            help,
+            queue.waited_seconds(now),
         );
     }
 }

@@ -11,6 +11,10 @@ pub(super) fn series(page: &mut Exposition, node: &str, conditions: &[Condition]
         page.gauge("hedgerow_conditions", help, &labels, count);
     }
     for condition in conditions {
+        // Late events block nobody until their queue is full.
+        if condition.cause == ConditionCause::EVENTS && !condition.is_critical {
+            continue;
+        }
         if let Some((_, disk)) = &condition.disk {
             let help = "For how long a disk, bucket or share has been blocked at this node.";
             let cause = condition.cause.name();

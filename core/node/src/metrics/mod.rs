@@ -81,6 +81,7 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
             client_cache::series(&mut page, node, &cache);
         }
     }
+    buckets::events(&mut page, node, env, &running.objects.event_queues());
     if let Some(own) = running.shares() {
         shares::held(&mut page, node, &own.counters());
     }

@@ -1,4 +1,5 @@
-//! [`Catalog`]: the names of buckets, access keys, accounts and classes, as the root has them.
+//! [`Catalog`]: the names of buckets, access keys, destinations, accounts and classes, as the root
+//! has them.
 //!
 //! Invariant: below feature level 6 there are no buckets, keys or account records, and a change is
 //! refused with the advice to upgrade.
@@ -10,11 +11,12 @@ use hedgerow_env::{Env, TenantId};
 use hedgerow_namespace::Account;
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    ACCESS_KEY_ID_BYTES, AccessKeyRecord, AccessKeyView, AdminReply, AdminRequest, BUCKET_PAGE_MAX,
-    BucketEntry, BucketPage, BucketQuery, BucketReply, BucketRequest, ClassRecord, LEVEL_OBJECTS,
-    NewBucket, ObjectError, Principal, RECORD_VALUE_BYTES_MAX, RecordChange, RecordTable,
-    RefusalKind, RootAnswer, RootCommand, RootOutcome, RootQuery, TenancyAnswer, TenancyQuery,
-    TenantRecord, check_bucket_name, check_label, encode,
+    AccessKeyRecord, AccessKeyView, AdminReply, AdminRequest, BUCKET_PAGE_MAX, BucketEntry,
+    BucketPage, BucketQuery, BucketReply, BucketRequest, ClassRecord, DestinationRecord,
+    DestinationView, LEVEL_OBJECTS, NewBucket, ObjectError, Principal, RECORD_VALUE_BYTES_MAX,
+    RecordChange, RecordTable, RefusalKind, RootAnswer, RootCommand, RootOutcome, RootQuery,
+    TenancyAnswer, TenancyQuery, TenantRecord, check_bucket_name, check_label, encode,
+    is_access_key_id,
 };
 
 use super::cache::Cache;
@@ -31,6 +33,7 @@ pub(super) struct Catalog {
     control: Weak<dyn ControlSlot>,
     buckets: Cache<BucketEntry>,
     keys: Cache<AccessKeyRecord>,
+    destinations: Cache<DestinationRecord>,
 }
 
 /// Asks the root about buckets. A leader from before level 6 has none.
@@ -73,6 +76,7 @@ impl Catalog {
             control: Weak::clone(&parts.control),
             buckets: Cache::new(parts.env.clone()),
             keys: Cache::new(parts.env.clone()),
+            destinations: Cache::new(parts.env.clone()),
         }
     }
 
@@ -172,7 +176,7 @@ impl Catalog {
         &self,
         id: &str,
     ) -> Result<Option<Arc<AccessKeyRecord>>, ObjectError> {
-        if id.len() != ACCESS_KEY_ID_BYTES {
+        if !is_access_key_id(id) {
             return Ok(None);
         }
         let ask = async {
@@ -184,6 +188,28 @@ impl Catalog {
 
     pub(super) async fn access_keys(&self) -> Result<Vec<AccessKeyView>, ObjectError> {
         self.control().await?.access_keys().await.map_err(failed)
+    }
+
+    /// A destination, with its secrets. One that was changed is used as it was for a second at most.
+    pub(super) async fn destination(
+        &self,
+        name: &str,
+    ) -> Result<Option<Arc<DestinationRecord>>, ObjectError> {
+        let ask = async {
+            let control = self.control().await?;
+            control.destination(name).await.map_err(failed)
+        };
+        self.destinations.get(name, ask).await
+    }
+
+    /// A destination as it is now, without its secrets.
+    pub(super) async fn destination_view(
+        &self,
+        name: &str,
+    ) -> Result<Option<DestinationView>, ObjectError> {
+        let control = self.control().await?;
+        let record = control.stored_destination(name).await.map_err(failed)?;
+        Ok(record.map(|record| record.view))
     }
 
     async fn tenant(&self, name: String) -> Result<Option<TenantRecord>, ObjectError> {

@@ -20,6 +20,7 @@ use hedgerow_protocol::{
 use hedgerow_proxy::{AttachError, Proxy, Traffic, VirtualDisk};
 use tokio::sync::OwnedMutexGuard;
 
+use super::events::{Destinations, EventQueue};
 use super::holding::Holding;
 use super::{Outcome, Parts, ROOT_TIMEOUT, Target, root_unavailable, unavailable};
 use crate::roles::Running;
@@ -60,6 +61,7 @@ pub(super) struct Holder {
     running: Arc<Running>,
     own: NodeId,
     caches: HeadCaches,
+    destinations: Arc<Destinations>,
     state: Mutex<State>,
 }
 
@@ -107,13 +109,14 @@ fn done() -> Outcome {
 }
 
 impl Holder {
-    pub(super) fn new(parts: &Parts<'_>) -> Arc<Self> {
+    pub(super) fn new(parts: &Parts<'_>, destinations: Destinations) -> Arc<Self> {
         Arc::new(Self {
             env: parts.env.clone(),
             groups: parts.groups.clone(),
             running: Arc::clone(parts.running),
             own: parts.node,
             caches: HeadCaches::new(parts.env),
+            destinations: Arc::new(destinations),
             state: Mutex::default(),
         })
     }
@@ -124,6 +127,13 @@ impl Holder {
 
     fn holding(&self, disk: VirtualDiskId) -> Option<Arc<Holding>> {
         self.state().held.get(&disk).cloned()
+    }
+
+    /// Those of the held buckets that have undelivered events.
+    pub(super) fn event_queues(&self) -> Vec<EventQueue> {
+        let state = self.state();
+        let queues = state.held.values().map(|holding| holding.event_queue());
+        queues.filter(|queue| queue.status.queued > 0).collect()
     }
 
     /// Serves a request if the bucket is held here or can be attached. The future may be dropped.
@@ -301,7 +311,7 @@ impl Holder {
             &self.groups,
             &disk,
             Arc::clone(&traffic),
-            &self.caches,
+            (&self.caches, &self.destinations),
         );
         let holding = starting.await.inspect_err(|_| {
             // Ended first, so that the next attempt gets a new generation.

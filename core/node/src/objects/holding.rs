@@ -20,6 +20,7 @@ use hedgerow_proxy::{Proxy, Traffic, VirtualDisk};
 use tokio::sync::Notify;
 
 use super::catalog::ask_buckets;
+use super::events::{Destinations, EventQueue};
 use super::holder::look_up;
 use super::ledger::RootLedger;
 use super::{Served, Target, unavailable};
@@ -83,6 +84,7 @@ fn cost(action: &ObjectAction, data: &Bytes) -> Option<(IoKind, u64, u64)> {
         | A::Stored { .. }
         | A::Close(_)
         | A::Locks { .. }
+        | A::EventQueue
         | A::Maintain
         | A::Release => {
             return None;
@@ -99,7 +101,7 @@ fn cost(action: &ObjectAction, data: &Bytes) -> Option<(IoKind, u64, u64)> {
 /// Whether the cluster failed the request, as opposed to answering it with a no.
 fn is_failure(error: &ObjectError) -> bool {
     use ObjectError as E;
-    let is_lasting = matches!(error, E::NoSpace | E::Damaged(_));
+    let is_lasting = matches!(error, E::NoSpace | E::Damaged(_) | E::EventQueueFull(_));
     is_lasting
         || matches!(
             error,
@@ -114,14 +116,14 @@ impl Holding {
         groups: &GroupClient,
         disk: &VirtualDisk,
         traffic: Arc<Traffic>,
-        caches: &HeadCaches,
+        (caches, destinations): (&HeadCaches, &Arc<Destinations>),
     ) -> Result<Arc<Self>, ObjectError> {
         // After the attach, when no earlier holder can change the reservation any more.
         let query = BucketQuery::Named(disk.record().name.clone());
         let entry = ask_buckets(groups, query).await?.buckets.pop();
         let entry = entry.filter(|entry| entry.disk.record.disk == disk.id());
         let entry = entry.ok_or(ObjectError::NoSuchBucket)?;
-        let ledger = RootLedger::open(env, groups, disk, &entry).await?;
+        let ledger = RootLedger::open(env, groups, (disk, &entry), destinations).await?;
         let holding = Arc::new(Self {
             env: env.clone(),
             groups: groups.clone(),
@@ -158,6 +160,14 @@ impl Holding {
 
     pub(super) fn disk(&self) -> &VirtualDisk {
         &self.disk
+    }
+
+    pub(super) fn event_queue(&self) -> EventQueue {
+        EventQueue {
+            disk: self.disk.id(),
+            bucket: self.disk.record().name.clone(),
+            status: self.bucket.event_queue(),
+        }
     }
 
     fn enter(&self, action: &ObjectAction) -> Result<Entered<'_>, ObjectError> {
@@ -307,7 +317,8 @@ impl Holding {
             self.env.sleep(TICK).await;
             let (now, used) = (self.env.now(), self.state().used);
             let is_unused = used.is_none_or(|used| now.since(used) >= IDLE_TIME);
-            if is_unused && self.idle_since().is_some() {
+            // A bucket with events is released only to make room, and is then visited again.
+            if is_unused && self.idle_since().is_some() && self.bucket.event_queue().queued == 0 {
                 return;
             }
             // Only requests depend on what this learns.

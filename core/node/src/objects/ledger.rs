@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_env::{BoxFuture, Env, Generation, TenantId, WallTime};
+use hedgerow_namespace::events::FoundDestination;
 use hedgerow_namespace::{HeldBucket, Ledger};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
@@ -16,6 +17,7 @@ use hedgerow_protocol::{
 };
 use hedgerow_proxy::VirtualDisk;
 
+use super::events::Destinations;
 use super::reservation::{Reservation, with_slack};
 use super::{ROOT_TIMEOUT, root_unavailable, unavailable};
 
@@ -40,6 +42,7 @@ struct Inner {
     env: Env,
     groups: GroupClient,
     disk: VirtualDisk,
+    destinations: Arc<Destinations>,
     state: Mutex<State>,
     /// The newest sequence number. Held for the length of a command.
     sequence: tokio::sync::Mutex<u64>,
@@ -53,13 +56,14 @@ impl RootLedger {
     pub(super) async fn open(
         env: &Env,
         groups: &GroupClient,
-        disk: &VirtualDisk,
-        entry: &BucketEntry,
+        (disk, entry): (&VirtualDisk, &BucketEntry),
+        destinations: &Arc<Destinations>,
     ) -> Result<Self, ObjectError> {
         let ledger = Self(Arc::new(Inner {
             env: env.clone(),
             groups: groups.clone(),
             disk: disk.clone(),
+            destinations: Arc::clone(destinations),
             state: Mutex::new(State {
                 tenant: entry.disk.record.tenant,
                 reservation: Reservation::new(entry.reserved_bytes),
@@ -315,6 +319,13 @@ impl Ledger for RootLedger {
         }
         let this = self.clone();
         Box::pin(async move { this.report_unlocked(is_unlocked).await })
+    }
+
+    fn destination<'a>(&'a self, name: &'a str) -> BoxFuture<'a, FoundDestination> {
+        Box::pin(async move {
+            let bucket = self.0.disk.record().name.clone();
+            (self.0.destinations.find((self.0.disk.id(), &bucket), name)).await
+        })
     }
 
     fn keeps_guards(&self) -> bool {

@@ -4,6 +4,7 @@
 //! `holder` attaches buckets, `holding` serves one
 //! and releases it, `ledger` reports on it to the root, and `reservation` decides what it reserves.
 //! `catalog` has the names, keys and accounts behind `cache`, and `visits` is the root leader's duty.
+//! `events` connects held buckets to their destinations.
 //!
 //! Invariants: a change is executed at most once; nothing runs until there is a bucket.
 //! Does not: know rows or ranges (`hedgerow_namespace` does), or decide who may do what.
@@ -12,6 +13,8 @@ pub(crate) mod bucket_keys;
 mod cache;
 mod catalog;
 mod endpoint;
+pub(crate) mod events;
+mod front;
 mod holder;
 mod holding;
 mod ledger;
@@ -28,12 +31,14 @@ use hedgerow_env::{BoxFuture, Env, NodeId, Secret, TenantId, VirtualDiskId};
 use hedgerow_namespace::{Account, ObjectService, ObjectStore};
 use hedgerow_net::{GroupClient, GroupError, Rpc, ServiceId};
 use hedgerow_protocol::{
-    AccessKeyRecord, AccessKeyView, BucketEntry, ClassRecord, NewBucket, ObjectAction, ObjectError,
-    ObjectReply, Principal, SERVICE_OBJECTS,
+    AccessKeyRecord, AccessKeyView, BucketEntry, ClassRecord, DestinationView, NewBucket,
+    ObjectAction, ObjectError, ObjectReply, Principal, SERVICE_OBJECTS,
 };
 use hedgerow_proxy::Gate;
 
 use self::catalog::Catalog;
+use self::events::Destinations;
+pub(crate) use self::front::ObjectFront;
 use self::holder::Holder;
 pub(crate) use self::holder::any_proxy;
 use self::peers::Peers;
@@ -100,14 +105,22 @@ pub(crate) struct Objects {
 impl Objects {
     /// Serves other nodes from now on. Starts no task.
     pub(crate) fn new(parts: &Parts<'_>) -> Self {
-        let holder = Holder::new(parts);
+        let (catalog, front) = (Arc::new(Catalog::new(parts)), &parts.running.objects);
+        let destinations = Destinations {
+            catalog: Arc::clone(&catalog),
+            webhooks: front.webhooks.clone(),
+        };
+        let holder = Holder::new(parts, destinations);
+        let weak = Arc::downgrade(&holder);
+        let queues = move || weak.upgrade().map_or_else(Vec::new, |it| it.event_queues());
+        front.queues.get_or_init(|| Box::new(queues));
         let account = parts.env.client_memory().account_for_peers();
         let endpoint = endpoint::ObjectEndpoint::new(Arc::clone(&holder), account);
         (parts.rpc).serve(ServiceId(SERVICE_OBJECTS), Arc::new(endpoint));
         let router = Arc::new(Router::new(parts, Arc::clone(&holder), Peers::new(parts)));
         let service = Service {
             router: Arc::clone(&router),
-            catalog: Arc::new(Catalog::new(parts)),
+            catalog,
             gate: None,
         };
         let gated = parts.running.pair().map(|pair| {
@@ -192,6 +205,11 @@ impl ObjectService for Service {
     fn access_keys(&self) -> Answer<Vec<AccessKeyView>> {
         let catalog = Arc::clone(&self.catalog);
         Box::pin(async move { catalog.access_keys().await })
+    }
+
+    fn destination(&self, name: &str) -> Answer<Option<DestinationView>> {
+        let (catalog, name) = (Arc::clone(&self.catalog), name.to_owned());
+        Box::pin(async move { catalog.destination_view(&name).await })
     }
 
     fn account(&self, tenant: Option<&str>) -> Answer<Option<Account>> {

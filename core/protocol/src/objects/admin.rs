@@ -104,6 +104,21 @@ pub enum BucketRequest {
     },
     /// A step of a backup or a restore. Since protocol version 10.
     Transfer(Box<crate::BucketTransfer>),
+    /// A bucket's settings; answered [`BucketReply::Config`]. Since protocol version 25, like the
+    /// next two.
+    ShowConfig {
+        /// Its name.
+        name: String,
+    },
+    /// Change one of those settings; answered [`BucketReply::Config`].
+    Configure {
+        /// The bucket.
+        bucket: BucketRef,
+        /// The change.
+        change: crate::BucketChange,
+    },
+    /// List or change the destinations of events.
+    Destinations(crate::DestinationRequest),
 }
 
 impl BucketRequest {
@@ -126,6 +141,8 @@ impl BucketRequest {
                 | Self::ReadObject { .. }
                 | Self::BeginUpload { .. }
                 | Self::ListKeys
+                | Self::ShowConfig { .. }
+                | Self::Destinations(crate::DestinationRequest::List)
         )
     }
 }
@@ -182,6 +199,10 @@ pub enum BucketReply {
     Contents(Box<crate::SnapshotReply>),
     /// Rows.
     Rows(crate::RowPage),
+    /// A bucket's settings.
+    Config(Box<crate::BucketConfigView>),
+    /// Destinations, by name.
+    Destinations(Vec<crate::DestinationView>),
 }
 
 /// A bucket with what its holder knows of it.

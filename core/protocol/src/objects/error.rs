@@ -78,4 +78,8 @@ pub enum ObjectError {
     /// The bucket is encrypted, and its holder has no key.
     #[error(transparent)]
     Key(hedgerow_env::KeyError),
+    /// The change would cause an event, and the bucket has this many that are undelivered: try
+    /// again later. Feature level 22.
+    #[error("the bucket's queue of event notifications is full: {0} are undelivered")]
+    EventQueueFull(u64),
 }

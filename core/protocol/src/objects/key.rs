@@ -55,7 +55,7 @@ pub struct NewAccessKey {
     /// The revision of the list of keys. It is refused as changed if a key has been deleted since,
     /// so that a delayed copy does not undo a deletion.
     pub seen: u64,
-    /// Later fields; none is defined.
+    /// Later fields: [`crate::TAG_KEY_LIMITS`], [`crate::TAG_IMPORTED_ID`].
     pub extensions: Extensions,
 }
 
@@ -71,7 +71,7 @@ impl std::fmt::Debug for NewAccessKey {
 /// What may be shown of an access key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessKeyView {
-    /// What clients send: upper-case letters and digits.
+    /// What clients send: upper-case letters and digits, unless the key was imported.
     pub id: String,
     /// For people, and for bucket policies.
     pub name: String,
@@ -87,7 +87,7 @@ pub struct AccessKeyView {
     pub created: WallTime,
     /// The principal that created it.
     pub created_by: String,
-    /// Later fields; none is defined.
+    /// Later fields: [`crate::TAG_GRANTED_BY_ID`], [`crate::TAG_KEY_LIMITS`].
     pub extensions: Extensions,
 }
 

@@ -187,6 +187,15 @@ pub enum ObjectAction {
         /// Its size, if that is known.
         size: Option<u64>,
     },
+    /// A change, with what its event is to say about the request. Feature level 22, like the next.
+    Attributed {
+        /// The change.
+        change: crate::ObjectChange,
+        /// The request.
+        origin: Box<crate::EventOrigin>,
+    },
+    /// The undelivered events; answered [`ObjectReply::EventQueue`].
+    EventQueue,
 }
 
 /// What [`ObjectAction::Put`] asks for.
@@ -363,6 +372,8 @@ pub enum ObjectReply {
     Declined,
     /// The locks in force.
     Locks(crate::BucketLocks),
+    /// The undelivered events.
+    EventQueue(Box<crate::EventQueueStatus>),
 }
 
 impl ObjectAction {
@@ -378,6 +389,7 @@ impl ObjectAction {
             | Self::PutPart(_)
             | Self::Complete(_)
             | Self::Abort { .. }
+            | Self::Attributed { .. }
             | Self::DeleteBucket => true,
             Self::Describe { .. }
             | Self::Usage
@@ -394,6 +406,7 @@ impl ObjectAction {
             | Self::ListUploads(_)
             | Self::ListParts { .. }
             | Self::Locks { .. }
+            | Self::EventQueue
             | Self::Maintain
             | Self::Restore(_)
             | Self::Release => false,

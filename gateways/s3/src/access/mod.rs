@@ -1,15 +1,19 @@
 //! [`Access`]: decides what one request may do with one bucket.
 //!
-//! In this order: a read-only key changes nothing; a policy's Deny refuses; the owner's keys, a
-//! policy's Allow or an ACL's grant admit; everything else is refused.
+//! In this order: a read-only key changes nothing; the limits of the key and the session must allow
+//! it; a policy's Deny refuses; the owner's keys, a policy's Allow or an ACL's grant admit;
+//! everything else is refused.
 
 pub(crate) mod acl;
-mod action;
-mod condition;
-pub(crate) mod policy;
+mod facts;
+mod grant;
+mod limits;
 
 use std::collections::BTreeMap;
 
+pub(crate) use hedgerow_iam::Action;
+use hedgerow_iam::{BucketPolicy, Verdict};
+use hedgerow_namespace::grants::{POLICY, POLICY_KEYS, POLICY_TENANTS};
 use hedgerow_namespace::sse::CustomerKey;
 use hedgerow_namespace::{Bucket, Download};
 use hedgerow_protocol::{
@@ -18,12 +22,13 @@ use hedgerow_protocol::{
 use s3s::dto::PublicAccessBlockConfiguration;
 
 use self::acl::{Account, Acl, Ownership, Permission};
-pub(crate) use self::action::Action;
-use self::action::Grant;
-use self::policy::{Policy, Verdict};
+use self::facts::RequestFacts;
+use self::grant::Grant;
+pub(crate) use self::grant::needs_object;
 use crate::error::{Error, Result};
 use crate::gateway::Call;
 use crate::request::Request;
+use crate::routes::Operation;
 use crate::{text, xml};
 
 /// The document that holds a bucket's public access block. The Swift gateway reads it too.
@@ -68,13 +73,14 @@ pub(crate) struct Access<'a> {
     pub(crate) bucket: Bucket,
     pub(crate) block: PublicAccessBlockConfiguration,
     pub(crate) ownership: Ownership,
-    policy: Option<Policy>,
+    policy: Option<BucketPolicy>,
 }
 
 impl<'a> Access<'a> {
     /// Looks a bucket up. The header `expected` may say whose it must be.
     pub(crate) async fn to(call: &'a Call, name: &str, expected: &str) -> Result<Self> {
-        let access = Self::of(call, call.gateway.bucket(name).await?)?;
+        let bucket = call.gateway.bucket(name).await?;
+        let access = Self::of(call, bucket.attributed_to(|| call.origin()))?;
         match call.request.header(expected) {
             Some(owner) if owner != access.owner().name => {
                 refuse!(AccessDenied, "the bucket's owner is not {owner:?}")
@@ -87,12 +93,15 @@ impl<'a> Access<'a> {
         let config = bucket.config();
         let block = config.documents.get(PUBLIC_ACCESS);
         let block = block.map(|text| xml::parse(text.as_bytes())).transpose()?;
+        let document = |name: &str| config.documents.get(name).map(String::as_str);
+        let stored =
+            |text| BucketPolicy::stored(text, document(POLICY_TENANTS), document(POLICY_KEYS));
         Ok(Self {
             call,
             request: &call.request,
             block: block.unwrap_or_default(),
             ownership: Ownership::of(config)?,
-            policy: Policy::of(config)?,
+            policy: document(POLICY).map(stored).transpose()?,
             bucket,
         })
     }
@@ -128,7 +137,7 @@ impl<'a> Access<'a> {
 
     pub(crate) fn is_public(&self) -> Result<bool> {
         let by_acl = self.bucket_acl()?.is_public() && self.block.ignore_public_acls != Some(true);
-        Ok(by_acl || self.policy.as_ref().is_some_and(Policy::is_public))
+        Ok(by_acl || self.policy.as_ref().is_some_and(BucketPolicy::is_public))
     }
 
     /// Refuses unless the caller may do `action`.
@@ -138,9 +147,12 @@ impl<'a> Access<'a> {
         if caller.is_some_and(|key| key.read_only) && !action.is_read() {
             refuse!(AccessDenied, "the access key is read-only");
         }
+        let is_probe = self.call.operation == Operation::HeadBucket;
+        if !(is_probe && self.call.may_see(self.name())) {
+            self.call.check_limits(self.name(), action, subject)?;
+        }
         let is_owner = self.is_owner();
-        let policy = self.policy.as_ref();
-        let is_allowed = match policy.map(|policy| policy.decide(self, action, subject)) {
+        let is_allowed = match self.decide(action, subject) {
             Some(Verdict::Deny { names_keys }) => {
                 // As for an account's root user in S3: no blanket Deny locks the owner out for good.
                 is_owner && action.is_about_policy() && !names_keys
@@ -155,6 +167,17 @@ impl<'a> Access<'a> {
         Ok(())
     }
 
+    /// What the bucket's policy says, if it has one.
+    fn decide(&self, action: Action, subject: Subject<'_>) -> Option<Verdict> {
+        let (call, owner) = (self.call, self.bucket.entry().disk.record.tenant);
+        let facts = RequestFacts {
+            call,
+            action,
+            subject,
+        };
+        Some((self.policy.as_ref()?).decide(call.caller(), owner, facts.query(self.name())))
+    }
+
     fn is_owner(&self) -> bool {
         let owner = self.bucket.entry().disk.record.tenant;
         self.call.caller().is_some_and(|key| key.tenant == owner)
@@ -162,7 +185,7 @@ impl<'a> Access<'a> {
 
     fn is_policy_restricted(&self) -> bool {
         let is_restricted = self.block.restrict_public_buckets == Some(true);
-        is_restricted && self.policy.as_ref().is_some_and(Policy::is_public)
+        is_restricted && self.policy.as_ref().is_some_and(BucketPolicy::is_public)
     }
 
     fn is_granted(&self, action: Action, subject: Subject<'_>) -> Result<bool> {
@@ -174,7 +197,7 @@ impl<'a> Access<'a> {
             .object
             .map(|object| self.acl_of(object))
             .transpose()?;
-        Ok(match action.grant() {
+        Ok(match Grant::of(action) {
             Grant::Never | Grant::NeverOnObject => false,
             Grant::Bucket(permission) => grants(self.bucket_acl()?, permission),
             Grant::Object(permission) => object.is_some_and(|acl| grants(acl, permission)),
@@ -188,8 +211,8 @@ impl<'a> Access<'a> {
     /// Refuses an ACL, tags or the like on a new object unless the caller may set them. Whoever may
     /// write by the bucket's ACL may.
     pub(crate) fn check_with_new_object(&self, action: Action, subject: Subject<'_>) -> Result {
-        let verdict = (self.policy.as_ref()).map(|policy| policy.decide(self, action, subject));
-        let is_denied = matches!(verdict, Some(Verdict::Deny { .. }));
+        self.call.check_limits(self.name(), action, subject)?;
+        let is_denied = matches!(self.decide(action, subject), Some(Verdict::Deny { .. }));
         if !is_denied && self.is_granted(Action::PutObject, subject)? {
             return Ok(());
         }
@@ -249,7 +272,7 @@ impl<'a> Access<'a> {
 
     /// Keeps what a policy may test of a new upload's headers, for its later requests.
     pub(crate) fn remember_headers(&self, upload: &mut Attributes) {
-        condition::remember_headers(self.request, upload);
+        facts::remember_headers(self.request, upload);
     }
 
     /// An upload, if the caller may do the request's action to it.

@@ -28,7 +28,7 @@ pub(super) struct Chain {
 impl Chain {
     pub(super) fn new(signed: &Signed, date: &str) -> Self {
         Self {
-            key: SigningKey::new(&signed.key.secret, &signed.scope),
+            key: SigningKey::new(signed.caller.secret(), &signed.scope),
             date_and_scope: format!("{date}\n{}", signed.scope),
             previous: signed.signature.clone(),
             claimed: String::new(),

@@ -11,7 +11,7 @@ use crate::body::checksum::Checksum;
 use crate::error::Result;
 use crate::request::Request;
 use crate::response::{Response, SetHeader as _};
-use crate::text;
+use crate::{storage_class, text};
 
 /// Headers that are stored with an object. A signed read can override each with `response-NAME`.
 pub(super) const STORED_HEADERS: [&str; 6] = [
@@ -26,12 +26,13 @@ const METADATA: &str = "x-amz-meta-";
 /// Of names and values together; four times S3's limit.
 const METADATA_BYTES_MAX: usize = 8 << 10;
 
-/// The headers, metadata and tags in a request.
+/// The headers, metadata, tags and storage class in a request.
 pub(super) fn of_request(request: &Request) -> Result<Attributes> {
     let mut attributes = Attributes {
         tags: tags::of_header(request)?,
         ..Attributes::default()
     };
+    storage_class::store(request, &mut attributes);
     for (name, value) in &request.headers {
         if let Some(name) = name.strip_prefix(METADATA) {
             attributes.metadata.insert(name.into(), value.clone());
@@ -126,6 +127,10 @@ pub(super) fn set_stored(attributes: &Attributes, response: &mut Response) {
     for name in STORED_HEADERS {
         response.set_optional(name, attributes.headers.get(name));
     }
+    response.set_optional(
+        storage_class::HEADER,
+        storage_class::unless_default(attributes),
+    );
     let mut missing = 0;
     for (name, value) in &attributes.metadata {
         // A form or a URL can give text that no header can carry. RFC 2047 can.

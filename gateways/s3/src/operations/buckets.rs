@@ -1,6 +1,7 @@
 //! Lists, creates and deletes buckets, and sets their versioning.
 
 use hedgerow_env::TenantId;
+use hedgerow_iam::Verdict;
 use hedgerow_protocol::{
     AccessKeyView, BucketConfig, DiskEdit, Edit, NewBucket, ObjectError, Principal, Role,
     Versioning, check_bucket_name,
@@ -8,8 +9,8 @@ use hedgerow_protocol::{
 use s3s::dto::{CreateBucketConfiguration, VersioningConfiguration};
 
 use super::{lock, tags};
-use crate::access::Access;
 use crate::access::acl::{Account, Acl, Grantee, OWNERSHIP, Ownership};
+use crate::access::{Access, Action, Subject};
 use crate::body::{Payload, SETTING_BYTES_MAX};
 use crate::error::Result;
 use crate::gateway::Call;
@@ -34,10 +35,16 @@ pub(super) async fn list(call: &Call) -> Result<Response> {
     let limit = request.parsed_parameter::<std::num::NonZeroUsize>("max-buckets")?;
     let prefix = request.parameter("prefix");
     let after = request.parameter("continuation-token").unwrap_or_default();
+    let verdict = call.verdict("", Action::ListAllMyBuckets, Subject::default());
+    if matches!(verdict, Verdict::Deny { .. }) {
+        call.check_limits("", Action::ListAllMyBuckets, Subject::default())?;
+    }
     let mut buckets = call.gateway.store.service().buckets(key.tenant).await?;
     buckets.retain(|bucket| {
         let name = bucket.disk.record.name.as_str();
-        name > after && name.starts_with(prefix.unwrap_or_default())
+        name > after
+            && name.starts_with(prefix.unwrap_or_default())
+            && (verdict == Verdict::Allow || call.may_see(name))
     });
     let limit = limit.map_or(usize::MAX, usize::from);
     let next = (buckets.len() > limit).then(|| &buckets[limit - 1].disk.record.name);
@@ -62,11 +69,13 @@ pub(super) async fn create(call: &Call, body: Payload) -> Result<Response> {
     if key.read_only {
         refuse!(AccessDenied, "the access key is read-only");
     }
+    call.check_limits(name, Action::CreateBucket, Subject::default())?;
     unsupported::check(call.operation, &call.request)?;
     check_name(name)?;
     let body = body.read(SETTING_BYTES_MAX).await?;
     let mut wanted = first_config(call, key).await?;
     let class = apply_body(call, &body, &mut wanted).await?;
+    check_settings_allowed(call, &wanted)?;
     let new = NewBucket {
         nonce: store.env().random("s3-create-bucket").bits(),
         name: name.clone(),
@@ -103,6 +112,28 @@ pub(super) async fn create(call: &Call, body: Payload) -> Result<Response> {
     let mut response = response::ok();
     response.set("location", format!("/{name}"));
     Ok(response)
+}
+
+/// A limited key may give a new bucket only the settings that it could change afterwards.
+fn check_settings_allowed(call: &Call, wanted: &BucketConfig) -> Result {
+    let has = |document: &str| wanted.documents.contains_key(document);
+    for (is_wanted, action) in [
+        (
+            Acl::load(&wanted.documents)?.is_shared(),
+            Action::PutBucketAcl,
+        ),
+        (has(OWNERSHIP), Action::PutBucketOwnershipControls),
+        (has(tags::TAGS), Action::PutBucketTagging),
+        (
+            wanted.has_object_lock(),
+            Action::PutBucketObjectLockConfiguration,
+        ),
+    ] {
+        if is_wanted {
+            call.check_limits(&call.request.bucket, action, Subject::default())?;
+        }
+    }
+    Ok(())
 }
 
 fn check_name(name: &str) -> Result {
@@ -219,7 +250,7 @@ async fn check_same(
     Ok(())
 }
 
-fn region<'a>(access: &'a Access<'_>) -> &'a str {
+pub(super) fn region<'a>(access: &'a Access<'_>) -> &'a str {
     (access.config().documents.get(REGION)).unwrap_or(&access.call.gateway.config.region)
 }
 
@@ -264,17 +295,13 @@ pub(super) async fn put_versioning(
     {
         refuse!(NotImplemented, "MFA delete is not supported");
     }
-    let versioning = match document.status.as_ref().map(|status| status.as_str()) {
-        Some("Enabled") => Versioning::Enabled,
-        Some("Suspended") => Versioning::Suspended,
+    let is_enabled = match document.status.as_ref().map(|status| status.as_str()) {
+        Some("Enabled") => true,
+        Some("Suspended") => false,
         _ => refuse!(MalformedXML, "Status must be Enabled or Suspended"),
     };
-    let changed = access.bucket.configure(|config| {
-        if versioning != Versioning::Enabled && lock::is_enabled(config) {
-            refuse!(InvalidBucketState, "object lock needs versioning");
-        }
-        config.versioning = versioning;
-        Ok(())
-    });
-    changed.await.map(|()| response::ok())
+    match access.bucket.set_versioning(is_enabled).await {
+        Err(ObjectError::Locked) => refuse!(InvalidBucketState, "object lock needs versioning"),
+        set => Ok(set.map(|()| response::ok())?),
+    }
 }

@@ -97,11 +97,15 @@ pub(super) async fn object(access: &Access<'_>) -> Result<Response> {
     let sse = encryption::requested(access)?;
     let encrypts =
         !matches!(sse, SseRequest::BucketDefault) || Sse::default_of(access.config()).is_some();
-    let changes = new_metadata || new_tags || algorithm.is_some() || encrypts;
+    let changes = new_metadata
+        || new_tags
+        || algorithm.is_some()
+        || encrypts
+        || request.header(crate::storage_class::HEADER).is_some();
     if is_itself && named.version == VersionChoice::Current && !changes {
         refuse!(
             InvalidRequest,
-            "a copy onto itself must replace the metadata or the encryption"
+            "a copy onto itself must change the metadata, the storage class or the encryption"
         );
     }
     let source = Source::open(access, ObjectRange::All).await?;

@@ -83,20 +83,21 @@ async fn authenticate(call: &Call, fields: &Fields) -> Result<Signed> {
         let missing = || error!(InvalidArgument, "a signed form needs the field {name:?}");
         fields.get(name).ok_or_else(missing)
     };
+    let token = fields.get(signature::TOKEN).map(String::as_str);
     if fields.contains_key("signature") || fields.contains_key("awsaccesskeyid") {
-        let claim = (&**field("awsaccesskeyid")?, &**field("signature")?);
+        let claim = (&**field("awsaccesskeyid")?, &**field("signature")?, token);
         return signature::v2::authenticate_form(&call.gateway, claim, field("policy")?).await;
     }
     if field("x-amz-algorithm")? != ALGORITHM {
         refuse!(InvalidArgument, "x-amz-algorithm must be {ALGORITHM}");
     }
     let (policy, signature) = (field("policy")?, field("x-amz-signature")?.clone());
-    let (key, scope) =
-        signature::look_up("s3", &call.gateway.store, field("x-amz-credential")?).await?;
-    SigningKey::new(&key.secret, scope).verify(policy, &signature, "the policy")?;
+    let (caller, scope) =
+        signature::look_up("s3", &call.gateway.store, field("x-amz-credential")?, token).await?;
+    SigningKey::new(caller.secret(), scope).verify(policy, &signature, "the policy")?;
     let scope = scope.into();
     Ok(Signed {
-        key,
+        caller,
         scope,
         signature,
     })
@@ -194,7 +195,7 @@ fn adopt_fields(call: &mut Call, fields: &Fields) -> Result {
     for (name, value) in fields {
         let name = name.as_str();
         match name {
-            "x-amz-security-token" => refuse!(InvalidToken, "session tokens are not supported"),
+            signature::TOKEN => None,
             "acl" => headers.insert("x-amz-acl".into(), value.clone()),
             "tagging" => {
                 let tags = xml::parse::<Tagging>(value.as_bytes())?.tag_set;

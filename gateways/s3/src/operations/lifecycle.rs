@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use hedgerow_env::WallTime;
+use hedgerow_namespace::LIFECYCLE;
 use hedgerow_protocol::{ExpiryRule, ObjectHead};
 use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule, Timestamp, TimestampFormat};
 
@@ -10,10 +11,8 @@ use crate::access::Access;
 use crate::error::Result;
 use crate::response::{self, Response, SetHeader as _};
 use crate::text::{self, DAY_MS};
-use crate::xml;
+use crate::xml::{self, Xml};
 
-/// The document that has all rules as they were sent, the disabled ones too.
-const LIFECYCLE: &str = "s3.lifecycle";
 /// A header, and the document that holds it. It is about transitions, so it is only reported.
 const MINIMUM_SIZE: &str = "x-amz-transition-default-minimum-object-size";
 const MINIMUM_SIZE_DOCUMENT: &str = "s3.lifecycle-minimum-size";
@@ -23,15 +22,64 @@ const MINIMUM_SIZES: [&str; 2] = ["all_storage_classes_128K", "varies_by_storage
 const ID_BYTES_MAX: usize = 255;
 
 pub(super) fn get(access: &Access<'_>) -> Result<Response> {
-    let mut response = super::document(access, LIFECYCLE, || {
-        error!(
+    let config = access.config();
+    let mut response = match config.documents.get(LIFECYCLE) {
+        Some(document) => response::document(document),
+        None if config.expiry.is_empty() => refuse!(
             NoSuchLifecycleConfiguration,
             "the bucket has no lifecycle rules"
-        )
-    })?;
+        ),
+        // An operator has set them.
+        None => {
+            let mut xml = Xml::new("LifecycleConfiguration");
+            for rule in &config.expiry {
+                xml.element("Rule", |xml| write_rule(rule, xml));
+            }
+            response::xml(xml)
+        }
+    };
     let size = access.config().documents.get(MINIMUM_SIZE_DOCUMENT);
     response.set(MINIMUM_SIZE, size.map_or(MINIMUM_SIZES[0], String::as_str));
     Ok(response)
+}
+
+fn write_rule(rule: &ExpiryRule, xml: &mut Xml) {
+    let is_compound = !rule.tags.is_empty() || rule.larger_than.or(rule.smaller_than).is_some();
+    let write_tests = |xml: &mut Xml| {
+        xml.text("Prefix", &rule.prefix)
+            .optional("ObjectSizeGreaterThan", rule.larger_than)
+            .optional("ObjectSizeLessThan", rule.smaller_than);
+        for (name, value) in &rule.tags {
+            xml.element("Tag", |xml| _ = xml.text("Key", name).text("Value", value));
+        }
+    };
+    xml.text("ID", &rule.id).text("Status", "Enabled");
+    xml.element("Filter", |xml| match is_compound {
+        true => _ = xml.element("And", write_tests),
+        false => write_tests(xml),
+    });
+    if rule.days.is_some() || rule.date.is_some() || rule.lone_markers {
+        xml.element("Expiration", |xml| {
+            xml.optional("Days", rule.days)
+                .optional("Date", rule.date)
+                .optional(
+                    "ExpiredObjectDeleteMarker",
+                    rule.lone_markers.then_some(true),
+                );
+        });
+    }
+    if let Some(days) = rule.noncurrent_days {
+        let kept = Some(rule.noncurrent_kept).filter(|kept| *kept > 0);
+        xml.element("NoncurrentVersionExpiration", |xml| {
+            xml.text("NoncurrentDays", days)
+                .optional("NewerNoncurrentVersions", kept);
+        });
+    }
+    if let Some(days) = rule.upload_days {
+        xml.element("AbortIncompleteMultipartUpload", |xml| {
+            xml.text("DaysAfterInitiation", days);
+        });
+    }
 }
 
 pub(super) async fn put(
@@ -114,7 +162,7 @@ fn translate(rule: &LifecycleRule) -> Result<ExpiryRule> {
     if rule.transitions.is_some() || rule.noncurrent_version_transitions.is_some() {
         refuse!(
             NotImplemented,
-            "transitions are not supported: there is one storage class"
+            "transitions are not supported: the bucket's policy decides how objects are stored"
         );
     }
     let current = rule.expiration.clone().unwrap_or_default();

@@ -85,7 +85,7 @@ impl<'a> Query<'a> {
         if !head.is_delete_marker {
             xml.text("ETag", text::quoted(&head.etag))
                 .text("Size", head.size)
-                .text("StorageClass", "STANDARD");
+                .text("StorageClass", crate::storage_class::of(&head.attributes));
         }
         if let Some(checksum) = Checksum::of_object(&head.attributes) {
             xml.text("ChecksumAlgorithm", checksum.algorithm.name())

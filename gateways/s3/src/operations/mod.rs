@@ -16,16 +16,16 @@ mod lifecycle;
 mod list;
 mod lock;
 mod multipart;
+mod notifications;
 mod permissions;
 mod read;
 mod tags;
 mod write;
 
 use hedgerow_http::Body;
-use hedgerow_namespace::grants::{POLICY, POLICY_KEYS, POLICY_TENANTS};
 
 use crate::access::acl::OWNERSHIP;
-use crate::access::{Access, PUBLIC_ACCESS, Subject};
+use crate::access::{Access, PUBLIC_ACCESS, Subject, needs_object};
 use crate::body::{Payload, SETTING_BYTES_MAX};
 use crate::error::{Error, Result};
 use crate::gateway::Call;
@@ -51,7 +51,7 @@ async fn admit(call: &Call) -> Result<Access<'_>> {
     let access = Access::to(call, &request.bucket, "x-amz-expected-bucket-owner").await?;
     // A list of keys to delete is authorized key by key, and a part with its upload.
     let is_later = call.operation == Operation::DeleteObjects || call.operation.continues_upload();
-    if !action.needs_object() && !is_later {
+    if !needs_object(action) && !is_later {
         let tags = tags::of_header(request)?;
         let subject = Subject {
             tags: Some(&tags),
@@ -81,7 +81,7 @@ async fn dispatch(access: &Access<'_>, body: Payload) -> Result<Response> {
         O::PutObjectAcl => permissions::put_object_acl(access, body).await,
         O::GetBucketPolicy => permissions::policy(access),
         O::PutBucketPolicy => permissions::put_policy(access, body).await,
-        O::DeleteBucketPolicy => remove(access, &[POLICY, POLICY_TENANTS, POLICY_KEYS]).await,
+        O::DeleteBucketPolicy => permissions::delete_policy(access).await,
         O::GetBucketPolicyStatus => permissions::policy_status(access),
         O::GetPublicAccessBlock => permissions::block(access),
         O::PutPublicAccessBlock => permissions::put_block(access, setting(body).await?).await,
@@ -102,6 +102,8 @@ async fn dispatch(access: &Access<'_>, body: Payload) -> Result<Response> {
         O::GetBucketLifecycle => lifecycle::get(access),
         O::PutBucketLifecycle => lifecycle::put(access, setting(body).await?).await,
         O::DeleteBucketLifecycle => lifecycle::delete(access).await,
+        O::GetBucketNotification => notifications::get(access),
+        O::PutBucketNotification => notifications::put(access, setting(body).await?).await,
         O::GetBucketTagging => tags::of_bucket(access),
         O::PutBucketTagging => tags::put_on_bucket(access, setting(body).await?).await,
         O::DeleteBucketTagging => remove(access, &[tags::TAGS]).await,

@@ -144,7 +144,7 @@ pub(super) fn write_upload(upload: &Upload, owner: &Account, xml: &mut Xml) {
     xml.text("UploadId", upload.id)
         .element("Initiator", |xml| owner.write(xml))
         .element("Owner", |xml| owner.write(xml))
-        .text("StorageClass", "STANDARD");
+        .text("StorageClass", crate::storage_class::of(&upload.attributes));
     if let Some(plan) = Plan::of(upload) {
         xml.text("ChecksumAlgorithm", plan.algorithm.name())
             .text("ChecksumType", plan.kind());

@@ -1,12 +1,13 @@
 //! Reads and sets what decides access: ACLs, the policy, the public access block and ownership.
 
+use hedgerow_iam::POLICY_BYTES_MAX;
+use hedgerow_namespace::SetPolicyError;
 use hedgerow_namespace::grants::POLICY;
 use hyper::StatusCode;
 use s3s::dto::{OwnershipControls, PublicAccessBlockConfiguration};
 
 use super::attributes::set_version;
 use crate::access::acl::{Account, Acl, Grantee, OWNERSHIP, Ownership};
-use crate::access::policy::{POLICY_BYTES_MAX, Policy};
 use crate::access::{Access, Action, PUBLIC_ACCESS, Subject};
 use crate::body::{Payload, SETTING_BYTES_MAX};
 use crate::error::{Error, Result};
@@ -121,17 +122,16 @@ pub(super) fn policy(access: &Access<'_>) -> Result<Response> {
 pub(super) async fn put_policy(access: &Access<'_>, body: Payload) -> Result<Response> {
     let text = String::from_utf8(body.read(POLICY_BYTES_MAX).await?);
     let text = text.map_err(|_| error!(MalformedPolicy, "the policy is not UTF-8"))?;
-    let policy = Policy::parse(&text)?;
-    let ids = policy.resolve(access).await?;
-    if access.block.block_public_policy == Some(true) && policy.is_public() {
-        refuse!(AccessDenied, "the bucket blocks public policies");
+    match access.bucket.set_policy(&text).await {
+        Ok(()) => Ok(response::no_content()),
+        Err(SetPolicyError::Policy(error)) => Err(error.into()),
+        Err(SetPolicyError::Bucket(error)) => Err(error.into()),
     }
-    let changed = access.bucket.configure(|config| {
-        config.documents.insert(POLICY.into(), text.clone());
-        config.documents.extend(ids.clone());
-        Ok(())
-    });
-    changed.await.map(|()| response::no_content())
+}
+
+pub(super) async fn delete_policy(access: &Access<'_>) -> Result<Response> {
+    access.bucket.remove_policy().await?;
+    Ok(response::no_content())
 }
 
 pub(super) fn policy_status(access: &Access<'_>) -> Result<Response> {

@@ -219,7 +219,7 @@ pub(super) async fn attributes(access: &Access<'_>) -> Result<Response> {
         match (name, Checksum::of_object(&head.attributes)) {
             ("ETag", _) => _ = xml.text(name, &head.etag),
             ("ObjectSize", _) => _ = xml.text(name, head.size),
-            ("StorageClass", _) => _ = xml.text(name, "STANDARD"),
+            ("StorageClass", _) => _ = xml.text(name, crate::storage_class::of(&head.attributes)),
             ("ObjectParts", _) if head.parts > 0 => write_parts(access, &head, &mut xml).await?,
             ("Checksum", Some(checksum)) => {
                 xml.element(name, |xml| {

@@ -7,8 +7,8 @@ mod v4;
 
 use std::sync::Arc;
 
+use hedgerow_iam::{Caller, CredentialError};
 use hedgerow_namespace::ObjectStore;
-use hedgerow_protocol::AccessKeyRecord;
 use hyper::Uri;
 use subtle::ConstantTimeEq as _;
 
@@ -19,13 +19,13 @@ use crate::request::Request;
 
 /// How far the clocks of a client and the node may differ, as in S3.
 const SKEW_SECONDS_MAX: i64 = 15 * 60;
-/// Longer ids are not looked up.
-const KEY_ID_BYTES_MAX: usize = 128;
+/// The header, parameter or field of a form that carries a session token.
+pub(crate) const TOKEN: &str = "x-amz-security-token";
 
 /// A verified signature.
 #[derive(Clone)]
 pub(crate) struct Signed {
-    pub(crate) key: Arc<AccessKeyRecord>,
+    pub(crate) caller: Arc<Caller>,
     /// `DATE/REGION/s3/aws4_request`; empty in version 2.
     pub(crate) scope: String,
     pub(crate) signature: String,
@@ -59,18 +59,33 @@ pub(crate) async fn authenticate(
         request.adopt_header_parameters()?;
         signed
     };
-    if request.header("x-amz-security-token").is_some() {
-        refuse!(InvalidToken, "session tokens are not supported");
-    }
     Ok(Some(signed))
 }
 
-async fn access_key(store: &ObjectStore, id: &str) -> Result<Arc<AccessKeyRecord>> {
-    let key = match id.len() {
-        1..=KEY_ID_BYTES_MAX => store.service().access_key(id).await?,
-        _ => None,
+/// The session token in a request's headers or URL.
+fn token_of(request: &Request) -> Option<&str> {
+    let mut parameters = request.query.iter();
+    let in_url = parameters.find(|(name, _)| name.eq_ignore_ascii_case(TOKEN));
+    (request.header(TOKEN)).or(in_url.map(|(_, token)| token.as_str()))
+}
+
+/// The holder of the key or the session `id`. Some clients send an empty token with a key.
+async fn caller(store: &ObjectStore, id: &str, token: Option<&str>) -> Result<Arc<Caller>> {
+    let found = match token.filter(|token| !token.is_empty()) {
+        Some(token) => store.session_holder(token).await?,
+        None => store.key_holder(id).await?,
     };
-    key.ok_or_else(|| error!(InvalidAccessKeyId, "no access key has the id {id:?}"))
+    match found {
+        Ok(caller) if caller.id() == id => Ok(Arc::new(caller)),
+        Ok(_) => refuse!(
+            InvalidToken,
+            "the session token is not that of the key {id:?}"
+        ),
+        Err(CredentialError::UnknownKey) => {
+            refuse!(InvalidAccessKeyId, "no access key has the id {id:?}")
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Seconds since 1970.

@@ -8,7 +8,7 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use hyper::Uri;
 use sha1::Sha1;
 
-use super::{ALGORITHM, Signed, access_key, check_any, check_skew, now};
+use super::{ALGORITHM, Signed, caller, check_any, check_skew, now};
 use crate::error::Result;
 use crate::gateway::Gateway;
 use crate::request::Request;
@@ -54,13 +54,19 @@ pub(super) async fn authenticate(
         let text = |time| format!("{method}\n{md5}\n{content_type}\n{time}\n{headers}{resource}");
         texts.extend(times.iter().map(text));
     }
-    verify(gateway, (id, signature), &texts, "the request").await
+    verify(
+        gateway,
+        (id, signature, super::token_of(request)),
+        &texts,
+        "the request",
+    )
+    .await
 }
 
 /// Of a form, whose signature covers its policy.
 pub(crate) async fn authenticate_form(
     gateway: &Gateway,
-    claim: (&str, &str),
+    claim: (&str, &str, Option<&str>),
     policy: &str,
 ) -> Result<Signed> {
     check_enabled(gateway)?;
@@ -104,18 +110,18 @@ pub(crate) fn sign(secret: &str, text: &str) -> String {
 
 async fn verify(
     gateway: &Gateway,
-    (id, signature): (&str, &str),
+    (id, signature, token): (&str, &str, Option<&str>),
     texts: &[String],
     of: &str,
 ) -> Result<Signed> {
-    let key = access_key(&gateway.store, id).await?;
+    let caller = caller(&gateway.store, id, token).await?;
     check_any(
-        texts.iter().map(|text| sign(&key.secret, text)),
+        texts.iter().map(|text| sign(caller.secret(), text)),
         signature,
         of,
     )?;
     Ok(Signed {
-        key,
+        caller,
         scope: String::new(),
         signature: signature.into(),
     })

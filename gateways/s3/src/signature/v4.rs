@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chrono::NaiveDateTime;
+use hedgerow_iam::Caller;
 use hedgerow_namespace::ObjectStore;
-use hedgerow_protocol::AccessKeyRecord;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use hyper::Uri;
 use sha2::{Digest as _, Sha256};
 
-use super::{Signed, access_key, check_any, check_skew, now};
+use super::{Signed, caller, check_any, check_skew, now, token_of};
 use crate::error::Result;
 use crate::request::Request;
 use crate::text;
@@ -43,10 +43,10 @@ pub(crate) async fn authenticate_for(
         None => presigned_claim(request)?,
     };
     check_coverage(request, claim.headers)?;
-    let (key, scope) = look_up(service, store, claim.credential).await?;
+    let (caller, scope) = look_up(service, store, claim.credential, token_of(request)).await?;
     check_time(&claim, scope, now(store))?;
     let (signing, rest) = (
-        SigningKey::new(&key.secret, scope),
+        SigningKey::new(caller.secret(), scope),
         canonical_rest(request, &claim),
     );
     // Some clients sign the path as they send it, with reserved characters that are not encoded.
@@ -63,7 +63,7 @@ pub(crate) async fn authenticate_for(
     });
     check_any(right, claim.signature, "the request")?;
     Ok(Signed {
-        key,
+        caller,
         scope: scope.into(),
         signature: claim.signature.into(),
     })
@@ -192,12 +192,13 @@ fn check_coverage(request: &Request, list: &str) -> Result {
     }
 }
 
-/// The key and the scope of `ID/DATE/REGION/SERVICE/aws4_request`.
+/// The caller and the scope of `ID/DATE/REGION/SERVICE/aws4_request`.
 pub(crate) async fn look_up<'a>(
     service: &str,
     store: &ObjectStore,
     credential: &'a str,
-) -> Result<(Arc<AccessKeyRecord>, &'a str)> {
+    token: Option<&str>,
+) -> Result<(Arc<Caller>, &'a str)> {
     let (id, scope) = credential.split_once('/').unwrap_or_default();
     if !scope.split('/').skip(2).eq([service, "aws4_request"]) {
         refuse!(
@@ -205,7 +206,7 @@ pub(crate) async fn look_up<'a>(
             "the credential must be KEY/DATE/REGION/{service}/aws4_request"
         );
     }
-    Ok((access_key(store, id).await?, scope))
+    Ok((caller(store, id, token).await?, scope))
 }
 
 /// The key that signs within one scope: for chunks, trailers and forms.

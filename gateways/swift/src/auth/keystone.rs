@@ -134,6 +134,7 @@ impl Keystone {
             level,
             is_read_only: false,
             class: None,
+            credentials: None,
         }))
     }
 

@@ -9,6 +9,8 @@ mod keystone_client;
 pub(crate) mod temp_url;
 pub(crate) mod token;
 
+use std::sync::Arc;
+
 use hedgerow_http::Client;
 use hedgerow_namespace::grants::{TenantIds, tenant_of_item};
 use hedgerow_protocol::{Principal, Role};
@@ -61,6 +63,8 @@ pub(crate) struct User {
     pub(crate) is_read_only: bool,
     /// The class of its containers, unless it names a storage policy.
     pub(crate) class: Option<String>,
+    /// Its access key or session, with their limits; `None` for a user of Keystone.
+    pub(crate) credentials: Option<Arc<hedgerow_iam::Caller>>,
 }
 
 impl User {

@@ -1,11 +1,13 @@
 //! Version 1 authentication: an access key is exchanged for a token.
 //!
 //! A token is the key's id, an expiry and their HMAC under the key's secret. Nothing is stored, so
-//! every endpoint accepts it, and it ends with its key.
+//! every endpoint accepts it, and it ends with its key. For temporary credentials, the session
+//! token takes the place of the id.
 
 use std::sync::Arc;
 
-use hedgerow_protocol::AccessKeyRecord;
+use hedgerow_iam::{Caller, is_session_token};
+use hedgerow_protocol::AccessKeyView;
 use hmac::Hmac;
 use hyper::StatusCode;
 use hyper::http::uri::Authority;
@@ -23,8 +25,6 @@ use crate::text;
 pub(super) const PREFIX: &str = "AUTH_tk";
 /// A day, as in Swift.
 const LIFETIME_SECONDS: u64 = 24 * 3600;
-/// Longer than any key's id: the root is not asked for more.
-const KEY_ID_BYTES_MAX: usize = 128;
 
 /// Serves `/auth/v1.0`. The user is `ID`, or `ACCOUNT:ID` for the storage URL of that account.
 pub(crate) async fn login(gateway: &Gateway, request: &Request) -> Result<Response> {
@@ -36,10 +36,11 @@ pub(crate) async fn login(gateway: &Gateway, request: &Request) -> Result<Respon
         ));
     };
     let (account, id) = (user.rsplit_once(':')).map_or((None, user), |(name, id)| (Some(name), id));
-    let key = find_key(gateway, id).await?;
-    let key = key.filter(|key| key.secret.as_bytes().ct_eq(secret.as_bytes()).into());
-    let key = key.ok_or_else(|| Error::unauthorized("the access key or its secret is wrong"))?;
-    let own = tenant_of(&key).map(|tenant| tenant.name);
+    let caller = find_caller(gateway, id).await?;
+    let caller = caller.filter(|it| it.secret().as_bytes().ct_eq(secret.as_bytes()).into());
+    let refusal = || Error::unauthorized("the access key or its secret is wrong, or has expired");
+    let caller = caller.ok_or_else(refusal)?;
+    let own = tenant_of(caller.key()).map(|tenant| tenant.name);
     let named = account.map(|name| name.strip_prefix(ACCOUNT_PREFIX).unwrap_or(name));
     let Some(tenant) = named.or(own.as_deref()).filter(|name| is_tenant_name(name)) else {
         return Err(Error::unauthorized("the account is not a tenant's name"));
@@ -48,65 +49,77 @@ pub(crate) async fn login(gateway: &Gateway, request: &Request) -> Result<Respon
         "{}/v1/{ACCOUNT_PREFIX}{tenant}",
         base_url(gateway, request)?
     );
-    let token = sign(
-        &key,
-        gateway.env().cluster_time().estimate.0 / 1000 + LIFETIME_SECONDS,
-    );
+    let now = gateway.env().cluster_time().estimate.0 / 1000;
+    let end = caller.expires().map_or(u64::MAX, |end| end.0 / 1000);
+    let expires = end.min(now + LIFETIME_SECONDS);
+    let token = sign((id, caller.secret()), expires);
     let mut response = response::empty(StatusCode::OK);
     response.set("x-storage-url", url);
     response.set("x-auth-token", &token);
     response.set("x-storage-token", &token);
-    response.set("x-auth-token-expires", LIFETIME_SECONDS);
+    response.set("x-auth-token-expires", expires.saturating_sub(now));
     response.set("cache-control", "no-store");
     Ok(response)
 }
 
 /// The holder of a token; `None` unless it is valid.
 pub(super) async fn user(gateway: &Gateway, token: &str) -> Result<Option<User>> {
-    let mut fields = token.strip_prefix(PREFIX).unwrap_or_default().split('_');
-    let (Some(id), Some(expires)) = (fields.next(), fields.next().and_then(text::number)) else {
+    let mut fields = token
+        .strip_prefix(PREFIX)
+        .unwrap_or_default()
+        .rsplitn(3, '_');
+    let (Some(expires), Some(id)) = (fields.nth(1).and_then(text::number), fields.next()) else {
         return Ok(None);
     };
     if expires <= gateway.env().cluster_time().estimate.0 / 1000 {
         return Ok(None);
     }
-    let key = find_key(gateway, id).await?;
-    let key = key.filter(|key| sign(key, expires).as_bytes().ct_eq(token.as_bytes()).into());
-    Ok(key.map(|key| User {
+    let is_signed = |it: &Caller| {
+        sign((id, it.secret()), expires)
+            .as_bytes()
+            .ct_eq(token.as_bytes())
+    };
+    let caller = find_caller(gateway, id).await?;
+    let Some(caller) = caller.filter(|caller| is_signed(caller).into()) else {
+        return Ok(None);
+    };
+    let key = caller.key();
+    Ok(Some(User {
         identity: Identity::Key {
-            id: id.into(),
-            is_tenant_granted_by_id: key.view.is_tenant_granted_by_id(),
+            id: key.id.clone(),
+            is_tenant_granted_by_id: key.is_tenant_granted_by_id(),
         },
-        tenant: tenant_of(&key),
-        level: if key.view.read_only {
+        tenant: tenant_of(key),
+        level: if key.read_only {
             Level::Read
         } else {
             Level::Full
         },
-        is_read_only: key.view.read_only,
-        class: key.view.class.clone(),
+        is_read_only: key.read_only,
+        class: key.class.clone(),
+        credentials: Some(Arc::new(caller)),
     }))
 }
 
-pub(crate) fn sign(key: &AccessKeyRecord, expires: u64) -> String {
-    let claim = format!("{PREFIX}{}_{expires}", key.view.id);
-    let signature = hmac::<Hmac<Sha256>>(&key.secret, &claim);
+pub(crate) fn sign((id, secret): (&str, &str), expires: u64) -> String {
+    let claim = format!("{PREFIX}{id}_{expires}");
+    let signature = hmac::<Hmac<Sha256>>(secret, &claim);
     format!("{claim}_{}", hex::encode(signature))
 }
 
-async fn find_key(gateway: &Gateway, id: &str) -> Result<Option<Arc<AccessKeyRecord>>> {
-    let is_plain = id.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    if !is_plain || !(1..=KEY_ID_BYTES_MAX).contains(&id.len()) {
-        return Ok(None);
-    }
-    Ok(gateway.store.service().access_key(id).await?)
+/// The holder of a key's id or of a session token, if that is valid now.
+async fn find_caller(gateway: &Gateway, id: &str) -> Result<Option<Caller>> {
+    Ok(match is_session_token(id) {
+        true => gateway.store.session_holder(id).await?.ok(),
+        false => gateway.store.key_holder(id).await?.ok(),
+    })
 }
 
-fn tenant_of(key: &AccessKeyRecord) -> Option<Tenant> {
-    let id = key.view.tenant;
+fn tenant_of(key: &AccessKeyView) -> Option<Tenant> {
+    let id = key.tenant;
     let name = match id.0 {
         0 => NO_TENANT.into(),
-        _ => key.view.tenant_name.clone()?,
+        _ => key.tenant_name.clone()?,
     };
     Some(Tenant { id, name })
 }

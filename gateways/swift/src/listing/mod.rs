@@ -117,6 +117,10 @@ impl Query {
         Ok(query)
     }
 
+    pub(crate) fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
     pub(crate) fn containers(&self, all: &BTreeMap<String, BucketEntry>) -> Result<Vec<Entry>> {
         let mut page = Page::new(self);
         let mut last = self.after.as_str();

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use hedgerow_iam::Action;
 use hedgerow_namespace::Bucket;
 use hedgerow_protocol::{
     DeleteObject, ObjectError, ObjectRange, Precondition, VersionChoice, Versioning,
@@ -17,7 +18,7 @@ use crate::bulk::Report;
 use crate::error::{Error, Result};
 use crate::listing::Format;
 use crate::response::{self, Headers as _, Response};
-use crate::session::{Access, Session};
+use crate::session::Session;
 use crate::text;
 
 /// Objects that one request deletes with a manifest. Their names are kept in memory.
@@ -25,7 +26,7 @@ const SEGMENTS_MAX: usize = 10_000;
 
 pub(super) async fn delete(session: &Session, place: Place<'_>) -> Result<Response> {
     let request = &session.request;
-    let bucket = place.open(session, Access::Write).await?;
+    let bucket = place.open(session, Action::DeleteObject).await?;
     let version = versions::requested(session, place.tenant, Level::Full)?;
     let mut precondition = conditions::for_change(request)?;
     if let Some(given) = request.header("x-if-delete-at") {
@@ -93,7 +94,7 @@ pub(crate) async fn remove(bucket: &Bucket, key: &str, precondition: Preconditio
 /// Serves `multipart-manifest=delete`.
 pub(super) async fn with_segments(session: &Session, place: Place<'_>) -> Result<Response> {
     let format = Format::accepted(&session.request)?;
-    let bucket = place.open(session, Access::Write).await?;
+    let bucket = place.open(session, Action::DeleteObject).await?;
     let version = versions::requested(session, place.tenant, Level::Full)?;
     // Another version's segments are named, not versioned, so the current one may use them too.
     if version != VersionChoice::Current
@@ -185,7 +186,7 @@ async fn segments_of(
     place: Place<'_>,
     version: VersionChoice,
 ) -> Result<Option<Vec<Segment>>> {
-    let bucket = place.open(session, Access::Read).await?;
+    let bucket = place.open(session, Action::GetObject).await?;
     let download = (bucket.get(place.key, version, ObjectRange::All)).await?;
     if Summary::of(download.head()).is_none() {
         return Ok(None);

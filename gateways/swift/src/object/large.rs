@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hedgerow_iam::Action;
 use hedgerow_namespace::Bucket;
 use hedgerow_protocol::{LISTED_MAX, ListRange, ObjectHead, VersionChoice};
 use serde::de::{self, IgnoredAny};
@@ -18,6 +19,7 @@ use super::manifest::{
 use super::origin::Origin;
 use super::{Place, concurrently, content_type, ranges};
 use crate::error::{Error, Result};
+use crate::limits::{Intent, name_of};
 use crate::names::Tenant;
 use crate::request::split_name;
 use crate::session::{Access, Session};
@@ -150,10 +152,16 @@ async fn find(
         if let Some(path) = &item.path {
             let (container, key) = split_name(path)?;
             if !buckets.contains_key(container) {
-                let bucket = session.open(tenant, container, Access::Read).await;
+                let bucket = session
+                    .open(tenant, container, Access::Read, Intent::CheckedLater)
+                    .await;
                 buckets.insert(container, bucket);
             }
-            object = Some((buckets[container].clone(), key));
+            let readable = buckets[container].clone().and_then(|bucket| {
+                session.check_limits(name_of(&bucket), Action::GetObject, key)?;
+                Ok(bucket)
+            });
+            object = Some((readable, key));
         }
         heads.push(head_of(object));
     }

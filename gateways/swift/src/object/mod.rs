@@ -17,11 +17,14 @@ mod write;
 
 use futures_util::StreamExt as _;
 use hedgerow_http::Body;
+use hedgerow_iam::Action;
 use hedgerow_namespace::Bucket;
+use hedgerow_protocol::VersionChoice;
 
 pub(crate) use self::attributes::content_type;
 pub(crate) use self::delete::remove;
 use crate::error::{Error, Result};
+use crate::limits::Intent;
 use crate::names::Tenant;
 use crate::response::Response;
 use crate::session::{Access, Session};
@@ -38,8 +41,21 @@ struct Place<'a> {
 }
 
 impl Place<'_> {
-    async fn open(self, session: &Session, access: Access) -> Result<Bucket> {
-        session.open(self.tenant, self.container, access).await
+    /// Its bucket, if the caller may get, put or delete it, or the version that the request names.
+    async fn open(self, session: &Session, action: Action) -> Result<Bucket> {
+        let access = if action.is_read() {
+            Access::Read
+        } else {
+            Access::Write
+        };
+        let action = match session.request.parameter("version-id") {
+            Some(_) => action.for_version(VersionChoice::Null),
+            None => action,
+        };
+        let intent = Intent::Do(action, self.key);
+        session
+            .open(self.tenant, self.container, access, intent)
+            .await
     }
 }
 

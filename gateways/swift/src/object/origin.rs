@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use hedgerow_env::TenantId;
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_iam::Action;
 use hedgerow_namespace::Bucket;
 use hedgerow_protocol::ObjectHead;
 
 use super::foreign::SegmentGuard;
 use crate::error::{Error, Result};
+use crate::limits::{Intent, name_of};
 use crate::names::{Names, Tenant};
 use crate::session::{Access, Session};
 
@@ -26,7 +29,11 @@ impl Origin {
     /// A container to read from. Each object must also pass [`Origin::check_read`].
     pub(super) async fn open(&self, container: &str) -> Result<Bucket> {
         match self {
-            Self::Swift(session, tenant) => session.open(tenant, container, Access::Read).await,
+            Self::Swift(session, tenant) => {
+                session
+                    .open(tenant, container, Access::Read, Intent::CheckedLater)
+                    .await
+            }
             Self::Foreign(names, tenant, _) => (names.bucket(*tenant, container).await?)
                 .ok_or_else(|| Error::not_found("no such container")),
         }
@@ -35,7 +42,16 @@ impl Origin {
     /// A container in which `prefix` may be listed.
     pub(super) async fn open_to_list(&self, container: &str, prefix: &str) -> Result<Bucket> {
         match self {
-            Self::Swift(session, tenant) => session.open(tenant, container, Access::List).await,
+            Self::Swift(session, tenant) => {
+                session
+                    .open(
+                        tenant,
+                        container,
+                        Access::List,
+                        Intent::Do(Action::ListBucket, prefix),
+                    )
+                    .await
+            }
             Self::Foreign(.., guard) => {
                 let bucket = self.open(container).await?;
                 guard
@@ -48,7 +64,10 @@ impl Origin {
 
     pub(super) fn check_read(&self, bucket: &Bucket, head: &ObjectHead) -> Result<()> {
         match self {
-            Self::Swift(..) => Ok(()),
+            Self::Swift(..) if active(Mutant::SegmentsEscapeKeyLimits) => Ok(()),
+            Self::Swift(session, _) => {
+                session.check_limits(name_of(bucket), Action::GetObject, &head.key)
+            }
             Self::Foreign(.., guard) => guard.check_read(bucket, head).map_err(Error::forbidden),
         }
     }

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hedgerow_iam::Action;
 use hedgerow_namespace::{Bucket, Download};
 use hedgerow_protocol::{ObjectHead, ObjectRange, VersionChoice};
 use hyper::Method;
@@ -15,7 +16,7 @@ use super::{Place, conditions, content_type, large, ranges, versions};
 use crate::auth::Level;
 use crate::error::{Error, Result};
 use crate::request::Request;
-use crate::session::{Access, Session};
+use crate::session::Session;
 use crate::text;
 
 enum Content {
@@ -54,7 +55,7 @@ impl Source {
     /// Opens an object. With `wants_raw`, a manifest that is asked for is in a client's form.
     pub(super) async fn open(session: &Session, place: Place<'_>, wants_raw: bool) -> Result<Self> {
         let request = &session.request;
-        let bucket = place.open(session, Access::Read).await?;
+        let bucket = place.open(session, Action::GetObject).await?;
         let version = versions::requested(session, place.tenant, Level::Read)?;
         let has_part = part_number(request)?.is_some();
         let (head, download) = if request.method == Method::HEAD && !has_part && !wants_raw {

@@ -3,6 +3,7 @@
 //! Invariant: only the account's own users reach a version by its id. An ACL or a temporary URL covers
 //! what is current, so neither shows what was overwritten, nor destroys anything.
 
+use hedgerow_iam::Action;
 use hedgerow_namespace::Bucket;
 use hedgerow_protocol::{ObjectError, ObjectHead, Stamp, VersionChoice, Versioning};
 use hyper::StatusCode;
@@ -13,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::names::Tenant;
 use crate::request::Request;
 use crate::response::{self, Headers as _, Response};
-use crate::session::{Access, Session};
+use crate::session::Session;
 
 pub(super) const HEADER: &str = "x-object-version-id";
 /// The content type of a delete marker.
@@ -80,7 +81,7 @@ pub(super) async fn not_found(
     if version == VersionChoice::Current {
         return Err(error);
     }
-    let bucket = place.open(session, Access::Read).await?;
+    let bucket = place.open(session, Action::GetObject).await?;
     let Err(ObjectError::DeleteMarker { stamp, is_null }) = bucket.head(place.key, version).await
     else {
         return Err(error);

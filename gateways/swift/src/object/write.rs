@@ -5,6 +5,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hedgerow_http::Body;
+use hedgerow_iam::Action;
 use hedgerow_namespace::sse::SseRequest;
 use hedgerow_namespace::{Bucket, Staged, Staging};
 use hedgerow_protocol::{
@@ -19,7 +20,7 @@ use crate::auth::Level;
 use crate::error::{Error, Result};
 use crate::request::Request;
 use crate::response::{self, Headers as _, Response};
-use crate::session::{Access, Session};
+use crate::session::Session;
 use crate::text;
 
 pub(super) async fn put(session: &Session, place: Place<'_>, mut body: Body) -> Result<Response> {
@@ -47,7 +48,7 @@ pub(super) async fn put(session: &Session, place: Place<'_>, mut body: Body) -> 
 
 /// Replaces an object's metadata, stored headers and expiry.
 pub(super) async fn post(session: &Session, place: Place<'_>) -> Result<Response> {
-    let bucket = place.open(session, Access::Write).await?;
+    let bucket = place.open(session, Action::PutObject).await?;
     let (request, now) = (&session.request, session.env().cluster_time().latest);
     // Expiry removes a version for good, which a guest's DELETE cannot.
     let may_expire =
@@ -59,6 +60,9 @@ pub(super) async fn post(session: &Session, place: Place<'_>) -> Result<Response
         }
         attributes::clear(&mut head.attributes);
         attributes::apply(&mut head.attributes, request, place.key, now)?;
+        if head.attributes.expires.is_some() {
+            session.check_may_expire(&bucket, place.key)?;
+        }
         if !may_expire && head.attributes.expires.is_some() {
             return Err(Error::forbidden(
                 "in a bucket with versioning, only the owner lets an object expire",
@@ -87,7 +91,7 @@ impl<'a> Writer<'a> {
         mut attributes: Attributes,
         precondition: Precondition,
     ) -> Result<Self> {
-        let bucket = place.open(session, Access::Write).await?;
+        let bucket = place.open(session, Action::PutObject).await?;
         let lock = bucket.config().documents.get("s3.lock");
         if lock.is_some_and(|lock| lock.contains("<DefaultRetention>")) {
             return Err(Error::forbidden(
@@ -96,6 +100,9 @@ impl<'a> Writer<'a> {
         }
         let now = session.env().cluster_time().latest;
         attributes::apply(&mut attributes, &session.request, place.key, now)?;
+        if attributes.expires.is_some() {
+            session.check_may_expire(&bucket, place.key)?;
+        }
         Ok(Self {
             session,
             place,

@@ -22,7 +22,7 @@ async fn a_token_works_until_it_expires_or_its_key_is_deleted() {
         assert_eq!(reply.header("x-storage-url"), url);
     }
     let key = site.cluster.access_key("ACME").await.unwrap().unwrap();
-    let expired = token::sign(&key, 0);
+    let expired = token::sign((&key.view.id, &key.secret), 0);
     let prolonged = expired.replace("_0_", "_99_");
     let borrowed = (site.login("RIVAL").await.token).replace("RIVAL", "ACME");
     for token in [&expired, &prolonged, &borrowed, "AUTH_tk", "other"] {

@@ -112,7 +112,9 @@ impl World {
                 RowChange::Delete => continue,
                 RowChange::Add(deltas) => {
                     let old = old.as_chunks().0.iter().copied().map(i64::from_be_bytes);
-                    let sums = old.chain(std::iter::repeat(0)).zip(deltas);
+                    let (count, zeros) = (old.len().max(deltas.len()), std::iter::repeat(0));
+                    let deltas = deltas.into_iter().chain(zeros.clone());
+                    let sums = old.chain(zeros).zip(deltas).take(count);
                     sums.flat_map(|(a, b)| (a + b).to_be_bytes()).collect()
                 }
             };

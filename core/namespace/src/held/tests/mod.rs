@@ -1,5 +1,6 @@
 //! Tests of a held bucket, through the client that gateways use and over a disk in memory.
 
+mod events;
 mod expiry;
 mod fake;
 mod listings;
@@ -24,6 +25,7 @@ use hedgerow_protocol::*;
 
 use self::fake::{Contents, Counts, Fake, World};
 use super::disk::{BucketDisk, Geometry};
+use crate::events::FoundDestination;
 use crate::{Account, Bucket, HeldBucket, Ledger, ObjectService, ObjectStore, Staged};
 
 const MIB: usize = 1 << 20;
@@ -60,8 +62,8 @@ impl Clock for Calendar {
     }
 }
 
-/// A tenant's quota, and whether the root records the bucket as unlocked.
-struct Quota(AtomicU64, AtomicBool);
+/// A tenant's quota, whether the root records the bucket as unlocked, and the destinations.
+struct Quota(AtomicU64, AtomicBool, events::Receivers);
 
 impl Ledger for Quota {
     fn reserve(&self, total_bytes: u64) -> Answer<()> {
@@ -77,6 +79,10 @@ impl Ledger for Quota {
     fn set_unlocked(&self, is_unlocked: bool) -> Answer<()> {
         self.1.store(is_unlocked, Ordering::SeqCst);
         Box::pin(async { Ok(()) })
+    }
+
+    fn destination<'a>(&'a self, name: &'a str) -> BoxFuture<'a, FoundDestination> {
+        Box::pin(async move { Ok(self.2.find(name)) })
     }
 }
 
@@ -130,6 +136,11 @@ impl ObjectService for Node {
 
     fn access_key(&self, _: &str) -> Answer<Option<Arc<AccessKeyRecord>>> {
         unreachable!()
+    }
+
+    fn destination(&self, name: &str) -> Answer<Option<DestinationView>> {
+        let found = self.quota.2.find(name).map(|_| DestinationView::default());
+        Box::pin(async { Ok(found) })
     }
 
     fn account(&self, _: Option<&str>) -> Answer<Option<Account>> {
@@ -222,7 +233,11 @@ impl Bed {
         let node = Arc::new(Node {
             env: env.clone(),
             world: Arc::new(Mutex::new(World::new(geometry, seed))),
-            quota: Arc::new(Quota(AtomicU64::new(u64::MAX), AtomicBool::new(true))),
+            quota: Arc::new(Quota(
+                AtomicU64::new(u64::MAX),
+                AtomicBool::new(true),
+                events::Receivers::new(&env),
+            )),
             held: Mutex::default(),
         });
         let store = ObjectStore::new(env, node.clone());

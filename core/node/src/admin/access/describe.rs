@@ -6,10 +6,11 @@
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
     AccessRequest, AdminRequest, BackupAction, BackupRequest, BackupScheduleRequest, BackupSubject,
-    BucketRef, BucketRequest, BucketTransfer, DamageCursor, DamageRequest, DiskEdit, Edit,
-    KmsRequest, MirrorAction, MirrorRequest, NewClone, PkiRequest, PlacementRule, Policy,
-    PolicyChange, PoolChange, RecoveryRequest, Residence, ScrubAction, Settings, SnapshotRef,
-    SnapshotRequest, TenancyRequest, TierSettings, TokenGrant, access_key_id,
+    BucketChange, BucketRef, BucketRequest, BucketTransfer, DamageCursor, DamageRequest,
+    DestinationRequest, DiskEdit, Edit, KmsRequest, MirrorAction, MirrorRequest, NewAccessKey,
+    NewClone, PkiRequest, PlacementRule, Policy, PolicyChange, PoolChange, RecoveryRequest,
+    Residence, ScrubAction, Settings, SnapshotRef, SnapshotRequest, TenancyRequest, TierSettings,
+    TokenGrant,
 };
 
 use super::roles;
@@ -429,16 +430,62 @@ fn describe_buckets(request: &BucketRequest) -> Option<Description> {
             .with("size_bytes", object.content.size)
             .with("key", &object.key),
         R::DeleteObject { bucket, key } => on_bucket("object.delete", bucket).with("key", key),
-        R::CreateKey(new) => Description::named("key.create", &new.name)
-            .with("id", access_key_id(&new.secret))
-            .given("tenant", new.tenant.as_ref())
-            .given("class", new.class.as_ref())
-            .flag("read_only", new.read_only)
-            .flag("replace", new.replace),
+        R::CreateKey(new) => describe_new_key(new),
+        R::Configure { bucket, change } => describe_change(on_bucket("bucket.set", bucket), change),
+        R::Destinations(request) => return describe_destinations(request),
         R::DeleteKey { id, name } => Description::named("key.delete", name).with("id", id),
         R::Transfer(transfer) => return describe_bucket_transfer(transfer),
         R::List { .. } | R::Find { .. } | R::Show { .. } | R::ListObjects { .. }
-        | R::BeginUpload { .. } | R::ListKeys => return None,
+        | R::BeginUpload { .. } | R::ListKeys | R::ShowConfig { .. } => return None,
+    })
+}
+
+fn describe_new_key(new: &NewAccessKey) -> Description {
+    let action = if new.is_imported() {
+        "key.import"
+    } else {
+        "key.create"
+    };
+    let limits = new.limits().unwrap_or_default();
+    let scopes = Some(limits.scopes.join(" ")).filter(|scopes| !scopes.is_empty());
+    Description::named(action, &new.name)
+        .with("id", new.id())
+        .given("tenant", new.tenant.as_ref())
+        .given("class", new.class.as_ref())
+        .flag("read_only", new.read_only)
+        .flag("replace", new.replace)
+        .flag("policy", limits.policy.is_some())
+        .given("expires", limits.expires)
+        .given("issuer", limits.trust.as_ref().map(|trust| &trust.issuer))
+        .given(
+            "subjects",
+            limits.trust.map(|trust| trust.subjects.join(" ")),
+        )
+        .given("buckets", scopes)
+}
+
+fn describe_change(of_bucket: Description, change: &BucketChange) -> Description {
+    match change {
+        BucketChange::Versioning(is_enabled) => of_bucket.with("versioning", is_enabled),
+        BucketChange::Policy(policy) => of_bucket.with("policy", policy.is_some()),
+        BucketChange::Lifecycle(rules) => of_bucket.with("lifecycle_rules", rules.len()),
+        BucketChange::Notifications(rules) => of_bucket.with("notification_rules", rules.len()),
+        BucketChange::EventQueueLimit(limit) => of_bucket.with("event_queue_limit", limit),
+    }
+}
+
+fn describe_destinations(request: &DestinationRequest) -> Option<Description> {
+    Some(match request {
+        DestinationRequest::List => return None,
+        DestinationRequest::Set {
+            name,
+            webhook,
+            tenant,
+        } => Description::named("destination.set", name)
+            .with("url", webhook.url.redacted())
+            .given("tenant", tenant.as_ref()),
+        DestinationRequest::Delete { name } => Description::named("destination.delete", name),
+        DestinationRequest::Test { name } => Description::named("destination.test", name),
     })
 }
 

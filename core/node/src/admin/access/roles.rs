@@ -5,9 +5,9 @@
 
 use hedgerow_protocol::{
     AccessRequest, AdminRequest, AlertsRequest, BackupRequest, BackupScheduleRequest,
-    BackupSubject, BucketRequest, DamageRequest, KmsRequest, MetricsRequest, MirrorAction,
-    MirrorRequest, PkiRequest, PoolChange, Principal, RecoveryRequest, RefusalKind, Role,
-    ScrubAction, SnapshotRequest, TenancyRequest,
+    BackupSubject, BucketRequest, DamageRequest, DestinationRequest, KmsRequest, MetricsRequest,
+    MirrorAction, MirrorRequest, PkiRequest, PoolChange, Principal, RecoveryRequest, RefusalKind,
+    Role, ScrubAction, SnapshotRequest, TenancyRequest,
 };
 
 use crate::admin::AdminError;
@@ -269,9 +269,15 @@ fn allowed_buckets(request: &BucketRequest) -> Allowed {
     use BucketRequest as R;
     match request {
         R::List { .. } | R::Find { .. } | R::Show { .. } | R::ListKeys => Allowed::Everyone,
+        R::ShowConfig { .. } | R::Destinations(DestinationRequest::List) => Allowed::Everyone,
+        // Nobody else can make a node call an address.
+        R::Destinations(_) => Allowed::Admins,
+        // Ids are unique in the cluster, and grants are bound to them.
+        R::CreateKey(new) if new.is_imported() => Allowed::Operators,
         // The keys of objects are data, and an access key opens all of it.
         R::Create(_)
         | R::SetQuota { .. }
+        | R::Configure { .. }
         | R::Delete { .. }
         | R::ListObjects { .. }
         | R::ReadObject { .. }
@@ -326,6 +332,8 @@ mod tests {
             ("aovt", R::Buckets(BucketRequest::Show { name: name() })),
             ("aovt", R::Buckets(BucketRequest::ListKeys)),
             ("ao t", R::Buckets(BucketRequest::CreateKey(Box::default()))),
+            ("aovt", R::Buckets(BucketRequest::Destinations(DestinationRequest::List))),
+            ("a   ", R::Buckets(BucketRequest::Destinations(DestinationRequest::Test { name: name() }))),
             ("ao t", R::Buckets(BucketRequest::ListObjects { name: name(), range: Default::default() })),
             ("ao t", R::Buckets(BucketRequest::ReadObject { name: name(), key: name() })),
             ("aovt", R::ReportDisks),

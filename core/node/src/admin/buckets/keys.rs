@@ -6,29 +6,46 @@
 use std::collections::BTreeSet;
 
 use hedgerow_env::TenantId;
+use hedgerow_iam::checked_limits;
 use hedgerow_protocol::{
-    ACCESS_KEY_ID_BYTES, ACCESS_KEYS_MAX, ACCESS_SECRET_BYTES, AccessKeyRecord, AccessKeyView,
-    BucketReply, DiskEdit, Extensions, NewAccessKey, Principal, RecordChange, RecordTable,
-    RefusalKind, RootCommand, RootOutcome, TAG_GRANTED_BY_ID, TAG_TENANT_GRANTED_BY_ID,
-    TENANT_ACCESS_KEYS_MAX, access_key_id, check_access_key_name, encode,
+    ACCESS_KEYS_MAX, ACCESS_SECRET_BYTES, AccessKeyRecord, AccessKeyView, BucketReply, DiskEdit,
+    Extensions, KeyLimits, LEVEL_APPLICATIONS, NewAccessKey, Principal, RecordChange, RecordTable,
+    RefusalKind, RootCommand, RootOutcome, TAG_GRANTED_BY_ID, TAG_IMPORTED_ID, TAG_KEY_LIMITS,
+    TAG_TENANT_GRANTED_BY_ID, TENANT_ACCESS_KEYS_MAX, check_access_key_name, check_imported_key,
+    encode, is_access_key_id,
 };
 
-use crate::admin::{AdminError, AdminService, check_extensions, unexpected};
+use crate::admin::{AdminError, AdminService, unexpected};
 
 const TABLE: RecordTable = RecordTable::ACCESS_KEYS;
 /// Keys of deleted tenants that one creation removes, so that it stays quick.
 const PRUNED_MAX: usize = 16;
+/// Most bytes of the limits of all keys, so that one answer lists them all.
+const ALL_LIMITS_BYTES_MAX: usize = 8 << 20;
 
-fn check(new: &NewAccessKey) -> Result<(), AdminError> {
-    check_extensions(&new.extensions)?;
+fn check_fields(fields: &Extensions) -> Result<(), AdminError> {
+    let checked = fields.check(&[TAG_KEY_LIMITS, TAG_IMPORTED_ID]);
+    checked.map_err(|error| AdminError::Refused(RefusalKind::NEEDS_UPGRADE, error.to_string()))
+}
+
+/// Returns its limits as they are to be stored.
+fn check(new: &NewAccessKey) -> Result<KeyLimits, AdminError> {
+    // A policy may exceed the size of a field until its white space is removed.
+    let mut others = new.extensions.clone();
+    others.remove(TAG_KEY_LIMITS);
     check_access_key_name(&new.name).map_err(AdminError::invalid)?;
     let is_plain = new.secret.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    if new.secret.len() != ACCESS_SECRET_BYTES || !is_plain {
+    if new.is_imported() {
+        check_imported_key(&new.id(), &new.secret).map_err(AdminError::invalid)?;
+    } else if new.secret.len() != ACCESS_SECRET_BYTES || !is_plain {
         return Err(AdminError::invalid(format!(
             "an access key's secret has {ACCESS_SECRET_BYTES} letters and digits"
         )));
     }
-    Ok(())
+    check_fields(&others)?;
+    let limits = (new.limits()).map_err(|error| AdminError::invalid(error.to_string()))?;
+    crate::admin::check_extensions(&limits.extensions)?;
+    checked_limits(limits).map_err(|error| AdminError::invalid(error.to_string()))
 }
 
 fn name_taken(name: &str) -> AdminError {
@@ -42,12 +59,17 @@ fn is_namesake(one: &AccessKeyView, other: &AccessKeyView) -> bool {
 }
 
 /// Concurrent creations may exceed the limits by a few.
-fn check_room(live: &[AccessKeyView], tenant: TenantId) -> Result<(), AdminError> {
+fn check_room(live: &[AccessKeyView], new: &AccessKeyView) -> Result<(), AdminError> {
+    let limits_bytes =
+        |key: &AccessKeyView| key.extensions.get(TAG_KEY_LIMITS).map_or(0, <[u8]>::len);
+    let (tenant, all_limits_bytes) = (new.tenant, live.iter().map(limits_bytes).sum::<usize>());
     let own = live.iter().filter(|key| key.tenant == tenant).count();
     let text = if live.len() >= ACCESS_KEYS_MAX {
         format!("a cluster has at most {ACCESS_KEYS_MAX} access keys: delete some")
     } else if tenant != TenantId(0) && own >= TENANT_ACCESS_KEYS_MAX {
         format!("a tenant has at most {TENANT_ACCESS_KEYS_MAX} access keys: delete some")
+    } else if limits_bytes(new) > 0 && all_limits_bytes >= ALL_LIMITS_BYTES_MAX {
+        format!("the policies of all keys have at most {ALL_LIMITS_BYTES_MAX} bytes: delete some")
     } else {
         return Ok(());
     };
@@ -68,13 +90,13 @@ impl AdminService {
     }
 
     async fn stored_key(&self, id: &str) -> Result<Option<AccessKeyRecord>, AdminError> {
-        if id.len() != ACCESS_KEY_ID_BYTES {
+        if !is_access_key_id(id) {
             return Ok(None);
         }
         let (Some(record), _) = self.record::<AccessKeyRecord>(TABLE, id.as_bytes()).await? else {
             return Ok(None);
         };
-        check_extensions(&record.view.extensions)?;
+        check_fields(&record.view.extensions)?;
         let tenant = record.view.tenant;
         let is_live = tenant == TenantId(0) || self.tenant_by_id(tenant).await?.is_some();
         Ok(is_live.then_some(record))
@@ -128,21 +150,32 @@ impl AdminService {
         principal: &Principal,
         new: NewAccessKey,
     ) -> Result<BucketReply, AdminError> {
-        check(&new)?;
-        let view = self.plan_key(principal, &new).await?;
+        let limits = check(&new)?;
+        if new.is_imported() || limits != KeyLimits::default() {
+            self.check_level(LEVEL_APPLICATIONS).await?;
+        }
+        let mut view = self.plan_key(principal, &new).await?;
+        view.set_limits(&limits);
         let (live, orphans) = self.live_and_orphaned_keys().await?;
         let is_taken = |live: &[AccessKeyView]| live.iter().any(|key| is_namesake(key, &view));
         match live.iter().find(|key| key.id == view.id) {
-            Some(made) if (made.tenant, &made.name) != (view.tenant, &view.name) => {
-                return Err(AdminError::invalid("another access key has this secret"));
+            Some(made) => {
+                self.check_repeated(made, &view, &new).await?;
+                if !(new.replace && is_taken(&live)) {
+                    return Ok(BucketReply::Key(Box::new(made.clone())));
+                }
             }
-            Some(made) if !(new.replace && is_taken(&live)) => {
-                return Ok(BucketReply::Key(Box::new(made.clone())));
-            }
-            Some(_) => {}
             None if is_taken(&live) && !new.replace => return Err(name_taken(&view.name)),
             None => {
-                check_room(&live, view.tenant)?;
+                let now = self.env.cluster_time().estimate;
+                if let Some(expires) = limits.expires.filter(|expires| *expires <= now) {
+                    let text = format!("the key would expire at {expires}, which has passed");
+                    return Err(AdminError::invalid(text));
+                }
+                check_room(&live, &view)?;
+                if let Some(orphan) = orphans.iter().find(|orphan| orphan.id == view.id) {
+                    self.remove_key(orphan).await?;
+                }
                 self.store_key(&view, &new).await?;
             }
         }
@@ -152,12 +185,41 @@ impl AdminService {
             let text = "another access key of this name was created at the same time";
             return Err(AdminError::Refused(RefusalKind::CHANGED, text.into()));
         }
-        for orphan in orphans.iter().take(PRUNED_MAX) {
-            if self.remove_key(&orphan.id).await.is_err() {
+        let others = orphans.iter().filter(|orphan| orphan.id != view.id);
+        for orphan in others.take(PRUNED_MAX) {
+            if self.remove_key(orphan).await.is_err() {
                 break;
             }
         }
         Ok(BucketReply::Key(Box::new(view)))
+    }
+
+    /// Refuses unless the key that was `made` with this id is the `wanted` one. An import must not
+    /// report success while another secret or wider limits stay in force.
+    async fn check_repeated(
+        &self,
+        made: &AccessKeyView,
+        wanted: &AccessKeyView,
+        new: &NewAccessKey,
+    ) -> Result<(), AdminError> {
+        let is_namesake = (made.tenant, &made.name) == (wanted.tenant, &wanted.name);
+        if !new.is_imported() && !is_namesake {
+            return Err(AdminError::invalid("another access key has this secret"));
+        }
+        let mut is_same = is_namesake && made.limits() == wanted.limits();
+        if is_same && new.is_imported() {
+            let stored = self.access_key(&made.id).await?;
+            is_same = (made.read_only, &made.class) == (wanted.read_only, &wanted.class)
+                && stored.is_some_and(|stored| stored.secret == new.secret);
+        }
+        let text = || {
+            format!(
+                "the access key {:?} has the id {} already, with another name, secret or settings: \
+                 delete it first",
+                made.name, made.id
+            )
+        };
+        (is_same.then_some(())).ok_or_else(|| AdminError::Refused(RefusalKind::EXISTS, text()))
     }
 
     async fn plan_key(
@@ -186,7 +248,7 @@ impl AdminService {
             None => new.tenant.clone(),
         };
         Ok(AccessKeyView {
-            id: access_key_id(&new.secret),
+            id: new.id(),
             name: new.name.clone(),
             tenant,
             tenant_name,
@@ -229,18 +291,19 @@ impl AdminService {
         let (mut others, _) = self.live_and_orphaned_keys().await?;
         others.retain(|key| is_namesake(key, own));
         if !replace && !others.is_empty() {
-            self.remove_key(&own.id).await?;
+            self.remove_key(own).await?;
             return Ok(false);
         }
         for other in others {
-            self.remove_key(&other.id).await?;
+            self.remove_key(&other).await?;
         }
         Ok(true)
     }
 
-    async fn remove_key(&self, id: &str) -> Result<(), AdminError> {
-        let remove = |_: Option<AccessKeyRecord>| Ok(None);
-        (self.update_record(TABLE, id.as_bytes(), remove).await).map(drop)
+    /// Leaves a key alone that has been imported with the same id since `seen` was read.
+    async fn remove_key(&self, seen: &AccessKeyView) -> Result<(), AdminError> {
+        let remove = |present: Option<AccessKeyRecord>| Ok(present.filter(|it| it.view != *seen));
+        (self.update_record(TABLE, seen.id.as_bytes(), remove).await).map(drop)
     }
 
     pub(super) async fn delete_key(
@@ -257,7 +320,7 @@ impl AdminService {
             let text = format!("there is no access key {name:?}; `hedgerow key list` shows them");
             return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text));
         }
-        self.remove_key(id).await?;
+        self.remove_key(&view).await?;
         Ok(BucketReply::Done)
     }
 }

@@ -5,11 +5,13 @@
 //! Does not: check a tenant's quota (the root does), or decide that a bucket is empty (its holder does).
 
 mod create;
+mod destinations;
 mod disks;
 mod grants;
 mod keys;
 mod locks;
 mod objects;
+mod settings;
 mod status;
 mod transfer;
 
@@ -88,6 +90,16 @@ impl AdminService {
             R::ListKeys => self.list_keys(owner).await?,
             R::DeleteKey { id, name } => self.delete_key(owner, &id, &name).await?,
             R::Transfer(transfer) => self.transfer_bucket(*transfer).boxed().await?,
+            R::ShowConfig { name } => {
+                let entry = self.bucket_named(owner, &name).await?;
+                self.show_bucket_config(owner, entry).boxed().await?
+            }
+            R::Configure { bucket, change } => {
+                self.configure_bucket(owner, &bucket, change)
+                    .boxed()
+                    .await?
+            }
+            R::Destinations(it) => self.answer_destinations(principal, it).boxed().await?,
         })
     }
 

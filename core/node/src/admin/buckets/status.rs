@@ -96,6 +96,7 @@ impl AdminService {
         let bucket = self.objects()?.describe(Arc::new(entry.clone())).await?;
         let config = bucket.config();
         warnings.extend(self.review_grants(config, &entry.disk.record.name).await);
+        warnings.extend(super::settings::missing_destinations(&bucket).await?);
         let settings = settings_of(config);
         let mut lock = config.has_object_lock().then(LockStatus::default);
         if let Some(lock) = &mut lock {

@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_env::KeyError;
 use hedgerow_protocol::{
-    AccessKeyRecord, AccountRecord, BackupTargetRecord, HasSecrets, LEVEL_MIRRORS, NodeKeys,
-    NodeRecord, RecordTable, RewrapProgress, SecretsKeyRecord, SecretsKeyReply, SecretsKeyRequest,
-    SecretsReport, WebhookRecord, split_wrapped_secret,
+    AccessKeyRecord, AccountRecord, BackupTargetRecord, DestinationRecord, HasSecrets,
+    LEVEL_MIRRORS, NodeKeys, NodeRecord, RecordTable, RewrapProgress, SecretsKeyRecord,
+    SecretsKeyReply, SecretsKeyRequest, SecretsReport, WebhookRecord, split_wrapped_secret,
 };
 
 use super::unavailable;
@@ -92,6 +92,11 @@ impl AdminService {
                 let name = format!("peer {}", peer.name);
                 census.count(&mut peer, &name);
             }
+        }
+        let destinations = self.records::<DestinationRecord>(RecordTable::DESTINATIONS, &[]);
+        for (_, mut record) in destinations.await? {
+            let name = format!("destination {}", record.view.name);
+            census.count(&mut record, &name);
         }
         let accounts = self.records::<AccountRecord>(RecordTable::ACCOUNTS, &[]);
         let accounts = accounts.await?;

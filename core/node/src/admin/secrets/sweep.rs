@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use hedgerow_env::{Backoff, BoxFuture, event};
 use hedgerow_protocol::{
-    AccessKeyRecord, AccountRecord, BackupTargetRecord, DiskEntry, DiskTenancy, Envelope,
-    HasSecrets, LEVEL_GUARDS, PeerRecord, RecordTable, RootCommand, RootOutcome, RootRefusal,
-    TenancyCommand, WebhookRecord, is_wrapped_secret,
+    AccessKeyRecord, AccountRecord, BackupTargetRecord, DestinationRecord, DiskEntry, DiskTenancy,
+    Envelope, HasSecrets, LEVEL_GUARDS, PeerRecord, RecordTable, RootCommand, RootOutcome,
+    RootRefusal, TenancyCommand, WebhookRecord, is_wrapped_secret,
 };
 
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT};
@@ -65,6 +65,7 @@ impl AdminService {
         (self.sweep_table::<BackupTargetRecord>(RecordTable::BACKUP_TARGETS, pass)).await?;
         (self.sweep_table::<AccountRecord>(RecordTable::ACCOUNTS, pass)).await?;
         (self.sweep_table::<WebhookRecord>(RecordTable::ALERTS, pass)).await?;
+        (self.sweep_table::<DestinationRecord>(RecordTable::DESTINATIONS, pass)).await?;
         if self.can_reach_peers() {
             (self.sweep_table::<PeerRecord>(RecordTable::PEERS, pass)).await?;
         }

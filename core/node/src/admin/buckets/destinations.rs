@@ -1,0 +1,129 @@
+//! The destinations of buckets' events: their records, by name.
+//!
+//! Invariants: only an admin's request sets a URL (`access/roles.rs`); no reply has more of it than
+//! its host, and a tenant's has not even that.
+
+use hedgerow_env::TenantId;
+use hedgerow_namespace::events::test_message;
+use hedgerow_protocol::{
+    BucketReply, DESTINATIONS_MAX, DestinationRecord, DestinationRequest, DestinationView,
+    LEVEL_APPLICATIONS, Principal, RecordTable, RefusalKind, Webhook, check_label,
+};
+
+use crate::admin::{AdminError, AdminService, check_extensions};
+
+const TABLE: RecordTable = RecordTable::DESTINATIONS;
+
+fn check_name(name: &str) -> Result<(), AdminError> {
+    check_label("destination", name, "").map_err(AdminError::invalid)
+}
+
+impl AdminService {
+    pub(super) async fn answer_destinations(
+        &self,
+        principal: &Principal,
+        request: DestinationRequest,
+    ) -> Result<BucketReply, AdminError> {
+        self.check_level(LEVEL_APPLICATIONS).await?;
+        match request {
+            DestinationRequest::List => self.list_destinations(principal.tenant()).await,
+            DestinationRequest::Set {
+                name,
+                webhook,
+                tenant,
+            } => {
+                self.set_destination(principal, name, *webhook, tenant)
+                    .await
+            }
+            DestinationRequest::Delete { name } => {
+                check_name(&name)?;
+                let remove = |_: Option<DestinationRecord>| Ok(None);
+                self.update_record(TABLE, name.as_bytes(), remove).await?;
+                Ok(BucketReply::Done)
+            }
+            DestinationRequest::Test { name } => self.test_destination(&name).await,
+        }
+    }
+
+    /// The destination of this name, with its secrets as they are stored. Linearizable.
+    pub(crate) async fn stored_destination(
+        &self,
+        name: &str,
+    ) -> Result<Option<DestinationRecord>, AdminError> {
+        check_name(name)?;
+        let (record, _) = self
+            .record::<DestinationRecord>(TABLE, name.as_bytes())
+            .await?;
+        (record.iter()).try_for_each(|record| check_extensions(&record.view.extensions))?;
+        Ok(record)
+    }
+
+    /// As [`Self::stored_destination`], with its secrets in the clear.
+    pub(crate) async fn destination(
+        &self,
+        name: &str,
+    ) -> Result<Option<DestinationRecord>, AdminError> {
+        let mut record = self.stored_destination(name).await?;
+        if let Some(record) = &mut record {
+            self.unwrap_secrets(record).await?;
+        }
+        Ok(record)
+    }
+
+    async fn list_destinations(&self, owner: Option<TenantId>) -> Result<BucketReply, AdminError> {
+        let records = self.records::<DestinationRecord>(TABLE, &[]).await?;
+        let mut views: Vec<_> = records.into_iter().map(|(_, record)| record.view).collect();
+        if let Some(owner) = owner {
+            views.retain(|view| view.serves(owner));
+            for view in &mut views {
+                view.host.clear();
+                view.changed_by.clear();
+            }
+        }
+        Ok(BucketReply::Destinations(views))
+    }
+
+    async fn set_destination(
+        &self,
+        principal: &Principal,
+        name: String,
+        webhook: Webhook,
+        tenant: Option<String>,
+    ) -> Result<BucketReply, AdminError> {
+        check_name(&name)?;
+        webhook.check().map_err(AdminError::invalid)?;
+        let mut view = DestinationView::default();
+        view.tenant = self
+            .listed_tenant(None, tenant.as_deref())
+            .await?
+            .zip(tenant);
+        (view.changed, view.changed_by) = (self.env.wall(), principal.name.clone());
+        (view.name, view.host) = (name, webhook.url.redacted());
+        let all = self.records::<DestinationRecord>(TABLE, &[]).await?;
+        if all.len() >= DESTINATIONS_MAX && !all.iter().any(|(_, it)| it.view.name == view.name) {
+            let text = format!("a cluster has at most {DESTINATIONS_MAX} destinations");
+            return Err(AdminError::Refused(RefusalKind::QUOTA_EXCEEDED, text));
+        }
+        let mut record = DestinationRecord { webhook, view };
+        self.wrap_given(&mut record).await?;
+        let replace = |_: Option<DestinationRecord>| Ok(Some(record.clone()));
+        (self.update_record(TABLE, record.view.name.as_bytes(), replace)).await?;
+        Ok(BucketReply::Destinations(vec![record.view]))
+    }
+
+    async fn test_destination(&self, name: &str) -> Result<BucketReply, AdminError> {
+        let Some(record) = self.destination(name).await? else {
+            let text =
+                format!("no destination is called {name}; `hedgerow destination list` shows them");
+            return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text));
+        };
+        let message = test_message(self.env.cluster_time().estimate);
+        match self.webhooks.post(&record.webhook, message).await {
+            Ok(()) => Ok(BucketReply::Done),
+            Err(reason) => Err(AdminError::Refused(
+                RefusalKind::OTHER,
+                format!("{name} did not accept the test event: {reason}"),
+            )),
+        }
+    }
+}
