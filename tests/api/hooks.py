@@ -10,6 +10,8 @@ def before_call(context, case, kwargs):
         raise RuntimeError("the webhook must be disabled in schemathesis.toml")
     if case.path == "/api/v1/backup-targets" and case.method.upper() != "GET":
         raise RuntimeError("adding a backup target must be disabled in schemathesis.toml")
+    if case.path.startswith("/api/v1/destinations/") and case.method.upper() in ("PUT", "POST"):
+        raise RuntimeError("setting or testing a destination must be disabled in schemathesis.toml")
     # The run's own token is listed by GET /tokens, so the run would try to revoke it.
     if case.path == "/api/v1/tokens/{name}" and (case.path_parameters or {}).get("name") == "dev":
         case.path_parameters["name"] = "not-dev"
