@@ -12,7 +12,7 @@ use hedgerow_protocol::{AccessKeyRecord, AccessKeyView, KeyLimits};
 use crate::limits::{Author, Limits, checked_policy};
 use crate::pattern::{Names, VALUE_BYTES_MAX};
 use crate::session::{Claims, POLICIES_BYTES_MAX, Session, SessionKey};
-use crate::{PolicyError, Query, SessionRequest, TemporaryCredentials, Verdict, is_like};
+use crate::{Action, PolicyError, Query, SessionRequest, TemporaryCredentials, Verdict, is_like};
 
 /// Why credentials are refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -142,6 +142,13 @@ impl Caller {
             subject: self.claims().and_then(|claims| claims.subject.as_deref()),
         };
         self.limits.decide(query, names)
+    }
+
+    /// Whether its limits make an exception for `action` somewhere, so that being allowed it for
+    /// one key says nothing of the keys that begin alike.
+    #[must_use]
+    pub fn has_exceptions(&self, action: Action) -> bool {
+        self.limits.may_deny(action)
     }
 
     fn claims(&self) -> Option<&Claims> {

@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::pattern::{Names, VALUE_BYTES_MAX};
 use crate::scope::Scope;
 use crate::statement::{self, Statement};
-use crate::{Query, Verdict, is_like};
+use crate::{Action, Query, Verdict, is_like};
 
 /// Most bytes of a key's policy, without white space. IAM allows a user's inline policies 2,048.
 pub const KEY_POLICY_BYTES_MAX: usize = 3072;
@@ -51,6 +51,15 @@ impl Limits {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.scopes.is_empty() && self.policies.is_empty()
+    }
+
+    /// Whether some statement denies `action`, whatever for.
+    pub(crate) fn may_deny(&self, action: Action) -> bool {
+        let (name, mut statements) = (action.qualified(), self.policies.iter().flatten());
+        statements.any(|statement| {
+            let excludes = statement.is_deny || statement.resources.is_negated;
+            excludes && statement.actions.includes(|one| is_like(one, &name))
+        })
     }
 
     pub(crate) fn decide(&self, query: Query<'_>, names: Names<'_>) -> Verdict {

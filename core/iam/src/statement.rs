@@ -83,12 +83,9 @@ pub(crate) fn from_json<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T> {
 /// The statements of a policy document.
 pub(crate) fn parse(text: &str) -> Result<Vec<Statement>> {
     let outline: Document<Value> = from_json(text)?;
-    match outline.version.as_deref() {
-        Some("2008-10-17") if text.contains("${") => {
-            refuse!(Malformed, "policy variables need the Version 2012-10-17")
-        }
-        None | Some("2012-10-17" | "2008-10-17") => {}
-        Some(_) => refuse!(Malformed, "Version must be 2012-10-17"),
+    let version = outline.version.as_deref();
+    if !matches!(version, None | Some("2012-10-17" | "2008-10-17")) {
+        refuse!(Malformed, "Version must be 2012-10-17");
     }
     let statements: Vec<StatementDocument> = match outline.statement.is_array() {
         true => from_json::<Document<_>>(text)?.statement,
@@ -97,7 +94,13 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Statement>> {
     if statements.is_empty() {
         refuse!(Malformed, "a policy needs a statement");
     }
-    statements.into_iter().map(Statement::parse).collect()
+    let parsed: Vec<_> = (statements.into_iter().map(Statement::parse)).collect::<Result<_>>()?;
+    // In that version they are literal text, which is seldom what its author meant.
+    let has_variables = |it: &Statement| it.patterns().any(|one| one.text().contains("${"));
+    if version == Some("2008-10-17") && parsed.iter().any(has_variables) {
+        refuse!(Malformed, "policy variables need the Version 2012-10-17");
+    }
+    Ok(parsed)
 }
 
 /// Refuses statements that would make a decision slow.

@@ -16,9 +16,9 @@ use tokio::sync::Semaphore;
 
 use crate::client::{Connection, HttpClient, Transport};
 
-/// From the call to the end of the response.
+/// From connecting to the end of the response.
 const POST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Connections to one server, whichever buckets they are for.
+/// Connections to one URL, whichever buckets they are for. A path that hangs takes none of another.
 const CONNECTIONS_MAX: usize = 32;
 /// An unused connection is closed this soon, since a simple server serves one at a time.
 const IDLE_TIME: Duration = Duration::from_millis(500);
@@ -27,7 +27,7 @@ const SERVER_IDLE_TIME: Duration = Duration::from_secs(300);
 /// Of a response's body, which is read only to reuse the connection.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
-/// The scheme and authority of a URL, and the authorities that are trusted for it.
+/// A URL, and the authorities that are trusted for it.
 type Origin = (String, Option<String>);
 type Servers = Mutex<BTreeMap<Origin, (Instant, Arc<Server>)>>;
 
@@ -67,7 +67,10 @@ impl WebhookClient {
         message: Bytes,
     ) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            let sent = self.env.timeout(POST_TIMEOUT, self.send(to, message));
+            let uri: Uri = to.url.0.parse().map_err(|_| "the URL is not valid")?;
+            let server = self.server(&uri, to.ca_pem.as_deref())?;
+            let _turn = server.turns.acquire().await;
+            let sent = (self.env).timeout(POST_TIMEOUT, self.send(&server, (&uri, to), message));
             let late = |_| format!("no answer within {} s", POST_TIMEOUT.as_secs());
             match sent.await.map_err(late)?? {
                 status if status.is_success() => Ok(()),
@@ -76,10 +79,12 @@ impl WebhookClient {
         })
     }
 
-    async fn send(&self, to: &Webhook, message: Bytes) -> Result<StatusCode, String> {
-        let uri: Uri = to.url.0.parse().map_err(|_| "the URL is not valid")?;
-        let server = self.server(&uri, to.ca_pem.as_deref())?;
-        let _turn = server.turns.acquire().await;
+    async fn send(
+        &self,
+        server: &Server,
+        (uri, to): (&Uri, &Webhook),
+        message: Bytes,
+    ) -> Result<StatusCode, String> {
         let mut reused = locked(&server.idle).pop().map(|(_, connection)| connection);
         loop {
             let is_new = reused.is_none();
@@ -90,7 +95,7 @@ impl WebhookClient {
             if !is_new && !connection.ready().await {
                 continue;
             }
-            let request = request(&uri, to, message.clone())?;
+            let request = request(uri, to, message.clone())?;
             match connection.send(request, RESPONSE_BYTES_MAX).await {
                 Ok(response) => {
                     if response.body().len() <= RESPONSE_BYTES_MAX {
@@ -107,8 +112,7 @@ impl WebhookClient {
 
     fn server(&self, uri: &Uri, ca_pem: Option<&str>) -> Result<Arc<Server>, String> {
         let authority = uri.authority().ok_or("the URL has no host")?;
-        let scheme = uri.scheme_str().unwrap_or_default();
-        let origin = (format!("{scheme}://{authority}"), ca_pem.map(str::to_owned));
+        let origin = (uri.to_string(), ca_pem.map(str::to_owned));
         let mut servers = locked(&self.servers);
         if let Some((used, server)) = servers.get_mut(&origin) {
             *used = self.env.now();

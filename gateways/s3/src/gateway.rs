@@ -20,7 +20,7 @@ use crate::request::Request;
 use crate::response::{self, Response, SetHeader as _};
 use crate::routes::Operation;
 use crate::signature::{self, Signed};
-use crate::sts::Issuers;
+use crate::sts::{Issuers, Roles};
 use crate::text::percent_encode;
 use crate::xml::DECLARATION;
 use crate::{S3Config, S3Options};
@@ -34,6 +34,7 @@ pub(crate) struct Gateway {
     pub(crate) options: S3Options,
     pub(crate) large_objects: LargeObjects,
     pub(crate) issuers: Issuers,
+    pub(crate) roles: Roles,
     next_request_id: AtomicU64,
 }
 
@@ -136,6 +137,7 @@ impl Gateway {
         let first = store.env().random("s3-request-id").bits();
         Ok(Self {
             issuers: Issuers::new(store.env(), &options.issuers)?,
+            roles: Roles::default(),
             large_objects: LargeObjects::new(store.clone()),
             store,
             config,

@@ -85,7 +85,7 @@ async fn post(session: &Session, tenant: &Tenant) -> Result<Response> {
     session.require(tenant, Level::Full)?;
     if session.is_narrowed() {
         return Err(Error::forbidden(
-            "access denied: a limited key or a session cannot change its account",
+            "access denied: a key with limits or an expiry, or a session, cannot change its account",
         ));
     }
     let changes = metadata::changes(&session.request, "account")?;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use hedgerow_env::{TenantId, WallTime};
 use hedgerow_iam::Action;
 use hedgerow_namespace::Bucket;
-use hedgerow_namespace::grants::{TenantIds, tenant_of_item};
+use hedgerow_namespace::grants::{TEMP_URL_KEYS, TenantIds, tenant_of_item};
 use hedgerow_protocol::{BucketConfig, BucketEntry, BucketUsage, Versioning};
 use hyper::{Method, StatusCode};
 
@@ -238,8 +238,15 @@ impl Changes {
         })
     }
 
-    /// Metadata can hold a key of temporary URLs, which opens the container as a policy could.
+    /// ACLs, and metadata such as that of CORS, open the container as a policy could.
     fn check_limits(&self, session: &Session, bucket: &str) -> Result<()> {
+        let is_key = |name: &&str| self.metadata.contains_key(*name);
+        if session.is_narrowed() && TEMP_URL_KEYS.iter().any(is_key) {
+            return Err(Error::forbidden(
+                "access denied: a key with limits or an expiry, or a session, cannot set a key of \
+                 temporary URLs",
+            ));
+        }
         if self.keeps_versions.is_some() {
             session.check_limits(bucket, Action::PutBucketVersioning, "")?;
         }

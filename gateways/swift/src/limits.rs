@@ -8,7 +8,12 @@ use hedgerow_namespace::Bucket;
 use hedgerow_protocol::Versioning;
 
 use crate::error::{Error, Result};
+use crate::names::Tenant;
+use crate::object::manifest::parse_dynamic;
 use crate::session::Session;
+
+/// More characters than a pattern has `?`s in a row, in practice.
+const PROBE_CHARS: usize = 256;
 
 /// What a request does in a container, in S3's terms.
 #[derive(Clone, Copy)]
@@ -93,6 +98,27 @@ impl Session {
         }
     }
 
+    /// A dynamic manifest's segments are read with the rights of its reader, who may have more. So
+    /// its writer must be allowed to read everything that it can name.
+    pub(crate) async fn check_manifest(&self, tenant: &Tenant, header: Option<&str>) -> Result<()> {
+        let (Some(caller), Some(header)) = (self.limited_caller(), header) else {
+            return Ok(());
+        };
+        let (container, prefix) = parse_dynamic(header)?;
+        let found = self.gateway.names.bucket(tenant.id, &container).await?;
+        let bucket = found.as_ref().map_or(container.as_str(), name_of);
+        self.check_limits(bucket, Action::ListBucket, &prefix)?;
+        // Only a pattern that ends in a wildcard matches such a key.
+        let any_key = format!("{prefix}{}", char::MAX.to_string().repeat(PROBE_CHARS));
+        self.check_limits(bucket, Action::GetObject, &any_key)?;
+        if caller.has_exceptions(Action::GetObject) {
+            return Err(Error::forbidden(
+                "access denied: a key whose policy denies some reads cannot write X-Object-Manifest",
+            ));
+        }
+        Ok(())
+    }
+
     /// Whether the caller may list all of a bucket, and so may know its totals.
     pub(crate) fn may_list_all(&self, bucket: &str) -> bool {
         self.verdict(bucket, Action::ListBucket, "") == Verdict::Allow
@@ -104,9 +130,9 @@ impl Session {
             || self.may_list_all(bucket)
     }
 
-    /// Whether the caller has limits, or is a session. A key of temporary URLs would give it more.
+    /// Whether the caller has limits, or an end. A key of temporary URLs would give it more.
     pub(crate) fn is_narrowed(&self) -> bool {
         let caller = self.user().and_then(|user| user.credentials.as_deref());
-        caller.is_some_and(|caller| caller.is_limited() || caller.session_name().is_some())
+        caller.is_some_and(|caller| caller.is_limited() || caller.expires().is_some())
     }
 }

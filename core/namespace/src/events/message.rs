@@ -13,7 +13,7 @@ use super::EventName;
 use crate::format::records::EventRecord;
 
 /// A key as S3's messages have it: encoded like a form's field, but with its slashes.
-pub(super) fn url_encoded(key: &str) -> String {
+fn url_encoded(key: &str) -> String {
     let mut encoded = String::with_capacity(key.len());
     for byte in key.bytes() {
         match byte {

@@ -11,8 +11,7 @@ use hedgerow_env::BoxFuture;
 pub(crate) use self::message::message;
 pub use self::message::test_message;
 pub(crate) use self::name::EventName;
-pub(crate) use self::rules::DOCUMENT;
-pub use self::rules::Notifications;
+pub use self::rules::{DOCUMENT, Notifications};
 
 /// A destination as one bucket may use it now.
 pub trait Destination: Send + Sync {

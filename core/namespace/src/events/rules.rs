@@ -9,10 +9,9 @@ use hedgerow_protocol::{
 use serde::{Deserialize, Serialize};
 
 use super::EventName;
-use super::message::url_encoded;
 
-/// The document that holds them, in JSON.
-pub(crate) const DOCUMENT: &str = "s3.notifications";
+/// The document of a bucket's configuration that holds its [`Notifications`], in JSON.
+pub const DOCUMENT: &str = "s3.notifications";
 /// Of a rule's id, and of its ARN.
 const NAME_BYTES_MAX: usize = 255;
 
@@ -98,12 +97,18 @@ impl Notifications {
     /// The rules that want this event: for each destination the first.
     pub(crate) fn matching(&self, name: EventName, key: &str) -> Vec<&NotificationRule> {
         let mut found: Vec<&NotificationRule> = Vec::new();
-        // S3 wants filters URL-encoded, and other stores want them as they are.
-        let encoded = url_encoded(key);
         for rule in &self.rules {
-            let fits = |key: &str| key.starts_with(&rule.prefix) && key.ends_with(&rule.suffix);
+            // S3 wants filters URL-encoded, and other stores want them as they are.
+            let begins = || {
+                key.starts_with(&rule.prefix)
+                    || key.as_bytes().starts_with(&url_decoded(&rule.prefix))
+            };
+            let ends = || {
+                key.ends_with(&rule.suffix) || key.as_bytes().ends_with(&url_decoded(&rule.suffix))
+            };
             if rule.events.iter().any(|event| name.is_named_by(event))
-                && (fits(key) || fits(&encoded))
+                && begins()
+                && ends()
                 && !found.iter().any(|one| one.destination == rule.destination)
             {
                 found.push(rule);
@@ -111,6 +116,25 @@ impl Notifications {
         }
         found
     }
+}
+
+/// A `%` without two hexadecimal digits stands for itself.
+fn url_decoded(text: &str) -> Vec<u8> {
+    let (mut decoded, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
+    while let Some((&first, after)) = rest.split_first() {
+        let digits = after.get(..2).filter(|_| first == b'%');
+        match digits.and_then(|digits| hex::decode(digits).ok()) {
+            Some(byte) => {
+                decoded.extend(byte);
+                rest = &after[2..];
+            }
+            None => {
+                decoded.push(if first == b'+' { b' ' } else { first });
+                rest = after;
+            }
+        }
+    }
+    decoded
 }
 
 fn check_rule(rule: &NotificationRule) -> Result<(), String> {

@@ -4,7 +4,7 @@
 //! a key's next event is posted only after the row of the one before has gone, so a new holder
 //! repeats at most one event of each key; nothing is posted without the lease.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Backoff, ContainerIndex, event};
+use hedgerow_env::{ContainerIndex, event};
 use hedgerow_protocol::{ObjectError, RowChange, Stamp, TRANSACTION_ROWS_MAX, Transaction};
 
 use super::Holder;
 use super::io::run_all;
-use super::outbox::{Queued, Span, next_wave};
+use super::outbox::{Pass, Queued, RETRIES, Span};
 use crate::events::{Destination, message};
 use crate::format::keys;
 use crate::format::records::{Totals, damaged, read};
@@ -28,19 +28,6 @@ const PAGE_ROWS: usize = TRANSACTION_ROWS_MAX / 2;
 const POSTS_AT_ONCE: usize = 16;
 /// Events collect for this long after a pass, so that many share a scan and a transaction.
 const GATHER_PAUSE: Duration = Duration::from_millis(150);
-/// Pauses after passes that delivered nothing. A destination that is back waits for the last.
-const RETRIES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
-
-/// One look at the head of a destination's queue.
-#[derive(Default)]
-struct Pass {
-    /// Read and not removed. Those of one key are in order.
-    waiting: Vec<Queued>,
-    /// The parts of its spans that were not read.
-    unread: Vec<Span>,
-    has_progressed: bool,
-    failure: Option<String>,
-}
 
 impl Holder {
     pub(super) async fn keep_delivering(&self) {
@@ -60,68 +47,42 @@ impl Holder {
     }
 
     async fn run_lane(&self, name: String) {
-        let mut retries = RETRIES;
+        let mut stalls = RETRIES;
         while self.is_serving() {
-            let spans = self.outbox.with(|outbox| outbox.take(&name));
-            if spans.is_empty() {
+            let begun = (self.outbox).with(|outbox| outbox.begin_pass(&name, self.env.now()));
+            let Some(mut pass) = begun else {
                 return;
-            }
-            let mut pass = Pass::default();
-            if let Err(error) = Box::pin(self.run_pass(&name, spans, &mut pass)).await {
+            };
+            if let Err(error) = Box::pin(self.run_pass(&name, &mut pass)).await {
                 pass.failure = Some(error);
             }
-            let is_done = pass.waiting.is_empty() && pass.failure.is_none();
-            let has_backlog = is_done && !pass.unread.is_empty();
-            if is_done || pass.has_progressed {
-                retries.reset();
+            let (is_stalled, has_backlog) = (pass.is_stalled(), pass.has_backlog);
+            let now = (self.env.now(), self.env.cluster_time().estimate);
+            let news = self.outbox.with(|outbox| outbox.end_pass(&name, pass, now));
+            if let Some(reason) = news.filter(|_| self.is_serving()) {
+                let bucket = &self.name;
+                event!(
+                    self.env,
+                    Warn,
+                    "bucket",
+                    "{bucket}: events for {name} wait: {reason}"
+                );
             }
-            self.end_pass(&name, pass);
-            match (is_done, has_backlog) {
-                (true, true) => {}
-                (true, false) => self.pause(GATHER_PAUSE).await,
-                (false, _) => self.pause(retries.next_pause()).await,
+            if is_stalled {
+                self.pause(stalls.next_pause()).await;
+                continue;
+            }
+            stalls.reset();
+            if !has_backlog {
+                self.pause(GATHER_PAUSE).await;
             }
         }
     }
 
-    fn end_pass(&self, name: &str, pass: Pass) {
-        let left = pass.waiting.iter().map(|event| Span {
-            partition: event.partition,
-            first: event.stamp,
-            last: event.stamp,
-        });
-        let failure = pass.failure.filter(|_| self.is_serving());
-        let is_news = self.outbox.with(|outbox| {
-            for span in left.chain(pass.unread) {
-                outbox.note(name, span);
-            }
-            outbox.set_oldest(name, pass.waiting.iter().map(|it| it.record.time).min());
-            outbox.set_failure(name, failure.clone())
-        });
-        if let Some(reason) = failure.filter(|_| is_news) {
-            let bucket = &self.name;
-            event!(
-                self.env,
-                Warn,
-                "bucket",
-                "{bucket}: events for {name} wait: {reason}"
-            );
-        }
-    }
-
-    async fn run_pass(&self, name: &str, spans: Vec<Span>, pass: &mut Pass) -> Result<(), String> {
-        pass.unread.clone_from(&spans);
-        let pages = spans.iter().map(|span| self.read_events(name, *span));
-        let pages = run_all(pages.collect())
-            .await
-            .map_err(|it| it.to_string())?;
-        pass.unread.clear();
-        for (events, rest) in pages {
-            pass.waiting.extend(events);
-            pass.unread.extend(rest);
-        }
-        let oldest = pass.waiting.iter().map(|event| event.record.time).min();
-        self.outbox.with(|outbox| outbox.set_oldest(name, oldest));
+    async fn run_pass(&self, name: &str, pass: &mut Pass) -> Result<(), String> {
+        self.read_spans(name, pass).await;
+        self.outbox
+            .with(|outbox| outbox.set_oldest(name, pass.oldest()));
         let settings = self.outbox.with(|outbox| Arc::clone(&outbox.settings));
         let is_inherited = |event: &mut Queued| event.record.queue != settings.queue;
         let inherited = pass.waiting.extract_if(.., is_inherited).collect();
@@ -132,20 +93,42 @@ impl Holder {
         let Some(destination) = self.unless_closing(self.ledger.destination(name)).await? else {
             return self.discard_events(name, pass).await;
         };
-        let mut blocked = BTreeSet::new();
-        while self.may_post() && blocked.len() < POSTS_AT_ONCE {
-            let wave = next_wave(&mut pass.waiting, &blocked);
+        loop {
+            let wave = pass.next_wave();
             if wave.is_empty() {
-                break;
+                return Ok(());
             }
             let to = (&*destination, settings.region.as_str());
-            let (accepted, mut left) = self.post_wave(to, wave, &mut pass.failure).await;
+            let (accepted, mut unsent) = self.post_wave(to, wave, pass).await;
             self.count_events(name, "delivered", accepted.len());
-            blocked.extend(left.iter().map(|event| event.record.key.clone()));
-            pass.waiting.append(&mut left);
+            let has_given_up = !unsent.is_empty();
+            pass.waiting.append(&mut unsent);
             self.remove_events(name, accepted, pass).await?;
+            if has_given_up {
+                return Ok(());
+            }
         }
-        Ok(())
+    }
+
+    /// Reads a page of each span. A partition that cannot be read holds no other back.
+    async fn read_spans(&self, name: &str, pass: &mut Pass) {
+        let mut reads = Vec::new();
+        for span in std::mem::take(&mut pass.unread) {
+            reads.push(async move { Ok((span, self.read_events(name, span).await)) });
+        }
+        for (span, page) in run_all(reads).await.unwrap_or_default() {
+            match page {
+                Ok((events, rest)) => {
+                    pass.waiting.extend(events);
+                    pass.has_backlog |= rest.is_some();
+                    pass.unread.extend(rest);
+                }
+                Err(error) => {
+                    pass.failure = Some(format!("they cannot be read: {error}"));
+                    pass.unread.push(span);
+                }
+            }
+        }
     }
 
     /// The first events in `span`, and what is left of it.
@@ -190,13 +173,13 @@ impl Holder {
         }
     }
 
-    /// Returns the events that were accepted, and the others. It gives up once as many requests in a
-    /// row have failed as are in flight, so single events that are refused hold no others back.
+    /// Returns the events that were accepted, and those that were not sent. The others go back to
+    /// the pass and block their keys. It gives up after [`POSTS_AT_ONCE`] failures in a row.
     async fn post_wave(
         &self,
         (destination, region): (&dyn Destination, &str),
         wave: Vec<Queued>,
-        failure: &mut Option<String>,
+        pass: &mut Pass,
     ) -> (Vec<Queued>, Vec<Queued>) {
         let post = |event: Queued| async move {
             let of_bucket = (self.name.as_str(), destination.owner());
@@ -204,7 +187,7 @@ impl Holder {
             (self.unless_closing(destination.post(body)).await, event)
         };
         let (mut unsent, mut posts) = (wave.into_iter(), FuturesUnordered::new());
-        let (mut accepted, mut left, mut failures_in_a_row) = (Vec::new(), Vec::new(), 0);
+        let (mut accepted, mut failures_in_a_row) = (Vec::new(), 0);
         loop {
             if self.may_post() {
                 let room = POSTS_AT_ONCE.saturating_sub(posts.len() + failures_in_a_row);
@@ -212,8 +195,9 @@ impl Holder {
             }
             match posts.next().await {
                 Some((Err(reason), event)) if !active(Mutant::RefusedEventRemoved) => {
-                    (*failure, failures_in_a_row) = (Some(reason), failures_in_a_row + 1);
-                    left.push(event);
+                    (pass.failure, failures_in_a_row) = (Some(reason), failures_in_a_row + 1);
+                    pass.blocked.insert(event.record.key.clone());
+                    pass.waiting.push(event);
                 }
                 Some((_, event)) => {
                     failures_in_a_row = 0;
@@ -222,8 +206,7 @@ impl Holder {
                 None => break,
             }
         }
-        left.extend(unsent);
-        (accepted, left)
+        (accepted, unsent.collect())
     }
 
     async fn discard_events(&self, name: &str, pass: &mut Pass) -> Result<(), String> {

@@ -112,7 +112,8 @@ impl EventQueue {
     pub(crate) fn condition(&self, node: &str, now: WallTime) -> Option<Condition> {
         let (status, seconds) = (&self.status, self.waited_seconds(now));
         let is_full = status.queued >= u64::from(status.limit);
-        if seconds < LATE_SECONDS && !is_full {
+        // A small queue is also full for moments while its destination keeps up.
+        if seconds < LATE_SECONDS && (!is_full || status.failures.is_empty()) {
             return None;
         }
         let mut detail = format!("{} of at most {} events wait", status.queued, status.limit);

@@ -323,13 +323,24 @@ impl<'a> Access<'a> {
             ObjectError::DeleteMarker { stamp, is_null } => Some(text::version_id(stamp, is_null)),
             _ => return error.into(),
         };
-        let listing = Subject {
-            prefix: Some(subject.key),
+        let listing = |prefix| Subject {
+            prefix: Some(prefix),
             ..Subject::default()
         };
-        if self.check(Action::ListBucket, listing).is_err() {
+        // File systems over S3 look for an object of a folder's name before they list the folder.
+        let folder = format!("{}/", subject.key);
+        let verdict = (self.call).verdict(self.name(), Action::ListBucket, listing(subject.key));
+        let prefix = if verdict == Verdict::Silent {
+            &folder
+        } else {
+            subject.key
+        };
+        if self.check(Action::ListBucket, listing(prefix)).is_err() {
+            // The same refusal as for a key that exists.
             let action = action.for_version(subject.version);
-            return error!(AccessDenied, "s3:{} is not allowed", action.name());
+            let limited = self.call.check_limits(self.name(), action, subject).err();
+            return limited
+                .unwrap_or_else(|| error!(AccessDenied, "s3:{} is not allowed", action.name()));
         }
         let Some(marker) = marker else {
             return Error::from(error).with_header("x-amz-delete-marker", false);

@@ -131,15 +131,15 @@ pub(super) async fn role_with_web_identity(gateway: &Gateway, form: &Form) -> Re
     let mut request = session_request(gateway, form).await?;
     request.expires = request.expires.min(identity.expires);
     let name = request.name.clone();
-    let keys = gateway.store.service().access_keys().await?;
-    let key = (keys.iter()).find(|key| account_name(key) == tenant && key.name == role);
-    let holder = match key {
-        Some(key) => gateway.store.key_holder(&key.id).await?.ok(),
-        None => None,
-    };
+    let holder = gateway
+        .roles
+        .find(&gateway.store, &format!("{tenant}/{role}"))
+        .await?;
     let (issuer, subject) = (identity.issuer.as_str(), identity.subject.as_str());
-    let issued = holder.and_then(|holder| holder.assume_for((issuer, subject), request));
-    let (Some(issued), Some(key)) = (issued, key) else {
+    let issued = holder
+        .as_ref()
+        .and_then(|holder| holder.assume_for((issuer, subject), request));
+    let (Some(issued), Some(holder)) = (issued, holder) else {
         refuse!(
             AccessDenied,
             "the subject {subject:?} of {issuer} may not assume {arn}: that key does not exist, \
@@ -149,7 +149,7 @@ pub(super) async fn role_with_web_identity(gateway: &Gateway, form: &Form) -> Re
     let issued = issued.map_err(refused_policy)?;
     let mut xml = Xml::with_namespace("AssumeRoleWithWebIdentityResponse", NAMESPACE);
     xml.element("AssumeRoleWithWebIdentityResult", |xml| {
-        write_session(&issued, key, &name, xml);
+        write_session(&issued, holder.key(), &name, xml);
         xml.text("SubjectFromWebIdentityToken", subject)
             .text("Audience", &identity.audience)
             .text("Provider", issuer);

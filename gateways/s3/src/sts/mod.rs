@@ -6,6 +6,7 @@
 mod assume;
 mod issuer;
 mod jwt;
+mod roles;
 
 use std::collections::BTreeMap;
 
@@ -17,6 +18,7 @@ use sha2::{Digest as _, Sha256};
 
 pub use self::issuer::IssuerConfig;
 pub(crate) use self::issuer::Issuers;
+pub(crate) use self::roles::Roles;
 use crate::error::{Error, Result};
 use crate::gateway::Gateway;
 use crate::request::Request;

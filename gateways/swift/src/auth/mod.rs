@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use hedgerow_http::Client;
 use hedgerow_namespace::grants::{TenantIds, tenant_of_item};
-use hedgerow_protocol::{Principal, Role};
+use hedgerow_protocol::{ACCESS_KEY_ID_BYTES, Principal, Role};
 use hmac::{KeyInit, Mac};
 
 pub(crate) use self::keystone::Keystone;
@@ -77,9 +77,13 @@ impl User {
     pub(crate) fn is_named(&self, item: &str, tenants: Option<&TenantIds>, owner: &Tenant) -> bool {
         match (&self.identity, item.split_once(':')) {
             (_, Some(("*", "*"))) => true,
-            // A key's id is unique, whichever account it logs in to.
+            // A derived id is unique, whichever account it logs in to. An imported one may be the
+            // name of somebody else's user.
             (Identity::Key { id, .. }, Some((account, user))) if user != "*" => {
-                !account.starts_with('.') && user == id
+                let account = account.strip_prefix(ACCOUNT_PREFIX).unwrap_or(account);
+                let is_own = self.tenant.as_ref().is_some_and(|own| own.name == account);
+                let is_derived = id.len() == ACCESS_KEY_ID_BYTES && id.starts_with("HR");
+                !account.starts_with('.') && user == id && (is_derived || is_own)
             }
             (
                 Identity::Key {

@@ -50,6 +50,7 @@ pub(super) async fn put(session: &Session, place: Place<'_>, mut body: Body) -> 
 pub(super) async fn post(session: &Session, place: Place<'_>) -> Result<Response> {
     let bucket = place.open(session, Action::PutObject).await?;
     let (request, now) = (&session.request, session.env().cluster_time().latest);
+    (session.check_manifest(place.tenant, request.header("x-object-manifest"))).await?;
     // Expiry removes a version for good, which a guest's DELETE cannot.
     let may_expire =
         bucket.config().versioning == Versioning::Off || session.level(place.tenant) == Level::Full;
@@ -100,6 +101,8 @@ impl<'a> Writer<'a> {
         }
         let now = session.env().cluster_time().latest;
         attributes::apply(&mut attributes, &session.request, place.key, now)?;
+        let manifest = attributes.notes.get(DYNAMIC_NOTE).map(String::as_str);
+        session.check_manifest(place.tenant, manifest).await?;
         if attributes.expires.is_some() {
             session.check_may_expire(&bucket, place.key)?;
         }

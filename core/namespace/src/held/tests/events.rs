@@ -12,7 +12,7 @@ struct Inbox {
     records: Vec<Value>,
     is_down: bool,
     is_deleted: bool,
-    /// Events of this key are refused.
+    /// Events of the keys that begin with this are refused.
     refused_key: Option<&'static str>,
 }
 
@@ -45,7 +45,8 @@ impl Destination for Receiver {
             self.0.env.sleep(Duration::from_millis(delay)).await;
             let record = serde_json::from_slice::<Value>(&message).unwrap()["Records"][0].take();
             let mut inbox = self.0.inboxes[self.1].lock().unwrap();
-            if inbox.is_down || inbox.refused_key == record["s3"]["object"]["key"].as_str() {
+            let is_refused = |prefix| text(&record, "key").starts_with(prefix);
+            if inbox.is_down || inbox.refused_key.is_some_and(is_refused) {
                 return Err("it answered 500".into());
             }
             inbox.records.push(record);
@@ -194,6 +195,48 @@ async fn a_refused_event_waits_and_holds_back_only_its_key() {
     bed.inbox(0).refused_key = None;
     let late = ["ObjectCreated:Put bad", "ObjectRemoved:Delete bad"];
     assert_eq!(bed.received(0).await, late);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pages_of_refused_events_starve_no_other_key() {
+    let bed = Bed::with(
+        Geometry {
+            partitions: 1,
+            ..GEOMETRY
+        },
+        0,
+    );
+    bed.notify(vec![rule("hook", "ObjectCreated:*")]).await;
+    (bed.world().is_strict, bed.inbox(0).refused_key) = (false, Some("bad"));
+    for index in 0..340 {
+        bed.put(&format!("bad{}", index.max(300)), b"").await;
+    }
+    bed.sleep(Duration::from_secs(30)).await;
+    bed.put("good", b"").await;
+    assert_eq!(bed.received(0).await, ["ObjectCreated:Put good"]);
+    bed.inbox(0).refused_key = None;
+    bed.sleep(Duration::from_secs(10)).await;
+    assert_eq!((bed.received(0).await.len(), bed.queued().await), (340, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_that_cannot_be_read_is_reported_and_holds_no_other_back() {
+    let bed = Bed::notifying(0).await;
+    (bed.world().is_strict, bed.inbox(0).is_down) = (false, true);
+    for key in ["a", "photos/cat.jpg"] {
+        bed.put(key, b"").await;
+    }
+    bed.crash();
+    let partition = crate::format::keys::partition_of("a", GEOMETRY.partitions).0 as usize;
+    for (row, value) in &mut bed.world().contents.rows[partition] {
+        if row.starts_with(b"q") {
+            value.truncate(5);
+        }
+    }
+    bed.inbox(0).is_down = false;
+    assert_eq!(bed.received(0).await, ["ObjectCreated:Put photos/cat.jpg"]);
+    let status = bed.bucket.event_queue().await.unwrap();
+    assert!(status.oldest.is_some() && status.failures[0].1.contains("cannot be read"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use hedgerow_env::TenantId;
 use hedgerow_namespace::Bucket;
+use hedgerow_namespace::events::{self, Notifications};
 use hedgerow_namespace::grants::{
     self, AccessRows, CloneTarget, ContainerSettings, Identities, POLICY,
 };
@@ -153,8 +154,10 @@ impl AdminService {
         let (name, source) = (&new.name, &parent.record);
         let target = CloneTarget::new(name, tenancy.tenant, Some(source.tenant));
         let config = now.config_of_clone(&then, target);
-        let is_narrowed = config != *then.config();
-        if is_narrowed || now.void_more_than(&then) {
+        let mut inherited = then.config().clone();
+        let had_rules = inherited.documents.remove(events::DOCUMENT).is_some();
+        let is_narrowed = config != inherited;
+        if is_narrowed || had_rules || now.void_more_than(&then) {
             self.check_proxies_await_access(name).await?;
             (new.options.extensions).set(TAG_AWAITS_ACCESS, Vec::new());
         }
@@ -163,6 +166,12 @@ impl AdminService {
             warnings.push(format!(
                 "{name} grants less than its snapshot did: only what {} still grants, within its \
                  quotas, and no other owner's keys of temporary URLs or Keystone roles",
+                source.name
+            ));
+        }
+        if Notifications::of(then.config()).is_ok_and(|it| !it.rules.is_empty()) {
+            warnings.push(format!(
+                "{name} has none of the notification rules of {}",
                 source.name
             ));
         }

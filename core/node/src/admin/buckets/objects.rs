@@ -5,8 +5,9 @@
 use bytes::Bytes;
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    BucketEntry, BucketRef, BucketReply, DeleteObject, LISTED_MAX, ListRange, OBJECT_KEY_BYTES_MAX,
-    ObjectAction, ObjectReply, PutObject, RefusalKind,
+    BucketEntry, BucketRef, BucketReply, DeleteObject, EventOrigin, LEVEL_APPLICATIONS, LISTED_MAX,
+    ListRange, OBJECT_KEY_BYTES_MAX, ObjectAction, ObjectChange, ObjectReply, Principal, PutObject,
+    RefusalKind,
 };
 
 use crate::admin::{AdminError, AdminService};
@@ -64,14 +65,14 @@ impl AdminService {
 
     pub(super) async fn put_object(
         &self,
-        owner: Option<TenantId>,
+        caller: &Principal,
         bucket: &BucketRef,
         object: Box<PutObject>,
         data: Bytes,
     ) -> Result<BucketReply, AdminError> {
-        let entry = self.bucket_seen(owner, bucket).await?;
+        let entry = self.bucket_seen(caller.tenant(), bucket).await?;
         self.proxy_for_contents(&entry.disk.record)?;
-        let action = ObjectAction::Put(object);
+        let action = self.attributed(ObjectChange::Put(object), caller);
         match self.serve_object(&entry, action, data).await? {
             ObjectReply::Head(head) => Ok(BucketReply::Object(head)),
             _ => Err(unexpected()),
@@ -80,11 +81,11 @@ impl AdminService {
 
     pub(super) async fn delete_object(
         &self,
-        owner: Option<TenantId>,
+        caller: &Principal,
         bucket: &BucketRef,
         key: String,
     ) -> Result<BucketReply, AdminError> {
-        let entry = self.bucket_seen(owner, bucket).await?;
+        let entry = self.bucket_seen(caller.tenant(), bucket).await?;
         // With versioning, deleting a mistyped key would leave a delete marker.
         let (version, missing) = (Default::default(), format!("there is no object {key:?}"));
         let head = ObjectAction::Head {
@@ -97,11 +98,23 @@ impl AdminService {
             }
             found => found?,
         };
-        let action = ObjectAction::Delete(Box::new(DeleteObject {
+        let change = ObjectChange::Delete(Box::new(DeleteObject {
             key,
             ..DeleteObject::default()
         }));
-        self.serve_object(&entry, action, Bytes::new()).await?;
+        (self.serve_object(&entry, self.attributed(change, caller), Bytes::new())).await?;
         Ok(BucketReply::Done)
+    }
+
+    /// Has the change's events name the caller, once every holder understands that.
+    fn attributed(&self, change: ObjectChange, caller: &Principal) -> ObjectAction {
+        if self.groups.directory().view().state.feature_level < LEVEL_APPLICATIONS {
+            return change.into();
+        }
+        let mut origin = Box::<EventOrigin>::default();
+        let source = caller.source.parse::<std::net::SocketAddr>();
+        origin.address = source.map_or_else(|_| caller.source.clone(), |it| it.ip().to_string());
+        origin.principal.clone_from(&caller.name);
+        ObjectAction::Attributed { change, origin }
     }
 }
