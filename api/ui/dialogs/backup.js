@@ -88,8 +88,9 @@ export function Restore({ target, backup }) {
   };
   const kind = backup.bucket ? "bucket" : backup.share ? "share" : "block";
   const time = backup.taken_at ? ` as it was on ${absoluteTime(backup.taken_at)}` : "";
+  const made = kind === "block" ? `disk of ${bytes(backup.size_bytes)}` : kind;
   return html`<${FormDialog} title="Restore ${backup.disk}" action="Restore" wide onSubmit=${start}>
-    <p class="muted">Makes a new disk of ${bytes(backup.size_bytes)} from ${backup.disk}${time}.</p>
+    <p class="muted">Makes a new ${made} from ${backup.disk}${time}.</p>
     <${NameField} label="Name of the new disk" maxlength="128" ...${bind("name")} />
     <div class="columns fields">
       <${SelectField} label="Class of service" options=${classes} ...${bind("className")}

@@ -101,9 +101,9 @@ export function EndLockOverride() {
   const { values, bind } = useForm({ sure: false });
   const end = () =>
     send("PATCH", "/settings", { lock_override: false, force: true }).then(
-      () => "The override is off.",
+      () => "Object locks are absolute.",
     );
-  return html`<${FormDialog} title="Turn the override off for good?" action="Turn off" danger
+  return html`<${FormDialog} title="Make object locks absolute?" action="Make absolute" danger
     disabled=${!values.sure} onSubmit=${end}>
     <p>
       Nobody can then delete or revert a bucket until all its retentions and legal holds have ended,

@@ -28,6 +28,11 @@ function change({ action, target, parameters, reason }) {
     ${reason && html`<div class="muted small">${capitalise(reason)}</div>`}`;
 }
 
+/** @param {Api.AuditEntry} entry */
+function who({ actor, source }) {
+  return html`<div class="whole-words">${twoLines(actor, source)}</div>`;
+}
+
 export function Audit() {
   const [actor, target] = [useFilter("actor"), useFilter("target")];
   const entries = usePages("/audit", { actor: actor.applied, target: target.applied });
@@ -41,7 +46,7 @@ export function Audit() {
       : table("Audit log", items, ({ id }) => id, [
           { title: "Change", cell: change },
           { title: "Outcome", cell: ({ outcome }) => statusBadge(OUTCOMES[outcome]) },
-          { title: "Who", kind: "double", cell: (entry) => twoLines(entry.actor, entry.source) },
+          { title: "Who", kind: "wide", cell: who },
           {
             title: "When",
             kind: "wide",

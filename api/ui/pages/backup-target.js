@@ -91,8 +91,9 @@ function backupTable(target, backups) {
     { title: "Taken", cell: (one) => twoLines(html`<${Ago} time=${one.taken_at} />`, kind(one)) },
     {
       title: "Data",
-      cell: ({ data_bytes: data, size_bytes: size }) =>
-        twoLines(bytes(data), size != null && `of ${bytes(size)}`),
+      // The size of a bucket or a share is only that of its address space.
+      cell: ({ data_bytes: data, size_bytes: size, bucket, share }) =>
+        twoLines(bytes(data), !bucket && !share && size != null && `of ${bytes(size)}`),
     },
     may("operate") && { title: "Actions", kind: "actions", cell: (one) => actions(target, one) },
   ]);

@@ -48,9 +48,13 @@ function Healing() {
 function ObjectLock() {
   /** @type {Resource<Api.ClusterSettings>} */
   const resource = useResource("/settings", SLOW_POLL_MS);
-  const end = html`<${Button} onClick=${() => openDialog(EndLockOverride, {})}>Turn off<//>`;
+  const end = html`<${Button} onClick=${() => openDialog(EndLockOverride, {})}>
+    Make locks absolute
+  <//>`;
   const facts = (/** @type {Api.ClusterSettings} */ { settings }) =>
-    html`<${Facts} rows=${[["Override", settings.lock_override ? "On" : "Off for good"]]} />`;
+    html`<${Facts} rows=${[
+      ["Operators can override locks", settings.lock_override ? "Yes" : "No, locks are absolute"],
+    ]} />`;
   return html`<${Card} title="Object lock"
     summary="Whether an operator can delete or revert a bucket that has locked versions."
     actions=${may("administer") && resource.data?.settings.lock_override && end}>
