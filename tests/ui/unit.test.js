@@ -7,6 +7,7 @@ import { SIZE_UNITS, quantity, valueOf } from "../../api/ui/components/quantity.
 import { accessChange, accessValues } from "../../api/ui/dialogs/access-fields.js";
 import { scheduleOf, scheduleValues } from "../../api/ui/dialogs/schedule-fields.js";
 import { path } from "../../api/ui/lib/api.js";
+import { withRule } from "../../api/ui/lib/bucket-rules.js";
 import { bytes, latency, printable } from "../../api/ui/lib/format.js";
 import { hostCommands, mountCommands, nvmeCommands } from "../../api/ui/lib/host-commands.js";
 import { dataRanges, foreignFormat } from "../../api/ui/lib/images.js";
@@ -110,4 +111,10 @@ test("a name cannot add to a path", () => {
 test("figures have three digits and a unit", () => {
   assert.deepEqual([0, 1023, 1536, null].map(bytes), ["0 B", "1,023 B", "1.5 KiB", "–"]);
   assert.deepEqual([0.00025, 0.01234, 2].map(latency), ["250 µs", "12.3 ms", "2 s"]);
+});
+
+test("a rule that another user has changed is neither replaced nor removed", () => {
+  const [seen, changed] = [1, 2].map((days) => ({ id: "old", days }));
+  assert.throws(() => withRule([changed], seen, { id: "old", days: 3 }), /changed or removed/);
+  assert.throws(() => withRule([changed], seen, undefined), /changed or removed/);
 });

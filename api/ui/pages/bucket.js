@@ -1,8 +1,9 @@
-// The page of one bucket: its totals, its objects, and the actions on it.
+// The page of one bucket: its totals, its objects, its configuration, and the actions on it.
 
 import { codingFigures } from "../components/coding.js";
 import { openDialog } from "../components/dialog.js";
 import { Badge, Button, Card, Meter, Notice, Page, Stat } from "../components/layout.js";
+import { withCommands } from "../components/prose.js";
 import { Empty, Loaded } from "../components/states.js";
 import { DeleteBucket, EditQuotas } from "../dialogs/bucket.js";
 import { hasCode, path } from "../lib/api.js";
@@ -14,18 +15,23 @@ import { link, route } from "../lib/router.js";
 import { may } from "../lib/session.js";
 import { useStore } from "../lib/store.js";
 import { Objects } from "./bucket-objects.js";
+import { Configuration, Endpoints, Notifications } from "./bucket-settings.js";
 import { mirrorNotice } from "./mirrors.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { Resource } from "../lib/resource.js" */
 
 const PARENT = { href: link("buckets"), label: "Buckets" };
+const TABS = [
+  { id: "", label: "Objects", content: Contents },
+  { id: "configuration", label: "Configuration", content: Configuration },
+  { id: "notifications", label: "Notifications", content: Notifications },
+];
 
 /** @param {{ item: string }} props */
 export function Bucket({ item: name }) {
   /** @type {Resource<Api.BucketDetails>} */
   const resource = useResource(path`/buckets/${name}`);
-  const prefix = useStore(route).query.get("prefix") ?? "";
   const bucket = resource.data;
   if (hasCode(resource.error, "not_found")) {
     return html`<${Page} title=${name} parent=${PARENT}>
@@ -47,20 +53,39 @@ export function Bucket({ item: name }) {
   ];
   const { condition } = bucket;
   const tone = condition?.health === "critical" ? "bad" : "warn";
-  const objects = may("provision")
-    ? html`<${Objects} key=${prefix} bucket=${bucket} prefix=${prefix} />`
-    : html`<${Card}><${Empty} icon="lock" title="Your role does not show objects" /><//>`;
   return html`<${Page} title=${name} parent=${PARENT} summary=${bucket.description} badges=${badges}
     actions=${actions(bucket)}>
-    ${condition && html`<${Notice} tone=${tone}>${capitalise(condition.message)}<//>`}
+    ${condition && notice([tone, capitalise(condition.message)])}
     ${bucket.faulty_sources.map(sourceFault).map(notice)}
-    ${bucket.warnings.map((text) => html`<${Notice} tone="warn">${capitalise(text)}<//>`)}
+    ${bucket.warnings.map((text) => notice(["warn", capitalise(text)]))}
     ${bucket.object_lock && html`<${Notice} tone="info">${lockText(bucket.object_lock)}<//>`}
     ${bucket.mirror && mirrorNotice(bucket.mirror)}
     <${Loaded} resource=${resource}>${figures}<//>
     ${codingFigures(bucket.coding)}
-    ${objects}
+    <${Tabs} bucket=${bucket} />
   <//>`;
+}
+
+/** @param {{ bucket: Api.BucketDetails }} props */
+function Tabs({ bucket }) {
+  const chosen = useStore(route).query.get("tab");
+  const open = TABS.find(({ id }) => id === chosen) ?? TABS[0];
+  const tab = (/** @type {typeof open} */ { id, label }) =>
+    html`<a href=${link("buckets", bucket.name) + (id && `?tab=${id}`)}
+      aria-current=${id === open.id ? "page" : undefined}>${label}</a>`;
+  return html`
+    <nav class="tabs" aria-label="Views of the bucket">${TABS.map(tab)}</nav>
+    <${open.content} bucket=${bucket} />
+  `;
+}
+
+/** @param {{ bucket: Api.BucketDetails }} props */
+function Contents({ bucket }) {
+  const prefix = useStore(route).query.get("prefix") ?? "";
+  const objects = may("provision")
+    ? html`<${Objects} key=${prefix} bucket=${bucket} prefix=${prefix} />`
+    : html`<${Card}><${Empty} icon="lock" title="Your role does not show objects" /><//>`;
+  return html`${!prefix && html`<${Endpoints} bucket=${bucket} />`}${objects}`;
 }
 
 /** @param {Api.ObjectLock} lock */
@@ -72,7 +97,7 @@ function lockText({ default_mode: mode, default_days: days, default_years: years
 
 /** @param {string[]} problem */
 function notice([tone, text]) {
-  return html`<${Notice} tone=${tone}>${text}<//>`;
+  return html`<${Notice} tone=${tone}>${withCommands(text)}<//>`;
 }
 
 /** @param {Api.BucketDetails} bucket */
@@ -120,7 +145,7 @@ function figures({ quota_bytes: size, quota_objects: objects, versioning, ...buc
     <//>
     <${Stat} label="Versioning" value=${versioning ? capitalise(versioning) : UNKNOWN}
       detail="${bytes(bucket.total_bytes - bucket.bytes)} in old versions and parts" />
-    <${Stat} label="Policy" value=${bucket.class ?? "Custom"}
+    <${Stat} label="Storage policy" value=${bucket.class ?? "Custom"}
       detail=${copiesSummary(bucket.policy, bucket.erasure)} />
   </div>`;
 }

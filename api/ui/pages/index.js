@@ -9,6 +9,7 @@ import { Buckets } from "./buckets.js";
 import { Classes } from "./classes.js";
 import { Damage } from "./damage.js";
 import { Dashboard } from "./dashboard.js";
+import { Destinations } from "./destinations.js";
 import { Disk } from "./disk.js";
 import { Disks, Shares } from "./disks.js";
 import { Keys } from "./keys.js";
@@ -42,6 +43,7 @@ export const NAVIGATION = {
     { id: "shares", label: "Shares", icon: "folder", page: Shares, detail: Disk },
     { id: "buckets", label: "Buckets", icon: "bucket", page: Buckets, detail: Bucket },
     { id: "keys", label: "Access keys", icon: "lock", page: Keys },
+    { id: "destinations", label: "Destinations", icon: "bell", page: Destinations, needs: "view" },
     {
       id: "backups",
       label: "Backups",

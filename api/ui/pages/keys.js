@@ -1,19 +1,22 @@
 // The access keys of S3 and Swift.
 
 import { confirmAction, openDialog } from "../components/dialog.js";
-import { Ago, Button, Card, Page } from "../components/layout.js";
+import { Ago, Badge, Button, Card, Page } from "../components/layout.js";
 import { usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
-import { CreateKey } from "../dialogs/key.js";
+import { CreateKey, ShowKey } from "../dialogs/key.js";
 import { path, send } from "../lib/api.js";
-import { UNKNOWN } from "../lib/format.js";
+import { UNKNOWN, printable } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { SLOW_POLL_MS } from "../lib/resource.js";
 import { may } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { List } from "../components/pager.js" */
+
+/** A key's details have the others. */
+const SCOPES_SHOWN = 3;
 
 function addButton() {
   return (
@@ -36,6 +39,38 @@ function deleteButton({ id, name }) {
   return html`<${Button} kind="small danger" label="Delete ${name}" onClick=${ask}>Delete<//>`;
 }
 
+/** @param {Api.AccessKey} key */
+function access(key) {
+  const { name, buckets, policy, issuer } = key;
+  const isLimited = buckets.length > 0 || policy;
+  const more = buckets.length - SCOPES_SHOWN;
+  const scopes = buckets.slice(0, SCOPES_SHOWN).map(printable).join(", ");
+  const limits = [
+    scopes && `Only ${scopes}${more > 0 ? ` and ${more} more` : ""}`,
+    policy && "Has a policy",
+    issuer && `Role for ${issuer}`,
+  ].filter(Boolean);
+  const show = () => openDialog(ShowKey, { accessKey: key });
+  return html`
+    <div class="row">
+      ${key.read_only ? "Read-only" : isLimited ? "Limited" : "Full"}
+      ${
+        limits.length > 0 &&
+        html`<${Button} kind="small" label="Details of ${name}" onClick=${show}>Details<//>`
+      }
+    </div>
+    ${limits.map((text) => html`<div class="muted small clamp">${text}</div>`)}
+  `;
+}
+
+/** @param {Api.AccessKey} key */
+function expiry({ expires }) {
+  if (!expires) return "Never";
+  const time = html`<${Ago} time=${expires} />`;
+  if (Date.parse(expires) > Date.now()) return time;
+  return twoLines(html`<${Badge} tone="bad">Expired<//>`, time);
+}
+
 /** @param {List<Api.AccessKey>} keys */
 function keyTable({ items }) {
   if (items.length === 0) {
@@ -46,7 +81,8 @@ function keyTable({ items }) {
   return table("Access keys", items, ({ id }) => id, [
     { title: "Name", cell: ({ name, id }) => twoLines(name, html`<code>${id}</code>`) },
     { title: "Tenant", cell: ({ tenant }) => tenant ?? UNKNOWN },
-    { title: "Access", cell: (key) => (key.read_only ? "Read-only" : "Full") },
+    { title: "Expires", cell: expiry },
+    { title: "Access", kind: "wide", cell: access },
     { title: "Class", kind: "minor", cell: (key) => key.class ?? UNKNOWN },
     {
       title: "Created",

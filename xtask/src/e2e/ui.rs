@@ -33,6 +33,9 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("snapshot and clone a disk in the plug-in's frame", || {
         run("vsphere.test.js")
     })?;
+    step("configure a bucket, a key and a destination", || {
+        run("buckets.test.js")
+    })?;
     dev.interrupt()?;
     passed(&report)
 }

@@ -1,0 +1,174 @@
+// A bucket's settings, limited keys and destinations, at a phone's width against `hedgerow dev`.
+// An admin adds a destination, a tenant configures its bucket, and a viewer only looks.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { after, test } from "node:test";
+import { loaded, openBrowser, overflow } from "./browser.js";
+
+const { origin } = new URL(process.env.HEDGEROW_API ?? "");
+const admin = process.env.HEDGEROW_TOKEN;
+const BUCKET = "/buckets/logs";
+const MARKUP = `<img src=x>${"long".repeat(20)}/`;
+
+const authorizations = [];
+const receiver = createServer((request, response) => {
+  authorizations.push(request.headers.authorization);
+  response.end();
+});
+await once(receiver.listen(0, "127.0.0.1").unref(), "listening");
+
+const { browser, page, problems } = await openBrowser(origin);
+const dialog = page.getByRole("dialog");
+const click = (name) => page.getByRole("button", { name, exact: true }).first().click();
+const fill = (label, text) => dialog.getByLabel(label, { exact: true }).fill(text);
+after(() => browser.close());
+await page.setViewportSize({ width: 360, height: 740 });
+
+async function api(method, path, body) {
+  const headers = { Authorization: `Bearer ${admin}`, "Content-Type": "application/json" };
+  const url = `${origin}/api/v1${path}`;
+  const response = await fetch(url, { method, headers, body: JSON.stringify(body) });
+  const text = await response.text();
+  assert.ok(response.ok, text);
+  return JSON.parse(text || "null");
+}
+const settings = () => api("GET", `${BUCKET}/settings`);
+
+async function visit(route, heading) {
+  await page.goto(`${origin}/#/${route}`);
+  await loaded(page, heading);
+}
+
+async function signIn(token) {
+  await page.goto("about:blank");
+  await page.goto(`${origin}/#token=${token}`);
+  await loaded(page, "Dashboard");
+}
+
+async function checkLayout() {
+  assert.equal(await overflow(page), 0);
+  assert.equal(await page.locator("main img, dialog img").count(), 0);
+}
+
+async function submit(name) {
+  await checkLayout();
+  await dialog.getByRole("button", { name, exact: true }).click();
+  await dialog.waitFor({ state: "detached" });
+}
+
+await api("POST", "/tenants", { name: "shop" });
+await api("POST", "/buckets", { name: "logs", tenant: "shop" });
+const tenant = await api("POST", "/tokens", { name: "shop", role: "tenant", tenant: "shop" });
+const viewer = await api("POST", "/tokens", { name: "guest", role: "viewer" });
+
+test("an admin adds a destination, which gets the test event with its token", async () => {
+  await signIn(admin);
+  await visit("destinations", "Destinations");
+  await click("Add destination");
+  await fill("Name", "hook");
+  await fill("URL", `http://127.0.0.1:${receiver.address().port}/events`);
+  await fill("Token", "s3cret");
+  await submit("Save");
+  await click("Test hook");
+  await page.getByText("hook accepted a test event.").waitFor();
+  assert.deepEqual(authorizations, ["Bearer s3cret"]);
+});
+
+test("a tenant enables versioning, and a refused policy stays in its field", async () => {
+  await signIn(tenant.secret);
+  await visit("buckets/logs", "logs");
+  const s3 = (await settings()).endpoints.find(({ protocol }) => protocol === "s3");
+  await page.getByText(`aws --endpoint-url ${s3.url} s3 ls s3://logs/`).waitFor();
+  await page.getByRole("link", { name: "Configuration" }).click();
+  await click("Enable versioning");
+  await submit("Enable");
+  const policy = (bucket) => {
+    const Resource = `arn:aws:s3:::${bucket}/${MARKUP}*`;
+    const Statement = [{ Effect: "Allow", Principal: "*", Action: "s3:GetObject", Resource }];
+    return JSON.stringify({ Version: "2012-10-17", Statement });
+  };
+  await click("Set policy");
+  await fill("Policy", policy("other"));
+  await click("Save");
+  await dialog.getByRole("alert").getByText("The policy is refused").waitFor();
+  // The browser logs each refusal.
+  assert.match(problems.pop() ?? "", /422/);
+  assert.equal(await dialog.getByRole("textbox").inputValue(), policy("other"));
+  await fill("Policy", policy("logs"));
+  await submit("Save");
+  const stored = await settings();
+  assert.deepEqual([stored.versioning, stored.policy], ["enabled", policy("logs")]);
+});
+
+test("an edit keeps its rule's tags, and a rule that another user adds meanwhile", async () => {
+  const tagged = { id: "tagged", tags: { kind: MARKUP }, larger_than: 5, days: 30 };
+  await api("PUT", `${BUCKET}/lifecycle`, { rules: [tagged] });
+  await page.reload();
+  await click("Edit tagged");
+  await fill("Age in days", "7");
+  const rules = [tagged, { id: "other", upload_days: 2 }];
+  const [first, second] = (await api("PUT", `${BUCKET}/lifecycle`, { rules })).lifecycle;
+  await submit("Save rule");
+  assert.deepEqual((await settings()).lifecycle, [{ ...first, days: 7 }, second]);
+  await click("Remove other");
+  await submit("Remove rule");
+  assert.deepEqual((await settings()).lifecycle, [{ ...first, days: 7 }]);
+});
+
+test("a notification rule is added, and a limited key shows its role but no secret", async () => {
+  await visit("buckets/logs?tab=notifications", "logs");
+  await click("Add rule");
+  await dialog.getByLabel("Destination").selectOption("hook");
+  await dialog.getByLabel("Expired", { exact: true }).check();
+  await fill("Prefix", MARKUP);
+  await submit("Save rule");
+  const [{ destination, events, prefix }] = (await settings()).notifications;
+  assert.deepEqual([destination, prefix], ["hook", MARKUP]);
+  assert.deepEqual(events, ["s3:ObjectCreated:*", "s3:LifecycleExpiration:*"]);
+
+  await visit("keys", "Access keys");
+  await click("Create key");
+  await fill("Name", "job");
+  await fill("Expires after", "2");
+  await fill("Buckets and prefixes", `logs/${MARKUP}\n\n`);
+  await dialog.getByText("Web identity").click();
+  await fill("Issuer", "https://issuer.invalid");
+  await fill("Subjects", "repo:shop/*");
+  await dialog.getByRole("button", { name: "Create key" }).click();
+  await dialog.getByText("AWS_ROLE_ARN=arn:aws:iam::shop:role/job").waitFor();
+  assert.doesNotMatch(await dialog.innerText(), /AWS_SECRET/);
+  await submit("Done");
+  const row = page.getByRole("row").filter({ hasText: `Only logs/${MARKUP}` });
+  await row.getByText("in 48 h").waitFor();
+  await page.clock.setFixedTime(Date.now() + 3 * 86_400_000);
+  await page.reload();
+  await row.getByText("Expired").waitFor();
+  await checkLayout();
+});
+
+test("a viewer sees the rules, and has no button that changes anything", async () => {
+  await signIn(viewer.secret);
+  for (const [route, heading, text] of [
+    ["buckets/logs?tab=configuration", "logs", `Tag kind=${MARKUP}`],
+    ["buckets/logs?tab=notifications", "logs", `Prefix ${MARKUP}`],
+    ["destinations", "Destinations", "All buckets"],
+  ]) {
+    await visit(route, heading);
+    await page.getByText(text).waitFor();
+    await checkLayout();
+    assert.equal(await page.locator("main").getByRole("button", { name: /^(?!Copy)/ }).count(), 0);
+  }
+});
+
+test("deleting a destination warns that its events are discarded", async () => {
+  await signIn(admin);
+  await visit("destinations", "Destinations");
+  await click("Actions on hook");
+  await click("Delete");
+  await dialog.getByText("The events that wait for it are discarded").waitFor();
+  await submit("Delete destination");
+  assert.deepEqual((await api("GET", "/destinations")).items, []);
+  assert.deepEqual(problems, []);
+});
