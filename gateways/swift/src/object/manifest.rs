@@ -184,7 +184,7 @@ pub(super) fn raw(segments: &[Segment]) -> Bytes {
 }
 
 /// The container and the prefix that `X-Object-Manifest` names.
-pub(super) fn parse_dynamic(header: &str) -> Result<(String, String)> {
+pub(crate) fn parse_dynamic(header: &str) -> Result<(String, String)> {
     let invalid = || Error::bad_request("X-Object-Manifest must be CONTAINER/PREFIX");
     let decoded = text::decode(header).ok_or_else(invalid)?;
     if decoded.starts_with('/') || !decoded.contains('/') {

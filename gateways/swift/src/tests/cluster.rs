@@ -8,14 +8,14 @@ use hedgerow_env::{BoxFuture, FamilyId, Generation, TenantId, VirtualDiskId};
 use hedgerow_namespace::{Account, ObjectService};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, BucketConfig, BucketEntry, BucketShape, BucketUsage,
-    ClassRecord, Deletion, DiskEntry, DiskRecord, DiskState, ListRange, Listing, NewBucket,
-    ObjectAction, ObjectError, ObjectHead, ObjectRange, ObjectReply, Principal,
+    ClassRecord, Deletion, DiskEntry, DiskRecord, DiskState, KeyLimits, ListRange, Listing,
+    NewBucket, ObjectAction, ObjectError, ObjectHead, ObjectRange, ObjectReply, Principal,
 };
 
 type Answer<T> = BoxFuture<'static, Result<T, ObjectError>>;
 type Reply = Result<(ObjectReply, Bytes), ObjectError>;
 
-/// By id. Each has the keys `NAME` and `NAMEREADER`, in upper case.
+/// By id. Each has the keys `NAME`, `NAMEAPP`, `NAMEBRIEF` and `NAMEREADER`, in upper case.
 const TENANTS: [&str; 3] = ["none", "acme", "rival"];
 pub(super) const SECRET: &str = "secret";
 /// So few that listings need several pages.
@@ -28,6 +28,8 @@ pub(super) struct Cluster(Mutex<State>);
 pub(super) struct State {
     pub(super) buckets: BTreeMap<String, Held>,
     pub(super) keys_are_deleted: bool,
+    /// By the id of their key.
+    pub(super) limits: BTreeMap<&'static str, KeyLimits>,
     /// The outcome of every change.
     pub(super) failure: Option<ObjectError>,
     accounts: BTreeMap<TenantId, Account>,
@@ -104,16 +106,22 @@ impl ObjectService for Cluster {
     }
 
     fn access_key(&self, id: &str) -> Answer<Option<Arc<AccessKeyRecord>>> {
-        let name = id.trim_end_matches("READER").to_lowercase();
+        let base = ["APP", "BRIEF", "READER"]
+            .iter()
+            .find_map(|it| id.strip_suffix(it));
+        let name = base.unwrap_or(id).to_lowercase();
         let tenant = tenant_id(&name).filter(|_| !self.state().keys_are_deleted);
         ready(Ok(tenant.map(|tenant| {
-            let view = AccessKeyView {
+            let mut view = AccessKeyView {
                 id: id.into(),
                 tenant,
                 tenant_name: (tenant.0 != 0).then_some(name),
                 read_only: id.ends_with("READER"),
                 ..AccessKeyView::default()
             };
+            if let Some(limits) = self.state().limits.get(id) {
+                view.set_limits(limits);
+            }
             let secret = SECRET.into();
             Arc::new(AccessKeyRecord { secret, view })
         })))
@@ -182,7 +190,10 @@ impl Held {
                 self.config = *config;
                 ObjectReply::Config(None)
             }
-            ObjectAction::Usage => ObjectReply::Usage(BucketUsage::default()),
+            ObjectAction::Usage => ObjectReply::Usage(BucketUsage {
+                objects: self.objects.len() as u64,
+                ..BucketUsage::default()
+            }),
             ObjectAction::Put(put) => {
                 let head = ObjectHead {
                     key: put.key.clone(),

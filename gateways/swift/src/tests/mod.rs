@@ -5,6 +5,7 @@ mod cluster;
 mod containers;
 mod keystone;
 mod large;
+mod limits;
 mod objects;
 
 use std::sync::Arc;
