@@ -2,15 +2,19 @@
 //!
 //! Invariant: a bucket is looked up by name once, and each change names that bucket by its id.
 
+mod notify;
 mod text;
+
+use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{ArgGroup, Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{
-    AdminError, Bucket, BucketChange, BucketDetails, BucketSpec, DiskChange, ErrorCode,
-    HasPolicy as _,
+    AdminError, Bucket, BucketChange, BucketDetails, BucketSetting, BucketSettings, BucketSpec,
+    DiskChange, ErrorCode, HasPolicy as _,
 };
+use hedgerow_protocol::EVENT_QUEUE_MAX;
 use serde_json::json;
 
 use crate::client::Session;
@@ -18,7 +22,12 @@ use crate::disk::services::{FixedFlags, RefusedFlags};
 use crate::disk::{CommonFlags, PolicyFlags, trimmed, unless_none};
 use crate::limit::{Limit, QosFlags};
 use crate::out::say;
-use crate::{confirm, render};
+use crate::{confirm, render, text_file};
+
+const SET_EXAMPLES: &str = "\
+Examples:
+  hedgerow bucket set photos --quota 500GiB --versioning on
+  hedgerow bucket set photos --policy public-read.json";
 
 /// `hedgerow bucket ...`
 #[derive(Subcommand, Debug)]
@@ -31,13 +40,18 @@ pub(crate) enum BucketCommand {
         #[arg(long)]
         tenant: Option<String>,
     },
-    /// Show a bucket's exact totals, quotas, versioning, object lock and policy
+    /// Show a bucket's endpoints, exact totals, quotas, versioning, policy and notifications
+    #[command(after_help = "Example:\n  hedgerow bucket show photos")]
     Show {
         /// The bucket's name
         name: String,
     },
-    /// Change a bucket's quotas, policy, owner or limits, also while it is in use
+    /// Change a bucket's quotas, versioning, policy, owner or limits, also while it is in use
+    #[command(after_help = SET_EXAMPLES)]
     Set(SetBucket),
+    /// Add, list and remove the rules that send a bucket's events to webhooks
+    #[command(subcommand, after_help = notify::EXAMPLE)]
+    Notify(notify::NotifyCommand),
     /// Delete a bucket that has no objects, versions or snapshots
     Delete {
         /// The bucket's name
@@ -122,11 +136,46 @@ pub(crate) struct SetBucket {
     /// Whether the bucket refuses to be deleted
     #[arg(long, group = "setting", action = clap::ArgAction::Set, value_name = "BOOL")]
     protect: Option<bool>,
+    /// Keep the versions that are overwritten or deleted. `off` suspends that, and keeps the versions
+    /// that exist
+    #[arg(long, group = "setting", value_name = "STATE", value_parser = ["on", "off"])]
+    versioning: Option<String>,
+    /// Set the S3 bucket policy to the JSON document in this file, or `-` for standard input
+    #[arg(long, group = "setting", value_name = "FILE")]
+    policy: Option<PathBuf>,
+    /// Remove the S3 bucket policy
+    #[arg(long, group = "setting", conflicts_with = "policy")]
+    no_policy: bool,
+    /// Refuse changes while this many events wait for delivery, 1 to 1000000
+    #[arg(long, group = "setting", value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(EVENT_QUEUE_MAX)))]
+    event_queue_limit: Option<u32>,
     #[command(flatten)]
     qos: QosFlags,
 }
 
 impl SetBucket {
+    /// Each with its name. The policy comes first, since it is the likeliest to be refused.
+    fn settings(&self) -> anyhow::Result<Vec<(&'static str, BucketSetting)>> {
+        let policy = self
+            .policy
+            .as_deref()
+            .map(text_file::read_policy)
+            .transpose()?;
+        let policy = (policy.is_some() || self.no_policy).then_some(BucketSetting::Policy(policy));
+        let versioning = (self.versioning.as_ref()).map(|it| BucketSetting::Versioning(it == "on"));
+        let limit = self.event_queue_limit.map(BucketSetting::EventQueueLimit);
+        let all = [
+            ("policy", policy),
+            ("versioning", versioning),
+            ("event queue limit", limit),
+        ];
+        Ok(all
+            .into_iter()
+            .filter_map(|(name, it)| Some((name, it?)))
+            .collect())
+    }
+
     pub(crate) fn disk_change(&self) -> DiskChange {
         let policy = self.common.policy.fields();
         DiskChange {
@@ -188,6 +237,7 @@ pub(crate) fn run(
             }
             BucketCommand::Show { name } => show_with_backup(session, &name).await?,
             BucketCommand::Set(options) => set(session, options).await?,
+            BucketCommand::Notify(command) => notify::run(session, command).await?,
             BucketCommand::Delete { name, force, yes } => {
                 delete(session, &name, force, yes).await?
             }
@@ -232,8 +282,14 @@ async fn set(session: &Session, options: SetBucket) -> anyhow::Result<()> {
     let bucket = find(session, &options.name).await?;
     let change = options.disk_change();
     options.common.policy.confirm(client).await?;
+    let (mut changed, mut warnings, mut settings) = (Vec::new(), Vec::new(), None);
+    for (name, setting) in options.settings()? {
+        let changing = client.configure_bucket(&bucket, setting);
+        let result = session.wait("changing the bucket", changing).await;
+        settings = Some(after(&changed, result)?);
+        changed.push(name);
+    }
     let changes_disk = change != DiskChange::default();
-    let mut warnings = Vec::new();
     if changes_disk {
         let disk = (session.wait("looking up the bucket", client.show_disk(&bucket.name))).await?;
         if disk.disk.id != bucket.id {
@@ -241,10 +297,8 @@ async fn set(session: &Session, options: SetBucket) -> anyhow::Result<()> {
             return Err(AdminError::new(ErrorCode::NotFound, text).into());
         }
         let changing = client.change_disk(&disk, change);
-        warnings = session
-            .wait("changing the bucket", changing)
-            .await?
-            .warnings;
+        let result = session.wait("changing the bucket", changing).await;
+        warnings = after(&changed, result)?.warnings;
     }
     let mut details = match options.quotas.change() {
         None => show(session, &bucket.name).await?,
@@ -253,14 +307,33 @@ async fn set(session: &Session, options: SetBucket) -> anyhow::Result<()> {
             let set = session.wait("setting its quota", setting).await;
             match changes_disk {
                 true => set.context("the bucket was changed, but setting its quota failed")?,
-                false => set?,
+                false => after(&changed, set)?,
             }
         }
     };
     warnings.retain(|warning| !details.warnings.contains(warning));
     details.warnings.extend(warnings);
-    print_details(session, &details);
+    let settings = match settings {
+        Some(settings) => Some(settings),
+        None => settings_if_known(session, &mut details).await,
+    };
+    match session.options.json {
+        true => say!(
+            "{}",
+            render::json(&json!({ "bucket": details, "settings": settings }))
+        ),
+        false => say!("{}", text::details(&details, settings.as_ref())),
+    }
     Ok(())
+}
+
+/// An error names the settings that were `changed` before it.
+fn after<T>(changed: &[&str], result: Result<T, AdminError>) -> anyhow::Result<T> {
+    match changed {
+        [] => Ok(result?),
+        _ => result
+            .with_context(|| format!("its {} changed, but not the rest", changed.join(" and "))),
+    }
 }
 
 async fn delete(session: &Session, name: &str, force: bool, yes: bool) -> anyhow::Result<()> {
@@ -304,24 +377,43 @@ async fn show(session: &Session, name: &str) -> Result<BucketDetails, AdminError
     session.wait("looking up the bucket", showing).await
 }
 
+async fn settings(session: &Session, name: &str) -> Result<BucketSettings, AdminError> {
+    let showing = session.client.bucket_settings(name);
+    session
+        .wait("looking up the bucket's settings", showing)
+        .await
+}
+
+/// `None` from an older node, and while the bucket's holder does not answer.
+async fn settings_if_known(
+    session: &Session,
+    details: &mut BucketDetails,
+) -> Option<BucketSettings> {
+    // The holder has just failed to answer, and a warning says so.
+    details.versioning?;
+    match settings(session, &details.bucket.name).await {
+        Ok(settings) => return Some(settings),
+        Err(error) if error.code == ErrorCode::NeedsUpgrade => {}
+        Err(error) => {
+            (details.warnings).push(format!("its endpoints and rules are unknown: {error}"))
+        }
+    }
+    None
+}
+
 async fn show_with_backup(session: &Session, name: &str) -> Result<(), AdminError> {
-    let details = show(session, name).await?;
+    let mut details = show(session, name).await?;
+    let settings = settings_if_known(session, &mut details).await;
     let backup = crate::backup::schedules::of_disk(session, name).await;
     if session.options.json {
         say!(
             "{}",
-            render::json(&json!({ "bucket": details, "backup": backup }))
+            render::json(&json!({ "bucket": details, "settings": settings, "backup": backup }))
         );
     } else {
         let fields = backup.as_ref().map(crate::backup::schedules::fields);
-        say!("{}{}", text::details(&details), fields.unwrap_or_default());
+        let text = text::details(&details, settings.as_ref());
+        say!("{text}{}", fields.unwrap_or_default());
     }
     Ok(())
-}
-
-fn print_details(session: &Session, details: &BucketDetails) {
-    match session.options.json {
-        true => say!("{}", render::json(&json!({ "bucket": details }))),
-        false => say!("{}", text::details(details)),
-    }
 }

@@ -6,6 +6,7 @@
 mod api;
 mod cache;
 mod gateways;
+mod issuers;
 mod keystone;
 mod kms;
 mod listener;
@@ -336,7 +337,7 @@ fn parse_as(text: &str, directory: &Path, edit: fn(&mut File)) -> anyhow::Result
             .api
             .map(|table| api::resolve(&mut places, table, directory))
             .transpose()?,
-        gateways: gateways::resolve(&mut places, (file.s3, file.swift), node.roles, directory)?,
+        gateways: gateways::resolve(&mut places, (file.s3, file.swift), &node, directory)?,
         data_directory: data_directory.into(),
         disk_metrics: file.disk_metrics.unwrap_or(true),
         performance,

@@ -89,6 +89,18 @@ pub(crate) struct DevOptions {
     /// Where the S3 gateway listens [default: 127.0.0.1:7900, or a free port if that is taken]
     #[arg(long, value_name = "ADDR:PORT")]
     s3: Option<String>,
+    /// Accept this OpenID Connect issuer's tokens for temporary S3 credentials. Its keys are
+    /// discovered below the URL
+    #[arg(long, value_name = "URL")]
+    issuer: Option<String>,
+    /// The claim `aud` that those tokens must have
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "issuer",
+        default_value = "sts.amazonaws.com"
+    )]
+    audience: String,
     /// Where the Swift gateway listens [default: 127.0.0.1:7980, or a free port if that is taken]
     #[arg(long, value_name = "ADDR:PORT")]
     swift: Option<String>,
@@ -308,6 +320,7 @@ async fn start_nodes(
         options.nvme = (number == 0).then(|| nvme.clone());
         let node = Node::start_with(env, config, options).await?;
         crate::tls::report(&node, None);
+        gateway::install_webhooks(&node);
         nodes.push(node);
     }
     Ok(nodes)
@@ -528,14 +541,14 @@ async fn serve(
     let asked = [(Gateway::S3, &options.s3), (Gateway::Swift, &options.swift)];
     for (gateway, address) in asked {
         if let Some(address) = address {
-            gateways.push(gateway.serve_at(first, address).await?);
+            gateways.push(gateway.serve_at(first, address, options).await?);
         }
     }
     let api = web::serve(first, options.api.as_deref()).await?;
     let (mut endpoints, credentials) = make_ready(nodes, size_bytes, directory).await?;
     for (gateway, address) in asked {
         if address.is_none() {
-            gateways.push(gateway.serve(first).await?);
+            gateways.push(gateway.serve(first, options).await?);
         }
     }
     let nfs = first.endpoints().remove("nfs");

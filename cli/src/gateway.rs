@@ -1,15 +1,19 @@
-//! Connects a node to its S3 and Swift gateways.
+//! Connects a node to its S3 and Swift gateways, and to the webhooks of buckets' events.
 //!
 //! They are started here and not by the node, because the simulator does not run HTTP.
 
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use hedgerow_env::event;
+use bytes::Bytes;
+use hedgerow_env::{BoxFuture, event};
+use hedgerow_http::webhook::WebhookClient;
 use hedgerow_http::{Server, ServerConfig};
-use hedgerow_node::Node;
-use hedgerow_protocol::LEVEL_OBJECTS;
+use hedgerow_node::{Node, WebhookSender};
+use hedgerow_protocol::{LEVEL_OBJECTS, Webhook};
 use hedgerow_s3::{S3Config, S3Options};
 use hedgerow_swift::SwiftConfig;
 
@@ -28,6 +32,10 @@ pub(crate) struct GatewayOptions {
     pub(crate) protocol: Protocol,
     /// The file that holds Keystone's password.
     pub(crate) secret_file: Option<SecretFile>,
+    /// The endpoint that clients are shown, instead of an address.
+    pub(crate) public_url: Option<String>,
+    /// Where clients reach it at the virtual address of the node's pair.
+    pub(crate) shared_address: Option<SocketAddr>,
 }
 
 /// Where a section's secret is written.
@@ -54,6 +62,38 @@ impl Protocol {
     }
 }
 
+struct Webhooks(WebhookClient);
+
+impl WebhookSender for Webhooks {
+    fn post<'a>(&'a self, to: &'a Webhook, message: Bytes) -> BoxFuture<'a, Result<(), String>> {
+        self.0.post(to, message)
+    }
+}
+
+/// Lets `node` deliver events. A proxy without a gateway can hold a bucket too.
+pub(crate) fn install_webhooks(node: &Node) {
+    node.set_webhook_sender(Arc::new(Webhooks(WebhookClient::new(node.env().clone()))));
+}
+
+/// The names by which clients may call the node `name` that is advertised at `address`.
+pub(crate) fn own_names(name: &str, address: &str, public_url: Option<&str>) -> Vec<String> {
+    let machine = crate::pki::host_name().unwrap_or_default();
+    let short = machine.split('.').next().unwrap_or_default();
+    let public = public_url.and_then(|url| url.split('/').nth(2));
+    let authorities = [address, public.unwrap_or_default()].into_iter();
+    let hosts = authorities
+        .filter(|it| !it.starts_with('['))
+        .map(crate::pki::host_of);
+    let mut names = Vec::from_iter(
+        ([name, &machine, short].into_iter().chain(hosts))
+            .filter(|host| !host.is_empty() && host.parse::<IpAddr>().is_err())
+            .map(|host| host.trim_end_matches('.').to_ascii_lowercase()),
+    );
+    names.sort();
+    names.dedup();
+    names
+}
+
 /// Serves the buckets through `node`, whose own key and certificate are in the file `credential`.
 pub(crate) async fn serve(
     node: &Node,
@@ -77,6 +117,13 @@ pub(crate) async fn serve(
     if let Some(drain) = node.drain() {
         server.join(drain);
     }
+    let scheme = if is_plain { "http" } else { "https" };
+    let shared = (options.shared_address).map(|address| format!("{scheme}://{address}"));
+    let endpoint = options
+        .public_url
+        .or(shared)
+        .unwrap_or_else(|| server.url());
+    node.advertise_object_endpoint(name, endpoint.trim_end_matches('/'));
     if is_plain && !api::is_loopback(server.address()) {
         let url = server.url();
         event!(

@@ -18,6 +18,7 @@ mod client;
 mod cluster;
 mod config_file;
 mod confirm;
+mod destination;
 mod dev;
 mod disk;
 mod doctor;
@@ -61,6 +62,7 @@ mod task;
 mod tenant;
 #[cfg(feature = "testing")]
 mod testing;
+mod text_file;
 mod tls;
 mod token;
 mod top;
@@ -147,7 +149,15 @@ enum Command {
         #[command(subcommand)]
         command: share::ShareCommand,
     },
-    /// Create, list and delete access keys for S3 and Swift
+    /// Define the webhooks to which buckets can send events
+    #[command(after_help = destination::EXAMPLES)]
+    Destination {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: destination::DestinationCommand,
+    },
+    /// Create, import, list and delete access keys for S3 and Swift
     Key {
         #[command(flatten)]
         options: ClientOptions,
@@ -347,6 +357,7 @@ impl Command {
             Self::Disk { options, .. }
             | Self::Bucket { options, .. }
             | Self::Share { options, .. }
+            | Self::Destination { options, .. }
             | Self::Key { options, .. }
             | Self::Snapshot { options, .. }
             | Self::Backup { options, .. }
@@ -460,6 +471,9 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
         Command::Disk { options, command } => disk::run(&open(options)?, *command).await,
         Command::Bucket { options, command } => bucket::run(&open(options)?, command).await,
         Command::Share { options, command } => share::run(&open(options)?, command).await,
+        Command::Destination { options, command } => {
+            destination::run(&open(options)?, command).await
+        }
         Command::Key { options, command } => key::run(&open(options)?, command).await,
         Command::Snapshot { options, command } => snapshot::run(&open(options)?, command).await,
         Command::Backup { options, command } => {

@@ -84,6 +84,7 @@ async fn run_node(
         }
     };
     tls::report(&node, tls.as_ref());
+    gateway::install_webhooks(&node);
     node.set_disk_metrics(file.disk_metrics);
     crate::doctor::install_inspector(&node, &name, Some((path, protocols)));
     if recovery {

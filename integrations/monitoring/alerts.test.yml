@@ -354,3 +354,29 @@ tests:
           - exp_labels: { job: "hedgerow", severity: "warning" }
             exp_annotations:
               summary: "No node can list the mirrors; try `hedgerow mirror list`."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_conditions{job="hedgerow",node="node-1",cause="events"}
+        values: 1x20
+      - series: hedgerow_bucket_events_waited_seconds{job="hedgerow",node="node-1",bucket="photos"}
+        values: 0+60x20
+      - series: hedgerow_bucket_events_queued{job="hedgerow",node="node-1",bucket="photos"}
+        values: 0+10x10 100x9
+      - series: hedgerow_bucket_events_limit{job="hedgerow",node="node-1",bucket="photos"}
+        values: 100x20
+    alert_rule_test:
+      - { alertname: HedgerowIoBlocked, eval_time: 5m }
+      - { alertname: HedgerowEventQueueFull, eval_time: 9m }
+      - alertname: HedgerowEventsUndelivered
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1", bucket: "photos" }
+            exp_annotations:
+              summary: "Events of the bucket photos wait for delivery; try `hedgerow destination test`."
+      - alertname: HedgerowEventQueueFull
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "critical", node: "node-1", bucket: "photos" }
+            exp_annotations:
+              summary: "The bucket photos refuses changes, since its event queue is full; see `hedgerow alert list`."

@@ -151,7 +151,7 @@ groups:
           summary: "{{ $labels.node }} cannot unwrap keys; see `hedgerow kms status`."
 
       - alert: HedgerowIoBlocked
-        expr: hedgerow_conditions{cause!~"key|held|slow|replica_lag|mtu|drive_hung|bucket_key"} > 0
+        expr: hedgerow_conditions{cause!~"key|held|slow|replica_lag|mtu|drive_hung|bucket_key|events"} > 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -170,6 +170,20 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.node }} has found a fault ({{ $labels.cause }}); `hedgerow alert list` says where."
+
+      - alert: HedgerowEventsUndelivered
+        expr: hedgerow_bucket_events_waited_seconds >= 30
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Events of the bucket {{ $labels.bucket }} wait for delivery; try `hedgerow destination test`."
+
+      - alert: HedgerowEventQueueFull
+        expr: hedgerow_bucket_events_queued >= hedgerow_bucket_events_limit
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The bucket {{ $labels.bucket }} refuses changes, since its event queue is full; see `hedgerow alert list`."
 
       - alert: HedgerowReplicaLagging
         expr: hedgerow_conditions{cause="replica_lag"} > 0

@@ -8,13 +8,13 @@
 
 mod mail;
 mod message;
-mod post;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_admin::{AdminClient, AdminError, Alert, AlertKind, Severity};
 use hedgerow_env::{BoxFuture, Env, Instant, event};
+use hedgerow_http::webhook::WebhookClient;
 use hedgerow_protocol::{Principal, WebhookDelivery, WebhookRecord, WebhookUrl};
 
 use self::mail::Refusal;
@@ -53,6 +53,7 @@ fn notify_boxed(
             client: AdminClient::local(env.clone(), host.clone(), Principal::local()),
             answered_at: env.now(),
             mailed_at: env.now(),
+            webhooks: WebhookClient::new(env.clone()),
             env,
             name,
             receiver,
@@ -77,6 +78,7 @@ struct Notifier {
     env: Env,
     name: String,
     client: AdminClient,
+    webhooks: WebhookClient,
     receiver: Receiver,
     /// The last attempt to mail, if it failed: where to, when and why.
     failed: Option<(WebhookUrl, Instant, String)>,
@@ -230,7 +232,8 @@ impl Notifier {
         );
         if self.receiver == Receiver::Webhook {
             let body = serde_json::to_vec(&message).expect("a message has only string keys");
-            return post::post(&self.env, url, body).await;
+            let webhook = hedgerow_protocol::Webhook::new(url.0.clone());
+            return self.webhooks.post(&webhook, body.into()).await;
         }
         if let Some((failed, time, error)) = &self.failed
             && failed == url

@@ -8,8 +8,8 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
 use hedgerow_admin::{
-    AccessKey, Bucket, BucketChange, BucketDetails, BucketFilter, BucketSpec, CreatedAccessKey,
-    ErrorCode, Health, NewAccessKey,
+    AccessKey, AccessKeySpec, Bucket, BucketChange, BucketDetails, BucketFilter, BucketSpec,
+    CreatedAccessKey, ErrorCode, Health,
 };
 use hedgerow_protocol::DISK_PAGE_MAX;
 use serde::{Deserialize, Serialize};
@@ -231,7 +231,7 @@ async fn delete_bucket(
 #[into_params(parameter_in = Path)]
 struct KeyPath {
     /// The access key's id, not its name or its secret.
-    #[param(pattern = "^[A-Z0-9]{20}$", example = "HRK7Q2M4XW5ZB3N6TDPA")]
+    #[param(pattern = "^[A-Za-z0-9._@-]{3,128}$", example = "HRK7Q2M4XW5ZB3N6TDPA")]
     id: String,
 }
 
@@ -265,10 +265,10 @@ async fn list_access_keys(
     Ok(AccessKeyList::of(paging.cut(keys, order)?))
 }
 
-/// Create an access key for S3 and Swift
+/// Create or import an access key for S3 and Swift
 #[utoipa::path(
     post, path = "/keys", tag = "buckets", params(IdempotencyKey),
-    request_body(content = NewAccessKey, example = json!({ "name": "backups" })),
+    request_body(content = AccessKeySpec, example = json!({ "name": "backups" })),
     responses(
         (status = 201, description = "The key. Only this answer has its secret.",
             body = CreatedAccessKey),
@@ -276,10 +276,10 @@ async fn list_access_keys(
 )]
 async fn create_access_key(
     caller: Caller,
-    request: Keyed<NewAccessKey>,
+    request: Keyed<AccessKeySpec>,
 ) -> Result<Response, Problem> {
     let creating = request.once(caller, |attempt| async move {
-        let created = attempt.client.create_access_key(&attempt.body).await?;
+        let created = attempt.client.add_access_key(attempt.body).await?;
         Ok(Located::created("keys", &created.key.id, &created).with_secrets(&["secret"]))
     });
     creating.await

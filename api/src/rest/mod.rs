@@ -6,10 +6,12 @@
 mod access;
 mod backup;
 mod backup_schedules;
+mod bucket_settings;
 mod buckets;
 mod clones;
 mod cluster;
 mod damage;
+mod destinations;
 mod disks;
 mod document;
 mod extract;
@@ -59,6 +61,8 @@ fn routes() -> OpenApiRouter {
         .merge(clones::routes())
         .merge(images::routes())
         .merge(buckets::routes())
+        .merge(bucket_settings::routes())
+        .merge(destinations::routes())
         .merge(objects::routes())
         .merge(nodes::routes())
         .merge(pairs::routes())

@@ -1,6 +1,8 @@
 //! Buckets as text for people.
 
-use hedgerow_admin::{Bucket, BucketDetails, ObjectLock};
+use hedgerow_admin::{
+    Bucket, BucketDetails, BucketSettings, EVENT_GROUPS, EventQueue, NotificationRule, ObjectLock,
+};
 use hedgerow_env::ByteCount;
 
 use crate::limit::qos_text;
@@ -50,7 +52,7 @@ fn lock_setting(lock: Option<&ObjectLock>) -> String {
 }
 
 /// Everything that is known of a bucket.
-pub(super) fn details(details: &BucketDetails) -> String {
+pub(super) fn details(details: &BucketDetails, settings: Option<&BucketSettings>) -> String {
     let (bucket, policy) = (&details.bucket, &details.bucket.policy);
     let yes_no = |flag: bool| String::from(if flag { "yes" } else { "no" });
     let exact = |bytes| format!("{} ({bytes} bytes)", ByteCount(bytes));
@@ -106,7 +108,94 @@ pub(super) fn details(details: &BucketDetails) -> String {
     ));
     fields.extend(optional_fields(bucket, lock));
     fields.extend(bucket.mirror.as_ref().map(crate::mirror::text::field));
-    render::fields(fields) + &render::warnings(&details.warnings)
+    let mut warnings = details.warnings.clone();
+    if let Some(settings) = settings {
+        fields.extend(setting_fields(settings));
+        warnings.retain(|warning| !settings.warnings.contains(warning));
+        warnings.extend_from_slice(&settings.warnings);
+    }
+    render::fields(fields) + &render::warnings(&warnings)
+}
+
+fn setting_fields(settings: &BucketSettings) -> Vec<(&'static str, String)> {
+    let endpoints = settings.endpoints.iter();
+    let mut fields = Vec::from_iter(
+        endpoints.map(|one| ("endpoint", format!("{} ({})", one.url, one.protocol))),
+    );
+    if fields.is_empty() {
+        fields.push((
+            "endpoint",
+            "none: no node that is up has [s3] or [swift]".into(),
+        ));
+    }
+    let policy = settings.policy.as_ref().map(|_| "set; --json prints it");
+    fields.push(("bucket policy", or_none(policy)));
+    let lifecycle = match (
+        settings.lifecycle.len() as u64,
+        settings.disabled_lifecycle_rules,
+    ) {
+        (0, 0) => "none".into(),
+        (enabled, 0) => count(enabled, "rule"),
+        (enabled, disabled) => format!("{}, and {disabled} disabled", count(enabled, "rule")),
+    };
+    fields.push(("lifecycle", lifecycle));
+    for rule in &settings.notifications {
+        let [id, destination, events, prefix, suffix] = rule_row(rule);
+        let text = format!("{events} of {prefix}*{suffix} to {destination} (rule {id})");
+        fields.push(("notification", text));
+    }
+    if settings.notifications.is_empty() {
+        fields.push(("notification", "none".into()));
+    }
+    fields.extend(queue_fields(&settings.event_queue));
+    fields
+}
+
+/// How many events wait, and why.
+pub(super) fn queue_fields(queue: &EventQueue) -> Vec<(&'static str, String)> {
+    let mut text = format!("{} of at most {}", queue.queued, queue.limit);
+    text.extend(
+        queue
+            .oldest
+            .iter()
+            .map(|time| format!(", the oldest from {time}")),
+    );
+    let failures = (queue.failures.iter()).map(|one| {
+        (
+            "delivery fails",
+            format!("{}: {}", one.destination, one.reason),
+        )
+    });
+    [("queued events", text)]
+        .into_iter()
+        .chain(failures)
+        .collect()
+}
+
+fn rule_row(rule: &NotificationRule) -> [String; 5] {
+    let events = rule.events.iter().map(|event| {
+        let group = EVENT_GROUPS.iter().find(|(_, full)| full == event);
+        group.map_or(event.as_str(), |(short, _)| short)
+    });
+    [
+        rule.id.clone().unwrap_or_default(),
+        rule.destination.clone(),
+        Vec::from_iter(events).join(","),
+        rule.prefix.clone().unwrap_or_default(),
+        rule.suffix.clone().unwrap_or_default(),
+    ]
+}
+
+/// One row for each notification rule.
+pub(super) fn rule_table(rules: &[NotificationRule]) -> String {
+    let columns = [
+        Left("ID", 16),
+        Left("DESTINATION", 12),
+        Left("EVENTS", 16),
+        Left("PREFIX", 10),
+        Left("SUFFIX", 0),
+    ];
+    render::table(columns, rules.iter().map(rule_row))
 }
 
 /// The lines that only some buckets have.

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 
+use hedgerow_node::NodeConfig;
 use hedgerow_protocol::Roles;
 use hedgerow_s3::{S3Config, S3Options};
 use hedgerow_swift::SwiftConfig;
@@ -10,9 +11,10 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::Places;
+use super::issuers::{self, IssuerTable};
 use super::keystone::KeystoneTable;
 use super::listener::{Keys, Listener};
-use crate::gateway::{GatewayOptions, Protocol, REGION_DEFAULT};
+use crate::gateway::{GatewayOptions, Protocol, REGION_DEFAULT, own_names};
 
 const S3: Keys = Keys {
     listen: "s3.listen",
@@ -40,6 +42,9 @@ pub(super) struct S3Table {
     #[serde(default)]
     domains: Vec<Spanned<String>>,
     signature_v2: Option<bool>,
+    public_url: Option<Spanned<String>>,
+    #[serde(default)]
+    issuers: Vec<IssuerTable>,
 }
 
 #[derive(Deserialize)]
@@ -57,18 +62,18 @@ pub(super) struct SwiftTable {
 pub(super) fn resolve(
     places: &mut Places<'_>,
     tables: (Option<S3Table>, Option<SwiftTable>),
-    roles: Roles,
+    node: &NodeConfig,
     directory: &Path,
 ) -> anyhow::Result<Vec<GatewayOptions>> {
     let mut all = Vec::new();
     if let Some(table) = tables.0 {
-        all.push((S3.listen, s3(places, table, directory)?));
+        all.push((S3.listen, s3(places, table, node, directory)?));
     }
     if let Some(table) = tables.1 {
         all.push((SWIFT.listen, swift(places, table, directory)?));
     }
     match &all[..] {
-        [(key, _), ..] if !roles.contains(Roles::PROXY) => Err(places.wrong(
+        [(key, _), ..] if !node.roles.contains(Roles::PROXY) => Err(places.wrong(
             key,
             0,
             "a gateway needs the role \"proxy\": add it to `roles`",
@@ -84,7 +89,12 @@ pub(super) fn resolve(
     }
 }
 
-fn s3(places: &mut Places<'_>, table: S3Table, directory: &Path) -> anyhow::Result<GatewayOptions> {
+fn s3(
+    places: &mut Places<'_>,
+    table: S3Table,
+    node: &NodeConfig,
+    directory: &Path,
+) -> anyhow::Result<GatewayOptions> {
     let listener = Listener {
         listen: table.listen,
         certificate: table.certificate,
@@ -108,11 +118,17 @@ fn s3(places: &mut Places<'_>, table: S3Table, directory: &Path) -> anyhow::Resu
     }
     let mut options = S3Options::default();
     options.signature_v2 = table.signature_v2.unwrap_or(options.signature_v2);
+    options.issuers = issuers::resolve(places, table.issuers, directory)?;
+    let public_url = table.public_url.map(|url| places.url("s3.public_url", url));
+    let public_url = (public_url.transpose()?).map(|url| url.trim_end_matches('/').to_owned());
+    options.own_names = own_names(&node.name, &node.advertise, public_url.as_deref());
     Ok(GatewayOptions {
         listen,
         https,
         protocol: Protocol::S3(S3Config { region, domains }, options),
         secret_file: None,
+        public_url,
+        shared_address: None,
     })
 }
 
@@ -162,6 +178,8 @@ fn swift(
     Ok(GatewayOptions {
         listen,
         https,
+        public_url: config.public_url.clone(),
+        shared_address: None,
         protocol: Protocol::Swift(Box::new(config)),
         secret_file,
     })

@@ -65,12 +65,12 @@ pub(super) fn resolve(
         let address = at_virtual_address(places, key, listen, ip)?;
         advertise.get_or_insert_with(|| address.to_string());
     }
-    for gateway in &file.gateways {
+    for gateway in &mut file.gateways {
         let key = match gateway.protocol {
             crate::gateway::Protocol::S3(..) => "s3.listen",
             crate::gateway::Protocol::Swift(_) => "swift.listen",
         };
-        at_virtual_address(places, key, &gateway.listen, ip)?;
+        gateway.shared_address = Some(at_virtual_address(places, key, &gateway.listen, ip)?);
     }
     file.options.pair = Some(config);
     Ok(file)

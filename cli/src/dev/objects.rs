@@ -12,9 +12,9 @@ use hedgerow_env::NetworkError;
 use hedgerow_http::Server;
 use hedgerow_node::Node;
 use hedgerow_protocol::LEVEL_OBJECTS;
-use hedgerow_s3::{S3Config, S3Options};
+use hedgerow_s3::{IssuerConfig, S3Config, S3Options};
 
-use super::{ANY_FREE_PORT, Endpoints, admin};
+use super::{ANY_FREE_PORT, DevOptions, Endpoints, admin, node_name};
 use crate::api::Https;
 use crate::gateway::{self, GatewayOptions, Protocol, REGION_DEFAULT};
 
@@ -38,21 +38,28 @@ impl Gateway {
     }
 
     /// Listens at the usual address, or else at a free port.
-    pub(super) async fn serve(self, node: &Node) -> anyhow::Result<Server> {
-        match self.serve_at(node, self.usual_address()).await {
-            Err(error) if error.is::<NetworkError>() => self.serve_at(node, ANY_FREE_PORT).await,
+    pub(super) async fn serve(self, node: &Node, dev: &DevOptions) -> anyhow::Result<Server> {
+        match self.serve_at(node, self.usual_address(), dev).await {
+            Err(error) if error.is::<NetworkError>() => {
+                self.serve_at(node, ANY_FREE_PORT, dev).await
+            }
             result => result,
         }
     }
 
-    pub(super) async fn serve_at(self, node: &Node, listen: &str) -> anyhow::Result<Server> {
+    pub(super) async fn serve_at(
+        self,
+        node: &Node,
+        listen: &str,
+        dev: &DevOptions,
+    ) -> anyhow::Result<Server> {
         let protocol = match self {
             Self::S3 => Protocol::S3(
                 S3Config {
                     region: REGION_DEFAULT.into(),
                     domains: vec!["localhost".into()],
                 },
-                S3Options::default(),
+                s3_options(node, dev),
             ),
             Self::Swift => Protocol::Swift(Box::default()),
         };
@@ -61,9 +68,22 @@ impl Gateway {
             https: Https::Off,
             protocol,
             secret_file: None,
+            public_url: None,
+            shared_address: None,
         };
         gateway::serve(node, options, None).await
     }
+}
+
+fn s3_options(node: &Node, dev: &DevOptions) -> S3Options {
+    let mut options = S3Options::default();
+    options.own_names = gateway::own_names(&node_name(0), &node.rpc_address(), None);
+    if let Some(url) = &dev.issuer {
+        let mut issuer = IssuerConfig::default();
+        (issuer.url, issuer.audiences) = (url.clone(), vec![dev.audience.clone()]);
+        options.issuers.push(issuer);
+    }
+    options
 }
 
 /// An access key without a tenant.

@@ -154,6 +154,7 @@ fn cure(kind: AlertKind) -> &'static str {
         K::DataLost => "restore or delete what `hedgerow disk damage --snapshots` lists",
         K::UnderReplicated => "wait if `hedgerow status` shows a rebuild; else start or add a node",
         K::Damaged => "repair is automatic; check the drive, and run `hedgerow scrub`",
+        K::EventsUndelivered => "`hedgerow bucket notify list BUCKET` says why delivery fails",
         K::PeerSilent => "start the peer, and open the RPC ports between the two clusters",
         K::MirrorLagging | K::MirrorUnprotected | K::MirrorHoldsSpace => {
             "fix what `hedgerow mirror list` names, or raise the bandwidth limit or the interval"

@@ -199,6 +199,9 @@ fn check_secrets(value: &Value) -> Result<(), String> {
 }
 
 fn check_files(table: &Value, directory: &Path) -> Result<(), String> {
+    for item in table.as_array().into_iter().flatten() {
+        check_files(item, directory)?;
+    }
     for (key, value) in table.as_object().into_iter().flatten() {
         let is_file = key.ends_with("_file") || FILE_KEYS.contains(&key.as_str());
         match value.as_str().map(|file| directory.join(file)) {

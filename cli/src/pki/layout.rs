@@ -98,7 +98,7 @@ impl<'a> Pool<'a> {
 }
 
 /// The host of `HOST:PORT`, without the brackets of an IPv6 address.
-pub(super) fn host_of(address: &str) -> &str {
+pub(crate) fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_matches(['[', ']'])
 }
@@ -122,7 +122,7 @@ pub(super) fn quoted(text: &str) -> String {
         .replace('\u{7f}', "\\u007f")
 }
 
-fn host_name() -> anyhow::Result<String> {
+pub(crate) fn host_name() -> anyhow::Result<String> {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
     Ok(name
         .context("the host name cannot be read: give --name")?

@@ -76,6 +76,8 @@ pub enum AlertKind {
     MirrorUnprotected,
     /// Overwritten data is kept for a mirror's overdue peer.
     MirrorHoldsSpace,
+    /// A bucket's events wait for a destination; critical once their queue is full.
+    EventsUndelivered,
 }
 
 impl AlertKind {
@@ -109,6 +111,7 @@ impl AlertKind {
             Self::MirrorLagging => "mirror_lagging",
             Self::MirrorUnprotected => "mirror_unprotected",
             Self::MirrorHoldsSpace => "mirror_holds_space",
+            Self::EventsUndelivered => "events_undelivered",
         }
     }
 }

@@ -16,8 +16,8 @@ use crate::{Alert, AlertKind, ClusterStatus, Health, Severity};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct DiskCondition {
-    /// `key`, `recovery`, `space`, `metadata`, `write_quorum`, `read`, `attach`, `held`, `slow` or
-    /// `bucket_key`.
+    /// `key`, `recovery`, `space`, `metadata`, `write_quorum`, `read`, `attach`, `held`, `slow`,
+    /// `bucket_key` or `events`.
     pub cause: String,
     /// What it makes of the disk's health.
     pub health: Health,
@@ -48,8 +48,8 @@ const fn health(is_critical: bool) -> Health {
 }
 
 /// What hosts meet, and the cure.
-const fn explain(cause: ConditionCause) -> (&'static str, &'static str) {
-    match cause {
+const fn explain(condition: &Condition) -> (&'static str, &'static str) {
+    match condition.cause {
         ConditionCause::KEY => (
             "keys are unavailable, so encrypted disks cannot be attached and logins may wait",
             "restore the key service or the master key, and check with `hedgerow kms status`",
@@ -103,12 +103,20 @@ const fn explain(cause: ConditionCause) -> (&'static str, &'static str) {
             "its objects with server-side encryption cannot be read, since their master key is lost",
             "give the key service that key and run `hedgerow kms rotate`, or delete the bucket",
         ),
+        ConditionCause::EVENTS => (
+            match condition.is_critical {
+                true => "the event queue is full, so changes are refused",
+                false => "events wait for delivery",
+            },
+            "check the receiver with `hedgerow destination test`, correct it with `hedgerow \
+             destination set`, or discard its events with `hedgerow destination delete`",
+        ),
         _ => ("hosts wait or fail", "see the node's log"),
     }
 }
 
 fn message(condition: &Condition) -> String {
-    let (what, cure) = explain(condition.cause);
+    let (what, cure) = explain(condition);
     let mut text = String::from(what);
     match (condition.node.as_str(), condition.seconds) {
         ("", _) => {}
@@ -131,6 +139,10 @@ fn alert(condition: &Condition) -> Alert {
         (Some((_, bucket)), ConditionCause::BUCKET_KEY) => {
             let text = format!("bucket {bucket}: {text}");
             (AlertKind::KeyUnavailable, bucket.as_str(), text)
+        }
+        (Some((_, bucket)), ConditionCause::EVENTS) => {
+            let text = format!("bucket {bucket}: {text}");
+            (AlertKind::EventsUndelivered, bucket.as_str(), text)
         }
         (Some((_, disk)), _) => {
             let text = format!("disk {disk}: {text}");
@@ -166,30 +178,45 @@ pub(crate) fn apply(conditions: &ClusterConditions, status: &mut ClusterStatus) 
 
 /// The alerts that [`apply`] has given `status`. Its other figures do not show their causes.
 pub(crate) fn alerts(status: &ClusterStatus) -> impl Iterator<Item = &Alert> {
-    use AlertKind::{DriveHung, IoBlocked, KeyUnavailable, MtuMismatch, ReplicaLagging};
+    use AlertKind::{
+        DriveHung, EventsUndelivered, IoBlocked, KeyUnavailable, MtuMismatch, ReplicaLagging,
+    };
     let alerts = status.alerts.iter();
     alerts.filter(|alert| {
         matches!(
             alert.kind,
-            IoBlocked | KeyUnavailable | ReplicaLagging | MtuMismatch | DriveHung
+            IoBlocked
+                | KeyUnavailable
+                | ReplicaLagging
+                | MtuMismatch
+                | DriveHung
+                | EventsUndelivered
         )
     })
 }
 
-/// A finding for each of those alerts, but only for the worst few about disks.
+/// A finding for each of those alerts, but only for the worst few about disks, and about events.
 pub(crate) fn findings(status: &ClusterStatus) -> Vec<(Health, String)> {
-    let (of_disks, of_nodes): (Vec<&Alert>, Vec<&Alert>) =
-        alerts(status).partition(|alert| alert.kind == AlertKind::IoBlocked);
-    let (shown, more) = of_disks.split_at(of_disks.len().min(DISK_WARNINGS_MAX));
+    const COUNTED: [(AlertKind, &str, &str); 2] = [
+        (AlertKind::IoBlocked, "hosts wait for", "more disk"),
+        (
+            AlertKind::EventsUndelivered,
+            "events wait in",
+            "more bucket",
+        ),
+    ];
     let health = |alert: &Alert| health(alert.severity == Severity::Critical);
-    let shown = of_nodes.iter().chain(shown);
-    let mut findings: Vec<_> = shown
-        .map(|one| (health(one), one.message.clone()))
-        .collect();
-    if let Some(worst) = more.first() {
-        let more = counted(more.len() as u64, "more disk");
-        let text = format!("hosts wait for {more}: see `hedgerow alert list`");
-        findings.push((health(worst), text));
+    let finding = |alert: &Alert| (health(alert), alert.message.clone());
+    let of_nodes = alerts(status).filter(|one| COUNTED.iter().all(|(kind, ..)| one.kind != *kind));
+    let mut findings: Vec<_> = of_nodes.map(finding).collect();
+    for (kind, what, noun) in COUNTED {
+        let mut all = alerts(status).filter(|one| one.kind == kind);
+        findings.extend(all.by_ref().take(DISK_WARNINGS_MAX).map(finding));
+        if let Some(worst) = all.next() {
+            let more = counted(1 + all.count() as u64, noun);
+            let text = format!("{what} {more}: see `hedgerow alert list`");
+            findings.push((health(worst), text));
+        }
     }
     findings
 }

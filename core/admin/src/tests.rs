@@ -1,6 +1,7 @@
 //! The client against scripted nodes of this release and the one before, and its JSON forms.
 
 mod alerts;
+mod buckets;
 mod drills;
 mod healing;
 mod health;

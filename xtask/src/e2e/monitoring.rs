@@ -11,9 +11,12 @@ use crate::ci::packages::promtool;
 use crate::repository;
 use crate::run::expected;
 
-/// Metrics that `hedgerow dev` lacks: it has no certificate and no mirror, and no S3 or NFS client
-/// has called.
-const ABSENT: [&str; 9] = [
+/// Metrics that `hedgerow dev` lacks: it has no certificate, mirror or events, and no S3 or NFS
+/// client has called.
+const ABSENT: [&str; 12] = [
+    "hedgerow_bucket_events_limit",
+    "hedgerow_bucket_events_queued",
+    "hedgerow_bucket_events_waited_seconds",
     "hedgerow_certificate_expiry_timestamp_seconds",
     "hedgerow_http_requests_total",
     "hedgerow_mirror_failing",

@@ -1,0 +1,164 @@
+//! The commands `hedgerow destination ...`.
+//!
+//! Invariant: a token is read from a file, never from the command line, and is never printed.
+
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use clap::{Args, Subcommand};
+use futures_util::future::LocalBoxFuture;
+use hedgerow_admin::{Destination, DestinationSpec};
+use serde_json::json;
+
+use crate::client::Session;
+use crate::disk::unless_none;
+use crate::out::say;
+use crate::render::Column::Left;
+use crate::{confirm, render, text_file};
+
+pub(crate) const EXAMPLES: &str = "\
+Example:
+  hedgerow destination set thumbnails https://app.example.org/events --token-file token
+  hedgerow destination test thumbnails
+  hedgerow bucket notify add photos thumbnails --events created";
+
+/// `hedgerow destination ...`
+#[derive(Subcommand, Debug)]
+pub(crate) enum DestinationCommand {
+    /// Create a destination, or replace all its settings. Events that wait go to the new URL
+    #[command(after_help = EXAMPLES)]
+    Set(SetDestination),
+    /// List the destinations, without their tokens and the paths of their URLs
+    #[command(after_help = "Example:\n  hedgerow destination list --json")]
+    List,
+    /// Have a node post S3's test event to a destination
+    #[command(after_help = "Example:\n  hedgerow destination test thumbnails")]
+    Test {
+        /// The destination's name
+        name: String,
+    },
+    /// Delete a destination, and discard the events that wait for it
+    #[command(after_help = "Example:\n  hedgerow destination delete thumbnails --yes")]
+    Delete {
+        /// The destination's name
+        name: String,
+        /// Do not ask for confirmation (only a terminal is asked)
+        #[arg(long, short)]
+        yes: bool,
+    },
+}
+
+/// `hedgerow destination set`
+#[derive(Args, Debug)]
+pub(crate) struct SetDestination {
+    /// The name by which buckets' rules choose it
+    name: String,
+    /// Where each event is posted, with http:// or https://
+    url: String,
+    /// The only tenant whose buckets may use it [default: every bucket may]
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
+    /// A file with the value of the header Authorization, or `-` for standard input. `Bearer ` is
+    /// put before a token that has no space
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// Trust the certificate authorities in this PEM file instead of the system's
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+}
+
+impl SetDestination {
+    fn spec(&self) -> anyhow::Result<DestinationSpec> {
+        let mut spec = DestinationSpec::default();
+        spec.url.clone_from(&self.url);
+        spec.tenant = self.tenant.clone().and_then(unless_none);
+        if let Some(path) = &self.token_file {
+            let token = text_file::read("the token file", path)?;
+            ensure!(
+                !token.contains('\n'),
+                "the token file has more than one line"
+            );
+            spec.token = Some(token);
+        }
+        spec.ca_pem = self
+            .ca_file
+            .as_deref()
+            .map(hedgerow_pki::read_pem)
+            .transpose()?;
+        Ok(spec)
+    }
+}
+
+/// Runs a destination command.
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    command: DestinationCommand,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let client = &session.client;
+        let (document, text) = match command {
+            DestinationCommand::Set(options) => {
+                let setting = client.set_destination(&options.name, options.spec()?);
+                let set = session.wait("setting the destination", setting).await?;
+                (json!({ "destination": set }), table(&[set]))
+            }
+            DestinationCommand::List => {
+                let all = (session.wait("listing destinations", client.destinations())).await?;
+                let set = session.options.command_line("destination set NAME URL");
+                let text = match all.is_empty() {
+                    true => format!("there are no destinations; to create one, run `{set}`"),
+                    false => table(&all),
+                };
+                (json!({ "destinations": all }), text)
+            }
+            DestinationCommand::Test { name } => {
+                (session.wait("posting a test event", client.test_destination(&name))).await?;
+                let text = format!("{name} accepted the test event");
+                (json!({ "name": name, "accepted": true }), text)
+            }
+            DestinationCommand::Delete { name, yes } => {
+                let finding = client.find_destination(&name);
+                let found = session.wait("looking up the destination", finding).await?;
+                if !yes && confirm::is_interactive() {
+                    let consequence = format!(
+                        "This discards the events that wait for {name}, and the later events of \
+                         every rule that names it."
+                    );
+                    confirm::ask(&consequence, &format!("Delete {name}?"))?;
+                }
+                (session.wait("deleting the destination", client.delete_destination(&name)))
+                    .await?;
+                (
+                    json!({ "destination": found }),
+                    format!("deleted destination {name}"),
+                )
+            }
+        };
+        match session.options.json {
+            true => say!("{}", render::json(&document)),
+            false => say!("{text}"),
+        }
+        Ok(())
+    })
+}
+
+fn table(all: &[Destination]) -> String {
+    let columns = [
+        Left("NAME", 12),
+        Left("HOST", 24),
+        Left("TENANT", 9),
+        Left("CHANGED", 24),
+        Left("CHANGED BY", 0),
+    ];
+    let row = |one: &Destination| {
+        [
+            one.name.clone(),
+            one.host.clone(),
+            one.tenant.as_deref().unwrap_or("(any)").to_owned(),
+            one.changed.clone(),
+            one.changed_by.clone(),
+        ]
+    };
+    render::table(columns, all.iter().map(row))
+}
