@@ -53,7 +53,7 @@ pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     plan.erasure = Vec::new();
     plan.management = false;
     plan.snapshots = false;
-    plan.objects = false;
+    (plan.objects, plan.events) = (false, false);
     plan.files = false;
     (plan.clustered, plan.pair, plan.nvme) = (false, false, false);
     (plan.incidents, plan.disaster) = (None, None);

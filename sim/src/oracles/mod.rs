@@ -13,6 +13,7 @@ pub mod damage;
 pub(crate) mod drains;
 pub mod durability_audit;
 pub mod electorates;
+pub(crate) mod events;
 pub(crate) mod fragments;
 pub mod garbage;
 pub(crate) mod history;

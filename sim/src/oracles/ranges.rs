@@ -21,6 +21,8 @@ use crate::scenario::{Cluster, Failure, on_node};
 
 /// Bytes of a block of the map.
 const BLOCK_BYTES: u64 = 512;
+/// The first byte of the key of a queued event's row.
+const EVENT_TABLE: u8 = b'q';
 
 /// Byte ranges of a disk: ascending, and neither overlapping nor adjacent.
 type Ranges = Vec<Range<u64>>;
@@ -103,9 +105,16 @@ impl Survey {
         }
     }
 
-    /// Whether the key of some row contains `text`.
-    pub(crate) fn mentions(&self, text: &str) -> bool {
-        let has = |key: &Bytes| key.windows(text.len()).any(|part| part == text.as_bytes());
+    /// Whether some event is queued.
+    pub(crate) fn has_events(&self) -> bool {
+        (self.rows.iter().flatten()).any(|(key, _)| key.first() == Some(&EVENT_TABLE))
+    }
+
+    /// Whether some row is of an object whose key begins with `prefix`.
+    pub(crate) fn has_key_in(&self, prefix: &str) -> bool {
+        // Behind the table's byte, a row's key has each byte of the object's key plus one.
+        let shifted = Vec::from_iter(prefix.bytes().map(|byte| byte + 1));
+        let has = |key: &Bytes| key.get(1..).is_some_and(|key| key.starts_with(&shifted));
         self.rows.iter().flatten().any(|(key, _)| has(key))
     }
 }

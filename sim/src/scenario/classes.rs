@@ -116,6 +116,8 @@ classes! {
     Objects = "objects",
     /// The same, and most of the objects have server-side encryption.
     EncryptedObjects = "encrypted-objects",
+    /// Buckets post events to receivers that fail. Other workloads are left out unless asked for.
+    Events = "events",
     /// Disks deduplicate and their clients write duplicates; some also encrypt or cache.
     Services = "services",
     /// HDD pools have their journals and read caches on flash, and containers move between tiers by use.
@@ -160,8 +162,27 @@ impl Class {
             self,
             Self::RollingUpgrade | Self::Specialists | Self::Tiers | Self::ScatteredRot
         );
-        let yields = excludes_incidents && wanted.contains(&Self::Incidents);
+        let yields = (excludes_incidents && wanted.contains(&Self::Incidents))
+            || (self.yields_to_events() && wanted.contains(&Self::Events));
         (drawn && !yields) || wanted.contains(&self)
+    }
+
+    /// Whether it excludes events, or spends a run's time on something else than buckets.
+    fn yields_to_events(self) -> bool {
+        matches!(
+            self,
+            Self::RollingUpgrade
+                | Self::Beyond
+                | Self::Incidents
+                | Self::LargeIo
+                | Self::Management
+                | Self::Files
+                | Self::Clustered
+                | Self::Pair
+                | Self::Nvme
+                | Self::Bursts
+                | Self::Tiers
+        )
     }
 
     /// Whether it damages a disk below its blobs.
@@ -195,6 +216,7 @@ impl Class {
                 | Self::Snapshots
                 | Self::Objects
                 | Self::EncryptedObjects
+                | Self::Events
                 | Self::Services
                 | Self::Tiers
                 | Self::Files

@@ -33,6 +33,7 @@ use super::other_disks::run_clients;
 use super::plan::Plan;
 use super::survival::{self, Survival};
 use super::upgrades::Release;
+use super::webhooks::Webhooks;
 
 /// The RPC port of every node.
 const PORT: u16 = 7100;
@@ -74,6 +75,7 @@ struct Inner {
     alarm: Alarm,
     asked_copies: AskedCopies,
     key_server: Arc<KeyServer>,
+    webhooks: Arc<Webhooks>,
     gone: Mutex<Gone>,
     rescue: Mutex<Rescue>,
 }
@@ -273,6 +275,7 @@ impl Cluster {
             alarm: Alarm::default(),
             asked_copies: AskedCopies::default(),
             key_server: Arc::default(),
+            webhooks: Arc::default(),
             gone: Mutex::default(),
             rescue: Mutex::default(),
         }));
@@ -584,6 +587,11 @@ impl Cluster {
         format!("{}:{port}", self.0.world.spec(index).name)
     }
 
+    /// The receivers of buckets' events.
+    pub(super) fn webhooks(&self) -> &Webhooks {
+        &self.0.webhooks
+    }
+
     /// Where a node serves NVMe/TCP, if the plan has that class.
     pub(super) fn nvme_address(&self, index: NodeIndex) -> String {
         let port = NvmeConfig::DEFAULT_PORT;
@@ -694,6 +702,7 @@ impl Cluster {
         if let Some(mirror) = &self.0.plan.mirror {
             mirror.install_dialer(index, &node);
         }
+        self.0.webhooks.connect(&self.0.world, &node);
         self.live().insert(index, node.clone());
         self.0.openings.compare(self, index, &before);
         match &self.0.agents {

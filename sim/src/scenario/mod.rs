@@ -94,6 +94,7 @@ mod tiers;
 mod tuning;
 mod upgrades;
 mod victims;
+mod webhooks;
 
 pub use additions::Addition;
 pub use aged::Aged;

@@ -225,6 +225,9 @@ pub struct Plan {
     /// Whether those clients have most of their objects encrypted.
     #[serde(default)]
     pub encrypted_objects: bool,
+    /// Whether those buckets post events to receivers that fail.
+    #[serde(default)]
+    pub events: bool,
     /// Whether NFS clients keep files in shares.
     #[serde(default)]
     pub files: bool,
@@ -325,6 +328,7 @@ impl Plan {
             snapshots: false,
             objects: false,
             encrypted_objects: false,
+            events: false,
             files: false,
             clustered: false,
             pair: false,
@@ -537,7 +541,7 @@ impl Plan {
             nodes,
             racks,
             data_centres,
-            shards: [1, 2, 4][shape.index(3)],
+            shards: [1, 2, 4][shape.index(3 - usize::from(wanted.contains(&Class::Events)))],
             policy,
             containers,
             hot_blocks,
@@ -612,6 +616,7 @@ impl Plan {
             tiers::draw(&mut stream(seed, 231), self, wanted);
             super::hosts::draw(&mut stream(seed, 251), self, wanted);
             super::hosts::nvme::draw(&mut stream(seed, 341), self, wanted);
+            objects::draw_events(&mut stream(seed, 359), self, wanted);
             super::bursts::draw(&mut stream(seed, 261), self, wanted);
             super::pool_changes::draw(&mut stream(seed, 291), self);
             incidents::draw(&mut stream(seed, 301), self, wanted);

@@ -53,12 +53,15 @@ impl Shape {
 
 /// Draws a shape for some seeds: 3 to 15 nodes over 1 to 8 racks and 1 to 5 data centres.
 pub(super) fn draw(random: &mut Random, replication_factor: u8, wanted: &[Class]) -> Option<Shape> {
-    if !Class::Shapes.is_due(random, ONE_UNUSUAL_OF, wanted) {
+    // A run's processor time grows with its nodes, and events need few.
+    let is_least = wanted.contains(&Class::Events) && !wanted.contains(&Class::Shapes);
+    if !Class::Shapes.is_due(random, ONE_UNUSUAL_OF, wanted) && !is_least {
         return None;
     }
     let least = u16::from(replication_factor).max(3);
     // Half of them small: the fewer nodes, the less there is to choose from.
     let most = if random.chance(1, 2) { 5 } else { NODES_MAX };
+    let most = if is_least { 4 } else { most };
     let more = u64::from(most.saturating_sub(least)) + 1;
     let mut upto = |most: u64| 1 + u16::try_from(random.below(most)).expect("small");
     let nodes = least + upto(more) - 1;

@@ -196,6 +196,8 @@ pub enum Feature {
     Snapshots,
     /// No buckets.
     Objects,
+    /// No event notifications.
+    Events,
     /// No shares.
     Files,
     /// No clustered disk.
@@ -318,7 +320,10 @@ impl Feature {
             Self::Nbd => plan.nbd = false,
             Self::Management => plan.management = false,
             Self::Snapshots => plan.snapshots = false,
-            Self::Objects => (plan.objects, plan.encrypted_objects) = (false, false),
+            Self::Objects => {
+                (plan.objects, plan.encrypted_objects, plan.events) = (false, false, false);
+            }
+            Self::Events => plan.events = false,
             Self::Files => plan.files = false,
             Self::Clustered => plan.clustered = false,
             Self::Pair => plan.pair = false,

@@ -389,6 +389,7 @@ fn features(script: &Script) -> Vec<Edit> {
         Feature::Management,
         Feature::Snapshots,
         Feature::Objects,
+        Feature::Events,
         Feature::Files,
         Feature::Clustered,
         Feature::Pair,

@@ -44,6 +44,7 @@ impl Size {
             plan.management,
             plan.snapshots,
             plan.objects,
+            plan.events,
             plan.files,
             plan.clustered,
             plan.pair,

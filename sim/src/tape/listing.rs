@@ -220,10 +220,10 @@ fn shape(plan: &Plan) -> String {
         } else {
             ""
         }
-        + if plan.objects {
-            "other clients keep objects in buckets\n"
-        } else {
-            ""
+        + match (plan.objects, plan.events) {
+            (true, true) => "other clients keep objects in buckets, which post events\n",
+            (true, false) => "other clients keep objects in buckets\n",
+            (false, _) => "",
         }
         + if plan.files {
             "NFS clients keep files in shares\n"

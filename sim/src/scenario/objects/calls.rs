@@ -15,7 +15,7 @@ use hedgerow_protocol::{
 
 use super::bodies::{self, Body};
 use super::workload::{Kind, Known, Workload};
-use super::{ORACLE, encryption};
+use super::{ORACLE, encryption, events};
 use crate::oracles::keys::{ABSENT, Found, KEYS};
 use crate::scenario::failure::Failure;
 
@@ -48,6 +48,10 @@ fn observe(workload: &Workload, bucket: &Known, asked: u64, (key, tag): (u64, u6
     {
         fail(workload, bucket, ORACLE, &wrong);
     }
+    if is_known.is_some() && tag == ABSENT {
+        let times = (asked, workload.tick());
+        workload.with(|state| state.events.saw_absent(&bucket.name, name(key), times));
+    }
 }
 
 fn observe_empty(workload: &Workload, bucket: &Known, asked: u64) {
@@ -63,6 +67,7 @@ impl Session {
     ) -> Option<Option<Self>> {
         let asked = workload.tick();
         match store.bucket(&known.name).await {
+            Ok(bucket) if events::lacks_rules(&workload, &known, &bucket) => None,
             // A delayed request may have made another bucket of this name.
             Ok(bucket) if bucket.entry().disk.record.disk == known.id => Some(Some(Self {
                 workload,
@@ -121,7 +126,8 @@ impl Session {
     }
 
     pub(super) fn identify(&self, head: &ObjectHead) -> Option<u64> {
-        let tag = self.workload.with(|state| state.bodies.identify(head));
+        let tag = (self.workload)
+            .with(|state| (state.bodies.identify(head)).inspect(|tag| state.events.saw(*tag)));
         tag.map_or_else(|wrong| self.fail(&wrong), Some)
     }
 
@@ -231,14 +237,14 @@ impl Session {
     pub(super) async fn put(&self, key: u64, needs: Found, size: u64) -> Option<()> {
         let ((tag, staged), name) = (self.stage(size).await?, name(key));
         let (needs, precondition) = self.precondition(needs);
-        let request = (self.bucket).put(&name, staged, bodies::attributes(tag), precondition);
+        let request = self.put_object(&name, (tag, staged), bodies::attributes(tag), precondition);
         self.publish((key, needs, tag), request).await?;
         self.done(["put-if", "put"][usize::from(needs == Found::Anything)])
     }
 
     pub(super) async fn delete(&self, key: u64, needs: Found) -> Option<()> {
         let (needs, precondition) = self.precondition(needs);
-        let request = self.bucket.delete(DeleteObject {
+        let request = self.delete_object(DeleteObject {
             key: name(key),
             precondition,
             ..DeleteObject::default()

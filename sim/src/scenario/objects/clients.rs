@@ -14,7 +14,8 @@ use crate::world::wall_time;
 
 const PAUSE_MS_MAX: u64 = 400;
 /// The keys of objects that expire by their own attribute, and by their bucket's rule. Wall clocks
-/// step, so these are no registers; they only have to go in the end.
+/// step, so these are no registers; the first have to go in the end. The others may stay until the
+/// next daily scan, if they are written after the rule's date.
 pub(super) const EXPIRING: [&str; 2] = ["expiring/", "ruled/"];
 /// Objects expire at most so long after they are written.
 pub(super) const LIFE_MS_MAX: u64 = 8_000;
@@ -99,7 +100,7 @@ async fn put_expiring(session: &Session, random: &mut Random) -> Option<()> {
     let expires = wall_after(&session.workload, random.below(LIFE_MS_MAX));
     attributes.expires = (way == 0).then_some(expires);
     let key = format!("{}{}", EXPIRING[way], random.below(KEYS));
-    let put = (session.bucket).put(&key, staged, attributes, Precondition::default());
+    let put = session.put_object(&key, (tag, staged), attributes, Precondition::default());
     session.answer(("put", &key), put.await)?;
     session.done("put-expiring")
 }

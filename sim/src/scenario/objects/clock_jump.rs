@@ -41,7 +41,7 @@ async fn put(session: Session) -> Option<()> {
     let (tag, staged) = session.stage(1).await?;
     let mut attributes = bodies::attributes(tag);
     attributes.expires = Some(clients::wall_after(&session.workload, LIFE_MS));
-    let put = (session.bucket).put(KEY, staged, attributes, Precondition::default());
+    let put = session.put_object(KEY, (tag, staged), attributes, Precondition::default());
     session.answer(("put", KEY), put.await).map(drop)
 }
 
@@ -51,7 +51,7 @@ async fn find_and_delete(session: Session) -> Option<()> {
         return session.fail("an object expired early because its holder's clock jumped");
     }
     session.answer(("head", KEY), head)?;
-    let deletion = session.bucket.delete(DeleteObject {
+    let deletion = session.delete_object(DeleteObject {
         key: KEY.into(),
         ..DeleteObject::default()
     });

@@ -1,8 +1,8 @@
 //! The workload after the faults: it comes to rest by itself, is read once more, and may be deleted.
 //!
-//! Oracle `leaks`: although no client touches a bucket again, what has expired goes, and exactly the
-//! ranges that rows name stay mapped. Oracle `object-service`: on the healed cluster every request
-//! ends, buckets can be snapshotted and cloned, and everything can be read.
+//! Oracle `leaks`: although no client touches a bucket again, what has expired goes, no event stays
+//! queued, and exactly the ranges that rows name stay mapped. Oracle `object-service`: on the
+//! healed cluster every request ends, buckets can be snapshotted and cloned, and everything can be read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use hedgerow_protocol::{BucketEntry, LISTED_MAX, ObjectRange};
 
 use super::calls::Session;
 use super::workload::{Kind, Snapshot, Workload};
-use super::{clients, clock_jump, locks, operator, versions};
+use super::{clients, clock_jump, events, locks, operator, versions};
 use crate::oracles::keys::KEYS;
 use crate::oracles::ranges::{self, Survey};
 use crate::oracles::{blobs, history};
@@ -32,6 +32,7 @@ pub(super) async fn finish(workload: &Arc<Workload>) -> Result<(), Failure> {
     set_slow_clocks(workload);
     let stopped = async || demand(workload.is_idle(), "an object request still hangs");
     console.until(SERVICE, stopped).await?;
+    Box::pin(events::drain(workload)).await?;
     come_to_rest(workload).await?;
     clock_jump::outlast(workload).await;
     // Only a clone shows what a snapshot holds.
@@ -57,7 +58,7 @@ pub(super) async fn finish(workload: &Arc<Workload>) -> Result<(), Failure> {
     read_all(workload).await?;
     come_to_rest(workload).await?;
     console.note(workload.with(|state| format!("object workload: {:?}", state.counts)));
-    Ok(())
+    events::check_complete(workload)
 }
 
 pub(super) async fn judge(workload: &Arc<Workload>) -> Result<(), Failure> {
@@ -146,7 +147,9 @@ async fn survey(workload: &Workload) -> Result<(), String> {
     for bucket in &buckets {
         let (survey, name) = (take(bucket, None).await?, &bucket.disk.record.name);
         survey.has_no_leak()?;
-        if let Some(prefix) = clients::EXPIRING.iter().find(|one| survey.mentions(one)) {
+        demand(!survey.has_events(), &format!("{name}: events stay queued"))?;
+        let prefix = clients::EXPIRING[0];
+        if survey.has_key_in(prefix) {
             return Err(format!("{name}: an object in {prefix} has not expired"));
         }
     }
@@ -176,6 +179,7 @@ async fn read(session: Session) -> Option<()> {
     if session.known.kind == Kind::Versioned {
         versions::list(&session).await?;
     }
+    events::list_others(&session).await?;
     if session.known.kind == Kind::Locked {
         locks::check(&session).await?;
     }

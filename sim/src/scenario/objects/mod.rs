@@ -3,7 +3,8 @@
 //! `clients` run steps on any node: the `calls` on a few shared keys, which the model in
 //! [`keys`](crate::oracles::keys) judges, multipart `uploads`, and the use of `versions`. `operator`
 //! creates, snapshots, clones, reverts and deletes the buckets, and `backups` restores them. `locks`
-//! tries to remove locked versions. `ending` has the steps after the faults.
+//! tries to remove locked versions. `events` adds notifications.
+//! `ending` has the steps after the faults.
 //!
 //! Invariants: a plan without the flag has no bucket and keeps its trace; a change is never repeated;
 //! a bucket or snapshot whose creation has an unknown outcome is not used, and is deleted in the end.
@@ -15,6 +16,7 @@ mod clients;
 mod clock_jump;
 mod encryption;
 mod ending;
+mod events;
 mod locks;
 mod operator;
 mod overriding;
@@ -30,6 +32,7 @@ use std::sync::Arc;
 use futures_util::future::join5;
 use hedgerow_env::Random;
 
+pub(super) use self::events::draw as draw_events;
 pub(super) use self::operator::any_settings;
 use self::workload::Workload;
 use super::classes::Class;
@@ -45,8 +48,8 @@ const CLIENTS: u64 = 3;
 
 /// One of four mixed seeds has this workload, and a third of those encrypt objects.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    let is_due =
-        Class::Objects.is_due(random, 4, wanted) || wanted.contains(&Class::EncryptedObjects);
+    let is_needed = wanted.contains(&Class::EncryptedObjects) || wanted.contains(&Class::Events);
+    let is_due = Class::Objects.is_due(random, 4, wanted) || is_needed;
     plan.objects = is_due && plan.has_features();
     plan.encrypted_objects = Class::EncryptedObjects.is_due(random, 3, wanted) && plan.objects;
 }
@@ -66,6 +69,10 @@ impl Objects {
                 .forbid("an encrypted object's plaintext", encryption::MARK);
         }
         let workload = Arc::new(Workload::new(cluster));
+        if cluster.plan().events {
+            let random = workload.random("webhooks", 0);
+            cluster.webhooks().begin_faults(random, workload.ends_ns);
+        }
         let (running, busy) = (Arc::clone(&workload), workload.busy());
         cluster.spawn("objects", async move {
             let clients = (0..CLIENTS).map(|number| clients::work(&running, number));

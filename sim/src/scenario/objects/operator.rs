@@ -16,7 +16,7 @@ use hedgerow_protocol::{
 
 use super::calls::Session;
 use super::workload::{Kind, Known, Snapshot, Workload};
-use super::{bodies, clients};
+use super::{bodies, clients, events};
 use crate::oracles::images::ImageKey;
 use crate::oracles::keys::Found;
 use crate::scenario::plan::Plan;
@@ -149,6 +149,7 @@ pub(super) async fn create(
         session.answer("configure", session.bucket.configure(edit).await)
     };
     workload.in_session(&bucket, configure).await?;
+    Box::pin(events::configure(workload, &bucket)).await?;
     workload.with(|state| state.buckets.insert(bucket.id, bucket.clone()));
     Some(bucket)
 }
@@ -175,6 +176,7 @@ pub(super) async fn snapshot(workload: &Workload, bucket: Known) -> Option<()> {
             image,
             of,
             last_tag,
+            asked,
         });
     });
     workload.count("snapshot");
@@ -264,12 +266,17 @@ async fn revert_to(workload: &Workload, snapshot: &Snapshot) -> Option<()> {
         generation: show(workload, bucket).await?.view.record.generation,
     };
     let change = workload.with(|state| state.keys.begin_revert(bucket.key, snapshot.image));
+    workload.with(|state| state.events.begin_revert(&bucket.name, snapshot.asked));
     let answer = with_versions_reverted(workload, snapshot, workload.console.snapshots(request));
     match answer.await? {
         // Nobody can attach the bucket until every shard has finished.
-        Answer::Done(_) => workload.with(|state| state.keys.acknowledge(change, Found::Anything)),
+        Answer::Done(_) => workload.with(|state| {
+            state.keys.acknowledge(change, Found::Anything);
+            (state.events).end_revert(&bucket.name, Some(state.keys.tick()));
+        }),
         Answer::Refused(_) => {
             workload.with(|state| state.keys.withdraw(change, Found::Anything));
+            workload.with(|state| state.events.end_revert(&bucket.name, None));
             return None;
         }
         Answer::Unknown => return None,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::oracles::events::{COMPLETE, DELETE, EXPIRY, MARKER, PUT};
 use crate::scenario::{Class, Plan, run_plan, step_coverage};
 use crate::world::Recording;
 
@@ -44,4 +45,27 @@ fn encrypted_objects_are_read_back_and_no_disk_or_link_shows_their_plaintext() {
         ..Plan::plain()
     };
     assert_eq!(run_plan(&plan, Recording::Logs, false).verdict, Ok(()));
+}
+
+#[test]
+fn a_third_of_the_seeds_with_buckets_have_events_and_any_can() {
+    let has_workload = |plan: &Plan| plan.events && plan.objects && plan.disaster.is_none();
+    let drawn = (0..500).map(Plan::draw).filter(has_workload).count();
+    assert!((15..=45).contains(&drawn), "{drawn}");
+    assert!((0..50).all(|seed| has_workload(&Plan::draw_with(seed, &[Class::Events]))));
+}
+
+#[test]
+fn every_kind_of_event_arrives_and_a_full_queue_refuses_changes() {
+    let plan = Plan {
+        seed: 5,
+        nodes: 3,
+        pause: Duration::from_millis(500),
+        safety: Duration::from_secs(30),
+        objects: true,
+        events: true,
+        ..Plan::plain()
+    };
+    let steps = [PUT, COMPLETE, DELETE, MARKER, EXPIRY, "queue-full"];
+    step_coverage::check(plan, "event workload", &steps.join(" "));
 }

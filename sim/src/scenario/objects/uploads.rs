@@ -48,15 +48,18 @@ pub(super) async fn upload(
     let (bytes, etag) = (bytes.concat().into(), format!("{tag:032x}-{}", parts.len()));
     let needs = [Found::Anything, seen][usize::from(random.chance(1, 4))];
     let (needs, precondition) = session.precondition(needs);
-    let request = session.bucket.complete(CompleteUpload {
-        key: name,
-        upload,
-        parts: (parts.into_iter().map(|(number, part)| (number, part.etag))).collect(),
-        part_bytes_min: 0,
-        etag: etag.clone(),
-        notes: Vec::new(),
-        precondition,
-    });
+    let request = session.complete_upload(
+        tag,
+        CompleteUpload {
+            key: name,
+            upload,
+            parts: (parts.into_iter().map(|(number, part)| (number, part.etag))).collect(),
+            part_bytes_min: 0,
+            etag: etag.clone(),
+            notes: Vec::new(),
+            precondition,
+        },
+    );
     (session.workload).with(|state| state.bodies.add(tag, Body { bytes, etag }));
     session.publish((key, needs, tag), request).await?;
     session.done("complete-upload")

@@ -15,6 +15,9 @@ use super::calls::{SHARED, Session, name};
 use crate::oracles::keys::ABSENT;
 use crate::scenario::requests::any;
 
+/// The keys that one step has for itself begin with this.
+pub(super) const OWN: &str = "own/";
+
 /// Reads a version whole, and demands that it is the body `tag`.
 async fn expect(session: &Session, key: &str, version: VersionChoice, tag: u64) -> Option<()> {
     let found = match session.open_version(key, version, ObjectRange::All).await {
@@ -43,17 +46,17 @@ pub(super) async fn read_any(session: &Session, random: &mut Random) -> Option<(
 
 /// Stacks versions and delete markers on a new key, and removes them in any order.
 pub(super) async fn stack(session: &Session, random: &mut Random) -> Option<()> {
-    let (bucket, key) = (
-        &session.bucket,
-        format!("own/{}", session.workload.number()),
-    );
+    let key = format!("{OWN}{}", session.workload.number());
     let delete = async |version| {
         let request = DeleteObject {
             key: key.clone(),
             version,
             ..DeleteObject::default()
         };
-        session.answer(("delete", &key, version), bucket.delete(request).await)
+        session.answer(
+            ("delete", &key, version),
+            session.delete_object(request).await,
+        )
     };
     let mut stack: Vec<(Stamp, u64)> = Vec::new();
     for _ in 0..2 + random.below(2) {
@@ -66,9 +69,9 @@ pub(super) async fn stack(session: &Session, random: &mut Random) -> Option<()> 
             stack.push((marker.stamp, ABSENT));
         } else {
             let (tag, staged) = session.stage(bodies::small_size(random)).await?;
-            let put = bucket.put(
+            let put = session.put_object(
                 &key,
-                staged,
+                (tag, staged),
                 bodies::attributes(tag),
                 Precondition::default(),
             );

@@ -8,10 +8,11 @@ use hedgerow_env::{ClusterId, Random, VirtualDiskId};
 use hedgerow_namespace::ObjectStore;
 use hedgerow_protocol::{SnapshotRecord, Stamp};
 
-use super::ORACLE;
 use super::bodies::Bodies;
 use super::calls::Session;
 use super::locks::Locked;
+use super::{ORACLE, events};
+use crate::oracles::events::Events;
 use crate::oracles::images::{DiskKey, ImageKey};
 use crate::oracles::keys::Keys;
 use crate::scenario::cluster::{Cluster, cluster_of};
@@ -67,12 +68,17 @@ pub(super) struct Snapshot {
     pub(super) of: Known,
     /// Bodies with a higher tag were staged after the answer.
     pub(super) last_tag: u64,
+    /// The model's time before the request.
+    pub(super) asked: u64,
 }
 
 /// A bucket or snapshot is removed from here before the operator asks for its deletion.
 #[derive(Default)]
 pub(super) struct State {
     pub(super) keys: Keys,
+    pub(super) events: Events,
+    /// The destinations of events have been set.
+    pub(super) has_destinations: bool,
     pub(super) bodies: Bodies,
     pub(super) buckets: BTreeMap<VirtualDiskId, Known>,
     pub(super) snapshots: Vec<Snapshot>,
@@ -98,7 +104,7 @@ pub(super) struct Workload {
     pub(super) cluster: Cluster,
     pub(super) console: Console,
     cluster_id: Option<ClusterId>,
-    ends_ns: u64,
+    pub(super) ends_ns: u64,
     state: Mutex<State>,
     /// Every running task has a clone.
     tasks: Arc<()>,
@@ -182,10 +188,11 @@ impl Workload {
         Arc::strong_count(&self.tasks) == 1
     }
 
-    /// Whether the calls on every key so far are linearizable.
+    /// Whether the calls on every key so far are linearizable, and their events are right.
     pub(super) fn check(&self) -> Result<(), Failure> {
         let judged = self.with(|state| state.keys.check());
-        judged.map_err(|text| Failure::correctness(ORACLE, text))
+        judged.map_err(|text| Failure::correctness(ORACLE, text))?;
+        events::check(self)
     }
 
     /// Runs `step` as a task of some node, as a gateway does a request.

@@ -44,7 +44,8 @@ const ACTORS: u64 = 2;
 
 /// Two of five mixed seeds have this workload.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    let is_due = random.chance(2, 5) || wanted.contains(&Class::Snapshots);
+    let is_drawn = random.chance(2, 5) && !wanted.contains(&Class::Events);
+    let is_due = is_drawn || wanted.contains(&Class::Snapshots);
     plan.snapshots = is_due && plan.has_features();
 }
 
