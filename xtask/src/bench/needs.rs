@@ -20,7 +20,8 @@ const OTHER_BYTES: u64 = 512 << 20;
 pub(super) fn check_programs(options: &Options, plan: &Plan) -> anyhow::Result<()> {
     let has_peers = options.peers;
     let has_s3 = plan.protocols.contains(&Protocol::S3) && !plan.workloads.is_empty()
-        || options.scenario.contains(&Scenario::Erasure);
+        || options.scenario.contains(&Scenario::Erasure)
+        || options.scenario.contains(&Scenario::Objects);
     let has_images = options.scenario.contains(&Scenario::Duplicates);
     let has_objects = options.scenario.contains(&Scenario::Scale);
     let programs = [

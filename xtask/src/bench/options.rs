@@ -152,6 +152,8 @@ pub(super) enum Scenario {
     Erasure,
     /// Two clusters: a round of scattered changes, a distant link, and a forced promotion
     Mirror,
+    /// S3: small PUTs with event notifications, and emptying a bucket at two sizes
+    Objects,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

@@ -349,6 +349,10 @@ pub(super) fn scenario_table(finding: &Finding) -> Table {
             rows = run.rows();
             "Erasure coding with 4+2, on six nodes".into()
         }
+        Outcome::Objects(run) => {
+            rows = run.rows();
+            "Event notifications, and deletion".into()
+        }
         Outcome::Mirror(run) => {
             rows = run.rows();
             "Mirroring to a second cluster".into()

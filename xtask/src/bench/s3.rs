@@ -60,6 +60,35 @@ impl Gateway {
         Ok(())
     }
 
+    /// Stores the small object of [`Gateway::upload`] under each of `keys`, which must need no
+    /// escaping.
+    pub(super) fn put_small(&self, folder: &Folder, keys: &[String]) -> anyhow::Result<()> {
+        let (now, mut uploads) = (now(folder)?, String::new());
+        for key in keys {
+            let put = self.presign("PUT", &format!("/{}/{key}", self.bucket), &now, EXPIRES_S);
+            writeln!(uploads, "upload-file = object-{SMALL_BYTES}")?;
+            writeln!(uploads, "url = \"http://{}{put}\"", self.address)?;
+        }
+        folder.write("uploads", uploads)?;
+        folder.run(curl().args(["--parallel", "--parallel-max", "64", "--config", "uploads"]))?;
+        Ok(())
+    }
+
+    /// Deletes up to 1,000 keys with one request.
+    pub(super) fn delete(&self, folder: &Folder, keys: &[String]) -> anyhow::Result<()> {
+        let mut list = String::from("<Delete><Quiet>true</Quiet>");
+        for key in keys {
+            write!(list, "<Object><Key>{key}</Key></Object>")?;
+        }
+        folder.write("deletion", list + "</Delete>")?;
+        let path = format!("/{}?delete=", self.bucket);
+        let path = self.presign("POST", &path, &now(folder)?, EXPIRES_S);
+        let url = format!("http://{}{path}", self.address);
+        let result = folder.run(curl().args(["--data-binary", "@deletion", &url]))?;
+        ensure!(!result.contains("<Error>"), "a deletion failed: {result}");
+        Ok(())
+    }
+
     /// The seconds that a page of up to 1,000 keys after `key` takes.
     pub(super) fn list(&self, folder: &Folder, key: &str) -> anyhow::Result<f64> {
         let path = format!("/{}?list-type=2&start-after={key}", self.bucket);

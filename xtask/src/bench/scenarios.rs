@@ -16,6 +16,7 @@ use super::figures::{Role, Spread, number};
 use super::files::{self, Files};
 use super::meter::await_quiet;
 use super::mirror::{self, Mirror};
+use super::objects::{self, Objects};
 use super::options::{Options, Scenario};
 use super::os;
 use super::overwrite::{self, Overwrite};
@@ -55,6 +56,7 @@ pub(super) enum Outcome {
     Rebuild(Rebuild),
     Erasure(Box<Erasure>),
     Mirror(Box<Mirror>),
+    Objects(Box<Objects>),
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -92,6 +94,7 @@ pub(super) fn pool_bytes(scenario: Scenario, options: &Options) -> u64 {
         Scenario::Erasure => erasure::POOL_DATA_BYTES,
         Scenario::Scale => scale::data_bytes(options),
         Scenario::Mirror => mirror::data_bytes(options),
+        Scenario::Objects => objects::data_bytes(options),
     };
     JOURNAL_BYTES + data_bytes
 }
@@ -143,6 +146,9 @@ pub(super) fn run(
         Scenario::Scale => Outcome::Scale(Box::new(scale::run(&mut start()?, options, report)?)),
         Scenario::Rebuild => Outcome::Rebuild(rebuild::run(&mut start()?, size_bytes, report)?),
         Scenario::Mirror => Outcome::Mirror(Box::new(mirror::run(parent, build, options, report)?)),
+        Scenario::Objects => {
+            Outcome::Objects(Box::new(objects::run(&mut start()?, options, report)?))
+        }
         Scenario::Restart => {
             let cluster = &mut start()?;
             cluster.create_disk(size_bytes * GROWTH)?;
