@@ -136,8 +136,8 @@ pub(crate) struct SetBucket {
     /// Whether the bucket refuses to be deleted
     #[arg(long, group = "setting", action = clap::ArgAction::Set, value_name = "BOOL")]
     protect: Option<bool>,
-    /// Keep the versions that are overwritten or deleted. `off` suspends that, and keeps the versions
-    /// that exist
+    /// Keep the versions that are overwritten or deleted. `off` suspends that, and keeps the
+    /// versions that exist
     #[arg(long, group = "setting", value_name = "STATE", value_parser = ["on", "off"])]
     versioning: Option<String>,
     /// Set the S3 bucket policy to the JSON document in this file, or `-` for standard input

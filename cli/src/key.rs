@@ -52,13 +52,15 @@ pub(crate) enum KeyCommand {
         #[arg(long, value_name = "NAME")]
         tenant: Option<String>,
     },
-    /// List the access keys, without their secrets
+    /// List the access keys with their limits, without their secrets
+    #[command(after_help = "Example:\n  hedgerow key list --tenant acme")]
     List {
         /// Only the keys of this tenant, or with `none` those without one
         #[arg(long, value_name = "NAME")]
         tenant: Option<String>,
     },
     /// Delete an access key. Every node refuses it within two seconds
+    #[command(after_help = "Example:\n  hedgerow key delete uploader")]
     Delete {
         /// The key's id or name
         key: String,
@@ -139,8 +141,8 @@ fn expiry(text: &str, now: WallTime) -> anyhow::Result<String> {
 pub(crate) struct ImportKey {
     #[command(flatten)]
     key: KeyFlags,
-    /// An AWS credentials file, lines with AWS_ACCESS_KEY_ID= and AWS_SECRET_ACCESS_KEY=, the CSV of
-    /// the AWS console, or the JSON of `mc admin accesskey create`, `radosgw-admin user info`,
+    /// An AWS credentials file, lines with AWS_ACCESS_KEY_ID= and AWS_SECRET_ACCESS_KEY=, the CSV
+    /// of the AWS console, or the JSON of `mc admin accesskey create`, `radosgw-admin user info`,
     /// `aws iam create-access-key` or `hedgerow key create`; `-` for standard input
     file: PathBuf,
     /// The profile or the id of the key to take, if the file has several [default: the profile
@@ -156,7 +158,7 @@ impl ImportKey {
     fn spec(self, now: WallTime) -> anyhow::Result<AccessKeySpec> {
         ensure!(
             self.surplus.is_empty(),
-            "give the key's name and one file: an id and a secret are not taken from the command line"
+            "give the key's name and one file: a secret is not taken from the command line"
         );
         let stdin = Path::new("-");
         ensure!(
@@ -167,8 +169,8 @@ impl ImportKey {
         let found = import::find(&text, self.profile.as_deref()).map_err(anyhow::Error::msg)?;
         if !found.limits.is_empty() {
             confirm::warn(&[format!(
-                "only the id and the secret are imported, not the file's {}: the key has the limits \
-                 that the flags give it",
+                "only the id and the secret are imported, not the file's {}: the key has the \
+                 limits that the flags give it",
                 found.limits.join(", ")
             )]);
         }
@@ -237,9 +239,7 @@ async fn add(session: &Session, spec: AccessKeySpec) -> Result<(), AdminError> {
     let announcement = printable(&text::announcement(verb, key));
     if let Some((issuer, arn)) = key.issuer.as_ref().zip(key.role_arn.as_ref()) {
         let issuer = printable(issuer);
-        eprintln!(
-            "{announcement}. Tokens of {issuer} can assume it where [[s3.issuers]] lists that:"
-        );
+        eprintln!("{announcement}. Gateways need {issuer} in [[s3.issuers]]. Its role is:");
         say!("export AWS_ROLE_ARN={}", shell_word(arn));
     } else if let Some(secret) = &created.secret {
         eprintln!("{announcement}. Its secret is shown only this once:");

@@ -206,9 +206,16 @@ fn assign(mut line: &str, key: &mut FoundKey) -> Result<(), String> {
         if is_shell && quote.is_none() {
             value = value.trim_end_matches(';');
         }
-        line = rest.strip_prefix(';').unwrap_or(rest).trim_start();
+        // After a bare value of an INI file, `;` begins a comment.
+        let next = rest
+            .strip_prefix(';')
+            .filter(|_| is_shell || quote.is_some());
+        line = next.unwrap_or(rest).trim_start();
         if is_among(&IDS, name) || is_among(&SECRETS, name) {
-            let has_ended = line.is_empty() || line.starts_with(['#', ';']) || line.contains('=');
+            let is_variable = line
+                .split_once('=')
+                .is_some_and(|(next, _)| next.contains('_'));
+            let has_ended = line.is_empty() || line.starts_with(['#', ';']) || is_variable;
             if !has_ended || quote.is_some() != quoted.is_some() {
                 return Err("the value has a space, or a quotation mark without its pair".into());
             }
@@ -236,7 +243,8 @@ mod tests {
     }
 
     const PROFILES: &str = "[old]\naws_access_key_id = a\naws_secret_access_key = wJal\n\
-        [profile new] # now\nregion = x\naws_access_key_id = <ID>\naws_secret_access_key = <KEY> ; it";
+        [profile new] # now\nregion = x\n\
+        aws_access_key_id = <ID>\naws_secret_access_key = <KEY> ; it";
     const CEPH: &str = r#"{"user_id": "u", "swift_keys": [{"user": "u:s", "secret_key": "wJal"}],
         "keys": [{"user": "u", "access_key": "<ID>", "secret_key": "<KEY>"}]}"#;
 
@@ -274,6 +282,7 @@ mod tests {
                 "access_key=<ID>\nsecret_key=<KEY> more",
                 "line 2: the value has a space",
             ),
+            ("secret_key = half <KEY>", "has a space"),
             ("secret_key='<KEY>", "quotation mark"),
             ("export AWS_SECRET_ACCESS_KEY=$<KEY>", "single quotes"),
             (
