@@ -180,17 +180,20 @@ impl Decoder {
 mod tests {
     use std::sync::Arc;
 
+    use hedgerow_env::WallTime;
+    use hedgerow_iam::Caller;
     use hedgerow_protocol::AccessKeyRecord;
 
     use super::*;
 
     /// The example in Amazon's documentation of signed chunks with a trailer.
     fn example() -> (Signed, Vec<u8>) {
+        let key = Arc::new(AccessKeyRecord {
+            secret: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".into(),
+            ..AccessKeyRecord::default()
+        });
         let signed = Signed {
-            key: Arc::new(AccessKeyRecord {
-                secret: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".into(),
-                ..AccessKeyRecord::default()
-            }),
+            caller: Arc::new(Caller::of_key(key, WallTime(0)).unwrap()),
             scope: "20130524/us-east-1/s3/aws4_request".into(),
             signature: "106e2a8a18243abcf37539882f36619c00e2dfc72633413f02d3b74544bfeb8e".into(),
         };

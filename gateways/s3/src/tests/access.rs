@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::client::{Draft, Fixture};
 use crate::routes::requests;
 
-const DENIED: &str = "403 AccessDenied";
+pub(super) const DENIED: &str = "403 AccessDenied";
 
 async fn with_object() -> Fixture {
     let s3 = Fixture::new();
@@ -24,17 +24,22 @@ fn statement(effect: &str, principal: &str, action: &str) -> Value {
     json!({"Effect": effect, "Principal": {"AWS": principal}, "Action": action, "Resource": resources})
 }
 
+/// A well-formed body for a request line, where one is read before access is decided.
+pub(super) fn body_for(line: &str, key: &str) -> String {
+    match line.split_once('?').unwrap_or_default().1 {
+        "tagging" => "<Tagging><TagSet/></Tagging>".into(),
+        "retention" => "<Retention/>".into(),
+        "legal-hold" => "<LegalHold><Status>ON</Status></LegalHold>".into(),
+        "delete" => format!("<Delete><Object><Key>{key}</Key></Object></Delete>"),
+        _ => String::new(),
+    }
+}
+
 #[tokio::test]
 async fn every_operation_is_refused_to_strangers_and_every_change_to_a_read_only_key() {
     let s3 = with_object().await;
     for line in requests("box", "k") {
-        let body = match line.split_once('?').unwrap_or_default().1 {
-            "tagging" => "<Tagging><TagSet/></Tagging>",
-            "retention" => "<Retention/>",
-            "legal-hold" => "<LegalHold><Status>ON</Status></LegalHold>",
-            "delete" => "<Delete><Object><Key>k</Key></Object></Delete>",
-            _ => "",
-        };
+        let body = &body_for(&line, "k");
         let is_read = line.starts_with("GET") || line.starts_with("HEAD");
         for key in ["", "OTHER", "PLAIN", "READER"] {
             let outcome = match (key, line.as_str()) {
@@ -171,6 +176,61 @@ async fn a_stranger_gains_nothing_by_the_name_of_its_key() {
     }
 }
 
+async fn with_homes() -> Fixture {
+    let s3 = Fixture::new();
+    for name in ["INTERN", "NAMESAKE", "OTHER", "", "%24%7Baws%3Ausername%7D"] {
+        let line = format!("PUT /box/home/{name}/k");
+        s3.by("OWNER", &line).gets("200").await;
+    }
+    s3
+}
+
+#[tokio::test]
+async fn a_variable_opens_a_home_only_to_the_keys_of_a_tenant_that_the_policy_names() {
+    let s3 = with_homes().await;
+    for (principal, variable, key, home, outcome) in [
+        ("globex", "username", "OTHER", "OTHER", "200"),
+        ("globex", "username", "OTHER", "INTERN", DENIED),
+        ("*", "username", "NAMESAKE", "INTERN", DENIED),
+        ("*", "username", "NAMESAKE", "", DENIED),
+        ("*", "username", "", "", DENIED),
+        ("*", "username", "", "%24%7Baws%3Ausername%7D", DENIED),
+        // No tenant chooses a key's id.
+        ("*", "userid", "NAMESAKE", "NAMESAKE", "200"),
+        ("*", "userid", "NAMESAKE", "INTERN", DENIED),
+    ] {
+        let mut allow = statement("Allow", principal, "s3:GetObject");
+        allow["Resource"] = format!("arn:aws:s3:::box/home/${{aws:{variable}}}/*").into();
+        put_policy(&s3, allow).gets("204").await;
+        let line = format!("GET /box/home/{home}/k");
+        s3.by(key, &line).gets(outcome).await;
+    }
+}
+
+#[tokio::test]
+async fn a_variable_confines_the_owners_keys_and_their_listings() {
+    let s3 = with_homes().await;
+    let mut list = statement("Allow", "*", "s3:ListBucket");
+    list["Condition"] = json!({"StringLike": {"s3:prefix": "home/${aws:username}/*"}});
+    let mut confine = list.clone();
+    confine["Effect"] = "Deny".into();
+    confine["Condition"] = json!({"StringNotLike": list["Condition"]["StringLike"]});
+    let statements = json!([list, confine, {
+        "Effect": "Deny", "Principal": "*", "Action": "s3:GetObject",
+        "NotResource": "arn:aws:s3:::box/home/${aws:username}/*",
+    }]);
+    put_policy(&s3, statements).gets("204").await;
+    for (key, home, outcome) in [
+        ("INTERN", "INTERN", "200"),
+        ("INTERN", "OTHER", DENIED),
+        ("NAMESAKE", "INTERN", DENIED),
+    ] {
+        for line in ["GET /box/home/@/k", "GET /box?prefix=home/@/"] {
+            s3.by(key, &line.replace('@', home)).gets(outcome).await;
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_policy_restricts_a_copy_under_another_name_and_opens_nothing_in_it() {
     for (effect, element, pattern, [secret, other]) in [
@@ -260,7 +320,7 @@ async fn a_policy_that_is_not_fully_understood_is_not_stored() {
         ("Resource", json!("arn:aws:s3:::bux/*"), malformed),
         (
             "Resource",
-            json!("arn:aws:s3:::box/${aws:username}"),
+            json!("arn:aws:s3:::box/${aws:PrincipalTag/team}"),
             unsupported,
         ),
         (

@@ -97,6 +97,7 @@ async fn version_2_covers_time_headers_and_every_subresource() {
 async fn version_2_can_be_turned_off_in_header_query_and_form() {
     let s3 = Fixture::with(S3Options {
         signature_v2: false,
+        ..S3Options::default()
     });
     let header = s3
         .by("", "GET /box")
@@ -143,6 +144,27 @@ async fn a_host_below_a_domain_names_the_bucket() {
         s3.by("OWNER", "GET /my.box//a/b").gets("200").await.body,
         "data"
     );
+}
+
+#[tokio::test]
+async fn the_nodes_own_name_below_a_domain_names_no_bucket() {
+    let s3 = Fixture::with(S3Options {
+        own_names: vec!["Node-1".into(), "store.s3.example.org".into()],
+        ..S3Options::default()
+    });
+    for (host, line, bucket) in [
+        ("node-1.s3.example.org:7900", "PUT /box/k", "box"),
+        ("NODE-1.example.org", "PUT /box/k", "box"),
+        ("store.s3.example.org", "PUT /box/k", "box"),
+        ("box.node-1.s3.example.org", "PUT /k", "box"),
+        ("node-2.s3.example.org", "PUT /k", "node-2"),
+        ("my-node-1.s3.example.org", "PUT /k", "my-node-1"),
+        ("s3.example.org", "PUT /node-1/k", "node-1"),
+    ] {
+        s3.by("OWNER", line).header("host", host).gets("200").await;
+        let stored = Vec::from_iter(std::mem::take(&mut s3.store.state().objects).into_keys());
+        assert_eq!(stored, [(bucket.into(), "k".into())], "{host}");
+    }
 }
 
 #[tokio::test]

@@ -7,12 +7,13 @@ use bytes::Bytes;
 use hedgerow_http::{Body, BodyError, Client, Handler, Operation};
 use hedgerow_namespace::ObjectStore;
 use hedgerow_net::testing::MemoryNetwork;
+use hedgerow_protocol::KeyLimits;
 use http_body_util::BodyExt as _;
 use hyper::HeaderMap;
 use sha2::{Digest as _, Sha256};
 
 use super::store::Store;
-use crate::signature::{ALGORITHM, SigningKey};
+use crate::signature::{ALGORITHM, SigningKey, TOKEN};
 use crate::text;
 use crate::{S3Config, S3Options, response};
 
@@ -28,11 +29,22 @@ pub(super) struct Reply {
     pub(super) body: String,
 }
 
+/// Temporary credentials.
+#[derive(Clone)]
+pub(super) struct Session {
+    pub(super) id: String,
+    pub(super) secret: String,
+    pub(super) token: String,
+}
+
 #[must_use]
 pub(super) struct Draft<'a> {
     fixture: &'a Fixture,
     /// Empty for an anonymous request.
     key: &'a str,
+    secret: String,
+    /// What the signature's scope names.
+    service: &'static str,
     method: String,
     target: String,
     headers: BTreeMap<String, String>,
@@ -62,6 +74,8 @@ impl Fixture {
         let draft = Draft {
             fixture: self,
             key,
+            secret: key.to_lowercase(),
+            service: "s3",
             method: method.into(),
             target: target.into(),
             headers: BTreeMap::new(),
@@ -69,6 +83,21 @@ impl Fixture {
             body: None,
         };
         draft.header("host", "s3.example.org:7900").body("")
+    }
+
+    /// As [`Fixture::by`], to be signed by a session.
+    pub(super) fn during<'a>(&'a self, session: &'a Session, line: &str) -> Draft<'a> {
+        let mut draft = self.by(&session.id, line);
+        draft.secret.clone_from(&session.secret);
+        draft.header(TOKEN, &session.token)
+    }
+
+    /// Gives the key `id` these limits and no others.
+    pub(super) fn limit(&self, id: &'static str, edit: impl FnOnce(&mut KeyLimits)) {
+        let mut limits = KeyLimits::default();
+        edit(&mut limits);
+        let limits = hedgerow_iam::checked_limits(limits).unwrap();
+        self.store.state().limits.insert(id, limits);
     }
 
     pub(super) fn keys(&self) -> Vec<String> {
@@ -126,6 +155,38 @@ impl Draft<'_> {
         self
     }
 
+    /// Makes it a request to STS with these parameters.
+    pub(super) fn sts(self, parameters: &[(&str, &str)]) -> Self {
+        let pair = |(name, value): &(&str, &str)| format!("{name}={}", text::percent_encode(value));
+        let form = Vec::from_iter(parameters.iter().map(pair)).join("&");
+        let service = "sts";
+        Self { service, ..self }.body(&form)
+    }
+
+    /// Signs the headers with the session's secret, and `data` as one chunk with `chunk_secret`.
+    pub(super) fn in_signed_chunks(self, data: &str, chunk_secret: &str) -> Self {
+        const PAYLOAD: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD";
+        let when = time_and_scope(0);
+        let framed = |chunk: &str, signature: &str| {
+            let length = chunk.len();
+            format!("{length:x};chunk-signature={signature}\r\n{chunk}\r\n")
+        };
+        let placeholder = [data, ""].map(|chunk| framed(chunk, &"0".repeat(64)));
+        let draft = (self.body(&placeholder.concat()))
+            .header("x-amz-content-sha256", PAYLOAD)
+            .header("x-amz-decoded-content-length", &data.len().to_string())
+            .header("x-amz-date", &when.0);
+        let (mut previous, mut body) = (draft.signature(&when, PAYLOAD), String::new());
+        let (time, scope) = &when;
+        for chunk in [data, ""] {
+            let [empty, hash] = ["", chunk].map(|text| hex::encode(Sha256::digest(text)));
+            let text = format!("{ALGORITHM}-PAYLOAD\n{time}\n{scope}\n{previous}\n{empty}\n{hash}");
+            previous = SigningKey::new(chunk_secret, scope).sign(&text);
+            body += &framed(chunk, &previous);
+        }
+        draft.pieces(in_pieces(body.as_bytes(), 7))
+    }
+
     fn signature(&self, (time, scope): &(String, String), payload: &str) -> String {
         let (path, query) = self.target.split_once('?').unwrap_or((&self.target, ""));
         let encode = |text: &str| text::percent_encode(text).replace('/', "%2F");
@@ -144,8 +205,7 @@ impl Draft<'_> {
         let hash = hex::encode(Sha256::digest(format!(
             "{method}\n{path}\n{query}\n{headers}\n{names}\n{payload}"
         )));
-        SigningKey::new(&self.key.to_lowercase(), scope)
-            .sign(&format!("{ALGORITHM}\n{time}\n{scope}\n{hash}"))
+        SigningKey::new(&self.secret, scope).sign(&format!("{ALGORITHM}\n{time}\n{scope}\n{hash}"))
     }
 
     fn names(&self) -> String {
@@ -156,6 +216,7 @@ impl Draft<'_> {
     pub(super) fn presigned(mut self, seconds_ago: i64) -> Self {
         let when = time_and_scope(seconds_ago);
         self.headers.remove("x-amz-content-sha256");
+        let token = self.headers.remove(TOKEN);
         self.target += &format!(
             "{}X-Amz-Algorithm={ALGORITHM}&X-Amz-Credential={}/{}&X-Amz-Date={}&X-Amz-Expires=60&\
              X-Amz-SignedHeaders={}",
@@ -165,6 +226,9 @@ impl Draft<'_> {
             when.0,
             self.names(),
         );
+        if let Some(token) = token {
+            self.target += &format!("&X-Amz-Security-Token={token}");
+        }
         self.target += &format!(
             "&X-Amz-Signature={}",
             self.signature(&when, "UNSIGNED-PAYLOAD")
@@ -174,7 +238,8 @@ impl Draft<'_> {
 
     /// Signs the headers. It adds `x-amz-date` unless there is a `date`.
     pub(super) fn signed(self, seconds_ago: i64) -> Self {
-        let when = time_and_scope(seconds_ago);
+        let (time, scope) = time_and_scope(seconds_ago);
+        let when = (time, scope.replace("s3", self.service));
         let draft = if self.headers.contains_key("date") {
             self
         } else {
@@ -242,6 +307,13 @@ impl Draft<'_> {
 }
 
 impl Reply {
+    /// The credentials that STS has issued.
+    pub(super) fn session(&self) -> Session {
+        let [id, secret, token] = ["AccessKeyId", "SecretAccessKey", "SessionToken"]
+            .map(|name| self.element(name).unwrap().to_owned());
+        Session { id, secret, token }
+    }
+
     pub(super) fn element(&self, name: &str) -> Option<&str> {
         Some(
             self.body

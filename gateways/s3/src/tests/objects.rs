@@ -60,6 +60,7 @@ async fn an_unknown_outcome_gets_no_response() {
         ),
         (ObjectError::Interrupted, "503 ServiceUnavailable"),
         (ObjectError::Busy, "503 SlowDown"),
+        (ObjectError::EventQueueFull(1), "503 SlowDown"),
     ] {
         s3.store.state().failure = Some(failure);
         s3.by("OWNER", "PUT /box/k").gets(outcome).await;
@@ -122,6 +123,57 @@ async fn what_is_not_supported_is_not_ignored() {
             .await;
     }
     assert_eq!(s3.keys(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_storage_class_that_is_readable_at_once_reads_back() {
+    const HEADER: &str = "x-amz-storage-class";
+    let s3 = Fixture::new();
+    let check = async |class: &str| {
+        for line in ["GET /box/k", "HEAD /box/k"] {
+            let headers = s3.by("OWNER", line).gets("200").await.headers;
+            let shown = headers.get(HEADER).map(|it| it.to_str().unwrap());
+            assert_eq!(shown, Some(class).filter(|class| *class != "STANDARD"));
+        }
+        let attributes = s3.by("OWNER", "GET /box/k?attributes");
+        let attributes = attributes.header("x-amz-object-attributes", "StorageClass");
+        for request in [s3.by("OWNER", "GET /box"), attributes] {
+            let reply = request.gets("200").await;
+            assert_eq!(reply.element("StorageClass"), Some(class));
+        }
+    };
+    let put = |class| s3.by("OWNER", "PUT /box/k").header(HEADER, class);
+    for class in [
+        "STANDARD_IA",
+        "ONEZONE_IA",
+        "STANDARD",
+        "REDUCED_REDUNDANCY",
+        "INTELLIGENT_TIERING",
+        "GLACIER_IR",
+    ] {
+        put(class).gets("200").await;
+        check(class).await;
+    }
+    for class in ["DEEP_ARCHIVE", "standard_ia"] {
+        put(class).gets("400 InvalidStorageClass").await;
+    }
+    let copy = put("STANDARD_IA").header("x-amz-copy-source", "box/k");
+    copy.gets("200").await;
+    check("STANDARD_IA").await;
+    // As in S3, a copy does not inherit the class.
+    let copy = s3.by("OWNER", "PUT /box/a-copy");
+    (copy.header("x-amz-copy-source", "box/k").gets("200")).await;
+    let listing = s3.by("OWNER", "GET /box").gets("200").await;
+    assert_eq!(listing.element("StorageClass"), Some("STANDARD"));
+
+    let create = s3.by("OWNER", "POST /box/k?uploads");
+    let created = create.header(HEADER, "ONEZONE_IA").gets("200").await;
+    let line = format!(
+        "GET /box/k?uploadId={}",
+        created.element("UploadId").unwrap()
+    );
+    let parts = s3.by("OWNER", &line).gets("200").await;
+    assert_eq!(parts.element("StorageClass"), Some("ONEZONE_IA"));
 }
 
 #[tokio::test]

@@ -13,11 +13,13 @@ use hedgerow_protocol::*;
 type Answer<T> = BoxFuture<'static, Result<T, ObjectError>>;
 
 /// Ids of keys, which are also their names, and their tenants. The secret is the id in lower case.
-const KEYS: [(&str, &str); 5] = [
+/// `NAMESAKE` has the name `INTERN`.
+const KEYS: [(&str, &str); 6] = [
     ("OWNER", "acme"),
     ("INTERN", "acme"),
     ("READER", "acme"),
     ("OTHER", "globex"),
+    ("NAMESAKE", "globex"),
     ("PLAIN", "none"),
 ];
 
@@ -28,6 +30,10 @@ pub(super) struct State {
     pub(super) configs: BTreeMap<String, BucketConfig>,
     /// Every key has been replaced by one of the same name, whose id ends in 2.
     pub(super) keys_are_replaced: bool,
+    /// By the id of their key.
+    pub(super) limits: BTreeMap<&'static str, KeyLimits>,
+    /// Who made each change in a bucket with notification rules.
+    pub(super) origins: Vec<EventOrigin>,
     upload: Upload,
     parts: BTreeMap<u32, ObjectPart>,
     /// Bytes that were written to stages.
@@ -58,12 +64,15 @@ impl State {
     fn view(&self, (name, tenant): (&str, &str)) -> AccessKeyView {
         let mut view = AccessKeyView {
             id: name.into(),
-            name: name.into(),
+            name: name.replace("NAMESAKE", "INTERN"),
             tenant: self.tenants[tenant],
             tenant_name: (tenant != "none").then(|| tenant.into()),
             read_only: name == "READER",
             ..AccessKeyView::default()
         };
+        if let Some(limits) = self.limits.get(name) {
+            view.set_limits(limits);
+        }
         if self.keys_are_replaced {
             view.id.push('2');
             view.extensions.set(TAG_GRANTED_BY_ID, Vec::new());
@@ -147,6 +156,10 @@ impl State {
             ..ObjectHead::default()
         };
         match action {
+            ObjectAction::Attributed { change, origin } => {
+                self.origins.push(*origin);
+                self.change(bucket, change.into(), data)
+            }
             ObjectAction::Configure(config) => {
                 self.configs.insert(bucket.into(), *config.clone());
                 ObjectReply::Config(Some(config))
@@ -249,7 +262,19 @@ impl ObjectService for Store {
     }
 
     fn buckets(&self, _tenant: TenantId) -> Answer<Vec<BucketEntry>> {
-        Box::pin(ready(Ok(Vec::new())))
+        let entries = ["box", "bux"].map(|name| self.find(name, false));
+        Box::pin(async move {
+            let entries = futures_util::future::try_join_all(entries).await?;
+            Ok(entries.into_iter().map(Arc::unwrap_or_clone).collect())
+        })
+    }
+
+    /// `shared` serves every tenant, and `globex` only that one.
+    fn destination(&self, name: &str) -> Answer<Option<DestinationView>> {
+        let mut view = DestinationView::default();
+        view.tenant = (name == "globex").then(|| (TenantId(2), name.into()));
+        let exists = matches!(name, "shared" | "globex");
+        Box::pin(ready(Ok(exists.then_some(view))))
     }
 
     fn create(&self, _principal: Principal, _bucket: NewBucket) -> Answer<BucketEntry> {
