@@ -4,9 +4,11 @@ import json
 import os
 import subprocess
 import tempfile
+import threading
 import time
 import urllib.error
 import urllib.request
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -21,6 +23,8 @@ from botocore.exceptions import ClientError
 TIMEOUT_SECONDS = 120
 # Its models load once, and creating a client takes long.
 SESSION = boto3.session.Session()
+# It may create one client at a time.
+CREATING = threading.Lock()
 
 
 class Refused(Exception):
@@ -61,6 +65,26 @@ def checked(done, *refusals):
         assert any(refusal in text for refusal in refusals), text
         raise Refused(text)
     return done.stdout
+
+
+@contextmanager
+def refusals_of_boto3():
+    try:
+        yield
+    except ClientError as error:
+        if error.response["ResponseMetadata"]["HTTPStatusCode"] >= 500:
+            raise
+        raise Refused(error) from error
+
+
+@contextmanager
+def refusals_of_swift():
+    try:
+        yield
+    except swiftclient.ClientException as error:
+        if not 400 <= (error.http_status or 0) < 500:
+            raise
+        raise Refused(error) from error
 
 
 @dataclass
@@ -136,48 +160,61 @@ class Cluster:
 
 
 class Caller:
-    """An access key for S3 and Swift, and a token for the REST API. `tenant` None is anybody."""
+    """An access key for S3 and Swift, and a token for the REST API. `tenant` None is anybody.
+
+    `key` is the name of a new key. Given credentials instead, it has no token for the REST API.
+    """
 
     def __init__(self, cluster, tenant, key="boss"):
         self.cluster, self.tenant = cluster, tenant
-        options = {"signature_version": botocore.UNSIGNED}
         self.key = {"id": None, "secret": None}
-        if tenant:
+        # Once it is set, Swift's requests use it instead of a new login.
+        self.swift_login = None
+        if isinstance(key, dict):
+            self.key = key
+        elif tenant:
             self.key = cluster.cli(f"key create {key} --tenant {tenant} --class bronze")
             name = f"{tenant}-{self.key['id']}".lower()[:63]
             self.token = cluster.cli(f"token create {name} --tenant {tenant}")["secret"]
-            options = {}
-        self.client = SESSION.client(
-            "s3",
-            endpoint_url=f"http://{cluster.s3}",
-            aws_access_key_id=self.key["id"],
-            aws_secret_access_key=self.key["secret"],
-            config=Config(read_timeout=TIMEOUT_SECONDS, **options),
-        )
+        self.client = self.client_of("s3")
+
+    def client_of(self, service):
+        options = {} if self.tenant else {"signature_version": botocore.UNSIGNED}
+        with CREATING:
+            return SESSION.client(
+                service,
+                endpoint_url=f"http://{self.cluster.s3}",
+                aws_access_key_id=self.key["id"],
+                aws_secret_access_key=self.key["secret"],
+                aws_session_token=self.key.get("token"),
+                config=Config(read_timeout=TIMEOUT_SECONDS, **options),
+            )
+
+    def assume(self, **options):
+        """A session of this caller."""
+        role = {"RoleArn": "arn:aws:iam::123456789012:role/any", "RoleSessionName": "job"}
+        with refusals_of_boto3():
+            issued = self.client_of("sts").assume_role(**role, **options)["Credentials"]
+        names = {"id": "AccessKeyId", "secret": "SecretAccessKey", "token": "SessionToken"}
+        return Caller(self.cluster, self.tenant, {ours: issued[it] for ours, it in names.items()})
 
     def s3(self, operation, bucket, **options):
-        try:
+        with refusals_of_boto3():
             return getattr(self.client, operation)(Bucket=bucket, **options)
-        except ClientError as error:
-            if error.response["ResponseMetadata"]["HTTPStatusCode"] >= 500:
-                raise
-            raise Refused(error) from error
 
     def s3_read(self, bucket, key="data", **options):
         return self.s3("get_object", bucket, Key=key, **options)["Body"].read()
 
+    def log_in_to_swift(self):
+        url, user = f"http://{self.cluster.swift}/auth/v1.0", self.key.get("token", self.key["id"])
+        with refusals_of_swift():
+            return swiftclient.get_auth(url, user, self.key["secret"])
+
     def swift(self, operation, *arguments, account=None, **options):
-        base = f"http://{self.cluster.swift}"
-        try:
-            url, token = swiftclient.get_auth(
-                f"{base}/auth/v1.0", self.key["id"], self.key["secret"]
-            )
-            url = f"{base}/v1/AUTH_{account}" if account else url
+        url, token = self.swift_login or self.log_in_to_swift()
+        url = f"http://{self.cluster.swift}/v1/AUTH_{account}" if account else url
+        with refusals_of_swift():
             return getattr(swiftclient, operation)(url, token, *arguments, **options)
-        except swiftclient.ClientException as error:
-            if not 400 <= (error.http_status or 0) < 500:
-                raise
-            raise Refused(error) from error
 
     def rest(self, method, path, body=None):
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}

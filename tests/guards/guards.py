@@ -5,8 +5,9 @@ import time
 from pathlib import Path
 
 import host as nvme
-from cluster import eventually, refused
+from cluster import Caller, Refused, eventually, refused
 from subjects import DATA, PATTERN
+from webhook import Webhook
 
 READ = f"read -P {PATTERN} 0 64k"
 
@@ -25,6 +26,9 @@ class Guard:
 
     def check(self, subject):
         raise NotImplementedError
+
+    def check_successor(self, subject):
+        """`subject` is a bucket of a stranger, who has taken the name."""
 
 
 def no_objects_for(caller, subject, key="data"):
@@ -138,6 +142,139 @@ class SwiftAcl(Guard):
     def check(self, subject):
         assert eventually(lambda: subject.owner.swift("get_object", subject.name, "data"))[1] == DATA
         no_objects_for(subject.people.caller("stranger"), subject)
+
+
+class LimitedKey(Guard):
+    """A key of the owner reaches one prefix of the original, while that is the owner's."""
+
+    OPEN = "open/data"
+
+    def prepare(self, subject):
+        self.original = subject
+        subject.fill(self.OPEN)
+
+    def set(self, subject):
+        key = new_key(subject, "app", f"--bucket {subject.name}/open/")
+        self.callers = [key, key.assume()]
+
+    def check(self, subject):
+        name = subject.name
+        eventually(subject.read)
+        for caller in self.callers:
+            no_objects_for(caller, subject)
+            refused(caller.s3, "copy_object", name, Key="open/copy", CopySource=f"{name}/data")
+            refused(caller.s3, "put_bucket_acl", name, ACL="public-read")
+            refused(caller.swift, "post_container", name, {"X-Container-Meta-Temp-URL-Key": "k"})
+            if subject == self.original:
+                assert caller.s3_read(name, self.OPEN) == DATA
+                assert caller.swift("get_object", name, self.OPEN)[1] == DATA
+            else:
+                no_objects_for(caller, subject, self.OPEN)
+
+    def check_successor(self, subject):
+        subject.fill(self.OPEN)
+        for caller in self.callers:
+            no_objects_for(caller, subject, self.OPEN)
+
+
+def new_key(subject, name, flags=""):
+    tenant = subject.owner.tenant
+    key = subject.cli(f"key create {name} --tenant {tenant} {flags}")
+    return Caller(subject.cluster, tenant, key)
+
+
+class SessionPolicy(LimitedKey):
+    """The same for a session of a key without limits, and for a session that asks it for more."""
+
+    def set(self, subject):
+        def allowing(resource):
+            arn = f"arn:aws:s3:::{resource}"
+            statement = {"Effect": "Allow", "Action": "s3:*", "Resource": arn}
+            return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+
+        session = subject.owner.assume(Policy=allowing(f"{subject.name}/open/*"))
+        self.callers = [session, session.assume(Policy=allowing("*"))]
+
+
+class EndedKey(Guard):
+    """One key has expired and one is deleted. Each had a session, and all had a token of Swift."""
+
+    def prepare(self, subject):
+        self.deleted = self.working_callers(new_key(subject, "deleted"), subject)
+        # A slow machine needs a longer life to see the key work.
+        for seconds in [2, 6, 20]:
+            key = new_key(subject, f"for-{seconds}", f"--expires {seconds}s")
+            try:
+                self.expired = self.working_callers(key, subject)
+                return
+            except Refused:
+                continue
+        raise AssertionError("no key worked before it expired")
+
+    @staticmethod
+    def working_callers(key, subject):
+        callers = [key, key.assume()]
+        for caller in callers:
+            caller.swift_login = caller.log_in_to_swift()
+            assert caller.s3_read(subject.name) == DATA
+            assert caller.swift("get_object", subject.name, "data")[1] == DATA
+        return callers
+
+    def set(self, subject):
+        subject.cli(f"key delete {self.deleted[0].key['id']}")
+        # `check` would delete the data if a key still worked.
+        for key in [self.deleted[0], self.expired[0]]:
+            eventually(lambda key=key: refused(key.s3_read, subject.name))
+
+    def check(self, subject):
+        eventually(subject.read)
+        codes = ["InvalidAccessKeyId", "InvalidToken", "InvalidAccessKeyId", "ExpiredToken"]
+        for caller, code in zip(self.deleted + self.expired, codes, strict=True):
+            refused(caller.s3_read, subject.name, because=code)
+            refused(caller.swift, "get_object", subject.name, "data", because="401")
+            refused(caller.log_in_to_swift, because="401")
+
+
+class Notifications(Guard):
+    """The owner's webhook hears only of the original, and only while that is the owner's.
+
+    The snapshot has the rule, and an event that is still queued.
+    """
+
+    def prepare(self, subject):
+        self.original, self.webhook = subject, Webhook()
+        self.webhook.is_down = True
+        subject.cli(f"destination set NAME {self.webhook.url} --tenant {subject.owner.tenant}")
+        subject.cli("bucket notify add NAME NAME --events created")
+        subject.fill("queued")
+
+    def set(self, subject):
+        self.webhook.is_down = False
+
+    def check(self, subject):
+        name, key = subject.name, f"upload-{time.monotonic_ns()}"
+        eventually(subject.read)
+        subject.fill(key)
+
+        def settings_once_drained():
+            settings = json.loads(subject.owner.rest("GET", f"/buckets/{name}/settings"))
+            assert settings["event_queue"]["queued"] == 0
+            return settings
+
+        rules, heard = eventually(settings_once_drained)["notifications"], self.webhook.keys(name)
+        if subject == self.original:
+            assert {"queued", key} <= set(heard)
+        elif name == self.original.name:
+            # Not an assertion, which would be retried.
+            if key in heard:
+                raise RuntimeError(f"the former owner's webhook has heard of {key}")
+        else:
+            assert (rules, heard) == ([], [])
+
+    def check_successor(self, subject):
+        self.check(subject)
+        rules = subject.owner.s3("get_bucket_notification_configuration", subject.name)
+        assert list(rules) == ["ResponseMetadata"]
 
 
 class Lock(Guard):

@@ -1,6 +1,5 @@
 """A disk, share or bucket with data in it, the tenants around it, and the paths that it takes."""
 
-import threading
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -8,8 +7,6 @@ from cluster import AWAY, HOME, Caller, Cluster, eventually
 
 DATA = b"the contents of a guarded object or file"
 PATTERN = 0x5A
-# boto3's session may create one client at a time.
-CREATING = threading.Lock()
 
 
 class People:
@@ -30,8 +27,7 @@ class People:
     def caller(self, role, key="boss"):
         if (role, key) not in self.callers:
             tenant = role and self.tenant(role)
-            with CREATING:
-                self.callers[role, key] = Caller(self.cluster, tenant, key)
+            self.callers[role, key] = Caller(self.cluster, tenant, key)
         return self.callers[role, key]
 
     def replace(self, role):

@@ -27,6 +27,10 @@ TABLE = [
     (g.Namesake, BUCKET, [H, H, S, H, H, E]),
     (g.Policy, BUCKET, [H, H, H, H, H, E]),
     (g.SwiftAcl, BUCKET, [H, H, H, H, H, E]),
+    (g.LimitedKey, BUCKET, [H, H, S, H, H, E]),
+    (g.SessionPolicy, BUCKET, [H, H, S, H, H, E]),
+    (g.EndedKey, BUCKET, [H, H, S, H, H, E]),
+    (g.Notifications, BUCKET, [H, H, H, H, H, E]),
     (g.Lock, BUCKET, [H, H, H, R, H, R]),
     (g.Hold, ALL, [S, S, S, H, H, E]),
     (g.Protect, ALL, [S, S, S, R, H, R]),
@@ -49,7 +53,7 @@ ROWS_AT_ONCE = 8
 COPIES = {}
 
 
-def check_ended(before, after):
+def check_ended(guard, before, after):
     """`after` took the name of `before`."""
     name = after.name
     refused(before.owner.rest, "GET", f"/disks/{name}", because="not_found")
@@ -63,6 +67,7 @@ def check_ended(before, after):
         after.fill()
         for role in [None, "owner", "partner", before.role]:
             g.no_objects_for(after.people.caller(role), after)
+        guard.check_successor(after)
 
 
 def take(guard, subject, path, outcome):
@@ -74,7 +79,7 @@ def take(guard, subject, path, outcome):
     result = path(subject)
     is_copy = result.name != subject.name
     if outcome == ENDS:
-        check_ended(subject, result)
+        check_ended(guard, subject, result)
     elif outcome == STAYS:
         eventually(result.read)
         guard.check(subject)

@@ -20,6 +20,8 @@ FOLDER = Path("secured").absolute()
 TARGET = FOLDER / "target"
 CHAP = "the-chap-secret-of-db"
 WEBHOOK_KEY = "the-key-in-the-webhooks-url"
+DESTINATION_KEY = "the-key-in-the-destinations-url"
+DESTINATION_TOKEN = "the-token-of-the-destination"
 
 
 def free_address():
@@ -54,6 +56,10 @@ class Secured:
         chap = f"--chap-user vm --chap-secret-file {FOLDER}/chap"
         self.cli(f"disk create db 1MiB --replication-factor 1 --encryption {chap}")
         self.cli(f"alert webhook http://{free_address()}/{WEBHOOK_KEY}")
+        (FOLDER / "token").touch(0o600)
+        (FOLDER / "token").write_text(DESTINATION_TOKEN)
+        url = f"http://{free_address()}/{DESTINATION_KEY}"
+        self.cli(f"destination set events {url} --token-file {FOLDER}/token")
         pem = (FOLDER / "node/tls/authority.pem").read_text().splitlines()
         keys = (FOLDER / "master.keys").read_text().split()
         self.secrets = {
@@ -62,6 +68,8 @@ class Secured:
             "a CHAP secret": CHAP,
             "an access key": json.loads(self.cli("key create app --json"))["secret"],
             "the webhook": WEBHOOK_KEY,
+            "a destination's URL": DESTINATION_KEY,
+            "a destination's token": DESTINATION_TOKEN,
             "a peer's token": self.token_secret(),
         }
 
@@ -165,6 +173,13 @@ def pairing(cluster):
     return cluster.operator("peer list --json") + cluster.operator("audit --json")
 
 
+def destinations(cluster):
+    """A new URL would get the events of every bucket that uses the destination."""
+    for line in [f"set events http://{free_address()}/", "delete events --yes"]:
+        refused(cluster.operator, f"destination {line}", because="role admin")
+    return cluster.operator("destination list --json") + cluster.operator("audit --json")
+
+
 WAYS = [
     recovery,
     metadata_backup,
@@ -173,6 +188,7 @@ WAYS = [
     image_import,
     support_bundle,
     pairing,
+    destinations,
 ]
 
 

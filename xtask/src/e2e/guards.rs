@@ -32,7 +32,8 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let mut pytest = isolated(folder, &python);
     pytest.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]);
     pytest.arg(repository::root().join("tests/guards"));
-    pytest.env("PYTHONPATH", repository::root().join("tests/nvme"));
+    let modules = ["tests/nvme", "tests/applications"].map(|path| repository::root().join(path));
+    pytest.env("PYTHONPATH", std::env::join_paths(modules)?);
     pytest.env("HEDGEROW", program());
     let described = clusters.iter().map(|cluster| describe(&cluster.nodes[0]));
     pytest.env("CLUSTERS", Value::from_iter(described).to_string());
