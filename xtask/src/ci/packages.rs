@@ -110,6 +110,7 @@ pub(super) fn install(is_strict: bool) -> anyhow::Result<Tally> {
     }
     object_clients()?;
     virtual_environment("api")?;
+    virtual_environment("applications")?;
     virtual_environment("cinder")?;
     virtual_environment("kmip")?;
     Ok(Tally::passed(PROGRAMS.len()))

@@ -1,10 +1,11 @@
 //! Every process test: what it shows, which files it covers, and what it needs.
 
 use super::{
-    Scenario, admin, alerts, api, backup, cache, chap, checks, corruption, counter, dev, doctor,
-    drivers, drives, erasure, guards, install, kms, lifecycle, loss, memory, metrics, mirror, nbd,
-    nfs, nodes, nvme, old_store, overwrite, pair, paths, pools, process, rack, s3, scrub, secure,
-    services, snapshots, space, suites, swift, tenants, tiers, ui, unsynced, volumes,
+    Scenario, admin, alerts, api, applications, backup, cache, chap, checks, corruption, counter,
+    dev, doctor, drivers, drives, erasure, guards, install, kms, lifecycle, loss, memory, metrics,
+    mirror, nbd, nfs, nodes, nvme, old_store, overwrite, pair, paths, pools, process, rack, s3,
+    scrub, secure, services, snapshots, space, suites, swift, tenants, tiers, ui, unsynced,
+    volumes,
 };
 use crate::ci::Tool;
 use crate::jepsen;
@@ -78,7 +79,13 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("guards", guards::tell)
         .claims("each guard holds through clone, revert, restore and a new owner, in every protocol")
         .covers("xtask/src/e2e/guards.rs tests/guards/ core/node/src/admin/ core/node/src/gateways/ \
-             core/namespace/src/grants/ backup/src/access tests/nvme/host.py").heavy(),
+             core/namespace/src/grants/ backup/src/access tests/nvme/host.py core/iam/ \
+             tests/applications/webhook.py").heavy(),
+    Scenario::new("applications", applications::tell)
+        .claims("temporary credentials confine pyiceberg; a webhook gets 10,000 events across kill -9")
+        .covers("xtask/src/e2e/applications.rs tests/applications/ core/iam/ gateways/s3/src/sts/ \
+             core/namespace/src/events/ core/namespace/src/held/ core/node/src/objects/ \
+             core/node/src/admin/buckets/ gateways/http/src/webhook.rs").heavy(),
     Scenario::new("loss", loss::tell)
         .claims("scheduled backups outlive a node; what only it held is listed, given up and healed")
         .covers("xtask/src/e2e/loss.rs backup/ core/node/src/admin/damage"),

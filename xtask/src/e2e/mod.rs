@@ -6,6 +6,7 @@
 mod admin;
 mod alerts;
 pub(crate) mod api;
+mod applications;
 mod backup;
 mod cache;
 mod catalogue;
