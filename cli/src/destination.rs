@@ -25,7 +25,8 @@ Example:
 /// `hedgerow destination ...`
 #[derive(Subcommand, Debug)]
 pub(crate) enum DestinationCommand {
-    /// Create a destination, or replace all its settings. Events that wait go to the new URL
+    /// Create a destination, or replace its URL, token and authorities together. Events that wait go
+    /// to the new URL
     #[command(after_help = EXAMPLES)]
     Set(SetDestination),
     /// List the destinations, without their tokens and the paths of their URLs
@@ -37,7 +38,7 @@ pub(crate) enum DestinationCommand {
         /// The destination's name
         name: String,
     },
-    /// Delete a destination, and discard the events that wait for it
+    /// Delete a destination. A bucket discards its events for it once no rule names it
     #[command(after_help = "Example:\n  hedgerow destination delete thumbnails --yes")]
     Delete {
         /// The destination's name
@@ -55,7 +56,8 @@ pub(crate) struct SetDestination {
     name: String,
     /// Where each event is posted, with http:// or https://
     url: String,
-    /// The only tenant whose buckets may use it [default: every bucket may]
+    /// The only tenant whose buckets may use it, or `none` for every bucket [default: as it is, and
+    /// `none` for a new destination]
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
     /// A file with the value of the header Authorization, or `-` for standard input. `Bearer ` is
@@ -99,8 +101,7 @@ pub(crate) fn run(
         let client = &session.client;
         let (document, text) = match command {
             DestinationCommand::Set(options) => {
-                let setting = client.set_destination(&options.name, options.spec()?);
-                let set = session.wait("setting the destination", setting).await?;
+                let set = set(session, &options).await?;
                 (json!({ "destination": set }), table(&[set]))
             }
             DestinationCommand::List => {
@@ -122,8 +123,8 @@ pub(crate) fn run(
                 let found = session.wait("looking up the destination", finding).await?;
                 if !yes && confirm::is_interactive() {
                     let consequence = format!(
-                        "This discards the events that wait for {name}, and the later events of \
-                         every rule that names it."
+                        "This discards the events that wait for {name} in buckets that have no \
+                         rule for it. The other buckets keep queueing events."
                     );
                     confirm::ask(&consequence, &format!("Delete {name}?"))?;
                 }
@@ -141,6 +142,26 @@ pub(crate) fn run(
         }
         Ok(())
     })
+}
+
+/// A replacement keeps the tenant, so that a new URL does not open the destination to all buckets.
+async fn set(session: &Session, options: &SetDestination) -> anyhow::Result<Destination> {
+    let (client, mut spec) = (&session.client, options.spec()?);
+    let all = (session.wait("looking up the destination", client.destinations())).await?;
+    let former = all.into_iter().find(|one| one.name == options.name);
+    let is_replaced = former.is_some();
+    if options.tenant.is_none() {
+        spec.tenant = former.and_then(|former| former.tenant);
+    }
+    let setting = client.set_destination(&options.name, spec);
+    let set = session.wait("setting the destination", setting).await?;
+    if is_replaced && options.token_file.is_none() {
+        confirm::warn(&[format!(
+            "{} has no token now; if it needs one, add --token-file",
+            set.name
+        )]);
+    }
+    Ok(set)
 }
 
 fn table(all: &[Destination]) -> String {

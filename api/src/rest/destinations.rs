@@ -84,7 +84,7 @@ async fn set_destination(
 /// Delete a destination
 #[utoipa::path(
     delete, path = "/destinations/{name}", tag = "buckets", params(DestinationPath),
-    responses((status = 204, description = "The events that wait for it are discarded."))
+    responses((status = 204, description = "A bucket discards its events for it once no rule names it."))
 )]
 async fn delete_destination(
     caller: Caller,

@@ -47,8 +47,9 @@ function actions(destination) {
     confirmAction({
       title: `Delete ${name}?`,
       action: "Delete destination",
-      text: `The events that wait for it are discarded, and so are new events of the rules that
-        name it. This cannot be undone.`,
+      text: `The events that wait for it are discarded in every bucket that has no rule for it. A
+        bucket that has one keeps queueing events, until the rule is removed or the name is defined
+        again.`,
       onSubmit: () => send("DELETE", path`/destinations/${name}`).then(() => `Deleted ${name}.`),
     });
   return html`

@@ -40,6 +40,7 @@ pub(super) struct FoundKey {
     pub(super) limits: Vec<&'static str>,
     profile: Option<String>,
     is_temporary: bool,
+    is_disabled: bool,
 }
 
 impl FoundKey {
@@ -103,6 +104,9 @@ pub(super) fn find(text: &str, wanted: Option<&str>) -> Result<FoundKey, String>
         Some(key) if key.is_temporary => Err("the file has a session token: temporary \
             credentials cannot be imported"
             .into()),
+        Some(key) if key.is_disabled => Err("the file says that the key or its user is \
+            disabled, and an imported key would work"
+            .into()),
         Some(key) => Ok(key),
         None => Err(format!(
             "choose one of the file's keys with --profile: {labels}"
@@ -115,7 +119,7 @@ fn in_json(value: &Value, keys: &mut Vec<FoundKey>) -> Result<(), String> {
     if let Some(items) = value.as_array() {
         return items.iter().try_for_each(|item| in_json(item, keys));
     }
-    let mut key = FoundKey::default();
+    let (mut key, first) = (FoundKey::default(), keys.len());
     for (name, field) in value.as_object().into_iter().flatten() {
         match field.as_str() {
             Some(text) => key.take(name, text)?,
@@ -131,7 +135,24 @@ fn in_json(value: &Value, keys: &mut Vec<FoundKey>) -> Result<(), String> {
     };
     key.limits = LIMITS.into_iter().filter(is_set).collect();
     keys.push(key);
+    // What Ceph says of a user holds for the keys within it.
+    let is_masked = (value["op_mask"].as_str()).is_some_and(|mask| mask != "read, write, delete");
+    for key in &mut keys[first..] {
+        key.is_disabled |= is_disabled(value);
+        key.limits.extend(is_masked.then_some("op_mask"));
+    }
     Ok(())
+}
+
+/// As Ceph, MinIO and IAM each say it.
+fn is_disabled(value: &Value) -> bool {
+    let is_off = |name: &str| matches!(value[name].as_str(), Some("off" | "disabled" | "Inactive"));
+    value["suspended"] == 1
+        || value["suspended"] == true
+        || value["active"] == false
+        || ["accountStatus", "userStatus", "Status"]
+            .into_iter()
+            .any(is_off)
 }
 
 /// `None` if no line is a header with both columns. Spreadsheets also save with `;` or tabs.
@@ -247,6 +268,19 @@ mod tests {
         aws_access_key_id = <ID>\naws_secret_access_key = <KEY> ; it";
     const CEPH: &str = r#"{"user_id": "u", "swift_keys": [{"user": "u:s", "secret_key": "wJal"}],
         "keys": [{"user": "u", "access_key": "<ID>", "secret_key": "<KEY>"}]}"#;
+
+    #[test]
+    fn a_disabled_key_is_refused_and_a_restricted_one_is_reported() {
+        let with = |field: &str| CEPH.replacen('{', &format!("{{{field}, "), 1);
+        assert_eq!(
+            check(&with(r#""op_mask": "read""#), None),
+            Ok(vec!["op_mask"])
+        );
+        let inactive = CEPH.replace(r#""user": "u","#, r#""active": false,"#);
+        for text in [with(r#""suspended": 1"#), inactive] {
+            assert!(check(&text, None).unwrap_err().contains("disabled"));
+        }
+    }
 
     #[test]
     fn the_files_of_other_systems_are_read() {

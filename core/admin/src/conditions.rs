@@ -109,7 +109,7 @@ const fn explain(condition: &Condition) -> (&'static str, &'static str) {
                 false => "events wait for delivery",
             },
             "check the receiver with `hedgerow destination test`, correct it with `hedgerow \
-             destination set`, or discard its events with `hedgerow destination delete`",
+             destination set`, or remove the bucket's rules with `hedgerow bucket notify remove`",
         ),
         _ => ("hosts wait or fail", "see the node's log"),
     }

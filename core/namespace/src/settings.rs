@@ -154,11 +154,15 @@ impl Bucket {
             ..Notifications::default()
         };
         wanted.check().map_err(ObjectError::Invalid)?;
-        if wanted.rules.is_empty() && Notifications::of(self.config())?.rules.is_empty() {
+        let present = Notifications::of(self.config())?;
+        if wanted.rules.is_empty() && present.rules.is_empty() {
             return Ok(());
         }
         (self.store().service().check_level(LEVEL_APPLICATIONS)).await?;
-        if let Some(name) = self.missing_destinations(&wanted).await?.first() {
+        // A rule whose destination has gone must not keep the other rules from being edited.
+        let mut missing = self.missing_destinations(&wanted).await?;
+        missing.retain(|name| !present.destinations().contains(name.as_str()));
+        if let Some(name) = missing.first() {
             return Err(ObjectError::Invalid(format!(
                 "this bucket has no destination called {name}: an admin defines one with \
                  `hedgerow destination set`"

@@ -14,7 +14,7 @@ use http_body_util::Full;
 use hyper::{Request, StatusCode, Uri, header};
 use tokio::sync::Semaphore;
 
-use crate::client::{Connection, HttpClient, Transport};
+use crate::client::{Connection, HttpClient, HttpError, Transport};
 
 /// From connecting to the end of the response.
 const POST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -90,7 +90,7 @@ impl WebhookClient {
             let is_new = reused.is_none();
             let mut connection = match reused.take() {
                 Some(connection) => connection,
-                None => (server.client.connect().await).map_err(|error| error.to_string())?,
+                None => server.client.connect().await.map_err(|it| explained(&it))?,
             };
             if !is_new && !connection.ready().await {
                 continue;
@@ -131,6 +131,16 @@ impl WebhookClient {
         }
         servers.insert(origin, (self.env.now(), Arc::clone(&server)));
         Ok(server)
+    }
+}
+
+/// rustls has no sentence for the certificate that `openssl req -x509` makes by default.
+fn explained(error: &HttpError) -> String {
+    match error.to_string() {
+        text if text.contains("CaUsedAsEndEntity") => "TLS: its certificate is marked as an \
+            authority's: give it one with basicConstraints=CA:FALSE"
+            .into(),
+        text => text,
     }
 }
 

@@ -71,7 +71,8 @@ macro_rules! for_each_kind {
             hedgerow_protocol::ErasureEdit, hedgerow_protocol::MirrorRecord,
             hedgerow_protocol::Mirrored, hedgerow_protocol::RowChanges,
             hedgerow_protocol::PeerRecord, hedgerow_protocol::PeerTicket,
-            hedgerow_protocol::PeerCall, hedgerow_protocol::PeerAnswer)
+            hedgerow_protocol::PeerCall, hedgerow_protocol::PeerAnswer,
+            hedgerow_protocol::KeyLimits, hedgerow_protocol::DestinationRecord)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {
         $(for_each_kind!(# $action $arguments $type);)+

@@ -124,7 +124,7 @@ impl AdminClient {
         }
     }
 
-    /// Deletes a destination, which discards the events that wait for it. Succeeds if it is gone.
+    /// Deletes a destination, whose events then wait while a rule names it. Succeeds if it is gone.
     ///
     /// # Errors
     /// `Forbidden`, `NeedsUpgrade`, or no answer.

@@ -1,6 +1,7 @@
 //! Posts a bucket's events to their destinations, each in a lane of its own.
 //!
-//! Invariants: an event's row goes only after its destination has accepted it, or has been deleted;
+//! Invariants: an event's row goes only after its destination has accepted it, or when neither the
+//! destination nor a rule for it exists any more;
 //! a key's next event is posted only after the row of the one before has gone, so a new holder
 //! repeats at most one event of each key; nothing is posted without the lease.
 
@@ -91,6 +92,9 @@ impl Holder {
             return Ok(());
         }
         let Some(destination) = self.unless_closing(self.ledger.destination(name)).await? else {
+            if settings.destinations().contains(name) {
+                return Err("the destination does not exist, or is another tenant's".into());
+            }
             return self.discard_events(name, pass).await;
         };
         loop {
@@ -219,7 +223,7 @@ impl Holder {
                 self.env,
                 Warn,
                 "bucket",
-                "{bucket}: discarding events, because it has no destination called {name}"
+                "{bucket}: discarding events, because it has no destination {name} and no rule for it"
             );
         }
         Ok(())
@@ -267,7 +271,7 @@ impl Holder {
     fn count_events(&self, destination: &str, outcome: &str, count: usize) {
         let counter = self.env.metrics().counter(
             "hedgerow_events_total",
-            "Events that were delivered, or discarded because their destination does not exist.",
+            "Events that were delivered, or discarded because their destination and rules are gone.",
             &[("destination", destination), ("outcome", outcome)],
         );
         counter.add(count as u64);

@@ -69,7 +69,12 @@ pub(super) async fn create(call: &Call, body: Payload) -> Result<Response> {
     if key.read_only {
         refuse!(AccessDenied, "the access key is read-only");
     }
-    call.check_limits(name, Action::CreateBucket, Subject::default())?;
+    // rclone creates a bucket before it uploads. That changes nothing if the bucket exists.
+    let may_create = call.check_limits(name, Action::CreateBucket, Subject::default());
+    let is_known = may_create.is_err() && call.may_see(name) && store.bucket(name).await.is_ok();
+    if !is_known {
+        may_create?;
+    }
     unsupported::check(call.operation, &call.request)?;
     check_name(name)?;
     let body = body.read(SETTING_BYTES_MAX).await?;
@@ -85,7 +90,11 @@ pub(super) async fn create(call: &Call, body: Payload) -> Result<Response> {
         },
         ..NewBucket::default()
     };
-    match store.service().create(principal(call, key), new).await {
+    let created = match is_known {
+        true => Err(ObjectError::NameTaken),
+        false => store.service().create(principal(call, key), new).await,
+    };
+    match created {
         Err(ObjectError::NameTaken) => check_same(call, key, class, &wanted).await?,
         Err(error) => return Err(error.into()),
         Ok(_) if wanted == BucketConfig::default() => {}

@@ -261,14 +261,25 @@ async fn a_full_queue_refuses_changes_and_outlasts_its_holder() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_of_a_bucket_and_a_deleted_destination_discard_their_events() {
+async fn events_are_discarded_only_without_both_destination_and_rule() {
+    let bed = Bed::notifying(0).await;
+    bed.inbox(0).is_deleted = true;
+    bed.put("a", b"1").await;
+    assert_eq!((bed.received(0).await, bed.queued().await), (vec![], 1));
+    bed.inbox(0).is_deleted = false;
+    assert_eq!(bed.received(0).await, ["ObjectCreated:Put a"]);
+
+    bed.inbox(0).is_deleted = true;
+    bed.delete("a").await;
+    bed.notify(vec![rule("hook", "ObjectCreated:*")]).await;
+    bed.notify(Vec::new()).await;
+    assert_eq!((bed.received(0).await, bed.queued().await), (vec![], 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_of_a_bucket_sends_none_of_the_events_that_it_inherits() {
     let bed = Bed::notifying(0).await;
     bed.inbox(0).is_down = true;
-    bed.put("a", b"1").await;
-    bed.inbox(0).is_deleted = true;
-    assert_eq!((bed.received(0).await, bed.queued().await), (vec![], 0));
-
-    bed.inbox(0).is_deleted = false;
     bed.put("b", b"1").await;
     bed.configure(|config| config.documents.clear()).await;
     bed.notify(vec![rule("hook", "ObjectCreated:*")]).await;

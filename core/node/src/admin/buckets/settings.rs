@@ -125,8 +125,8 @@ pub(super) async fn missing_destinations(bucket: &Bucket) -> Result<Vec<String>,
     let missing = bucket.missing_destinations(&settings).await?;
     let warning = |name| {
         format!(
-            "its events for {name} are discarded: that destination does not exist, or is another \
-             tenant's"
+            "its events for {name} wait, because that destination does not exist or is another \
+             tenant's: have an admin define it, or remove its rules to discard them"
         )
     };
     Ok(missing.into_iter().map(warning).collect())
