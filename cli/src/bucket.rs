@@ -24,11 +24,6 @@ use crate::limit::{Limit, QosFlags};
 use crate::out::say;
 use crate::{confirm, render, text_file};
 
-const SET_EXAMPLES: &str = "\
-Examples:
-  hedgerow bucket set photos --quota 500GiB --versioning on
-  hedgerow bucket set photos --policy public-read.json";
-
 /// `hedgerow bucket ...`
 #[derive(Subcommand, Debug)]
 pub(crate) enum BucketCommand {
@@ -41,16 +36,14 @@ pub(crate) enum BucketCommand {
         tenant: Option<String>,
     },
     /// Show a bucket's endpoints, exact totals, quotas, versioning, policy and notifications
-    #[command(after_help = "Example:\n  hedgerow bucket show photos")]
     Show {
         /// The bucket's name
         name: String,
     },
     /// Change a bucket's quotas, versioning, policy, owner or limits, also while it is in use
-    #[command(after_help = SET_EXAMPLES)]
     Set(SetBucket),
     /// Add, list and remove the rules that send a bucket's events to webhooks
-    #[command(subcommand, after_help = notify::EXAMPLE)]
+    #[command(subcommand)]
     Notify(notify::NotifyCommand),
     /// Delete a bucket that has no objects, versions or snapshots
     Delete {

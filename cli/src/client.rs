@@ -6,13 +6,13 @@ use clap::Args;
 use hedgerow_admin::AdminClient;
 use hedgerow_env::Env;
 
-use crate::{dev, local_node, progress, tls};
+use crate::{dev, local_node, pki, progress, tls};
 
 /// Where to connect, and the output format.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ClientOptions {
-    /// RPC addresses of any nodes, HOST:PORT, separated by commas [default: those of `hedgerow dev`,
-    /// or the node in /etc/hedgerow/node.toml]
+    /// RPC addresses of any nodes, HOST[:PORT], separated by commas; the port is 7100 by default
+    /// [default: those of `hedgerow dev`, or the node in /etc/hedgerow/node.toml]
     #[arg(
         long,
         global = true,
@@ -34,7 +34,12 @@ pub(crate) struct ClientOptions {
 }
 
 fn node_addresses(text: &str) -> Result<String, String> {
-    let addresses = Vec::from_iter(text.split(',').map(str::trim));
+    // A bare number is a port without its host. A resolver would take it for an IPv4 address.
+    let completed = |address: &str| match address.bytes().all(|byte| byte.is_ascii_digit()) {
+        true => address.to_owned(),
+        false => pki::with_port(address, pki::RPC_PORT),
+    };
+    let addresses = Vec::from_iter(text.split(',').map(str::trim).map(completed));
     (addresses.iter()).try_for_each(|address| hedgerow_node::check_address(address, false))?;
     Ok(addresses.join(","))
 }
@@ -134,6 +139,21 @@ pub(crate) fn shell_word(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_without_a_port_gets_the_rpc_port() {
+        for (given, completed) in [
+            ("10.0.0.1", "10.0.0.1:7100"),
+            ("node-1, node-2:7200", "node-1:7100,node-2:7200"),
+            ("fd00::1,[fd00::2]", "[fd00::1]:7100,[fd00::2]:7100"),
+            ("[::1]:7200", "[::1]:7200"),
+        ] {
+            assert_eq!(node_addresses(given).as_deref(), Ok(completed));
+        }
+        for wrong in ["", "a,", "7100", ":7100", "a:", "a:0", "a:b", "http://a"] {
+            assert!(node_addresses(wrong).is_err(), "{wrong:?}");
+        }
+    }
 
     #[test]
     fn a_suggested_command_reaches_the_same_cluster() {

@@ -16,30 +16,20 @@ use crate::out::say;
 use crate::render::Column::Left;
 use crate::{confirm, render, text_file};
 
-pub(crate) const EXAMPLES: &str = "\
-Example:
-  hedgerow destination set thumbnails https://app.example.org/events --token-file token
-  hedgerow destination test thumbnails
-  hedgerow bucket notify add photos thumbnails --events created";
-
 /// `hedgerow destination ...`
 #[derive(Subcommand, Debug)]
 pub(crate) enum DestinationCommand {
     /// Create a destination, or replace its URL, token and authorities together. Events that wait go
     /// to the new URL
-    #[command(after_help = EXAMPLES)]
     Set(SetDestination),
     /// List the destinations, without their tokens and the paths of their URLs
-    #[command(after_help = "Example:\n  hedgerow destination list --json")]
     List,
     /// Have a node post S3's test event to a destination
-    #[command(after_help = "Example:\n  hedgerow destination test thumbnails")]
     Test {
         /// The destination's name
         name: String,
     },
     /// Delete a destination. A bucket discards its events for it once no rule names it
-    #[command(after_help = "Example:\n  hedgerow destination delete thumbnails --yes")]
     Delete {
         /// The destination's name
         name: String,

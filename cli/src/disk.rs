@@ -27,7 +27,7 @@ mod tree;
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Arg, Args, Subcommand, ValueEnum};
 use futures_util::future::LocalBoxFuture;
 use futures_util::future::join3;
 use hedgerow_admin::{
@@ -165,6 +165,65 @@ pub(crate) struct CreateDisk {
     schedule: schedule::ScheduleFlags,
 }
 
+/// `hedgerow share create`
+#[derive(Args, Debug)]
+#[command(mut_args(hide_if_for_block_disks))]
+pub(crate) struct CreateShare {
+    /// The share's name: 1 to 128 lower-case letters, digits, hyphens and dots
+    name: String,
+    /// Its size, such as 100GiB, 100Gi or 100G (all units are binary)
+    size: String,
+    #[command(flatten)]
+    flags: DiskFlags,
+    #[command(flatten)]
+    schedule: schedule::ScheduleFlags,
+}
+
+impl From<CreateShare> for CreateDisk {
+    fn from(share: CreateShare) -> Self {
+        Self {
+            name: share.name,
+            size: share.size,
+            disk_type: TypeName::Nfs,
+            flags: share.flags,
+            schedule: share.schedule,
+        }
+    }
+}
+
+/// Such a flag still parses, so that the cluster can say why a share cannot have it.
+fn hide_if_for_block_disks(flag: Arg) -> Arg {
+    let id = flag.get_id().as_str();
+    let scsi = ["clustered", "csv", "rdm", "space_threshold"];
+    match scsi.contains(&id) || id == "allow_initiator" || id.contains("chap_") {
+        true => flag.hide(true),
+        false => flag,
+    }
+}
+
+/// The kinds of disk that a command acts on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Accepted {
+    Any,
+    Share,
+}
+
+impl Accepted {
+    /// Refuses a `disk` of another kind, and names the commands for that kind.
+    async fn check(self, client: &AdminClient, disk: &Disk) -> Result<(), AdminError> {
+        if self == Self::Any || client.is_share(disk).await? {
+            return Ok(());
+        }
+        let (kind, commands) = match client.is_bucket(disk).await? {
+            true => ("bucket", "bucket"),
+            false => ("block disk", "disk"),
+        };
+        let name = &disk.name;
+        let text = format!("{name} is a {kind}, not a share: see `hedgerow {commands} --help`");
+        Err(AdminError::new(ErrorCode::Invalid, text))
+    }
+}
+
 /// The owner and the policy of a disk or a bucket.
 #[derive(Args, Debug)]
 #[command(mut_args(PolicyFlags::for_create))]
@@ -300,8 +359,10 @@ pub(crate) fn run(
             DiskCommand::Reservations { name, clear, yes } => {
                 paths::reservations(session, &name, clear, yes).await?;
             }
-            DiskCommand::Resize { name, size, yes } => resize(session, &name, &size, yes).await?,
-            DiskCommand::Delete { name, yes } => delete(session, &name, yes).await?,
+            DiskCommand::Resize { name, size, yes } => {
+                resize(session, &name, Accepted::Any, &size, yes).await?;
+            }
+            DiskCommand::Delete { name, yes } => delete(session, &name, Accepted::Any, yes).await?,
             DiskCommand::Set(options) => set::run(session, options).await?,
             DiskCommand::Admit { name, clients, all } => {
                 let disk = find(session, &name).await?;
@@ -313,7 +374,7 @@ pub(crate) fn run(
     })
 }
 
-async fn create(session: &Session, options: CreateDisk) -> anyhow::Result<()> {
+pub(crate) async fn create(session: &Session, options: CreateDisk) -> anyhow::Result<()> {
     let (disk_type, unit_bytes) = match options.disk_type {
         TypeName::Block => (DiskType::Block, options.flags.block_size(session).await?),
         TypeName::Nfs => (DiskType::Nfs, SHARE_UNIT_BYTES),
@@ -420,10 +481,17 @@ async fn space(session: &Session, details: &mut DiskDetails) -> Option<DiskSpace
     measured.map_err(warn).ok()
 }
 
-async fn resize(session: &Session, name: &str, size: &str, yes: bool) -> anyhow::Result<()> {
+pub(crate) async fn resize(
+    session: &Session,
+    name: &str,
+    accepted: Accepted,
+    size: &str,
+    yes: bool,
+) -> anyhow::Result<()> {
     // A mistyped size is reported without asking the cluster.
     size_bytes(size, 1)?;
     let disk = find(session, name).await?;
+    accepted.check(&session.client, &disk).await?;
     let size = size_bytes(size, disk.block_size)?;
     // A share loses nothing: the node refuses a size below what its files take.
     let shrinks = size < disk.size_bytes && !session.client.is_share(&disk).await?;
@@ -444,7 +512,12 @@ async fn resize(session: &Session, name: &str, size: &str, yes: bool) -> anyhow:
     Ok(())
 }
 
-async fn delete(session: &Session, name: &str, yes: bool) -> anyhow::Result<()> {
+pub(crate) async fn delete(
+    session: &Session,
+    name: &str,
+    accepted: Accepted,
+    yes: bool,
+) -> anyhow::Result<()> {
     let details = match !yes && confirm::is_interactive() {
         true => Some(show(session, name).await?),
         false => None,
@@ -453,6 +526,7 @@ async fn delete(session: &Session, name: &str, yes: bool) -> anyhow::Result<()> 
         Some(details) => details.disk.clone(),
         None => find(session, name).await?,
     };
+    accepted.check(&session.client, &disk).await?;
     let looking = session.client.deletion_warnings(&disk.name);
     let warnings = session.wait("looking for holds and locks", looking).await;
     if let Some(details) = &details {

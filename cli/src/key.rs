@@ -22,15 +22,6 @@ use crate::out::say;
 use crate::render::{self, printable};
 use crate::{confirm, duration, text_file};
 
-const CREATE_EXAMPLES: &str = "\
-Examples:
-  hedgerow key create uploader --bucket photos/uploads/ --expires 90d
-  hedgerow key create etl --bucket lake --issuer https://kubernetes.default.svc \\
-      --subject 'system:serviceaccount:etl:*'";
-const IMPORT_EXAMPLES: &str = "\
-Examples:
-  hedgerow key import backups ~/.aws/credentials --profile backups --bucket backups
-  radosgw-admin user info --uid app | hedgerow key import app -";
 /// The end of the year 9999, the last time that RFC 3339 can state.
 const EXPIRY_MAX: WallTime = WallTime(253_402_300_799_000);
 
@@ -38,13 +29,10 @@ const EXPIRY_MAX: WallTime = WallTime(253_402_300_799_000);
 #[derive(Subcommand, Debug)]
 pub(crate) enum KeyCommand {
     /// Create an access key, and print its secret once
-    #[command(after_help = CREATE_EXAMPLES)]
     Create(KeyFlags),
     /// Import a key's id and secret from another system, so that its clients keep working
-    #[command(after_help = IMPORT_EXAMPLES)]
     Import(ImportKey),
     /// Show an access key with its limits and its policy, without its secret
-    #[command(after_help = "Example:\n  hedgerow key show uploader")]
     Show {
         /// The key's id or name
         key: String,
@@ -53,14 +41,12 @@ pub(crate) enum KeyCommand {
         tenant: Option<String>,
     },
     /// List the access keys with their limits, without their secrets
-    #[command(after_help = "Example:\n  hedgerow key list --tenant acme")]
     List {
         /// Only the keys of this tenant, or with `none` those without one
         #[arg(long, value_name = "NAME")]
         tenant: Option<String>,
     },
     /// Delete an access key. Every node refuses it within two seconds
-    #[command(after_help = "Example:\n  hedgerow key delete uploader")]
     Delete {
         /// The key's id or name
         key: String,

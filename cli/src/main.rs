@@ -16,6 +16,7 @@ mod cache_device;
 mod class;
 mod client;
 mod cluster;
+mod command_tree;
 mod config_file;
 mod confirm;
 mod destination;
@@ -35,6 +36,7 @@ mod local_node;
 mod log;
 mod mirror;
 mod node_command;
+mod nodes;
 mod out;
 mod peer;
 mod pki;
@@ -71,7 +73,7 @@ mod why;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser, Subcommand, ValueEnum};
+use clap::{Parser, Subcommand, ValueEnum};
 use hedgerow_env::Level;
 
 use crate::client::{ClientOptions, Session};
@@ -116,18 +118,8 @@ enum LogLevel {
 enum Command {
     /// Start a three-node cluster on this machine, with a disk and every gateway
     Dev(dev::DevOptions),
-    /// Run one node
-    Node {
-        /// The configuration file (docs/operations/configuration.md)
-        #[arg(long, value_name = "FILE")]
-        config: PathBuf,
-        /// Serve nothing, and only take part in `hedgerow recover`
-        #[arg(long)]
-        recovery: bool,
-        /// Print endpoints and errors as JSON
-        #[arg(long)]
-        json: bool,
-    },
+    /// Run one node, or list and inspect the nodes of a cluster
+    Node(node_command::NodeArguments),
     /// Create, clone, import, inspect, change and delete virtual disks
     Disk {
         #[command(flatten)]
@@ -142,7 +134,7 @@ enum Command {
         #[command(subcommand)]
         command: bucket::BucketCommand,
     },
-    /// List NFS shares, and show and change their exports. `disk create --type nfs` makes one
+    /// Create, list, resize and delete NFS shares, and show and change their exports
     Share {
         #[command(flatten)]
         options: ClientOptions,
@@ -150,7 +142,6 @@ enum Command {
         command: share::ShareCommand,
     },
     /// Define the webhooks to which buckets can send events
-    #[command(after_help = destination::EXAMPLES)]
     Destination {
         #[command(flatten)]
         options: ClientOptions,
@@ -179,7 +170,7 @@ enum Command {
         command: backup::BackupCommand,
     },
     /// Keep standby copies of disks, shares and buckets in a second cluster, and fail over to them
-    #[command(after_help = mirror::EXAMPLES)]
+    #[command(after_help = mirror::SCENARIOS)]
     Mirror {
         #[command(flatten)]
         options: ClientOptions,
@@ -353,7 +344,7 @@ impl Command {
     fn is_for_scripts(&self) -> bool {
         match self {
             Self::Dev(options) => options.json,
-            Self::Node { json, .. } => *json,
+            Self::Node(arguments) => arguments.is_for_scripts(),
             Self::Disk { options, .. }
             | Self::Bucket { options, .. }
             | Self::Share { options, .. }
@@ -392,7 +383,7 @@ const EXIT_USAGE: u8 = 2;
 
 /// Parses the command line. With `--json`, a usage error is JSON like any other error.
 fn parsed() -> Result<CommandLine, ExitCode> {
-    let error = match CommandLine::try_parse() {
+    let error = match command_tree::parse(std::env::args_os()) {
         Ok(line) => return Ok(line),
         Err(error) => error,
     };
@@ -455,19 +446,13 @@ fn main() -> ExitCode {
 async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
     let open = |options| Session::open(client_env(logging), options);
     let diagnose = |options| Session::open_to_diagnose(client_env(logging), options);
-    if matches!(command, Command::Dev(_) | Command::Node { .. }) {
-        process::prepare();
-    }
     match command {
         Command::Dev(options) => {
+            process::prepare();
             process::stop_with_terminal();
             dev::run(options, logging).await
         }
-        Command::Node {
-            config,
-            recovery,
-            json,
-        } => node_command::run(&config, (recovery, json), logging).await,
+        Command::Node(arguments) => node_command::run(arguments, logging).await,
         Command::Disk { options, command } => disk::run(&open(options)?, *command).await,
         Command::Bucket { options, command } => bucket::run(&open(options)?, command).await,
         Command::Share { options, command } => share::run(&open(options)?, command).await,
@@ -490,7 +475,7 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
         Command::Alert { options, command } => alert::run(&open(options)?, command).await,
         Command::Completions { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut CommandLine::command(), "hedgerow", &mut script);
+            clap_complete::generate(shell, &mut command_tree::build(), "hedgerow", &mut script);
             out::write_bytes(&script);
             Ok(())
         }

@@ -19,8 +19,8 @@ use crate::out::say;
 use crate::render::{self, printable};
 use crate::{confirm, duration, failure};
 
-pub(crate) const EXAMPLES: &str = "\
-Examples, for the clusters ams and fra, paired with `hedgerow peer`:
+pub(crate) const SCENARIOS: &str = "\
+Scenarios, for the clusters ams and fra, paired with `hedgerow peer`:
   Keep a copy in fra     ams$ hedgerow mirror create db db-log --to fra --every 5m
   Try the copy           fra$ hedgerow mirror drill db
   Fail over, as planned  ams$ hedgerow mirror demote db

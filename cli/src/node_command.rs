@@ -1,8 +1,10 @@
 //! `hedgerow node`: runs one node until it is told to stop.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::Args;
 use futures_util::future::LocalBoxFuture;
 use hedgerow_env::{Env, event};
 use hedgerow_node::{Node, NodeOptions, Takeover};
@@ -11,7 +13,7 @@ use crate::gateway::SecretFile;
 pub(crate) use crate::process::stop_signal;
 use crate::production::{Logging, production_env};
 use crate::tls::{self, NodeTls};
-use crate::{api, config_file, exit, gateway, out, pki, progress, secret_file};
+use crate::{api, config_file, exit, gateway, nodes, out, pki, progress, secret_file};
 
 /// Pause between two checks of whether the node serves yet.
 const SERVING_LOOK_PAUSE: Duration = Duration::from_millis(50);
@@ -19,6 +21,30 @@ const SERVING_LOOK_PAUSE: Duration = Duration::from_millis(50);
 const SPARE_LOOK_PAUSE: Duration = Duration::from_secs(1);
 /// For the reply to the command that asked for a restart.
 const REPLY_TIME: Duration = Duration::from_millis(500);
+
+/// `hedgerow node`
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub(crate) struct NodeArguments {
+    /// The configuration file (docs/operations/configuration.md)
+    #[arg(long, value_name = "FILE", required = true)]
+    config: Option<PathBuf>,
+    /// Serve nothing, and only take part in `hedgerow recover`
+    #[arg(long)]
+    recovery: bool,
+    /// Print endpoints and errors as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(subcommand)]
+    command: Option<nodes::NodesCommand>,
+}
+
+impl NodeArguments {
+    /// Whether errors are printed as JSON.
+    pub(crate) fn is_for_scripts(&self) -> bool {
+        (self.command.as_ref()).map_or(self.json, |command| command.options().json)
+    }
+}
 
 #[cfg(not(feature = "testing"))]
 fn node_env(file: &config_file::NodeFile, logging: Logging) -> anyhow::Result<Env> {
@@ -40,18 +66,24 @@ fn node_env(file: &config_file::NodeFile, logging: Logging) -> anyhow::Result<En
     }
 }
 
+/// Runs a node, or the subcommand if there is one.
 #[inline(never)]
 pub(crate) fn run(
-    path: &std::path::Path,
-    flags: (bool, bool),
+    arguments: NodeArguments,
     logging: Logging,
-) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    if let Some(command) = arguments.command {
+        return nodes::run(command, logging);
+    }
+    let path = arguments.config.expect("required without a subcommand");
+    let flags = (arguments.recovery, arguments.json);
+    crate::process::prepare();
     exit::prepare();
     Box::pin(async move {
         tokio::select! {
             biased;
             () = exit::drive_failure() => Ok(()),
-            result = run_node(path, flags, logging) => result,
+            result = run_node(&path, flags, logging) => result,
         }
     })
 }

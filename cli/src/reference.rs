@@ -1,14 +1,14 @@
 //! Generates `docs/cli.md` from the clap definitions, and checks that the file is current.
 
-use clap::{Arg, Command, CommandFactory as _};
+use clap::{Arg, Command};
 
-use crate::CommandLine;
+use crate::command_tree::{self, SHORT_NAMES, examples_of};
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md");
 const REGENERATE: &str = "HEDGEROW_GOLDEN=write cargo test -p hedgerow --bin hedgerow reference";
 
 fn reference() -> String {
-    let mut root = CommandLine::command();
+    let mut root = command_tree::build();
     root.build();
     let mut page = format!(
         "# Command-line reference\n\n\
@@ -17,6 +17,8 @@ fn reference() -> String {
          Every command takes `--help` and `--version`. An option listed under a command also \
          applies to its subcommands.\n"
     );
+    let short = SHORT_NAMES.map(|(name, short)| format!("`{short}` for `{name}`"));
+    page.push_str(&format!("\nShort spellings: {}.\n", short.join(", ")));
     describe(&root, "hedgerow", &[], &mut page);
     page
 }
@@ -30,7 +32,8 @@ fn describe(command: &Command, path: &str, inherited: &[&Arg], page: &mut String
         page.push_str(&format!("{}.\n\n", about.to_string().trim_end_matches('.')));
     }
     let usage = command.clone().render_usage().to_string();
-    let usage = usage.trim_start_matches("Usage: ");
+    let usage = usage.trim_start_matches("Usage: ").lines().map(str::trim);
+    let usage = Vec::from_iter(usage).join("\n");
     page.push_str(&format!("```text\n{usage}\n```\n"));
     let is_own = |argument: &&Arg| {
         let id = argument.get_id();
@@ -47,6 +50,10 @@ fn describe(command: &Command, path: &str, inherited: &[&Arg], page: &mut String
             syntax(argument),
             meaning(argument)
         ));
+    }
+    if !command.has_subcommands() {
+        let examples = Vec::from_iter(examples_of(path)).join("\n");
+        page.push_str(&format!("\n```sh\n{examples}\n```\n"));
     }
     let globals = own.into_iter().filter(|argument| argument.is_global_set());
     let globals: Vec<&Arg> = globals.chain(inherited.iter().copied()).collect();

@@ -64,6 +64,14 @@ async fn split(session: &Session, shard: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A metadata group, for people. A shard has the number that `shard list` shows.
+pub(crate) fn group_name(group: u32) -> String {
+    match group {
+        0 => "the root metadata group".into(),
+        shard => format!("shard {shard}"),
+    }
+}
+
 /// A split in progress, for people.
 pub(crate) fn split_text(Split { from, to, stage }: Split) -> String {
     match stage {

@@ -1,4 +1,4 @@
-//! The commands `hedgerow share ...`. The commands on disks create, change and delete shares.
+//! The commands `hedgerow share ...`. `disk` does the work of `create`, `resize` and `delete`.
 
 use clap::Subcommand;
 use futures_util::future::LocalBoxFuture;
@@ -6,6 +6,7 @@ use hedgerow_admin::{AdminError, DiskDetails, DiskFilter, Export, FileLock};
 use serde_json::json;
 
 use crate::client::Session;
+use crate::disk::{self, Accepted};
 use crate::out::say;
 use crate::render::Column::{Left, Right};
 use crate::render::{self, size, word};
@@ -16,11 +17,28 @@ const OPEN: &str = "none: every address may read and write, also as root";
 /// `hedgerow share ...`
 #[derive(Subcommand, Debug)]
 pub(crate) enum ShareCommand {
+    /// Create an NFS share, and wait until clients can mount it. The same as `disk create --type nfs`
+    Create(Box<disk::CreateShare>),
     /// List the shares, with their use and the commands that mount them
     List {
         /// Only the shares of this tenant
         #[arg(long)]
         tenant: Option<String>,
+    },
+    /// Grow a share, or shrink it as far as its files allow
+    Resize {
+        /// The share's name
+        name: String,
+        /// The new size, such as 200GiB
+        size: String,
+    },
+    /// Delete a share with all of its files and snapshots. Its clones keep their data
+    Delete {
+        /// The share's name
+        name: String,
+        /// Do not ask for confirmation (only a terminal is asked)
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Show who may mount a share
     Exports {
@@ -62,6 +80,13 @@ pub(crate) fn run(
         const CHANGING: &str = "changing the exports";
         let client = &session.client;
         let details = match command {
+            ShareCommand::Create(options) => return disk::create(session, (*options).into()).await,
+            ShareCommand::Resize { name, size } => {
+                return disk::resize(session, &name, Accepted::Share, &size, false).await;
+            }
+            ShareCommand::Delete { name, yes } => {
+                return disk::delete(session, &name, Accepted::Share, yes).await;
+            }
             ShareCommand::List { tenant } => return list(session, tenant).await,
             ShareCommand::Locks { name } => return locks(session, &name).await,
             ShareCommand::Exports { name } => show(session, &name).await?,
@@ -95,14 +120,14 @@ async fn list(session: &Session, tenant: Option<String>) -> anyhow::Result<()> {
         tenant,
         ..DiskFilter::default()
     };
-    let listing = crate::disk::all_pages(session, filter);
+    let listing = disk::all_pages(session, filter);
     let mut shares = session.wait("listing shares", listing).await?;
     shares.retain(|details| details.share.is_some());
     match session.options.json {
         true => say!("{}", render::json(&json!({ "shares": shares }))),
         false => {
             say!("{}", table(&shares));
-            crate::disk::warn_of_unhealthy(&shares);
+            disk::warn_of_unhealthy(&shares);
         }
     }
     Ok(())

@@ -14,7 +14,7 @@ use crate::client::Session;
 use crate::out::say;
 use crate::render::Column::{Left, Right};
 use crate::render::{self, printable, size, word};
-use crate::shard::split_text;
+use crate::shard::{group_name, split_text};
 
 /// Of `--wait`.
 const WAIT_MAX: Duration = Duration::from_secs(120);
@@ -142,9 +142,10 @@ fn totals(status: &ClusterStatus) -> String {
         .chain(usable_if_coded(status));
     let mut text = render::fields(fields.chain(others));
     if !status.silent_groups.is_empty() {
+        let groups = status.silent_groups.iter().copied().map(group_name);
         text.push_str(&format!(
-            "\nno leader answered for shards {:?}: the bytes above lack theirs",
-            status.silent_groups
+            "\nno leader answered for {}: the totals above are incomplete",
+            Vec::from_iter(groups).join(", ")
         ));
     }
     if !status.silent_nodes.is_empty() {
@@ -235,7 +236,7 @@ fn roughly(seconds: u64) -> String {
     }
 }
 
-fn nodes(nodes: &[Node]) -> String {
+pub(crate) fn nodes(nodes: &[Node]) -> String {
     let columns = [
         Left("NODE", 16),
         Left("STATE", 9),
@@ -261,7 +262,7 @@ fn nodes(nodes: &[Node]) -> String {
 }
 
 /// What a node's state does not say. Its id is shown where its name is ambiguous among `all`.
-fn notes(node: &Node, all: &[Node]) -> Vec<String> {
+pub(crate) fn notes(node: &Node, all: &[Node]) -> Vec<String> {
     let is_ambiguous = all.iter().filter(|other| other.name == node.name).count() > 1;
     let flags = [
         (is_ambiguous, format!("id {}", node.id)),

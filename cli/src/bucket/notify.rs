@@ -13,24 +13,17 @@ use crate::client::Session;
 use crate::out::say;
 use crate::render;
 
-pub(super) const EXAMPLE: &str = "\
-Example:
-  hedgerow bucket notify add photos thumbnails --events created --prefix uploads/ --suffix .jpg";
-
 /// `hedgerow bucket notify ...`
 #[derive(Subcommand, Debug)]
 pub(crate) enum NotifyCommand {
     /// Send a bucket's events to a destination that `hedgerow destination set` has defined
-    #[command(after_help = EXAMPLE)]
     Add(AddRule),
     /// List a bucket's notification rules, and show its queue of undelivered events
-    #[command(after_help = "Example:\n  hedgerow bucket notify list photos")]
     List {
         /// The bucket's name
         name: String,
     },
     /// Remove a rule. Events that are queued already are still delivered
-    #[command(after_help = "Example:\n  hedgerow bucket notify remove photos new-uploads")]
     Remove {
         /// The bucket's name
         name: String,

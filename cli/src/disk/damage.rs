@@ -14,6 +14,7 @@ use crate::client::Session;
 use crate::confirm;
 use crate::out::say;
 use crate::render::{self, printable};
+use crate::shard::group_name;
 use crate::snapshot::Source;
 
 /// Of each disk, when all are listed as text.
@@ -105,9 +106,9 @@ pub(crate) async fn accept_loss(
     let shard = Mutex::new(String::new());
     let at = || shard.lock().expect("no panic under this lock");
     let accept = || {
-        session
-            .client
-            .accept_loss(nodes, |group| *at() = format!(", at {group}"))
+        session.client.accept_loss(nodes, |group| {
+            *at() = format!(", in {}", group_name(group.0))
+        })
     };
     let line = || format!("marking what is lost{}", at());
     session

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use clap::Args;
 use hedgerow_node::{NbdConfig, NfsConfig, NvmeConfig, check_address};
 
-const RPC_PORT: u16 = 7100;
+pub(crate) const RPC_PORT: u16 = 7100;
 const ISCSI_PORT: u16 = 3260;
 const API_PORT: u16 = 7480;
 const S3_PORT: u16 = 7900;
@@ -104,7 +104,7 @@ pub(crate) fn host_of(address: &str) -> &str {
 }
 
 /// Adds `port` to a bare host. Anything else is returned as it is, to be checked later.
-pub(super) fn with_port(address: &str, port: u16) -> String {
+pub(crate) fn with_port(address: &str, port: u16) -> String {
     let completed = match address.parse::<std::net::Ipv6Addr>() {
         Ok(_) => format!("[{address}]:{port}"),
         Err(_) => format!("{address}:{port}"),

@@ -21,7 +21,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 pub(crate) use self::enrolment::enrolment;
-pub(crate) use self::layout::{host_name, host_of};
+pub(crate) use self::layout::{RPC_PORT, host_name, host_of, with_port};
 pub(crate) use self::renewal::{LIFETIME_DEFAULT, check_mode, parse_lifetime, start};
 pub(crate) use self::site::Site;
 use crate::client::{ClientOptions, Session};

@@ -155,7 +155,11 @@ impl NodeTls {
         let new = Loaded::read(&self.0.env, self.path()).with_context(context)?;
         let mut loaded = locked(&self.0.loaded);
         if new.node != node {
-            bail!("{}: it names {}, not {node}", context(), new.node);
+            let (found, own) = (new.node.0, node.0);
+            bail!(
+                "{}: it is for the node with the id {found:016x}, but this node's id is {own:016x}",
+                context()
+            );
         }
         self.0.tls.replace(&new.credential).with_context(context)?;
         if new.certificate != loaded.certificate {

@@ -1,0 +1,83 @@
+//! The whole command tree: the derived definitions, with short spellings and examples added.
+//!
+//! Invariant: the parser, the completions and the reference all use [`build`].
+
+mod examples;
+
+use clap::{Command, CommandFactory as _, FromArgMatches as _};
+
+#[cfg(test)]
+pub(crate) use self::examples::examples_of;
+use crate::CommandLine;
+
+/// Each name, and the alias that every command of that name gets.
+pub(crate) const SHORT_NAMES: [(&str, &str); 3] =
+    [("list", "ls"), ("delete", "rm"), ("remove", "rm")];
+
+/// The definition of `hedgerow` and of all its subcommands.
+pub(crate) fn build() -> Command {
+    completed(CommandLine::command(), "hedgerow")
+}
+
+/// Parses `arguments`, of which the first is the program's name.
+pub(crate) fn parse(
+    arguments: impl IntoIterator<Item = std::ffi::OsString>,
+) -> Result<CommandLine, clap::Error> {
+    let mut root = build();
+    let mut matches = root.try_get_matches_from_mut(arguments)?;
+    CommandLine::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut root))
+}
+
+/// Adds the alias and the examples to `command`, which `path` names, and to its subcommands.
+fn completed(mut command: Command, path: &str) -> Command {
+    for (name, short) in SHORT_NAMES {
+        if command.get_name() == name {
+            command = command.visible_alias(short);
+        }
+    }
+    examples::add(command, path).mut_subcommands(|subcommand| {
+        let path = format!("{path} {}", subcommand.get_name());
+        completed(subcommand, &path)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(line: &str) -> Result<String, clap::error::ErrorKind> {
+        let line = parse(format!("hedgerow {line}").split(' ').map(Into::into));
+        line.map(|line| format!("{line:?}"))
+            .map_err(|error| error.kind())
+    }
+
+    #[test]
+    fn the_tree_has_no_conflicting_names() {
+        build().debug_assert();
+    }
+
+    #[test]
+    fn a_short_spelling_is_the_same_command_at_every_depth() {
+        for (short, long) in [
+            ("disk ls --long", "disk list --long"),
+            ("node ls", "node list"),
+            ("backup schedule ls", "backup schedule list"),
+            ("disk rm db", "disk delete db"),
+            ("share rm files -y", "share delete files -y"),
+            ("bucket notify rm photos a", "bucket notify remove photos a"),
+        ] {
+            assert_eq!(parsed(short).unwrap(), parsed(long).unwrap());
+        }
+    }
+
+    #[test]
+    fn a_node_runs_only_with_a_configuration_and_without_a_subcommand() {
+        use clap::error::ErrorKind::{ArgumentConflict, MissingRequiredArgument};
+        assert_eq!(parsed("node"), Err(MissingRequiredArgument));
+        assert_eq!(parsed("node --recovery"), Err(MissingRequiredArgument));
+        assert_eq!(parsed("node --config a list"), Err(ArgumentConflict));
+        let running = parsed("node --config list --recovery --json --log info").unwrap();
+        assert!(running.contains(r#"config: Some("list")"#), "{running}");
+        assert!(running.contains("command: None"), "{running}");
+    }
+}
