@@ -17,7 +17,7 @@ pub(super) const USUAL: &[Scenario] = &[
         .covers("xtask/src/e2e/secure/ xtask/src/cluster/server.rs tests/runbooks/ packaging/ \
              cli/src/pki/ docs/operations/install.md docs/operations/nodes.md \
              docs/operations/drives.md docs/operations/backup.md docs/operations/encryption.md \
-             docs/operations/recovery.md"),
+             docs/operations/recovery.md docs/operations/upgrading.md"),
     Scenario::new("suites", suites::tell)
         .claims("the suites of iscsi-test-cu pass")
         .covers("xtask/src/e2e/suites.rs gateways/iscsi/ tests/iscsi-suites.toml core/ports/"),

@@ -6,8 +6,9 @@ use anyhow::{Context as _, ensure};
 
 use crate::repository;
 
-const PAGES: [&str; 7] = [
+const PAGES: [&str; 8] = [
     "install",
+    "upgrading",
     "nodes",
     "drives",
     "backup",
