@@ -10,7 +10,7 @@ use super::meter::QUIET_CORES;
 use super::options::{AwaitFlush, Options};
 use super::overwrite::{Lasting, Overwrite};
 use super::rounds::Plan;
-use super::scenarios::{Finding, Outcome};
+use super::scenarios::{Finding, Outcome, Restart};
 use super::table::Table;
 use super::workload::Workload;
 use crate::repository;
@@ -295,6 +295,22 @@ fn overwrite_rows(run: &Overwrite, row: &mut impl FnMut(&str, String)) {
     row("most space used, %", number(run.peak_used_percent));
 }
 
+fn restart_rows(sizes: &[Restart], row: &mut impl FnMut(&str, String)) {
+    for size in sizes {
+        let data = format!("{} MiB", size.data_bytes >> 20);
+        row(
+            &format!("{data}: listening, s"),
+            cell(Some(size.listening_s)),
+        );
+        let name = format!("{data}: first read, s (aim: 5 or less)");
+        row(&name, size.first_read_s.to_string());
+    }
+    if let [small, large] = sizes {
+        let ratio = large.first_read_s.median / small.first_read_s.median;
+        row("ratio of first reads (aim: 2 or less)", number(ratio));
+    }
+}
+
 pub(super) fn scenario_table(finding: &Finding) -> Table {
     let megabytes = |rate: Spread| rate.shown(Metric::Throughput).to_string();
     let mut rows: Vec<(String, String)> = Vec::new();
@@ -318,19 +334,7 @@ pub(super) fn scenario_table(finding: &Finding) -> Table {
             "Sequential read after random writes".into()
         }
         Outcome::Restart { sizes } => {
-            for size in sizes {
-                let data = format!("{} MiB", size.data_bytes >> 20);
-                row(
-                    &format!("{data}: listening, s"),
-                    cell(Some(size.listening_s)),
-                );
-                let name = format!("{data}: first read, s (aim: 5 or less)");
-                row(&name, size.first_read_s.to_string());
-            }
-            if let [small, large] = &sizes[..] {
-                let ratio = large.first_read_s.median / small.first_read_s.median;
-                row("ratio of first reads (aim: 2 or less)", number(ratio));
-            }
+            restart_rows(sizes, &mut row);
             "Restart after kill -9 of all nodes".into()
         }
         Outcome::Duplicates(run) => {
