@@ -52,8 +52,18 @@ mod tests {
     }
 
     #[test]
-    fn the_tree_has_no_conflicting_names() {
-        build().debug_assert();
+    fn no_two_subcommands_share_a_name_or_an_alias() {
+        let root = build();
+        let mut parents = vec![&root];
+        while let Some(parent) = parents.pop() {
+            let mut taken = std::collections::BTreeSet::new();
+            for command in parent.get_subcommands() {
+                for name in command.get_all_aliases().chain([command.get_name()]) {
+                    assert!(taken.insert(name), "{parent} {name}");
+                }
+                parents.push(command);
+            }
+        }
     }
 
     #[test]
