@@ -21,6 +21,11 @@ use crate::doctor::HIDDEN;
 const ASK_TIMEOUT: Duration = Duration::from_secs(15);
 /// The keys that name a file which a node reads when it starts.
 const FILE_KEYS: [&str; 4] = ["certificate", "key", "theme", "ca"];
+/// The keys of a listener that hold an address of its own node.
+const ADDRESS_KEYS: [&str; 3] = ["listen", "advertise", "portmapper_address"];
+
+/// Returns this server's address on the route to `HOST:PORT`.
+type Route<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The configurations of the nodes at `addresses` that answer.
 pub(super) async fn configurations(env: &Env, addresses: &[String]) -> Vec<Value> {
@@ -40,10 +45,11 @@ pub(super) async fn configurations(env: &Env, addresses: &[String]) -> Vec<Value
 pub(super) fn complete(
     layout: &mut Layout,
     models: &[Value],
-    host: &str,
+    (host, route): (&str, Route<'_>),
     directory: &Path,
 ) -> Vec<String> {
-    let mut advice = Vec::new();
+    let addressed = layout.addressed_tables().into_iter();
+    let mut advice = Vec::from_iter(addressed.filter_map(|name| keys_not_copied(models, name)));
     if models.is_empty() {
         let text = "No node has shown its configuration. Compare the gateways and [kms] with another node's.";
         advice.push(text.into());
@@ -60,8 +66,9 @@ pub(super) fn complete(
                 advice.extend(missing.map(copy));
             }),
             "nvme" if !layout.has_portal() => Err("it needs [iscsi]".into()),
-            _ => adapt_listener(&mut table, name, (host, model))
-                .and_then(|()| check_options(&table, model, directory)),
+            _ => adapt_listener(&mut table, name, (host, route), model).and_then(|note| {
+                check_options(&table, model, directory).map(|()| advice.extend(note))
+            }),
         };
         if let Err(why) = &adapted {
             advice.push(format!(
@@ -79,8 +86,11 @@ pub(super) fn complete(
             {
                 json!({ "api": { "listen": table["listen"] } })
             }
-            ("api", Err(_)) => continue,
-            ("iscsi", Err(_)) if table["chap_user"].is_null() && table["exports"].is_null() => {
+            ("api" | "iscsi", Err(_))
+                if table["chap_user"].is_null() && table["exports"].is_null() =>
+            {
+                let text = format!("Until then, this node's default [{name}] listens at {host}.");
+                advice.push(text);
                 continue;
             }
             (_, Err(_)) => json!({}),
@@ -90,6 +100,21 @@ pub(super) fn complete(
             .insert(name, toml::to_string(&tables).unwrap_or_default());
     }
     advice
+}
+
+/// Advice if another node's table `name` has more than the address that an option gives.
+fn keys_not_copied(models: &[Value], name: &str) -> Option<String> {
+    let of = |model| Some((model, table_of(model, name)?.as_object()?));
+    let (model, table) = models.iter().find_map(of)?;
+    let keys = table.keys().map(String::as_str);
+    let keys = Vec::from_iter(keys.filter(|key| !ADDRESS_KEYS.contains(key))).join(", ");
+    let node = model["name"].as_str().unwrap_or_default();
+    (!keys.is_empty()).then(|| {
+        format!(
+            "--{name} sets only the address. Copy these keys of [{name}] from the configuration \
+             of {node}: {keys}."
+        )
+    })
 }
 
 fn table_of<'a>(model: &'a Value, name: &str) -> Option<&'a Value> {
@@ -122,12 +147,14 @@ fn missing_key_files(table: &Value, directory: &Path) -> Result<Option<String>, 
     Ok((!missing.is_empty()).then(|| missing.join(", ")))
 }
 
-/// Gives the listener the address that corresponds to the model's on this `host`.
+/// Gives the listener the address that corresponds to the model's on this `host`. Returns advice if
+/// that address is on another network.
 fn adapt_listener(
     table: &mut Value,
     name: &str,
-    (host, model): (&str, &Value),
-) -> Result<(), String> {
+    (host, route): (&str, Route<'_>),
+    model: &Value,
+) -> Result<Option<String>, String> {
     let usual = match name {
         "nfs" => NfsConfig::DEFAULT_PORT,
         "nvme" => NvmeConfig::DEFAULT_PORT,
@@ -141,15 +168,17 @@ fn adapt_listener(
     let is_everywhere = their_host
         .parse()
         .is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    let mut routed = None;
     let own = match their_host {
         _ if their_host == host_of(model["listen"].as_str().unwrap_or_default()) => host,
         // A pair listens everywhere only for its virtual address.
         _ if is_everywhere && model["pair"].is_object() => host,
         _ if is_everywhere || is_loopback(their_host) => their_host,
+        // A route that leaves by the RPC address shows no interface on the clients' network.
         _ => {
-            return Err(format!(
-                "it listens at {their_host}, on another network than RPC"
-            ));
+            routed = route(&theirs).filter(|own| own != host);
+            let problem = || format!("it listens at {their_host}, on another network than RPC");
+            routed.as_deref().ok_or_else(problem)?
         }
     };
     let discovery = table["discovery_listen"].as_str();
@@ -169,7 +198,12 @@ fn adapt_listener(
     keys.retain(|key, value| {
         key != "advertise" && key != "portmapper_address" && (key != "portmapper" || value == "off")
     });
-    Ok(())
+    Ok(routed.map(|own| {
+        format!(
+            "Check that clients can reach [{name}] at {own}, this server's address on the route \
+             to {their_host}."
+        )
+    }))
 }
 
 /// Refuses a table that does not hold for another node as it is.
@@ -218,6 +252,51 @@ fn check_files(table: &Value, directory: &Path) -> Result<(), String> {
 mod tests {
     use super::*;
 
+    /// A server whose every route leaves by its RPC address.
+    const ONE_NETWORK: (&str, Route<'_>) = ("192.0.2.2", &|_| Some("192.0.2.2".into()));
+
+    /// The configuration and the advice of a node that joins one with a network for its clients.
+    fn join_two_networks(options: &[&str], server: (&str, Route<'_>)) -> (Value, Vec<String>) {
+        use clap::{Args as _, FromArgMatches as _};
+        let model = json!({
+            "name": "n1",
+            "listen": "192.0.2.1:7100",
+            "iscsi": { "listen": "198.51.100.1:3260" },
+            "s3": { "listen": "198.51.100.1:9000", "region": "north" },
+        });
+        let words = [&["join", "--listen", server.0], options].concat();
+        let matches = Layout::augment_args(clap::Command::new("join")).get_matches_from(words);
+        let mut layout = Layout::from_arg_matches(&matches).unwrap();
+        let advice = complete(&mut layout, &[model], server, Path::new("/nowhere"));
+        let text = layout.render(&[], &[90]).unwrap();
+        (toml::from_str(&text).unwrap(), advice)
+    }
+
+    #[test]
+    fn gateways_on_a_client_network_get_this_servers_address_on_that_network() {
+        let route = |_: &str| Some("198.51.100.2".into());
+        let (own, advice) = join_two_networks(&[], ("192.0.2.2", &route));
+        assert_eq!(own["iscsi"]["listen"], "198.51.100.2:3260");
+        let s3 = json!({ "listen": "198.51.100.2:9000", "region": "north" });
+        assert_eq!(own["inherited"]["s3"], s3);
+        assert!(advice[0].contains("[iscsi] at 198.51.100.2"), "{advice:?}");
+    }
+
+    #[test]
+    fn a_portal_that_falls_back_to_the_rpc_address_is_reported() {
+        let (own, advice) = join_two_networks(&[], ONE_NETWORK);
+        assert_eq!(own["iscsi"]["listen"], "192.0.2.2:3260");
+        assert!(advice[1].ends_with("listens at 192.0.2.2."), "{advice:?}");
+    }
+
+    #[test]
+    fn the_keys_that_an_option_does_not_copy_are_reported() {
+        let options = ["--iscsi", "198.51.100.2", "--s3", "198.51.100.2"];
+        let (_, advice) = join_two_networks(&options, ONE_NETWORK);
+        assert_eq!(advice.len(), 1, "{advice:?}");
+        assert!(advice[0].ends_with("of n1: region."), "{advice:?}");
+    }
+
     #[test]
     fn nvme_is_inherited_only_together_with_a_portal() {
         let join = |iscsi: Value| {
@@ -225,7 +304,7 @@ mod tests {
             let model = json!({ "listen": "192.0.2.1:7100", "iscsi": iscsi, "nvme": nvme });
             let mut layout = Layout::default();
             layout.listen = Some("192.0.2.2".into());
-            let advice = complete(&mut layout, &[model], "192.0.2.2", Path::new("/nowhere"));
+            let advice = complete(&mut layout, &[model], ONE_NETWORK, Path::new("/nowhere"));
             let text = layout.render(&[], &[90]).unwrap();
             let file = crate::config_file::parse_in(&text, Path::new("/nowhere")).unwrap();
             (file.options.nvme, advice)
@@ -254,7 +333,7 @@ mod tests {
         });
         let mut layout = Layout::default();
         layout.listen = Some("192.0.2.2".into());
-        let advice = complete(&mut layout, &[model], "192.0.2.2", Path::new("/nowhere"));
+        let advice = complete(&mut layout, &[model], ONE_NETWORK, Path::new("/nowhere"));
         let text = layout.render(&[], &[90]).unwrap();
         let own: Value = toml::from_str(&text).unwrap();
         assert_eq!(

@@ -107,7 +107,9 @@ pub(super) async fn run(
     others.retain(|seed| *seed != site.node.advertise);
     let models = inherit::configurations(&env, &others).await;
     let directory = config.parent().unwrap_or(Path::new("."));
-    let advice = inherit::complete(&mut layout, &models, host_of(&site.node.listen), directory);
+    let route = |address: &str| local_address(&[address.to_owned()]);
+    let host = host_of(&site.node.listen);
+    let advice = inherit::complete(&mut layout, &models, (host, &route), directory);
     site.mark_as_joined()?;
     replace_file(&site.credential, &credential, MODE_SECRET)?;
     let text = with_mode(&layout.render(&seeds, &capacities)?, site.mode)?;

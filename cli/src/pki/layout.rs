@@ -171,6 +171,13 @@ impl Layout {
         self.iscsi.as_deref() != Some("off") && !is_left_out
     }
 
+    /// The tables of the listeners to which an option gives an address.
+    pub(super) fn addressed_tables(&self) -> Vec<&'static str> {
+        let listeners = self.listeners().into_iter();
+        let addressed = listeners.filter(|(_, given, ..)| given.is_some_and(|it| it != "off"));
+        addressed.map(|(table, ..)| table).collect()
+    }
+
     /// The tables that no option describes.
     pub(super) fn open_tables(&self) -> Vec<&'static str> {
         let listeners = self.listeners().into_iter();
