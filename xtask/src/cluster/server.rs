@@ -50,11 +50,20 @@ fn child_of(pid: u32) -> anyhow::Result<u32> {
 impl Server {
     /// Boots `node-NUMBER`, whose address on `switch` ends in that number.
     pub(crate) fn boot(folder: &Path, number: usize, switch: Switch) -> anyhow::Result<Self> {
+        Self::boot_on(folder, number, &[switch])
+    }
+
+    /// As [`Server::boot`], with a cable to each of `switches`.
+    pub(crate) fn boot_on(
+        folder: &Path,
+        number: usize,
+        switches: &[Switch],
+    ) -> anyhow::Result<Self> {
         let (name, scripts) = (
             format!("node-{number}"),
             repository::root().join("tests/runbooks"),
         );
-        let host = Host::connect(number - 1, &[switch])?;
+        let host = Host::connect(number - 1, switches)?;
         let mut boot = Command::new(scripts.join("container.sh"));
         boot.arg(folder).arg(&name).env("PATH", path_with_sbin());
         let mut log = Log::new(folder, &format!("{name}-container"))?;

@@ -217,6 +217,9 @@ pub(super) const LONG: &[Scenario] = &[
     Scenario::new("mirror-erasure", mirror::tell_coded)
         .claims("a mirror fails over to an erasure-coded standby on three nodes, and back")
         .covers("xtask/src/e2e/mirror/ core/node/src/admin/mirrors/"),
+    Scenario::new("networks", secure::networks::tell)
+        .claims("clients and replication use separate networks, and a whole cluster stops and starts")
+        .covers("xtask/src/e2e/secure/ docs/operations/networks.md docs/operations/shutdown.md"),
     // `pair-faults` begins with the same steps.
     Scenario::new("pair", pair::tell)
         .claims("a virtual IP moves under iSCSI, NBD, NFS and S3 clients, by plan and after kill -9")

@@ -21,7 +21,7 @@ use crate::run::{Background, collected};
 
 pub(super) const SERVERS: [usize; 3] = [1, 2, 3];
 /// The manual's network. The test's own clients are on it too.
-const SWITCH: Switch = Switch {
+pub(super) const SWITCH: Switch = Switch {
     name: "storage",
     network: [10, 0, 0],
 };
@@ -31,6 +31,7 @@ const EXAMPLE: usize = 2;
 pub(super) struct Servers {
     folder: PathBuf,
     manual: Manual,
+    switches: Vec<Switch>,
     /// A command that the manual runs in a terminal of its own, and its server.
     foreground: Option<(usize, Background)>,
     servers: BTreeMap<usize, Server>,
@@ -42,13 +43,19 @@ pub(super) struct Servers {
 impl Servers {
     /// Three servers with the package and a drive each.
     pub(super) fn new(folder: &Path) -> anyhow::Result<Self> {
-        SWITCH.create()?;
+        Self::on_switches(folder, vec![SWITCH])
+    }
+
+    /// As [`Servers::new`], each with a cable to each of `switches`.
+    pub(super) fn on_switches(folder: &Path, switches: Vec<Switch>) -> anyhow::Result<Self> {
+        switches.iter().try_for_each(|switch| switch.create())?;
         dist::make_node_package(&program(), folder)?;
         // Stories pass files from one server's account to another's.
         std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o1777))?;
         let mut servers = Self {
             folder: folder.to_owned(),
             manual: Manual::read()?,
+            switches,
             foreground: None,
             servers: BTreeMap::new(),
             followed: BTreeSet::new(),
@@ -62,7 +69,7 @@ impl Servers {
 
     /// Boots a server, and installs Hedgerow on it.
     pub(super) fn add(&mut self, number: usize) -> anyhow::Result<()> {
-        let mut server = Server::boot(&self.folder, number, SWITCH)?;
+        let mut server = Server::boot_on(&self.folder, number, &self.switches)?;
         server.plug_in("/dev/sdb1")?;
         server.run(User::Administrator, &format!("ln -s {SHARED}/*.deb ."))?;
         self.servers.insert(number, server);
@@ -166,7 +173,7 @@ impl Servers {
         let mut text = line.text.replace(" TOKEN", &format!(" {}", self.token));
         // The reader would be asked at her terminal.
         text = text.replace("--accept-loss", "--accept-loss --yes");
-        for name in ["node-", "rack-", "10.0.0."] {
+        for name in ["node-", "rack-", "10.0.0.", "10.0.1."] {
             text = text.replace(&format!("{name}{EXAMPLE}"), &format!("{name}{other}"));
         }
         if text.ends_with(" --recovery") {

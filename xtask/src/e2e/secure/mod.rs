@@ -3,9 +3,11 @@
 
 pub(super) mod disaster;
 mod manual;
+pub(super) mod networks;
 pub(super) mod pages;
 mod rejoin;
 pub(super) mod runbooks;
+mod shutdown;
 
 use std::path::Path;
 

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 
 use crate::repository;
 
-const PAGES: [&str; 8] = [
+const PAGES: [&str; 10] = [
     "install",
     "upgrading",
     "nodes",
@@ -15,6 +15,8 @@ const PAGES: [&str; 8] = [
     "encryption",
     "recovery",
     "mirror-failover",
+    "networks",
+    "shutdown",
 ];
 
 /// A scenario or a job of `cargo xtask conformance`, and the headings of the sections that it runs.
@@ -38,6 +40,13 @@ const SECTIONS: &[(&str, &[&str])] = &[
         "Back the metadata up", "Drives", "Add a drive", "Replace a drive", "Settings",
         "Maintenance", "Split a shard", "Upgrade", "Drain and remove a node",
         "Some data has no copy",
+    ]),
+    ("networks", &[
+        "The first node on two networks", "Further nodes on two networks", "Close the ports",
+        "Which addresses clients are told", "Check the cluster", "Stop the hosts", "Stop the nodes",
+        "Stop each server", "Start each server", "Wait for the cluster", "Allow rebuilds again",
+        "Certificates without a majority", "The certificate of a late node",
+        "A node does not return",
     ]),
     ("mirror", &[
         "Check the standby", "Planned failover", "Forced failover", "Admit the hosts",

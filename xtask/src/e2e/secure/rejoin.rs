@@ -9,7 +9,8 @@ use super::{NODE_CREDENTIAL, share_authority, wait_for_key};
 use crate::cluster::{SHARED, wait_for};
 
 /// Signs the node's certificate again with the key in `$AUTHORITY`, for three months of 2099.
-const POSTDATE: &str = "mkdir postdate; cd postdate; : > index; openssl rand -hex 8 > serial
+pub(super) const POSTDATE: &str =
+    "mkdir postdate; cd postdate; : > index; openssl rand -hex 8 > serial
 printf '%s\\n' '[ca]' default_ca=own '[own]' database=index serial=serial new_certs_dir=. \
     default_md=sha256 policy=any copy_extensions=copy '[any]' commonName=supplied > ca.cnf
 openssl x509 -x509toreq -in $NODE -key $NODE -copy_extensions copy -out request.pem
