@@ -1,7 +1,11 @@
 //! `cargo xtask charts`: `helm lint`, and a server-side dry run of each chart in `integrations/helm`
 //! against a real kube-apiserver, once for each file of values in the chart's `ci` folder.
 //!
-//! Does not: run a pod. `cargo xtask conformance kubelet` does.
+//! As root it also runs the commands of the cluster's pods, in [`pods`].
+//!
+//! Does not: run a kubelet. `cargo xtask conformance kubelet` does.
+
+mod pods;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -11,15 +15,22 @@ use serde_json::Value;
 
 use crate::e2e::{empty_folder, step};
 use crate::kubernetes::{self, Server};
-use crate::repository;
-use crate::run::expected;
+use crate::run::{collected, expected, is_root};
+use crate::{ci, namespace, repository};
 
 const CHARTS: [&str; 2] = ["hedgerow", "hedgerow-csi"];
 /// It has the right form, so only a server refuses it.
 const INVALID: &str = "{apiVersion: v1, kind: Service, metadata: {name: x}, \
     spec: {ports: [{port: 70000}]}}";
 
-pub(crate) fn command() -> anyhow::Result<()> {
+#[derive(clap::Args, Debug)]
+pub(crate) struct Options {
+    /// Use the binaries as they were last built
+    #[arg(long)]
+    no_build: bool,
+}
+
+pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     let helm = kubernetes::helm()?;
     let folder = empty_folder("charts")?;
     let server = step("start kube-apiserver", || {
@@ -47,12 +58,49 @@ pub(crate) fn command() -> anyhow::Result<()> {
         }
     }
     step("probes and fsGroup", || check_settings(&server))?;
+    step("values that cannot work are refused", check_refusals)?;
+    let objects = |values: &str| {
+        let file = chart("hedgerow").join("ci").join(values);
+        let manifests = expected(template("hedgerow")?.arg("--values").arg(file))?;
+        let list = dry_run(&server, &manifests, "--output json")?;
+        anyhow::Ok(serde_json::from_str::<Value>(&list)?)
+    };
+    let (secured, paired) = (objects("tls.yaml")?, objects("pair.yaml")?);
     drop(server);
+    if is_root()? {
+        if !options.no_build {
+            ci::build()?;
+        }
+        namespace::isolated_with_mounts(|| pods::run(&folder, &secured, &paired))?;
+    } else {
+        eprintln!("the pods' commands were not run: that needs root");
+    }
     Ok(std::fs::remove_dir_all(folder)?)
 }
 
 fn chart(name: &str) -> PathBuf {
     repository::root().join("integrations/helm").join(name)
+}
+
+fn template(name: &str) -> anyhow::Result<Command> {
+    let mut helm = Command::new(kubernetes::helm()?);
+    helm.args(["template", name]).arg(chart(name));
+    helm.args(["--namespace", "default"]);
+    Ok(helm)
+}
+
+fn check_refusals() -> anyhow::Result<()> {
+    for (values, cause) in [
+        ("tls.authoritySecret=a,seeds=1", "at least 2 seeds"),
+        ("tls.hosts={a,b,c,d,e,f,g,h,i,j,k}", "at most 10"),
+        ("tls.authoritySecret=a,pair.address=b", "pair.interface"),
+        ("pair.address=a,pair.interface=b", "tls.authoritySecret"),
+    ] {
+        let finished = collected(template("hedgerow")?.args(["--set", values]))?;
+        let is_refused = !finished.status.success() && finished.text.contains(cause);
+        ensure!(is_refused, "{values}: {}", finished.text);
+    }
+    Ok(())
 }
 
 fn dry_run(server: &Server, manifests: &str, options: &str) -> anyhow::Result<String> {
@@ -63,11 +111,8 @@ fn dry_run(server: &Server, manifests: &str, options: &str) -> anyhow::Result<St
 /// What a valid manifest can still get wrong.
 fn check_settings(server: &Server) -> anyhow::Result<()> {
     let expect = |name: &str, options: &str, (kind, pointer): (&str, &str), wanted: &str| {
-        let mut helm = Command::new(kubernetes::helm()?);
-        helm.args(["template", name]).arg(chart(name));
-        helm.args(["--namespace", "default"])
-            .args(options.split(' '));
-        let list = dry_run(server, &expected(&mut helm)?, "--output json")?;
+        let manifests = expected(template(name)?.args(options.split(' ')))?;
+        let list = dry_run(server, &manifests, "--output json")?;
         let list: Value = serde_json::from_str(&list)?;
         let mut objects = list["items"].as_array().into_iter().flatten();
         let found = objects.find(|one| one["kind"] == kind);

@@ -49,8 +49,8 @@ enum Task {
     Dist(dist::Options),
     /// Install the last commit with `cargo install --git`, and try the programs
     GitInstall(e2e::install::GitOptions),
-    /// Check the Helm charts with helm lint and a real kube-apiserver
-    Charts,
+    /// Check the Helm charts with helm lint and a real kube-apiserver, and run the cluster's pods
+    Charts(charts::Options),
     /// Roll a loaded three-node cluster from the last release to this build
     Upgrade(upgrade::Options),
     /// Test real processes under faults, for about 15 minutes
@@ -84,7 +84,7 @@ fn main() -> ExitCode {
         Task::Conformance(options) => conformance::command(&options),
         Task::Dist(options) => dist::command(&options),
         Task::GitInstall(options) => e2e::install::from_git(&options),
-        Task::Charts => charts::command(),
+        Task::Charts(options) => charts::command(&options),
         Task::Upgrade(options) => upgrade::command(&options),
         Task::Jepsen(options) => jepsen::command(&options),
         Task::Bench(options) => bench::command(&options),

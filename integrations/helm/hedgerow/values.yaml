@@ -26,8 +26,26 @@ resources:
 # By pod number, such as {dataCentre: ams, rack: r1}. By default each pod is a rack of dc-1.
 locations: []
 
+tls:
+  # A Secret with the key `authority.pem`, from `hedgerow cluster init`. With one, nodes and the
+  # command line use mutual TLS, and the API is HTTPS. Choose it when you install the chart.
+  authoritySecret: ""
+  # Further host names or IP addresses for the nodes' certificates; at most 10.
+  hosts: []
+
+# Two more pods on their workers' own network, which serve all clients at one virtual address.
+# It needs `tls`. Choose it when you install the chart.
+pair:
+  # An unused address on the workers' Ethernet segment, such as 10.0.0.50/24.
+  address: ""
+  # The workers' interface on that segment.
+  interface: ""
+  # The workers that may run the pair; the top-level nodeSelector if empty.
+  nodeSelector: {}
+
 api:
-  # A Secret of the type kubernetes.io/tls. Without one, the API is plain HTTP.
+  # A Secret of the type kubernetes.io/tls. Without one, the API has the node's certificate if `tls`
+  # is on, and is plain HTTP otherwise.
   certificateSecret: ""
 
 # Also serves disks over NVMe/TCP, for storage classes with `protocol: nvme`.
@@ -36,7 +54,8 @@ nvme: false
 # A Secret with the key `master.keys`, from `hedgerow kms keygen`. Encrypted disks need it.
 keySecret: ""
 
-# Keeps other pods from the RPC port, which has no TLS and makes every caller an administrator.
+# Keeps other pods from the RPC port, where without `tls` every caller is an administrator. With a
+# pair that port stays open, since a policy cannot select pods on the workers' network.
 networkPolicy: true
 
 clusterDomain: cluster.local

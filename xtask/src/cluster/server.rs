@@ -5,6 +5,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::Context as _;
 
@@ -102,6 +103,11 @@ impl Server {
 
     /// A shell that runs `script` in the user's home. Exported variables last from one to the next.
     pub(crate) fn shell(&self, user: User, script: &str) -> Command {
+        self.shell_within(CONVERGE_TIMEOUT, user, script)
+    }
+
+    /// As [`Server::shell`], for a script that may take as long as `limit`.
+    pub(crate) fn shell_within(&self, limit: Duration, user: User, script: &str) -> Command {
         let (account, home) = match user {
             User::Root => ("root", "/root"),
             User::Service => ("hedgerow", "/var/tmp"),
@@ -109,7 +115,7 @@ impl Server {
         };
         let script =
             format!("cd; [ ! -f exported ] || . ./exported\n{script}\nexport -p > ~/exported");
-        let mut command = limited(CONVERGE_TIMEOUT, "nsenter");
+        let mut command = limited(limit, "nsenter");
         command.env_clear().env("HOME", home);
         command.env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
         command.args(["-m", "-u", "-i", "-n", "-p", "-t", &self.pid.to_string()]);

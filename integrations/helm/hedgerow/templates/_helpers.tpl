@@ -3,11 +3,29 @@ app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
-{{/* The configuration of one node. Takes the root context and the pod's number. */}}
+{{/* The pair's pods, which the Services, the policy and the budget of the others must not select. */}}
+{{- define "hedgerow.proxyLabels" -}}
+app.kubernetes.io/name: {{ .Chart.Name }}-proxy
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* The gateways and their ports. */}}
+{{- define "hedgerow.gateways" -}}
+iscsi: 3260
+nfs: 2049
+{{- if .Values.nvme }}
+nvme: 4420
+{{- end }}
+{{- end }}
+
+{{/* The configuration of one node. Takes the root context, the pod's number, and whether the pod is in the pair. */}}
 {{- define "hedgerow.config" }}
 {{- $number := index . 1 }}
+{{- $isProxy := index . 2 }}
 {{- with index . 0 }}
 {{- $name := .Release.Name }}
+{{- $set := $isProxy | ternary (print $name "-proxy") $name }}
+{{- $pod := printf "%s-%d" $set $number }}
 {{- $domain := printf "%s.svc.%s" .Release.Namespace .Values.clusterDomain }}
 {{- $seeds := list }}
 {{- range until (int .Values.seeds) }}
@@ -17,11 +35,14 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- if lt $number (len .Values.locations) }}
 {{- $location = index .Values.locations $number }}
 {{- end -}}
-name = "{{ $name }}-{{ $number }}"
+name = "{{ $pod }}"
 data_directory = "/var/lib/hedgerow"
 listen = "0.0.0.0:7100"
-advertise = "{{ $name }}-{{ $number }}.{{ $name }}-rpc.{{ $domain }}:7100"
+advertise = "{{ $pod }}.{{ $set }}-rpc.{{ $domain }}:7100"
 seeds = {{ toJson $seeds }}
+{{- if $isProxy }}
+roles = ["proxy"]
+{{- end }}
 memory = {{ quote .Values.memory }}
 
 [location]
@@ -31,22 +52,34 @@ rack = {{ $location.rack | default (print "rack-" $number) | quote }}
 [[pool]]
 directory = "pool-0"
 residence = {{ quote .Values.pool.residence }}
-capacity = {{ quote .Values.pool.capacity }}
+capacity = {{ $isProxy | ternary "2GiB" .Values.pool.capacity | quote }}
+{{- if $isProxy }}
 
-[iscsi]
-listen = "0.0.0.0:3260"
-advertise = "{{ $name }}-{{ $number }}.{{ $domain }}:3260"
-{{- if .Values.nvme }}
-
-[nvme]
-listen = "0.0.0.0:4420"
-advertise = "{{ $name }}-{{ $number }}.{{ $domain }}:4420"
+[pair]
+name = "front"
+address = {{ quote .Values.pair.address }}
+interface = {{ quote .Values.pair.interface }}
 {{- end }}
+{{- if or $isProxy (not .Values.pair.address) }}
+{{- range $gateway, $port := include "hedgerow.gateways" . | fromYaml }}
 
-[nfs]
-listen = "0.0.0.0:2049"
-advertise = "{{ $name }}-{{ $number }}.{{ $domain }}:2049"
+[{{ $gateway }}]
+listen = "0.0.0.0:{{ $port }}"
+{{- if not $isProxy }}
+advertise = "{{ $pod }}.{{ $domain }}:{{ $port }}"
+{{- end }}
+{{- if eq $gateway "nfs" }}
 portmapper = "off"
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if .Values.tls.authoritySecret }}
+{{- $api := printf "%s-api.%s.svc" $name .Release.Namespace }}
+
+[tls]
+mode = "required"
+hosts = {{ concat (list $api (printf "%s-api.%s" $name $domain)) .Values.tls.hosts | toJson }}
+{{- end }}
 
 [api]
 listen = "0.0.0.0:7480"
@@ -58,6 +91,17 @@ key = "/secrets/api/tls.key"
 
 [kms]
 file = "/secrets/keys/master.keys"
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* What a node's configuration refers to. Takes the names of the Secrets, by volume. */}}
+{{- define "hedgerow.mounts" }}
+- {name: data, mountPath: /var/lib/hedgerow}
+- {name: config, mountPath: /etc/hedgerow, readOnly: true}
+{{- range $name, $secret := . }}
+{{- if $secret }}
+- {name: {{ $name }}, mountPath: /secrets/{{ $name }}, readOnly: true}
 {{- end }}
 {{- end }}
 {{- end }}

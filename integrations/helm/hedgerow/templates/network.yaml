@@ -17,7 +17,20 @@ metadata:
 spec:
   selector: {{- include "hedgerow.labels" . | nindent 4 }}
   ports: [{name: api, port: 7480}]
-{{- range until (int .Values.replicas) }}
+{{- if .Values.pair.address }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-proxy-rpc
+  labels: {{- include "hedgerow.proxyLabels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "hedgerow.proxyLabels" . | nindent 4 }}
+  ports: [{name: rpc, port: 7100}]
+{{- end }}
+{{- range until (empty .Values.pair.address | ternary (int .Values.replicas) 0) }}
 ---
 # A host's kernel reconnects to the same address, so each pod needs one that outlives it.
 apiVersion: v1
@@ -49,6 +62,10 @@ spec:
     matchLabels: {{- include "hedgerow.labels" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
+    {{- if .Values.pair.address }}
+    # No selector matches the pair's pods, which are on the workers' network. TLS guards the RPC port.
+    - ports: [{port: 7480}, {port: 7100}]
+    {{- else }}
     - ports: [{port: 7480}, {port: 3260}, {port: 2049}]
     {{- if .Values.nvme }}
     - ports: [{port: 4420}]
@@ -57,4 +74,5 @@ spec:
       from:
         - podSelector:
             matchLabels: {{- include "hedgerow.labels" . | nindent 14 }}
+    {{- end }}
 {{- end }}
