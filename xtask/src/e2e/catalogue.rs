@@ -1,11 +1,11 @@
 //! Every process test: what it shows, which files it covers, and what it needs.
 
 use super::{
-    Scenario, admin, alerts, api, applications, backup, cache, chap, checks, corruption, counter,
-    dev, doctor, drivers, drives, erasure, guards, install, kms, lifecycle, loss, memory, metrics,
-    mirror, nbd, nfs, nodes, nvme, old_store, overwrite, pair, paths, pools, process, rack, s3,
-    scrub, secure, services, snapshots, space, suites, swift, tenants, tiers, ui, unsynced,
-    volumes,
+    Scenario, admin, alerts, ansible, api, applications, backup, cache, chap, checks, corruption,
+    counter, dev, doctor, drivers, drives, erasure, guards, install, kms, lifecycle, loss, memory,
+    metrics, mirror, nbd, nfs, nodes, nvme, old_store, overwrite, pair, paths, pools, process,
+    rack, s3, scrub, secure, services, snapshots, space, suites, swift, tenants, tiers, ui,
+    unsynced, volumes,
 };
 use crate::ci::Tool;
 use crate::jepsen;
@@ -208,6 +208,9 @@ pub(super) const USUAL: &[Scenario] = &[
 
 /// What `cargo xtask ci --long` adds.
 pub(super) const LONG: &[Scenario] = &[
+    Scenario::new("ansible", ansible::tell)
+        .claims("the Ansible collection builds, extends and upgrades a cluster over SSH, and logs no secret")
+        .covers("xtask/src/e2e/ansible.rs integrations/ansible/ tests/ansible/").heavy(),
     Scenario::new("erasure-deletions", erasure::space::delete_objects)
         .claims("nearly full pools free the space of every second small coded object")
         .covers("xtask/src/e2e/erasure/ core/pages/src/shard/coding core/proxy/src/compaction/").heavy(),

@@ -63,7 +63,7 @@ pub(crate) fn python_in(folder: &Path, python: &Path) -> Command {
 }
 
 /// Returns pytest's summary.
-fn pytest(
+pub(super) fn pytest(
     folder: &Path,
     python: &Path,
     name: &str,

@@ -5,6 +5,7 @@
 
 mod admin;
 mod alerts;
+mod ansible;
 pub(crate) mod api;
 mod applications;
 mod backup;

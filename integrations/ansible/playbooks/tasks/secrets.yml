@@ -1,0 +1,58 @@
+---
+# One member that answers issues the tokens. The first node has the admin credential.
+- name: Choose a member that answers
+  ansible.builtin.set_fact:
+    hedgerow_sponsor: "{{ (with_credential + serving) | first | default('') }}"
+  vars:
+    serving: "{{ ansible_play_hosts | select('in', hedgerow_members) }}"
+    with_credential: >-
+      {{ serving | zip(serving | map('extract', hostvars, ['hedgerow_server', 'has_credential']))
+         | selectattr(1) | map('first') }}
+
+- name: Require such a member
+  ansible.builtin.assert:
+    that: hedgerow_sponsor | length > 0
+    fail_msg: No member of the cluster answers.
+    quiet: true
+
+- name: Get the secrets
+  when: inventory_hostname == hedgerow_sponsor
+  any_errors_fatal: true
+  block:
+    - name: Read the cluster's files, and make tokens
+      hedgerow.storage.server_secrets:
+        joining: "{{ ansible_play_hosts | difference(hedgerow_members) }}"
+        rest_token_name: "{{ lookup('file', name_file) if has_token else omit }}"
+      vars:
+        name_file: "{{ secrets }}/token-name"
+        has_token: "{{ name_file is file and (secrets ~ '/token') is file }}"
+      register: hedgerow_issued
+      no_log: true
+  rescue:
+    - name: Show the error that no_log has hidden
+      ansible.builtin.fail:
+        msg: "{{ hedgerow_issued.msg | default('Reading the secrets failed.') }}"
+
+- name: Save the secrets on the controller
+  when: inventory_hostname == hedgerow_sponsor
+  delegate_to: localhost
+  become: false
+  vars:
+    ansible_become: false
+  block:
+    - name: Create their directory
+      ansible.builtin.file:
+        path: "{{ secrets }}"
+        state: directory
+        mode: "0700"
+
+    - name: Write them
+      ansible.builtin.copy:
+        content: "{{ hedgerow_issued.files[item] }}"
+        dest: "{{ secrets }}/{{ item }}"
+        mode: "0600"
+        # A replaced key file may have a key that old backups need.
+        backup: "{{ item == 'master.keys' }}"
+      loop: "{{ hedgerow_issued.files | default({}) | list }}"
+      diff: false
+      no_log: true

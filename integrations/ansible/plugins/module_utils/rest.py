@@ -1,0 +1,233 @@
+"""The base of the REST modules: a client, and the comparison of wanted and current state.
+
+An option that is left out keeps its current value. Check mode sends only GET requests.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+import uuid
+from http.client import HTTPException
+from pathlib import Path
+from typing import Any, ClassVar
+from urllib.error import HTTPError
+from urllib.parse import quote
+
+from ansible.module_utils.basic import AnsibleModule, env_fallback
+from ansible.module_utils.urls import open_url
+
+from .errors import Failure
+
+Json = dict[str, Any]
+
+# With one second between attempts, this outlasts an election or a node's restart.
+ATTEMPTS = 15
+REQUEST_SECONDS = 60
+SIZE_UNITS = {"": 1, "B": 1, **{f"{p}iB": 1024 ** (n + 1) for n, p in enumerate("KMGTP")}}
+TIME_UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
+# Options with a unit: the REST field of each, and its units.
+QUANTITIES = {
+    "size": ("size_bytes", SIZE_UNITS),
+    "quota": ("quota_bytes", SIZE_UNITS),
+    "max_bandwidth": ("max_bytes_per_second", SIZE_UNITS),
+    "every": ("every_seconds", TIME_UNITS),
+    "at": ("at_seconds", TIME_UNITS),
+    "keep": ("keep_seconds", TIME_UNITS),
+    "keep_within": ("keep_within_seconds", TIME_UNITS),
+}
+# In Ansible, null means that an option is left out. So 0 or "" stands for the API's null.
+NULLABLE = {"tenant", "class", "chap_user", "keep_last", "keep_within_seconds"}
+NULLABLE |= {"quota_bytes", "quota_objects", "max_iops", "max_bytes_per_second"}
+COMMON_OPTIONS: Json = {
+    "api_url": {"required": True, "fallback": (env_fallback, ["HEDGEROW_API"])},
+    "api_token": {"no_log": True, "fallback": (env_fallback, ["HEDGEROW_TOKEN"])},
+    "api_token_file": {"type": "path", "no_log": False},
+    "ca_file": {"type": "path"},
+    "name": {"required": True},
+    "state": {"choices": ["present", "absent"], "default": "present"},
+}
+
+
+class Api:
+    """A client of one node's REST API. It uses no proxy and follows no redirect."""
+
+    def __init__(self, params: Json) -> None:
+        self.url = params["api_url"].rstrip("/").removesuffix("/api/v1") + "/api/v1"
+        if not self.url.startswith(("https://", "http://")):
+            raise Failure("api_url must be a URL, such as https://10.0.0.1:7480")
+        self.ca_file = params["ca_file"]
+        if self.ca_file and not Path(self.ca_file).is_file():
+            raise Failure(f"ca_file: {self.ca_file} is not a file")
+        token = params["api_token"] or ""
+        if params["api_token_file"]:
+            token = Path(params["api_token_file"]).read_text("utf-8-sig", "replace")
+        self.token = token.strip()
+        if not re.fullmatch(r"[!-~]+", self.token):
+            raise Failure("api_token or api_token_file must hold one token")
+
+    def request(self, method: str, path: str, body: Json | None = None) -> Any:
+        """Returns the response, or None for a GET or DELETE of something that does not exist."""
+        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
+        if method == "POST":
+            headers["Idempotency-Key"] = uuid.uuid4().hex
+        for _ in range(ATTEMPTS):
+            try:
+                response = open_url(
+                    self.url + path,
+                    method=method,
+                    data=None if body is None else json.dumps(body),
+                    headers=headers,
+                    ca_path=self.ca_file,
+                    timeout=REQUEST_SECONDS,
+                    use_proxy=False,
+                    use_netrc=False,
+                    follow_redirects="none",
+                )
+                return json.loads(response.read() or "null")
+            except HTTPError as error:
+                problem = _problem(error)
+                cause = f"{problem.get('detail', error.reason)} ({error.code})"
+                if problem.get("code") == "not_found" and method in ("GET", "DELETE"):
+                    return None
+                if error.code != 503 and problem.get("code") != "in_progress":
+                    break
+            except (OSError, HTTPException) as error:
+                cause = str(error)
+                if "CERTIFICATE_VERIFY_FAILED" in cause:
+                    cause += "; set ca_file to the cluster's ca.pem"
+                    break
+            except ValueError:
+                cause = "the response is not JSON"
+                break
+            time.sleep(1)
+        raise Failure(f"{method} {self.url}{path}: {cause}")
+
+    def items(self, path: str) -> list[Json]:
+        """All pages of a list."""
+        found: list[Json] = []
+        cursor = ""
+        while True:
+            page = self.request("GET", f"{path}?limit=500{cursor}")
+            if page is None:
+                raise Failure(f"{self.url}{path} does not exist")
+            found += page["items"]
+            if not page["next_cursor"]:
+                return found
+            cursor = "&cursor=" + quote(page["next_cursor"], safe="")
+
+
+def _problem(error: HTTPError) -> Json:
+    try:
+        return dict(json.loads(error.read()))
+    except (OSError, TypeError, ValueError):
+        return {}
+
+
+def quantity(option: str, text: str, units: dict[str, int]) -> int:
+    """The value of a size such as 10GiB, or of a duration such as 12h."""
+    match = re.fullmatch(r"(\d+) *([A-Za-z]*)", text.strip())
+    if not match or match[2] not in units:
+        names = ", ".join(unit for unit in units if unit)
+        raise Failure(f"{option}: {text!r} is not a whole number with one of the units {names}")
+    return int(match[1]) * units[match[2]]
+
+
+class Resource:
+    """One object of the API. Its state is a flat dictionary of REST fields."""
+
+    collection: ClassVar[str]
+    # Options that describe the object, and options that only say how to change it.
+    options: ClassVar[Json]
+    controls: ClassVar[Json] = {}
+    # Fields that a creation needs, and fields that cannot change afterwards.
+    required: ClassVar[tuple[str, ...]] = ()
+    fixed: ClassVar[tuple[str, ...]] = ()
+
+    def __init__(self, module: AnsibleModule) -> None:
+        self.module = module
+        self.params: Json = module.params
+        self.api = Api(self.params)
+        self.name: str = self.params["name"]
+        if self.name in ("", ".", ".."):
+            raise Failure(f"{self.name!r} is not a usable name")
+        self.path = f"/{self.collection}/{quote(self.name, safe=':')}"
+        self.wanted: Json = {}
+        for option in self.options:
+            field, value = option, self.params[option]
+            if value is None:
+                continue
+            if option in QUANTITIES:
+                field, units = QUANTITIES[option]
+                value = quantity(option, value, units)
+            self.wanted[field] = (value or None) if field in NULLABLE else value
+
+    def read(self) -> Json | None:
+        found: Json | None = self.api.request("GET", self.path)
+        return found
+
+    def body(self, fields: Json) -> Json:
+        """The request body that sets these fields."""
+        return fields
+
+    def create(self) -> None:
+        self.api.request("POST", f"/{self.collection}", self.creation(self.wanted))
+
+    def creation(self, fields: Json) -> Json:
+        given = {field: value for field, value in fields.items() if value is not None}
+        return {"name": self.name, **self.body(given)}
+
+    def update(self, changes: Json, current: Json) -> None:
+        self.api.request("PATCH", self.path, self.body(changes))
+
+    def delete(self, current: Json) -> None:
+        self.api.request("DELETE", self.path + ("?force=true" if self.params.get("force") else ""))
+
+    def differs(self, field: str, current: Json) -> bool:
+        return bool(self.wanted[field] != current.get(field))
+
+    def check(self, changes: Json, current: Json) -> None:
+        """Refuses changes that must not be made. It runs in check mode too."""
+        for field in self.fixed:
+            if field in changes:
+                raise Failure(
+                    f"{field} of {self.name} is {current.get(field)!r}, and is fixed at creation"
+                )
+
+    def reconcile(self) -> Json:
+        """Brings the object to the wanted state, and returns the module's result."""
+        current, is_real = self.read(), not self.module.check_mode
+        before: Json = {}
+        after: Json = {}
+        if self.params["state"] == "absent":
+            if current is not None:
+                before = {"name": self.name}
+                if is_real:
+                    self.delete(current)
+        elif current is None:
+            for option in self.required:
+                if self.params[option] is None:
+                    raise Failure(f"{option} is required to create {self.name}")
+            after = {"name": self.name, **self.wanted}
+            if is_real:
+                self.create()
+        else:
+            after = {key: value for key, value in self.wanted.items() if self.differs(key, current)}
+            before = {key: current.get(key) for key in after}
+            self.check(after, current)
+            if after and is_real:
+                self.update(dict(after), current)
+        changed = bool(before or after)
+        if changed and is_real:
+            current = self.read()
+        return {"changed": changed, "diff": {"before": before, "after": after}, "resource": current}
+
+    @classmethod
+    def main(cls) -> None:
+        options = {**COMMON_OPTIONS, **cls.options, **cls.controls}
+        module = AnsibleModule(options, supports_check_mode=True)
+        try:
+            module.exit_json(**cls(module).reconcile())
+        except (Failure, OSError) as error:
+            module.fail_json(msg=str(error))

@@ -1,0 +1,114 @@
+"""What disks, shares, buckets and classes have in common: a policy, limits and access rules."""
+
+from __future__ import annotations
+
+import ipaddress
+import time
+from typing import Any, ClassVar
+from urllib.parse import quote
+
+from .errors import Failure
+from .rest import Json, Resource
+
+# A shrink only deletes metadata, so even that of a large disk ends within this time.
+SHRINK_SECONDS = 3600
+POLICY_OPTIONS: Json = {
+    "description": {},
+    "replication_factor": {"type": "int"},
+    "placement": {"choices": ["agnostic", "rack-aware", "data-centre-aware"]},
+    "residence": {"choices": ["hdd", "flash", "auto"]},
+    "compression": {"type": "bool"},
+    "deduplication": {"type": "bool"},
+    "encryption": {"choices": ["none", "xchacha20-poly1305", "aes-256-gcm"]},
+    "erasure": {"choices": ["2+1", "2+2", "4+2", "off"]},
+    "block_size": {"type": "int", "choices": [512, 4096, 65536]},
+    "max_iops": {"type": "int"},
+    "max_bandwidth": {},
+}
+VOLUME_OPTIONS: Json = {**POLICY_OPTIONS, "class": {}, "tenant": {}, "protected": {"type": "bool"}}
+FLAG: Json = {"type": "bool", "default": False}
+# The fields that the API nests, by the object that holds them.
+NESTED = {
+    "qos": ("max_iops", "max_bytes_per_second"),
+    "access": ("initiators", "ip_ranges", "exports", "chap"),
+}
+
+
+def network(text: str) -> str:
+    """One spelling for an address or a range. Other text is left for the API to judge."""
+    try:
+        return str(ipaddress.ip_network(text, strict=False))
+    except ValueError:
+        return text
+
+
+def take(fields: Json, *names: str) -> Json:
+    """Removes these fields, and returns those that were there."""
+    return {name: fields.pop(name) for name in names if name in fields}
+
+
+class WithPolicy(Resource):
+    """An object with a storage policy and QoS limits."""
+
+    def read(self) -> Json | None:
+        found = super().read()
+        if found is None:
+            return None
+        for part in take(found, "policy", "qos", "access").values():
+            found.update(part)
+        return {**found, "erasure": found.get("erasure") or "off"}
+
+    def body(self, fields: Json) -> Json:
+        body = dict(fields)
+        for holder, names in NESTED.items():
+            if part := take(body, *names):
+                body[holder] = part
+        return body
+
+
+class Volume(WithPolicy):
+    """A disk, a share or a bucket. The three have one set of names."""
+
+    kind: ClassVar[str]
+    fixed: ClassVar[tuple[str, ...]] = ("block_size", "deduplication", "encryption", "clustered")
+
+    def read(self) -> Json | None:
+        found = super().read()
+        if found is None or found.get("state") == "deleting":
+            return None
+        if found.get("kind", self.kind) != self.kind:
+            raise Failure(f"{self.name} is of the kind {found['kind']}, not {self.kind}")
+        return found
+
+    def check(self, changes: Json, current: Json) -> None:
+        super().check(changes, current)
+        if "size_bytes" not in changes or self.params["allow_shrink"]:
+            return
+        if changes["size_bytes"] < current["size_bytes"]:
+            raise Failure(
+                f"{self.name} has {current['size_bytes']} bytes. Shrinking it to "
+                f"{changes['size_bytes']} can destroy data, and needs allow_shrink: true"
+            )
+
+    def update(self, changes: Json, current: Json) -> None:
+        path = f"/disks/{quote(self.name, safe='')}"
+        size = take(changes, "size_bytes")
+        if changes.get("class"):
+            # A new class replaces the policy, so the task's own settings are sent again.
+            kept = {*POLICY_OPTIONS, *NESTED["qos"]} - set(self.fixed)
+            changes.update({key: value for key, value in self.wanted.items() if key in kept})
+        if changes:
+            self.api.request("PATCH", path, self.body(changes))
+        if size:
+            body = {**size, "force": self.params["allow_shrink"]}
+            self._await(self.api.request("POST", f"{path}/resize", body))
+
+    def _await(self, response: Any) -> None:
+        """Waits for the task, if the response is one."""
+        deadline = time.monotonic() + SHRINK_SECONDS
+        while "progress" in response and response["state"] != "succeeded":
+            if response["state"] != "running" or time.monotonic() > deadline:
+                message = response["progress"]["message"]
+                raise Failure(f"task {response['id']} is {response['state']}: {message}")
+            time.sleep(1)
+            response = self.api.request("GET", f"/tasks/{response['id']}")

@@ -1,0 +1,72 @@
+"""Manage a backup schedule."""
+
+from __future__ import annotations
+
+import re
+from typing import ClassVar
+
+from ..module_utils.errors import Failure
+from ..module_utils.rest import Json, Resource
+
+DOCUMENTATION = """
+module: backup_schedule
+short_description: Manage a backup schedule
+description: Manage a backup schedule.
+author: The Hedgerow authors
+extends_documentation_fragment:
+  - hedgerow.storage.common
+options:
+  name:
+    description: C(disk:NAME), also for a share or a bucket, or C(class:NAME), or C(metadata).
+    type: str
+    required: true
+  target: {description: The name of a backup target. Required for a creation., type: str}
+  every: {description: "The interval, such as 1d. Required for a creation.", type: str}
+  at: {description: "The time after midnight UTC that intervals count from, such as 2h.", type: str}
+  keep_last: {description: Keep this many backups. 0 removes the rule., type: int}
+  keep_within: {description: "Keep younger backups, such as 30d. 0 removes the rule.", type: str}
+  encrypt: {description: Encrypt the backups of an unencrypted disk., type: bool}
+"""
+
+EXAMPLES = """
+- name: Manage a backup schedule
+  hedgerow.storage.backup_schedule:
+    name: disk:db
+    target: offsite
+    every: 1d
+    keep_last: 7
+"""
+
+
+class BackupSchedule(Resource):
+    collection = "backup-schedules"
+    required = ("target", "every")
+    options: ClassVar[Json] = {
+        "target": {},
+        "every": {},
+        "at": {},
+        "keep_last": {"type": "int"},
+        "keep_within": {},
+        "encrypt": {"type": "bool"},
+    }
+
+    def read(self) -> Json | None:
+        if not re.fullmatch(r"metadata|(disk|class):.+", self.name):
+            raise Failure(f"name must be disk:NAME, class:NAME or metadata, not {self.name!r}")
+        kind, _, name = self.name.partition(":")
+        for item in self.api.items("/backup-schedules"):
+            # A schedule that a disk inherits from its class is not the disk's own.
+            is_inherited = kind == "disk" and item.get("class")
+            if (item["kind"], item["name"]) == (kind, name) and not is_inherited:
+                return dict(item["schedule"])
+        return None
+
+    def create(self) -> None:
+        self.update(self.wanted, {})
+
+    def update(self, changes: Json, current: Json) -> None:
+        self.api.request("PUT", self.path, {**current, **changes})
+
+
+if __name__ == "__main__":
+    BackupSchedule.main()

@@ -1,0 +1,97 @@
+"""Manage an NFS share."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from ..module_utils.rest import Json
+from ..module_utils.volumes import FLAG, VOLUME_OPTIONS, Volume, network
+
+DOCUMENTATION = """
+module: share
+short_description: Manage an NFS share
+description: Manage an NFS share.
+author: The Hedgerow authors
+extends_documentation_fragment:
+  - hedgerow.storage.common
+  - hedgerow.storage.common.policy
+  - hedgerow.storage.common.volume
+  - hedgerow.storage.common.size
+options:
+  exports:
+    description: Who may mount it. The list replaces all exports, and an empty list admits all.
+    type: list
+    elements: dict
+    suboptions:
+      clients: {description: "An address, a range or C(*).", type: str, required: true}
+      read_only: {description: Whether they may only read., type: bool, default: false}
+      squash: {description: Which users are anonymous., type: str, choices: [none, root, all]}
+      anonymous_uid: {description: The anonymous user., type: int}
+      anonymous_gid: {description: The anonymous group., type: int}
+"""
+
+EXAMPLES = """
+- name: Manage an NFS share
+  hedgerow.storage.share:
+    name: files
+    size: 100GiB
+    exports: [{clients: 10.0.0.0/24, squash: root}]
+"""
+
+
+class Share(Volume):
+    collection = "disks"
+    kind = "share"
+    required = ("size",)
+    options: ClassVar[Json] = {
+        **VOLUME_OPTIONS,
+        "size": {},
+        "exports": {
+            "type": "list",
+            "elements": "dict",
+            "options": {
+                "clients": {"required": True},
+                "read_only": FLAG,
+                "squash": {"choices": ["none", "root", "all"]},
+                "anonymous_uid": {"type": "int"},
+                "anonymous_gid": {"type": "int"},
+            },
+        },
+    }
+    controls: ClassVar[Json] = {"force": FLAG, "allow_shrink": FLAG}
+
+    def creation(self, fields: Json) -> Json:
+        return {**super().creation(fields), "type": "nfs"}
+
+    def update(self, changes: Json, current: Json) -> None:
+        if "exports" in changes:
+            changes["exports"] = list(self._merged(current).values())
+        super().update(changes, current)
+
+    def body(self, fields: Json) -> Json:
+        if "exports" in fields:
+            fields = {**fields, "exports": [_given(export) for export in fields["exports"]]}
+        return super().body(fields)
+
+    def differs(self, field: str, current: Json) -> bool:
+        if field == "exports":
+            return self._merged(current) != _by_clients(current["exports"])
+        return super().differs(field, current)
+
+    def _merged(self, current: Json) -> dict[str, Json]:
+        """The wanted exports, with the current value of each setting that is left out."""
+        present, wanted = _by_clients(current["exports"]), _by_clients(self.wanted["exports"])
+        return {key: {**present.get(key, {}), **export} for key, export in wanted.items()}
+
+
+def _given(export: Json) -> Json:
+    return {key: value for key, value in export.items() if value is not None}
+
+
+def _by_clients(exports: list[Json]) -> dict[str, Json]:
+    normal = [{**_given(export), "clients": network(export["clients"])} for export in exports]
+    return {export["clients"]: export for export in normal}
+
+
+if __name__ == "__main__":
+    Share.main()
