@@ -593,6 +593,7 @@ async fn make_ready(
     for (number, node) in nodes.iter().enumerate() {
         crate::api::start_background_work(node, &node_name(number));
         crate::doctor::install_inspector(node, &node_name(number), None);
+        crate::pool::survey::start(node, &directory.join(node_name(number)));
     }
     let first = &nodes[0];
     let forming = || {

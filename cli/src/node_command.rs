@@ -125,6 +125,7 @@ async fn run_node(
     if let Some(tls) = &tls {
         pki::start(&node, site, tls)?;
     }
+    crate::pool::survey::start(&node, &file.data_directory);
     api::start_background_work(&node, &name);
     let credential = tls.as_ref().map(|tls| tls.path());
     let server = match file.api {

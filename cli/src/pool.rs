@@ -1,10 +1,13 @@
 //! The commands `hedgerow pool ...`.
 
+mod drives;
+pub(crate) mod survey;
+
 use std::path::Path;
 
 use clap::{Args, Subcommand, ValueEnum};
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::Pool;
+use hedgerow_admin::{DriveState, Pool};
 use hedgerow_protocol::{PoolChange, PoolSettings, Residence};
 use serde_json::json;
 
@@ -16,12 +19,21 @@ use hedgerow_env::parse_byte_count;
 /// `hedgerow pool ...`
 #[derive(Subcommand, Debug)]
 pub(crate) enum PoolCommand {
-    /// List the pools, one for each drive
+    /// List the pools, their drives, and the unused drives
     List {
         /// Only those of this node, by its name or id
         node: Option<String>,
     },
-    /// Add a drive to a node that serves, or open a failed pool anew on whatever is mounted there now
+    /// List all drives of the nodes' servers, with model, serial number, SMART health and use
+    Drives {
+        /// Only those of this node, by its name or id
+        node: Option<String>,
+        /// Only drives that are unused or not mounted
+        #[arg(long)]
+        unused: bool,
+    },
+    /// Add a drive to a node that serves, raise the capacity of a pool, or open a failed pool anew
+    /// on whatever is mounted there now
     Add {
         #[command(flatten)]
         pool: Named,
@@ -81,6 +93,9 @@ pub(crate) fn run(
     Box::pin(async move {
         match command {
             PoolCommand::List { node } => list(session, node.as_deref()).await,
+            PoolCommand::Drives { node, unused } => {
+                drives::list(session, node.as_deref(), unused).await
+            }
             PoolCommand::Add {
                 pool,
                 capacity,
@@ -132,8 +147,15 @@ async fn list(session: &Session, node: Option<&str>) -> anyhow::Result<()> {
         Some(node) => session.wait(what, client.pools_of(node)).await?,
         None => session.wait(what, client.status()).await?.pools,
     };
+    // A cluster of an older release lists its pools all the same.
+    let mut inventory = session.wait(what, client.drives(node)).await;
+    if let Ok(all) = &mut inventory {
+        all.drives.retain(|drive| drive.state != DriveState::Other);
+    }
     if session.options.json {
-        say!("{}", render::json(&json!({ "pools": pools })));
+        let (drives, unreported) = inventory.ok().map(|it| (it.drives, it.unreported)).unzip();
+        let body = json!({ "pools": pools, "drives": drives, "unreported": unreported });
+        say!("{}", render::json(&body));
         return Ok(());
     }
     say!("{}", crate::status::pools(&pools));
@@ -143,6 +165,10 @@ async fn list(session: &Session, node: Option<&str>) -> anyhow::Result<()> {
             let line = format!("{} of {}: {note}", pool.label(), pool.node);
             say!("{}", printable(&line));
         }
+    }
+    match inventory {
+        Ok(all) => say!("\n{}", drives::text(&all)),
+        Err(error) => say!("\ndrives are unknown: {}", printable(&error.to_string())),
     }
     Ok(())
 }

@@ -592,6 +592,12 @@ impl Store {
         self.inner.room().reserve()
     }
 
+    /// Raises the pool's capacity to `capacity_bytes`. Its journal and its segments keep their sizes.
+    pub fn raise_capacity(&self, capacity_bytes: u64) {
+        let mut capacity = self.inner.capacity();
+        capacity.capacity_bytes = capacity.capacity_bytes.max(capacity_bytes);
+    }
+
     /// Tells what the pool's other users keep and need, and looks how much space is left. Whoever
     /// knows them calls this every few seconds.
     ///

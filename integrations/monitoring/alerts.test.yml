@@ -380,3 +380,17 @@ tests:
           - exp_labels: { job: "hedgerow", severity: "critical", node: "node-1", bucket: "photos" }
             exp_annotations:
               summary: "The bucket photos refuses changes, since its event queue is full; see `hedgerow alert list`."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_conditions{job="hedgerow",node="node-1",cause="drive_failing"}
+        values: 0x4 1x15
+    alert_rule_test:
+      - { alertname: HedgerowIoBlocked, eval_time: 10m }
+      - { alertname: HedgerowDriveFailing, eval_time: 4m }
+      - alertname: HedgerowDriveFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1", cause: "drive_failing" }
+            exp_annotations:
+              summary: "A drive of node-1 predicts its failure; `hedgerow pool drives` says which."

@@ -151,7 +151,7 @@ groups:
           summary: "{{ $labels.node }} cannot unwrap keys; see `hedgerow kms status`."
 
       - alert: HedgerowIoBlocked
-        expr: hedgerow_conditions{cause!~"key|held|slow|replica_lag|mtu|drive_hung|bucket_key|events"} > 0
+        expr: hedgerow_conditions{cause!~"key|held|slow|replica_lag|mtu|drive_hung|drive_failing|bucket_key|events"} > 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -170,6 +170,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.node }} has found a fault ({{ $labels.cause }}); `hedgerow alert list` says where."
+
+      - alert: HedgerowDriveFailing
+        expr: hedgerow_conditions{cause="drive_failing"} > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A drive of {{ $labels.node }} predicts its failure; `hedgerow pool drives` says which."
 
       - alert: HedgerowEventsUndelivered
         expr: hedgerow_bucket_events_waited_seconds >= 30

@@ -99,6 +99,15 @@ test("mail says why it fails, and arrives with the right password", async () => 
   assert.doesNotMatch(shown, /wrong|p%40ss|p@ss/);
 });
 
+test("a node's page shows its drives as text, and a failing one raises an alert", async () => {
+  await until(() => ask("status").alerts.some(({ id }) => id === "drive_failing:node-2:WORN-1"));
+  await visit("nodes/node-2", "node-2");
+  const rows = page.getByRole("table", { name: "Drives" }).getByRole("row");
+  await rows.filter({ hasText: /sda.*pool-0.*<b>Mock<\/b>.*WORN-1.*Failing/ }).waitFor();
+  await rows.filter({ hasText: /sdb.*Unused.*SPARE-2.*OK/ }).waitFor();
+  assert.equal(await overflow(page), 0);
+});
+
 test("a lost node is mailed, its disk is listed first, and its loss is accepted", async () => {
   await until(() => ask("status").nodes.filter(({ state }) => state === "up").length === 2);
   hedgerow("disk create empty 1GiB --replication-factor 1");

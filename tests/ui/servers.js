@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { appendFileSync, mkdirSync, openSync, readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { join } from "node:path";
+import { fileURLToPath } from "node:url";
 import Provider from "oidc-provider";
 import { SMTPServer } from "smtp-server";
 
@@ -85,8 +86,24 @@ export function startMailServer(inbox) {
   return listen(server, server.server);
 }
 
+/** Returns the root of a machine with mock drives, which the packaged script has read. */
+function mockDrives() {
+  const source = (path) => fileURLToPath(new URL(`../../${path}`, import.meta.url));
+  const root = file("machine");
+  execFileSync("sh", [source("tests/fixtures/drives.sh"), root]);
+  const env = {
+    HEDGEROW_SYSTEM_ROOT: root,
+    PATH: `${root}/bin:${process.env.PATH}`,
+    RUNTIME_DIRECTORY: `${root}/run/hedgerow-smart`,
+  };
+  mkdirSync(env.RUNTIME_DIRECTORY);
+  execFileSync("sh", [source("packaging/collect-smart")], { env });
+  return root;
+}
+
 function startNode(node) {
   const env = { SSL_CERT_FILE: file("mail.crt") };
+  if (node === 2) env.HEDGEROW_SYSTEM_ROOT = mockDrives();
   // The runner reports these logs after a failure, and searches them for panics.
   mkdirSync(file("logs"), { recursive: true });
   const log = openSync(file(`logs/node-${node}.log`), "a");

@@ -36,10 +36,10 @@ pub(super) fn routes() -> OpenApiRouter {
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
-struct NodePath {
+pub(super) struct NodePath {
     /// The node's name or id.
     #[param(example = "node-1")]
-    node: String,
+    pub(super) node: String,
 }
 
 /// A node that was replaced has the name of its successor.

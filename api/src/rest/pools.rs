@@ -1,8 +1,8 @@
-//! `/nodes/{node}/pools`.
+//! `/nodes/{node}/pools` and `/nodes/{node}/drives`.
 
 use axum::Json;
 use axum::http::StatusCode;
-use hedgerow_admin::Pool;
+use hedgerow_admin::{DriveInventory, Pool};
 use hedgerow_protocol::{PoolChange, PoolSettings, Residence};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -10,6 +10,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::extract::{Body, Empty, Path, Query};
+use super::nodes::NodePath;
 use crate::Caller;
 use crate::problem::Problem;
 
@@ -17,6 +18,7 @@ pub(super) fn routes() -> OpenApiRouter {
     OpenApiRouter::new()
         .routes(routes!(get_pool, add_pool, remove_pool))
         .routes(routes!(drain_pool, cancel_pool_drain))
+        .routes(routes!(list_drives))
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -62,6 +64,19 @@ struct NewPool {
     journal_directory: Option<String>,
 }
 
+/// List a node's drives, with their pools and SMART health
+#[utoipa::path(
+    get, path = "/nodes/{node}/drives", tag = "nodes", params(NodePath),
+    responses((status = 200, description = "Its drives, also unused ones.", body = DriveInventory))
+)]
+async fn list_drives(
+    caller: Caller,
+    Path(path): Path<NodePath>,
+    _: Query<Empty>,
+) -> Result<Json<DriveInventory>, Problem> {
+    Ok(Json(caller.client.drives(Some(&path.node)).await?))
+}
+
 /// Show a pool
 #[utoipa::path(
     get, path = "/nodes/{node}/pools/{pool}", tag = "nodes", params(PoolPath),
@@ -75,9 +90,11 @@ async fn get_pool(
     path.show(&caller).await
 }
 
-/// Add a pool, or open a failed one anew
+/// Add a pool, grow one, or open a failed one anew
 ///
 /// Its drive must be mounted at the directory, and be empty or hold a pool of this node.
+/// A pool that serves takes a larger capacity. If the node's configuration file lists the pool,
+/// raise the capacity there first.
 #[utoipa::path(
     put, path = "/nodes/{node}/pools/{pool}", tag = "nodes", params(PoolPath),
     request_body = Option<NewPool>,

@@ -1,4 +1,4 @@
-// The dialogs that add, drain and remove a pool of a node.
+// The dialogs that add, grow, drain and remove a pool of a node.
 
 import { FormDialog } from "../components/dialog.js";
 import { SelectField, TextField, useForm } from "../components/fields.js";
@@ -40,6 +40,20 @@ export function AddPool({ node }) {
       html`<${TextField} label="Journal directory" hint="Optional: a directory on flash."
         ...${bind("journal")} />`
     }
+  <//>`;
+}
+
+/** @param {Named} props */
+export function GrowPool({ node, directory }) {
+  const { values, bind } = useForm({ capacity: quantity(null, SIZE_UNITS) });
+  const grow = async () => {
+    const body = { capacity_bytes: valueOf(values.capacity) };
+    await send("PUT", path`/nodes/${node.id}/pools/${directory}`, body);
+    return `${directory} has its new capacity.`;
+  };
+  return html`<${FormDialog} title="Grow ${directory}" action="Grow" onSubmit=${grow}>
+    <p>If the configuration file of ${node.name} lists the pool, raise its capacity there first.</p>
+    <${QuantityField} label="New capacity" required ...${bind("capacity")} />
   <//>`;
 }
 

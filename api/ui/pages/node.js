@@ -1,4 +1,4 @@
-// The page of one node: its pools and details, and the actions on it.
+// The page of one node: its pools, drives and details, and the actions on it.
 
 import { openDialog } from "../components/dialog.js";
 import {
@@ -17,7 +17,7 @@ import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { report } from "../components/toasts.js";
 import { DrainNode, RemoveNode, StartMaintenance } from "../dialogs/node.js";
-import { AddPool, DrainPool, RemovePool, ReopenPool } from "../dialogs/pool.js";
+import { AddPool, DrainPool, GrowPool, RemovePool, ReopenPool } from "../dialogs/pool.js";
 import { hasCode, path, send } from "../lib/api.js";
 import { UNKNOWN, bytes, capitalise, count, duration, plural, words } from "../lib/format.js";
 import { html } from "../lib/html.js";
@@ -25,6 +25,7 @@ import { RESIDENCES, nodeStatus } from "../lib/labels.js";
 import { useResource } from "../lib/resource.js";
 import { link } from "../lib/router.js";
 import { may } from "../lib/session.js";
+import { NodeDrives } from "./node-drives.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { View } from "../lib/html.js" */
@@ -81,7 +82,7 @@ function poolStatus(pool) {
  * @param {Api.Node} node
  * @param {Api.Pool} pool
  */
-function poolActions(node, { directory, state, draining, system, containers }) {
+function poolActions(node, { directory, state, draining, system, containers, holds_data }) {
   if (directory == null) return null;
   /** @type {(icon: string, label: string, dialog: (props: any) => View, kind?: string) => View} */
   const entry = (icon, label, dialog, kind) => html`<${Button} icon=${icon} kind=${kind}
@@ -93,6 +94,7 @@ function poolActions(node, { directory, state, draining, system, containers }) {
   const isEmpty = hasFailed || (draining && containers === 0);
   const entries = [
     hasFailed && isAdmin && entry("undo", "Open again", ReopenPool),
+    !hasFailed && isAdmin && holds_data && entry("plus", "Grow", GrowPool),
     !hasFailed && !draining && entry("drain", "Drain", DrainPool),
     !hasFailed && draining && html`<${Button} icon="undo" onClick=${stop}>Stop draining<//>`,
     isEmpty && isAdmin && !system && entry("trash", "Remove", RemovePool, "danger"),
@@ -149,6 +151,7 @@ function details(node) {
             ])
       }
     <//>
+    <${NodeDrives} node=${node} />
     <div class="columns">
       <${Card} title="Identity">
         <${Facts} rows=${[

@@ -16,7 +16,7 @@ use hedgerow_protocol::{
 use super::server::Checker;
 use super::{redact, server, targets, warning};
 use crate::api::NodeHost;
-use crate::{log, process_metrics};
+use crate::{config_file, log, process_metrics};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The peers that one node tries to reach.
@@ -143,6 +143,17 @@ impl Inspector for Process {
             report.set_gateways(protocols);
         }
         report
+    }
+
+    fn configured_capacity<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Option<u64>> {
+        Box::pin(async move {
+            let (env, path) = (self.node.env(), self.config.clone()?);
+            let read = move || Some(config_file::read_without_snitch(&path).ok()?.node.pools);
+            let reading = env.timeout(FILES_TIMEOUT, env.blocking("config", read));
+            let pools = reading.await.ok()??;
+            let pool = pools.iter().find(|pool| pool.directory == directory)?;
+            Some(pool.capacity_bytes)
+        })
     }
 
     fn probe_target(

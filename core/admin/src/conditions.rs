@@ -99,6 +99,10 @@ const fn explain(condition: &Condition) -> (&'static str, &'static str) {
             "a drive does not answer",
             "check the drive and its cable, and take it offline if it stays so",
         ),
+        ConditionCause::DRIVE_FAILING => (
+            "a drive predicts its failure",
+            "move any pools off it with `hedgerow pool drain`, and replace it",
+        ),
         ConditionCause::BUCKET_KEY => (
             "its objects with server-side encryption cannot be read, since their master key is lost",
             "give the key service that key and run `hedgerow kms rotate`, or delete the bucket",
@@ -152,6 +156,10 @@ fn alert(condition: &Condition) -> Alert {
         (None, ConditionCause::REPLICA_LAG) => (AlertKind::ReplicaLagging, node, text),
         (None, ConditionCause::MTU) => (AlertKind::MtuMismatch, node, text),
         (None, ConditionCause::DRIVE_HUNG) => (AlertKind::DriveHung, node, text),
+        (None, ConditionCause::DRIVE_FAILING) => {
+            let subject = format!("{node}:{}", condition.drive().unwrap_or_default());
+            return Alert::new(AlertKind::DriveFailing, severity, &subject, text);
+        }
         (None, _) => (AlertKind::IoBlocked, node, text),
     };
     Alert::new(kind, severity, subject, text)
@@ -179,7 +187,8 @@ pub(crate) fn apply(conditions: &ClusterConditions, status: &mut ClusterStatus) 
 /// The alerts that [`apply`] has given `status`. Its other figures do not show their causes.
 pub(crate) fn alerts(status: &ClusterStatus) -> impl Iterator<Item = &Alert> {
     use AlertKind::{
-        DriveHung, EventsUndelivered, IoBlocked, KeyUnavailable, MtuMismatch, ReplicaLagging,
+        DriveFailing, DriveHung, EventsUndelivered, IoBlocked, KeyUnavailable, MtuMismatch,
+        ReplicaLagging,
     };
     let alerts = status.alerts.iter();
     alerts.filter(|alert| {
@@ -190,22 +199,32 @@ pub(crate) fn alerts(status: &ClusterStatus) -> impl Iterator<Item = &Alert> {
                 | ReplicaLagging
                 | MtuMismatch
                 | DriveHung
+                | DriveFailing
                 | EventsUndelivered
         )
     })
 }
 
-/// A finding for each of those alerts, but only for the worst few about disks, and about events.
+/// A finding for each of those alerts, but only for the worst few about disks, events and drives.
 pub(crate) fn findings(status: &ClusterStatus) -> Vec<(Health, String)> {
-    const COUNTED: [(AlertKind, &str, &str); 2] = [
+    const COUNTED: [(AlertKind, &str, &str); 3] = [
         (AlertKind::IoBlocked, "hosts wait for", "more disk"),
         (
             AlertKind::EventsUndelivered,
             "events wait in",
             "more bucket",
         ),
+        (
+            AlertKind::DriveFailing,
+            "failure is predicted by",
+            "more drive",
+        ),
     ];
-    let health = |alert: &Alert| health(alert.severity == Severity::Critical);
+    let health = |alert: &Alert| match alert.kind {
+        // No copy is missing yet, and no host waits.
+        AlertKind::DriveFailing => Health::Ok,
+        _ => health(alert.severity == Severity::Critical),
+    };
     let finding = |alert: &Alert| (health(alert), alert.message.clone());
     let of_nodes = alerts(status).filter(|one| COUNTED.iter().all(|(kind, ..)| one.kind != *kind));
     let mut findings: Vec<_> = of_nodes.map(finding).collect();

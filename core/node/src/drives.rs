@@ -78,16 +78,18 @@ impl Drives {
     }
 
     /// Makes `change` to the pool in `directory`. The error is for the operator.
+    /// `in_file` is the capacity that the configuration file gives the pool by now.
     pub(crate) async fn change(
         self: &Arc<Self>,
         directory: String,
         change: PoolChange,
+        in_file: Option<u64>,
     ) -> Result<(), String> {
         let this = Arc::clone(self);
         let changing = async move {
             let _turn = this.take_turn().await?;
             match change {
-                PoolChange::Add(settings) => this.add(&directory, &settings).await,
+                PoolChange::Add(settings) => this.add(&directory, &settings, in_file).await,
                 PoolChange::Drain => this.stores.set_draining(&directory, true).await,
                 PoolChange::CancelDrain => this.stores.set_draining(&directory, false).await,
                 PoolChange::Remove => this.remove(&directory).await,
@@ -113,11 +115,16 @@ impl Drives {
         }
     }
 
-    async fn add(&self, directory: &str, settings: &PoolSettings) -> Result<(), String> {
+    async fn add(
+        &self,
+        directory: &str,
+        settings: &PoolSettings,
+        in_file: Option<u64>,
+    ) -> Result<(), String> {
         if !self.roles.contains(Roles::HBLOCK) {
             return Err("the node stores no data: it lacks the role hblock".into());
         }
-        let Some(pool) = self.stores.to_add(directory, settings).await? else {
+        let Some(pool) = self.stores.to_add(directory, settings, in_file).await? else {
             return Ok(());
         };
         if self.stores.has_first_pool_in(directory) {

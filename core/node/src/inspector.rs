@@ -14,6 +14,10 @@ pub trait Inspector: Send + Sync {
     fn host(&self) -> HostReport;
     /// Runs the checks of `hedgerow doctor` that need this node.
     fn inspect(&self, with_files: bool) -> BoxFuture<'_, Inspection>;
+    /// The capacity in bytes that its configuration file now gives the pool in `directory`.
+    fn configured_capacity<'a>(&'a self, _directory: &'a str) -> BoxFuture<'a, Option<u64>> {
+        Box::pin(std::future::ready(None))
+    }
     /// Takes one step of the check of a backup target. `None` if it cannot.
     fn probe_target(
         &self,

@@ -42,6 +42,7 @@ pub use admin::peers::dialer::PeerDialer;
 pub use admin::pki::signer::{CertificateOrder, LocalAuthority, Signer, TrustedAuthority};
 pub use bootstrap::decision::{Seed, Step, decide};
 pub use bootstrap::marker::{MARKER_FILE, MARKER_OF_JOINED};
+pub use conditions::drives::{DriveReporter, PartLocation};
 pub use config::background_knobs::BackgroundKnobs;
 pub use config::check::{ConfigError, check_address};
 pub use config::flash::PoolFlash;

@@ -609,6 +609,16 @@ impl Node {
         self.0.admin_state.inspector.get_or_init(|| inspector);
     }
 
+    /// The handle through which its process reports the machine's drives.
+    #[must_use]
+    pub fn drive_reporter(&self) -> crate::DriveReporter {
+        crate::DriveReporter {
+            env: self.0.env.clone(),
+            stores: Arc::clone(&self.0.stores),
+            running: Arc::clone(&self.0.running),
+        }
+    }
+
     /// Changes what it reports of its TLS and its certificates. Until the first call it reports
     /// nothing.
     pub fn update_security(&self, change: impl FnOnce(&mut SecurityReport)) {

@@ -7,7 +7,7 @@ use hedgerow_env::{BoxFuture, Env, Instant, Phase};
 use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
     ClockReport, DiskRecord, Encryption, Export, FEATURE_LEVEL, NodeRecord, NodeReply, NodeRequest,
-    PoolReport, PoolScrub, RecoveryAnswer, RecoveryCall, ScrubAction, SecretsKeyReply,
+    PoolChange, PoolReport, PoolScrub, RecoveryAnswer, RecoveryCall, ScrubAction, SecretsKeyReply,
     SecretsKeyRequest, SecurityReport, ShardTable, decode, encode, protocol_version_of,
 };
 use tokio::sync::Notify;
@@ -91,6 +91,7 @@ fn is_for_blanks(request: &NodeRequest) -> bool {
             | NodeRequest::Share(_)
             | NodeRequest::Path(_)
             | NodeRequest::Conditions
+            | NodeRequest::Drives
             | NodeRequest::Recovery(_)
             | NodeRequest::ChangePool { .. }
     )
@@ -162,6 +163,7 @@ impl NodeService {
             NodeRequest::Exports => self.exports(None).await,
             NodeRequest::ExportsOf(names) => self.exports(Some(&names)).await,
             NodeRequest::Conditions => self.conditions(),
+            NodeRequest::Drives => self.report_drives(),
             NodeRequest::Pools => self.report_pools().await,
             NodeRequest::ChangePool { directory, change } => self.change(directory, change).await,
             NodeRequest::Scrub(action) => self.scrub(action).await,
@@ -215,9 +217,18 @@ impl NodeService {
         }
     }
 
-    async fn change(&self, directory: String, change: hedgerow_protocol::PoolChange) -> NodeReply {
-        let changed = self.drives.change(directory, change).await;
+    async fn change(&self, directory: String, change: PoolChange) -> NodeReply {
+        let in_file = match (&change, self.inspector.get()) {
+            (PoolChange::Add(_), Some(process)) => process.configured_capacity(&directory).await,
+            _ => None,
+        };
+        let changed = self.drives.change(directory, change, in_file).await;
         changed.map_or_else(NodeReply::Refused, |()| NodeReply::Started)
+    }
+
+    fn report_drives(&self) -> NodeReply {
+        let report = self.running.conditions.drives(&self.env, &self.record.name);
+        NodeReply::Drives(Box::new(report))
     }
 
     async fn report_pools(&self) -> NodeReply {

@@ -53,6 +53,8 @@ impl ConditionCause {
     pub const BUCKET_KEY: Self = Self(130);
     /// A bucket's events are not being delivered; critical once its queue is full.
     pub const EVENTS: Self = Self(140);
+    /// A drive of a node predicts its failure.
+    pub const DRIVE_FAILING: Self = Self(150);
 
     /// The causes that this release knows, with their names in JSON and metrics.
     pub const NAMED: &[(Self, &str)] = &[
@@ -70,6 +72,7 @@ impl ConditionCause {
         (Self::DRIVE_HUNG, "drive_hung"),
         (Self::BUCKET_KEY, "bucket_key"),
         (Self::EVENTS, "events"),
+        (Self::DRIVE_FAILING, "drive_failing"),
     ];
 
     /// Its name; `other` for a cause of a later release.
@@ -96,11 +99,13 @@ pub struct Condition {
     pub seconds: u64,
     /// The newest error, for people.
     pub detail: String,
-    /// Later fields; none is defined.
+    /// Later fields: [`Condition::drive`].
     pub extensions: Extensions,
 }
 
 impl Condition {
+    const TAG_DRIVE: u16 = 230;
+
     /// A condition of `node`, as urgent as its cause usually is.
     #[must_use]
     pub fn new(cause: ConditionCause, node: &str, seconds: u64, detail: &str) -> Self {
@@ -113,6 +118,17 @@ impl Condition {
             detail: detail.chars().take(DETAIL_CHARS_MAX).collect(),
             extensions: Extensions::default(),
         }
+    }
+
+    /// The serial number or the device of the drive that it concerns.
+    #[must_use]
+    pub fn drive(&self) -> Option<&str> {
+        str::from_utf8(self.extensions.get(Self::TAG_DRIVE)?).ok()
+    }
+
+    /// Sets [`Condition::drive`].
+    pub fn set_drive(&mut self, drive: &str) {
+        self.extensions.set(Self::TAG_DRIVE, drive.into());
     }
 
     /// Sorts the worst condition first.
@@ -137,6 +153,7 @@ impl Condition {
     pub fn redacted(mut self) -> Self {
         self.node.clear();
         self.detail.clear();
+        self.extensions.remove(Self::TAG_DRIVE);
         self
     }
 }

@@ -121,6 +121,8 @@ pub enum NodeRequest {
     },
     /// Where this node serves buckets. Since protocol version 25.
     ObjectEndpoints,
+    /// The drives of this node's machine. Since protocol version 26.
+    Drives,
 }
 
 impl NodeRequest {
@@ -146,6 +148,7 @@ impl NodeRequest {
             Self::Recovery(_) => 16,
             Self::ProbeTarget { .. } => 19,
             Self::ObjectEndpoints => 25,
+            Self::Drives => 26,
             _ => 1,
         }
     }
@@ -253,6 +256,8 @@ pub enum NodeReply {
     Target(crate::TargetProbe),
     /// To `ObjectEndpoints`.
     ObjectEndpoints(Vec<crate::ObjectEndpoint>),
+    /// To `Drives`.
+    Drives(Box<crate::NodeDrives>),
 }
 
 envelope! {

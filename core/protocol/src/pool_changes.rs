@@ -10,6 +10,7 @@ use crate::{Residence, StoreRecord};
 #[non_exhaustive]
 pub enum PoolChange {
     /// Open the pool, or create it. A pool that has failed is opened anew, on whatever is mounted now.
+    /// A pool that serves takes a larger capacity.
     Add(PoolSettings),
     /// Move its data to other pools.
     Drain,

@@ -29,6 +29,7 @@ pub(crate) const PROGRAMS: [&str; 4] = [
 const COPIED: &[(&str, &str)] = &[
     ("packaging/sysusers.conf", "lib/sysusers.d/hedgerow.conf"),
     ("packaging/tmpfiles.conf", "lib/tmpfiles.d/hedgerow.conf"),
+    ("packaging/collect-smart", "lib/hedgerow/collect-smart"),
     ("LICENSE", "share/doc/hedgerow/copyright"),
     ("CHANGELOG.md", "share/doc/hedgerow/CHANGELOG.md"),
     ("README.md", "share/doc/hedgerow/README.md"),
@@ -212,10 +213,16 @@ fn stage_for_prefix(stage: &Path, prefix: &str, zsh_folder: &str) -> anyhow::Res
     let (root, mut units) = (repository::root(), Vec::new());
     for file in repository::files(&root)? {
         let is_ours = file.starts_with("packaging/") || file.starts_with("integrations/volumes/");
-        if is_ours && (file.ends_with(".service") || file.ends_with(".socket")) {
+        if is_ours
+            && matches!(
+                file.rsplit('.').next(),
+                Some("service" | "socket" | "timer")
+            )
+        {
             let name = file.rsplit('/').next().unwrap_or_default();
             let unit = fs::read_to_string(root.join(&file))?;
             let unit = unit.replace("/usr/bin/hedgerow", &format!("{prefix}/bin/hedgerow"));
+            let unit = unit.replace("/usr/lib/hedgerow", &format!("{prefix}/lib/hedgerow"));
             write(&stage.join("lib/systemd/system").join(name), unit)?;
             units.push(name.to_owned());
         }

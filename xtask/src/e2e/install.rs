@@ -81,6 +81,8 @@ impl Outside {
             "cd {prefix}
              test -z \"$(readelf -S bin/* | grep -e .symtab -e .debug_)\"
              grep -q ^ExecStart={unit_prefix}/bin/hedgerow lib/systemd/system/hedgerow.service
+             grep -q ' {unit_prefix}/lib/hedgerow/' lib/systemd/system/hedgerow-smart.service
+             test -s lib/hedgerow/collect-smart -a -s lib/systemd/system/hedgerow-smart.timer
              test -s share/zsh/*/_hedgerow -a -s share/fish/*/hedgerow.fish
              source share/bash-completion/completions/hedgerow
              complete -p hedgerow

@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use super::step;
 use crate::cluster::Gateway::Nbd;
-use crate::cluster::{CONVERGE_TIMEOUT, Cluster, Pool, wait_for};
-use crate::run::Background;
+use crate::cluster::{CONVERGE_TIMEOUT, Cluster, Pool, list, wait_for};
+use crate::run::{Background, expected};
 
 const POOLS: usize = 12;
 /// Enough for several in each pool. fio writes 2 MiB to each.
@@ -62,10 +62,13 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
             .ask("pool add node-2 pool-new --capacity 2GiB")?;
         site.await_health()?;
         site.cluster.nodes[1].kill()?;
+        site.mock_drives()?;
         site.cluster.nodes[1].start()?;
         site.await_pool("pool-new", |pool| pool["state"] == "ok")?;
         site.await_health()
     })?;
+    step("a drive predicts its failure", || site.check_drives())?;
+    step("a configured pool grows", || site.grow())?;
     step(
         "the first drive is replaced, and the others keep their data",
         || site.replace_first_drive(),
@@ -87,6 +90,39 @@ impl Site {
     fn pools(&self) -> anyhow::Result<Vec<Value>> {
         let list = self.cluster.ask("pool list node-2")?;
         Ok(list["pools"].as_array().context("no pools")?.clone())
+    }
+
+    /// From its next start on, the second node sees the drives of `tests/fixtures/drives.sh`.
+    fn mock_drives(&mut self) -> anyhow::Result<()> {
+        let script = crate::repository::root().join("tests/fixtures/drives.sh");
+        let root = self.cluster.folder.join("machine");
+        expected(Command::new("sh").arg(script).arg(&root))?;
+        let root = root.display();
+        let exports = format!("export HEDGEROW_SYSTEM_ROOT='{root}' PATH='{root}/bin':\"$PATH\"");
+        self.cluster.nodes[1].prologue = Some(exports);
+        Ok(())
+    }
+
+    fn check_drives(&self) -> anyhow::Result<()> {
+        self.cluster.wait_until("pool list node-2", |answer| {
+            let drive = &answer["drives"][0];
+            drive["health"] == "failing" && list(drive, "pools").len() == POOLS + 1
+        })?;
+        self.cluster.wait_until("status", |status| {
+            let mut alerts = list(status, "alerts").iter();
+            alerts.any(|alert| alert["id"] == "drive_failing:node-2:WORN-1")
+        })?;
+        let text = expected(&mut self.cluster.command("pool drives node-2 --unused"))?;
+        ensure!(text.contains("SPARE-2") && !text.contains("WORN"), "{text}");
+        Ok(())
+    }
+
+    fn grow(&mut self) -> anyhow::Result<()> {
+        let line = "pool add node-2 pool-0 --capacity 3GiB";
+        self.cluster.refused(line, "raise its capacity there")?;
+        self.cluster.nodes[1].reconfigure(|config| config.pools[0].capacity = "3GiB")?;
+        self.cluster.ask(line)?;
+        self.await_pool("pool-0", |pool| pool["capacity_bytes"] == 3_u64 << 30)
     }
 
     /// The second node comes back as a new one, with the stores of its other pools.

@@ -132,7 +132,9 @@ impl Surveyed {
         keep_likeliest_mtu(&mut of_nodes);
         // Several leaders may report the same node.
         let mut seen = BTreeSet::new();
-        of_nodes.retain(|one| seen.insert((one.cause, one.node.clone())));
+        of_nodes.retain(|one| {
+            seen.insert((one.cause, one.node.clone(), one.drive().map(str::to_owned)))
+        });
         of_nodes.sort_by(|a, b| (a.rank(), &a.node).cmp(&(b.rank(), &b.node)));
         let of_disks = worst_of_each_disk(of_disks).into_iter();
         Self {
@@ -167,7 +169,10 @@ impl Surveyed {
         }
         blocked.sort_by_key(|condition| condition.rank());
         let unconfigured = (self.unconfigured.iter()).filter(|_| disks.iter().any(is_encrypted));
-        let all = unconfigured.chain(&self.of_nodes).chain(blocked);
+        // A bad batch of drives must not crowd out what blocks hosts.
+        let (of_drives, of_nodes): (Vec<_>, Vec<_>) =
+            self.of_nodes.iter().partition(|one| one.drive().is_some());
+        let all = unconfigured.chain(of_nodes).chain(blocked).chain(of_drives);
         report.conditions = all.take(CONDITIONS_MAX).cloned().collect();
         report.conditions.sort_by_key(Condition::rank);
         CatchingUp(self.catching_up.clone()).attach_to(&mut report.extensions);

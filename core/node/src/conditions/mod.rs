@@ -3,6 +3,7 @@
 //! Invariant: a report waits for nothing, since the checks behind it run in tasks of their own.
 //! Does not: judge the cluster (`admin/conditions.rs` does).
 
+pub(crate) mod drives;
 mod keys;
 mod lag;
 mod readiness;
@@ -14,8 +15,8 @@ use hedgerow_env::Env;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    CONDITIONS_MAX, CatchingUp, Condition, ConditionCause, Liveness, NodeConditions, NodeRecord,
-    Roles,
+    CONDITIONS_MAX, CatchingUp, Condition, ConditionCause, Liveness, NodeConditions, NodeDrives,
+    NodeRecord, Roles,
 };
 use hedgerow_proxy::Stalls;
 
@@ -31,6 +32,7 @@ const SAMPLE_PERIOD: Duration = Duration::from_secs(5);
 /// What the node's checks have found.
 #[derive(Default)]
 pub(crate) struct Conditions {
+    drives: Mutex<drives::Survey>,
     keys: Mutex<KeyWatch>,
     lag: Mutex<LagWatch>,
     /// Those of buckets whose key is lost. Only the root's leader looks for them.
@@ -42,6 +44,11 @@ pub(crate) struct Conditions {
 }
 
 impl Conditions {
+    /// The drives of this node, which is called `name`.
+    pub(crate) fn drives(&self, env: &Env, name: &str) -> NodeDrives {
+        locked(&self.drives).report(name, env.now())
+    }
+
     /// Whether the node's key service fails for the current master key.
     pub(crate) fn lacks_master_key(&self) -> bool {
         (locked(&self.keys).condition("")).is_some_and(|condition| condition.is_critical)
@@ -96,6 +103,7 @@ pub(crate) fn report(
     let (queues, now) = (running.objects.event_queues(), env.cluster_time().estimate);
     of_disks.extend(queues.iter().filter_map(|queue| queue.condition(name, now)));
     all.extend(worst_of_each_disk(of_disks));
+    all.extend(locked(&own.drives).conditions(name));
     // Those of the node come first, so that many blocked disks do not crowd them out.
     all.truncate(CONDITIONS_MAX);
     all.sort_by_key(Condition::rank);

@@ -21,6 +21,7 @@ const DIRECTORY_BYTES_MAX: usize = 255;
 const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 /// What an empty file system may hold, or a pool whose creation was interrupted.
 const HARMLESS_NAMES: [&str; 2] = ["lost+found", "superblock"];
+const CONFIGURED_OTHERWISE: &str = "has other settings in the node's configuration";
 
 /// Why the drive of a first pool cannot be removed.
 pub(crate) const NO_SPARE_DRIVE: &str = "the first pool holds the node's identity and metadata, \
@@ -103,10 +104,12 @@ impl Stores {
     }
 
     /// The pool to open for an operator who adds `directory`; `None` if it serves already.
+    /// `in_file` is the capacity that the configuration file gives the pool by now.
     pub(crate) async fn to_add(
         &self,
         directory: &str,
         settings: &PoolSettings,
+        in_file: Option<u64>,
     ) -> Result<Option<Listed>, String> {
         if self.late_directories().iter().any(|it| it == directory) {
             return Err(format!(
@@ -116,21 +119,19 @@ impl Stores {
         let present = self.find(directory);
         let mut configured = self.configured.iter();
         let configured = configured.find(|pool| pool.directory() == directory);
-        let serving = present.as_ref().filter(|pool| pool.failure().is_none());
-        if let Some(known) = serving.map(|pool| &pool.listed).or(configured) {
+        // A configured pool may have grown since the start.
+        let listed = present.as_ref().map(|pool| &pool.listed);
+        let in_file = in_file.or(configured.map(|it| listed.unwrap_or(it).config.capacity_bytes));
+        if let Some(serving) = present.as_ref().filter(|pool| pool.failure().is_none()) {
+            return self.grow(serving, settings, in_file).await.map(|()| None);
+        }
+        if let Some((mut known, capacity_bytes)) = configured.cloned().zip(in_file) {
+            known.config.capacity_bytes = capacity_bytes;
             if merged(settings, &known.settings()) != known.settings() {
-                return Err(match configured {
-                    Some(_) => {
-                        format!("{directory} has other settings in the node's configuration")
-                    }
-                    None => format!("{directory} serves already, with other settings"),
-                });
+                return Err(format!("{directory} {CONFIGURED_OTHERWISE}"));
             }
-            if serving.is_some() {
-                return Ok(None);
-            }
-            self.check_beside_others(known)?;
-            return Ok(Some(known.clone()));
+            self.check_beside_others(&known)?;
+            return Ok(Some(known));
         }
         let former = present.map(|pool| pool.listed.settings());
         let settings = merged(settings, &former.unwrap_or_default());
@@ -145,6 +146,46 @@ impl Stores {
         Ok(Some(pool))
     }
 
+    /// Raises the capacity of a pool that serves. The configuration file must agree if it lists the
+    /// pool, or the next start would shrink the pool below its data.
+    async fn grow(
+        &self,
+        pool: &Pool,
+        settings: &PoolSettings,
+        in_file: Option<u64>,
+    ) -> Result<(), String> {
+        let (directory, before) = (pool.listed.directory(), pool.listed.config.capacity_bytes);
+        let default = in_file.unwrap_or(before).max(before);
+        let wanted = settings.capacity_bytes.unwrap_or(default);
+        let mut grown = pool.listed.clone();
+        grown.config.capacity_bytes = wanted;
+        if wanted < before || merged(settings, &grown.settings()) != grown.settings() {
+            return Err(format!(
+                "{directory} serves already, with other settings: only its capacity can be raised"
+            ));
+        }
+        if wanted == before {
+            return Ok(());
+        }
+        if in_file.is_some_and(|bytes| bytes != wanted) {
+            return Err(format!(
+                "{directory} {CONFIGURED_OTHERWISE}: raise its capacity there first"
+            ));
+        }
+        self.check_beside_others(&grown)?;
+        let mut pools = self.listed();
+        if let Some(own) = pools.iter_mut().find(|it| it.directory() == directory) {
+            own.clone_from(&grown);
+        }
+        self.keep(&pools).await?;
+        if let Some(store) = pool.store() {
+            store.raise_capacity(wanted);
+        }
+        self.change(directory, |pool| pool.listed = grown);
+        self.refresh_marker().await;
+        Ok(())
+    }
+
     /// Checks `pool` as a part of the configuration.
     fn check_beside_others(&self, pool: &Listed) -> Result<(), String> {
         let directory = pool.directory();
@@ -154,8 +195,11 @@ impl Stores {
             ));
         }
         let mut pools = self.listed();
-        pools.retain(|other| other.directory() != directory);
-        pools.push(pool.clone());
+        // The checks tell the first pool by its position.
+        match pools.iter_mut().find(|it| it.directory() == directory) {
+            Some(former) => former.clone_from(pool),
+            None => pools.push(pool.clone()),
+        }
         if pools.len() > POOLS_MAX {
             return Err(format!("a node has at most {POOLS_MAX} pools"));
         }

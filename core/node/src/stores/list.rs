@@ -36,7 +36,7 @@ impl Listed {
     }
 
     /// The directory at which its drive is mounted.
-    pub(super) fn drive(&self) -> &str {
+    pub(crate) fn drive(&self) -> &str {
         let parent = self
             .directory()
             .rsplit_once('/')

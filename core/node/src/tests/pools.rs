@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hedgerow_admin::{ErrorCode, Health, PoolState};
+use hedgerow_admin::{AlertKind, DriveHealth, ErrorCode, Health, PoolState};
 use hedgerow_disk::testing::FaultDisk;
 use hedgerow_env::{Disk as _, OpenMode};
 use hedgerow_ports::{BlockSession, OperationTag};
-use hedgerow_protocol::{PoolChange, PoolSettings};
+use hedgerow_protocol::{DriveReport, PoolChange, PoolSettings, SmartVerdict};
 use hedgerow_proxy::Volumes;
 use serde_json::{from_value, json};
 
@@ -212,4 +212,54 @@ async fn the_loss_of_a_first_pool_costs_no_copy_in_the_others() {
     assert_eq!(data_pools("n2").await, before);
     assert_eq!(admin.status().await.unwrap().health, Health::Ok);
     check(&session).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pool_grows_while_it_serves_and_does_not_shrink() {
+    let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    mount(&n2.disk, "new").await;
+    let resize = |bytes| admin.change_pool("n2", "new", add(Some(bytes)));
+    resize(64 << 20).await.unwrap();
+    resize(256 << 20).await.unwrap();
+    assert!(admin.pool("n2", "new").await.unwrap().available_bytes > Some(64 << 20));
+    let refusal = resize(128 << 20).await.unwrap_err();
+    assert!(refusal.to_string().contains("can be raised"), "{refusal}");
+    let _n2 = cluster.restart(2, n2).await;
+    assert_eq!(
+        admin.pool("n2", "new").await.unwrap().capacity_bytes,
+        256 << 20
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_failing_drive_has_an_alert_that_outlasts_a_stuck_survey() {
+    let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    let (admin, reporter) = (n1.admin(), n2.node.drive_reporter());
+    let drive = |serial: &str, verdict| {
+        let mut drive = DriveReport::default();
+        (drive.serial, drive.smart.verdict) = (Some(serial.into()), verdict);
+        drive
+    };
+    let alerted = async || {
+        let mut alerts = admin.status().await.unwrap().alerts;
+        alerts.retain(|alert| alert.kind == AlertKind::DriveFailing);
+        Vec::from_iter(alerts.into_iter().map(|alert| alert.subject))
+    };
+    reporter.publish(vec![
+        drive("A", SmartVerdict::Passed),
+        drive("B", SmartVerdict::Failing),
+        drive("C", SmartVerdict::Failing),
+    ]);
+    let all = admin.drives(None).await.unwrap();
+    assert_eq!(all.drives[0].health, DriveHealth::Ok);
+    assert!(all.unreported.iter().map(|it| &it.node).eq(["n1", "n3"]));
+
+    cluster.env.sleep(5 * A_WHILE).await;
+    let own = admin.drives(Some("n2")).await.unwrap();
+    assert_eq!(own.drives[0].health, DriveHealth::Unknown);
+    assert_eq!(alerted().await, ["n2:B", "n2:C"]);
+    assert_eq!(admin.status().await.unwrap().health, Health::Ok);
+    reporter.publish(Vec::new());
+    assert!(alerted().await.is_empty());
 }

@@ -1,0 +1,73 @@
+// The drives of a node's machine: their pools and their SMART health.
+
+import { Ago, Card, Notice, statusBadge } from "../components/layout.js";
+import { Empty, Loaded } from "../components/states.js";
+import { table, twoLines } from "../components/table.js";
+import { path } from "../lib/api.js";
+import { UNKNOWN, bytes, capitalise, plural } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { useResource } from "../lib/resource.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { Status } from "../lib/labels.js" */
+/** @import { Resource } from "../lib/resource.js" */
+
+/** @type {Record<Api.DriveHealth, Status>} */
+const HEALTH = {
+  ok: { tone: "ok", label: "OK" },
+  warning: { tone: "warn", label: "Warning" },
+  failing: { tone: "bad", label: "Failing" },
+  unknown: { tone: "neutral", label: "Unknown" },
+};
+
+/** @param {Api.Drive} drive */
+function usage({ state, pools, contents }) {
+  const parts = pools
+    .map(({ directory, part }) => (part === "data" ? directory : `${part} of ${directory}`))
+    .join(", ");
+  return state === "pool" ? parts : twoLines(capitalise(state), parts || contents);
+}
+
+/** @param {Api.Drive} drive */
+function reading({ checked, temperature_celsius: heat, power_on_hours: hours, ...drive }) {
+  const figures = [
+    heat != null && `${heat} °C`,
+    hours != null && plural(hours, "hour"),
+    drive.wear_percent != null && `${drive.wear_percent} % worn`,
+  ];
+  return twoLines(html`<${Ago} time=${checked} />`, figures.filter(Boolean).join(", "));
+}
+
+/** @param {Api.Drive} drive */
+function health({ health: verdict, health_reason: reason }) {
+  return html`${statusBadge(HEALTH[verdict])}
+    ${reason && html`<div class="muted small">${reason}</div>`}`;
+}
+
+/** @param {Api.DriveInventory} inventory */
+function list({ drives, unreported }) {
+  const reason = unreported.length > 0 && `${capitalise(unreported[0].reason)}.`;
+  if (drives.length === 0) {
+    return html`<${Empty} icon="disk" title="No drives are known">${reason}<//>`;
+  }
+  const kind = (/** @type {Api.Drive} */ drive) =>
+    `${bytes(drive.size_bytes)} ${drive.rotational ? "HDD" : "flash"}`;
+  return html`${reason && html`<${Notice} tone="warn">${reason}<//>`}
+    ${table("Drives", drives, ({ device, serial, state }) => `${device} ${serial} ${state}`, [
+      { title: "Device", cell: (drive) => twoLines(drive.device, kind(drive)) },
+      { title: "Use", cell: usage },
+      { title: "Model", kind: "double", cell: (drive) => drive.model ?? UNKNOWN },
+      { title: "Serial number", kind: "double", cell: (drive) => drive.serial ?? UNKNOWN },
+      { title: "Health", kind: "wide", cell: health },
+      { title: "Checked", kind: "double", cell: reading },
+    ])}`;
+}
+
+/** @param {{ node: Api.Node }} props */
+export function NodeDrives({ node }) {
+  /** @type {Resource<Api.DriveInventory>} */
+  const resource = useResource(path`/nodes/${node.id}/drives`);
+  return html`<${Card} title="Drives" summary="All drives of its server, with their SMART health.">
+    <${Loaded} resource=${resource}>${list}<//>
+  <//>`;
+}
