@@ -227,11 +227,13 @@ impl Repository {
     ) -> Result<()> {
         let (listed, mut part) = (shards(client).await?, Vec::new());
         let ticket = self.env.random("metadata-dump").bits();
-        for group in listed.iter().copied().chain([ROOT_GROUP]) {
+        for (done, group) in listed.iter().copied().chain([ROOT_GROUP]).enumerate() {
             let mut reader = DumpReader::new(group, ticket);
             while let Some(page) = client.read_dump(&mut reader).await? {
                 progress.doing(format!(
-                    "backing up the metadata: {group}, page {}",
+                    "backing up the metadata: part {} of {}, page {}",
+                    done + 1,
+                    listed.len() + 1,
                     page.number
                 ));
                 progress.check()?;

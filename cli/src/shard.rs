@@ -66,10 +66,7 @@ async fn split(session: &Session, shard: u32) -> anyhow::Result<()> {
 
 /// A metadata group, for people. A shard has the number that `shard list` shows.
 pub(crate) fn group_name(group: u32) -> String {
-    match group {
-        0 => "the root metadata group".into(),
-        shard => format!("shard {shard}"),
-    }
+    hedgerow_net::GroupName(hedgerow_env::GroupId(group)).to_string()
 }
 
 /// A split in progress, for people.

@@ -227,6 +227,14 @@ impl Directory {
         self.with(|state| state.address_of(node))
     }
 
+    /// The name of `node` for a message, or its id if the topology lacks the node.
+    #[must_use]
+    pub fn node_name(&self, node: NodeId) -> String {
+        let topology = self.topology();
+        let record = topology.nodes.iter().find(|record| record.node == node);
+        record.map_or_else(|| node.to_string(), |record| record.name.clone())
+    }
+
     /// The peer that has `store`.
     #[must_use]
     pub fn peer_of_store(&self, store: StoreId) -> Option<Peer> {

@@ -15,6 +15,7 @@ mod failover;
 mod hints;
 mod levels;
 mod members;
+mod name;
 mod relay;
 
 use std::sync::Arc;
@@ -32,6 +33,7 @@ use crate::{CallError, CallOptions, Directory, Lane, Peer, RefusalCode, Rpc};
 use failover::Inquiries;
 use levels::Encoded;
 pub use levels::FinaliseError;
+pub use name::GroupName;
 
 /// One attempt waits at most this long, so that a silent leader costs one attempt and not the call.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -46,7 +48,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
     /// Some attempt may have had an effect: ask again, or ask what became of it.
-    #[error("{group}: outcome unknown: {reason}")]
+    #[error("outcome unknown in {}: {reason}", GroupName(*group))]
     Unknown {
         /// The group.
         group: GroupId,
@@ -54,7 +56,7 @@ pub enum GroupError {
         reason: String,
     },
     /// Nothing was accepted before the deadline: try again later.
-    #[error("{group}: unavailable: {reason}")]
+    #[error("{} is unavailable: {reason}", GroupName(*group))]
     Unavailable {
         /// The group.
         group: GroupId,
@@ -62,7 +64,7 @@ pub enum GroupError {
         reason: String,
     },
     /// The answer does not fit the question: a peer of another version, or a bug.
-    #[error("{group}: unexpected answer")]
+    #[error("{} gave an unexpected answer", GroupName(*group))]
     Unexpected {
         /// The group.
         group: GroupId,

@@ -88,7 +88,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// A node has one to four pools; the rest is room. Bounds the size of a hello.
+    /// One store for each pool that a node can have. Bounds the size of a hello.
     pub const STORES_MAX: usize = 64;
     /// The former name of `STORES_MAX`.
     #[deprecated(note = "renamed to `STORES_MAX`")]

@@ -48,7 +48,7 @@ mod wire;
 
 pub use config::RpcConfig;
 pub use directory::Directory;
-pub use groups::{FinaliseError, GroupClient, GroupError};
+pub use groups::{FinaliseError, GroupClient, GroupError, GroupName};
 pub use hello::VersionRange;
 pub use identity::{Identity, Peer, PeerObserver, RoleSet, StoreStamp};
 pub use rpc::Rpc;

@@ -302,7 +302,7 @@ step("the dashboard tells of an overcommit, and the history has the writes", asy
 step("without a quorum the dashboard is critical, and a reload waits for the cluster", async () => {
   await visit("", "Dashboard");
   const requests = /\/api\/v1\/(status|whoami)$/;
-  const json = { code: "unavailable", detail: "g0: unavailable" };
+  const json = { code: "unavailable", detail: "the root metadata group is unavailable" };
   await page.route(requests, (route) => route.fulfill({ status: 503, json }));
   const health = page.getByRole("region", { name: "Health" });
   await health.getByText("no majority of its metadata nodes").waitFor();

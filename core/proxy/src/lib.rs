@@ -39,6 +39,7 @@ mod log;
 mod metacache;
 mod metrics;
 mod pieces;
+mod place;
 mod proxy;
 mod read;
 mod recovery;

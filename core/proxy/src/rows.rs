@@ -163,7 +163,8 @@ impl VirtualDisk {
 }
 
 fn unexpected(container: &Container) -> IoError {
-    IoError::Unavailable(format!("{}: an unexpected answer", container.id))
+    let partition = container.id.index.0;
+    IoError::Unavailable(format!("an unexpected answer for partition {partition}"))
 }
 
 impl Attachment {
@@ -265,7 +266,7 @@ impl Attachment {
     async fn read_rows(&self, container: &Container, read: RowRead) -> Result<RowAnswer, IoError> {
         let _under_way = self.begin();
         let give_up = self.env.now() + READ_TIMEOUT;
-        let unavailable = || IoError::Unavailable(format!("{}: no answer", container.id));
+        let unavailable = || IoError::Unavailable(self.silent_shard(container));
         if container.with(|state| state.fence.is_none()) {
             let fence = self.env.deadline(give_up, self.ensure_readable(container));
             fence.await.map_err(|_| unavailable())??;

@@ -78,7 +78,7 @@ pub enum FinaliseError {
     #[error(transparent)]
     Group(#[from] GroupError),
     /// Upgrade the group's leader, or wait for the end of a split.
-    #[error("{group} refused the level: {reason}")]
+    #[error("{} refused the level: {reason}", super::GroupName(*group))]
     Refused {
         /// The group.
         group: GroupId,

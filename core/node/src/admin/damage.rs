@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, ContainerIndex, GroupId, StoreId};
+use hedgerow_net::GroupName;
 use hedgerow_protocol::{
     ClusterView, DamageAnswer, DamageCursor, DamageQuery, DamageReply, DamageRequest, DamagedBytes,
     DamagedExtent, ExtentDamage, LEVEL_ERASURE, LEVEL_RECOVERY, LOG_INDEX, Liveness, MarkLost,
@@ -306,11 +307,19 @@ impl AdminService {
             let ShardReply::Outcomes(outcomes) =
                 self.groups.shard(group, request, GROUP_TIMEOUT).await?
             else {
-                return Err(AdminError::TryAgain(format!("{group} is not ready for it")));
+                return Err(AdminError::TryAgain(format!(
+                    "{} is not ready for it",
+                    GroupName(group)
+                )));
             };
             cursor = match outcomes.into_iter().next() {
                 Some(ShardOutcome::MarkedLost(next)) => next,
-                other => return Err(AdminError::TryAgain(format!("{group}: {other:?}"))),
+                other => {
+                    return Err(AdminError::TryAgain(format!(
+                        "{}: {other:?}",
+                        GroupName(group)
+                    )));
+                }
             };
         }
         Ok(())

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hedgerow_env::NodeId;
-use hedgerow_net::Peer;
+use hedgerow_net::{GroupName, Peer};
 use hedgerow_protocol::{
     DumpCursor, NodeReply, NodeRequest, RecoveryAnswer, RecoveryCall, RecoveryReply,
     RecoveryRequest,
@@ -46,7 +46,8 @@ impl AdminService {
     ) -> Result<RecoveryReply, AdminError> {
         let (group, table) = (cursor.group, self.table_and_split().await?.0);
         let record = table.group(group);
-        let record = record.ok_or_else(|| AdminError::invalid(format!("there is no {group}")))?;
+        let record = record
+            .ok_or_else(|| AdminError::invalid(format!("there is no {}", GroupName(group))))?;
         let members = record.members.iter().map(|member| member.node);
         let nodes = node.map_or_else(|| members.collect(), |node| vec![node]);
         let timeout = node.map_or(Duration::from_secs(2), |_| 2 * GROUP_TIMEOUT);
@@ -67,6 +68,9 @@ impl AdminService {
                 _ => {}
             }
         }
-        Err(AdminError::TryAgain(format!("no dump of {group}: {cause}")))
+        Err(AdminError::TryAgain(format!(
+            "no dump of {}: {cause}",
+            GroupName(group)
+        )))
     }
 }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hedgerow_env::{GroupId, Instant};
+use hedgerow_net::GroupName;
 use hedgerow_pages::GroupReplica;
 use hedgerow_protocol::{CatchingUp, ClusterView, Condition, ConditionCause, Liveness, MemberId};
 
@@ -100,7 +101,8 @@ impl LagWatch {
         lagging.dedup_by(|a, b| a.0.node == b.0.node);
         let condition = |(position, behind): &(Position, Duration)| {
             let entries = position.committed.saturating_sub(position.reached);
-            let mut detail = format!("group {} is {entries} entries ahead", position.group.0);
+            let group = GroupName(position.group);
+            let mut detail = format!("{group} is {entries} entries ahead");
             if position.needs_snapshot {
                 detail.push_str(", and is sending it a snapshot");
             }

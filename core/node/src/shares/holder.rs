@@ -213,6 +213,7 @@ impl Holder {
                     Err(Miss::Standby(_)) => return Err(FileError::AccessDenied),
                     Err(Miss::Refused(text)) => return Err(unavailable(text)),
                     Err(Miss::HeldBy(node)) if self.env.now().since(began) >= HANDOVER_TIMEOUT => {
+                        let node = self.proxy.groups().directory().node_name(node);
                         return Err(unavailable(format!("share {name} is in use at {node}")));
                     }
                     Err(_) => self.env.sleep(ATTEMPT_PAUSE).await,
@@ -361,8 +362,11 @@ impl Holder {
 
     /// Asks the share's holder to release it.
     async fn ask_for(&self, wanted: &Wanted, node: NodeId) -> Result<(), Miss> {
-        let silent = || Miss::NotYet(format!("its holder, {node}, does not answer"));
         let groups = self.proxy.groups();
+        let silent = || {
+            let node = groups.directory().node_name(node);
+            Miss::NotYet(format!("its holder, {node}, does not answer"))
+        };
         let address = groups.directory().address_of(node).ok_or_else(silent)?;
         let request = NodeRequest::Share(Box::new(ShareCall {
             disk: wanted.disk,

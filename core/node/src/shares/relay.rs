@@ -194,6 +194,7 @@ impl Relay {
         timeout: Duration,
     ) -> (ShareForwardReply, bytes::Bytes) {
         let not_run = |why: &dyn std::fmt::Display| {
+            let node = self.directory.node_name(node);
             ShareForwardReply::Unavailable(format!("the share's holder, {node}: {why}"))
         };
         let Some(address) = self.directory.address_of(node) else {

@@ -12,6 +12,7 @@ use hedgerow_disk::Recovery;
 use hedgerow_disk::journal::{DamagedRange, Journal, RecoveredRecord, StreamTag};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{GroupId, event};
+use hedgerow_net::GroupName;
 use hedgerow_protocol::{MemberId, MetadataRows, NodeRecord, ROOT_GROUP, SurvivingReplica};
 use openraft::EntryPayload;
 
@@ -63,7 +64,7 @@ impl Salvage {
         group: GroupId,
         job: impl FnOnce(&dyn View) -> Result<T, StateError> + Send + 'static,
     ) -> Result<T, StateError> {
-        let absent = || StateError::Stopped(format!("{group} has no replica here"));
+        let absent = || StateError::Stopped(format!("{} has no replica here", GroupName(group)));
         let store = Arc::clone(&self.replicas.get(&group).ok_or_else(absent)?.1);
         let look = move || store.look(|view, _| job(view?));
         self.files.env.blocking("pages-salvage", look).await

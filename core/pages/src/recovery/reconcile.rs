@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, ContainerId, LayerId, MapEpoch, StoreId, VirtualDiskId};
+use hedgerow_net::GroupName;
 use hedgerow_protocol::{
     BlobHeader, NodeRecord, Pin, RecoveredGroup, RecoveryAnswer, RecoveryCall, ShardRange,
 };
@@ -188,8 +189,8 @@ impl<'a> Work<'a> {
         for at in 0..self.shards.len() {
             let (range, draft) = (self.shards[at].range, Arc::clone(&self.shards[at].draft));
             (self.at.progress)(format!(
-                "reading the metadata of {}",
-                self.shards[at].group.group
+                "reading {}",
+                GroupName(self.shards[at].group.group)
             ));
             let index = self.next_index();
             while (draft.edit(move |it| shard::prepare(it, index, (range, epoch)))).await? {}

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use hedgerow_env::{BLOCK_UNIT_BYTES, ByteCount, ContainerId, ContainerIndex};
+use hedgerow_net::GroupName;
 use hedgerow_protocol::{
     DamagedBytes, DiskState, Extensions, GroupSource, RecoveredDisk, RecoveryReport,
 };
@@ -201,7 +202,7 @@ fn warnings(work: &Work<'_>) -> Vec<String> {
             warnings.push(format!(
                 "No replica of {} has survived. Its map comes from the blobs alone: what has no blob \
                  left reads as zeros, and its names of files and objects are lost.",
-                shard.group
+                GroupName(shard.group)
             ));
         }
     }

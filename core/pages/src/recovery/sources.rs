@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use hedgerow_env::{ClusterId, GroupId, ReplicaNumber, WallTime};
+use hedgerow_net::GroupName;
 use hedgerow_protocol::{
     DumpPage, GroupSource, LogPosition, MetadataRows, NodeRecord, ROOT_GROUP, RecoveredGroup,
     RecoveryAnswer, RecoveryCall, ShardRange, SurvivingReplica,
@@ -67,7 +68,10 @@ impl StagedDumps {
             }),
         };
         if dump.position != page.position || dump.next.is_some_and(|next| page.number > next) {
-            let text = format!("a page of the backup of {} is missing", page.group);
+            let text = format!(
+                "a page of the backup of {} is missing",
+                GroupName(page.group)
+            );
             return Err(RecoveryError(text));
         }
         if dump.next == Some(page.number) {
@@ -138,7 +142,8 @@ impl<'a> Sources<'a> {
         for (group, dump) in &dumps.0 {
             if dump.next.is_some() {
                 return Err(RecoveryError(format!(
-                    "the backup of {group} is incomplete"
+                    "the backup of {} is incomplete",
+                    GroupName(*group)
                 )));
             }
             if newest
@@ -224,7 +229,7 @@ impl<'a> Sources<'a> {
     ) -> Result<(), RecoveryError> {
         let (mut next, mut copied) = (Some(Vec::new()), 0);
         while let Some(from) = next {
-            (self.at.progress)(format!("copying the metadata of {group}: {copied} rows"));
+            (self.at.progress)(format!("copying {}: {copied} rows", GroupName(group)));
             let page = self.rows(group, from).await?;
             (next, copied) = (next_key(&page), copied + page.rows.len());
             let put = draft.edit(move |state| {

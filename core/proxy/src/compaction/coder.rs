@@ -207,6 +207,7 @@ impl Compactor {
             name: String::new(),
             action: HolderAction::Code(job, from),
         });
+        let name = self.groups.directory().node_name(holder);
         match self
             .groups
             .node_request(&Peer::new(address, holder), &request, STEP_TIMEOUT)
@@ -214,9 +215,9 @@ impl Compactor {
         {
             Some(NodeReply::Holder(HolderReply::Coded(turn))) => Ok(turn),
             Some(NodeReply::Holder(HolderReply::TryAgain(reason))) => {
-                Err(interrupted(format!("its holder {holder}: {reason}")))
+                Err(interrupted(format!("its holder {name}: {reason}")))
             }
-            _ => Err(interrupted(format!("its holder {holder} did not answer"))),
+            _ => Err(interrupted(format!("its holder {name} did not answer"))),
         }
     }
 }

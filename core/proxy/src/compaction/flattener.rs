@@ -383,6 +383,7 @@ impl Compactor {
                     action: HolderAction::Flatten { index, first_block },
                 });
                 let peer = Peer::new(address, *node);
+                let node = self.groups.directory().node_name(*node);
                 let reply = self.groups.node_request(&peer, &request, STEP_TIMEOUT);
                 match reply.await {
                     Some(NodeReply::Holder(HolderReply::Flattened(step))) => Ok(step),

@@ -182,7 +182,7 @@ impl DiskLog {
         let _wait = trace.wait(IoStage::Commit, || None);
         let flushing = self.flush(attachment, piece.index, &blocks);
         let flushed = Box::pin(attachment.env.timeout(READ_TIMEOUT, flushing)).await;
-        let cause = || format!("{}: its write log is not drained", self.container.id);
+        let cause = || "the disk's write log is not drained".to_owned();
         flushed.unwrap_or_else(|_| Err(IoError::Unavailable(cause())))
     }
 

@@ -72,7 +72,7 @@ pub enum AttachError {
     #[error("no virtual disk is called {0:?}")]
     NoSuchDisk(String),
     /// Another proxy has it: wait for its release, or for the end of its lease (5 s).
-    #[error("held by {holder:?}")]
+    #[error("the disk is attached at node {}", holder.node)]
     Held {
         /// Who has it.
         holder: ProxySession,

@@ -117,8 +117,7 @@ impl Attachment {
                 return Ok(extents);
             }
             if self.env.now() >= give_up {
-                let text = format!("{}: its shard does not answer", container.id);
-                return Err(IoError::Unavailable(text));
+                return Err(IoError::Unavailable(self.silent_shard(container)));
             }
             self.pause(&mut backoff, None).await;
         }

@@ -31,6 +31,7 @@ use crate::metacache::saved::{blocks_of, pages_of};
 use crate::metacache::{FillToken, KnownExtent};
 use crate::metrics::Trace;
 use crate::pieces::Piece;
+use crate::place::Place;
 use crate::read::fetch::{DamageWatch, FetchError};
 use crate::read::nearest::Nearest;
 use crate::read::suspects::Lacking;
@@ -51,27 +52,22 @@ pub(crate) enum Holes {
 
 impl Holes {
     /// Fails at a lost range too, whatever is made of holes.
-    fn check(self, container: &Container, extents: &[KnownExtent]) -> Result<(), IoError> {
+    fn check(self, place: Place, extents: &[KnownExtent]) -> Result<(), IoError> {
         let is_hole =
             |extent: &&KnownExtent| self == Self::Fail && extent.target == MapTarget::Hole;
-        let hole = extents.iter().find(is_hole).map(|hole| {
-            format!(
-                "block {} of {}: it is a hole",
-                hole.first_block, container.id
-            )
-        });
-        let cause = hole.or_else(|| first_lost(container, extents));
+        let hole = extents
+            .iter()
+            .find(is_hole)
+            .map(|hole| format!("{}: it is a hole", place.block(hole.first_block)));
+        let cause = hole.or_else(|| first_lost(place, extents));
         cause.map_or(Ok(()), |cause| Err(IoError::Damaged(cause)))
     }
 }
 
 /// Names the first of `extents` that is marked as lost.
-fn first_lost(container: &Container, extents: &[KnownExtent]) -> Option<String> {
+fn first_lost(place: Place, extents: &[KnownExtent]) -> Option<String> {
     let lost = extents.iter().find(|extent| extent.target.is_lost())?;
-    Some(format!(
-        "block {} of {}: it is lost",
-        lost.first_block, container.id
-    ))
+    Some(format!("{}: it is lost", place.block(lost.first_block)))
 }
 
 impl Attachment {
@@ -97,6 +93,7 @@ impl Attachment {
         trace: &Trace,
     ) -> Result<(Bytes, Vec<KnownExtent>), IoError> {
         let container = self.container(piece.index);
+        let place = self.place_of(&container);
         let range = piece.first_block..piece.first_block + piece.blocks;
         let give_up = self.env.now() + READ_TIMEOUT;
         self.wait_for_commits(&container, &range, trace).await?;
@@ -119,7 +116,7 @@ impl Attachment {
             if use_cache && cached.is_none() && self.client_cache().is_some() {
                 cached = Box::pin(self.look_up_saved(&container, &range)).await;
             }
-            let cached = cached.filter(|extents| holes.check(&container, extents).is_ok());
+            let cached = cached.filter(|extents| holes.check(place, extents).is_ok());
             let from_cache = cached.is_some();
             let extents = match cached {
                 Some(extents) => Some(extents),
@@ -132,7 +129,7 @@ impl Attachment {
                 }
             };
             if let Some(mut extents) = extents {
-                holes.check(&container, &extents)?;
+                holes.check(place, &extents)?;
                 let freshness = match distrust_cache {
                     true => Freshness::Fresh,
                     false => Freshness::Known,
@@ -149,7 +146,7 @@ impl Attachment {
                     Err(FetchError::NoIntactCopy(blob)) if !from_cache && is_fresh => {
                         if damaged.is_lasting(blob, self.env.now()) {
                             self.note_damaged(blob);
-                            return Err(IoError::Damaged(blob.to_string()));
+                            return Err(IoError::Damaged(place.blocks(&range)));
                         }
                     }
                     Err(_) => damaged.clear(),
@@ -157,7 +154,7 @@ impl Attachment {
             }
             distrust_cache = true;
             if self.env.now() >= give_up {
-                let cause = format!("{}: no usable copy", container.id);
+                let cause = format!("{place} has no usable copy");
                 return Err(IoError::Unavailable(cause));
             }
             let _wait = trace.backoff();

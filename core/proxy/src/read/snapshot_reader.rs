@@ -25,6 +25,7 @@ use crate::dedup::{Freshness, locate};
 use crate::metacache::KnownExtent;
 use crate::metrics::Trace;
 use crate::pieces::{Piece, pieces};
+use crate::place::Place;
 use crate::read::LOOK_UP_TIMEOUT;
 use crate::read::fetch::{DamageWatch, FetchError, Fetcher, REFRESH_TIMEOUT};
 use crate::read::suspects::Lacking;
@@ -47,7 +48,7 @@ pub enum SnapshotReadError {
     /// The root, a shard or the stores did not answer in time: try again later.
     #[error("unavailable: {0}")]
     Unavailable(String),
-    /// Every member that should hold this blob answered, and none has an intact copy.
+    /// Every member that should hold this data answered, and none has an intact copy.
     #[error("no intact copy of {0}")]
     Damaged(String),
     /// The disk is encrypted, and its keys are not available.
@@ -248,6 +249,7 @@ impl SnapshotReader {
             disk: source.disk.disk,
             index: piece.index,
         });
+        let place = Place::new(piece.index, source.disk.container_bytes);
         let range = piece.first_block..piece.first_block + piece.blocks;
         let give_up = env.now() + READ_TIMEOUT;
         let (mut backoff, mut damaged) = (BACKOFF, DamageWatch::default());
@@ -264,12 +266,12 @@ impl SnapshotReader {
                         }
                         Err(FetchError::NoIntactCopy(blob)) => {
                             if damaged.is_lasting(blob, env.now()) {
-                                return Err(SnapshotReadError::Damaged(blob.to_string()));
+                                return Err(SnapshotReadError::Damaged(place.blocks(&range)));
                             }
                         }
                         Err(FetchError::Unreachable) => damaged.clear(),
                     }
-                    unavailable(format!("{}: no usable copy", container.id))
+                    unavailable(format!("{place} has no usable copy"))
                 }
                 Err(error @ SnapshotReadError::Unavailable(_)) => error,
                 Err(error) => return Err(error),
@@ -313,7 +315,8 @@ impl SnapshotReader {
                     container.learn(*id, placement.clone());
                 }
                 let (mut extents, fresh) = (known_extents(&view), Freshness::Fresh);
-                if let Some(lost) = super::first_lost(container, &extents) {
+                let place = Place::new(container.id.index, source.disk.container_bytes);
+                if let Some(lost) = super::first_lost(place, &extents) {
                     let advice = "`hedgerow disk damage` lists the lost ranges, and --skip-lost \
                                   reads them as zeros";
                     return Err(SnapshotReadError::Damaged(format!("{lost}; {advice}")));

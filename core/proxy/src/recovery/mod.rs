@@ -94,10 +94,7 @@ impl Attachment {
             Err(Unfinished::Lost) => Err(IoError::Fenced),
             Err(Unfinished::Waits(reason)) => {
                 let text = format!("{id}: cannot recover the staged writes of {writer}: {reason}");
-                let detail = match id.index {
-                    LOG_INDEX => format!("its write log: {reason}"),
-                    _ => format!("{id}: {reason}"),
-                };
+                let detail = format!("{}: {reason}", self.place_of(container));
                 self.note_failure(Step::Fence(id.index), ConditionCause::RECOVERY, detail);
                 if container.tell_waiting(reason) {
                     event!(self.env, Warn, "proxy", "{text}");
@@ -468,8 +465,8 @@ impl Recovery<'_> {
     fn named(&self, stores: impl Iterator<Item = StoreId>) -> String {
         let view = self.attachment.groups.directory().view();
         let name = |store| match view.topology.node_of(store) {
-            Some(node) => format!("{store} on {:?}", node.name),
-            None => format!("{store}"),
+            Some(node) => format!("a pool of {}", node.name),
+            None => "a pool that has left the cluster".to_owned(),
         };
         stores.map(name).collect::<Vec<_>>().join(", ")
     }

@@ -213,10 +213,7 @@ impl Attachment {
             match self.at_shard(trace, IoStage::Commit, container, over).await {
                 _ if self.is_lost() => Err(IoError::Fenced),
                 Ok(_) => Ok(()),
-                Err(_) => {
-                    let text = format!("{}: its shard does not answer", container.id);
-                    Err(IoError::Unavailable(text))
-                }
+                Err(_) => Err(IoError::Unavailable(self.silent_shard(container))),
             }
         })
         .await

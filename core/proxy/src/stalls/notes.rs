@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_env::{NodeId, VirtualDiskId};
-use hedgerow_net::GroupError;
+use hedgerow_net::{GroupError, GroupName};
 use hedgerow_protocol::{Condition, ConditionCause, ShardOutcome, ShardRefusal};
 
 use super::{Failure, Stalls, Step};
 use crate::attachment::container::Container;
 use crate::attachment::disk::Attachment;
+use crate::place::Place;
 use crate::write::ack_tracker::Shortfall;
 use crate::{AttachError, Compactor, Proxy};
 
@@ -63,7 +64,7 @@ impl Attachment {
         if is_answered {
             return self.note_success(step);
         }
-        let detail = format!("the shard of {} answers no look-up", container.id);
+        let detail = self.silent_shard(container);
         self.note_failure(step, ConditionCause::METADATA, detail);
     }
 
@@ -86,22 +87,31 @@ impl Attachment {
         self.note_failure(step, cause, self.whereabouts(container));
     }
 
+    /// Names `container` in a message.
+    pub(crate) fn place_of(&self, container: &Container) -> Place {
+        Place::new(container.id.index, self.record.container_bytes)
+    }
+
+    /// Says that the shard of `container` does not answer.
+    pub(crate) fn silent_shard(&self, container: &Container) -> String {
+        match self.groups.directory().shard_of(container.id) {
+            Some(group) => format!("{} does not answer", GroupName(group)),
+            None => "the table of metadata shards is not known".into(),
+        }
+    }
+
     /// The nodes of `container`, or why it has none.
     fn whereabouts(&self, container: &Container) -> String {
-        let id = container.id;
+        let place = self.place_of(container);
         let Some(placement) = container.placement() else {
             let reason = container.why_waiting();
             let reason = reason.as_deref().unwrap_or("its placement is not known");
-            return format!("{id}: {reason}");
+            return format!("{place}: {reason}");
         };
-        let topology = self.groups.directory().topology();
-        let name = |node: NodeId| {
-            let record = topology.nodes.iter().find(|record| record.node == node);
-            record.map_or_else(|| node.to_string(), |record| record.name.clone())
-        };
+        let name = |node| self.groups.directory().node_name(node);
         let members = placement.members.iter();
         let names: Vec<String> = members.map(|member| name(member.node)).collect();
-        format!("{id} is on {}", names.join(", "))
+        format!("{place} is on {}", names.join(", "))
     }
 }
 
@@ -153,9 +163,7 @@ impl Proxy {
     }
 
     fn node_name(&self, node: NodeId) -> String {
-        let topology = self.groups().directory().topology();
-        let record = topology.nodes.iter().find(|record| record.node == node);
-        record.map_or_else(|| node.to_string(), |record| record.name.clone())
+        self.groups().directory().node_name(node)
     }
 
     /// Notes that hosts are served, here or by the holder that they were sent to.

@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use hedgerow_env::{ContainerId, ContainerIndex};
+use hedgerow_net::GroupName;
 use hedgerow_protocol::{
     BucketReply, BucketTransfer, CHANGES_PAGE_MAX, DiskRecord, LEVEL_SERVICES, ObjectAction,
     PARTITIONS_MAX, ReadSource, RefusalKind, RestoreStep, RowAnswer, RowPage, RowQuery, RowRead,
@@ -132,7 +133,10 @@ impl AdminService {
         };
         // The partition may have moved to another shard.
         self.newest_table().await?;
-        Err(AdminError::TryAgain(format!("{group}: {cause}")))
+        Err(AdminError::TryAgain(format!(
+            "{}: {cause}",
+            GroupName(group)
+        )))
     }
 
     /// A restored disk has other keys, so a backup gets the values of rows unsealed.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use hedgerow_env::{ContainerId, ContainerIndex, GroupId};
+use hedgerow_net::GroupName;
 use hedgerow_protocol::{
     DiskRecord, HistoryAnswer, HistoryQuery, LayerView, ShardRefusal, ShardReply, ShardRequest,
 };
@@ -116,7 +117,10 @@ impl AdminService {
                 ShardRefusal::Moved { .. } | ShardRefusal::NotServing
             );
             if !is_moving || self.env.now() + MOVED_PAUSE >= deadline {
-                return Err(AdminError::TryAgain(format!("{group}: {refusal}")));
+                return Err(AdminError::TryAgain(format!(
+                    "{}: {refusal}",
+                    GroupName(group)
+                )));
             }
             self.env.sleep(MOVED_PAUSE).await;
             self.newest_table().await?;
