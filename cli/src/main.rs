@@ -17,6 +17,7 @@ mod class;
 mod client;
 mod cluster;
 mod command_tree;
+mod completions;
 mod config_file;
 mod confirm;
 mod destination;
@@ -324,11 +325,8 @@ enum Command {
         #[command(subcommand)]
         command: shard::ShardCommand,
     },
-    /// Print a script that completes commands and flags in a shell
-    Completions {
-        /// The shell
-        shell: clap_complete::Shell,
-    },
+    /// Print a script that completes commands, flags and the names of disks, shares and buckets in a shell
+    Completions(completions::CompletionOptions),
     /// Test a cluster under faults, and check histories of concurrent operations
     Jepsen {
         #[command(subcommand)]
@@ -373,7 +371,7 @@ impl Command {
             | Self::Token { options, .. }
             | Self::Audit { options, .. }
             | Self::Shard { options, .. } => options.json,
-            Self::Completions { .. } | Self::Jepsen { .. } | Self::StoreLoad(_) => false,
+            Self::Completions(_) | Self::Jepsen { .. } | Self::StoreLoad(_) => false,
         }
     }
 }
@@ -473,10 +471,8 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
         Command::Doctor { options } => doctor::run(&diagnose(options)?).await,
         Command::SupportBundle { options, file } => doctor::bundle(&diagnose(options)?, file).await,
         Command::Alert { options, command } => alert::run(&open(options)?, command).await,
-        Command::Completions { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut command_tree::build(), "hedgerow", &mut script);
-            out::write_bytes(&script);
+        Command::Completions(options) => {
+            completions::run(client_env(logging), options).await;
             Ok(())
         }
         Command::Top { options, top } => top::run(&open(options)?, top).await,

@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value, json};
 
 use super::{qemu, step};
-use crate::cluster::{CONVERGE_TIMEOUT, Dev, DevStart, free_ports, wait_for};
+use crate::cluster::{CONVERGE_TIMEOUT, Dev, DevStart, free_ports, program, wait_for};
 use crate::run::{collected, expected, limited};
 
 const MIB: u64 = 1 << 20;
@@ -56,6 +56,18 @@ impl Site {
     }
 }
 
+/// Retries, because a completion gives up on a slow cluster.
+fn completes(data: &Path) -> anyhow::Result<()> {
+    let script = r#"source <("$0" completions bash)
+        COMP_LINE="hedgerow snapshot --dir '$1' list de"; COMP_POINT=${#COMP_LINE}
+        _hedgerow "$0" de list; printf %s "${COMPREPLY[*]}""#;
+    let offered = || {
+        let mut bash = limited(CONVERGE_TIMEOUT, "bash");
+        expected(bash.args(["-c", script]).arg(program()).arg(data)).map(Value::from)
+    };
+    wait_for(offered, |names| (names == "demo").then_some(()))
+}
+
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let (data, ports) = (folder.join("data"), free_ports(2)?);
     let mut start = DevStart::new(&data, ports[0]);
@@ -70,6 +82,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let files = step("snapshot ext4 under load; its clone passes e2fsck", || {
         file_system::tell(&site, folder)
     })?;
+    step("bash completes a disk's name", || completes(&data))?;
     step("snapshots show their changes and their space", || {
         changes(&site)
     })?;
