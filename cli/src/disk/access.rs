@@ -62,6 +62,12 @@ impl AccessFlags {
         "export",
     ];
 
+    /// The files that [`Self::into_change`] reads.
+    pub(super) fn secret_files(&self) -> impl Iterator<Item = &Path> {
+        let files = [&self.chap_secret_file, &self.mutual_chap_secret_file];
+        files.into_iter().filter_map(Option::as_deref)
+    }
+
     /// Reads the secrets.
     pub(super) fn into_change(self) -> anyhow::Result<DiskAccessChange> {
         let login = |user: Option<String>, file: Option<PathBuf>| {

@@ -1,19 +1,29 @@
-//! Turns a compressed file or a virtual disk's file into a raw image, with the usual programs.
+//! Turns a file, a pipe or a download into a raw image, decoding it with the usual programs.
 //!
 //! Invariants: each result is a sparse temporary file without a name, so nothing is left behind; a
 //! program gets no path but those of our open files; decoding stops at the [`ImageLimits`].
+
+mod descriptor;
+mod download;
+mod input;
+mod ova;
+#[cfg(test)]
+mod tests;
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Read, Seek as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::Mutex;
 
 use anyhow::{Context as _, bail, ensure};
+use hedgerow_env::ByteCount;
 
-use super::image_format::{Format, HEAD_BYTES};
+use self::input::Input;
+pub(super) use self::input::input_name;
+use super::image_format::{Format, HEAD_BYTES, UNPACK};
 use super::image_length::{self, CUT};
 use super::image_limits::ImageLimits;
 
@@ -24,6 +34,8 @@ const MESSAGE_BYTES_MAX: u64 = 1000;
 /// `qemu-img info` prints about 1 kB.
 const INFO_BYTES_MAX: u64 = 1 << 20;
 const FORCE: &str = "--raw imports its bytes as they are";
+const LONE_DESCRIPTOR: &str = "it is a VMDK descriptor, whose data is in other files: save it \
+                               unpacked beside them, and import it from there";
 
 /// Decodes one image. It blocks.
 pub(super) struct Decoder {
@@ -64,6 +76,14 @@ fn path_of(file: &File) -> String {
     format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())
 }
 
+fn progress_line(activity: &str, done_bytes: u64, size_bytes: Option<u64>) -> String {
+    let done = ByteCount(done_bytes);
+    match size_bytes.map(ByteCount) {
+        Some(size) => format!("{activity}: {done} of {size}"),
+        None => format!("{activity}: {done}"),
+    }
+}
+
 fn qemu_img(arguments: &[&str], driver: &str, file: &File) -> Command {
     let mut command = Command::new("qemu-img");
     command.args(arguments).args(["-f", driver, &path_of(file)]);
@@ -90,17 +110,48 @@ impl Decoder {
         *self.progress.lock().expect("no panic under this lock") = line;
     }
 
-    /// `file` if it is raw, or else a raw copy. With it, the formats that were decoded.
-    pub(super) fn decode(&self, mut file: File) -> anyhow::Result<(File, Vec<&'static str>)> {
+    /// The raw image that `argument` names, or a raw copy. With it, the formats that were decoded.
+    pub(super) fn open(
+        &self,
+        argument: &Path,
+        is_raw: bool,
+    ) -> anyhow::Result<(File, Vec<&'static str>)> {
+        let (file, directory) = match Input::open(argument)? {
+            Input::File(file, directory) => (file, Some(directory)),
+            Input::Url(url) => (self.download(url)?, None),
+            Input::Pipe(pipe) => {
+                let file = self.temporary()?;
+                let line = |done_bytes| progress_line("reading the pipe", done_bytes, None);
+                self.append(pipe, &file, line)?;
+                (file, None)
+            }
+        };
+        match is_raw {
+            true => Ok((file, Vec::new())),
+            false => self.decode(file, directory),
+        }
+    }
+
+    /// `directory` is where the user keeps `file`. A temporary copy has none.
+    fn decode(
+        &self,
+        mut file: File,
+        directory: Option<&Path>,
+    ) -> anyhow::Result<(File, Vec<&'static str>)> {
         // A guest may have written any header to a device, and may change it after the check.
         ensure!(
             file.metadata()?.is_file() || format_of(&file)? == Format::Raw,
             "it is a device that does not begin like a raw image: copy it to a file; {FORCE}"
         );
+        if let (Format::Descriptor, Some(directory)) = (format_of(&file)?, directory) {
+            return Ok((self.join_extents(&file, directory)?, vec!["vmdk"]));
+        }
         let mut formats = Vec::new();
-        if let Format::Compressed(program) = format_of(&file)? {
-            file = self.decompress(&file, program)?;
-            formats.push(program);
+        file = self.uncompressed(file, &mut formats)?;
+        if format_of(&file)? == Format::Tar {
+            file = self.unpack_ova(&file)?;
+            formats.push("ova");
+            file = self.uncompressed(file, &mut formats)?;
         }
         match format_of(&file)? {
             Format::Raw => {}
@@ -111,6 +162,8 @@ impl Decoder {
                 formats.push(driver);
             }
             Format::Compressed(_) => bail!("it is compressed twice: decompress it once; {FORCE}"),
+            Format::Tar => bail!("{UNPACK}; {FORCE}"),
+            Format::Descriptor => bail!(LONE_DESCRIPTOR),
             Format::Refused(reason) => bail!("{reason}; {FORCE}"),
         }
         Ok((file, formats))
@@ -135,7 +188,7 @@ impl Decoder {
         let mut errors = self.temporary()?;
         command.stdout(Stdio::piped()).stderr(errors.try_clone()?);
         let mut child: Child = (command.spawn())
-            .with_context(|| format!("its format needs {program}, which cannot be run; {FORCE}"))?;
+            .with_context(|| format!("it needs the program {program}, which cannot be run"))?;
         let outcome = read(child.stdout.take().expect("it is piped"));
         if outcome.is_err() {
             child.kill()?;
@@ -150,31 +203,51 @@ impl Decoder {
         Ok(())
     }
 
-    fn decompress(&self, mut file: &File, program: &str) -> anyhow::Result<File> {
-        let (raw, size) = (self.temporary()?, file.seek(io::SeekFrom::End(0))?);
-        file.rewind()?;
+    /// `file`, or a decompressed copy, in which case the compression is added to `formats`.
+    fn uncompressed(&self, file: File, formats: &mut Vec<&'static str>) -> anyhow::Result<File> {
+        let Format::Compressed(program) = format_of(&file)? else {
+            return Ok(file);
+        };
+        formats.push(program);
+        let (raw, size) = (self.temporary()?, file.metadata()?.len());
+        let line = |_| {
+            // The program shares the file's position.
+            let percent = (&file).stream_position().unwrap_or(0) / size.div_ceil(100).max(1);
+            format!("decompressing with {program}: {percent} %")
+        };
         let mut command = Command::new(program);
         self.run(command.arg("-dc").stdin(file.try_clone()?), |mut output| {
-            let (mut block, mut offset) = (Vec::new(), 0);
-            while fill(&mut output, &mut block, BLOCK_BYTES)? > 0 {
-                if offset == 0
-                    && let Format::Refused(reason) = Format::of(&block)
-                {
-                    bail!("{reason}; {FORCE}");
-                }
-                if block.iter().any(|byte| *byte != 0) {
-                    (raw.write_all_at(&block, offset)).with_context(cannot_write)?;
-                    self.check_room(&raw)?;
-                }
-                offset += block.len() as u64;
-                self.limits.check_size(offset)?;
-                // The program shares the file's position.
-                let percent = file.stream_position()? / size.div_ceil(100).max(1);
-                self.show(format!("decompressing with {program}: {percent} %"));
+            let mut head = Vec::new();
+            fill(&mut output, &mut head, HEAD_BYTES)?;
+            if let Format::Refused(reason) = Format::of(&head) {
+                bail!("{reason}; {FORCE}");
             }
-            raw.set_len(offset).with_context(cannot_write)
+            self.append(head.chain(output), &raw, line).map(drop)
         })?;
         Ok(raw)
+    }
+
+    /// Appends `data` to the temporary file `raw`, and returns its length in bytes. `line` turns
+    /// the file's length into the progress line.
+    fn append(
+        &self,
+        mut data: impl Read,
+        raw: &File,
+        line: impl Fn(u64) -> String,
+    ) -> anyhow::Result<u64> {
+        let start = raw.metadata()?.len();
+        let (mut block, mut offset) = (Vec::new(), start);
+        while fill(&mut data, &mut block, BLOCK_BYTES)? > 0 {
+            if block.iter().any(|byte| *byte != 0) {
+                (raw.write_all_at(&block, offset)).with_context(cannot_write)?;
+                self.check_room(raw)?;
+            }
+            offset += block.len() as u64;
+            self.limits.check_size(offset)?;
+            self.show(line(offset));
+        }
+        raw.set_len(offset).with_context(cannot_write)?;
+        Ok(offset - start)
     }
 
     /// Fails once the temporary file `raw` is too large for the cluster or for its directory.

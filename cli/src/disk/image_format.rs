@@ -1,6 +1,7 @@
 //! Tells from its first bytes what kind of file an image is. Pure.
 //!
-//! Invariant: an image that names another file is refused here, before `qemu-img` could open that.
+//! Invariant: an image that names another file is never [`Format::Virtual`], so `qemu-img` cannot
+//! open that file.
 
 /// Holds every signature, and a VMDK's embedded descriptor: 20 sectors after the first.
 pub(super) const HEAD_BYTES: usize = 21 * 512;
@@ -13,11 +14,16 @@ pub(super) enum Format {
     Compressed(&'static str),
     /// By `qemu-img`, with this driver.
     Virtual(&'static str),
+    /// By unpacking its disk, if it is an OVA.
+    Tar,
+    /// By joining the extents that this VMDK descriptor lists.
+    Descriptor,
     /// Not at all; why.
     Refused(&'static str),
 }
 
-const ARCHIVE: Format = Format::Refused("it is an archive: unpack it, and import the image in it");
+pub(super) const UNPACK: &str = "it is an archive: unpack it, and import the image in it";
+const ARCHIVE: Format = Format::Refused(UNPACK);
 const NAMES_FILE: Format = Format::Refused(
     "it names another file, such as a backing file or an extent, which is never followed. If you \
      trust it, convert it with `qemu-img convert -O raw`",
@@ -40,7 +46,7 @@ const SIGNATURES: [(usize, &[u8], Format); 19] = [
     (0, b"conectix", VHD),
     (64, b"\x7f\x10\xda\xbe", Format::Virtual("vdi")),
     (0, b"QED\0", Format::Virtual("qed")),
-    (0, b"# Disk DescriptorFile", NAMES_FILE),
+    (0, b"# Disk DescriptorFile", Format::Descriptor),
     (0, b"\x1f\x8b\x08", Format::Compressed("gzip")),
     (0, b"\xfd7zXZ\0", Format::Compressed("xz")),
     (0, b"\x28\xb5\x2f\xfd", Format::Compressed("zstd")),
@@ -50,8 +56,8 @@ const SIGNATURES: [(usize, &[u8], Format); 19] = [
     (0, b"\x5d\0\0\x80\0", Format::Compressed("xz")),
     (4, b"1AY&SY", Format::Compressed("bzip2")),
     (0, b"\x04\x22\x4d\x18", Format::Compressed("lz4")),
-    (257, b"ustar\0", ARCHIVE),
-    (257, b"ustar  \0", ARCHIVE),
+    (257, b"ustar\0", Format::Tar),
+    (257, b"ustar  \0", Format::Tar),
     (0, b"PK\x03\x04", ARCHIVE),
     (0, b"7z\xbc\xaf\x27\x1c", ARCHIVE),
     (0, b"Rar!\x1a\x07", ARCHIVE),
@@ -139,7 +145,7 @@ mod tests {
         ] {
             assert_eq!(dependent, NAMES_FILE);
         }
-        assert_eq!(head(&[(257, b"ustar\0")]), ARCHIVE);
+        assert_eq!(head(&[(257, b"ustar\0")]), Format::Tar);
         assert_eq!([Format::of(b"QF"), head(&[])], [Format::Raw; 2]);
     }
 }

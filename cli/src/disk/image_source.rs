@@ -7,8 +7,7 @@ use std::ffi::CString;
 use std::fs::File;
 use std::io::{self, Seek as _};
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
-use std::path::Path;
+use std::os::unix::fs::FileExt as _;
 
 use anyhow::ensure;
 use hedgerow_admin::Extent;
@@ -29,28 +28,6 @@ pub(super) struct ImageSource {
 }
 
 impl ImageSource {
-    /// Opens a file or a block device.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the user's file is no part of a node's disk"
-    )]
-    pub(super) fn open_file(path: &Path) -> anyhow::Result<File> {
-        let unsized_input = "its size must be known beforehand: save it to a file first";
-        ensure!(
-            path != Path::new("-"),
-            "it is standard input, and {unsized_input}"
-        );
-        // Before it is opened, since opening a FIFO waits for a writer.
-        let kind = std::fs::metadata(path)?.file_type();
-        ensure!(!kind.is_dir(), "it is a directory, not an image");
-        let has_size = kind.is_file() || kind.is_block_device();
-        ensure!(
-            has_size,
-            "it is no file or block device, and {unsized_input}"
-        );
-        Ok(File::open(path)?)
-    }
-
     /// The raw image in `file`.
     pub(super) fn new(mut file: File) -> anyhow::Result<Self> {
         // The metadata of a block device has no length.
@@ -141,7 +118,7 @@ mod tests {
         let file = File::create(&path).unwrap();
         file.write_all_at(b"first", 70_000).unwrap();
         file.write_all_at(b"last", far).unwrap();
-        let source = ImageSource::new(ImageSource::open_file(&path).unwrap()).unwrap();
+        let source = ImageSource::new(File::open(&path).unwrap()).unwrap();
         std::fs::remove_file(&path).unwrap();
         let next = |offset| source.next_extent(offset, far + 4096).unwrap();
         let first = next(0).unwrap();
@@ -156,15 +133,10 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_file_and_a_directory_are_refused() {
+    fn an_empty_file_is_refused() {
         let path = scratch("image");
-        let refusal = |path: &Path| {
-            let opened = ImageSource::open_file(path).and_then(ImageSource::new);
-            opened.err().unwrap().to_string()
-        };
-        std::fs::write(&path, "").unwrap();
-        assert!(refusal(&path).contains("it is empty"));
+        let opened = ImageSource::new(File::create(&path).unwrap());
         std::fs::remove_file(&path).unwrap();
-        assert!(refusal(&std::env::temp_dir()).contains("a directory"));
+        assert_eq!(opened.err().unwrap().to_string(), "it is empty");
     }
 }

@@ -15,7 +15,7 @@ use hedgerow_env::{ByteCount, parse_byte_count};
 use hedgerow_protocol::{Policy, check_disk_name};
 use serde_json::json;
 
-use super::image_decoder::Decoder;
+use super::image_decoder::{Decoder, input_name};
 use super::image_limits::ImageLimits;
 use super::image_source::ImageSource;
 use super::schedule::{self, ScheduleFlags};
@@ -27,14 +27,14 @@ use crate::{failure, process, progress, render};
 /// `hedgerow disk import`
 #[derive(Args, Debug)]
 pub(crate) struct ImportDisk {
-    /// A raw, qcow2, VMDK, VHDX or VDI image, which may be compressed, or a block device. Nothing may write to it meanwhile
+    /// A raw, qcow2, VMDK, VHDX, VDI or OVA image, which may be compressed: a file, a block device, an http(s) URL, or `-` for standard input. Nothing may write to it meanwhile
     file: PathBuf,
     /// The new disk's name: 1 to 128 lower-case letters, digits, hyphens and dots
     name: String,
     /// Import the bytes as they are, even if they look like qcow2, VMDK, VHDX, a compressed file or an archive
     #[arg(long)]
     raw: bool,
-    /// Refuse a compressed file or a virtual disk that expands to more than this
+    /// Refuse a download, a pipe, a compressed file or a virtual disk that expands to more than this
     #[arg(long, value_name = "SIZE", default_value = "2TiB", value_parser = parse_byte_count)]
     max_size: ByteCount,
     #[command(flatten)]
@@ -44,8 +44,9 @@ pub(crate) struct ImportDisk {
 }
 
 pub(super) async fn run(session: &Session, options: ImportDisk) -> anyhow::Result<()> {
-    let (client, path) = (&session.client, options.file.display());
+    let (client, path) = (&session.client, input_name(&options.file));
     // Decoding can take hours, so whatever does not need the image is checked first.
+    check_standard_input(&options)?;
     check_name(session, &options.name).await?;
     let block_size = options.flags.block_size(session).await?;
     options.flags.confirm(client).await?;
@@ -98,6 +99,17 @@ pub(super) async fn run(session: &Session, options: ImportDisk) -> anyhow::Resul
     Ok(())
 }
 
+/// Secrets are read through a buffer, which would swallow the start of the image.
+fn check_standard_input(options: &ImportDisk) -> anyhow::Result<()> {
+    let names = ["-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0"];
+    let is_input = |path: &Path| names.iter().any(|name| path == Path::new(name));
+    anyhow::ensure!(
+        !(is_input(&options.file) && options.flags.access.secret_files().any(is_input)),
+        "standard input cannot carry both the image and a CHAP secret: put the secret in a file"
+    );
+    Ok(())
+}
+
 async fn check_name(session: &Session, name: &str) -> Result<(), AdminError> {
     check_disk_name(name).map_err(|why| AdminError::new(ErrorCode::Invalid, why))?;
     match session
@@ -139,16 +151,14 @@ async fn open(
     is_raw: bool,
     limits: ImageLimits,
 ) -> anyhow::Result<Arc<ImageSource>> {
-    let mut file = ImageSource::open_file(path)?;
-    if !is_raw {
-        let decoder = Arc::new(Decoder::new(session.env.random("import").bits(), limits));
-        let own = Arc::clone(&decoder);
-        let decoding = session.env.blocking("decode", move || own.decode(file));
-        let (decoded, formats) = session.show(|| decoder.progress(), decoding).await?;
-        if !formats.is_empty() && !session.options.json {
-            eprintln!("Decoded from {}.", formats.join(" and "));
-        }
-        file = decoded;
+    let decoder = Arc::new(Decoder::new(session.env.random("import").bits(), limits));
+    let (own, path) = (Arc::clone(&decoder), path.to_owned());
+    let decoding = session
+        .env
+        .blocking("decode", move || own.open(&path, is_raw));
+    let (file, formats) = session.show(|| decoder.progress(), decoding).await?;
+    if !formats.is_empty() && !session.options.json {
+        eprintln!("Decoded from {}.", formats.join(" and "));
     }
     let source = Arc::new(ImageSource::new(file)?);
     if let Some(room_bytes) = limits.room_bytes.filter(|room| *room < source.size_bytes) {

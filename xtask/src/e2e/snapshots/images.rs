@@ -1,6 +1,8 @@
 //! `disk import` and `disk export`, of an image that is nearly all holes and ends within a block.
 
 use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
 
@@ -9,7 +11,7 @@ use anyhow::ensure;
 use super::{MIB, Site};
 use crate::cluster::CONVERGE_TIMEOUT;
 use crate::e2e::image;
-use crate::run::{expected, limited};
+use crate::run::{collected, expected, limited};
 
 /// Two containers and a part of a block.
 const IMAGE_BYTES: u64 = 2048 * MIB + 1000;
@@ -52,7 +54,8 @@ pub(super) fn tell(site: &Site, folder: &Path) -> anyhow::Result<()> {
         "a file was overwritten without --force"
     );
 
-    decodes(site, folder)
+    decodes(site, folder)?;
+    streams(site, folder)
 }
 
 /// Images as they are downloaded are decoded, unless they name another file or are archives.
@@ -78,6 +81,9 @@ fn decodes(site: &Site, folder: &Path) -> anyhow::Result<()> {
         "xz -0k small.qcow2",
         "gzip -k small",
         "tar czf archive small",
+        "qemu-img convert -O vmdk -o subformat=monolithicFlat small pair.vmdk",
+        "touch small.ovf",
+        "tar cf small.ova small.ovf small.vmdk",
     ] {
         run(line)?;
     }
@@ -87,6 +93,8 @@ fn decodes(site: &Site, folder: &Path) -> anyhow::Result<()> {
         "small.vhdx",
         "small.vdi",
         "small.gz",
+        "small.ova",
+        "pair.vmdk",
     ] {
         import(name)?;
         let disk = site.nbd(name);
@@ -114,4 +122,52 @@ fn decodes(site: &Site, folder: &Path) -> anyhow::Result<()> {
         site.refuses(&format!("disk show {name}"), "\"not_found\"")?;
     }
     Ok(())
+}
+
+/// Standard input and URLs are decoded like files, and a cut download leaves no disk.
+fn streams(site: &Site, folder: &Path) -> anyhow::Result<()> {
+    let import = |argument: &str, name: &str| {
+        let mut command = site.dev.command(&["disk", "import", argument, name]);
+        command.env("no_proxy", "*").current_dir(folder);
+        command
+    };
+    let url = |name, missing_bytes| serve_once(std::fs::read(folder.join(name))?, missing_bytes);
+    let shared = "disk import - piped --chap-user a --chap-secret-file -";
+    site.refuses(shared, "cannot carry both")?;
+    let input = File::open(folder.join("small.gz"))?;
+    let piped = import("-", "piped").stdin(input).output()?;
+    ensure!(piped.status.success(), "{piped:?}");
+    expected(&mut import(&url("small.ova", 0)?, "downloaded"))?;
+    for name in ["piped", "downloaded"] {
+        let mut command = limited(CONVERGE_TIMEOUT, "qemu-img");
+        command.args(["compare", "-f", "raw", "-F", "raw", &site.nbd(name)]);
+        expected(command.arg(folder.join("small")))?;
+    }
+    for (url, cause) in [
+        (url("small", 1)?, "curl failed"),
+        (url("pair.vmdk", 0)?, "it is a VMDK descriptor"),
+    ] {
+        let refusal = collected(&mut import(&url, "refused"))?.text;
+        ensure!(refusal.contains(cause), "{refusal}");
+        site.refuses("disk show refused", "\"not_found\"")?;
+    }
+    Ok(())
+}
+
+/// The URL of a server that answers one request with `body`, and announces `missing_bytes` more.
+fn serve_once(body: Vec<u8>, missing_bytes: usize) -> anyhow::Result<String> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let url = format!("http://{}/image", listener.local_addr()?);
+    std::thread::spawn(move || -> io::Result<()> {
+        let (mut stream, _) = listener.accept()?;
+        let request = BufReader::new(&stream).lines().map_while(Result::ok);
+        request.take_while(|line| !line.is_empty()).for_each(drop);
+        let length = body.len() + missing_bytes;
+        write!(
+            stream,
+            "HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n"
+        )?;
+        stream.write_all(&body)
+    });
+    Ok(url)
 }
