@@ -16,6 +16,10 @@ pub trait Host: LocalNode {
     fn objects(&self) -> Option<ObjectStore> {
         None
     }
+    /// The address of its web UI, without a slash at the end. Alerts link to their runbooks there.
+    fn web_url(&self) -> Option<String> {
+        None
+    }
 }
 
 /// A node's part in the root group.

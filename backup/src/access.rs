@@ -99,8 +99,20 @@ async fn original(client: &AdminClient, source: &SourceDisk) -> Result<Option<Di
     if client.cluster_id().await? != source.cluster {
         return Ok(None);
     }
-    match client.show_disk(&source.name).await {
-        Ok(found) => Ok(Some(found).filter(|found| found.disk.id == source.id)),
+    if let Some(found) = called(client, &source.name, source.id).await? {
+        return Ok(Some(found));
+    }
+    let disks = client.list_disks().await?;
+    match disks.iter().find(|disk| disk.id == source.id) {
+        Some(renamed) => called(client, &renamed.name, source.id).await,
+        None => Ok(None),
+    }
+}
+
+/// The disk called `name`, if it has this `id`.
+async fn called(client: &AdminClient, name: &str, id: u64) -> Result<Option<DiskDetails>> {
+    match client.show_disk(name).await {
+        Ok(found) => Ok(Some(found).filter(|found| found.disk.id == id)),
         Err(error) if error.code == ErrorCode::NotFound => Ok(None),
         Err(error) => Err(error.into()),
     }

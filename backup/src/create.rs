@@ -190,15 +190,13 @@ impl Repository {
             let work = async move {
                 self.keep_reserve().await?;
                 let marks = self.marks().await?;
-                let mut items = self.catalog(Some(&disk.name)).await?;
-                let is_ours = |known: &Manifest| known.disk.identity() == disk.identity();
-                items.retain(|item| item.manifest.as_ref().is_some_and(is_ours));
+                let list = || client.list_snapshots(&disk.name, false);
+                let snapshots = client.with_retries(list).await?;
+                let mut items = self.catalog_of(&disk, &snapshots).await?;
                 self.apply_marks(&mut items, &marks).await?;
                 let cipher =
                     keys::for_backup(client, &disk, &mut items, (new.full, options.encrypt))
                         .await?;
-                let list = || client.list_snapshots(&disk.name, false);
-                let snapshots = client.with_retries(list).await?;
                 let job = Job {
                     repository: self,
                     client,

@@ -199,7 +199,8 @@ impl Repository {
             .await?;
         check_readable(&items)?;
         let is_wanted = |item: &Item| rule.disk.iter().all(|name| name == item.disk_name());
-        items.retain(|item| item.is_finished && is_wanted(item));
+        // With `like` the disk is known by its id, so its backups under a former name count too.
+        items.retain(|item| item.is_finished && (like.is_some() || is_wanted(item)));
         let source = |backup: &Backup| (backup.cluster.clone(), backup.disk_id);
         items.retain(|item| like.is_none_or(|like| source(like) == source(&item.report())));
         let mut checker = Checker::new(self, progress).await?;

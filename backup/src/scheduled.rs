@@ -149,6 +149,15 @@ impl Attempt<'_> {
         let made = repository
             .create_with(client, &new, options, progress)
             .await?;
+        // The key of a disk's job ends in the disk's id.
+        if !self
+            .job
+            .key
+            .ends_with(&made.backup.disk_id.unwrap_or(0).to_be_bytes())
+        {
+            let text = format!("another disk took the name {disk} as its backup began");
+            return Err(BackupError::invalid(text));
+        }
         *good = Some((made.backup.id.clone(), made.taken));
         rule.disk = Some(new.disk);
         let expiry = repository.expire_boxed(&rule, Some(&made.backup), self.collects, progress);

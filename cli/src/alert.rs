@@ -1,12 +1,14 @@
 //! The commands `hedgerow alert ...`.
 
+mod list;
+mod silences;
+
 use std::path::PathBuf;
 
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{Alert, AlertKind, ErrorCode, Mail, MailSettings, Severity, Webhook};
-use serde_json::json;
+use hedgerow_admin::{Alert, Mail, MailSettings, Webhook};
 
 use crate::client::Session;
 use crate::config_file::read_password;
@@ -15,8 +17,21 @@ use crate::render::{self, Column::Left, word};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum AlertCommand {
-    /// List the alerts that are firing
+    /// List the alerts that are firing, with their start times and runbooks
     List,
+    /// List past and present alerts, the latest first
+    History(list::HistoryOptions),
+    /// Keep alerts from the webhook and from mail for a time. They stay listed
+    #[command(visible_alias = "mute")]
+    Silence(silences::SilenceOptions),
+    /// List the silences
+    Silences,
+    /// End a silence early
+    #[command(visible_alias = "unmute")]
+    Unsilence {
+        /// Its pattern, as `alert silences` lists it
+        pattern: String,
+    },
     /// Show, set or remove the URL that alerts are posted to
     Webhook {
         /// An http or https URL. It is sent the present alerts within seconds, and then each change
@@ -106,23 +121,11 @@ pub(crate) fn run(
     Box::pin(async move {
         let (client, in_json) = (&session.client, session.options.json);
         match command {
-            AlertCommand::List => {
-                let (alerts, outcome) =
-                    match session.wait("reading the alerts", client.alerts()).await {
-                        Ok(alerts) => (alerts, Ok(())),
-                        Err(error) if error.code == ErrorCode::Unavailable => {
-                            (vec![no_quorum()], Err(error))
-                        }
-                        Err(error) => return Err(error.into()),
-                    };
-                match in_json {
-                    true => say!("{}", render::json(&json!({ "alerts": alerts }))),
-                    false if alerts.is_empty() => say!("no alerts"),
-                    false => say!("{}", table(&alerts)),
-                }
-                // Without a quorum the list is incomplete, and the exit code says so.
-                outcome?;
-            }
+            AlertCommand::List => list::firing(session).await?,
+            AlertCommand::History(options) => list::history(session, options).await?,
+            AlertCommand::Silence(options) => silences::set(session, options).await?,
+            AlertCommand::Silences => silences::list(session).await?,
+            AlertCommand::Unsilence { pattern } => silences::end(session, &pattern).await?,
             AlertCommand::Mail(options) => {
                 let mail = mail(session, options).await?;
                 say!(
@@ -159,17 +162,6 @@ pub(crate) fn run(
         }
         Ok(())
     })
-}
-
-/// The root group cannot report its own outage.
-fn no_quorum() -> Alert {
-    let message = "no majority of the metadata nodes answers, so other alerts are unknown";
-    Alert::new(
-        AlertKind::NoQuorum,
-        Severity::Critical,
-        "root",
-        message.into(),
-    )
 }
 
 pub(crate) fn table(alerts: &[Alert]) -> String {

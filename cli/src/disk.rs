@@ -119,6 +119,15 @@ pub(crate) enum DiskCommand {
         #[arg(long, short)]
         yes: bool,
     },
+    /// Rename a disk or a share that no host uses. It keeps its data, snapshots, clones, schedules
+    /// and access rules
+    #[command(visible_alias = "mv")]
+    Rename {
+        /// The disk's name
+        name: String,
+        /// Its new name, under which hosts must connect from now on
+        new_name: String,
+    },
     /// Delete a disk with all of its data and snapshots. Its clones keep their data
     Delete {
         /// The disk's name
@@ -362,6 +371,9 @@ pub(crate) fn run(
             DiskCommand::Resize { name, size, yes } => {
                 resize(session, &name, Accepted::Any, &size, yes).await?;
             }
+            DiskCommand::Rename { name, new_name } => {
+                rename(session, &name, Accepted::Any, &new_name).await?;
+            }
             DiskCommand::Delete { name, yes } => delete(session, &name, Accepted::Any, yes).await?,
             DiskCommand::Set(options) => set::run(session, options).await?,
             DiskCommand::Admit { name, clients, all } => {
@@ -551,6 +563,26 @@ pub(crate) async fn delete(
         None => say!("done"),
     }
     confirm::warn(&warnings);
+    Ok(())
+}
+
+pub(crate) async fn rename(
+    session: &Session,
+    name: &str,
+    accepted: Accepted,
+    new_name: &str,
+) -> anyhow::Result<()> {
+    let seen = show(session, name).await?;
+    accepted.check(&session.client, &seen.disk).await?;
+    let renaming = session.client.rename_disk(&seen, new_name);
+    print_details(session, &session.wait("renaming", renaming).await?);
+    let scheduled = session.client.scheduled_backups(Some(new_name)).await;
+    if !session.options.json && scheduled.is_ok_and(|backups| !backups.is_empty()) {
+        confirm::warn(&[format!(
+            "the backup schedule follows the disk to {new_name}, and goes on expiring its older \
+             backups; a disk that takes the name {name} needs a schedule of its own"
+        )]);
+    }
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! The commands `hedgerow share ...`. `disk` does the work of `create`, `resize` and `delete`.
+//! The commands `hedgerow share ...`. `disk` does the work of those that disks have too.
 
 use clap::Subcommand;
 use futures_util::future::LocalBoxFuture;
@@ -31,6 +31,14 @@ pub(crate) enum ShareCommand {
         name: String,
         /// The new size, such as 200GiB
         size: String,
+    },
+    /// Rename a share that no host uses
+    #[command(visible_alias = "mv")]
+    Rename {
+        /// The share's name
+        name: String,
+        /// Its new name, under which hosts must mount it from now on
+        new_name: String,
     },
     /// Delete a share with all of its files and snapshots. Its clones keep their data
     Delete {
@@ -83,6 +91,9 @@ pub(crate) fn run(
             ShareCommand::Create(options) => return disk::create(session, (*options).into()).await,
             ShareCommand::Resize { name, size } => {
                 return disk::resize(session, &name, Accepted::Share, &size, false).await;
+            }
+            ShareCommand::Rename { name, new_name } => {
+                return disk::rename(session, &name, Accepted::Share, &new_name).await;
             }
             ShareCommand::Delete { name, yes } => {
                 return disk::delete(session, &name, Accepted::Share, yes).await;

@@ -46,9 +46,10 @@ impl VersionRange {
     /// - 23: it knows feature level 20, and answers other clusters.
     /// - 24: it knows feature level 21.
     /// - 25: it knows feature level 22, and answers requests on buckets' settings and destinations.
+    /// - 26: it knows feature level 23, and reports its drives.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 25,
+        newest: 26,
     };
 }
 

@@ -385,6 +385,24 @@ def test_the_webhook_is_called_and_its_key_stays_hidden():
     assert admin.get("/alerts/webhook")["url"] is None
 
 
+def test_a_silence_is_set_listed_and_ended():
+    silence = {"pattern": "nearly_full:a/*", "duration_seconds": 60}
+    admin.refused(422, "invalid", "POST", "/alerts/silences", silence | {"pattern": "nearly"})
+    made = admin.expect(200, "POST", "/alerts/silences", silence).body
+    assert made in admin.get("/alerts/silences")["items"]
+    admin.expect(204, "DELETE", "/alerts/silences?pattern=nearly_full:a/*")
+    admin.refused(404, "not_found", "DELETE", "/alerts/silences?pattern=nearly_full:a/*")
+
+
+def test_a_share_is_renamed_and_a_bucket_is_not():
+    admin.create("/disks", name="drafts", size_bytes=GIB, type="nfs")
+    admin.create("/buckets", name="fixed")
+    renamed = admin.expect(200, "POST", "/disks/drafts/rename", {"name": "final"}).body
+    assert (renamed["name"], renamed["size_bytes"]) == ("final", GIB)
+    admin.refused(404, "not_found", "GET", "/disks/drafts")
+    admin.refused(422, "invalid", "POST", "/disks/fixed/rename", {"name": "drafts"})
+
+
 def test_an_object_comes_back_as_it_went_in_and_only_as_an_attachment():
     admin.create("/buckets", name="site")
     key, data = "a/../b//<i> +%ü.html", os.urandom(3 * MIB + 1)

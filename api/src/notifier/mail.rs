@@ -287,7 +287,7 @@ mod tests {
         let server = listener.local_addr().unwrap();
         let url = WebhookUrl(format!("smtp://{server}?from=a@x.test&{query}"));
         let env = MemoryNetwork::new(1).env();
-        let message = Message::new("c1", "n1", WallTime(0), &[], &[]);
+        let message = Message::new("c1", "n1", None, WallTime(0), &[], &[]);
         let sending = send(&env, &url, only, &message);
         let (outcome, commands) = futures_util::future::join(sending, serve(listener)).await;
         (outcome.unwrap(), commands)

@@ -8,17 +8,20 @@
 
 mod mail;
 mod message;
+mod recorder;
+mod shared_status;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_admin::{AdminClient, AdminError, Alert, AlertKind, Severity};
-use hedgerow_env::{BoxFuture, Env, Instant, event};
+use hedgerow_admin::{AdminClient, AdminError, Alert, AlertKind, FiringAlert, Severity};
+use hedgerow_env::{BoxFuture, Env, Instant, WallTime, event};
 use hedgerow_http::webhook::WebhookClient;
-use hedgerow_protocol::{Principal, WebhookDelivery, WebhookRecord, WebhookUrl};
+use hedgerow_protocol::{AlertLogReply, Principal, WebhookDelivery, WebhookRecord, WebhookUrl};
 
 use self::mail::Refusal;
-use self::message::{Message, bounded, has_changed, keys};
+use self::message::{Message, has_changed, keys, to_send};
+use self::shared_status::SharedStatus;
 use crate::{Host, RootRole};
 
 /// Between two looks at the alerts. A change is posted once two looks agree, which hides blips.
@@ -37,8 +40,16 @@ enum Receiver {
 
 /// Runs for ever in the process of the node called `name`.
 pub async fn notify(env: Env, name: String, host: Arc<dyn Host>) {
-    let run = |receiver| notify_boxed(env.clone(), name.clone(), Arc::clone(&host), receiver);
-    futures_util::future::join(run(Receiver::Webhook), run(Receiver::Mail)).await;
+    let status = Arc::<SharedStatus>::default();
+    let run = |to| notify_boxed(env.clone(), name.clone(), host.clone(), status.clone(), to);
+    let recorder = recorder::run(env.clone(), name.clone(), host.clone(), status.clone());
+    futures_util::future::join3(recorder, run(Receiver::Webhook), run(Receiver::Mail)).await;
+}
+
+/// The alert of a node that gets no answer from the root.
+fn root_outage(node: &str) -> Alert {
+    let text = format!("node {node} cannot reach a majority of the metadata nodes");
+    Alert::new(AlertKind::NoQuorum, Severity::Critical, node, text)
 }
 
 #[inline(never)]
@@ -46,6 +57,7 @@ fn notify_boxed(
     env: Env,
     name: String,
     host: Arc<dyn Host>,
+    status: Arc<SharedStatus>,
     receiver: Receiver,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
@@ -63,6 +75,9 @@ fn notify_boxed(
             cluster: String::new(),
             previous: Vec::new(),
             outage: None,
+            log: AlertLogReply::default(),
+            host: Arc::clone(&host),
+            status,
         };
         loop {
             notifier.env.sleep(LOOK_PERIOD).await;
@@ -95,10 +110,17 @@ struct Notifier {
     previous: Vec<String>,
     /// The key of this node's alert on the root's quorum, while that is delivered and not resolved.
     outage: Option<Vec<String>>,
+    /// The starts and silences of alerts, as last read.
+    log: AlertLogReply,
+    status: Arc<SharedStatus>,
+    host: Arc<dyn Host>,
 }
 
 impl Notifier {
     async fn look(&mut self, role: RootRole) {
+        // Silences end also while they cannot be read.
+        let now = self.env.cluster_time().estimate;
+        self.log.silences.retain(|silence| silence.expires > now);
         let record = match self.receiver {
             Receiver::Webhook => self.client.webhook_record().await,
             Receiver::Mail => self.client.mail_record().await,
@@ -113,6 +135,9 @@ impl Notifier {
             self.outage = None;
             return;
         };
+        if let Ok(log) = self.client.read_alert_log().await {
+            self.log = log;
+        }
         let has_work = role == RootRole::Leader || self.outage.is_some() || self.cluster.is_empty();
         if has_work && let Err(error) = self.report(role, record).await {
             event!(self.env, Debug, "alerts", "will look again: {error}");
@@ -120,9 +145,11 @@ impl Notifier {
     }
 
     async fn report(&mut self, role: RootRole, record: WebhookRecord) -> Result<(), AdminError> {
-        let status = self.client.status().await?;
-        self.cluster = status.cluster;
-        let alerts = bounded(status.alerts);
+        let status = self.status.get(&self.env, &self.client).await?;
+        let alerts = status.alerts.iter().cloned();
+        let alerts = alerts.map(|alert| FiringAlert::new(alert, &self.log));
+        let alerts = to_send(alerts.collect(), &record.delivery.firing);
+        self.cluster.clone_from(&status.cluster);
         if let Some(outage) = self.outage.clone() {
             let delivered = [outage, keys(&alerts)].concat();
             if self.post(&record.url, &delivered, &alerts).await.is_ok() {
@@ -170,7 +197,7 @@ impl Notifier {
         &mut self,
         url: WebhookUrl,
         delivery: WebhookDelivery,
-        alerts: &[Alert],
+        alerts: &[FiringAlert],
     ) -> Result<(), AdminError> {
         let deferred = self.refusals.iter().filter(|it| it.is_transient);
         let deferred = Vec::from_iter(deferred.map(|it| it.address.clone()));
@@ -181,7 +208,7 @@ impl Notifier {
         {
             return Ok(());
         }
-        let message = Message::new(&self.cluster, &self.name, self.env.wall(), &[], alerts);
+        let message = self.message(&[], alerts);
         let sent = mail::send(&self.env, &url, Some(&deferred), &message).await;
         self.mailed_at = self.env.now();
         let Ok(outcome) = sent else {
@@ -202,34 +229,35 @@ impl Notifier {
         let Some(url) = self.url.clone().filter(|_| is_due && self.outage.is_none()) else {
             return;
         };
-        let text = format!(
-            "node {} cannot reach a majority of the metadata nodes",
-            self.name
-        );
-        let alerts = [Alert::new(
-            AlertKind::NoQuorum,
-            Severity::Critical,
-            &self.name,
-            text,
-        )];
-        if self.post(&url, &[], &alerts).await.is_ok() {
+        let now = self.env.cluster_time().estimate;
+        let mut alert = FiringAlert::new(root_outage(&self.name), &self.log);
+        let lasted_ms = self.env.now().since(self.answered_at).as_secs() * 1000;
+        alert.started_at = Some(WallTime(now.0.saturating_sub(lasted_ms)).to_string());
+        let alerts = to_send(vec![alert], &[]);
+        if !alerts.is_empty() && self.post(&url, &[], &alerts).await.is_ok() {
             self.outage = Some(keys(&alerts));
         }
+    }
+
+    fn message<'a>(&'a self, delivered: &'a [String], alerts: &'a [FiringAlert]) -> Message<'a> {
+        let (time, web_url) = (self.env.wall(), self.host.web_url());
+        Message::new(
+            &self.cluster,
+            &self.name,
+            web_url.as_deref(),
+            time,
+            delivered,
+            alerts,
+        )
     }
 
     async fn post(
         &mut self,
         url: &WebhookUrl,
         delivered: &[String],
-        alerts: &[Alert],
+        alerts: &[FiringAlert],
     ) -> Result<(), String> {
-        let message = Message::new(
-            &self.cluster,
-            &self.name,
-            self.env.wall(),
-            delivered,
-            alerts,
-        );
+        let message = self.message(delivered, alerts);
         if self.receiver == Receiver::Webhook {
             let body = serde_json::to_vec(&message).expect("a message has only string keys");
             let webhook = hedgerow_protocol::Webhook::new(url.0.clone());

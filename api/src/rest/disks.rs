@@ -40,6 +40,7 @@ pub(super) fn routes() -> OpenApiRouter {
         .routes(routes!(list_disks, create_disk))
         .routes(routes!(get_disk, change_disk, delete_disk))
         .routes(routes!(resize_disk))
+        .routes(routes!(rename_disk))
         .routes(routes!(admit_clients))
         .routes(routes!(get_disk_copies))
         .routes(routes!(get_disk_savings))
@@ -367,6 +368,31 @@ async fn resize_or_follow(
             return Ok(task.into_response());
         }
     }
+}
+
+/// A disk's new name.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Renaming {
+    /// The new name.
+    #[schema(pattern = "^[a-z0-9.-]{1,128}$")]
+    name: String,
+}
+
+/// Rename a disk or a share that no host uses
+///
+/// It keeps its data, snapshots, clones, schedules and access rules. Its URLs change.
+#[utoipa::path(
+    post, path = "/disks/{name}/rename", tag = "disks", params(DiskPath), request_body = Renaming,
+    responses((status = 200, description = "The disk.", body = DiskDetails))
+)]
+async fn rename_disk(
+    caller: Caller,
+    Path(path): Path<DiskPath>,
+    Body(new): Body<Renaming>,
+) -> Result<Json<DiskDetails>, Problem> {
+    let seen = caller.client.show_disk(&path.name).await?;
+    Ok(Json(caller.client.rename_disk(&seen, &new.name).await?))
 }
 
 /// The clients to admit. Give either `clients` or `all`.

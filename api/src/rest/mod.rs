@@ -4,6 +4,7 @@
 //! Does not: authenticate or limit requests (the server does), or decide rights (the node does).
 
 mod access;
+mod alerts;
 mod backup;
 mod backup_schedules;
 mod bucket_settings;
@@ -54,6 +55,7 @@ const CHANGE_ATTEMPTS: u32 = 8;
 
 fn routes() -> OpenApiRouter {
     let routes = (monitoring::routes())
+        .merge(alerts::routes())
         .merge(disks::routes())
         .merge(paths::routes())
         .merge(damage::routes())

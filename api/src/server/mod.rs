@@ -9,6 +9,7 @@ mod authentication;
 mod deadline;
 mod guard;
 mod logins;
+mod manual;
 mod memory;
 mod routes;
 #[cfg(test)]

@@ -57,6 +57,12 @@ pub(super) fn router(
         .route("/plugin.json", page("vsphere-plugin.json"))
         .route("/vsphere.html", get(framed_page))
         .route("/ui/{*path}", get(ui_file))
+        .route(
+            "/manual",
+            get(async || axum::response::Redirect::permanent("/manual/")),
+        )
+        .route("/manual/", get(super::manual::serve))
+        .route("/manual/{*path}", get(super::manual::serve))
         .route("/theme.css", get(theme))
         .route("/api/docs", page("docs.html"))
         .route("/api/v1/openapi.json", get(openapi))

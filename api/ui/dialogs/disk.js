@@ -113,6 +113,21 @@ export function EditExports({ disk }) {
 }
 
 /** @param {{ disk: Api.DiskDetails }} props */
+export function RenameDisk({ disk }) {
+  const { values, bind } = useForm({ name: disk.name });
+  const rename = async () => {
+    await send("POST", path`/disks/${disk.name}/rename`, values);
+    navigate(link(disk.share ? "shares" : "disks", values.name));
+    return `Renamed ${disk.name} to ${values.name}.`;
+  };
+  return html`<${FormDialog} title="Rename ${disk.name}" action="Rename"
+    disabled=${values.name === disk.name} onSubmit=${rename}>
+    <${NameField} ...${bind("name")} />
+    <${Notice} tone="info">Disconnect its hosts first. They must connect to the new name.<//>
+  <//>`;
+}
+
+/** @param {{ disk: Api.DiskDetails }} props */
 export function ResizeDisk({ disk }) {
   const { values, bind } = useForm({ size: quantity(disk.size_bytes, SIZE_UNITS), sure: false });
   const size = valueOf(values.size, disk.block_size) || disk.size_bytes;

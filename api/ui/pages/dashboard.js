@@ -137,8 +137,10 @@ function busiestDisks({ disks }) {
 /** @param {{ running: Api.Progress[] }} props */
 function Activity({ running }) {
   /** @type {List<Api.AuditEntry> | undefined} */
-  const audit = useResource(`/audit?limit=${LINES}`).data;
-  const entries = audit?.items.slice(0, Math.max(0, LINES - 2 * running.length)) ?? [];
+  const audit = useResource("/audit?limit=200").data;
+  // The nodes' own routine work, such as scheduled backups, would crowd out everything else.
+  const notable = audit?.items.filter((one) => one.actor !== "local" || one.outcome !== "done");
+  const entries = notable?.slice(0, Math.max(0, LINES - 2 * running.length)) ?? [];
   const line = (/** @type {Api.AuditEntry} */ entry) => html`<li key=${entry.id}>
     <div class="grow">
       <code>${entry.action}</code> ${entry.target}

@@ -17,7 +17,7 @@ import { RateCharts, useRates } from "../components/rates.js";
 import { savingsFigures } from "../components/savings.js";
 import { Empty, Loaded } from "../components/states.js";
 import { CloneDisk } from "../dialogs/clone.js";
-import { DeleteDisk, EditDisk, ResizeDisk } from "../dialogs/disk.js";
+import { DeleteDisk, EditDisk, RenameDisk, ResizeDisk } from "../dialogs/disk.js";
 import { TakeSnapshot } from "../dialogs/snapshot.js";
 import { hasCode, path, send } from "../lib/api.js";
 import { bytes, capitalise, count, plural } from "../lib/format.js";
@@ -93,6 +93,7 @@ export function Disk({ item: name }) {
     <${Button} icon="snapshot" onClick=${() => openDialog(TakeSnapshot, { disk })}>Snapshot<//>
     <${Button} icon="clone" onClick=${() => openDialog(CloneDisk, { disk })}>Clone<//>
     <${Button} icon="edit" onClick=${() => openDialog(EditDisk, { disk })}>Edit<//>
+    ${!isBucket && html`<${Button} onClick=${() => openDialog(RenameDisk, { disk })}>Rename<//>`}
     ${
       !disk.read_only &&
       !isBucket &&

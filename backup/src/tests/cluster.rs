@@ -286,6 +286,7 @@ impl State {
                 record.description = edit.description?;
                 AdminReply::Tenancy(Box::new(TenancyReply::Disk(Box::new(report(record)))))
             }
+            AdminRequest::ListDisks => AdminReply::Disks(Vec::new()),
             AdminRequest::Damage(_) => AdminReply::Refused("not at this level".into()),
             AdminRequest::Kms(request) => self.answer_kms(request).map_or_else(
                 || AdminReply::RefusedWithCode {

@@ -4,7 +4,7 @@ mod certificate;
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -19,6 +19,9 @@ pub(crate) use self::certificate::CertificateFiles;
 
 /// Under the second that Kubernetes gives a probe by default.
 const READY_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// The address of this process's web UI. The nodes of `hedgerow dev` share one.
+static WEB_URL: OnceLock<String> = OnceLock::new();
 
 /// The section `[api]`.
 #[derive(Debug)]
@@ -70,6 +73,10 @@ impl Host for NodeHost {
 
     fn objects(&self) -> Option<hedgerow_namespace::ObjectStore> {
         Some(self.0.objects())
+    }
+
+    fn web_url(&self) -> Option<String> {
+        WEB_URL.get().cloned()
     }
 
     fn root_role(&self) -> RootRole {
@@ -126,7 +133,20 @@ pub(crate) async fn serve(
             server.url()
         );
     }
+    if let Some(url) = reachable_url(&server, &node.rpc_address()) {
+        WEB_URL.get_or_init(|| url);
+    }
     Ok(server)
+}
+
+/// A server that listens on all addresses is reached at the host of the node's RPC address.
+fn reachable_url(server: &Server, rpc_address: &str) -> Option<String> {
+    let listening = server.address().parse::<SocketAddr>().ok()?;
+    let rpc = rpc_address.parse::<SocketAddr>().ok();
+    let mut hosts = [Some(listening), rpc].into_iter().flatten();
+    let host = hosts.find(|address| !address.ip().is_unspecified())?;
+    let address = SocketAddr::new(host.ip(), listening.port());
+    Some(server.url().replace(server.address(), &address.to_string()))
 }
 
 /// The TLS of the server of `section`. `on_load` is told the expiry of each certificate of its own.

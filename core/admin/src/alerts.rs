@@ -11,110 +11,13 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::healing::counted;
-use crate::{AdminClient, AdminError, ClusterStatus, Node, Pool, PoolState};
+use crate::{AdminClient, AdminError, AlertKind, ClusterStatus, Node, Pool, PoolState};
 
 const DAY_MS: u64 = 86_400_000;
 /// A node renews its certificate long before this, so the alert means that renewal fails.
 const CERTIFICATE_WARNING_DAYS: u64 = 14;
 /// Replacing the authority touches every node and every credential.
 const AUTHORITY_WARNING_DAYS: u64 = 90;
-
-/// What an alert is about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum AlertKind {
-    /// A metadata group has no leader.
-    NoQuorum,
-    /// Part of some disk cannot be read or written.
-    DataUnavailable,
-    /// A node is down, and not for maintenance.
-    NodeDown,
-    /// A pool stopped after a disk error.
-    PoolFailed,
-    /// A pool is as full as its `warning_percent`.
-    NearlyFull,
-    /// Some data lacks a copy.
-    UnderReplicated,
-    /// Copies were found damaged and are not repaired yet.
-    Damaged,
-    /// A certificate expires soon, or has expired.
-    CertificateExpiring,
-    /// A node's key service is away, lacks a master key or has a wrong one.
-    KeyUnavailable,
-    /// The hosts of a disk, bucket or share have been waiting or failing for a while.
-    IoBlocked,
-    /// A metadata replica on a node that is up stays behind its leader.
-    ReplicaLagging,
-    /// A node's clock differs from the cluster's time.
-    ClockSkew,
-    /// A tenant's quota has no room for its scheduled snapshots.
-    SnapshotsRefused,
-    /// The last attempt at a scheduled backup has failed.
-    BackupFailed,
-    /// A scheduled backup has missed a whole interval.
-    BackupOverdue,
-    /// Part of some disk or snapshot is marked as lost.
-    DataLost,
-    /// Small packets reach a node, and large ones do not.
-    MtuMismatch,
-    /// A drive has not answered for seconds.
-    DriveHung,
-    /// Some data of a disk cannot be converted to or from erasure-coded fragments.
-    CodingBlocked,
-    /// Both clusters of a mirror are primaries, as far as the peer's last answer tells.
-    MirrorSplitBrain,
-    /// A mirror copies nothing until an operator promotes, resyncs or deletes it.
-    MirrorStopped,
-    /// The peer of some mirror does not answer.
-    PeerSilent,
-    /// A mirror's points cannot be taken or copied, in either cluster.
-    MirrorFailing,
-    /// A mirror's lag is more than its interval explains.
-    MirrorLagging,
-    /// A mirror has no finished point to fail over to.
-    MirrorUnprotected,
-    /// Overwritten data is kept for a mirror's overdue peer.
-    MirrorHoldsSpace,
-    /// A bucket's events wait for a destination; critical once their queue is full.
-    EventsUndelivered,
-}
-
-impl AlertKind {
-    /// Its name, as in JSON.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::NoQuorum => "no_quorum",
-            Self::DataUnavailable => "data_unavailable",
-            Self::NodeDown => "node_down",
-            Self::ClockSkew => "clock_skew",
-            Self::PoolFailed => "pool_failed",
-            Self::NearlyFull => "nearly_full",
-            Self::UnderReplicated => "under_replicated",
-            Self::Damaged => "damaged",
-            Self::CertificateExpiring => "certificate_expiring",
-            Self::KeyUnavailable => "key_unavailable",
-            Self::IoBlocked => "io_blocked",
-            Self::ReplicaLagging => "replica_lagging",
-            Self::SnapshotsRefused => "snapshots_refused",
-            Self::BackupFailed => "backup_failed",
-            Self::BackupOverdue => "backup_overdue",
-            Self::DataLost => "data_lost",
-            Self::MtuMismatch => "mtu_mismatch",
-            Self::DriveHung => "drive_hung",
-            Self::CodingBlocked => "coding_blocked",
-            Self::MirrorSplitBrain => "mirror_split_brain",
-            Self::MirrorStopped => "mirror_stopped",
-            Self::PeerSilent => "peer_silent",
-            Self::MirrorFailing => "mirror_failing",
-            Self::MirrorLagging => "mirror_lagging",
-            Self::MirrorUnprotected => "mirror_unprotected",
-            Self::MirrorHoldsSpace => "mirror_holds_space",
-            Self::EventsUndelivered => "events_undelivered",
-        }
-    }
-}
 
 /// How urgent an alert is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]

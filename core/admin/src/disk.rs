@@ -531,4 +531,21 @@ impl AdminClient {
                 .await?,
         )
     }
+
+    /// Renames a disk or share that no host uses, unless it has changed since it was `seen`.
+    ///
+    /// # Errors
+    /// `InUse`, `Protected`, the name is invalid or taken, or no answer.
+    pub async fn rename_disk(
+        &self,
+        seen: &DiskDetails,
+        name: &str,
+    ) -> Result<DiskDetails, AdminError> {
+        let request = AdminRequest::RenameDisk {
+            disk: VirtualDiskId(seen.disk.id),
+            revision: seen.revision,
+            name: name.into(),
+        };
+        DiskDetails::of(self.call(request).await?)
+    }
 }

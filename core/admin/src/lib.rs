@@ -9,6 +9,8 @@
 //! Does not: print, prompt, or parse what people type.
 
 mod access;
+mod alert_kind;
+mod alert_log;
 mod alerts;
 mod backup;
 mod backup_schedules;
@@ -18,6 +20,7 @@ mod client_cache;
 mod clocks;
 mod conditions;
 mod disk;
+mod drives;
 mod erasure;
 mod error;
 mod failover;
@@ -60,6 +63,8 @@ mod upgrade;
 mod warnings;
 
 pub use access::*;
+pub use alert_kind::AlertKind;
+pub use alert_log::*;
 pub use alerts::*;
 pub use backup::BackupTarget;
 pub use backup_schedules::{BackupSchedule, BackupSummary, ScheduledBackup};
@@ -68,6 +73,7 @@ pub use client::{AdminClient, LocalNode};
 pub use client_cache::ClientCache;
 pub use conditions::DiskCondition;
 pub use disk::{ConnectedClient, Disk, DiskDetails, NewDisk};
+pub use drives::*;
 pub use erasure::{Coding, ErasureSetting};
 pub use error::{AdminError, ErrorCode};
 pub use healing::{DiskHealth, NamedDiskHealth, Progress};

@@ -720,6 +720,12 @@ catalogue! {
     SessionPolicyWidens = "session-policy-widens",
     /// Swift does not check a key's limits for the segments of a large object.
     SegmentsEscapeKeyLimits = "segments-escape-key-limits",
+    /// A delayed rename is applied after a later one.
+    StaleRenameApplied = "stale-rename-applied",
+    /// The hosts of a renamed disk may reconnect when it takes its former name again.
+    RenameBarsNobody = "rename-bars-nobody",
+    /// A renamed disk stays in its tenant's list under its former name.
+    RenameKeepsTenantIndex = "rename-keeps-tenant-index",
 }
 
 #[cfg(feature = "mutants")]

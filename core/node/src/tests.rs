@@ -3,6 +3,7 @@
 mod access;
 mod access_rules;
 mod admissions;
+mod alert_log;
 mod attachments;
 mod backup;
 mod bucket_grants;

@@ -252,6 +252,22 @@ pub enum AdminRequest {
     Mirrors(Box<crate::MirrorRequest>),
     /// Lists, pairs, changes or removes other clusters. Protocol version 23.
     Peers(Box<crate::PeerRequest>),
+    /// The drives of the nodes, with their health. Protocol version 26.
+    ReportDrives {
+        /// A node's name or id; `None` for every node.
+        node: Option<String>,
+    },
+    /// The history and the silences of alerts. Protocol version 26.
+    AlertLog(Box<crate::AlertLogRequest>),
+    /// Renames a disk or share; answered [`AdminReply::DiskReport`]. Protocol version 26.
+    RenameDisk {
+        /// The disk.
+        disk: VirtualDiskId,
+        /// The revision that the requester saw in a [`DiskReport`].
+        revision: u64,
+        /// The new name.
+        name: String,
+    },
 }
 
 impl AdminRequest {
@@ -289,6 +305,7 @@ impl AdminRequest {
             Self::Recovery(_) | Self::Damage(_) | Self::BackupSchedules(_) => 16,
             Self::Monitoring(_) => 18,
             Self::Mirrors(_) | Self::Peers(_) => 23,
+            Self::ReportDrives { .. } | Self::AlertLog(_) | Self::RenameDisk { .. } => 26,
             Self::ShareLocks(_) | Self::Backup(crate::BackupRequest::CheckTarget(_)) => 19,
             Self::Kms(
                 crate::KmsRequest::OpenDiskBackupKey { .. }
@@ -324,6 +341,7 @@ impl AdminRequest {
             Self::Pki(request) => return request.is_read_only(),
             Self::Metrics(request) => return request.is_read_only(),
             Self::Alerts(request) => return request.is_read_only(),
+            Self::AlertLog(request) => return request.is_read_only(),
             Self::Snapshots(request) => return request.is_read_only(),
             Self::Backup(request) => return request.is_read_only(),
             Self::Buckets(request) => return request.is_read_only(),
@@ -348,6 +366,7 @@ impl AdminRequest {
             self,
             Self::ListDisks
                 | Self::ShareLocks(_)
+                | Self::ReportDrives { .. }
                 | Self::Scrub {
                     action: crate::ScrubAction::Follow { .. } | crate::ScrubAction::Latest,
                     ..
@@ -558,6 +577,10 @@ pub enum AdminReply {
     Mirrors(Box<crate::MirrorReply>),
     /// To `Peers`.
     Peers(Box<crate::PeerReply>),
+    /// To `ReportDrives`.
+    Drives(Vec<crate::NodeDrives>),
+    /// To `AlertLog`.
+    AlertLog(Box<crate::AlertLogReply>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

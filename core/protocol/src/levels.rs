@@ -82,6 +82,8 @@ pub const LEVEL_NVME: u16 = 21;
 /// The feature level that brought limited and imported access keys, temporary credentials, policy
 /// variables and event notifications.
 pub const LEVEL_APPLICATIONS: u16 = 22;
+/// The feature level that brought the renaming of disks, and the history and silences of alerts.
+pub const LEVEL_OPERATIONS: u16 = 23;
 
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
@@ -113,7 +115,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         19 => 22,
         20 => 23,
         21 => 24,
-        22.. => 25,
+        22 => 25,
+        23.. => 26,
     }
 }
 
@@ -193,6 +196,7 @@ impl RootCommand {
             Self::Shares(_) => LEVEL_FILES,
             Self::SplitCopied { .. } => LEVEL_COUNTERS,
             Self::Mirrors(_) => LEVEL_MIRRORS,
+            Self::RenameDisk { .. } => LEVEL_OPERATIONS,
         }
     }
 }

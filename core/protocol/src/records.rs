@@ -54,6 +54,10 @@ impl RecordTable {
     pub const PEERS: Self = Self(15);
     /// The destinations of buckets' events, by name. Level 22.
     pub const DESTINATIONS: Self = Self(16);
+    /// The alerts that are firing, and those that have ended. Level 23.
+    pub const ALERT_LOG: Self = Self(17);
+    /// The silences of alerts, by pattern. Level 23.
+    pub const SILENCES: Self = Self(18);
 }
 
 /// Writes or deletes one record, if it is still as the requester saw it.

@@ -365,6 +365,17 @@ pub enum RootCommand {
     },
     /// Creates or changes a mirror.
     Mirrors(Box<crate::MirrorCommand>),
+    /// Gives a detached disk or share another name. Feature level 23.
+    RenameDisk {
+        /// The disk.
+        disk: VirtualDiskId,
+        /// The tenant that the requester is confined to.
+        owner: Option<hedgerow_env::TenantId>,
+        /// The revision of the disk's options that the requester saw.
+        revision: u64,
+        /// The new name.
+        name: String,
+    },
 }
 
 /// What [`RootCommand::Drain`] asks for.
@@ -390,7 +401,7 @@ pub enum RootRefusal {
         name: String,
     },
     /// Check the name or id.
-    #[error("no such virtual disk: {disk}")]
+    #[error("no such virtual disk: it may have been deleted")]
     NoSuchDisk {
         /// The name or id as asked.
         disk: String,
@@ -402,7 +413,7 @@ pub enum RootRefusal {
         node: String,
     },
     /// Wait for its release or the end of its lease.
-    #[error("held by {holder:?}")]
+    #[error("the disk is attached at the node with the id {:016x}", holder.node.0)]
     Held {
         /// The holder.
         holder: ProxySession,
@@ -431,7 +442,7 @@ pub enum RootRefusal {
         committed: u16,
     },
     /// Look again: the disk is not as the requester saw it.
-    #[error("the disk was changed meanwhile: {size_bytes} bytes under {generation}")]
+    #[error("the disk was changed meanwhile: it now has {size_bytes} bytes")]
     Changed {
         /// Its present size.
         size_bytes: u64,
@@ -446,13 +457,13 @@ pub enum RootRefusal {
         size_bytes: u64,
     },
     /// Look again: the shard table is not as the requester saw it.
-    #[error("the shard table was changed meanwhile: it is of map {epoch}")]
+    #[error("the shard table was changed meanwhile")]
     TableChanged {
         /// Its present epoch.
         epoch: MapEpoch,
     },
     /// Wait for the end of that split.
-    #[error("{} is being split: one split at a time", split.from)]
+    #[error("metadata shard {} is being split: one split at a time", split.from.0)]
     SplitUnderWay {
         /// The split.
         split: SplitRecord,
@@ -497,7 +508,7 @@ pub enum RootRefusal {
         name: String,
     },
     /// Join without that store.
-    #[error("store {store} was removed from the cluster with node {name}")]
+    #[error("a pool was removed from the cluster with node {name}")]
     StoreRemoved {
         /// The store.
         store: StoreId,

@@ -280,7 +280,7 @@ pub enum AttemptEnd {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ShardRefusal {
     /// The writer was fenced: attach again.
-    #[error("stale generation; the fence stands at {current}")]
+    #[error("stale generation: the disk has been attached again")]
     StaleGeneration {
         /// The generation of the fence or floor.
         current: Generation,
@@ -292,7 +292,7 @@ pub enum ShardRefusal {
     #[error("the container has no fence")]
     NotFenced,
     /// Ask the members again under the current epoch.
-    #[error("stale placement epoch {}", current.epoch)]
+    #[error("stale placement epoch: the copies have moved")]
     StaleEpoch {
         /// The placement that stands.
         current: Placement,
@@ -353,7 +353,7 @@ pub enum ShardRefusal {
         reason: String,
     },
     /// The container is another shard's: get a table of this epoch or a later one, and ask again.
-    #[error("the container moved to another shard by map {epoch}")]
+    #[error("the container moved to another shard")]
     Moved {
         /// The map epoch known here.
         epoch: MapEpoch,
@@ -362,7 +362,7 @@ pub enum ShardRefusal {
     #[error("the shard does not serve yet")]
     NotServing,
     /// Recover the range, and ask again. Only at feature level 7.
-    #[error("{} has staged writes that are not recovered yet", .0.range.id.writer)]
+    #[error("an earlier holder has staged writes that are not recovered yet")]
     Staged(Box<crate::Unrecovered>),
     /// The range is not open, and never will be. Only to [`ShardCommand::Staging`].
     #[error("the staged range is closed")]

@@ -72,7 +72,8 @@ macro_rules! for_each_kind {
             hedgerow_protocol::Mirrored, hedgerow_protocol::RowChanges,
             hedgerow_protocol::PeerRecord, hedgerow_protocol::PeerTicket,
             hedgerow_protocol::PeerCall, hedgerow_protocol::PeerAnswer,
-            hedgerow_protocol::KeyLimits, hedgerow_protocol::DestinationRecord)
+            hedgerow_protocol::KeyLimits, hedgerow_protocol::DestinationRecord,
+            hedgerow_protocol::AlertRecord, hedgerow_protocol::SilenceRecord)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {
         $(for_each_kind!(# $action $arguments $type);)+
@@ -245,9 +246,10 @@ const RELEASED: &[&str] = &[
     include_str!("../../golden/envelopes-19.txt"),
     include_str!("../../golden/envelopes-20.txt"),
     include_str!("../../golden/envelopes-21.txt"),
+    include_str!("../../golden/envelopes-22.txt"),
 ];
 /// Those of the newest level.
-const GOLDEN: &str = include_str!("../../golden/envelopes-22.txt");
+const GOLDEN: &str = include_str!("../../golden/envelopes-23.txt");
 
 const HEAD: &str = "\
 # Golden vectors of the codec (docs/format/envelope.md). A value as Rust prints it, then its bytes.
@@ -312,7 +314,7 @@ fn every_kind_and_variant_has_a_golden_vector() {
     let mut text = String::from(HEAD);
     for_each_kind!(write_vectors, &mut exemplars, &mut text);
     if std::env::var("HEDGEROW_GOLDEN").as_deref() == Ok("write") {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-22.txt");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-23.txt");
         write_file(path, &text);
         return;
     }

@@ -35,6 +35,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("a deleted disk's client needs admitting", || {
         operator.admission()
     })?;
+    step("a clone takes its parent's name", || operator.renaming())?;
     step("a new cluster needs no upgrade", || {
         let levels = operator.0.ask("cluster upgrade")?;
         ensure!(
@@ -92,6 +93,20 @@ impl Operator {
             .env("HEDGEROW", program())
             .env("HEDGEROW_CONNECT", &self.0.nodes[0].address);
         Ok(expected(command.env("SHELL", "/bin/sh"))?.contains("[y/N]"))
+    }
+
+    fn renaming(&self) -> anyhow::Result<()> {
+        let url = url_of(&self.0.ask("disk create vm 1GiB")?)?;
+        qemu::io(&url, &["write -P 1 0 1M"])?;
+        self.0.ask("disk clone vm copy")?;
+        qemu::io(&url, &["write -P 2 0 1M"])?;
+        self.refused("disk rename copy vm", "exists")?;
+        let former = url_of(&self.0.ask("disk rename vm vm-old")?)?;
+        let renamed = self.0.ask("disk rename copy vm")?;
+        ensure!(renamed["disk"]["parent"]["disk"] == "vm-old", "{renamed}");
+        qemu::io(&url, &["read -P 1 0 1M"])?;
+        qemu::io(&former, &["read -P 2 0 1M"])?;
+        self.refused("disk show copy", "not_found")
     }
 
     fn fresh_status(&self) -> anyhow::Result<()> {

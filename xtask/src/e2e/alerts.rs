@@ -37,12 +37,32 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         ensure!(alerts.contains(DOWN), "{alerts}");
         Ok(())
     })?;
+    step("a silence is posted, and so is its end", || {
+        cluster.ask("alert silence node_down --for 1h")?;
+        await_posts(&posts, &[("silenced", DOWN)])?;
+        let alert = &cluster.ask("alert list")?["alerts"][0];
+        ensure!(
+            alert["started_at"].is_string() && alert["silenced_until"].is_string(),
+            "{alert}"
+        );
+        let runbook = alert["runbook"].as_str().and_then(|it| it.split_once('#'));
+        let (page, section) = runbook.context("no runbook")?;
+        let page = get(folder, &api, &format!("/manual/{page}"), None)?;
+        ensure!(page.contains(&format!(" id=\"{section}\"")), "{page}");
+        cluster.ask("alert unsilence node_down")?;
+        await_posts(&posts, &[("started", DOWN)])
+    })?;
     step("its return and a new certificate resolve both", || {
         cluster.nodes[2].start()?;
         make_certificate(folder, 365)?;
         await_posts(&posts, &[("resolved", DOWN), ("resolved", EXPIRING)])?;
         ensure!(get(folder, &api, "/readyz", None)? == "ok\n");
         Ok(())
+    })?;
+    step("the history has the outage", || {
+        let has_ended =
+            |history: &Value| history["alerts"][0]["duration_seconds"].as_u64() >= Some(10);
+        cluster.wait_until(&format!("alert history {DOWN}"), has_ended)
     })?;
     step("the log is JSON, without the webhook's key", || {
         check_log(&cluster.nodes[0].log()?)

@@ -190,7 +190,7 @@ pub(super) const USUAL: &[Scenario] = &[
         .covers("xtask/src/e2e/overwrite.rs disk/ core/proxy/src/write/ core/proxy/src/compaction/").heavy(),
     Scenario::new("pools", pools::tell)
         .claims("a node with twelve pools loses, regains, drains and adds one beside a verifying writer")
-        .covers("xtask/src/e2e/pools.rs disk/ core/node/src/bootstrap/"),
+        .covers("xtask/src/e2e/pools.rs disk/ core/node/src/bootstrap/ cli/src/pool"),
     Scenario::new("space", space::tell)
         .claims("mostly discarded data is freed while no client is connected")
         .covers("xtask/src/e2e/space.rs core/proxy/src/compaction/ core/node/src/compaction"),

@@ -235,6 +235,8 @@ impl Devices {
         let mut contents = BTreeSet::from_iter(all.filter_map(|it| it.property("ID_FS_TYPE")));
         if !partitions.is_empty() {
             contents.insert(count(partitions.len() as u64, "partition"));
+        } else if device.property("ID_PART_TABLE_TYPE").is_some() {
+            contents.insert("a partition table".into());
         }
         match (contents.is_empty(), device.udev.is_empty()) {
             (false, _) => (DriveUsage::Unmounted, Vec::from_iter(contents).join(", ")),

@@ -37,6 +37,10 @@ where
 
 impl AdminService {
     #[inline(never)]
+    #[expect(
+        clippy::too_many_lines,
+        reason = "one exhaustive table of all requests"
+    )]
     pub(super) fn dispatch<'a>(
         self: &'a Arc<Self>,
         caller: &'a Principal,
@@ -70,6 +74,8 @@ impl AdminService {
                 self.resize_seen(owner, disk, (from_bytes, generation), size_bytes).await,
             R::SetDiskOptions { disk, revision, protected, extensions } =>
                 self.set_options(disk, revision, protected, &extensions).await,
+            R::RenameDisk { disk, revision, name } =>
+                self.rename_disk(owner, disk, revision, name).await,
             R::SetPolicy(change) => self.set_policy(change).await,
             R::AdmitClients { disk, clients } => self.admit(disk, clients).await,
             R::DeleteDisk { name } => self.delete_named(caller, &name).await,
@@ -91,6 +97,7 @@ impl AdminService {
 
             // Nodes.
             R::ReportNode { node } => self.report_node(&node).await,
+            R::ReportDrives { node } => self.report_drives(node).await,
             R::SetDraining { node, draining } => self.set_draining(&node, draining).await,
             R::SetMaintenance { node, duration_ms, force } =>
                 self.set_maintenance(&node, duration_ms, force).await,
@@ -101,6 +108,7 @@ impl AdminService {
 
             // Nested request types.
             R::Access(it) => Ok(Reply::Access(self.answer_access(caller, it).await?.into())),
+            R::AlertLog(it) => Ok(Reply::AlertLog(self.alert_log(caller, *it).await?.into())),
             R::Alerts(it) => Ok(Reply::Alerts(self.answer_webhook(caller, it).await?.into())),
             R::Backup(it) => Ok(Reply::Backup(self.answer_backup(caller, it).await?.into())),
             R::BackupSchedules(it) => self.reply_on_backup_schedules(caller, *it).await,

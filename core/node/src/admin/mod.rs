@@ -4,6 +4,7 @@
 //! request of that version.
 
 mod access;
+mod alert_log;
 mod alerts;
 mod backup;
 mod backup_check;
@@ -18,6 +19,7 @@ mod damage;
 mod disks;
 mod dispatch;
 pub(crate) mod drain;
+mod drives;
 pub(crate) mod endpoint;
 mod erasure;
 mod keys;
@@ -36,6 +38,7 @@ mod policy;
 mod pools;
 mod records;
 mod recovery;
+mod rename;
 mod report;
 pub(crate) mod resize;
 mod savings;
@@ -44,6 +47,7 @@ mod scrub;
 mod secrets;
 mod settings;
 mod shares;
+mod silences;
 pub(crate) mod snapshots;
 mod sources;
 pub(crate) mod split;

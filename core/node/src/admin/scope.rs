@@ -146,6 +146,7 @@ impl AdminService {
             | R::ReportDisks
             | R::ReportDisk { .. }
             | R::ResizeDisk { .. }
+            | R::RenameDisk { .. }
             | R::DeleteDisk { .. }
             | R::DeleteDiskById { .. }
             | R::Access(_)
@@ -161,10 +162,10 @@ impl AdminService {
             R::SetDiskOptions { disk, revision, .. }
             | R::SetPolicy(SetPolicy { disk, revision, .. }) => {
                 // The root applies it only at `revision`, which must not be that of a later owner.
-                if *revision > self.entry_for(owner, *disk).await?.revision {
-                    return Err(changed_meanwhile("disk"));
-                }
-                Ok(())
+                let is_past = *revision <= self.entry_for(owner, *disk).await?.revision;
+                is_past
+                    .then_some(())
+                    .ok_or_else(|| changed_meanwhile("disk"))
             }
             R::AdmitClients { disk, .. } => {
                 self.entry_for(owner, *disk).await?;
@@ -189,6 +190,8 @@ impl AdminService {
             | R::RemoveNode { .. }
             | R::ChangePool { .. }
             | R::Scrub { .. }
+            | R::ReportDrives { .. }
+            | R::AlertLog(_)
             | R::Alerts(_)
             | R::Backup(_)
             | R::BackupSchedules(_)

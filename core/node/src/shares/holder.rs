@@ -124,7 +124,15 @@ pub(super) async fn look_up(
     let listed = proxy.groups().disk_entries(Some(name), ROOT_TIMEOUT).await;
     let mut listed = listed.map_err(|error| root_unavailable(&error))?;
     let is_it = |entry: &DiskEntry| entry.record.disk == disk && entry.options.is_share();
-    let entry = listed.entries.pop().filter(is_it);
+    if !listed.entries.iter().any(is_it) {
+        // The caller's list may predate a rename, and file handles outlive that.
+        let all = proxy.groups().disk_entries(None, ROOT_TIMEOUT).await;
+        listed = all.map_err(|error| root_unavailable(&error))?;
+        listed.entries.retain(|entry| {
+            is_it(entry) && entry.record.state == hedgerow_protocol::DiskState::Ready
+        });
+    }
+    let entry = listed.entries.pop();
     let entry = entry.ok_or(FileError::Stale)?;
     entry.options.check().map_err(unavailable)?;
     Ok((entry, listed.dedicated_proxies().map_err(unavailable)?))

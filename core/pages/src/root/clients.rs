@@ -73,16 +73,23 @@ pub(super) fn report(state: &mut dyn Update, report: &ClientReport) -> Result<Ro
     checked.map_err(|error| invalid(format!("client report: {error}")))?;
     let clients = normalised(&report.clients)?;
     let key = key_of(report);
-    let known = tables::read::<ClientsRow>(state, &key)?;
+    let mut known = tables::read::<ClientsRow>(state, &key)?;
     if let Some(known) = &known
         && known.report.session == report.session
         && known.report.sequence >= report.sequence
     {
         return Ok(RootOutcome::Done);
     }
-    if clients.is_empty() && tables::disk(state, report.disk)?.is_none() {
+    let record = tables::disk(state, report.disk)?;
+    let is_renamed = record.as_ref().is_some_and(|it| it.name != report.name);
+    if clients.is_empty() && (record.is_none() || is_renamed) {
         state.delete(&key)?;
         return Ok(RootOutcome::Done);
+    }
+    if is_renamed && known.is_none() {
+        // The rename has moved this node's clients there, so their admissions are there too.
+        let moved = keys::clients(&report.name, REVERTED, report.session.node);
+        known = tables::read(state, &moved)?;
     }
     let row = ClientsRow {
         report: ClientReport {
@@ -140,6 +147,12 @@ pub(super) fn bar_at_revert(state: &mut dyn Update, record: &DiskRecord) -> Resu
         state.put(&key_of(&row.report), &encode(&row))?;
     }
     Ok(())
+}
+
+/// Bars the clients of a disk from the name that it is giving up, even if it takes that name again.
+pub(super) fn bar_at_rename(state: &mut dyn Update, record: &DiskRecord) -> Result<(), StateError> {
+    bar_at_revert(state, record)?;
+    forget(state, record)
 }
 
 /// Removes the rows of `record` and its predecessors that bar nobody, once it is dropped everywhere.

@@ -250,6 +250,12 @@ fn apply_one(
         RootCommand::ResizeDisk { .. }
         | RootCommand::Resize { .. }
         | RootCommand::CutDone { .. } => apply_resize(state, command),
+        RootCommand::RenameDisk {
+            disk,
+            owner,
+            revision,
+            name,
+        } => super::rename::rename(state, *disk, *owner, *revision, name),
         RootCommand::DeleteDisk { disk } => disks::delete(state, index, *disk),
         RootCommand::DiskDropped { disk, group } => disks::dropped(state, index, *disk, *group),
         RootCommand::Attach { .. }

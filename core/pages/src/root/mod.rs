@@ -29,6 +29,7 @@ mod policy;
 pub mod query;
 mod records;
 pub(crate) mod recovery;
+mod rename;
 mod settings;
 mod shares;
 mod sites;

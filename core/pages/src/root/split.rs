@@ -45,7 +45,7 @@ pub(super) fn begin(
     let (_, moves) = range.halves();
     if 1 << moves.bits > SLOTS_MAX {
         let reason = format!(
-            "{group} has one of {SLOTS_MAX} parts of all containers: there are no smaller ones"
+            "the shard has one of {SLOTS_MAX} parts of all containers: there are no smaller ones"
         );
         return Err(invalid(reason).into());
     }

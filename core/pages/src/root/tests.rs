@@ -88,6 +88,15 @@ fn create(nonce: u64, name: &str) -> RootCommand {
     }
 }
 
+fn rename(disk: &DiskRecord, revision: u64, name: &str) -> RootCommand {
+    RootCommand::RenameDisk {
+        disk: disk.disk,
+        owner: None,
+        revision,
+        name: name.into(),
+    }
+}
+
 fn joining(record: NodeRecord) -> RootCommand {
     RootCommand::JoinAtStart { record, start: 1 }
 }

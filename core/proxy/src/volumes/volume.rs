@@ -469,7 +469,9 @@ impl Volume {
         if self.holds(&disk) {
             return true;
         }
-        let is_known = self.follow_reverts(&disk).await || self.holds(&disk);
+        // A disk is looked up by name and then granted by id, and may be renamed in between.
+        let is_known = disk.record().name == self.name
+            && (self.follow_reverts(&disk).await || self.holds(&disk));
         match is_known {
             true => self.adopt(&disk),
             false => self.proxy.release(disk),

@@ -1,9 +1,11 @@
-//! Tenants create, resize and delete disks at the edge of their quotas, several requests at once,
-//! and try the same on each other's disks.
+//! Tenants create, resize, rename and delete disks at the edge of their quotas, several requests at
+//! once, and try the same on each other's disks.
 //!
 //! Oracle `quota`: a tenant's disks never add up to more than its quota, and at rest its usage is
-//! their sum. Oracle `tenants`: a tenant sees and changes no disk but its own.
+//! their sum. Oracle `tenants`: a tenant sees and changes no disk but its own, and no two disks
+//! share a name.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::join_all;
@@ -48,6 +50,7 @@ pub(super) async fn work(caller: &Caller, tenants: &[Tenant]) {
             match random.below(16) {
                 0 => tenant.raise_quota(caller).await,
                 1..4 => tenant.trespass(caller, &other.kept, &mut random).await,
+                4..7 => tenant.rename(caller, &other.kept, &mut random).await,
                 _ => tenant.use_quota(caller, &mut random).await,
             }
         }
@@ -148,6 +151,9 @@ impl Tenant {
                 ),
             );
         }
+        if BTreeSet::from_iter(disks.iter().map(|disk| &disk.name)).len() < disks.len() {
+            caller.fail("tenants", format!("a name is listed twice: {disks:?}"));
+        }
         let sum: u64 = disks.iter().map(|disk| disk.size_bytes).sum();
         let quota = self.quota_bytes.load(Ordering::Relaxed);
         if sum > quota {
@@ -198,6 +204,22 @@ impl Tenant {
             (None, _) => AdminRequest::Tenancy(creation(caller, &self.name, &suffix, size_bytes)),
             (Some(disk), 0) => AdminRequest::DeleteDiskById { disk: disk.disk },
             (Some(disk), _) => resize(disk, size_bytes),
+        };
+        self.attempt(caller, request).await;
+    }
+
+    /// Gives one of its disks a name that may be taken. If it lacks that disk, it tries `victim`.
+    async fn rename(&self, caller: &Caller, victim: &DiskRecord, random: &mut Random) {
+        let [from, name] = [(); 2].map(|()| format!("{}-{}", self.name, random.below(DISK_NAMES)));
+        let report = AdminRequest::ReportDisk { name: from };
+        let (disk, revision) = match caller.call(Role::Tenant(self.id), report).await {
+            Some(Ok(AdminReply::DiskReport(report))) => (report.view.record.disk, report.revision),
+            _ => (victim.disk, 0),
+        };
+        let request = AdminRequest::RenameDisk {
+            disk,
+            revision,
+            name,
         };
         self.attempt(caller, request).await;
     }

@@ -165,6 +165,7 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
     let on_disk = |action, disk: &VirtualDiskId| Description::new(action, Target::Disk(*disk));
     let on_name = |action, name: &str| Description::new(action, Target::DiskNamed(name.into()));
     let on_node = |action, node: &str| Description::new(action, Target::Node(node.into()));
+    let on_url = |(action, url): (_, String)| Description::named(action, url);
     Some(match request {
         R::CreateDisk { name, size_bytes, policy, .. } => creation(name, *size_bytes, policy),
         R::CreateDiskWithOptions { name, size_bytes, policy, protected, .. } =>
@@ -178,6 +179,7 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::ResizeSeenDisk { disk, from_bytes, size_bytes, .. } => on_disk("disk.resize", disk)
             .with("size_bytes", size_bytes)
             .with("from_bytes", from_bytes),
+        R::RenameDisk { disk, name, .. } => on_disk("disk.rename", disk).with("to", name),
         R::DeleteDisk { name } => Description::named("disk.delete", name),
         R::DeleteDiskById { disk } => on_disk("disk.delete", disk),
         R::SetDiskOptions { disk, protected, .. } =>
@@ -209,7 +211,7 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::Pairs(request) => return describe_pairs(request),
         R::Paths(hedgerow_protocol::PathRequest::ClearReservations { disk, .. }) =>
             on_disk("disk.clear-reservations", disk),
-        R::Paths(_) | R::ShareLocks(_) => return None,
+        R::AlertLog(request) => return describe_silences(request),
         R::Snapshots(request) => return describe_snapshots(request),
         R::Backup(request) => return describe_backup(request),
         R::Buckets(request) => return describe_buckets(request),
@@ -218,14 +220,12 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::BackupSchedules(request) => return describe_backup_schedules(request),
         R::Damage(request) => return describe_damage(request),
         R::Recovery(request) => return describe_recovery(request),
-        R::Monitoring(request) =>
-            return request.describe().map(|(action, url)| Description::named(action, url)),
-        R::Alerts(request) =>
-            return request.describe().map(|(action, url)| Description::named(action, url)),
+        R::Monitoring(request) => return request.describe().map(on_url),
+        R::Alerts(request) => return request.describe().map(on_url),
         R::ListDisks | R::ShowDisk { .. } | R::ReportDisk { .. } | R::ReportDisks
         | R::Status | R::StatusInFull | R::ReportCluster | R::ReportHealth | R::ReportLevels
         | R::ReportSettings | R::ReportNode { .. } | R::RemoveNode { check_only: true, .. }
-        | R::ReportSavings { .. }
+        | R::ReportSavings { .. } | R::ReportDrives { .. } | R::Paths(_) | R::ShareLocks(_)
         | R::Scrub { action: ScrubAction::Follow { .. } | ScrubAction::Latest, .. }
         | R::ListShards | R::ShowSplit | R::Metrics(_) | R::WithErrorCodes { .. } => return None,
     })
@@ -249,6 +249,20 @@ fn describe_mirrors(request: &MirrorRequest) -> Option<Description> {
             A::Resync { full } => on("mirror.resync", name).flag("full", full),
             A::Delete { with_disks } => on("mirror.delete", name).flag("with_disks", with_disks),
         },
+    })
+}
+
+#[rustfmt::skip] // As `describe`.
+fn describe_silences(request: &hedgerow_protocol::AlertLogRequest) -> Option<Description> {
+    use hedgerow_protocol::AlertLogRequest as R;
+    Some(match request {
+        R::Read { .. } | R::RecordFiring(_) | R::RecordEnded(_) => return None,
+        R::Silence { pattern, duration_seconds, covers_critical, comment } =>
+            Description::named("alert.silence", pattern)
+                .with("duration_seconds", duration_seconds)
+                .flag("critical", *covers_critical)
+                .given("comment", Some(comment).filter(|text| !text.is_empty())),
+        R::Unsilence(pattern) => Description::named("alert.unsilence", pattern),
     })
 }
 

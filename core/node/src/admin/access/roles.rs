@@ -74,6 +74,7 @@ fn allowed(request: &AdminRequest) -> Allowed {
         | R::CreateDiskInDataCentres { .. }
         | R::ResizeDisk { .. }
         | R::ResizeSeenDisk { .. }
+        | R::RenameDisk { .. }
         | R::DeleteDisk { .. }
         | R::DeleteDiskById { .. }
         | R::SetDiskOptions { .. }
@@ -88,6 +89,7 @@ fn allowed(request: &AdminRequest) -> Allowed {
         | R::ReportLevels
         | R::ReportSettings
         | R::ReportNode { .. }
+        | R::ReportDrives { .. }
         | R::ListShards
         | R::ShowSplit => Allowed::Viewers,
         R::Scrub { action, .. } => match action {
@@ -126,10 +128,24 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Recovery(request) => allowed_recovery(request),
         R::Buckets(request) => allowed_buckets(request),
         R::Kms(request) => allowed_kms(request),
-        R::Alerts(AlertsRequest::ShowWebhook) => Allowed::Viewers,
-        R::Alerts(AlertsRequest::SetWebhook(_) | AlertsRequest::NoteDelivery { .. }) => {
-            Allowed::Admins
-        }
+        R::Alerts(request) => allowed_webhook(request),
+        R::AlertLog(request) => allowed_alert_log(request),
+    }
+}
+
+fn allowed_webhook(request: &AlertsRequest) -> Allowed {
+    match request {
+        AlertsRequest::ShowWebhook => Allowed::Viewers,
+        AlertsRequest::SetWebhook(_) | AlertsRequest::NoteDelivery { .. } => Allowed::Admins,
+    }
+}
+
+fn allowed_alert_log(request: &hedgerow_protocol::AlertLogRequest) -> Allowed {
+    use hedgerow_protocol::AlertLogRequest as R;
+    match request {
+        R::Read { .. } => Allowed::Viewers,
+        R::Silence { .. } | R::Unsilence(_) => Allowed::Operators,
+        R::RecordFiring(_) | R::RecordEnded(_) => Allowed::Admins,
     }
 }
 

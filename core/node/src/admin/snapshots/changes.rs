@@ -29,8 +29,9 @@ const REVERTS_MAX: usize = 4;
 const UNGUARDED_WARNING: &str = "below feature level 11, a host that still has the disk mounted can \
     write into the reverted data: unmount it everywhere, and run `hedgerow cluster upgrade`";
 
-fn in_use(name: &str, how: &str) -> AdminError {
-    let text = format!("disk {name} is {how}: disconnect its hosts before it is reverted");
+/// `change` is what was to be done to the disk, such as "reverted".
+fn in_use(name: &str, how: &str, change: &str) -> AdminError {
+    let text = format!("disk {name} is {how}: disconnect its hosts before it is {change}");
     AdminError::Refused(RefusalKind::IN_USE, text)
 }
 
@@ -114,7 +115,7 @@ impl AdminService {
                 self.revert_share(&entry.record, command).boxed().await?
             }
             Some(generation) => {
-                self.await_release(&entry.record).await?;
+                self.await_release(&entry.record, "reverted").await?;
                 self.await_logouts(&entry).await?;
                 self.disk_command(command(generation)).await?
             }
@@ -191,9 +192,7 @@ impl AdminService {
         disk: &DiskRecord,
         command: impl Fn(Generation) -> RootCommand,
     ) -> Result<DiskRecord, AdminError> {
-        if let Some(client) = self.clients_of(disk.disk).await.first() {
-            return Err(in_use(&disk.name, &format!("in use by {client}")));
-        }
+        self.refuse_clients(disk, "reverted").await?;
         for _ in 0..REVERTS_MAX {
             let released = self.released_share(disk.disk).await?;
             if !released.attachments.is_empty() {
@@ -204,23 +203,37 @@ impl AdminService {
                 done => return done,
             }
         }
-        Err(in_use(&disk.name, "in use"))
+        Err(in_use(&disk.name, "in use", "reverted"))
+    }
+
+    /// Refuses `change` while a host has a session with the disk.
+    pub(in crate::admin) async fn refuse_clients(
+        &self,
+        disk: &DiskRecord,
+        change: &str,
+    ) -> Result<(), AdminError> {
+        match self.clients_of(disk.disk).await.first() {
+            Some(client) => Err(in_use(&disk.name, &format!("in use by {client}"), change)),
+            None => Ok(()),
+        }
     }
 
     /// Waits until the attachments that `disk` shows have ended, if no host uses the disk.
-    async fn await_release(&self, disk: &DiskRecord) -> Result<(), AdminError> {
+    pub(in crate::admin) async fn await_release(
+        &self,
+        disk: &DiskRecord,
+        change: &str,
+    ) -> Result<(), AdminError> {
         let give_up = self.env.now() + RELEASE_TIMEOUT;
         // A host that has logged in has not attached the disk before its first command.
-        if let Some(client) = self.clients_of(disk.disk).await.first() {
-            return Err(in_use(&disk.name, &format!("in use by {client}")));
-        }
+        self.refuse_clients(disk, change).await?;
         if disk.attachments.is_empty() {
             return Ok(());
         }
         self.release_at(&self.holder_of(disk).await?).await;
         while self.entry(disk.disk).await?.record.generation < after_release(disk) {
             if self.env.now() >= give_up {
-                return Err(in_use(&disk.name, "attached"));
+                return Err(in_use(&disk.name, "attached", change));
             }
             self.env.sleep(RELEASE_PAUSE).await;
         }

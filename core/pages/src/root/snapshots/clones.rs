@@ -247,3 +247,21 @@ pub(super) fn flattened(
     }
     Ok(RootOutcome::Done)
 }
+
+/// Gives the clones of a renamed disk its new name.
+pub(in crate::root) fn rename_parent(
+    state: &mut dyn Update,
+    parent: &DiskRecord,
+) -> Result<(), StateError> {
+    for (key, _) in tables::rows(state, &keys::of_disk(keys::LINK, parent.disk))? {
+        let Some(clone) = tables::disk(state, keys::disk_in(&key)?)? else {
+            continue;
+        };
+        let mut summary = Summary::read(state, clone.disk)?;
+        if let Some(link) = &mut summary.ancestry.parent {
+            link.disk_name.clone_from(&parent.name);
+            summary.write(state, &clone)?;
+        }
+    }
+    Ok(())
+}

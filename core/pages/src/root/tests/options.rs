@@ -201,3 +201,58 @@ fn a_logout_counts_even_if_its_report_is_late_or_overtakes_the_login() {
     root.disk(create(2, "db"));
     assert!(entry(&root, "db").barred.is_empty());
 }
+
+fn renaming() -> (Root, DiskRecord) {
+    let (mut root, feature_level) = (Root::ready(), FEATURE_LEVEL);
+    root.run(RootCommand::Finalise { feature_level });
+    let disk = root.disk(create(1, "db"));
+    (root, disk)
+}
+
+#[test]
+fn a_rename_can_be_repeated_and_undoes_no_later_one() {
+    let (mut root, disk) = renaming();
+    let identity = entry(&root, "db").options.identity;
+    root.disk(rename(&disk, 0, "old"));
+    root.disk(rename(&disk, 0, "old"));
+    root.disk(rename(&disk, 1, "older"));
+    root.refused(rename(&disk, 0, "old"));
+    assert_eq!(entry(&root, "older").options.identity, identity);
+
+    let other = root.disk(create(2, "db"));
+    root.refused(rename(&other, 0, "older"));
+    root.refused(rename(&other, 0, "Not A Name"));
+    root.disk(protect(&other, 0, true));
+    root.refused(rename(&other, 1, "free"));
+    root.run(attach(&disk, session(1, 1), 1));
+    assert!(
+        root.refused(rename(&disk, 2, "free"))
+            .to_string()
+            .contains("in use")
+    );
+}
+
+#[test]
+fn hosts_that_a_renamed_disk_still_had_are_barred_from_its_former_name() {
+    let (mut root, disk) = renaming();
+    root.run(report(&disk, 1, 1, &["vm1"]));
+    root.disk(rename(&disk, 0, "old"));
+    assert!(entry(&root, "old").barred.is_empty());
+    let restored = root.disk(create(2, "restored"));
+    root.disk(rename(&restored, 0, "db"));
+    assert_eq!(entry(&root, "db").barred, ["vm1"]);
+    root.disk(rename(&restored, 1, "restored"));
+    root.disk(rename(&disk, 1, "db"));
+    assert_eq!(entry(&root, "db").barred, ["vm1"]);
+}
+
+#[test]
+fn a_late_report_of_a_renamed_disk_undoes_no_admission() {
+    let (mut root, disk) = renaming();
+    root.run(report(&disk, 1, 1, &["vm1"]));
+    root.disk(rename(&disk, 0, "old"));
+    let successor = root.disk(create(2, "db"));
+    root.disk(admit(&successor, None));
+    root.run(report(&disk, 1, 2, &["vm1", "vm2"]));
+    assert_eq!(entry(&root, "db").barred, ["vm2"]);
+}

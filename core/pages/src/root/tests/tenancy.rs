@@ -441,3 +441,14 @@ fn a_host_nqn_is_stored_only_once_every_replica_accepts_it() {
     });
     root.disk(new_disk(2, 1, tenancy));
 }
+
+#[test]
+fn a_renamed_disk_is_listed_for_its_tenant_under_its_new_name() {
+    let (mut root, feature_level) = (cluster(), FEATURE_LEVEL);
+    root.run(RootCommand::Finalise { feature_level });
+    let first = root.disk(new_disk(1, 1, owned_by(ACME)));
+    root.disk(new_disk(2, 1, owned_by(ACME)));
+    root.disk(rename(&first, 0, "last"));
+    assert_eq!(root.page("", "", Some(ACME)), "d002 last of 2");
+    assert_eq!(root.usage(ACME), (2, 2));
+}
