@@ -91,7 +91,14 @@ pub(crate) async fn inherit(
 ) -> Result<Vec<String>> {
     let present = original(client, source).await?;
     let known = (present.as_ref().map(SourceAccess::of)).or_else(|| source.access.clone());
-    Ok(known.map_or_else(Vec::new, |access| access.apply(env, spec)))
+    let mut warnings = known.map_or_else(Vec::new, |access| access.apply(env, spec));
+    if let Some(renamed) = present.filter(|it| it.disk.name != source.name) {
+        let (then, now) = (&source.name, renamed.disk.name);
+        warnings.push(format!(
+            "this is a backup of the disk that was renamed from {then} to {now}"
+        ));
+    }
+    Ok(warnings)
 }
 
 /// The disk that was backed up, if this cluster still has it.

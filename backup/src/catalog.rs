@@ -6,15 +6,13 @@ use std::collections::btree_map::Entry::Vacant;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use hedgerow_admin::Snapshot;
 use hedgerow_env::{BoxFuture, Scheme, WallTime};
 use hedgerow_protocol::Policy;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::manifest::{
-    Entry, INDEX_BYTES, LEAF_BYTES, MANIFEST_BYTES_MAX, Manifest, SourceDisk, SourceSnapshot,
-    backup_id, id_parts, total_bytes,
+    Entry, INDEX_BYTES, LEAF_BYTES, MANIFEST_BYTES_MAX, Manifest, id_parts, total_bytes,
 };
 use crate::repository::{Marks, damage};
 use crate::{BackupError, IN_FLIGHT, Repository, Result};
@@ -176,40 +174,12 @@ impl Repository {
 
     /// Manifests and checkpoints, in the order of [`Repository::list`].
     pub(crate) async fn catalog(&self, disk: Option<&str>) -> Result<Vec<Item>> {
-        self.catalog_where(&|name, _| disk.is_none_or(|disk| disk == name))
-            .await
-    }
-
-    /// The readable items of `disk` under its name, and those of its `snapshots` under any name. So
-    /// the first backup after a rename is incremental, and keeps the key of its base.
-    pub(crate) async fn catalog_of(
-        &self,
-        disk: &SourceDisk,
-        snapshots: &[Snapshot],
-    ) -> Result<Vec<Item>> {
-        let id_of = |snapshot| backup_id(disk, &SourceSnapshot::of(snapshot));
-        let ends = snapshots
-            .iter()
-            .map(|one| id_of(one).split_off(disk.name.len()));
-        let ends = BTreeSet::from_iter(ends);
-        let is_wanted =
-            |name: &str, id: &str| name == disk.name || ends.contains(&id[name.len()..]);
-        let mut items = self.catalog_where(&is_wanted).await?;
-        let is_ours = |known: &Manifest| known.disk.identity() == disk.identity();
-        items.retain(|item| item.manifest.as_ref().is_some_and(is_ours));
-        Ok(items)
-    }
-
-    /// The items that `is_wanted` accepts by their disk's name and their id.
-    async fn catalog_where(
-        &self,
-        is_wanted: &(dyn Fn(&str, &str) -> bool + Sync),
-    ) -> Result<Vec<Item>> {
         let mut ids = BTreeSet::new();
         // In the order of writing, so that a backup which finishes meanwhile is seen.
         for folder in [UNFINISHED, BACKUPS, COMPLETED] {
             for file in self.store.list(folder).await? {
-                if id_parts(&file.name).is_some_and(|(name, _)| is_wanted(name, &file.name)) {
+                let name = id_parts(&file.name).map(|(name, _)| name);
+                if name.is_some() && (disk.is_none() || name == disk) {
                     ids.insert((file.name, folder != UNFINISHED));
                 }
             }
@@ -222,6 +192,19 @@ impl Repository {
             let known = item.manifest.as_ref();
             (parts, known.map_or(u64::MAX, |known| known.snapshot.id))
         });
+        Ok(items)
+    }
+
+    /// The readable items of the disk with this identity, under `name` or under any name.
+    pub(crate) async fn catalog_of(
+        &self,
+        cluster: &str,
+        id: u64,
+        name: Option<&str>,
+    ) -> Result<Vec<Item>> {
+        let mut items = self.catalog(name).await?;
+        let is_ours = |known: &Manifest| known.disk.cluster == cluster && known.disk.id == id;
+        items.retain(|item| item.manifest.as_ref().is_some_and(is_ours));
         Ok(items)
     }
 

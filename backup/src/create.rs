@@ -192,7 +192,7 @@ impl Repository {
                 let marks = self.marks().await?;
                 let list = || client.list_snapshots(&disk.name, false);
                 let snapshots = client.with_retries(list).await?;
-                let mut items = self.catalog_of(&disk, &snapshots).await?;
+                let mut items = self.earlier(&disk, details.revision, &snapshots).await?;
                 self.apply_marks(&mut items, &marks).await?;
                 let cipher =
                     keys::for_backup(client, &disk, &mut items, (new.full, options.encrypt))
@@ -218,6 +218,24 @@ impl Repository {
             created.warnings.extend(warning);
             Ok(created)
         })
+    }
+
+    /// The earlier backups of `disk`. After a rename, its base and its key are under a former name.
+    async fn earlier(
+        &self,
+        disk: &SourceDisk,
+        revision: u64,
+        snapshots: &[Snapshot],
+    ) -> Result<Vec<Item>> {
+        let named = self
+            .catalog_of(&disk.cluster, disk.id, Some(&disk.name))
+            .await?;
+        let mut manifests = named.iter().flat_map(|item| &item.manifest);
+        // The search reads every manifest. A rename raises the revision, so most disks are spared.
+        match revision == 0 || manifests.any(|it| it.snapshot.among(snapshots).is_some()) {
+            true => Ok(named),
+            false => self.catalog_of(&disk.cluster, disk.id, None).await,
+        }
     }
 
     /// The id of the repository, which is created unless an earlier one of `disk` has vanished from

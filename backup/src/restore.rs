@@ -246,7 +246,7 @@ impl Repository {
             // Outside `work`, which is dropped if the lock is lost.
             let created = OnceLock::new();
             let work = async {
-                let item = self.choose(which).await?;
+                let item = self.choose(client, which).await?;
                 let problem = item.problem.as_deref().unwrap_or_default();
                 let readable = item.manifest.as_ref().filter(|_| item.is_finished);
                 let manifest = if skips { readable } else { item.good() };
@@ -298,11 +298,18 @@ impl Repository {
         })
     }
 
-    async fn choose(&self, which: &str) -> Result<Item> {
+    async fn choose(&self, client: &AdminClient, which: &str) -> Result<Item> {
         if which.contains('_') {
             return self.finished(which).await;
         }
         let mut items = self.catalog(Some(which)).await?;
+        if items.is_empty()
+            && let Ok(renamed) = client.find_disk(which).await
+        {
+            items = self
+                .catalog_of(&client.cluster_id().await?, renamed.id, None)
+                .await?;
+        }
         items.retain(|item| item.is_finished);
         let manifests = items.iter().flat_map(|item| &item.manifest);
         let clusters: BTreeSet<&String> = manifests.map(|known| &known.disk.cluster).collect();

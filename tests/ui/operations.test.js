@@ -100,7 +100,7 @@ test("mail says why it fails, and arrives with the right password", async () => 
 });
 
 test("a node's page shows its drives as text, and a failing one raises an alert", async () => {
-  await until(() => ask("status").alerts.some(({ id }) => id === "drive_failing:node-2:WORN-1"));
+  await until(() => ask("status").alerts.some(({ id }) => id === "drive_failing:node-2/WORN-1"));
   await visit("nodes/node-2", "node-2");
   const rows = page.getByRole("table", { name: "Drives" }).getByRole("row");
   await rows.filter({ hasText: /sda.*pool-0.*<b>Mock<\/b>.*WORN-1.*Failing/ }).waitFor();
@@ -115,8 +115,17 @@ test("a lost node is mailed, its disk is listed first, and its loss is accepted"
   const writes = Array.from({ length: 16 }, (_, gib) => ["-c", `write ${gib}G 4k`]).flat();
   const url = `iscsi://${host(1)}/iqn.2026-11.io.hedgerow:single/0`;
   execFileSync("qemu-io", ["-f", "raw", ...writes, url]);
+  await until(() => ask("alert history drive_failing").total > 0);
   nodes[1].kill("SIGKILL");
   await until(() => inbox.some(({ text }) => text.includes("node node-2 is down")));
+  await visit("alerts", "Alerts");
+  // The node cannot report its drive any more, and that resolves nothing.
+  await button("Silence drive_failing:node-2/WORN-1").click();
+  await dialog.getByLabel("Comment").fill("<b>ordered</b>");
+  await dialog.getByRole("button", { name: "Silence", exact: true }).click();
+  await page.getByText(/^Silenced until/).waitFor();
+  await page.getByRole("table", { name: "Silences" }).getByText("<b>ordered</b>").waitFor();
+  await page.getByRole("table", { name: "History" }).getByText("Node node-2 is down").waitFor();
   const listed = page.getByRole("table").getByRole("link");
   await visit("disks?sort=health", "Disks");
   assert.deepEqual(await listed.allInnerTexts(), ["single", "empty"]);

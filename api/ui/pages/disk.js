@@ -219,8 +219,8 @@ function refusedClient({ name }, client) {
     });
   const action = may("operate") && html`<${Button} kind="small" onClick=${ask}>Admit<//>`;
   return html`<${Notice} key=${client} tone="warn" action=${action}>
-    <code>${client}</code> is refused, because it used a disk of this name that was deleted or
-    reverted.
+    <code>${client}</code> is refused, because it used a disk of this name that was deleted,
+    renamed or reverted.
   <//>`;
 }
 

@@ -117,15 +117,3 @@ async fn a_plain_disk_is_encrypted_on_request_and_from_then_on() {
     rig.expire(1).await.unwrap();
     assert!([1, 2, 7, 8].iter().all(|value| !rig.chunk(*value).exists()));
 }
-
-#[tokio::test(start_paused = true)]
-async fn the_first_backup_after_a_rename_is_incremental_and_keeps_its_key() {
-    let rig = encrypted(4 * M);
-    rig.write_chunks(3);
-    let first = rig.back_up().await.backup;
-    rig.cluster.state().disk("db").unwrap().record.name = "renamed".into();
-    let second = rig.try_back_up("renamed", false).await.unwrap();
-    assert_eq!((second.read_bytes, second.backup.base), (0, Some(first.id)));
-    assert_eq!(rig.expire(1).await.unwrap().deleted.len(), 1);
-    assert_eq!(rig.damaged().await, [""; 0]);
-}

@@ -46,7 +46,6 @@ const SIGNATURES: [(usize, &[u8], Format); 19] = [
     (0, b"conectix", VHD),
     (64, b"\x7f\x10\xda\xbe", Format::Virtual("vdi")),
     (0, b"QED\0", Format::Virtual("qed")),
-    (0, b"# Disk DescriptorFile", Format::Descriptor),
     (0, b"\x1f\x8b\x08", Format::Compressed("gzip")),
     (0, b"\xfd7zXZ\0", Format::Compressed("xz")),
     (0, b"\x28\xb5\x2f\xfd", Format::Compressed("zstd")),
@@ -72,9 +71,18 @@ impl Format {
         match found.map_or(Self::Raw, |(_, _, format)| *format) {
             Self::Virtual(driver) if names_another_file(driver, head) => NAMES_FILE,
             Self::Raw if is_web_page(head) => WEB_PAGE,
+            Self::Raw if is_descriptor(head) => Self::Descriptor,
             format => format,
         }
     }
+}
+
+/// People edit descriptors, so the encoding varies, and the opening comment may be gone.
+fn is_descriptor(head: &[u8]) -> bool {
+    let text = crate::snitch::text::decode(head);
+    let text = text.split('\0').next().unwrap_or_default().trim_start();
+    let has = |key| text.lines().any(|line| line.trim_start().starts_with(key));
+    text.starts_with("# Disk DescriptorFile") || has("version") && has("createType")
 }
 
 fn is_web_page(head: &[u8]) -> bool {

@@ -388,8 +388,8 @@ pub(super) fn refusal_notice(details: &DiskDetails, options: &ClientOptions) -> 
     }
     let name = &details.disk.name;
     let mut lines = vec![format!(
-        "These clients were connected when a disk called {name} was deleted or reverted, and are \
-         refused:"
+        "These clients were connected when a disk called {name} was deleted, renamed or reverted, \
+         and are refused:"
     )];
     let clients = details.refused_clients.iter();
     lines.extend(clients.map(|client| format!("  {client}")));

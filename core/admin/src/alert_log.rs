@@ -1,7 +1,7 @@
 //! When alerts started and ended, and which are silenced.
 //!
-//! Invariant: the cluster's status alone decides which alerts are firing. The log only adds their
-//! start, and a silence hides none from a list.
+//! Invariant: a silence hides no alert from a list, and a node that stops answering does not end
+//! the alerts about its drives.
 
 use hedgerow_env::WallTime;
 use hedgerow_protocol::{
@@ -53,6 +53,25 @@ impl Alert {
         let is_critical = self.severity == Severity::Critical;
         AlertRecord::new(&self.id, is_critical, &self.message, started)
     }
+}
+
+/// The logged alerts that only the `silent` nodes could end.
+pub(crate) fn unreported(log: &AlertLogReply, silent: &[&str]) -> Vec<Alert> {
+    use AlertKind as K;
+    let kinds = [
+        K::DriveFailing,
+        K::PoolFailed,
+        K::NearlyFull,
+        K::CertificateExpiring,
+    ];
+    let carried = |logged: &AlertRecord| {
+        let (name, subject) = logged.id.split_once(':')?;
+        let kind = kinds.into_iter().find(|kind| kind.name() == name)?;
+        let (node, _) = subject.split_once('/')?;
+        let message = format!("{} (before the node stopped answering)", logged.message);
+        (silent.contains(&node)).then(|| Alert::new(kind, Severity::Warning, subject, message))
+    };
+    log.alerts.iter().filter_map(carried).collect()
 }
 
 /// An alert in the history.

@@ -157,7 +157,7 @@ fn alert(condition: &Condition) -> Alert {
         (None, ConditionCause::MTU) => (AlertKind::MtuMismatch, node, text),
         (None, ConditionCause::DRIVE_HUNG) => (AlertKind::DriveHung, node, text),
         (None, ConditionCause::DRIVE_FAILING) => {
-            let subject = format!("{node}:{}", condition.drive().unwrap_or_default());
+            let subject = format!("{node}/{}", condition.drive().unwrap_or_default());
             return Alert::new(AlertKind::DriveFailing, severity, &subject, text);
         }
         (None, _) => (AlertKind::IoBlocked, node, text),

@@ -506,8 +506,18 @@ impl AdminClient {
         if status.feature_level >= hedgerow_protocol::LEVEL_MIRRORS {
             // A failure must not read as the end of the mirrors' alerts.
             alerts.extend(crate::mirror_alerts(&self.list_mirrors().await?));
-            alerts.sort_by_key(|alert| (alert.severity, alert.kind));
         }
+        let unknown = status
+            .pools
+            .iter()
+            .filter(|it| it.state == PoolState::Unknown);
+        let silent = Vec::from_iter(unknown.map(|pool| pool.node.as_str()));
+        if !silent.is_empty() && status.feature_level >= hedgerow_protocol::LEVEL_OPERATIONS {
+            let mut carried = crate::alert_log::unreported(&self.read_alert_log().await?, &silent);
+            carried.retain(|one| alerts.iter().all(|alert| alert.id != one.id));
+            alerts.extend(carried);
+        }
+        alerts.sort_by_key(|alert| (alert.severity, alert.kind));
         Ok(ClusterStatus {
             split: self.current_split().await?,
             alerts,

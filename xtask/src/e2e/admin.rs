@@ -21,7 +21,7 @@ struct Operator(Cluster);
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     // No file system has the last node's capacity.
-    let plan = Cluster::plan(folder).serve(0, &[Iscsi]);
+    let plan = Cluster::plan(folder).key_file().serve(0, &[Iscsi]);
     let plan = plan.configure(2, |config| config.pools[0].capacity = "512Pi");
     let mut operator = Operator(step("start three nodes", || plan.start())?);
     step("status shows space, and warns of a capacity", || {
@@ -36,6 +36,9 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         operator.admission()
     })?;
     step("a clone takes its parent's name", || operator.renaming())?;
+    step("backups follow a renamed disk", || {
+        operator.renamed_backups(folder)
+    })?;
     step("a new cluster needs no upgrade", || {
         let levels = operator.0.ask("cluster upgrade")?;
         ensure!(
@@ -107,6 +110,30 @@ impl Operator {
         qemu::io(&url, &["read -P 1 0 1M"])?;
         qemu::io(&former, &["read -P 2 0 1M"])?;
         self.refused("disk show copy", "not_found")
+    }
+
+    fn renamed_backups(&self, folder: &Path) -> anyhow::Result<()> {
+        let target = folder.join("backups").display().to_string();
+        let ask = |line: &str| self.0.ask(&line.replace("TARGET", &target));
+        let first = ask("backup create vm TARGET --encrypt")?;
+        ask("disk rename vm vm2")?;
+        let second = ask("backup create vm2 TARGET")?;
+        ensure!(
+            second["backup"]["base"] == first["backup"]["id"],
+            "{second}"
+        );
+        let base = second["backup"]["snapshot"]
+            .as_str()
+            .context("no snapshot")?;
+        ask(&format!("snapshot delete vm2@{base} --force"))?;
+        ask("disk rename vm2 vm3")?;
+        ask("disk set vm3 --allow-ip 127.0.0.0/8")?;
+        let restored = ask("backup restore TARGET vm3 restored")?;
+        ensure!(restored.to_string().contains("127.0.0.0/8"), "{restored}");
+        qemu::io(&url_of(&restored)?, &["read -P 1 0 1M"])?;
+        let third = ask("backup create vm3 TARGET")?;
+        ensure!(third["backup"]["master_key"].is_string(), "{third}");
+        Ok(())
     }
 
     fn fresh_status(&self) -> anyhow::Result<()> {

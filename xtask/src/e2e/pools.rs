@@ -110,7 +110,7 @@ impl Site {
         })?;
         self.cluster.wait_until("status", |status| {
             let mut alerts = list(status, "alerts").iter();
-            alerts.any(|alert| alert["id"] == "drive_failing:node-2:WORN-1")
+            alerts.any(|alert| alert["id"] == "drive_failing:node-2/WORN-1")
         })?;
         let text = expected(&mut self.cluster.command("pool drives node-2 --unused"))?;
         ensure!(text.contains("SPARE-2") && !text.contains("WORN"), "{text}");

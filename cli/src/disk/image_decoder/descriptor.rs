@@ -38,7 +38,7 @@ impl Decoder {
             length <= DESCRIPTOR_BYTES_MAX,
             "it is too long for a VMDK descriptor"
         );
-        let text = String::from_utf8_lossy(&text);
+        let text = crate::snitch::text::decode(&text);
         let extents = parse(&text)?;
         let sizes = extents.iter().map(|extent| extent.size_bytes);
         let size_bytes = sizes.fold(0, u64::saturating_add);
@@ -64,7 +64,10 @@ impl Decoder {
 fn parse(descriptor: &str) -> anyhow::Result<Vec<FlatExtent<'_>>> {
     let mut extents = Vec::new();
     // VMware pads a descriptor to whole sectors.
-    let lines = descriptor.trim_end_matches('\0').lines().map(str::trim);
+    let lines = descriptor
+        .trim_end_matches(['\0', '\n', ' '])
+        .lines()
+        .map(str::trim);
     for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
         match line.split_once('=').filter(|(key, _)| !key.contains('"')) {
             Some((key, _)) => ensure!(

@@ -25,6 +25,12 @@ struct Member {
 }
 
 impl Member {
+    /// A large file may be split into chunks, whose names end in nine digits.
+    fn is_chunk(&self) -> bool {
+        let end = self.name.rsplit('.').next().unwrap_or_default();
+        end.len() == 9 && end.bytes().all(|byte| byte.is_ascii_digit())
+    }
+
     fn is_disk(&self) -> bool {
         let name = self.name.to_ascii_lowercase();
         let name = name.rsplit('/').next().unwrap_or_default();
@@ -62,6 +68,10 @@ fn only_disk(members: &[Member]) -> anyhow::Result<&Member> {
     let disks = Vec::from_iter(members.iter().filter(|member| member.is_disk()));
     let names = Vec::from_iter(disks.iter().map(|disk| format!("{:?}", disk.name))).join(", ");
     match disks[..] {
+        _ if disks.iter().any(|disk| disk.is_chunk()) => bail!(
+            "the OVA splits a disk into chunks: {names}. Unpack it with `tar -xf`, join the chunks \
+             with `cat`, and import the result"
+        ),
         [disk] if disk.is_plain => Ok(disk),
         [_] => bail!("the OVA's disk {names} is not stored as a plain file"),
         [] => bail!("no file in the OVA is named like a disk image: `tar -tf` lists its files"),

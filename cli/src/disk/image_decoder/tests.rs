@@ -105,6 +105,7 @@ fn an_ova_must_hold_exactly_one_whole_disk() {
     let import = |names: &[&str], data: &[u8]| folder.file(&archive(names, data));
     let both = r#"2 disks: "a.vmdk", "b.vmdk.gz""#;
     refused(import(&["a.ovf", "a.vmdk", "b.vmdk.gz"], b""), both);
+    refused(import(&["a.ovf", "a.vmdk.000000000"], b""), "chunks");
     refused(import(&["a.ovf"], b""), "no file in the OVA");
     refused(import(&["a.vmdk"], b""), "it is an archive");
     refused(import(&["a.ovf"; 600], b""), "too many files");
@@ -159,4 +160,15 @@ fn a_descriptor_reaches_no_other_file() {
     refused(folder.pipe(&good, false), LONE_DESCRIPTOR);
     let ova = archive(&["a.ovf", "a.vmdk"], &good);
     refused(folder.file(&ova), LONE_DESCRIPTOR);
+}
+
+#[test]
+fn an_edited_descriptor_is_not_taken_for_a_raw_image() {
+    let folder = Folder::new(4);
+    folder.write("vm/a.vmdk", &[7; 512]);
+    let text = "\u{feff}\r\nversion=1\r\ncreateType=\"vmfs\"\r\nRW 1 VMFS \"a.vmdk\"\r\n\0\0\r";
+    let wide = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    for saved in [text.as_bytes(), &text.as_bytes()[3..], &wide] {
+        assert_eq!(folder.file(saved).unwrap(), [7; 512]);
+    }
 }

@@ -17,6 +17,11 @@ impl AdminService {
         name: String,
     ) -> Result<AdminReply, AdminError> {
         self.check_level(LEVEL_OPERATIONS).await?;
+        if matches!(name.as_str(), "." | "..") {
+            return Err(AdminError::invalid(format!(
+                "name {name:?}: a URL's path cannot hold it"
+            )));
+        }
         let entry = self.entry_for(owner, disk).await?;
         // The root answers a retry as done, and refuses a bucket or a mirrored disk.
         let options = &entry.options;

@@ -90,7 +90,10 @@ impl AdminService {
             )));
         }
         let mut silence = SilenceRecord::default();
-        (silence.pattern, silence.covers_critical) = (pattern, covers_critical);
+        let always_critical = [AlertKind::NoQuorum, AlertKind::DataUnavailable];
+        let is_named = |kind: &AlertKind| pattern.starts_with(kind.name());
+        silence.covers_critical = covers_critical || always_critical.iter().any(is_named);
+        silence.pattern = pattern;
         (silence.comment, silence.author) = (comment, caller.name.clone());
         silence.expires = WallTime(self.env.cluster_time().estimate.0 + duration_seconds * 1000);
         let set = |_| Ok(Some(silence.clone()));

@@ -172,6 +172,17 @@ impl Stores {
                 "{directory} {CONFIGURED_OTHERWISE}: raise its capacity there first"
             ));
         }
+        let size = self
+            .env
+            .timeout(LOOK_TIMEOUT, self.env.disk().total_bytes(directory));
+        if let Ok(Ok(Some(size))) = size.await
+            && wanted > size
+        {
+            let size = hedgerow_env::ByteCount(size);
+            return Err(format!(
+                "the file system of {directory} holds only {size}: grow it first"
+            ));
+        }
         self.check_beside_others(&grown)?;
         let mut pools = self.listed();
         if let Some(own) = pools.iter_mut().find(|it| it.directory() == directory) {
