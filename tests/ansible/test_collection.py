@@ -88,6 +88,25 @@ def test_a_second_run_changes_nothing(controller: Controller) -> None:
     assert controller.site().recap("changed") == {"node-1": 0, "node-2": 0, "node-3": 0}
 
 
+def test_a_host_needs_no_ansible_host(controller: Controller) -> None:
+    everyone = controller.hosts
+    controller.hosts = {"10.0.0.102": {"hedgerow_drives": ["/dev/vdb"]}}
+    assert controller.site().recap("changed") == {"10.0.0.102": 0}
+    controller.hosts = everyone
+
+
+def test_a_lost_key_file_and_a_revoked_token_are_replaced(controller: Controller) -> None:
+    token_name = controller.secrets / "token-name"
+    revoked = token_name.read_text().strip()
+    controller.hedgerow("token revoke", revoked)
+    controller.on(1, "mv /etc/hedgerow/master.keys /root")
+    controller.site("--limit", "node-1", refusal="No member in this run has")
+    controller.site()
+    controller.on(1, "cmp /etc/hedgerow/master.keys /root/master.keys")
+    assert controller.on(1, "stat -c %U:%a /etc/hedgerow/master.keys") == "hedgerow:600"
+    assert token_name.read_text().strip() != revoked
+
+
 def test_drives_that_are_not_empty_are_refused_and_stay_intact(controller: Controller) -> None:
     images = {name: controller.plug_in(2, f"/dev/{name}", SMALL_BYTES) for name in "abcd"}
     controller.on(2, "mkfs.ext4 -q /dev/a")
@@ -130,6 +149,13 @@ def test_a_new_first_host_founds_no_second_cluster(controller: Controller) -> No
     controller.hosts = {"node-4": everyone["node-4"]}
     controller.site(refusal="belongs to an existing one")
     controller.hosts = everyone
+    controller.on(4, "test ! -e /etc/hedgerow")
+
+
+def test_a_host_name_for_a_loopback_address_is_refused(controller: Controller) -> None:
+    controller.on(4, "echo 127.0.1.1 own.test >> /etc/hosts")
+    refusal = "own.test resolves to 127.0.1.1"
+    controller.site("--limit", "node-4", refusal=refusal, hedgerow_address="own.test")
     controller.on(4, "test ! -e /etc/hedgerow")
 
 

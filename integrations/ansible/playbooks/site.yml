@@ -83,9 +83,14 @@
           hedgerow.storage.server_service:
             pools: "{{ hedgerow_prepared.pools }}"
 
+    # If the inventory sets no ansible_host, a task delegated to localhost sees it as "localhost".
+    - name: Determine the URL of the API
+      ansible.builtin.set_fact:
+        hedgerow_api_url: "https://{{ '[%s]' % client_address if ':' in client_address else client_address }}:7480"
+
     - name: Create the disks of the inventory
       hedgerow.storage.disk:
-        api_url: "https://{{ '[%s]' % client_address if ':' in client_address else client_address }}:7480"
+        api_url: "{{ hedgerow_api_url }}"
         api_token_file: "{{ secrets }}/token"
         ca_file: "{{ secrets }}/ca.pem"
         name: "{{ item.name }}"

@@ -2,6 +2,7 @@
 # Decides, before anything changes, whether there is a cluster or one may be founded.
 - name: Inspect the server
   hedgerow.storage.server_info:
+    addresses: ["{{ address }}", "{{ client_address }}"]
   register: hedgerow_server
 
 - name: Find the members

@@ -1,10 +1,13 @@
 ---
 # One member that answers issues the tokens. The first node has the admin credential.
-- name: Choose a member that answers
+- name: Choose a member that answers and has not lost its key file
   ansible.builtin.set_fact:
     hedgerow_sponsor: "{{ (with_credential + serving) | first | default('') }}"
   vars:
-    serving: "{{ ansible_play_hosts | select('in', hedgerow_members) }}"
+    members: "{{ ansible_play_hosts | select('in', hedgerow_members) }}"
+    serving: >-
+      {{ members | zip(members | map('extract', hostvars, ['hedgerow_server', 'lacks_key_file']))
+         | rejectattr(1) | map('first') }}
     with_credential: >-
       {{ serving | zip(serving | map('extract', hostvars, ['hedgerow_server', 'has_credential']))
          | selectattr(1) | map('first') }}
@@ -12,7 +15,9 @@
 - name: Require such a member
   ansible.builtin.assert:
     that: hedgerow_sponsor | length > 0
-    fail_msg: No member of the cluster answers.
+    fail_msg: >-
+      {{ 'No member in this run has /etc/hedgerow/master.keys. Include a member that has it, or restore it on one.'
+         if ansible_play_hosts | intersect(hedgerow_members) else 'No member of the cluster answers.' }}
     quiet: true
 
 - name: Get the secrets
@@ -32,6 +37,18 @@
     - name: Show the error that no_log has hidden
       ansible.builtin.fail:
         msg: "{{ hedgerow_issued.msg | default('Reading the secrets failed.') }}"
+
+- name: Restore a missing key file
+  ansible.builtin.copy:
+    content: "{{ hostvars[hedgerow_sponsor].hedgerow_issued.files['master.keys'] }}"
+    dest: /etc/hedgerow/master.keys
+    owner: hedgerow
+    group: hedgerow
+    mode: "0600"
+    force: false
+  when: hedgerow_server.lacks_key_file
+  diff: false
+  no_log: true
 
 - name: Save the secrets on the controller
   when: inventory_hostname == hedgerow_sponsor

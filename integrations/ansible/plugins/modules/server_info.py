@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import ipaddress
+import re
+import socket
+
 from ..module_utils import server as files
+from ..module_utils.errors import Failure
 from ..module_utils.server import Json, Server, main_of
 
 DOCUMENTATION = """
@@ -10,7 +15,33 @@ module: server_info
 short_description: Report whether a server has the package, a node or traces of one
 description: Report whether a server has the package, a node or traces of one.
 author: The Hedgerow authors
+options:
+  addresses:
+    description: Where a new node would listen. A host name for a loopback address is refused.
+    type: list
+    elements: str
+    default: []
 """
+
+
+def _refuse_loopback_name(address: str) -> None:
+    """Debian maps a server's own name to 127.0.1.1, where no other host would reach the node."""
+    try:
+        resolved = socket.getaddrinfo(address, None)[0][4][0]
+    except (socket.gaierror, UnicodeError):
+        # The command line accepts more forms of an address, and reports an invalid one.
+        return
+    if ipaddress.ip_address(resolved).is_loopback and address not in (resolved, "localhost"):
+        raise Failure(
+            f"{address} resolves to {resolved} on this server, which no other host can reach. "
+            "Correct /etc/hosts, or use IP addresses in hedgerow_address and "
+            "hedgerow_client_address"
+        )
+
+
+def _lacks_key_file() -> bool:
+    pattern = rf"""(?m)^\s*file\s*=\s*["']{re.escape(str(files.KEY_FILE))}["']"""
+    return bool(re.search(pattern, files.read(files.CONFIG))) and not files.KEY_FILE.exists()
 
 
 def inspect(server: Server) -> Json:
@@ -22,6 +53,9 @@ def inspect(server: Server) -> Json:
             msg=f"{files.CONFIG} exists, but {files.NODE_CREDENTIAL} does not. "
             "Secure the cluster or rejoin this node by hand first"
         )
+    if not is_member:
+        for address in server.params["addresses"]:
+            _refuse_loopback_name(address)
     return {
         "changed": False,
         "installed": server.is_installed(),
@@ -30,11 +64,13 @@ def inspect(server: Server) -> Json:
         "used": bool(traces) and not files.FOUNDING.exists(),
         "authority": "".join(files.authority().split()),
         "has_credential": files.ADMIN_CREDENTIAL.exists(),
+        "lacks_key_file": _lacks_key_file(),
     }
 
 
 def main() -> None:
-    main_of({}, inspect, has_check_mode=True)
+    options = {"addresses": {"type": "list", "elements": "str", "default": []}}
+    main_of(options, inspect, has_check_mode=True)
 
 
 if __name__ == "__main__":
