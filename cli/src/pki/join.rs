@@ -95,6 +95,7 @@ pub(super) async fn run(
     let mut layout = layout.clone();
     layout.listen = layout.listen.or_else(|| local_address(&ticket.addresses));
     let (mut site, capacities) = Site::plan(config, &layout, logging).await?;
+    check_reachable(&site.node.advertise, &ticket.addresses)?;
     let (credential, seeds) = obtain(&ticket, &site, logging).await?;
     ensure!(
         seeds.iter().any(|seed| *seed != site.node.advertise),
@@ -116,6 +117,18 @@ pub(super) async fn run(
     super::setup::create_config(config, &text)?;
     std::fs::remove_file(site.pending_key())?;
     Ok(Outcome::of(&site)?.then_each(advice).then_start())
+}
+
+/// Debian resolves a server's own name to 127.0.1.1, where no other server would reach the node.
+fn check_reachable(own: &str, cluster: &[String]) -> anyhow::Result<()> {
+    let is_on_loopback =
+        |addresses: &[String]| local_address(addresses).map(|source| inherit::is_loopback(&source));
+    ensure!(
+        (is_on_loopback(&[own.into()]), is_on_loopback(cluster)) != (Some(true), Some(false)),
+        "{own} is a loopback address on this server, so the other nodes could not reach it: give \
+         its IP address with --listen"
+    );
+    Ok(())
 }
 
 async fn certify_existing(

@@ -172,6 +172,7 @@ fn node_that_never_starts(servers: &Servers) -> anyhow::Result<()> {
         "hedgerow cluster join {} {site} --config absent.toml",
         text("token")
     );
+    servers.refused(1, &join.replace("10.0.0.5", "127.0.1.1"), "loopback")?;
     servers.run(1, &join)?;
     let list = "hedgerow disk list --credential absent/tls/node.pem";
     servers.run(1, list)?;
