@@ -162,6 +162,7 @@ impl Repository {
             progress.doing("preparing the backup");
             client.check_snapshot_level().await?;
             let details = client.show_disk(&new.disk).await?;
+            let revision = details.revision();
             let (access, disk) = (Some(SourceAccess::of(&details)), details.disk);
             let bucket = (client.shape_for_backup(&disk).await?).map(|shape| SourceBucket {
                 partitions: shape.partitions,
@@ -192,7 +193,7 @@ impl Repository {
                 let marks = self.marks().await?;
                 let list = || client.list_snapshots(&disk.name, false);
                 let snapshots = client.with_retries(list).await?;
-                let mut items = self.earlier(&disk, details.revision, &snapshots).await?;
+                let mut items = self.earlier(&disk, revision, &snapshots).await?;
                 self.apply_marks(&mut items, &marks).await?;
                 let cipher =
                     keys::for_backup(client, &disk, &mut items, (new.full, options.encrypt))

@@ -110,6 +110,17 @@ impl Attempt<'_> {
         Ok(here.find_map(|it| it.last_good))
     }
 
+    /// A backup finds its disk by name. The job's key ends in the id of the disk that is meant.
+    fn check_is_of_job(&self, backup: &Backup) -> Result<()> {
+        let id = backup.disk_id.unwrap_or(0).to_be_bytes();
+        match self.job.key.ends_with(&id) {
+            true => Ok(()),
+            false => Err(BackupError::invalid(
+                "another disk took this disk's name as its backup began",
+            )),
+        }
+    }
+
     /// Sets `good` before it deletes old backups.
     async fn work(&self, good: &mut Option<(String, WallTime)>) -> Result<()> {
         let (client, schedule, progress) = (self.client, &self.job.schedule, &self.progress);
@@ -149,15 +160,7 @@ impl Attempt<'_> {
         let made = repository
             .create_with(client, &new, options, progress)
             .await?;
-        // The key of a disk's job ends in the disk's id.
-        if !self
-            .job
-            .key
-            .ends_with(&made.backup.disk_id.unwrap_or(0).to_be_bytes())
-        {
-            let text = format!("another disk took the name {disk} as its backup began");
-            return Err(BackupError::invalid(text));
-        }
+        self.check_is_of_job(&made.backup)?;
         *good = Some((made.backup.id.clone(), made.taken));
         rule.disk = Some(new.disk);
         let expiry = repository.expire_boxed(&rule, Some(&made.backup), self.collects, progress);

@@ -39,7 +39,7 @@ const VHD: Format = Format::Refused(
 );
 
 /// The offset and the bytes of each signature.
-const SIGNATURES: [(usize, &[u8], Format); 19] = [
+const SIGNATURES: [(usize, &[u8], Format); 18] = [
     (0, b"QFI\xfb", Format::Virtual("qcow2")),
     (0, b"KDMV", Format::Virtual("vmdk")),
     (0, b"vhdxfile", Format::Virtual("vhdx")),

@@ -255,6 +255,12 @@ impl From<DiskReport> for DiskDetails {
 }
 
 impl DiskDetails {
+    /// How often its name, policy or access rules have been changed.
+    #[must_use]
+    pub const fn revision(&self) -> u64 {
+        self.revision
+    }
+
     /// From a node before protocol version 4. Its cluster is at feature level 1, where disks have
     /// no options.
     fn of_old_node(view: DiskView) -> Self {

@@ -162,10 +162,8 @@ impl AdminService {
             R::SetDiskOptions { disk, revision, .. }
             | R::SetPolicy(SetPolicy { disk, revision, .. }) => {
                 // The root applies it only at `revision`, which must not be that of a later owner.
-                let is_past = *revision <= self.entry_for(owner, *disk).await?.revision;
-                is_past
-                    .then_some(())
-                    .ok_or_else(|| changed_meanwhile("disk"))
+                let is_ahead = *revision > self.entry_for(owner, *disk).await?.revision;
+                (!is_ahead).then_some(()).ok_or(changed_meanwhile("disk"))
             }
             R::AdmitClients { disk, .. } => {
                 self.entry_for(owner, *disk).await?;
