@@ -256,12 +256,17 @@ class Notifications(Guard):
         eventually(subject.read)
         subject.fill(key)
 
-        def settings_once_drained():
+        def settings_once_tried():
             settings = json.loads(subject.owner.rest("GET", f"/buckets/{name}/settings"))
-            assert settings["event_queue"]["queued"] == 0
+            queue = settings["event_queue"]
+            if settings["notifications"] and subject.role != self.original.role:
+                # The destination is the former owner's, so the new owner's events wait.
+                assert queue["queued"] > 0 and "tenant" in str(queue["failures"]), queue
+            else:
+                assert queue["queued"] == 0
             return settings
 
-        rules, heard = eventually(settings_once_drained)["notifications"], self.webhook.keys(name)
+        rules, heard = eventually(settings_once_tried)["notifications"], self.webhook.keys(name)
         if subject == self.original:
             assert {"queued", key} <= set(heard)
         elif name == self.original.name:

@@ -7,7 +7,7 @@ import zlib
 
 import pytest
 import requests
-from harness import HTTP, HTTPS, MIB, THIRD, client, keys, noise, read, refused, send
+from harness import DOMAIN, HTTP, HTTPS, MIB, THIRD, client, keys, noise, read, refused, send
 
 AWKWARD_KEYS = [
     "a b",
@@ -185,3 +185,15 @@ def test_acls_and_policies_open_only_what_they_name(s3, bucket):
     s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy))
     assert anonymous() == [200, 403, 200]
     assert send("PUT", f"{HTTP}/{bucket}/site/b", b"x").status == 403
+
+
+def test_a_storage_class_reads_back(s3, bucket):
+    s3.put_object(Bucket=bucket, Key="k", Body=b"x", StorageClass="STANDARD_IA")
+    assert s3.head_object(Bucket=bucket, Key="k")["StorageClass"] == "STANDARD_IA"
+    assert s3.list_objects_v2(Bucket=bucket)["Contents"][0]["StorageClass"] == "STANDARD_IA"
+
+
+def test_a_nodes_name_below_the_domain_is_no_bucket(s3, bucket):
+    by_name = client(HTTP.replace("127.0.0.1", f"node-1.{DOMAIN}"))
+    by_name.put_object(Bucket=bucket, Key="k", Body=b"x")
+    assert read(s3, bucket, "k") == b"x"
