@@ -39,7 +39,7 @@ export function SetSilence({ alert }) {
   };
   return html`<${FormDialog} title="Silence alerts" action="Silence" onSubmit=${save}>
     <${TextField} label="Pattern" required ...${bind("pattern")}
-      hint="An id such as node_down:node-3, a kind such as node_down, or a start such as mirror_*." />
+      hint="An id (node_down:node-3), a kind (node_down), or the start of an id (mirror_*)." />
     <${SelectField} label="Duration" options=${HOURS} ...${bind("hours")} />
     <${TextField} label="Comment" maxlength="500" ...${bind("comment")} />
     <${Checkbox} label="Also silence critical alerts" ...${bind("critical")}

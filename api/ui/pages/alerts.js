@@ -5,6 +5,7 @@ import { TextField, useForm } from "../components/fields.js";
 import { Icon } from "../components/icon.js";
 import { Ago, Badge, Button, Card, Facts, Notice, Page } from "../components/layout.js";
 import { usePages } from "../components/pager.js";
+import { withCommands } from "../components/prose.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { send } from "../lib/api.js";
@@ -48,7 +49,7 @@ function firingEntry(alert) {
       <div class="spread">
         <strong>${titleOf(kind)}</strong><${Badge} tone=${tone}>${words(severity)}<//>
       </div>
-      <div class="muted small">${capitalise(message)}</div>
+      <div class="muted small">${withCommands(capitalise(message))}</div>
       <div class="row small">
         ${started && html`<span class="muted">Started <${Ago} time=${started} /></span>`}
         ${runbookLink(alert.runbook, "Runbook")}
@@ -77,7 +78,7 @@ function historyTable({ items }) {
   if (items.length === 0) return html`<p class="muted">No alert has fired.</p>`;
   const described = (/** @type {Api.LoggedAlert} */ { id, message, runbook }) => {
     const title = titleOf(id.split(":")[0]);
-    return twoLines(runbook ? runbookLink(runbook, title) : title, capitalise(message));
+    return twoLines(runbook ? runbookLink(runbook, title) : title, withCommands(capitalise(message)));
   };
   return table("History", items, (one) => one.started_at + one.id, [
     { title: "Alert", cell: described },

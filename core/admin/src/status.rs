@@ -80,7 +80,11 @@ impl From<&NodeRecord> for Node {
             id: node_id(node.node),
             name: node.name.clone(),
             state: node.state,
-            reason: node.reason.clone(),
+            // The root records the silence only once, when it marks the node as down.
+            reason: match node.reason.starts_with("no answer for ") && node.reason.ends_with(" s") {
+                true => format!("{} or more", node.reason),
+                false => node.reason.clone(),
+            },
             roles: node.roles.names(),
             address: node.address.clone(),
             data_centre: node.location.data_centre.clone(),

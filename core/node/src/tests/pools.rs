@@ -258,7 +258,7 @@ async fn each_failing_drive_has_an_alert_that_outlasts_a_stuck_survey() {
     cluster.env.sleep(5 * A_WHILE).await;
     let own = admin.drives(Some("n2")).await.unwrap();
     assert_eq!(own.drives[0].health, DriveHealth::Unknown);
-    assert_eq!(alerted().await, ["n2:B", "n2:C"]);
+    assert_eq!(alerted().await, ["n2/B", "n2/C"]);
     assert_eq!(admin.status().await.unwrap().health, Health::Ok);
     reporter.publish(Vec::new());
     assert!(alerted().await.is_empty());
