@@ -261,7 +261,8 @@ class Notifications(Guard):
             queue = settings["event_queue"]
             if settings["notifications"] and subject.role != self.original.role:
                 # The destination is the former owner's, so the new owner's events wait.
-                assert queue["queued"] > 0 and "tenant" in str(queue["failures"]), queue
+                assert queue["queued"] > 0 and queue["failures"], queue
+                assert "is another tenant's" in json.dumps(subject.cli("bucket show NAME"))
             else:
                 assert queue["queued"] == 0
             return settings
