@@ -38,6 +38,24 @@ pub(crate) fn fit_into(memory_bytes: u64) {
     }
 }
 
+/// With little memory, unmaps the program's code and constants, much of which only the start needs.
+/// The kernel maps a page again from the page cache when it is next used.
+#[expect(unsafe_code, reason = "the standard library has no madvise")]
+pub(crate) fn release_startup_code(memory_bytes: u64) {
+    // The linker defines these: the program's first page, and the end of its code (`man 3 end`).
+    unsafe extern "C" {
+        static __executable_start: u8;
+        static etext: u8;
+    }
+    if memory_bytes < SMALL_MEMORY_BYTES {
+        let (start, end) = (&raw const __executable_start, &raw const etext);
+        let length = end.addr().saturating_sub(start.addr());
+        // SAFETY: these pages are read-only and not relocated, so they come back from the file
+        // unchanged. A refusal only costs memory.
+        unsafe { libc::madvise(start.cast_mut().cast(), length, libc::MADV_DONTNEED) };
+    }
+}
+
 /// mimalloc asks for transparent huge pages, with which one live object keeps 2 MiB resident.
 #[expect(unsafe_code, reason = "the standard library has no prctl")]
 pub(crate) fn disable_huge_pages() {

@@ -137,12 +137,8 @@ async fn run_node(
         gateways.push(gateway::serve(&node, options, credential).await?);
     }
     let portal = node.portal_address();
-    out::offer(&ready(
-        &name,
-        &node.rpc_address(),
-        portal.as_deref(),
-        in_json,
-    ));
+    let line = ready(&name, &node.rpc_address(), portal.as_deref(), in_json);
+    out::offer(&line);
     tokio::select! {
         biased;
         () = until_stopped(&node) => {}
@@ -153,6 +149,7 @@ async fn run_node(
             endpoints.extend(gateways.iter().map(|one| (one.protocol(), one.url())));
             out::offer(&serving(&name, &endpoints, in_json));
             gateway::check_level(&node, &gateways).await;
+            crate::allocator::release_startup_code(env.tuning().memory_bytes);
             std::future::pending().await
         } => {}
     }

@@ -78,7 +78,8 @@ function historyTable({ items }) {
   if (items.length === 0) return html`<p class="muted">No alert has fired.</p>`;
   const described = (/** @type {Api.LoggedAlert} */ { id, message, runbook }) => {
     const title = titleOf(id.split(":")[0]);
-    return twoLines(runbook ? runbookLink(runbook, title) : title, withCommands(capitalise(message)));
+    const heading = runbook ? runbookLink(runbook, title) : title;
+    return twoLines(heading, withCommands(capitalise(message)));
   };
   return table("History", items, (one) => one.started_at + one.id, [
     { title: "Alert", cell: described },
