@@ -55,7 +55,7 @@ class Controller:
             # The servers' sshd has no SFTP.
             "ANSIBLE_SSH_TRANSFER_METHOD": "piped",
             # The path of a socket is limited to 108 bytes.
-            "ANSIBLE_SSH_CONTROL_PATH": f"/tmp/hedgerow-ssh-{os.getpid()}-%%h",
+            "ANSIBLE_SSH_CONTROL_PATH": f"/tmp/hedgerow-ssh-{os.getpid()}-%%h-%%p",
         }
         self.local("ansible-galaxy", "collection", "install", "--force", "--offline", COLLECTION)
 
