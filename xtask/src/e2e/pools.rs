@@ -30,16 +30,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     })?;
     let mut writer = site.fio(&["--loops=1000", "--rate_iops=100"])?;
     let lost = site.fullest()?;
-    step("a drive is gone at a start", || {
-        site.cluster.nodes[1].kill()?;
-        std::fs::remove_dir_all(site.drive(&lost))?;
-        site.cluster.nodes[1].start()?;
-        site.await_pool(&lost, |pool| pool["state"] == "failed")?;
-        let refusal = site.cluster.ask(&format!("pool add node-2 {lost}")).err();
-        let refusal = format!("{:#}", refusal.context("a missing drive was added")?);
-        ensure!(refusal.contains("leads nowhere"), "{refusal}");
-        Ok(())
-    })?;
+    step("a drive is gone at a start", || site.start_without(&lost))?;
     step("a new one takes its place while the node serves", || {
         std::fs::create_dir(site.drive(&lost))?;
         site.cluster.ask(&format!("pool add node-2 {lost}"))?;
@@ -90,6 +81,21 @@ impl Site {
     fn pools(&self) -> anyhow::Result<Vec<Value>> {
         let list = self.cluster.ask("pool list node-2")?;
         Ok(list["pools"].as_array().context("no pools")?.clone())
+    }
+
+    /// `pool add` follows the start at once, while the cluster still has the node as down.
+    fn start_without(&mut self, lost: &str) -> anyhow::Result<()> {
+        let add = format!("pool add node-2 {lost}");
+        self.cluster.nodes[1].kill()?;
+        std::fs::remove_dir_all(self.drive(lost))?;
+        self.cluster.wait_until("status", |status| {
+            let mut nodes = list(status, "nodes").iter();
+            nodes.any(|node| node["name"] == "node-2" && node["state"] == "down")
+        })?;
+        self.cluster.refused(&add, "is down")?;
+        self.cluster.nodes[1].start()?;
+        self.cluster.refused(&add, "leads nowhere")?;
+        self.await_pool(lost, |pool| pool["state"] == "failed")
     }
 
     /// From its next start on, the second node sees the drives of `tests/fixtures/drives.sh`.

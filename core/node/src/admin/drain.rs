@@ -7,7 +7,7 @@ use hedgerow_protocol::{
     AdminReply, ClusterView, Drain, NodeState, RootCommand, RootOutcome, RootRefusal,
 };
 
-use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, naming, unexpected};
+use crate::admin::{AdminError, AdminService, naming, unexpected};
 
 impl AdminService {
     /// Answers `SetDraining`.
@@ -16,7 +16,7 @@ impl AdminService {
         named: &str,
         draining: bool,
     ) -> Result<AdminReply, AdminError> {
-        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+        let view = self.view_after_rejoin(named).await?;
         match self.command(decide(&view, named, draining)?).await? {
             RootOutcome::Done => Ok(AdminReply::Done),
             // The operator may have asked another node for the opposite since, so this is not retried.

@@ -38,6 +38,7 @@ mod policy;
 mod pools;
 mod records;
 mod recovery;
+mod rejoin;
 mod rename;
 mod report;
 pub(crate) mod resize;

@@ -37,7 +37,7 @@ impl AdminService {
             let needed = LEVEL_COUNTERS;
             return Err(RootRefusal::FeatureLevel { needed, committed }.into());
         }
-        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+        let view = self.view_after_rejoin(node).await?;
         let record = naming::member(&view, node)?;
         let (name, peer) = (&record.name, Peer::new(record.address.clone(), record.node));
         if view.liveness_of(record) != Liveness::Up {

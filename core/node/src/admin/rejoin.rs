@@ -1,0 +1,39 @@
+//! Waits for a node that has just started, so that a command for it is not refused.
+//!
+//! Invariant: an operator is told to start a node only if that node does not answer. The root
+//! marks a node as up some time after it has begun to answer.
+
+use std::time::Duration;
+
+use hedgerow_net::Peer;
+use hedgerow_protocol::{ClusterView, Liveness, NodeRequest};
+
+use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, naming};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(5);
+const REJOIN_POLL: Duration = Duration::from_millis(200);
+
+impl AdminService {
+    /// A view of the cluster in which the node is up, unless it does not answer.
+    pub(super) async fn view_after_rejoin(&self, named: &str) -> Result<ClusterView, AdminError> {
+        let deadline = self.env.now() + REJOIN_TIMEOUT;
+        loop {
+            let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+            let record = naming::member(&view, named)?;
+            if view.liveness_of(record) == Liveness::Up {
+                return Ok(view);
+            }
+            let peer = Peer::new(record.address.clone(), record.node);
+            let probe = (self.groups).node_request(&peer, &NodeRequest::Describe, PROBE_TIMEOUT);
+            if probe.await.is_none() {
+                return Ok(view);
+            }
+            if self.env.now() >= deadline {
+                let text = format!("{} runs, but has not rejoined the cluster yet", record.name);
+                return Err(AdminError::TryAgain(text));
+            }
+            self.env.sleep(REJOIN_POLL).await;
+        }
+    }
+}
