@@ -115,7 +115,7 @@ pub struct Header {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The stream does not carry our frames, or lost its alignment.
-    #[error("bad magic {found:02x?}")]
+    #[error("this is not Hedgerow's RPC protocol, so check the port (bad magic {found:02x?})")]
     BadMagic {
         /// What stands in its place.
         found: [u8; 4],

@@ -9,6 +9,7 @@
 mod addresses;
 mod netlink;
 mod packets;
+mod probe;
 mod resolver;
 mod virtual_address;
 
@@ -16,14 +17,14 @@ use std::collections::VecDeque;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::pin::{Pin, pin};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hedgerow_env::{
-    AddressAction, BoxFuture, Listener, Network, NetworkError, Stream, StreamKind, StreamReader,
-    StreamWriter, VirtualAddress,
+    AddressAction, BoxFuture, Listener, Network, NetworkError, PeerProbe, Stream, StreamKind,
+    StreamReader, StreamWriter, VirtualAddress,
 };
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -31,6 +32,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 
+use self::probe::TcpProbe;
 use self::resolver::Resolver;
 
 /// One in so many descriptors is not given to incoming connections, so that a flood of them cannot
@@ -178,7 +180,10 @@ fn split(stream: TcpStream) -> Result<Stream, NetworkError> {
             half: reader,
             buffer: BytesMut::new(),
         }),
-        writer: Box::new(TcpWriter { half: writer }),
+        writer: Box::new(TcpWriter {
+            half: writer,
+            probe: None,
+        }),
         local_address,
         peer_address,
     })
@@ -283,6 +288,15 @@ impl StreamReader for TcpReader {
 
 struct TcpWriter {
     half: OwnedWriteHalf,
+    probe: Option<Arc<TcpProbe>>,
+}
+
+impl Drop for TcpWriter {
+    fn drop(&mut self) {
+        if let Some(probe) = &self.probe {
+            probe.detach();
+        }
+    }
 }
 
 impl TcpWriter {
@@ -345,6 +359,14 @@ impl StreamWriter for TcpWriter {
     fn segment_bytes(&self) -> Option<u32> {
         socket2::SockRef::from(self.half.as_ref()).tcp_mss().ok()
     }
+
+    fn peer_probe(&mut self) -> Option<Arc<dyn PeerProbe>> {
+        let socket = self.half.as_ref().as_raw_fd();
+        let probe = self
+            .probe
+            .get_or_insert_with(|| TcpProbe::new(socket).into());
+        Some(Arc::<TcpProbe>::clone(probe))
+    }
 }
 
 /// Completes after the other tasks that are ready on this thread have run. tokio runs a task that
@@ -396,7 +418,6 @@ impl<F: Future> Future for Entered<F> {
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
-    use std::sync::Arc;
 
     use super::*;
 

@@ -24,6 +24,7 @@ mod latch;
 pub mod metrics;
 pub mod mutants;
 mod network;
+mod peer_probe;
 mod phases;
 mod random;
 mod repoll;
@@ -52,6 +53,7 @@ pub use network::{
     AddressAction, Listener, Network, NetworkError, Stream, StreamKind, StreamReader, StreamWriter,
     VirtualAddress,
 };
+pub use peer_probe::{PeerProbe, PeerState};
 pub use phases::{InPhase, Phase};
 pub use random::{Random, Seeds, Witness};
 pub use scheme::Scheme;

@@ -8,6 +8,7 @@
 
 use std::io::IoSlice;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -223,6 +224,10 @@ pub trait StreamWriter: Send {
     /// The payload of a full packet on this stream, which is TCP's maximum segment size. `None` if
     /// the stream has no packets.
     fn segment_bytes(&self) -> Option<u32> {
+        None
+    }
+    /// A probe for the peer of this stream. `None` if the stream cannot tell.
+    fn peer_probe(&mut self) -> Option<Arc<dyn crate::PeerProbe>> {
         None
     }
 }

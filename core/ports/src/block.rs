@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use hedgerow_env::PeerProbe;
 use thiserror::Error;
 
 use crate::{
@@ -326,6 +327,13 @@ pub trait BlockDevice: Send + Sync {
     /// reservations in force. The others end with [`BlockError::Cancelled`], and
     /// [`BlockDevice::reservations`] then shows why. `None`: the device has no such handles.
     fn guarded(&self, _guard: ReservationGuard) -> Option<Arc<dyn BlockDevice>> {
+        None
+    }
+
+    /// A handle with the same session and operation tags, whose writes begin only while `host` is
+    /// alive. So a write that has waited cannot replace what a dead host's successor has written.
+    /// `None`: the device has no such handles.
+    fn for_host(&self, _host: Arc<dyn PeerProbe>) -> Option<Arc<dyn BlockDevice>> {
         None
     }
 

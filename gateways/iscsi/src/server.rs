@@ -17,8 +17,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hedgerow_env::{
-    Account, BoxFuture, Direction, Env, Grant, Instant, Listener, NetworkError, Stream, StreamKind,
-    StreamReader, StreamWriter, TaskHandle, event,
+    Account, BoxFuture, Direction, Env, Grant, Instant, Listener, NetworkError, PeerProbe, Stream,
+    StreamKind, StreamReader, StreamWriter, TaskHandle, event,
 };
 use thiserror::Error;
 use tokio::sync::{Notify, Semaphore};
@@ -26,8 +26,8 @@ use tokio::sync::{Notify, Semaphore};
 use self::holdings::Holdings;
 use crate::codec::frame::{Digests, Framer, Gather};
 use crate::codec::{HEADER_BYTES, request};
-use crate::port::{BlockError, Peer, TargetCatalog};
-use crate::scsi::job::Outcome;
+use crate::port::{BlockDevice, BlockError, Peer, TargetCatalog};
+use crate::scsi::job::{Job, Outcome};
 use crate::session::{
     CloseReason, Effect, Errand, Event, Offers, Operate, OperationId, Seed, Session,
 };
@@ -241,6 +241,7 @@ enum Happening {
 struct Connection {
     env: Env,
     peer: String,
+    host: Option<Arc<dyn PeerProbe>>,
     session: Session,
     account: Account,
     holdings: Holdings,
@@ -268,7 +269,7 @@ struct Connection {
 }
 
 impl Connection {
-    fn new(env: Env, stream: Stream, targets: Arc<Targets>, account: Account) -> Self {
+    fn new(env: Env, mut stream: Stream, targets: Arc<Targets>, account: Account) -> Self {
         let wake = Arc::new(Notify::new());
         let mut challenge = [0; 16];
         challenge.copy_from_slice(&env.secret(16));
@@ -286,6 +287,7 @@ impl Connection {
         Self {
             env,
             peer: stream.peer_address,
+            host: stream.writer.peer_probe(),
             session,
             account,
             holdings: Holdings::new(),
@@ -569,9 +571,20 @@ impl Connection {
             self.perform(effect);
         }
         self.effects = effects;
-        for errand in self.session.take_errands() {
+        for mut errand in self.session.take_errands() {
+            match &mut errand.job {
+                Job::Copy { destination, .. } => self.bind_to_host(destination),
+                _ => self.bind_to_host(&mut errand.device),
+            }
             let memory = self.session.memory_of(errand.operation);
             self.operations.push(run_errand(errand, memory));
+        }
+    }
+
+    /// Writes to `device` then begin only while the initiator's machine answers.
+    fn bind_to_host(&self, device: &mut Arc<dyn BlockDevice>) {
+        if let Some(bound) = self.host.clone().and_then(|host| device.for_host(host)) {
+            *device = bound;
         }
     }
 
@@ -582,7 +595,10 @@ impl Connection {
                     response.encode().encode(self.digests, &mut self.outbound);
                 }
             }
-            Effect::Operate(operate) => {
+            Effect::Operate(mut operate) => {
+                if operate.medium.changes() {
+                    self.bind_to_host(&mut operate.device);
+                }
                 let memory = self.session.memory_of(operate.operation);
                 self.operations.push(operation(operate, memory));
             }

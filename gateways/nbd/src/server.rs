@@ -196,13 +196,15 @@ impl Service {
             export,
         } = opened.map_err(|_| Ending::HandshakeTimeout)??;
         event!(self.env, Info, "nbd", "{peer} opened {name:?}");
+        let watched = (writer.peer_probe()).and_then(|host| session.device.for_host(host));
+        let device = watched.unwrap_or(session.device);
         let closed = Latch::new();
         let connection = Arc::new(Connection {
             env: self.env.clone(),
             label: format!("{peer} on {name:?}"),
             client: host_of(peer).to_owned(),
             export,
-            executor: Executor::new(self.env.clone(), session.device, closed.clone()),
+            executor: Executor::new(self.env.clone(), device, closed.clone()),
             account: account.in_group(&name),
             order: self.order_of(name),
             closed,

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
-use hedgerow_env::{NetworkError, StreamKind};
+use hedgerow_env::{NetworkError, PeerState, StreamKind};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::World;
@@ -60,6 +60,8 @@ struct End {
     outstanding: usize,
     /// The last time at which something ordered arrives here.
     last_arrival_ns: u64,
+    /// When data last did arrive.
+    heard_ns: u64,
     /// What waits before a cut or clogged link, bound for this end.
     stalled: VecDeque<Packet>,
     giving_up: bool,
@@ -158,6 +160,23 @@ impl Connection {
     pub(super) fn is_over(&self) -> bool {
         let ends = self.lock();
         (0..2).all(|end| ends[end].closed() || self.incarnations[end].is_over())
+    }
+
+    /// What a keepalive probe from `end` would find. The probe itself takes no time.
+    pub(super) fn peer_state(&self, world: &World, end: EndIndex) -> PeerState {
+        let is_open = |to| self.state_for(world, to, &Packet::Finish) == LinkState::Open;
+        let is_reachable = is_open(0) && is_open(1) && !self.incarnations[1 - end].is_over();
+        let ends = self.lock();
+        let silent_ns = world.now_ns() - ends[end].heard_ns;
+        if u128::from(silent_ns) <= PeerState::SILENCE_MAX.as_nanos() {
+            PeerState::Alive
+        } else if ends[end].broken.is_some() || ends[end].writer_gone {
+            PeerState::Gone
+        } else if is_reachable && ends[1 - end].broken.is_none() {
+            PeerState::Alive
+        } else {
+            PeerState::Silent
+        }
     }
 
     /// Ready when `size` more bytes may be sent from `end`; one write always may when none is out.
@@ -365,6 +384,7 @@ impl Connection {
             Packet::Data(parts, sent_ns) => {
                 let size = size_of(&parts);
                 end.inbox_bytes += size;
+                end.heard_ns = world.now_ns();
                 end.inbox
                     .extend(parts.iter().filter(|part| !part.is_empty()).cloned());
                 if let Some(waker) = end.read_waker.take() {

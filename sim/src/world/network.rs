@@ -10,7 +10,8 @@ use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use hedgerow_env::{
-    BoxFuture, Listener, Network, NetworkError, Stream, StreamKind, StreamReader, StreamWriter,
+    BoxFuture, Listener, Network, NetworkError, PeerProbe, PeerState, Stream, StreamKind,
+    StreamReader, StreamWriter,
 };
 use serde::{Deserialize, Serialize};
 
@@ -518,9 +519,29 @@ impl StreamReader for SimReader {
     }
 }
 
+struct SimProbe {
+    world: World,
+    connection: Arc<Connection>,
+    end: EndIndex,
+}
+
+impl PeerProbe for SimProbe {
+    fn state(&self) -> PeerState {
+        self.connection.peer_state(&self.world, self.end)
+    }
+}
+
 struct SimWriter(Half);
 
 impl StreamWriter for SimWriter {
+    fn peer_probe(&mut self) -> Option<Arc<dyn PeerProbe>> {
+        Some(Arc::new(SimProbe {
+            world: self.0.world.clone(),
+            connection: Arc::clone(&self.0.connection),
+            end: self.0.end,
+        }))
+    }
+
     fn segment_bytes(&self) -> Option<u32> {
         self.0.world.0.network.segment_bytes.get().copied()
     }

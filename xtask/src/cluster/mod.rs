@@ -38,7 +38,7 @@ pub(crate) use self::clients::{isolated, make_certificate, same_trees, text};
 pub(crate) use self::config::{Config, Gateway, Pool};
 pub(crate) use self::dev::{Dev, DevStart, start_with_api};
 pub(crate) use self::link::Link;
-pub(crate) use self::network::{Switch, ip};
+pub(crate) use self::network::{Host, Switch, ip};
 pub(crate) use self::node::Node;
 pub(crate) use self::peers::{await_mid_round, pair};
 pub(crate) use self::plan::Plan;

@@ -65,7 +65,7 @@ pub(crate) struct Host {
 
 impl Host {
     /// Creates the namespace, with a cable to each of `switches`.
-    pub(super) fn connect(index: usize, switches: &[Switch]) -> anyhow::Result<Self> {
+    pub(crate) fn connect(index: usize, switches: &[Switch]) -> anyhow::Result<Self> {
         let namespace = namespace::isolated(|| Ok(File::open("/proc/thread-self/ns/net")?))?;
         let path = format!("/proc/{}/fd/{}", std::process::id(), namespace.as_raw_fd());
         let host = Self { index, namespace };

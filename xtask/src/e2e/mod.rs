@@ -15,6 +15,7 @@ mod chap;
 mod checks;
 mod corruption;
 mod counter;
+mod dead_host;
 mod dev;
 mod doctor;
 pub(crate) mod drivers;

@@ -124,6 +124,8 @@ impl Site {
     }
 
     fn grow(&mut self) -> anyhow::Result<()> {
+        let beyond = "pool add node-2 pool-new --capacity 1000TiB";
+        self.cluster.refused(beyond, "grow it first")?;
         let line = "pool add node-2 pool-0 --capacity 3GiB";
         self.cluster.refused(line, "raise its capacity there")?;
         self.cluster.nodes[1].reconfigure(|config| config.pools[0].capacity = "3GiB")?;

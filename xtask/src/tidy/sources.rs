@@ -76,6 +76,7 @@ const SEAMS: &[&str] = &[
     "disk/src/thread_shares.rs",
     "net/src/tcp.rs",
     "net/src/tcp/addresses.rs",
+    "net/src/tcp/probe.rs",
     "net/src/tcp/resolver.rs",
     "net/src/tcp/netlink.rs",
     "net/src/tcp/virtual_address.rs",

@@ -298,7 +298,7 @@ fn roll_call<'a>(replies: impl Iterator<Item = (&'a NodeRecord, &'a Option<NodeR
         return format!("all nodes answer ({}): ask again", names(&answering));
     }
     format!(
-        "{} of {} nodes answer ({}), start the others: {}",
+        "{} of {} nodes answer ({}), start the others or check the network to them: {}",
         answering.len(),
         answering.len() + silent.len(),
         names(&answering),
@@ -331,7 +331,7 @@ mod tests {
         let nodes = ["a", "b", "c"].map(node);
         let told = |replies: &[Option<NodeReply>; 3]| roll_call(nodes.iter().zip(replies));
         let healthy = || Some(NodeReply::Healthy { damaged: 0 });
-        let text = "1 of 3 nodes answer (b), start the others: a, c";
+        let text = "1 of 3 nodes answer (b), start the others or check the network to them: a, c";
         assert_eq!(told(&[None, healthy(), None]), text);
         let text = "all nodes answer (a, b, c): ask again";
         assert_eq!(told(&[healthy(), healthy(), healthy()]), text);

@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 
 use bytes::{BufMut, Bytes};
 use hedgerow_env::{
-    Authentication, BoxFuture, Env, Listener, Network, NetworkError, Stream, StreamKind,
+    Authentication, BoxFuture, Env, Listener, Network, NetworkError, PeerProbe, Stream, StreamKind,
     StreamReader, StreamWriter,
 };
 use hedgerow_protocol::{PAIR_CONNECTIONS_MAX, PairConnections};
@@ -201,5 +201,9 @@ impl StreamWriter for Writer {
 
     fn shutdown(&mut self) -> BoxFuture<'_, Result<(), NetworkError>> {
         self.inner.shutdown()
+    }
+
+    fn peer_probe(&mut self) -> Option<Arc<dyn PeerProbe>> {
+        self.inner.peer_probe()
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! Invariants: a write that was begun is answered with its outcome or as unknown; the tags that a
 //! handle is given are translated, so handles of different scopes never cancel each other's writes;
-//! a request waits for the QoS limits before any of its time-outs starts.
+//! a request waits for the QoS limits before any of its time-outs starts; a write begins only
+//! while its host is alive.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Either, join_all, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Instant, event};
+use hedgerow_env::{Instant, PeerProbe, PeerState, event};
 use hedgerow_ports::{
     AccessState, AllocationExtent, BlockDevice, BlockError, COPY_BYTES_MAX, Compared, Geometry,
     OperationTag, Paths, ReservationChange, ReservationGuard, ReservationRecord, SpaceThreshold,
@@ -34,6 +35,8 @@ use crate::{ChangeError, IoError, VirtualDisk, WriteRequest};
 const SPACE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A cancellation that overtook its write on another thread is repeated after this pause.
 const CANCEL_PAUSE: Duration = Duration::from_millis(10);
+/// How often a write looks whether its silent host has answered.
+const HOST_POLL: Duration = Duration::from_millis(20);
 /// The longest compare-and-write: the largest block, which is what a commit's condition can cover.
 const COMPARED_SPAN_BYTES: u32 = 64 << 10;
 /// A write that new reservations reject may still end by itself for so long. It then has an outcome
@@ -73,6 +76,8 @@ type ScopedTag = (u64, OperationTag);
 enum Progress {
     /// It waits for the attachment or the QoS limits.
     Waiting,
+    /// It waits for its host to answer, and does not keep another node from taking the disk.
+    HostSilent,
     /// It was cancelled while it waited, and never reaches the proxy.
     Cancelled,
     /// The proxy has it under this tag.
@@ -101,7 +106,17 @@ impl Tags {
     }
 
     pub(super) fn has_writes(&self) -> bool {
-        !self.table().writes.is_empty()
+        (self.table().writes.values()).any(|progress| *progress != Progress::HostSilent)
+    }
+
+    /// False if the write was cancelled.
+    fn mark_host_silent(&self, key: ScopedTag) -> bool {
+        let mut table = self.table();
+        let is_wanted = table.writes.get(&key) != Some(&Progress::Cancelled);
+        if is_wanted {
+            table.writes.insert(key, Progress::HostSilent);
+        }
+        is_wanted
     }
 
     /// The proxy's tag for a write that begins now; none when it was cancelled.
@@ -216,6 +231,7 @@ struct PendingWrite {
     key: ScopedTag,
     binding: Binding,
     gate: Option<ReservationGate>,
+    host: Option<Arc<dyn PeerProbe>>,
 }
 
 impl Drop for PendingWrite {
@@ -265,12 +281,31 @@ impl PendingWrite {
             .ok_or(BlockError::Unavailable)
     }
 
+    /// Waits for a sign of life from the host. It may have died while the write waited, here or in
+    /// its gateway, and its guest may have written newer data through another node since.
+    async fn confirm_host(&self, disk: &VirtualDisk) -> Result<(), BlockError> {
+        let volume = &self.volume;
+        let state = || self.host.as_ref().map_or(PeerState::Alive, |it| it.state());
+        loop {
+            match state() {
+                PeerState::Alive => return Ok(()),
+                PeerState::Silent if volume.tags.mark_host_silent(self.key) => {}
+                _ => return Err(BlockError::Cancelled),
+            }
+            volume.env().sleep(HOST_POLL).await;
+            if !volume.holds(disk) && state() == PeerState::Alive {
+                return Err(BlockError::Unavailable);
+            }
+        }
+    }
+
     async fn run(&self, disk: &VirtualDisk, request: WriteRequest) -> Result<(), BlockError> {
         let volume = &self.volume;
         let gate = self.gate.as_ref();
         if let Some(gate) = gate {
             gate.load(disk).await?;
         }
+        self.confirm_host(disk).await?;
         let tag = volume
             .tags
             .begin(self.key, gate)
@@ -298,13 +333,15 @@ impl PendingWrite {
 }
 
 /// A handle on a volume.
+#[derive(Clone)]
 pub(super) struct Device {
     volume: Arc<Volume>,
     scope: u64,
     queued: Arc<Queued>,
     binding: Binding,
     gate: Option<ReservationGate>,
-    session: Option<SessionGuard>,
+    host: Option<Arc<dyn PeerProbe>>,
+    session: Option<Arc<SessionGuard>>,
 }
 
 impl Device {
@@ -315,7 +352,8 @@ impl Device {
             queued: Arc::default(),
             binding: Binding::Any,
             gate: None,
-            session,
+            host: None,
+            session: session.map(Arc::new),
         }
     }
 
@@ -400,6 +438,7 @@ impl Device {
             key,
             binding: self.binding.clone(),
             gate: self.gate.clone(),
+            host: self.host.clone(),
         };
         let queued = Arc::clone(&self.queued);
         Box::pin(async move {
@@ -635,12 +674,16 @@ impl BlockDevice for Device {
     fn guarded(&self, guard: ReservationGuard) -> Option<Arc<dyn BlockDevice>> {
         let volume = Arc::clone(&self.volume);
         Some(Arc::new(Self {
-            volume: Arc::clone(&volume),
-            scope: self.scope,
-            queued: Arc::clone(&self.queued),
-            binding: self.binding.clone(),
             gate: Some(ReservationGate { volume, guard }),
             session: None,
+            ..self.clone()
+        }))
+    }
+
+    fn for_host(&self, host: Arc<dyn PeerProbe>) -> Option<Arc<dyn BlockDevice>> {
+        Some(Arc::new(Self {
+            host: Some(host),
+            ..self.clone()
         }))
     }
 

@@ -43,9 +43,9 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ]),
     ("networks", &[
         "The first node on two networks", "Further nodes on two networks", "Close the ports",
-        "Which addresses clients are told", "Check the cluster", "Stop the hosts", "Stop the nodes",
-        "Stop each server", "Start each server", "Wait for the cluster", "Allow rebuilds again",
-        "Certificates without a majority", "The certificate of a late node",
+        "Which addresses clients are told", "Check the cluster", "Stop the hosts",
+        "Suspend rebuilds", "Stop each server", "Start each server", "Wait for the cluster",
+        "Allow rebuilds again", "Certificates without a majority", "The certificate of a late node",
         "A node does not return",
     ]),
     ("mirror", &[

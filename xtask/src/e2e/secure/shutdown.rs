@@ -110,7 +110,7 @@ fn power_down(servers: &mut Servers) -> anyhow::Result<Vec<(String, u64)>> {
     wait_for(|| servers.ask("status"), is_quiet)?;
     servers.follow("Check the cluster", 2)?;
     let placed = placement(servers)?;
-    servers.follow("Stop the nodes", 2)?;
+    servers.follow("Suspend rebuilds", 2)?;
     for server in SERVERS {
         servers.follow_on("Stop each server", server)?;
         // This checks that the node has stopped cleanly, also without a quorum.

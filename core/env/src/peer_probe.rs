@@ -1,0 +1,28 @@
+//! [`PeerProbe`]: whether the machine at the other end of a stream still answers.
+//!
+//! A machine that loses power closes nothing, so its streams look open for a long time.
+
+use std::time::Duration;
+
+/// What is known of a stream's peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PeerState {
+    /// A packet has come from it within [`PeerState::SILENCE_MAX`].
+    Alive,
+    /// None has. It is being probed, and may still answer.
+    Silent,
+    /// None has, and the stream is closed.
+    Gone,
+}
+
+impl PeerState {
+    /// The shortest time after which TCP can send a keepalive probe.
+    pub const SILENCE_MAX: Duration = Duration::from_secs(1);
+}
+
+/// Watches the peer of one stream. It does not keep the stream open.
+pub trait PeerProbe: Send + Sync {
+    /// Cheap, and does not block. It starts to probe a peer that it finds silent.
+    fn state(&self) -> PeerState;
+}

@@ -1,0 +1,91 @@
+//! Writes wait at a node that is cut off from the others. Those of a host that dies meanwhile must
+//! not replace newer data, and those of a live host must complete.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use super::{qemu, step};
+use crate::cluster::Gateway::{Iscsi, Nbd};
+use crate::cluster::{CONVERGE_TIMEOUT, Cluster, Host, Node, Switch};
+use crate::run::Background;
+
+const SWITCH: Switch = Switch {
+    name: "lan",
+    network: [10, 77, 0],
+};
+/// The node that is cut off.
+const CUT: usize = 2;
+const KINDS: [&str; 4] = ["iscsi", "iscsi-clustered", "nbd", "nbd-clustered"];
+/// Long enough for a write to be sent, and for a host to count as silent.
+const PAUSE: Duration = Duration::from_millis(1500);
+/// Long enough for the other node to release the disks, and for old writes to land.
+const LANDING_TIME: Duration = Duration::from_secs(5);
+
+pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
+    SWITCH.create()?;
+    let plan = Cluster::plan(folder).connect(SWITCH);
+    let cluster = plan.serve(.., &[Iscsi, Nbd]).start()?;
+    let (cut, other) = (&cluster.nodes[CUT], &cluster.nodes[0]);
+    let doomed = Host::connect(cluster.nodes.len(), &[SWITCH])?;
+    let (mut dead, mut live) = step("two hosts connect to four disks each", || {
+        let dead = doomed.run(|| connect(&cluster, "dead"))?;
+        Ok((dead, connect(&cluster, "live")?))
+    })?;
+    step("their node is cut off, they write, and one dies", || {
+        let peers = format!("ip saddr {}-{}", SWITCH.host(0), SWITCH.host(1));
+        cut.host()?.drop_incoming(&peers)?;
+        for session in dead.iter_mut().chain(&mut live) {
+            session.say("write -P 1 0 64k")?;
+        }
+        std::thread::sleep(PAUSE);
+        doomed.unplug(SWITCH)?;
+        std::thread::sleep(PAUSE);
+        Ok(())
+    })?;
+    step("its successor writes through another node", || {
+        on_each(other, "dead", "write -P 2 0 64k")
+    })?;
+    step("the node returns, and serves the live host", || {
+        cut.host()?.accept_all()?;
+        for session in &mut live {
+            session.wait_line("wrote 65536/", CONVERGE_TIMEOUT)?;
+        }
+        on_each(cut, "live", "read -P 1 0 64k")
+    })?;
+    step("the successor's data stays", || {
+        std::thread::sleep(LANDING_TIME);
+        on_each(cut, "dead", "read -P 2 0 64k")
+    })?;
+    Ok(format!("{} writes were held back", dead.len()))
+}
+
+fn url(node: &Node, owner: &str, kind: &str) -> String {
+    match kind.starts_with("nbd") {
+        true => node.nbd_url(&format!("{owner}-{kind}")),
+        false => node.iscsi_url(&format!("{owner}-{kind}")),
+    }
+}
+
+/// Creates the disks of `owner`, and opens them without any I/O, so that none is attached.
+fn connect(cluster: &Cluster, owner: &str) -> anyhow::Result<Vec<Background>> {
+    let open = |kind: &str| {
+        let flag = if kind.ends_with("clustered") {
+            " --clustered"
+        } else {
+            ""
+        };
+        cluster.ask(&format!("disk create {owner}-{kind} 64MiB{flag}"))?;
+        let url = url(&cluster.nodes[CUT], owner, kind);
+        let mut command = Command::new("qemu-io");
+        let mut session = Background::start_talking("qemu-io", command.args(["-f", "raw", &url]))?;
+        session.say("length")?;
+        session.wait_line("64 MiB", CONVERGE_TIMEOUT)?;
+        Ok(session)
+    };
+    KINDS.into_iter().map(open).collect()
+}
+
+fn on_each(node: &Node, owner: &str, command: &str) -> anyhow::Result<()> {
+    (KINDS.iter()).try_for_each(|kind| qemu::io(&url(node, owner, kind), &[command]))
+}
