@@ -11,7 +11,8 @@ use hedgerow_protocol::{ClusterView, Liveness, NodeRequest};
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, naming};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-const REJOIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than the pause between two attempts to connect, during which a probe fails at once.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(3);
 const REJOIN_POLL: Duration = Duration::from_millis(200);
 
 impl AdminService {
@@ -24,16 +25,17 @@ impl AdminService {
             if view.liveness_of(record) == Liveness::Up {
                 return Ok(view);
             }
+            if self.env.now() < deadline {
+                self.env.sleep(REJOIN_POLL).await;
+                continue;
+            }
             let peer = Peer::new(record.address.clone(), record.node);
             let probe = (self.groups).node_request(&peer, &NodeRequest::Describe, PROBE_TIMEOUT);
             if probe.await.is_none() {
                 return Ok(view);
             }
-            if self.env.now() >= deadline {
-                let text = format!("{} runs, but has not rejoined the cluster yet", record.name);
-                return Err(AdminError::TryAgain(text));
-            }
-            self.env.sleep(REJOIN_POLL).await;
+            let text = format!("{} runs, but has not rejoined the cluster yet", record.name);
+            return Err(AdminError::TryAgain(text));
         }
     }
 }
