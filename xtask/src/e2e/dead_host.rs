@@ -55,7 +55,11 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     })?;
     step("the successor's data stays", || {
         std::thread::sleep(LANDING_TIME);
-        on_each(cut, "dead", "read -P 2 0 64k")
+        // The dead host's iSCSI sessions keep their disks for a while. Its NBD connections do not.
+        KINDS.iter().try_for_each(|kind| {
+            let node = if kind.starts_with("nbd") { other } else { cut };
+            qemu::io(&url(node, "dead", kind), &["read -P 2 0 64k"])
+        })
     })?;
     Ok(format!("{} writes were held back", dead.len()))
 }
