@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::step;
 use crate::cluster::Gateway::Nbd;
 use crate::cluster::{CONVERGE_TIMEOUT, Cluster, Pool, list, wait_for};
-use crate::run::{Background, expected};
+use crate::run::{Background, collected, expected};
 
 const POOLS: usize = 12;
 /// Enough for several in each pool. fio writes 2 MiB to each.
@@ -94,6 +94,11 @@ impl Site {
         })?;
         self.cluster.refused(&add, "is down")?;
         self.cluster.nodes[1].start()?;
+        // A slow start may get "try again", but never the advice to start the node.
+        let ask = || Ok(collected(&mut self.cluster.command(&add))?.text.into());
+        let is_final = |text: &String| !text.contains("not possible at present");
+        let answer = wait_for(ask, |text| Some(text.to_string()).filter(is_final))?;
+        ensure!(answer.contains("leads nowhere"), "{answer}");
         self.cluster.refused(&add, "leads nowhere")?;
         self.await_pool(lost, |pool| pool["state"] == "failed")
     }

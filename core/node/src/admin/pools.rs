@@ -99,12 +99,19 @@ impl AdminService {
     /// The node's pools, beginning with the first pool.
     async fn pools_of(&self, record: &NodeRecord) -> Result<Vec<PoolReport>, AdminError> {
         let peer = Peer::new(record.address.clone(), record.node);
-        let asked = (self.groups).node_request(&peer, &NodeRequest::Pools, REPORT_TIMEOUT);
-        let Some(NodeReply::Pools(pools)) = asked.await else {
-            let text = format!("{} does not answer", record.name);
-            return Err(AdminError::TryAgain(text));
-        };
-        Ok(pools)
+        let deadline = self.env.now() + REPORT_TIMEOUT;
+        // A call to a node that has just started fails at once, until the next attempt to connect.
+        loop {
+            let asked = (self.groups).node_request(&peer, &NodeRequest::Pools, REPORT_TIMEOUT);
+            if let Some(NodeReply::Pools(pools)) = asked.await {
+                return Ok(pools);
+            }
+            if self.env.now() >= deadline {
+                let text = format!("{} does not answer", record.name);
+                return Err(AdminError::TryAgain(text));
+            }
+            self.env.sleep(RECORD_POLL).await;
+        }
     }
 
     /// The node restarts without its metadata replicas when the drive of its first pool is removed.
