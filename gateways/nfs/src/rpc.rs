@@ -4,9 +4,11 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use bytes::Bytes;
+use hedgerow_env::{Env, PeerProbe, PeerState};
 use hedgerow_namespace::files::FileSystem;
 
 use crate::admission::Admission;
@@ -49,6 +51,10 @@ const DENIED: u32 = 1;
 const AUTH_BYTES_MAX: usize = 400;
 const MACHINE_NAME_BYTES_MAX: usize = 255;
 const GROUPS_MAX: usize = 16;
+/// How long a call waits for a silent host to answer a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often it looks for that answer.
+const PROBE_POLL: Duration = Duration::from_millis(20);
 
 /// The connection that a call arrived on.
 #[derive(Clone)]
@@ -63,6 +69,8 @@ pub(crate) struct Peer {
     pub(crate) uses: Uses,
     /// Set when it has ended, while its calls may still be running.
     pub(crate) is_closed: Arc<AtomicBool>,
+    /// Tells whether the client's machine still answers.
+    pub(crate) probe: Option<Arc<dyn PeerProbe>>,
     /// Of its NFSv3 calls.
     pub(crate) admission: Arc<Admission>,
     /// The `gateway_id` of the node that the client talks to.
@@ -80,6 +88,7 @@ impl Peer {
             local_address: String::new(),
             uses: Uses::default(),
             is_closed: Arc::default(),
+            probe: None,
             admission: Arc::default(),
             gateway,
             held: None,
@@ -88,6 +97,21 @@ impl Peer {
 
     pub(crate) fn is_forwarded(&self) -> bool {
         self.held.is_some()
+    }
+
+    /// Whether the connection is open and its host answers. Otherwise a call that has waited must
+    /// not start: the client, or a host that has taken over from it, may have written newer data.
+    pub(crate) async fn is_alive(&self, env: &Env) -> bool {
+        let mut waited = Duration::ZERO;
+        while !self.is_closed.load(Relaxed) {
+            match self.probe.as_ref().map(|probe| probe.state()) {
+                None | Some(PeerState::Alive) => return true,
+                Some(PeerState::Silent) if waited < PROBE_TIMEOUT => waited += PROBE_POLL,
+                Some(_) => break,
+            }
+            env.sleep(PROBE_POLL).await;
+        }
+        false
     }
 }
 

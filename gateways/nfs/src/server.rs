@@ -214,7 +214,7 @@ impl Service {
         }
     }
 
-    fn admit(self: &Arc<Self>, stream: Stream) -> Result<(), &'static str> {
+    fn admit(self: &Arc<Self>, mut stream: Stream) -> Result<(), &'static str> {
         let open = CONNECTIONS_MAX as usize - self.places.available_permits();
         let place = Arc::clone(&self.places).try_acquire_owned();
         let place = place.map_err(|_| "too many connections are open")?;
@@ -224,6 +224,7 @@ impl Service {
         let peer = Peer {
             connection: self.next_connection.fetch_add(1, Relaxed),
             local_address: stream.local_address.clone(),
+            probe: stream.writer.peer_probe(),
             ..Peer::new(address, self.dispatcher.shares.gateway_id())
         };
         if !self.dispatcher.peers.add(&peer) {

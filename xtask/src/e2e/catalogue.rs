@@ -196,7 +196,8 @@ pub(super) const USUAL: &[Scenario] = &[
         .covers("xtask/src/e2e/space.rs core/proxy/src/compaction/ core/node/src/compaction"),
     Scenario::new("dead-host", dead_host::tell)
         .claims("a dead host's write that waited at a node never replaces its successor's data")
-        .covers("xtask/src/e2e/dead_host.rs net/src/tcp core/proxy/src/volumes/device.rs"),
+        .covers("xtask/src/e2e/dead_host.rs net/src/tcp core/proxy/src/volumes/device.rs \
+             gateways/nfs/src/rpc.rs"),
     Scenario::new("process", process::tell)
         .claims("a node survives SIGHUP and a lack of descriptors, and refuses an empty pool")
         .covers("xtask/src/e2e/process.rs cli/ disk/src/descriptors.rs"),

@@ -1,4 +1,4 @@
-//! Writes wait at a node that is cut off from the others. Those of a host that dies meanwhile must
+//! Writes wait at a node that is cut off or paused. Those of a host that dies meanwhile must
 //! not replace newer data, and those of a live host must complete.
 
 use std::path::Path;
@@ -6,9 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::{qemu, step};
-use crate::cluster::Gateway::{Iscsi, Nbd};
+use crate::cluster::Gateway::{Iscsi, Nbd, Nfs};
 use crate::cluster::{CONVERGE_TIMEOUT, Cluster, Host, Node, Switch};
-use crate::run::Background;
+use crate::run::{Background, expected, limited};
 
 const SWITCH: Switch = Switch {
     name: "lan",
@@ -25,7 +25,7 @@ const LANDING_TIME: Duration = Duration::from_secs(5);
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     SWITCH.create()?;
     let plan = Cluster::plan(folder).connect(SWITCH);
-    let cluster = plan.serve(.., &[Iscsi, Nbd]).start()?;
+    let cluster = plan.serve(.., &[Iscsi, Nbd, Nfs]).start()?;
     let (cut, other) = (&cluster.nodes[CUT], &cluster.nodes[0]);
     let doomed = Host::connect(cluster.nodes.len(), &[SWITCH])?;
     let (mut dead, mut live) = step("two hosts connect to four disks each", || {
@@ -61,7 +61,42 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
             qemu::io(&url(node, "dead", kind), &["read -P 2 0 64k"])
         })
     })?;
-    Ok(format!("{} writes were held back", dead.len()))
+    step("the same holds for NFS at a paused node", || {
+        write_files_at_paused_node(&cluster)
+    })?;
+    Ok(format!("{} writes were held back", dead.len() + 1))
+}
+
+fn write_files_at_paused_node(cluster: &Cluster) -> anyhow::Result<()> {
+    let url = |node: usize, file: &str| format!("nfs://{}/files/{file}", SWITCH.host(node));
+    cluster.ask("disk create files 1GiB --type nfs --export 10.77.0.0/24,no-root-squash")?;
+    for file in ["dead", "live"] {
+        let create = ["create", "-f", "raw", &url(0, file), "64M"];
+        expected(limited(CONVERGE_TIMEOUT, "qemu-img").args(create))?;
+    }
+    let doomed = Host::connect(cluster.nodes.len() + 1, &[SWITCH])?;
+    let mut dead = doomed.run(|| open(&url(CUT, "dead")))?;
+    let mut live = open(&url(CUT, "live"))?;
+    cluster.nodes[CUT].signal("STOP")?;
+    dead.say("write -P 1 0 4k")?;
+    live.say("write -P 1 0 4k")?;
+    std::thread::sleep(PAUSE);
+    doomed.unplug(SWITCH)?;
+    qemu::io(&url(0, "dead"), &["write -P 2 0 4k"])?;
+    cluster.nodes[CUT].signal("CONT")?;
+    live.wait_line("wrote 4096/", CONVERGE_TIMEOUT)?;
+    std::thread::sleep(PAUSE);
+    qemu::io(&url(0, "live"), &["read -P 1 0 4k"])?;
+    qemu::io(&url(0, "dead"), &["read -P 2 0 4k"])
+}
+
+/// Opens an image of 64 MiB without any I/O.
+fn open(url: &str) -> anyhow::Result<Background> {
+    let mut command = Command::new("qemu-io");
+    let mut session = Background::start_talking("qemu-io", command.args(["-f", "raw", url]))?;
+    session.say("length")?;
+    session.wait_line("64 MiB", CONVERGE_TIMEOUT)?;
+    Ok(session)
 }
 
 fn url(node: &Node, owner: &str, kind: &str) -> String {
@@ -73,21 +108,16 @@ fn url(node: &Node, owner: &str, kind: &str) -> String {
 
 /// Creates the disks of `owner`, and opens them without any I/O, so that none is attached.
 fn connect(cluster: &Cluster, owner: &str) -> anyhow::Result<Vec<Background>> {
-    let open = |kind: &str| {
+    let create = |kind: &str| {
         let flag = if kind.ends_with("clustered") {
             " --clustered"
         } else {
             ""
         };
         cluster.ask(&format!("disk create {owner}-{kind} 64MiB{flag}"))?;
-        let url = url(&cluster.nodes[CUT], owner, kind);
-        let mut command = Command::new("qemu-io");
-        let mut session = Background::start_talking("qemu-io", command.args(["-f", "raw", &url]))?;
-        session.say("length")?;
-        session.wait_line("64 MiB", CONVERGE_TIMEOUT)?;
-        Ok(session)
+        open(&url(&cluster.nodes[CUT], owner, kind))
     };
-    KINDS.into_iter().map(open).collect()
+    KINDS.into_iter().map(create).collect()
 }
 
 fn on_each(node: &Node, owner: &str, command: &str) -> anyhow::Result<()> {

@@ -83,11 +83,14 @@ impl Site {
         Ok(list["pools"].as_array().context("no pools")?.clone())
     }
 
-    /// `pool add` follows the start at once, while the cluster still has the node as down.
+    /// `pool add` follows the second start at once, while the cluster still has the node as down.
     fn start_without(&mut self, lost: &str) -> anyhow::Result<()> {
         let add = format!("pool add node-2 {lost}");
         self.cluster.nodes[1].kill()?;
         std::fs::remove_dir_all(self.drive(lost))?;
+        self.cluster.nodes[1].start()?;
+        self.await_pool(lost, |pool| pool["state"] == "failed")?;
+        self.cluster.nodes[1].kill()?;
         self.cluster.wait_until("status", |status| {
             let mut nodes = list(status, "nodes").iter();
             nodes.any(|node| node["name"] == "node-2" && node["state"] == "down")

@@ -4,7 +4,6 @@
 //! taken is always freed. Each use of a file handle is checked against the share's present exports.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_namespace::files::{Caller, FileHandle, FileSystem, RequestId, Route};
@@ -365,7 +364,7 @@ impl<'a> Compound<'a> {
             None => None,
         };
         // While this waited, the client may have moved to another gateway, and sent a newer change.
-        if running.is_some() && self.peer.is_closed.load(Relaxed) {
+        if running.is_some() && !self.peer.is_alive(&self.server.env).await {
             return (1, self.refuse(*opcode, Status::DELAY));
         }
         (1, self.step(*opcode, operation).await)
@@ -506,7 +505,7 @@ impl<'a> Compound<'a> {
         let route = route(&*self.server.shares, self.peer, target.file.share).await?;
         match route {
             // While this waited, the client may have sent it to another node, and then a newer change.
-            Route::Here(files) if !self.peer.is_closed.load(Relaxed) => Ok(files),
+            Route::Here(files) if self.peer.is_alive(&self.server.env).await => Ok(files),
             _ => Err(Status::DELAY),
         }
     }

@@ -5,8 +5,6 @@
 //! a run with an open or a lock is unknown, the client is shown a restart, and reclaims what it
 //! believes to have.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use bytes::Bytes;
 use hedgerow_env::VirtualDiskId;
 use hedgerow_namespace::files::{FileError, FileHandle, RemoteHolder, RequestId, Route};
@@ -285,10 +283,11 @@ impl Compound<'_> {
         run: Run<'_>,
     ) -> Outcome<Result<(Summary, Answer), FileError>> {
         let (server, lease) = (self.server, self.lease());
+        let is_alive = self.peer.is_alive(&server.env).await;
         // This ends the leases that had state here while this node held the share.
         server.find_attached(holder.share);
         let is_current = server.check_binding(lease, holder.share, holder.attachment);
-        if !is_current || lease.has_ended() || self.peer.is_closed.load(Relaxed) {
+        if !is_current || lease.has_ended() || !is_alive {
             return Err(Status::DELAY);
         }
         let context = Context {

@@ -201,6 +201,7 @@ pub(super) struct Client {
     pub(super) must_cache: bool,
     /// Its connection ends while its requests wait.
     pub(super) has_gone: bool,
+    pub(super) probe: Option<Arc<dyn hedgerow_env::PeerProbe>>,
     pub(super) minor_version: u32,
 }
 
@@ -217,13 +218,15 @@ impl Client {
             sequence: 0,
             must_cache: false,
             has_gone: false,
+            probe: None,
             minor_version: 1,
         }
     }
 
     /// `None` if the call is rejected. No reply may exceed what was reserved for it.
     pub(super) async fn call(&self, arguments: Bytes) -> Option<Reply> {
-        let peer = Peer::new(self.address, self.server.shares.gateway_id());
+        let mut peer = Peer::new(self.address, self.server.shares.gateway_id());
+        peer.probe.clone_from(&self.probe);
         (peer.is_closed).store(self.has_gone, std::sync::atomic::Ordering::Relaxed);
         let (program, user) = (program::NFS, Some(self.user.clone()));
         let call = Call {

@@ -374,3 +374,34 @@ async fn the_holder_runs_no_write_of_its_own_client_whose_connection_has_ended()
     a.has_gone = false;
     assert!(a.read(&file, id).await.unwrap().is_empty());
 }
+
+/// A host that answers no probe before this time.
+struct SilentUntil(tokio::time::Instant);
+
+impl hedgerow_env::PeerProbe for SilentUntil {
+    fn state(&self) -> hedgerow_env::PeerState {
+        match tokio::time::Instant::now() < self.0 {
+            true => hedgerow_env::PeerState::Silent,
+            false => hedgerow_env::PeerState::Alive,
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_runs_only_if_its_host_answers_a_probe() {
+    for gateway in 0..2 {
+        let nodes = Gateways::new();
+        let mut reader = nodes.mount(0, "reader").await;
+        let (file, id) = reader.create(&nodes.world.root, "file", BOTH).await;
+        let mut writer = nodes.mount(gateway, "writer").await;
+        for (silent_ms, data, status) in
+            [(100, b"live", Status::OK), (9000, b"dead", Status::DELAY)]
+        {
+            let until = tokio::time::Instant::now() + std::time::Duration::from_millis(silent_ms);
+            writer.probe = Some(std::sync::Arc::new(SilentUntil(until)));
+            let writing = [put(&file), write(Stateid::ANONYMOUS, 0, data)];
+            writer.check(&writing, status).await;
+            assert_eq!(reader.read(&file, id).await.unwrap(), b"live"[..]);
+        }
+    }
+}
