@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_disk::{Store, Superblock};
 use hedgerow_env::Env;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{Condition, ConditionCause};
 
 use crate::roles::Running;
@@ -37,7 +38,8 @@ pub(crate) async fn probe(env: Env, stores: Arc<Stores>) {
 pub(crate) async fn step_down_while_hung(env: Env, stores: Arc<Stores>, running: Arc<Running>) {
     loop {
         env.sleep(PERIOD / 4).await;
-        if (stores.system().journal().sync_latency()).is_none_or(|waited| waited < HUNG_AFTER) {
+        let waited = stores.system().journal().sync_latency();
+        if waited.is_none_or(|waited| waited < HUNG_AFTER) || active(Mutant::SilentDiskAwaited) {
             continue;
         }
         for replica in running.replicas() {
