@@ -16,6 +16,7 @@ pub use hedgerow_ports::OperationTag;
 use hedgerow_protocol::IoStage;
 use tokio::sync::Notify;
 
+use crate::attachment::disk::IoError;
 use crate::change::range_locks::{RangeLocks, Sharing, Ticket};
 use crate::metrics::Trace;
 use crate::write::NO_SPACE_TIMEOUT;
@@ -166,8 +167,12 @@ pub(crate) struct Entered {
 }
 
 impl Entered {
-    /// Runs `work` when nothing older excludes it, and settles the operation.
-    pub(crate) async fn run<T>(self, work: impl Future<Output = T> + Unpin) -> T {
+    /// Runs `work` when nothing older excludes it, and settles the operation. If it is cancelled
+    /// first, `work` never starts: it may not have the range.
+    pub(crate) async fn run<T, E: From<IoError>>(
+        self,
+        work: impl Future<Output = Result<T, E>> + Unpin,
+    ) -> Result<T, E> {
         let Self {
             tag,
             operation,
@@ -180,7 +185,10 @@ impl Entered {
                 std::pin::pin!(claim.granted(&operation)),
             )
             .await;
-        let result = work.await;
+        let result = match operation.is_cancelled() {
+            true => Err(IoError::Cancelled.into()),
+            false => work.await,
+        };
         let inflight = Arc::clone(&claim.inflight);
         drop(claim);
         inflight.operations().remove(&tag);
@@ -258,17 +266,18 @@ impl InflightOperations {
 
     /// Runs a change of `range` in a new task, when nothing older excludes it. None: the process is
     /// ending.
-    pub(crate) async fn run<T, W>(
+    pub(crate) async fn run<T, E, W>(
         self: &Arc<Self>,
         env: &Env,
         tag: OperationTag,
         claim: (Range<u64>, Sharing),
         trace: Trace,
         work: impl FnOnce(Arc<Operation>) -> W,
-    ) -> Option<T>
+    ) -> Option<Result<T, E>>
     where
         T: Send + 'static,
-        W: Future<Output = T> + Send + 'static,
+        E: From<IoError> + Send + 'static,
+        W: Future<Output = Result<T, E>> + Send + 'static,
     {
         let entered = self.enter(tag, claim, trace);
         let (answer, result) = tokio::sync::oneshot::channel();
@@ -293,5 +302,31 @@ impl InflightOperations {
             }
             settled.await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_change_that_is_cancelled_while_it_waits_for_its_range_never_starts() {
+        let inflight = Arc::new(InflightOperations::default());
+        let enter = |tag| {
+            inflight.enter(
+                OperationTag(tag),
+                (0..512, Sharing::Exclusive),
+                Trace::default(),
+            )
+        };
+        let _older = enter(1);
+        let mut waiting = Box::pin(enter(2).run(std::future::ready(Ok(()))));
+        assert_eq!((&mut waiting).now_or_never(), None);
+        let mut cancelling = Box::pin(inflight.cancel(OperationTag(2)));
+        assert_eq!((&mut cancelling).now_or_never(), None);
+        assert_eq!(waiting.now_or_never(), Some(Err(IoError::Cancelled)));
+        assert_eq!(cancelling.now_or_never(), Some(()));
     }
 }
