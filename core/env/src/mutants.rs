@@ -726,6 +726,10 @@ catalogue! {
     RenameBarsNobody = "rename-bars-nobody",
     /// A renamed disk stays in its tenant's list under its former name.
     RenameKeepsTenantIndex = "rename-keeps-tenant-index",
+    /// A holder hands its disk over to a node at which one of its hosts has no session.
+    HandOverStrandsHost = "hand-over-strands-host",
+    /// A node that was handed a disk and could not keep it asks for it again without a pause.
+    HandOverWithoutBackoff = "hand-over-without-backoff",
 }
 
 #[cfg(feature = "mutants")]
