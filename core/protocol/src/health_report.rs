@@ -13,6 +13,8 @@ use crate::{
 
 /// The field of a [`DiskReport`] or a [`BucketStatus`] that holds its encoded [`DiskReplication`].
 pub const TAG_DISK_REPLICATION: u16 = 16;
+/// The field of a [`HealthReport`] that says why some node cannot stop.
+const TAG_STOP_WARNING: u16 = 127;
 /// A longer reason is cut off there, so that the field fits into [`Extensions`].
 const REASON_CHARS_MAX: usize = 256;
 
@@ -33,6 +35,23 @@ pub struct HealthReport {
     pub unreported: Vec<GroupId>,
     /// Later fields: [`TAG_CLUSTER_CONDITIONS`](crate::TAG_CLUSTER_CONDITIONS).
     pub extensions: Extensions,
+}
+
+impl HealthReport {
+    /// Why some node cannot stop now, and whether that degrades the health. `None` if every node
+    /// can stop, or if an older release made the report.
+    #[must_use]
+    pub fn stop_warning(&self) -> Option<(String, bool)> {
+        let (degrades, text) = self.extensions.get(TAG_STOP_WARNING)?.split_first()?;
+        Some((String::from_utf8_lossy(text).into_owned(), *degrades != 0))
+    }
+
+    /// Sets [`HealthReport::stop_warning`].
+    pub fn set_stop_warning(&mut self, text: &str, degrades: bool) {
+        let mut field = vec![u8::from(degrades)];
+        field.extend_from_slice(text.as_bytes());
+        self.extensions.set(TAG_STOP_WARNING, field);
+    }
 }
 
 impl ReplicationReport {

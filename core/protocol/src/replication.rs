@@ -65,7 +65,7 @@ pub struct StoreHolding {
     pub stored_bytes: u64,
     /// Those containers in which it holds a blob that has no live copy elsewhere.
     pub last_copy_containers: u64,
-    /// Those containers that would have fewer than a write quorum of members up without it.
+    /// Those containers that would lack a write quorum without it.
     pub quorum_containers: u64,
     /// Those containers in which no other store can take its place.
     pub blocked_containers: u64,
