@@ -730,6 +730,8 @@ catalogue! {
     HandOverStrandsHost = "hand-over-strands-host",
     /// A node that was handed a disk and could not keep it asks for it again without a pause.
     HandOverWithoutBackoff = "hand-over-without-backoff",
+    /// A fill of an import or a restore is written even after its disk was completed.
+    FillAfterCompletion = "fill-after-completion",
 }
 
 #[cfg(feature = "mutants")]

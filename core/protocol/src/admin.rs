@@ -321,6 +321,9 @@ impl AdminRequest {
             | Self::Pki(_)
             | Self::Metrics(_)
             | Self::Alerts(_) => 6,
+            Self::Snapshots(
+                crate::SnapshotRequest::Fill { .. } | crate::SnapshotRequest::RenewGrants { .. },
+            ) => 27,
             Self::Snapshots(_) | Self::Backup(_) => 7,
             Self::Kms(_) | Self::Buckets(crate::BucketRequest::Transfer(_)) => 10,
             Self::Buckets(

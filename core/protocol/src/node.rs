@@ -136,6 +136,7 @@ impl NodeRequest {
             Self::Updates { .. } | Self::Vitals | Self::Scrub(_) => 5,
             Self::Metrics(_) => 6,
             Self::ExportsOf(_) => 6,
+            Self::Holder(call) if matches!(call.action, crate::HolderAction::Fill { .. }) => 27,
             Self::Holder(_) => 7,
             Self::Kms(_) => 10,
             Self::Keyed(_) => 10,

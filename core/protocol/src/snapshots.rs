@@ -4,6 +4,7 @@
 //! A snapshot is a watermark: a writer id that was granted to nobody. It sees what the writers
 //! below it wrote to its disk's layer, and through that layer's gaps the disk's parent.
 
+mod fill;
 mod holder;
 mod moves;
 mod record;
@@ -11,6 +12,7 @@ mod request;
 mod root;
 mod shard;
 
+pub use self::fill::*;
 pub use self::holder::*;
 pub use self::moves::*;
 pub use self::record::*;

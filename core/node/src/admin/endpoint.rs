@@ -296,7 +296,9 @@ fn is_too_large(origin: Option<&Origin>, request: &[u8]) -> bool {
         return excess > 0;
     }
     match decode(request).ok().and_then(unwrapped) {
-        Some(AdminRequest::Snapshots(SnapshotRequest::Write { data, .. })) => data.len() < excess,
+        Some(AdminRequest::Snapshots(
+            SnapshotRequest::Write { data, .. } | SnapshotRequest::Fill { data, .. },
+        )) => data.len() < excess,
         Some(AdminRequest::Recovery(request)) => !matches!(*request, RecoveryRequest::Stage { .. }),
         Some(AdminRequest::Buckets(BucketRequest::Transfer(transfer))) => {
             !matches!(*transfer, BucketTransfer::Restore { data, .. } if data.len() >= excess)

@@ -133,7 +133,7 @@ pub enum SnapshotRequest {
         /// A multiple of 512, at most [`TRANSFER_BYTES_MAX`].
         length: u32,
     },
-    /// Write whole blocks of a disk, for an import or a restore.
+    /// Write whole blocks of a disk. After a time-out it may take effect at any time.
     Write {
         /// Its name.
         name: String,
@@ -143,6 +143,26 @@ pub enum SnapshotRequest {
         offset: u64,
         /// At most [`TRANSFER_BYTES_MAX`].
         data: Bytes,
+    },
+    /// As `Write`, for an import or a restore: refused unless the disk
+    /// [takes fills](crate::takes_fills). Since protocol version 27.
+    Fill {
+        /// Its name.
+        name: String,
+        /// The id that the requester saw.
+        disk: VirtualDiskId,
+        /// Where, in bytes.
+        offset: u64,
+        /// At most [`TRANSFER_BYTES_MAX`].
+        data: Bytes,
+    },
+    /// Pause and resume every holder of a disk, so that each has a grant with the disk's present
+    /// description. Since protocol version 27.
+    RenewGrants {
+        /// Its name.
+        name: String,
+        /// The id that the requester saw.
+        disk: VirtualDiskId,
     },
 }
 

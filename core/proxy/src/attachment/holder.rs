@@ -100,7 +100,7 @@ impl Proxy {
             HolderAction::Prepare => self.begin_hold(disk, name)?.prepare().await?,
             HolderAction::Pause { nonce } => self.pause(self.begin_hold(disk, name)?, nonce).await,
             HolderAction::Resume { nonce } => self.resume(disk, nonce).await,
-            HolderAction::Write { offset, data } => {
+            HolderAction::Write { offset, data } | HolderAction::Fill { offset, data } => {
                 let writing = self.begin_hold(disk, name)?.write(offset, data);
                 self.env().to_the_end("proxy-holder-write", writing).await?
             }

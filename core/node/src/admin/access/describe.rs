@@ -410,7 +410,8 @@ fn describe_snapshots(request: &SnapshotRequest) -> Option<Description> {
         R::SetSchedule { disk, schedule, .. } => on_disk("disk.schedule", disk)
             .limit("every_ms", schedule.map(|schedule| schedule.every_ms))
             .given("keep_ms", schedule.map(|schedule| schedule.keep_ms)),
-        R::Write { disk, .. } => on_disk("disk.write", disk),
+        R::Write { disk, .. } | R::Fill { disk, .. } => on_disk("disk.write", disk),
+        R::RenewGrants { disk, .. } => on_disk("disk.pause", disk),
         R::List { .. } | R::Show { .. } | R::Space { .. } | R::Family { .. } | R::Diff { .. } =>
             return None,
     })

@@ -237,7 +237,9 @@ fn allowed_snapshots(request: &SnapshotRequest) -> Allowed {
         | R::Flatten { .. }
         | R::SetSchedule { .. }
         | R::Read { .. }
-        | R::Write { .. } => Allowed::OperatorsAndTenants,
+        | R::Write { .. }
+        | R::Fill { .. }
+        | R::RenewGrants { .. } => Allowed::OperatorsAndTenants,
     }
 }
 
@@ -344,6 +346,8 @@ mod tests {
             ("ao t", R::Snapshots(S::Read { snapshot: snapshot(), offset: 0, length: 512 })),
             ("ao t", R::Snapshots(S::Write { name: name(), disk, offset: 0, data: "".into() })),
             ("ao t", R::Snapshots(S::Delete { snapshot: snapshot(), force: false })),
+            ("ao t", R::Snapshots(S::Fill { name: name(), disk, offset: 0, data: "".into() })),
+            ("ao t", R::Snapshots(S::RenewGrants { name: name(), disk })),
             ("ao t", R::Snapshots(S::Flatten { name: name(), disk })),
             ("aovt", R::Buckets(BucketRequest::Show { name: name() })),
             ("aovt", R::Buckets(BucketRequest::ListKeys)),

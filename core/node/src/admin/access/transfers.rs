@@ -74,7 +74,9 @@ impl Window {
 pub(super) fn transferred_disk(request: &AdminRequest) -> Option<VirtualDiskId> {
     match request {
         AdminRequest::Snapshots(SnapshotRequest::Read { snapshot, .. }) => Some(snapshot.id.disk),
-        AdminRequest::Snapshots(SnapshotRequest::Write { disk, .. }) => Some(*disk),
+        AdminRequest::Snapshots(
+            SnapshotRequest::Write { disk, .. } | SnapshotRequest::Fill { disk, .. },
+        ) => Some(*disk),
         AdminRequest::Buckets(BucketRequest::Transfer(transfer)) => match &**transfer {
             BucketTransfer::Read { snapshot, .. } | BucketTransfer::ReadRows { snapshot, .. } => {
                 Some(snapshot.id.disk)

@@ -120,8 +120,9 @@ impl AdminService {
             R::Flatten { name, disk } => self.begin_flatten(owner, (&name, disk)).await,
             R::SetSchedule { name, disk, revision, schedule } =>
                 self.set_schedule(owner, (&name, disk), revision, schedule).await,
-            R::Write { name, disk, offset, data } =>
+            R::Write { name, disk, offset, data } | R::Fill { name, disk, offset, data } =>
                 self.write_disk(owner, (&name, disk), offset, data).await,
+            R::RenewGrants { name, .. } => Err(no_such_disk(&name)),
         });
         handler.await
     }

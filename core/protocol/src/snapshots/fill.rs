@@ -1,0 +1,14 @@
+//! The marks in the description of a disk that an import or a restore fills.
+//!
+//! A grant carries the description, so the disk's holder knows from its grant whether to take fills.
+
+/// The start of the description of a disk that is still being filled, or whose writer was killed.
+pub const INCOMPLETE_PREFIX: &str = "INCOMPLETE";
+/// The description between the last fill and the completion: still incomplete, but closed to fills.
+pub const FILLS_ENDED: &str = "INCOMPLETE: it takes no more data, and is being completed";
+
+/// Whether a disk with this description takes fills.
+#[must_use]
+pub fn takes_fills(description: &str) -> bool {
+    description.starts_with(INCOMPLETE_PREFIX) && description != FILLS_ENDED
+}
