@@ -732,6 +732,8 @@ catalogue! {
     HandOverWithoutBackoff = "hand-over-without-backoff",
     /// A fill of an import or a restore is written even after its disk was completed.
     FillAfterCompletion = "fill-after-completion",
+    /// A disk is completed although its holders keep the grants under which they took fills.
+    CompletionKeepsGrants = "completion-keeps-grants",
 }
 
 #[cfg(feature = "mutants")]
