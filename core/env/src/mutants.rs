@@ -734,6 +734,8 @@ catalogue! {
     FillAfterCompletion = "fill-after-completion",
     /// A disk is completed although its holders keep the grants under which they took fills.
     CompletionKeepsGrants = "completion-keeps-grants",
+    /// A delayed shrink zeroes what it cut off, although another node has finished that.
+    FinishedShrinkClears = "finished-shrink-clears",
 }
 
 #[cfg(feature = "mutants")]
