@@ -736,6 +736,14 @@ catalogue! {
     CompletionKeepsGrants = "completion-keeps-grants",
     /// A delayed shrink zeroes what it cut off, although another node has finished that.
     FinishedShrinkClears = "finished-shrink-clears",
+    /// An NBD connection writes although another node has held the disk since it opened.
+    NbdEntersWithoutProof = "nbd-enters-without-proof",
+    /// An iSCSI session writes under a new attachment before its initiator has answered a NOP-In.
+    IscsiEntersWithoutEcho = "iscsi-enters-without-echo",
+    /// A node that has only read the disk ends the proofs of other nodes' NBD connections.
+    ReaderEndsProof = "reader-ends-proof",
+    /// A node that cannot reach the root keeps the connections whose commands wait.
+    CutOffNodeKeepsHosts = "cut-off-node-keeps-hosts",
 }
 
 #[cfg(feature = "mutants")]

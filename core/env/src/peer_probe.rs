@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use crate::{BoxFuture, Instant};
+
 /// What is known of a stream's peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -25,4 +27,16 @@ impl PeerState {
 pub trait PeerProbe: Send + Sync {
     /// Cheap, and does not block. It starts to probe a peer that it finds silent.
     fn state(&self) -> PeerState;
+
+    /// Whether the peer's FIN or reset has arrived, even behind data that has not been read yet.
+    fn has_closed(&self) -> bool {
+        false
+    }
+
+    /// Pings the client program, since its kernel also answers for a socket that it has given up.
+    /// The future resolves when the client has answered a ping that was sent at or after `since`.
+    /// `None`: it has answered one already, or its protocol has no ping.
+    fn echo(&self, _since: Instant) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
 }

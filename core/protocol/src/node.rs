@@ -143,6 +143,7 @@ impl NodeRequest {
             Self::Share(call) if matches!(call.action, crate::ShareAction::Locks) => 19,
             Self::Share(_) => 11,
             Self::Path(call) if matches!(call.action, crate::PathAction::HasSession(_)) => 24,
+            Self::Path(call) if matches!(call.action, crate::PathAction::LastAttachment) => 27,
             Self::Path(_) => 12,
             Self::Conditions | Self::SecretsKey(_) => 13,
             Self::ChangePool { .. } => 15,

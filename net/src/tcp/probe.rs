@@ -17,6 +17,8 @@ const FAST_KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_retries(59);
 /// Linux's `tcpi_state` after a reset or a time-out.
 const TCP_CLOSE: u8 = 7;
+/// Linux's `tcpi_state` after the peer's FIN.
+const TCP_CLOSE_WAIT: u8 = 8;
 
 pub(super) struct TcpProbe(Mutex<Watched>);
 
@@ -55,16 +57,25 @@ impl PeerProbe for TcpProbe {
             false => watched.refresh(),
         }
     }
+
+    fn has_closed(&self) -> bool {
+        let watched = self.watched();
+        let state = watched.socket().map(|socket| tcp_info(socket).tcpi_state);
+        matches!(state, None | Some(TCP_CLOSE | TCP_CLOSE_WAIT))
+    }
 }
 
 impl Watched {
     #[expect(unsafe_code, reason = "an owned descriptor would keep the stream open")]
+    fn socket(&self) -> Option<BorrowedFd<'_>> {
+        // SAFETY: it is open until `detach`, which needs the lock that the caller holds.
+        (self.socket).map(|socket| unsafe { BorrowedFd::borrow_raw(socket) })
+    }
+
     fn refresh(&mut self) -> PeerState {
-        let Some(socket) = self.socket else {
+        let Some(socket) = self.socket() else {
             return PeerState::Gone;
         };
-        // SAFETY: it is open until `detach`, which needs the lock that the caller holds.
-        let socket = unsafe { BorrowedFd::borrow_raw(socket) };
         let now = Instant::now();
         let info = tcp_info(socket);
         let silent_ms = info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv);

@@ -162,10 +162,20 @@ impl Connection {
         (0..2).all(|end| ends[end].closed() || self.incarnations[end].is_over())
     }
 
-    /// What a keepalive probe from `end` would find. The probe itself takes no time.
+    /// Whether a FIN or a reset has arrived at `end`, as Linux's `TCP_INFO` shows it.
+    pub(super) fn has_peer_closed(&self, end: EndIndex) -> bool {
+        let own = &self.lock()[end];
+        own.finished || own.broken.is_some() || own.writer_gone
+    }
+
+    /// What a keepalive probe from `end` would find. The probe itself takes no time. The peer's
+    /// kernel answers it, also for an orphaned socket, whose process has closed it or has died.
     pub(super) fn peer_state(&self, world: &World, end: EndIndex) -> PeerState {
         let is_open = |to| self.state_for(world, to, &Packet::Finish) == LinkState::Open;
-        let is_reachable = is_open(0) && is_open(1) && !self.incarnations[1 - end].is_over();
+        let is_orphan = self.lock()[1 - end].closed();
+        let has_socket = !self.incarnations[1 - end].is_over()
+            || (is_orphan && world.node(self.node(1 - end)).is_powered());
+        let is_reachable = is_open(0) && is_open(1) && has_socket;
         let ends = self.lock();
         let silent_ns = world.now_ns() - ends[end].heard_ns;
         if u128::from(silent_ns) <= PeerState::SILENCE_MAX.as_nanos() {

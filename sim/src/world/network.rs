@@ -529,6 +529,10 @@ impl PeerProbe for SimProbe {
     fn state(&self) -> PeerState {
         self.connection.peer_state(&self.world, self.end)
     }
+
+    fn has_closed(&self) -> bool {
+        self.connection.has_peer_closed(self.end)
+    }
 }
 
 struct SimWriter(Half);

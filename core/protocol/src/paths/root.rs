@@ -148,6 +148,9 @@ pub enum PathAction {
     Yield(crate::IdleHolder),
     /// Answer [`PathUse::InUse`] if this client has a session there. RPC version 24.
     HasSession(String),
+    /// Answer [`PathUse::Unwritten`] if the node's last attachment of the disk has ended, and nothing
+    /// was written under it. RPC version 27.
+    LastAttachment,
 }
 
 /// The answer to a [`PathCall`].
@@ -159,6 +162,8 @@ pub enum PathUse {
     Unused,
     /// To [`PathAction::Offer`].
     Idle(crate::IdleHolder),
+    /// To [`PathAction::LastAttachment`]: the first and the last generation of that attachment.
+    Unwritten(hedgerow_env::Generation, hedgerow_env::Generation),
 }
 
 impl DiskEntry {

@@ -72,7 +72,7 @@ impl Volumes {
                 return PathUse::Unused;
             };
             match call.action {
-                PathAction::Probe => {}
+                PathAction::Probe | PathAction::LastAttachment => {}
                 PathAction::Refresh => volume.enforce_reservations().await,
                 PathAction::HandOver { to, clients } => volume.hand_over(to, &clients).await,
                 PathAction::Offer => {
