@@ -148,8 +148,8 @@ pub enum PathAction {
     Yield(crate::IdleHolder),
     /// Answer [`PathUse::InUse`] if this client has a session there. RPC version 24.
     HasSession(String),
-    /// Answer [`PathUse::Unwritten`] if the node's last attachment of the disk has ended, and nothing
-    /// was written under it. RPC version 27.
+    /// Answer [`PathUse::Ended`] with the node's last attachment of the disk that has ended. RPC
+    /// version 27.
     LastAttachment,
 }
 
@@ -162,8 +162,15 @@ pub enum PathUse {
     Unused,
     /// To [`PathAction::Offer`].
     Idle(crate::IdleHolder),
-    /// To [`PathAction::LastAttachment`]: the first and the last generation of that attachment.
-    Unwritten(hedgerow_env::Generation, hedgerow_env::Generation),
+    /// To [`PathAction::LastAttachment`].
+    Ended {
+        /// The generation of the attachment's first grant.
+        first: hedgerow_env::Generation,
+        /// That of its last grant. Each snapshot renews the grant.
+        last: hedgerow_env::Generation,
+        /// Whether a write was attempted under it.
+        is_written: bool,
+    },
 }
 
 impl DiskEntry {
