@@ -146,6 +146,8 @@ classes! {
     Erasure = "erasure",
     /// Two clusters mirror disks, a share and a bucket, and fail over. No seed has it unasked.
     Mirror = "mirror",
+    /// Hosts give up hundreds of writes, and successors use other nodes. Most other workloads are left out unless asked for.
+    LateWrites = "late-writes",
 }
 
 impl Class {
@@ -163,7 +165,8 @@ impl Class {
             Self::RollingUpgrade | Self::Specialists | Self::Tiers | Self::ScatteredRot
         );
         let yields = (excludes_incidents && wanted.contains(&Self::Incidents))
-            || (self.yields_to_events() && wanted.contains(&Self::Events));
+            || (self.yields_to_events() && wanted.contains(&Self::Events))
+            || (self.yields_to_late_writes() && wanted.contains(&Self::LateWrites));
         (drawn && !yields) || wanted.contains(&self)
     }
 
@@ -183,6 +186,19 @@ impl Class {
                 | Self::Bursts
                 | Self::Tiers
         )
+    }
+
+    /// Whether it excludes the trials of late writes, or is a long workload before them.
+    fn yields_to_late_writes(self) -> bool {
+        self.yields_to_events()
+            || matches!(
+                self,
+                Self::Aged
+                    | Self::Objects
+                    | Self::EncryptedObjects
+                    | Self::Snapshots
+                    | Self::Erasure
+            )
     }
 
     /// Whether it damages a disk below its blobs.
@@ -231,6 +247,7 @@ impl Class {
                 | Self::WriteLog
                 | Self::Erasure
                 | Self::Mirror
+                | Self::LateWrites
         )
     }
 }

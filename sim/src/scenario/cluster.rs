@@ -658,7 +658,7 @@ impl Cluster {
                 chap: None,
                 advertise: None,
             }),
-            nbd: self.0.plan.nbd.then(|| NbdConfig {
+            nbd: (self.0.plan.nbd || self.0.plan.late_writes).then(|| NbdConfig {
                 listen: format!("{}:{NBD_PORT}", self.0.world.spec(index).name),
                 exports: Exports::All,
                 advertise: None,
@@ -685,7 +685,8 @@ impl Cluster {
         options.takeover = self.rescue().takeover;
         options.client_cache = caches::config(&env, &self.0.plan, self.0.agents.is_some());
         options.nfs = (self.0.plan.files).then(|| NfsConfig::new(self.nfs_address(index)));
-        options.nvme = (self.0.plan.nvme).then(|| NvmeConfig::new(self.nvme_address(index)));
+        options.nvme = (self.0.plan.nvme || self.0.plan.late_writes)
+            .then(|| NvmeConfig::new(self.nvme_address(index)));
         options.pair = super::hosts::pair_of(&self.0.plan, index);
         options.pool_flash = self
             .0

@@ -37,10 +37,13 @@ const CIRCUMSTANCES: [(&str, Test); 5] = [
 ];
 
 /// What excludes some features.
-const EXCLUSIVE_CLASSES: [(&str, Test); 4] = [
+const EXCLUSIVE_CLASSES: [(&str, Test); 5] = [
     ("events", |plan| plan.events && plan.disaster.is_none()),
     ("erasure", Plan::has_erasure),
     ("incidents", |plan| plan.incidents.is_some()),
+    ("late-writes", |plan| {
+        plan.late_writes && plan.disaster.is_none()
+    }),
     ("recover", |plan| plan.disaster.is_some()),
 ];
 

@@ -240,6 +240,9 @@ pub struct Plan {
     /// Whether nodes serve NVMe/TCP, and multipath hosts use one more disk through it.
     #[serde(default)]
     pub nvme: bool,
+    /// Whether the run ends with the trials of late writes, for which nodes serve NBD and NVMe/TCP.
+    #[serde(default)]
+    pub late_writes: bool,
     /// The nodes' optimisations. `None`: [`Tuning::PLAIN`].
     #[serde(default)]
     pub tuning: Option<Tuning>,
@@ -333,6 +336,7 @@ impl Plan {
             clustered: false,
             pair: false,
             nvme: false,
+            late_writes: false,
             tuning: None,
             knobs: Knobs::default(),
             bursts: false,
@@ -626,6 +630,7 @@ impl Plan {
             small_limits::draw(&mut stream(seed, 271), self, wanted);
             super::erasure::draw(&mut stream(seed, 321), self, wanted);
         }
+        super::late_writes::draw(&mut stream(seed, 381), self, wanted);
     }
 
     /// In a seed that tells no scenario operators, splits and additions change the cluster, too.

@@ -21,12 +21,13 @@ use super::additions;
 use super::aged::Ageing;
 use super::attendance::Attendance;
 use super::availability;
-use super::clients::{Agents, DISK};
+use super::clients::Agents;
 use super::cluster::Cluster;
 use super::convergence::converge;
 use super::erasure::{self, Coding};
 use super::failure::{Failure, FailureKind};
 use super::files::Files;
+use super::formation::form;
 use super::healing;
 use super::hosts::Hosts;
 use super::images::{Image, Images};
@@ -49,8 +50,6 @@ use super::snapshots::Snapshots;
 use super::splits::Splitter;
 use super::survival;
 
-/// A cluster forms within this time; faults may strike in its first twelve seconds.
-const FORM_TIMEOUT: Duration = Duration::from_secs(60);
 /// After the last fault is healed the cluster serves again within this time: an election, the wait
 /// for a lease, back-offs, and the recovery of stores.
 pub(super) const SERVE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -135,7 +134,7 @@ impl Journal {
         }
     }
 
-    fn begins(&self, world: &World, stage: &'static str) {
+    pub(super) fn begins(&self, world: &World, stage: &'static str) {
         let mut stages = self.stages.lock().expect("no panic under it");
         stages.push((world.now_ns(), stage));
     }
@@ -414,6 +413,7 @@ async fn phases(
     objects.judge().await?;
     snapshots.judge().await?;
     use_anew(world, cluster, plan, &operators).await?;
+    super::late_writes::run(cluster, journal).await?;
     let read_workloads = async || {
         files.read_all().await?;
         objects.read_all().await?;
@@ -554,56 +554,6 @@ async fn use_anew(
         no_invariant_broke(world, cluster).await?;
     }
     Ok(())
-}
-
-/// Waits for the cluster, every node of it, and makes the disk.
-async fn form(world: &World, plan: &Plan, cluster: &Cluster) -> Result<(), Failure> {
-    let give_up = world.now_ns() + nanoseconds(FORM_TIMEOUT);
-    let last_fault = plan.formation.iter().map(|fault| fault.at_ns).max();
-    let over_ns = world.now_ns() + last_fault.unwrap_or_default();
-    let mut last = String::from("no node runs");
-    let mut attendance = Attendance::default();
-    while world.now_ns() < give_up {
-        no_invariant_broke(world, cluster).await?;
-        attendance.look(world, cluster, true);
-        if world.now_ns() > over_ns {
-            // A crash between disk calls may strike after the restart that was planned for it.
-            for index in cluster.indexes() {
-                world.restart_if_down(index);
-            }
-        }
-        for (_, node) in cluster.nodes() {
-            if node.groups().directory().shards().is_empty() {
-                "the shards have not been created".clone_into(&mut last);
-                continue;
-            }
-            let joined = node.groups().directory().topology().nodes.len();
-            if joined < usize::from(plan.founders()) {
-                last = format!("{joined} of {} nodes have joined", plan.founders());
-                continue;
-            }
-            let command = RootCommand::CreateDisk {
-                nonce: plan.seed,
-                name: DISK.into(),
-                size_bytes: u64::from(plan.containers) * plan.container_bytes,
-                container_bytes: plan.container_bytes,
-                policy: plan.policy.clone(),
-                description: String::new(),
-            };
-            match ask(world, &node, command).await {
-                Some(RootOutcome::Disk(record)) => {
-                    cluster.asked_copies().created_first(&record, plan);
-                    return Ok(());
-                }
-                other => last = format!("creating the disk was answered with {other:?}"),
-            }
-        }
-        world.sleep(LOOK_PAUSE).await;
-    }
-    Err(Failure::liveness(
-        "formation",
-        format!("the cluster did not form in {FORM_TIMEOUT:?}: {last}"),
-    ))
 }
 
 /// Asks the root through a node; on the node, so that its own clock and tasks are used.

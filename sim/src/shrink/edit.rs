@@ -206,6 +206,8 @@ pub enum Feature {
     Pair,
     /// No NVMe hosts.
     Nvme,
+    /// No trials of late writes.
+    LateWrites,
     /// No erasure coding.
     Erasure,
     /// This limit as on servers, or all of them.
@@ -328,6 +330,7 @@ impl Feature {
             Self::Clustered => plan.clustered = false,
             Self::Pair => plan.pair = false,
             Self::Nvme => plan.nvme = false,
+            Self::LateWrites => plan.late_writes = false,
             Self::Erasure => plan.erasure.clear(),
             Self::Knob(Some(knob)) => plan.knobs.reset(knob),
             Self::Knob(None) => plan.knobs = Default::default(),

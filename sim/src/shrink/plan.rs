@@ -394,6 +394,7 @@ fn features(script: &Script) -> Vec<Edit> {
         Feature::Clustered,
         Feature::Pair,
         Feature::Nvme,
+        Feature::LateWrites,
         Feature::Erasure,
         Feature::Containers(1),
         Feature::Containers(2),

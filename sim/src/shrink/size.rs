@@ -49,6 +49,7 @@ impl Size {
             plan.clustered,
             plan.pair,
             plan.nvme,
+            plan.late_writes,
             plan.has_erasure(),
         ];
         let operators = plan.operators.len() + plan.splits.len() + plan.additions.len();

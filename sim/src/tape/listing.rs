@@ -164,10 +164,9 @@ fn hosts(plan: &Plan) -> String {
         (false, true) => "hosts share a disk through a pair, the second and third node\n",
         (true, true) => "hosts share a clustered disk; the second and third node are a pair\n",
     };
-    match plan.nvme {
-        true => format!("{iscsi}multipath hosts use a disk over NVMe/TCP\n"),
-        false => iscsi.to_owned(),
-    }
+    let nvme = ["", "multipath hosts use a disk over NVMe/TCP\n"][usize::from(plan.nvme)];
+    let late = ["", "hosts give up writes, at the end\n"][usize::from(plan.late_writes)];
+    format!("{iscsi}{nvme}{late}")
 }
 
 fn plural(count: impl Into<u64>, one: &str) -> String {

@@ -12,6 +12,7 @@ use hedgerow_protocol::{Policy, Residence, ShardTable};
 use hedgerow_proxy::OperationTag;
 
 use super::*;
+use crate::scenario::DISK;
 use crate::scenario::clients::{fresh_process, operate};
 use crate::scenario::invariants::is_excused;
 use crate::scenario::operations::Op;

@@ -16,7 +16,7 @@
 
 mod host;
 mod mishap;
-mod valve;
+pub(in crate::scenario) mod valve;
 
 use std::sync::Arc;
 

@@ -14,22 +14,22 @@ use tokio::sync::mpsc;
 
 /// What a closed valve holds back.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Hold {
+pub(in crate::scenario) struct Hold {
     /// So many writes to I/O queues still pass. With 1, a command's data may be parted from it.
-    pub(super) after_writes: u32,
-    pub(super) includes_admin: bool,
+    pub(in crate::scenario) after_writes: u32,
+    pub(in crate::scenario) includes_admin: bool,
 }
 
 /// It starts open, and stays open once it has been opened again.
 #[derive(Default)]
-pub(super) struct Valve {
+pub(in crate::scenario) struct Valve {
     hold: Mutex<Option<Hold>>,
     opened: Latch<()>,
 }
 
 impl Valve {
     /// A valve, and an `Env` whose connections pass through it. The first is the admin queue.
-    pub(super) fn before(env: &Env) -> (Arc<Self>, Env) {
+    pub(in crate::scenario) fn before(env: &Env) -> (Arc<Self>, Env) {
         let valve = Arc::<Self>::default();
         let network = Valved {
             env: env.clone(),
@@ -39,11 +39,11 @@ impl Valve {
         (valve, env.with_network(Arc::new(network)))
     }
 
-    pub(super) fn close(&self, hold: Hold) {
+    pub(in crate::scenario) fn close(&self, hold: Hold) {
         *self.hold.lock().expect("no panic under this lock") = Some(hold);
     }
 
-    pub(super) fn open(&self) {
+    pub(in crate::scenario) fn open(&self) {
         self.opened.set(());
     }
 
