@@ -5,7 +5,8 @@
 /// The start of the description of a disk that is still being filled, or whose writer was killed.
 pub const INCOMPLETE_PREFIX: &str = "INCOMPLETE";
 /// The description between the last fill and the completion: still incomplete, but closed to fills.
-pub const FILLS_ENDED: &str = "INCOMPLETE: it takes no more data, and is being completed";
+/// It is shorter than the mark of an import, so that a full list of disks has room for it.
+pub const FILLS_ENDED: &str = "INCOMPLETE: it takes no more data";
 
 /// Whether a disk with this description takes fills.
 #[must_use]
