@@ -744,6 +744,12 @@ catalogue! {
     ReaderEndsProof = "reader-ends-proof",
     /// A node that cannot reach the root keeps the connections whose commands wait.
     CutOffNodeKeepsHosts = "cut-off-node-keeps-hosts",
+    /// After the cluster's time has stepped back, a schedule waits until the time has caught up.
+    ScheduleWaitsForClock = "schedule-waits-for-clock",
+    /// The data of a deleted disk is coded only if its fragments suit that disk's placement rule.
+    DeletedRuleBlocksCoding = "deleted-rule-blocks-coding",
+    /// Health and maintenance overlook a node that is alone in one of a disk's two failure domains.
+    LoneNodeMayStop = "lone-node-may-stop",
 }
 
 #[cfg(feature = "mutants")]
