@@ -28,6 +28,7 @@ mod objects;
 mod paths;
 mod peers;
 mod pools;
+mod proofs;
 mod records;
 mod refusals;
 mod replicas;

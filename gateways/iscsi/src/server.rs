@@ -8,6 +8,7 @@
 //! read), and what the session itself limits. Does not: decide anything about the protocol.
 
 mod holdings;
+mod probe;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,13 +18,14 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hedgerow_env::{
-    Account, BoxFuture, Direction, Env, Grant, Instant, Listener, NetworkError, PeerProbe, Stream,
-    StreamKind, StreamReader, StreamWriter, TaskHandle, event,
+    Account, BoxFuture, Direction, Env, Grant, Instant, Listener, NetworkError, Stream, StreamKind,
+    StreamReader, StreamWriter, TaskHandle, event,
 };
 use thiserror::Error;
 use tokio::sync::{Notify, Semaphore};
 
 use self::holdings::Holdings;
+use self::probe::InitiatorProbe;
 use crate::codec::frame::{Digests, Framer, Gather};
 use crate::codec::{HEADER_BYTES, request};
 use crate::port::{BlockDevice, BlockError, Peer, TargetCatalog};
@@ -241,7 +243,9 @@ enum Happening {
 struct Connection {
     env: Env,
     peer: String,
-    host: Option<Arc<dyn PeerProbe>>,
+    host: Arc<InitiatorProbe>,
+    /// The proof that `host` was last given.
+    published: Option<Instant>,
     session: Session,
     account: Account,
     holdings: Holdings,
@@ -287,7 +291,8 @@ impl Connection {
         Self {
             env,
             peer: stream.peer_address,
-            host: stream.writer.peer_probe(),
+            host: InitiatorProbe::new(stream.writer.peer_probe(), Arc::clone(&wake)),
+            published: None,
             session,
             account,
             holdings: Holdings::new(),
@@ -471,7 +476,13 @@ impl Connection {
             }
             Happening::Written(writer, Ok(())) => self.writer = Some(writer),
             Happening::Written(_, Err(error)) => self.broken(&error),
-            Happening::Woken => self.handle(Event::Woken),
+            Happening::Woken => {
+                self.handle(Event::Woken);
+                if let Some(since) = self.host.take_wanted() {
+                    let now = self.env.now();
+                    self.step(|session, effects| session.request_echo(since, now, effects));
+                }
+            }
             Happening::Granted(None) => {}
             Happening::Granted(grant) => {
                 if let Some(memory) = self.session.memory() {
@@ -567,6 +578,10 @@ impl Connection {
     fn step(&mut self, step: impl FnOnce(&mut Session, &mut Vec<Effect>)) {
         let mut effects = std::mem::take(&mut self.effects);
         step(&mut self.session, &mut effects);
+        if let Some(sent) = self.session.echo_after(self.published) {
+            self.published = Some(sent);
+            self.host.publish(sent);
+        }
         for effect in effects.drain(..) {
             self.perform(effect);
         }
@@ -581,9 +596,9 @@ impl Connection {
         }
     }
 
-    /// Writes to `device` then begin only while the initiator's machine answers.
+    /// Writes to `device` then begin only while the initiator answers.
     fn bind_to_host(&self, device: &mut Arc<dyn BlockDevice>) {
-        if let Some(bound) = self.host.clone().and_then(|host| device.for_host(host)) {
+        if let Some(bound) = device.for_host(Arc::<InitiatorProbe>::clone(&self.host)) {
             *device = bound;
         }
     }

@@ -18,7 +18,7 @@ pub(crate) enum Ending {
     HandshakeTimeout,
     #[error("{0}")]
     Refused(String),
-    #[error("the disk is no longer exported to this client")]
+    #[error("the node no longer serves the disk to this client")]
     Withdrawn,
     #[error("the outcome of a write is unknown")]
     OutcomeUnknown,

@@ -2,10 +2,10 @@
 
 use super::{
     Scenario, admin, alerts, ansible, api, applications, backup, cache, chap, checks, corruption,
-    counter, dead_host, dev, doctor, drivers, drives, erasure, guards, install, kms, lifecycle,
-    loss, memory, metrics, mirror, nbd, nfs, nodes, nvme, old_store, overwrite, pair, paths, pools,
-    process, rack, s3, scrub, secure, services, snapshots, space, suites, swift, tenants, tiers,
-    ui, unsynced, volumes,
+    counter, dead_host, dev, doctor, drivers, drives, erasure, guards, install, kms, late_writes,
+    lifecycle, loss, memory, metrics, mirror, nbd, nfs, nodes, nvme, old_store, overwrite, pair,
+    paths, pools, process, rack, s3, scrub, secure, services, snapshots, space, suites, swift,
+    tenants, tiers, ui, unsynced, volumes,
 };
 use crate::ci::Tool;
 use crate::jepsen;
@@ -198,6 +198,10 @@ pub(super) const USUAL: &[Scenario] = &[
         .claims("a dead host's write that waited at a node never replaces its successor's data")
         .covers("xtask/src/e2e/dead_host.rs net/src/tcp core/proxy/src/volumes/device.rs \
              gateways/nfs/src/rpc.rs"),
+    Scenario::new("late-writes", late_writes::tell)
+        .claims("a write that its client gave up replaces nothing, and a cut-off node lets hosts go")
+        .covers("xtask/src/e2e/late_writes.rs core/proxy/src/volumes/ \
+             core/proxy/src/attachment/succession.rs gateways/iscsi/src/server"),
     Scenario::new("process", process::tell)
         .claims("a node survives SIGHUP and a lack of descriptors, and refuses an empty pool")
         .covers("xtask/src/e2e/process.rs cli/ disk/src/descriptors.rs"),

@@ -91,7 +91,7 @@ fn write_files_at_paused_node(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 /// Opens an image of 64 MiB without any I/O.
-fn open(url: &str) -> anyhow::Result<Background> {
+pub(super) fn open(url: &str) -> anyhow::Result<Background> {
     let mut command = Command::new("qemu-io");
     let mut session = Background::start_talking("qemu-io", command.args(["-f", "raw", url]))?;
     session.say("length")?;
@@ -106,7 +106,18 @@ fn url(node: &Node, owner: &str, kind: &str) -> String {
     }
 }
 
-/// Creates the disks of `owner`, and opens them without any I/O, so that none is attached.
+/// A node that has lost a clustered disk closes its NBD connections, so their clients reconnect.
+fn reconnecting(node: &Node, owner: &str, kind: &str) -> String {
+    let port = node.port(Nbd).to_string();
+    let server = serde_json::json!({"type": "inet", "host": SWITCH.host(CUT), "port": port});
+    let export = format!("{owner}-{kind}");
+    let file = serde_json::json!({
+        "driver": "nbd", "server": server, "export": export, "reconnect-delay": 60,
+    });
+    format!("json:{}", serde_json::json!({"file": file}))
+}
+
+/// Creates the disks of `owner`, and opens them without any I/O.
 fn connect(cluster: &Cluster, owner: &str) -> anyhow::Result<Vec<Background>> {
     let create = |kind: &str| {
         let flag = if kind.ends_with("clustered") {
@@ -115,7 +126,10 @@ fn connect(cluster: &Cluster, owner: &str) -> anyhow::Result<Vec<Background>> {
             ""
         };
         cluster.ask(&format!("disk create {owner}-{kind} 64MiB{flag}"))?;
-        open(&url(&cluster.nodes[CUT], owner, kind))
+        match kind {
+            "nbd-clustered" => open(&reconnecting(&cluster.nodes[CUT], owner, kind)),
+            _ => open(&url(&cluster.nodes[CUT], owner, kind)),
+        }
     };
     KINDS.into_iter().map(create).collect()
 }

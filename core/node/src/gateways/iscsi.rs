@@ -178,7 +178,9 @@ impl TargetCatalog for Targets {
 
     fn admit(&self, target: &TargetDescription, initiator: &str) -> Result<Admission, OpenError> {
         let unit = target.units.get(&0).ok_or(OpenError::NotFound)?;
-        let session = self.catalog.admit(&unit.name, unit.identity, initiator)?;
+        let session = self
+            .catalog
+            .admit_to_port(&unit.name, unit.identity, initiator)?;
         Ok(Admission::of_session(session))
     }
 }

@@ -599,7 +599,7 @@ impl Attachment {
 
     /// True when it had not ended before.
     fn end(&self) -> bool {
-        !self.is_lost() && self.state.mark_lost(self.env.now())
+        !self.is_lost() && self.state.mark_lost()
     }
 
     pub(crate) fn lease_holds(&self) -> bool {

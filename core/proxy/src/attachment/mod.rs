@@ -2,7 +2,8 @@
 //!
 //! `disk` has the attachment and its public handle, and `state` its transitions. `lease`, `term` and
 //! `fence` give it the right to read and write, and `clustered` shares that among several holders.
-//! `holder` and `pause` answer other nodes. `inflight` has the operations that outlast an attachment.
+//! `holder` and `pause` answer other nodes. `inflight` has the operations that outlast an attachment,
+//! and `succession` tells whether another node has held the disk between two attachments.
 
 pub(crate) mod clustered;
 pub(crate) mod container;
@@ -15,4 +16,5 @@ pub(crate) mod pause;
 pub(crate) mod policy;
 pub(crate) mod standby;
 pub(crate) mod state;
+pub(crate) mod succession;
 pub(crate) mod term;

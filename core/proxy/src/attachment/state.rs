@@ -5,9 +5,8 @@
 //! *lost* before or after that.
 //!
 //! Invariants: settled, lost, owned and written never revert; exactly one caller ends an
-//! attachment, and whoever sees it lost also sees when; a waiter registers before it checks its
-//! condition, so no wake-up from another thread is missed. Only the term is behind a lock, since
-//! every request reads the flags.
+//! attachment; a waiter registers before it checks its condition, so no wake-up from another thread
+//! is missed. Only the term is behind a lock, since every request reads the flags.
 //! Does not: do I/O, read the clock or log.
 
 use std::pin::pin;
@@ -16,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use futures_util::future::select;
-use hedgerow_env::{Generation, Instant};
+use hedgerow_env::Generation;
 use hedgerow_protocol::{DiskRecord, ProxySession};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -32,7 +31,6 @@ pub(crate) struct AttachmentState {
     is_settled: AtomicBool,
     settled_signal: Notify,
     is_lost: AtomicBool,
-    lost_at: OnceLock<Instant>,
     lost_signal: Notify,
     in_flight: AtomicU64,
     idle_signal: Notify,
@@ -71,7 +69,6 @@ impl AttachmentState {
             is_settled: AtomicBool::new(false),
             settled_signal: Notify::new(),
             is_lost: AtomicBool::new(false),
-            lost_at: OnceLock::new(),
             lost_signal: Notify::new(),
             in_flight: AtomicU64::new(0),
             idle_signal: Notify::new(),
@@ -141,8 +138,7 @@ impl AttachmentState {
     }
 
     /// Ends the attachment. Returns true to the first caller only.
-    pub(super) fn mark_lost(&self, now: Instant) -> bool {
-        self.lost_at.get_or_init(|| now);
+    pub(super) fn mark_lost(&self) -> bool {
         let is_first = !self.is_lost.swap(true, SeqCst);
         if is_first {
             self.lost_signal.notify_waiters();
@@ -152,10 +148,6 @@ impl AttachmentState {
 
     pub(super) fn is_lost(&self) -> bool {
         self.is_lost.load(SeqCst)
-    }
-
-    pub(crate) fn lost_at(&self) -> Option<Instant> {
-        self.lost_at.get().copied()
     }
 
     /// Completes only for a loss after this call, so a retry loop that races its pause with this
@@ -251,10 +243,6 @@ mod tests {
         AttachmentState::new(term(5))
     }
 
-    fn at(nanoseconds: u64) -> Instant {
-        Instant::from_nanoseconds(nanoseconds)
-    }
-
     #[test]
     fn a_generation_is_the_attachments_own_from_the_request_on() {
         let state = attached();
@@ -293,7 +281,7 @@ mod tests {
         assert_eq!(settled.as_mut().now_or_never(), None);
         assert_eq!(lost.as_mut().now_or_never(), None);
         let not_yet_polled = state.on_loss();
-        state.mark_lost(at(1));
+        state.mark_lost();
         assert_eq!(settled.now_or_never(), fenced);
         assert_eq!(lost.now_or_never(), Some(()));
         assert_eq!(not_yet_polled.now_or_never(), Some(()));
@@ -304,11 +292,11 @@ mod tests {
     #[test]
     fn only_the_first_loss_counts() {
         let state = attached();
-        assert_eq!((state.is_lost(), state.lost_at()), (false, None));
-        assert!(state.mark_lost(at(1)));
+        assert!(!state.is_lost());
+        assert!(state.mark_lost());
         let too_late = state.on_loss();
-        assert!(!state.mark_lost(at(2)));
-        assert_eq!((state.is_lost(), state.lost_at()), (true, Some(at(1))));
+        assert!(!state.mark_lost());
+        assert!(state.is_lost());
         assert_eq!(too_late.now_or_never(), None);
         assert_eq!(state.wait_lost().now_or_never(), Some(()));
     }
@@ -318,7 +306,7 @@ mod tests {
         let state = attached();
         let (first, second) = (state.begin_operation(), state.begin_operation());
         let mut idle = pin!(state.wait_idle());
-        state.mark_lost(at(1));
+        state.mark_lost();
         drop(first);
         assert_eq!(idle.as_mut().now_or_never(), None);
         drop(second);

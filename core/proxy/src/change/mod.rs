@@ -30,6 +30,7 @@ use hedgerow_protocol::{BLOB_BYTES_MAX, IoKind, IoStage};
 
 use crate::attachment::disk::{Attachment, BACKOFF_FIRST, IoError, VirtualDisk};
 use crate::attachment::inflight::{Operation, OperationTag};
+use crate::attachment::succession::is_direct_succession;
 use crate::change::piece::write_piece;
 use crate::change::range_locks::Sharing;
 use crate::change::rewrite::{Comparison, Rewrite};
@@ -45,12 +46,6 @@ use crate::write::NO_SPACE_TIMEOUT;
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(12);
 /// Pause between these attempts.
 const SUCCESSOR_PAUSE: Duration = Duration::from_millis(250);
-
-/// The most by which the generation rises between two attachments of this proxy between which no
-/// other had the disk: the end of ours (one), the new one (one), and one attempt of it whose answer
-/// was lost, or a cut. Another holder in between makes four: our end, its attachment, its end, ours.
-/// So does a revert, which counts twice.
-const OWN_RISES: u64 = 3;
 
 /// The longest zeroing in one commit. Its shard deletes every entry that it covers in one step.
 pub(crate) const ZEROING_BYTES_MAX: u64 = 1 << 30;
@@ -447,12 +442,10 @@ impl VirtualDisk {
     /// the same proxy. Snapshots during either do not count: the gap is from the last generation of
     /// `former` to the first of this one.
     pub(crate) fn follows(&self, former: &Self) -> bool {
-        let rises = self
-            .record()
-            .generation
-            .0
-            .checked_sub(former.generation().0);
-        self.id() == former.id() && rises.is_some_and(|rises| rises <= OWN_RISES)
+        let (earlier, later) = (former.generation(), self.record().generation);
+        self.id() == former.id()
+            && earlier <= later
+            && is_direct_succession((earlier, true), (later, true))
     }
 
     /// Runs a change under this attachment alone.

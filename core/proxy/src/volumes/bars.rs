@@ -2,11 +2,11 @@
 //!
 //! A node that was cut off during a revert may still have a session of a client that the revert
 //! barred. That session is *ousted*: it is ended, and none of its writes is executed.
-//! Pure: time is an argument.
+//! Pure.
 
 use std::collections::BTreeSet;
 
-use hedgerow_env::{Generation, Instant};
+use hedgerow_env::Generation;
 
 use super::clients::Clients;
 
@@ -21,8 +21,6 @@ pub(super) struct Bars {
     generation: Generation,
     /// Those that still have a session from before the revert.
     ousted: BTreeSet<String>,
-    /// When the last such session ended.
-    ousted_until: Option<Instant>,
 }
 
 impl Bars {
@@ -31,7 +29,6 @@ impl Bars {
             barred: Vec::new(),
             generation,
             ousted: BTreeSet::new(),
-            ousted_until: None,
         }
     }
 
@@ -72,26 +69,26 @@ impl Bars {
     }
 
     /// A session of `client` has ended, and `clients` knows that.
-    pub(super) fn left(&mut self, client: &str, clients: &Clients, now: Instant) {
-        if !clients.with_sessions().any(|one| one == client) && self.ousted.remove(client) {
-            self.ousted_until = Some(now);
+    pub(super) fn left(&mut self, client: &str, clients: &Clients) {
+        if !clients.with_sessions().any(|one| one == client) {
+            self.ousted.remove(client);
         }
     }
 
-    /// Whether a write that `arrived` then may be of an ousted session.
-    pub(super) fn refuses_write(&self, arrived: Instant) -> bool {
-        !self.ousted.is_empty() || self.ousted_until.is_some_and(|until| arrived <= until)
+    /// Whether a session is ousted and has not ended yet.
+    pub(super) fn has_ousted(&self) -> bool {
+        !self.ousted.is_empty()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use hedgerow_env::Instant;
 
     use super::*;
 
     #[test]
-    fn a_session_that_a_revert_has_barred_writes_nothing_even_after_its_end() {
+    fn a_session_that_a_revert_has_barred_is_ousted_until_it_ends() {
         let start = Instant::default();
         let (mut clients, mut bars) = (
             Clients::new(BTreeSet::new(), start),
@@ -104,11 +101,9 @@ mod tests {
         bars.update(Generation(5), Vec::new(), &clients);
         assert!(bars.is_barred("old") && bars.is_ousted("old") && !bars.is_ousted("new"));
 
-        let end = start + Duration::from_secs(1);
-        let later = end + Duration::from_secs(1);
-        assert!(bars.refuses_write(later));
+        assert!(bars.has_ousted());
         clients.leave("old");
-        bars.left("old", &clients, end);
-        assert!(bars.refuses_write(start) && !bars.refuses_write(later));
+        bars.left("old", &clients);
+        assert!(bars.is_barred("old") && !bars.has_ousted());
     }
 }

@@ -4,10 +4,12 @@
 //! created. While the root is unreachable, known disks open from the last list, under its rules.
 //! Invariant: a disk that is masked from a client gives it the answers of one that does not exist.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, event};
 use hedgerow_ports::{
@@ -16,8 +18,11 @@ use hedgerow_ports::{
 use hedgerow_protocol::{AccessRules, DiskRecord};
 
 use super::Volumes;
+use super::cut_off::{ISCSI_WAIT_MAX, NBD_WAIT_MAX, Progress};
 use super::device::Device;
-use super::volume::Volume;
+use super::proof::Proof;
+use super::volume::{SessionGuard, Volume};
+use crate::VirtualDisk;
 
 /// How long a client waits for a fresh list when the last one cannot answer it. A root election
 /// fits into it, and so does the rest of an iSCSI login into the initiator's 15 s.
@@ -177,10 +182,48 @@ impl VolumeCatalog {
         identity: [u8; 16],
         client: &str,
     ) -> Result<BlockSession, OpenError> {
-        let volume = self
-            .volume(name)
-            .filter(|volume| volume.identity() == identity);
-        self.session(volume.ok_or(OpenError::NotFound)?, client, None)
+        let (volume, client) = (
+            self.identified(name, identity)?,
+            client.to_ascii_lowercase(),
+        );
+        let guard = self.enter(&volume, &client)?;
+        volume.takeover.opened_at_port();
+        let device = Device::new(Arc::clone(&volume), self.volumes.new_scope(), Some(guard));
+        Ok(BlockSession {
+            device: Arc::new(device),
+            withdrawn: async move { volume.withdrawn(&client, None).await }.boxed(),
+        })
+    }
+
+    /// As [`VolumeCatalog::admit`], for a session whose commands go to [`Listed::device`]. It is also
+    /// withdrawn when those have waited for 20 s while this node cannot reach the root.
+    ///
+    /// # Errors
+    /// As [`VolumeCatalog::admit`]; [`OpenError::Unavailable`] from then on, until the root answers.
+    pub fn admit_to_port(
+        &self,
+        name: &str,
+        identity: [u8; 16],
+        client: &str,
+    ) -> Result<BlockSession, OpenError> {
+        let (volume, client) = (
+            self.identified(name, identity)?,
+            client.to_ascii_lowercase(),
+        );
+        if volume.refuses_sessions() {
+            return Err(OpenError::Unavailable);
+        }
+        let guard = self.enter(&volume, &client)?;
+        volume.takeover.opened_at_port();
+        let wait = (Arc::clone(&volume.port_progress), ISCSI_WAIT_MAX);
+        let withdrawn = self.withdrawn(Arc::clone(&volume), &guard, (client, None), wait);
+        let device = Arc::new(Device::new(volume, self.volumes.new_scope(), Some(guard)));
+        Ok(BlockSession { device, withdrawn })
+    }
+
+    fn identified(&self, name: &str, identity: [u8; 16]) -> Result<Arc<Volume>, OpenError> {
+        let volume = self.volume(name).filter(|it| it.identity() == identity);
+        volume.ok_or(OpenError::NotFound)
     }
 
     /// Attaches the disk `name` if it has this `identity`, and returns a claim on that attachment.
@@ -218,20 +261,15 @@ impl VolumeCatalog {
             .map_or_else(Vec::new, |volume| volume.nvme_ports())
     }
 
-    /// The session is also withdrawn when the disk is masked from `peer`.
-    fn session(
-        &self,
-        volume: Arc<Volume>,
-        client: &str,
-        peer: Option<Peer>,
-    ) -> Result<BlockSession, OpenError> {
-        let (name, client) = (volume.name(), client.to_ascii_lowercase());
-        let entered =
-            if self.volumes.bars_locally(name, &client) && !active(Mutant::BarAwaitsReport) {
-                Err(OpenError::NotAdmitted)
-            } else {
-                volume.enter(&client)
-            };
+    /// Opens a session of `client`, whose name is in lower case, unless it is barred.
+    fn enter(&self, volume: &Arc<Volume>, client: &str) -> Result<Arc<SessionGuard>, OpenError> {
+        let name = volume.name();
+        let entered = if self.volumes.bars_locally(name, client) && !active(Mutant::BarAwaitsReport)
+        {
+            Err(OpenError::NotAdmitted)
+        } else {
+            volume.enter(client)
+        };
         if let Err(OpenError::NotAdmitted) = entered {
             event!(
                 self.volumes.env(),
@@ -242,15 +280,50 @@ impl VolumeCatalog {
                  `hedgerow disk admit {name} CLIENT`"
             );
         }
-        let guard = entered?;
-        if peer.is_none() {
-            volume.takeover.opened_at_port();
-        }
-        let device = Device::new(Arc::clone(&volume), self.volumes.new_scope(), Some(guard));
-        Ok(BlockSession {
-            device: Arc::new(device),
-            withdrawn: async move { volume.withdrawn(&client, peer).await }.boxed(),
+        entered.map(Arc::new)
+    }
+
+    /// Resolves as [`Volume::withdrawn`] does, or when the node is cut off and the session's commands
+    /// have waited for too long.
+    fn withdrawn(
+        &self,
+        volume: Arc<Volume>,
+        session: &Arc<SessionGuard>,
+        (client, peer): (String, Option<Peer>),
+        (progress, limit): (Arc<Progress>, Duration),
+    ) -> BoxFuture<'static, ()> {
+        let (volumes, session) = (self.volumes.clone(), Arc::downgrade(session));
+        Box::pin(async move {
+            let stalled = pin!(volumes.stalled(&volume, &progress, limit));
+            if let Either::Right(_) = select(pin!(volume.withdrawn(&client, peer)), stalled).await
+                && let Some(session) = session.upgrade()
+            {
+                session.lose();
+            }
         })
+    }
+
+    /// Opens the session of a connection that has no pings.
+    async fn connect(
+        &self,
+        volume: Arc<Volume>,
+        client: String,
+        peer: Peer,
+    ) -> Result<BlockSession, OpenError> {
+        if volume.refuses_sessions() {
+            return Err(OpenError::Unavailable);
+        }
+        let guard = self.enter(&volume, &client)?;
+        let proof = match volume.is_clustered() && !volume.is_read_only {
+            true => Proof::of_clustered(&attach_at_open(&volume).await?, &client),
+            false => Proof::of_ordinary(&volume, &client),
+        };
+        let progress = Arc::<Progress>::default();
+        let wait = (Arc::clone(&progress), NBD_WAIT_MAX);
+        let withdrawn = self.withdrawn(Arc::clone(&volume), &guard, (client, Some(peer)), wait);
+        let device = Device::new(volume, self.volumes.new_scope(), Some(guard));
+        let device = Arc::new(device.proven_by(proof, progress));
+        Ok(BlockSession { device, withdrawn })
     }
 
     fn is_served(&self, volume: &Volume) -> bool {
@@ -273,6 +346,17 @@ impl VolumeCatalog {
         };
         volumes.into_iter().filter(|volume| self.is_served(volume))
     }
+}
+
+async fn attach_at_open(volume: &Arc<Volume>) -> Result<VirtualDisk, OpenError> {
+    // The client may go away at any time, and nobody would release an attachment in mid-adoption.
+    let (this, env) = (Arc::clone(volume), volume.env());
+    let attached = env.to_the_end("volume-open", async move { this.attach().await });
+    attached.await.map_err(|error| match error {
+        BlockError::Gone => OpenError::NotFound,
+        BlockError::Key(error) => OpenError::Key(error),
+        _ => OpenError::Unavailable,
+    })
 }
 
 /// Clients of this port prove no name, so only their address counts for masking.
@@ -307,7 +391,7 @@ impl BlockCatalog for VolumeCatalog {
             let volume = this.volume(&name).filter(|volume| volume.allows(&peer));
             let volume = volume.ok_or(OpenError::NotFound)?;
             volume.check_keys().await?;
-            this.session(volume, &client, Some(peer))
+            (this.connect(volume, client.to_ascii_lowercase(), peer)).await
         })
     }
 }

@@ -1,29 +1,30 @@
 //! [`Device`]: the block port over a [`Volume`].
 //!
-//! Invariants: a write that was begun is answered with its outcome or as unknown; the tags that a
-//! handle is given are translated, so handles of different scopes never cancel each other's writes;
-//! a request waits for the QoS limits before any of its time-outs starts; a write begins only
-//! while its host is alive.
+//! Invariants: a write that was begun is answered with its outcome or as unknown; a request waits for
+//! the QoS limits before any of its time-outs starts; a write begins only while its host is alive; a
+//! connection writes under an attachment only with a proof that its writes are not outdated
+//! (docs/protocol/late-writes.md).
 
 use std::any::Any;
-use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, Either, join_all, select};
+use futures_util::future::{BoxFuture, Either, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Instant, PeerProbe, PeerState, event};
+use hedgerow_env::{PeerProbe, PeerState, event};
 use hedgerow_ports::{
     AccessState, AllocationExtent, BlockDevice, BlockError, COPY_BYTES_MAX, Compared, Geometry,
     OperationTag, Paths, ReservationChange, ReservationGuard, ReservationRecord, SpaceThreshold,
 };
 use hedgerow_protocol::{IoKind, IoStage};
-use tokio::sync::Notify;
 
+use super::cut_off::Progress;
 use super::detachable::Detachable;
+use super::proof::Proof;
 use super::reservations::ReservationGate;
+use super::tags::ScopedTag;
 use super::throttle::Queued;
 use super::volume::{ATTACH_PAUSE, ATTACH_TIMEOUT, SessionGuard, Volume};
 use crate::change::rewrite::Comparison;
@@ -33,19 +34,14 @@ use crate::{ChangeError, IoError, VirtualDisk, WriteRequest};
 /// How long a client's write waits for space. Space that a trim has freed comes back within it, and
 /// the answer still arrives before a host's command time-out (30 s on Linux).
 const SPACE_TIMEOUT: Duration = Duration::from_secs(15);
-/// A cancellation that overtook its write on another thread is repeated after this pause.
-const CANCEL_PAUSE: Duration = Duration::from_millis(10);
 /// How often a write looks whether its silent host has answered.
 const HOST_POLL: Duration = Duration::from_millis(20);
+/// How long a write waits for its client to answer a ping. The client is then told to retry.
+const ECHO_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest compare-and-write: the largest block, which is what a commit's condition can cover.
 const COMPARED_SPAN_BYTES: u32 = 64 << 10;
-/// A write that new reservations reject may still end by itself for so long. It then has an outcome
-/// from before the change, and is not left half done.
-const REJECTED_WRITE_GRACE: Duration = Duration::from_secs(1);
 /// A larger write gets a task of its own, so that other cores can compute its digests.
 const INLINE_BYTES_MAX: u64 = 128 << 10;
-/// The first tag handed to the proxy; those below are left to its other users.
-const FIRST_TAG: u64 = 1 << 62;
 
 impl From<IoError> for BlockError {
     fn from(error: IoError) -> Self {
@@ -69,142 +65,13 @@ impl From<ChangeError> for BlockError {
     }
 }
 
-/// A handle's scope, and a tag within it.
-type ScopedTag = (u64, OperationTag);
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Progress {
-    /// It waits for the attachment or the QoS limits.
-    Waiting,
-    /// It waits for its host to answer, and does not keep another node from taking the disk.
-    HostSilent,
-    /// It was cancelled while it waited, and never reaches the proxy.
-    Cancelled,
-    /// The proxy has it under this tag.
-    Begun(OperationTag),
-}
-
-#[derive(Default)]
-struct TagTable {
-    writes: BTreeMap<ScopedTag, Progress>,
-    /// Of the writes that have begun.
-    guards: BTreeMap<ScopedTag, ReservationGuard>,
-    issued: u64,
-}
-
-/// The writes under way on one volume, from all handles.
-#[derive(Default)]
-pub(super) struct Tags {
-    table: Mutex<TagTable>,
-    ended: Notify,
-    cancelled: Notify,
-}
-
-impl Tags {
-    fn table(&self) -> MutexGuard<'_, TagTable> {
-        self.table.lock().expect("no panic under this lock")
-    }
-
-    pub(super) fn has_writes(&self) -> bool {
-        (self.table().writes.values()).any(|progress| *progress != Progress::HostSilent)
-    }
-
-    /// False if the write was cancelled.
-    fn mark_host_silent(&self, key: ScopedTag) -> bool {
-        let mut table = self.table();
-        let is_wanted = table.writes.get(&key) != Some(&Progress::Cancelled);
-        if is_wanted {
-            table.writes.insert(key, Progress::HostSilent);
-        }
-        is_wanted
-    }
-
-    /// The proxy's tag for a write that begins now; none when it was cancelled.
-    fn begin(&self, key: ScopedTag, gate: Option<&ReservationGate>) -> Option<OperationTag> {
-        let mut table = self.table();
-        if table.writes.get(&key) == Some(&Progress::Cancelled) {
-            return None;
-        }
-        table.issued += 1;
-        let tag = OperationTag(FIRST_TAG + table.issued);
-        table.writes.insert(key, Progress::Begun(tag));
-        (table.guards).extend(gate.map(|gate| (key, Arc::clone(&gate.guard))));
-        Some(tag)
-    }
-
-    /// Keeps a write from beginning; returns the proxy's tag if it has begun already.
-    fn cancel(&self, key: ScopedTag) -> Option<OperationTag> {
-        let mut table = self.table();
-        let progress = table.writes.get_mut(&key)?;
-        if let Progress::Begun(tag) = *progress {
-            return Some(tag);
-        }
-        *progress = Progress::Cancelled;
-        self.cancelled.notify_waiters();
-        None
-    }
-
-    /// Resolves when a write that has not begun is cancelled.
-    async fn cancellation(&self, key: ScopedTag) {
-        loop {
-            let cancelled = self.cancelled.notified();
-            if self.table().writes.get(&key) == Some(&Progress::Cancelled) {
-                return;
-            }
-            cancelled.await;
-        }
-    }
-}
-
-impl Volume {
-    /// Resolves when the write that has begun under `tag` has ended.
-    async fn write_ended(&self, key: ScopedTag, tag: OperationTag) {
-        loop {
-            let ended = self.tags.ended.notified();
-            if self.tags.table().writes.get(&key) != Some(&Progress::Begun(tag)) {
-                return;
-            }
-            ended.await;
-        }
-    }
-
-    async fn cancel_write(&self, key: ScopedTag, tag: OperationTag) {
-        loop {
-            self.proxy.inflight(self.id()).cancel(tag).await;
-            let ended = self.env().timeout(CANCEL_PAUSE, self.write_ended(key, tag));
-            if ended.await.is_ok() {
-                return;
-            }
-        }
-    }
-
-    /// Resolves when no write is left whose guard rejects the present reservations.
-    pub(super) async fn end_rejected_writes(&self) {
-        let mut begun = Vec::new();
-        {
-            let table = self.tags.table();
-            for (key, guard) in &table.guards {
-                if let Some(Progress::Begun(tag)) = table.writes.get(key) {
-                    begun.push((*key, *tag, Arc::clone(guard)));
-                }
-            }
-        }
-        begun.retain(|(_, _, guard)| !self.reservations.admit(guard));
-        let ending = begun.into_iter().map(|(key, tag, _)| async move {
-            let ended = (self.env()).timeout(REJECTED_WRITE_GRACE, self.write_ended(key, tag));
-            if ended.await.is_err() {
-                self.cancel_write(key, tag).await;
-            }
-        });
-        join_all(ending.collect::<Vec<_>>()).await;
-    }
-}
-
 /// Which attachments a handle may use.
 #[derive(Clone)]
 enum Binding {
     /// Any. A request waits for the disk's holder.
     Any,
+    /// As `Any`, for a connection without pings. It writes only under those that it has a proof for.
+    Proven(Arc<Proof>),
     /// Any, for a SCSI target port. A request fails at once while the port is standby.
     Port,
     /// Only this one, for a [claim](super::claim).
@@ -214,7 +81,7 @@ enum Binding {
 impl Binding {
     async fn attach(&self, volume: &Volume) -> Result<VirtualDisk, BlockError> {
         match self {
-            Self::Any => volume.attach_for(false).await,
+            Self::Any | Self::Proven(_) => volume.attach_for(false).await,
             Self::Only(disk) if !active(Mutant::ClaimOutlivesAttachment) => {
                 let held = volume.holds(disk).then(|| disk.clone());
                 held.ok_or(BlockError::Unavailable)
@@ -226,7 +93,6 @@ impl Binding {
 
 /// A write's entry in [`Tags`], until it is dropped.
 struct PendingWrite {
-    arrived: Instant,
     volume: Arc<Volume>,
     key: ScopedTag,
     binding: Binding,
@@ -236,17 +102,12 @@ struct PendingWrite {
 
 impl Drop for PendingWrite {
     fn drop(&mut self) {
-        {
-            let mut table = self.volume.tags.table();
-            table.writes.remove(&self.key);
-            table.guards.remove(&self.key);
-        }
-        self.volume.tags.ended.notify_waiters();
+        self.volume.tags.remove(self.key);
     }
 }
 
 impl PendingWrite {
-    /// Waits for the attachment and then for the QoS limits.
+    /// Waits for the attachment, for the QoS limits, and then for the connection's proof.
     async fn prepare(
         &self,
         bytes: u64,
@@ -254,31 +115,53 @@ impl PendingWrite {
         trace: &Trace,
     ) -> Result<VirtualDisk, BlockError> {
         let volume = &self.volume;
-        let disk = trace
-            .during(IoStage::Attach, pin!(self.binding.attach(volume)))
-            .await?;
-        if volume.is_quarantined(&disk, self.arrived) {
+        let attach = async || {
+            let attaching = pin!(self.binding.attach(volume));
+            trace.during(IoStage::Attach, attaching).await
+        };
+        let mut disk = attach().await?;
+        if volume.has_ousted_session() {
             return Err(BlockError::Unavailable);
         }
-        if !volume.throttle.is_limited() {
-            return Ok(disk);
+        if volume.throttle.is_limited() {
+            let turn = pin!(volume.throttle.wait(volume.env(), bytes, queued));
+            (self.unless_cancelled(trace.during(IoStage::Throttle, turn))).await?;
+            if disk.is_lost() {
+                disk = attach().await?;
+            }
         }
-        let cancelled = pin!(volume.tags.cancellation(self.key));
-        let turn = pin!(volume.throttle.wait(volume.env(), bytes, queued));
-        if let Either::Left(_) = select(cancelled, trace.during(IoStage::Throttle, turn)).await {
-            return Err(BlockError::Cancelled);
+        if let Some(proving) = self.prove(&disk) {
+            (self.unless_cancelled(trace.during(IoStage::Attach, pin!(proving)))).await??;
+            if disk.is_lost() {
+                return Err(BlockError::Unavailable);
+            }
         }
-        if !disk.is_lost() {
-            return Ok(disk);
+        Ok(disk)
+    }
+
+    async fn unless_cancelled<F: Future>(&self, wait: F) -> Result<F::Output, BlockError> {
+        match select(pin!(self.volume.tags.cancellation(self.key)), pin!(wait)).await {
+            Either::Left(_) => Err(BlockError::Cancelled),
+            Either::Right((output, _)) => Ok(output),
         }
-        // If another node has had the disk meanwhile, the host may have moved there and written
-        // newer data. Nothing was begun, so a host that is still here can simply retry.
-        let next = trace
-            .during(IoStage::Attach, pin!(self.binding.attach(volume)))
-            .await?;
-        (next.follows(&disk) && !next.0.is_clustered())
-            .then_some(next)
-            .ok_or(BlockError::Unavailable)
+    }
+
+    /// Proves that the connection's writes are not outdated. `None` if it has done so for `disk`.
+    fn prove<'a>(&'a self, disk: &'a VirtualDisk) -> Option<BoxFuture<'a, Result<(), BlockError>>> {
+        let (volume, host) = (&self.volume, self.host.as_deref());
+        match &self.binding {
+            Binding::Proven(proof) if !proof.covers(disk) => {
+                Some(Box::pin(proof.enter(volume, disk, host)))
+            }
+            Binding::Port if !active(Mutant::IscsiEntersWithoutEcho) => {
+                let echo = host?.echo(volume.adopted_at())?;
+                Some(Box::pin(async move {
+                    let answered = volume.env().timeout(ECHO_TIMEOUT, echo).await;
+                    answered.map_err(|_| BlockError::Busy)
+                }))
+            }
+            _ => None,
+        }
     }
 
     /// Waits for a sign of life from the host. It may have died while the write waited, here or in
@@ -342,10 +225,11 @@ pub(super) struct Device {
     gate: Option<ReservationGate>,
     host: Option<Arc<dyn PeerProbe>>,
     session: Option<Arc<SessionGuard>>,
+    progress: Arc<Progress>,
 }
 
 impl Device {
-    pub(super) fn new(volume: Arc<Volume>, scope: u64, session: Option<SessionGuard>) -> Self {
+    pub(super) fn new(volume: Arc<Volume>, scope: u64, session: Option<Arc<SessionGuard>>) -> Self {
         Self {
             volume,
             scope,
@@ -353,7 +237,17 @@ impl Device {
             binding: Binding::Any,
             gate: None,
             host: None,
-            session: session.map(Arc::new),
+            session,
+            progress: Arc::default(),
+        }
+    }
+
+    /// This handle for one NBD connection, whose commands `progress` counts.
+    pub(super) fn proven_by(self, proof: Proof, progress: Arc<Progress>) -> Self {
+        Self {
+            binding: Binding::Proven(Arc::new(proof)),
+            progress,
+            ..self
         }
     }
 
@@ -361,6 +255,7 @@ impl Device {
     pub(super) fn of_port(volume: Arc<Volume>, scope: u64) -> Self {
         Self {
             binding: Binding::Port,
+            progress: Arc::clone(&volume.port_progress),
             ..Self::new(volume, scope, None)
         }
     }
@@ -385,6 +280,7 @@ impl Device {
     {
         let (volume, queued) = (Arc::clone(&self.volume), Arc::clone(&self.queued));
         let (binding, gate) = (self.binding.clone(), self.gate.clone());
+        let command = self.progress.begin();
         Box::pin(async move {
             let (env, trace) = (volume.env(), timer.trace().clone());
             let throttled = pin!(volume.throttle.wait(env, timer.data_bytes(), &queued));
@@ -402,6 +298,7 @@ impl Device {
                         // It may have read what was written after its host was excluded.
                         gate.as_ref().map_or(Ok(()), ReservationGate::check)?;
                         timer.succeed();
+                        command.succeed();
                         return Ok(answer);
                     }
                     Err(IoError::Fenced) if env.now() < give_up => {
@@ -429,11 +326,11 @@ impl Device {
             return Box::pin(std::future::ready(Err(BlockError::ReadOnly)));
         }
         let (volume, key) = (Arc::clone(&self.volume), (self.scope, tag));
-        volume.tags.table().writes.insert(key, Progress::Waiting);
+        volume.tags.enter(key);
+        let command = self.progress.begin();
         let (first_byte, length_bytes) = request.offset_and_length();
         let timer = volume.meter.begin(request.kind(), first_byte, length_bytes);
         let write = PendingWrite {
-            arrived: volume.env().now(),
             volume,
             key,
             binding: self.binding.clone(),
@@ -454,7 +351,7 @@ impl Device {
                 }
                 // The caller may reuse the tag as soon as it has the answer.
                 drop(write);
-                result
+                command.end(result)
             });
             if is_inline {
                 return Detachable::new(env, "volume-write", work).await;
@@ -658,8 +555,8 @@ impl BlockDevice for Device {
     }
 
     fn read_reservations(&self) -> BoxFuture<'static, Result<ReservationRecord, BlockError>> {
-        let volume = Arc::clone(&self.volume);
-        Box::pin(async move { volume.read_reservations().await })
+        let (volume, command) = (Arc::clone(&self.volume), self.progress.begin());
+        Box::pin(async move { command.end(volume.read_reservations().await) })
     }
 
     fn change_reservations(
@@ -667,8 +564,8 @@ impl BlockDevice for Device {
         version: u64,
         bytes: Bytes,
     ) -> BoxFuture<'static, Result<ReservationChange, BlockError>> {
-        let volume = Arc::clone(&self.volume);
-        Box::pin(async move { volume.change_reservations(version, bytes).await })
+        let (volume, command) = (Arc::clone(&self.volume), self.progress.begin());
+        Box::pin(async move { command.end(volume.change_reservations(version, bytes).await) })
     }
 
     fn guarded(&self, guard: ReservationGuard) -> Option<Arc<dyn BlockDevice>> {
@@ -701,8 +598,8 @@ impl BlockDevice for Device {
     }
 
     fn activate(&self) -> BoxFuture<'static, Result<(), BlockError>> {
-        let volume = Arc::clone(&self.volume);
-        Box::pin(async move { volume.activate().await })
+        let (volume, command) = (Arc::clone(&self.volume), self.progress.begin());
+        Box::pin(async move { command.end(volume.activate().await) })
     }
 
     fn space_threshold(&self) -> Option<SpaceThreshold> {

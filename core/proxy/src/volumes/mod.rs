@@ -8,6 +8,8 @@
 //! volume; `traffic` gives its holder the same limits and metrics.
 //! `portals`, `access_state`, `reservations` and `threshold` hold what a disk's portals share.
 //! `claim` is a handle that ends with its attachment, for NVMe.
+//! `proof` keeps outdated NBD connections from writing, and `cut_off` lets hosts go while the root is
+//! unreachable.
 //!
 //! Invariants: disk lists are fetched one at a time, so an older list never replaces a newer one; a
 //! disk is reported as missing only by a list that was requested after the question; a disk
@@ -20,12 +22,15 @@ mod bars;
 mod catalog;
 mod claim;
 mod clients;
+mod cut_off;
 mod detachable;
 mod device;
 pub(crate) mod path_client;
 mod portals;
+mod proof;
 mod reports;
 mod reservations;
+mod tags;
 mod takeover;
 mod threshold;
 mod throttle;
@@ -73,6 +78,8 @@ struct Registry {
     list_wanted: Notify,
     /// A request for the list has ended, with or without an answer.
     list_ended: Notify,
+    /// A request for the list has ended without an answer.
+    list_failed: Notify,
     scopes: AtomicU64,
 }
 
@@ -108,6 +115,7 @@ impl Volumes {
             state: Mutex::default(),
             list_wanted: Notify::new(),
             list_ended: Notify::new(),
+            list_failed: Notify::new(),
             scopes: AtomicU64::new(0),
         }))
     }
@@ -270,6 +278,9 @@ impl Volumes {
             }
         }
         self.0.list_ended.notify_waiters();
+        if !answered {
+            self.0.list_failed.notify_waiters();
+        }
         answered
     }
 

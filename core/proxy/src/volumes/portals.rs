@@ -72,7 +72,8 @@ impl Volumes {
                 return PathUse::Unused;
             };
             match call.action {
-                PathAction::Probe | PathAction::LastAttachment => {}
+                PathAction::Probe => {}
+                PathAction::LastAttachment => return volume.holders.last_attachment(),
                 PathAction::Refresh => volume.enforce_reservations().await,
                 PathAction::HandOver { to, clients } => volume.hand_over(to, &clients).await,
                 PathAction::Offer => {

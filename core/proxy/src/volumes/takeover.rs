@@ -93,7 +93,12 @@ impl Volume {
             return false;
         }
         let release = client.call(holder, disk, PathAction::Yield(idle), CALL_TIMEOUT);
-        release.await == Some(PathUse::Unused)
+        let is_released = release.await == Some(PathUse::Unused);
+        if is_released {
+            // The holder reports only its last attachment, and may have had another by the next write.
+            self.ask_former_holder(holder).await;
+        }
+        is_released
     }
 
     fn idle_attachment(&self) -> Option<VirtualDisk> {

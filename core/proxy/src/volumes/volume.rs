@@ -20,9 +20,11 @@ use super::access::{self, Access, Unserved};
 use super::access_state::Ports;
 use super::bars::Bars;
 use super::clients::Clients;
-use super::device::Tags;
+use super::cut_off::Progress;
+use super::proof::Holders;
 use super::reports::Reporter;
 use super::reservations::Reservations;
+use super::tags::Tags;
 use super::takeover::Takeover;
 use super::threshold::Threshold;
 use super::throttle::Throttle;
@@ -39,9 +41,6 @@ pub(super) const ATTACH_PAUSE: Duration = Duration::from_millis(250);
 const IDLE_SWEEPS: u32 = 2;
 /// A full cluster is logged this often for each disk, not for each write.
 const FULL_WARNING_PERIOD: Duration = Duration::from_secs(60);
-/// After the loss of a clustered disk its writes are refused for this long. A node that wakes up
-/// reads within it what waited in its sockets, which hosts may have given up and overwritten since.
-const QUARANTINE: Duration = Duration::from_secs(2);
 
 struct State {
     record: DiskRecord,
@@ -52,7 +51,10 @@ struct State {
     idle_sweeps: u32,
     withdrawn: bool,
     warned_full: Option<Instant>,
-    quarantined_until: Option<Instant>,
+    /// When the newest attachment was taken into use.
+    adopted_at: Instant,
+    /// Hosts were let go since the root last answered.
+    refuses_sessions: bool,
 }
 
 /// One disk.
@@ -64,6 +66,9 @@ pub(super) struct Volume {
     pub(super) reservations: Reservations,
     pub(super) threshold: Threshold,
     pub(super) takeover: Takeover,
+    pub(super) holders: Holders,
+    /// Of all iSCSI sessions, which share one device.
+    pub(super) port_progress: Arc<Progress>,
     pub(super) meter: Arc<DiskMeter>,
     reporter: Arc<Reporter>,
     id: VirtualDiskId,
@@ -99,7 +104,7 @@ impl Drop for SessionGuard {
             if *self.is_lost.get_mut() {
                 state.clients.lost(&self.client, now);
             }
-            state.bars.left(&self.client, &state.clients, now);
+            state.bars.left(&self.client, &state.clients);
         });
         self.volume.reporter.changed.notify_one();
     }
@@ -121,6 +126,8 @@ impl Volume {
             reservations: Reservations::default(),
             threshold: Threshold::default(),
             takeover: Takeover::default(),
+            holders: Holders::new(reporter.session.node, &entry.record),
+            port_progress: Arc::default(),
             reporter,
             id: entry.record.disk,
             name: entry.record.name.clone(),
@@ -135,7 +142,8 @@ impl Volume {
                 idle_sweeps: 0,
                 withdrawn: false,
                 warned_full: None,
-                quarantined_until: None,
+                adopted_at: Instant::default(),
+                refuses_sessions: false,
             }),
             attaching: tokio::sync::Mutex::new(()),
             withdrawal: Notify::new(),
@@ -264,7 +272,9 @@ impl Volume {
         let (now, record) = (self.env().now(), entry.record);
         let elsewhere = (entry.clients.into_iter()).filter(|(node, _)| *node != self.node());
         self.update_bars(record.generation, entry.barred);
+        self.holders.listed(&record);
         self.with(|state| {
+            state.refuses_sessions = false;
             state.clients.seen_elsewhere(elsewhere.collect());
             state.clients.listed(now);
             // A list from before the attachment may still have the size from before a shrink.
@@ -309,7 +319,10 @@ impl Volume {
     /// The list still has the entry that [`Volume::update`] took in last.
     pub(super) fn listed(&self) {
         let now = self.env().now();
-        self.with(|state| state.clients.listed(now));
+        self.with(|state| {
+            state.refuses_sessions = false;
+            state.clients.listed(now);
+        });
         self.ports.invalidate();
     }
 
@@ -450,17 +463,23 @@ impl Volume {
         }
     }
 
-    /// Whether a write under `disk` must be refused, so that only a host that still wants it sends
-    /// it again. Unlike an ordinary disk, a clustered one is granted anew while others write to it.
-    /// What counts is when the write `arrived`: a slow attach does not make it newer.
-    /// The same goes for a write that may be of a session from before a revert.
-    pub(super) fn is_quarantined(&self, disk: &VirtualDisk, arrived: Instant) -> bool {
-        let is_before = |until: Instant| arrived < until;
-        let is_clustered = disk.0.is_clustered();
-        self.with(|state| {
-            state.bars.refuses_write(arrived)
-                || is_clustered && state.quarantined_until.is_some_and(is_before)
-        })
+    /// Whether a session that a revert has outdated is still open. Writes are refused until it ends.
+    pub(super) fn has_ousted_session(&self) -> bool {
+        self.with(|state| state.bars.has_ousted())
+    }
+
+    /// When the newest attachment was taken into use. The bars of a revert are known by then.
+    pub(super) fn adopted_at(&self) -> Instant {
+        self.with(|state| state.adopted_at)
+    }
+
+    /// Refuses new sessions of iSCSI and NBD until the next list.
+    pub(super) fn refuse_sessions(&self) {
+        self.with(|state| state.refuses_sessions = true);
+    }
+
+    pub(super) fn refuses_sessions(&self) -> bool {
+        self.with(|state| state.refuses_sessions)
     }
 
     /// Makes `disk` the attachment that this volume uses and releases, once it is known whom a revert
@@ -492,10 +511,9 @@ impl Volume {
                 disk.set_size_bytes(state.record.size_bytes);
             }
             disk.own();
-            let former = state.attached.replace(disk.clone());
-            if let Some(lost_at) = former.and_then(|former| former.0.state.lost_at()) {
-                state.quarantined_until = Some(lost_at + QUARANTINE);
-            }
+            // Before any write can find the attachment.
+            self.holders.attached(disk);
+            (state.attached, state.adopted_at) = (Some(disk.clone()), self.env().now());
         });
         (self.ports).attached(self.node(), disk.record().policy.clustered);
     }

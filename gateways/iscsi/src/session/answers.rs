@@ -4,6 +4,7 @@
 //! has a response of its own (RFC 7143 11.7.3).
 
 use bytes::Bytes;
+use hedgerow_env::Instant;
 use hedgerow_env::mutants::{Mutant, active};
 
 use super::Effect;
@@ -11,13 +12,41 @@ use super::full::FullFeature;
 use super::task::Addressed;
 use super::text::Shown;
 use crate::codec::response::Residual;
-use crate::codec::{Counters, HEADER_BYTES, Response, TAG_NONE, request, response};
+use crate::codec::{Counters, HEADER_BYTES, Lun, Response, TAG_NONE, request, response};
 use crate::port::TargetDescription;
 use crate::scsi::execute::Reply;
 use crate::scsi::inquiry::group_tag;
 use crate::scsi::status;
 
 impl FullFeature {
+    /// Sends a NOP-In that asks for an answer (RFC 7143 11.19), and returns its transfer tag.
+    pub(super) fn send_ping(&mut self, effects: &mut Vec<Effect>) -> u32 {
+        let (transfer, counters) = (self.transfer_tag(), self.counters());
+        effects.push(Effect::Send(Response::NopIn(response::NopIn {
+            lun: Lun(0),
+            task: TAG_NONE,
+            transfer,
+            counters,
+            data: Bytes::new(),
+        })));
+        transfer
+    }
+
+    pub(super) fn request_echo(&mut self, since: Instant, now: Instant, effects: &mut Vec<Effect>) {
+        if self.echo.needs_ping(since) {
+            let transfer = self.send_ping(effects);
+            self.echo.sent(transfer, self.counters().status, now);
+        }
+    }
+
+    /// An echo releases every write that waits for it. So it counts only once the aborted writes have
+    /// ended, and never for a session that a revert has outdated.
+    pub(super) fn echo_after(&self, known: Option<Instant>) -> Option<Instant> {
+        let answered = Some(self.echo.answered()).filter(|sent| Some(*sent) > known)?;
+        let (target, session) = self.start.session.as_ref()?;
+        (self.orphans.is_empty() && target.closing(*session).is_none()).then_some(answered)
+    }
+
     pub(super) fn nop(&mut self, nop: request::NopOut, effects: &mut Vec<Effect>) {
         let mut data = nop.data;
         data.truncate(usize::try_from(self.start.agreed.peer_data_segment).unwrap_or(usize::MAX));

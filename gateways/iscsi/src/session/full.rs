@@ -11,6 +11,7 @@ use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Account, Instant};
 
+use super::echo::Echo;
 use super::management::Pending;
 use super::memory::SessionMemory;
 use super::parameters::Agreed;
@@ -61,6 +62,7 @@ pub(super) struct Start {
     pub(super) connection: u16,
     pub(super) status_sn: u32,
     pub(super) command_sn: u32,
+    pub(super) accepted: Instant,
     pub(super) now: Instant,
 }
 
@@ -105,6 +107,7 @@ pub(super) struct FullFeature {
     leaves: Option<Instant>,
     heard: Instant,
     ping: Option<(u32, Instant)>,
+    pub(super) echo: Echo,
     gone: bool,
 }
 
@@ -131,6 +134,7 @@ impl FullFeature {
             leaves: None,
             heard: start.now,
             ping: None,
+            echo: Echo::new(start.accepted),
             gone: false,
             start,
         }
@@ -166,6 +170,7 @@ impl FullFeature {
         match event {
             Event::Received(pdu) => {
                 self.heard_at(now);
+                self.echo.received(pdu.opcode(), &pdu.header);
                 self.received(&pdu, effects);
             }
             Event::Completed { operation, result } => {
@@ -235,20 +240,11 @@ impl FullFeature {
             effects.push(Effect::Close(CloseReason::PeerSilent));
             return;
         }
-        let transfer = self.transfer_tag();
-        self.ping = Some((transfer, now));
         if self.window.is_closed() {
             // Another session may have aborted the tasks whose responses would have opened it.
             self.open_window();
         }
-        let counters = self.counters();
-        effects.push(Effect::Send(Response::NopIn(response::NopIn {
-            lun: Lun(0),
-            task: TAG_NONE,
-            transfer,
-            counters,
-            data: Bytes::new(),
-        })));
+        self.ping = Some((self.send_ping(effects), now));
     }
 
     /// Counters of a PDU that does not advance StatSN.

@@ -8,7 +8,7 @@ use hedgerow_env::Instant;
 use super::chap::{Chap, Denied};
 use super::full::{FullFeature, Start};
 use super::parameters::{Agreed, DEFAULT_DATA_SEGMENT_BYTES};
-use super::{CloseReason, Effect, Event, Seed, Settlement};
+use super::{CloseReason, Effect, Event, LOGIN_TIMEOUT, Seed, Settlement};
 use crate::access::Credentials;
 use crate::codec::text::{self, TEXT_BYTES_MAX};
 use crate::codec::{Counters, Request, Response, request, response};
@@ -95,7 +95,7 @@ const INTRODUCTION: [&str; 4] = [
 /// The login phase of one connection.
 pub(super) struct Login {
     seed: Seed,
-    deadline: Instant,
+    accepted: Instant,
     stage: Option<u8>,
     identity: Option<Identity>,
     chap: Option<Chap>,
@@ -114,14 +114,14 @@ pub(super) struct Login {
 }
 
 impl Login {
-    pub(super) fn new(seed: Seed, deadline: Instant) -> Self {
+    pub(super) fn new(seed: Seed, accepted: Instant) -> Self {
         Self {
             agreed: Agreed {
                 ours: seed.offers,
                 ..Agreed::default()
             },
             seed,
-            deadline,
+            accepted,
             stage: None,
             identity: None,
             chap: None,
@@ -145,7 +145,7 @@ impl Login {
     }
 
     pub(super) fn deadline(&self) -> Instant {
-        self.deadline
+        self.accepted + LOGIN_TIMEOUT
     }
 
     /// The connection ended in mid-login.
@@ -163,7 +163,7 @@ impl Login {
     ) -> Outcome {
         match event {
             Event::Tick => {
-                if now >= self.deadline {
+                if now >= self.deadline() {
                     effects.push(Effect::Close(CloseReason::LoginTimeout));
                 }
                 Outcome::Continue
@@ -619,6 +619,7 @@ impl Login {
             connection: request.connection,
             status_sn,
             command_sn: request.command_sn,
+            accepted: self.accepted,
             now,
         });
         last.counters.expected_command = request.command_sn;

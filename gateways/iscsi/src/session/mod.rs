@@ -11,6 +11,7 @@
 
 mod answers;
 pub(crate) mod chap;
+mod echo;
 mod full;
 mod login;
 mod management;
@@ -256,8 +257,8 @@ pub enum CloseReason {
     /// The peer closed the connection or it broke.
     #[error("the connection ended")]
     Disconnected,
-    /// The target's masking or CHAP account has changed.
-    #[error("the target's access rules no longer allow this session")]
+    /// The target's masking or CHAP account has changed, or its catalog has withdrawn the admission.
+    #[error("the node no longer admits this session")]
     Revoked,
 }
 
@@ -305,7 +306,7 @@ pub struct Session {
 
 impl Session {
     pub(crate) fn new(seed: Seed, now: Instant) -> Self {
-        let phase = Phase::Login(Box::new(Login::new(seed, now + LOGIN_TIMEOUT)));
+        let phase = Phase::Login(Box::new(Login::new(seed, now)));
         Self {
             phase,
             closing: false,
@@ -364,6 +365,24 @@ impl Session {
     pub(crate) fn excuse_silence(&mut self, now: Instant) {
         if let Phase::Full(full) = &mut self.phase {
             full.heard_at(now);
+        }
+    }
+
+    /// Pings the initiator, unless a ping from `since` on is answered or under way.
+    pub(crate) fn request_echo(&mut self, since: Instant, now: Instant, effects: &mut Vec<Effect>) {
+        if let Phase::Full(full) = &mut self.phase
+            && !self.closing
+        {
+            full.request_echo(since, now, effects);
+        }
+    }
+
+    /// The newest time at which the initiator is proven to have used the session, if that is later
+    /// than `known`.
+    pub(crate) fn echo_after(&self, known: Option<Instant>) -> Option<Instant> {
+        match &self.phase {
+            Phase::Full(full) if !self.closing => full.echo_after(known),
+            _ => None,
         }
     }
 

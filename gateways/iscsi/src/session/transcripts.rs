@@ -10,6 +10,7 @@ use crate::port::{ChapAccount, ChapCredentials, Geometry};
 
 mod access;
 mod conformance;
+mod echoes;
 mod hosts;
 mod logins;
 mod memory;

@@ -129,7 +129,7 @@ fn prove(talk: &mut Talk, proof: &str) {
     talk.login(0, Some(3), &[("CHAP_N", "alice"), ("CHAP_R", proof)]);
 }
 
-const REVOKED: &str = "< async 2\n< close: the target's access rules no longer allow this session";
+const REVOKED: &str = "< async 2\n< close: the node no longer admits this session";
 
 #[test]
 fn a_masked_target_looks_like_one_that_does_not_exist() {
