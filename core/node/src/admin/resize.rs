@@ -2,7 +2,8 @@
 //!
 //! Invariants: a repeated request is answered as the first one was, and begins no second clearing here
 //! beside one that is under way; clearing takes as long as it takes, and no answer waits for it
-//! longer than [`ANSWER_TIMEOUT`]; nothing is cleared of another disk that has come to the same name.
+//! longer than [`ANSWER_TIMEOUT`]; nothing is cleared of another disk that has come to the same name,
+//! and nothing unless the root still has the cut after the attach.
 //! Does not: remember what it was clearing when the node stops. The root does (its *cut*): whoever
 //! asks for the same size again goes on.
 
@@ -10,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Generation, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     AdminReply, DiskRecord, RefusalKind, RootCommand, RootOutcome, RootRefusal, TenancyCommand,
@@ -202,7 +204,43 @@ impl AdminService {
         result
     }
 
-    async fn clear_attached(&self, disk: &VirtualDisk, end: u64) -> Result<AdminReply, AdminError> {
+    /// The disk, if another node has finished its shrink before this one attached it. It may have
+    /// grown and been written since. Otherwise nobody but this attachment can finish the shrink.
+    async fn cleared_meanwhile(
+        &self,
+        disk: &VirtualDisk,
+    ) -> Result<Option<DiskRecord>, AdminError> {
+        let size_bytes = disk.record().size_bytes;
+        // A resize from a size to the same changes nothing, and tells what is still to be cleared.
+        let look = RootCommand::Resize {
+            disk: disk.id(),
+            from_bytes: size_bytes,
+            generation: disk.generation(),
+            size_bytes,
+        };
+        match self.command(look).await? {
+            RootOutcome::Resized {
+                disk,
+                cut_from_bytes,
+            } => Ok(cut_from_bytes.is_none().then_some(disk)),
+            // The disk has its new size all the same.
+            RootOutcome::Refused(refusal) => {
+                Err(AdminError::TryAgain(refused(refusal).text().into()))
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(crate) async fn clear_attached(
+        &self,
+        disk: &VirtualDisk,
+        end: u64,
+    ) -> Result<AdminReply, AdminError> {
+        if !active(Mutant::FinishedShrinkClears)
+            && let Some(record) = self.cleared_meanwhile(disk).await?
+        {
+            return Ok(AdminReply::Disk(view(record, &self.exports().await)));
+        }
         let tag = OperationTag(disk.writer().0 | 1 << 63);
         // From the end as it was when it was attached: another may have made it smaller still.
         let cleared = disk.clear(disk.record().size_bytes..end, tag).await;
