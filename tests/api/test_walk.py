@@ -146,6 +146,24 @@ def test_a_share_has_exports_and_shrinks_without_force():
     admin.expect(204, "DELETE", "/disks/files")
 
 
+def test_a_piece_of_an_import_reaches_only_its_incomplete_disk():
+    def begin():
+        disk = {"name": "golden", "size_bytes": MIB, "description": "INCOMPLETE"}
+        admin.create("/disks", **disk)
+        return f"/disks/golden/image?offset=0&fill={admin.get('/disks/golden')['id']}"
+
+    failed = begin()
+    admin.expect(204, "DELETE", "/disks/golden")
+    piece = begin()
+    admin.refused(404, "not_found", "PUT", failed, b"a" * 512, RAW)
+    admin.expect(204, "PUT", piece, b"b" * 512, RAW)
+    admin.expect(200, "PATCH", "/disks/golden", {"description": "Debian"})
+    admin.refused(409, "changed", "PUT", piece, b"c" * 512, RAW)
+    admin.create("/disks/golden/snapshots", name="s")
+    assert admin.get("/disks/golden/snapshots/s/image") == b"b" * 512 + bytes(MIB - 512)
+    admin.expect(204, "DELETE", "/disks/golden?force=true")
+
+
 def test_backup_software_reads_the_blocks_that_changed():
     admin.create("/disks", name="source", size_bytes=8 * MIB)
     snapshots, image = "/disks/source/snapshots", "/disks/source/image"

@@ -10,7 +10,7 @@ use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::{TryStreamExt as _, stream};
-use hedgerow_admin::{AdminClient, AdminError, Disk, DiskDetails, Snapshot};
+use hedgerow_admin::{AdminClient, AdminError, Disk, DiskDetails, ErrorCode, Snapshot};
 use hedgerow_env::event;
 use hedgerow_protocol::TRANSFER_BYTES_MAX;
 use serde::Deserialize;
@@ -245,19 +245,24 @@ struct WriteQuery {
     /// Write even if a host is connected to the disk. This also saves looking for one.
     #[serde(default)]
     force: bool,
+    /// Makes the piece part of an import into the disk with this `id`, whose description must have
+    /// started with `INCOMPLETE` since its creation. However long the request is delayed, it writes
+    /// nothing after that description has been replaced, and nothing to another disk of this name.
+    fill: Option<u64>,
 }
 
 /// Write a piece of a raw image to a disk
 ///
 /// The body is 1 or more whole blocks, at most 4 MiB, and must arrive within 60 s. To import an image,
-/// create a disk and send the pieces that are not all zeros, a few at a time. After a 503, send the
-/// same piece again.
+/// create a disk with the description `INCOMPLETE`, send the pieces that are not all zeros with `fill`,
+/// a few at a time, and then change the description. After a 503, send the same piece again. Without
+/// `fill`, a request that timed out or got a 503 may take effect at any later time.
 #[utoipa::path(
     put, path = "/disks/{name}/image", tag = "snapshots", params(DiskPath, WriteQuery),
     request_body(content = RawBytes, content_type = "application/octet-stream"),
     responses(
         (status = 204, description = "The piece is durable."),
-        (status = 409, description = "A host uses the disk (`force_required`)."),
+        (status = 409, description = "A host uses the disk (`force_required`), or its import has ended (`changed`)."),
         (status = 415, description = "The body is not `application/octet-stream`."),
     )
 )]
@@ -284,7 +289,14 @@ async fn write_image(
         true => caller.client.find_disk(&path.name).await?,
         false => unused(caller.client.show_disk(&path.name).await?)?,
     };
-    caller.client.write_disk(&disk, query.offset, data).await?;
+    match query.fill {
+        None => caller.client.write_disk(&disk, query.offset, data).await?,
+        Some(id) if id == disk.id => caller.client.fill_disk(&disk, query.offset, data).await?,
+        Some(id) => {
+            let text = format!("{} is not the disk with the id {id}", disk.name);
+            return Err(AdminError::new(ErrorCode::NotFound, text).into());
+        }
+    }
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -110,7 +110,8 @@ async function upload(file, disk, { signal: cancel, advance }) {
       const piece = new Uint8Array(Math.ceil(read.length / disk.block_size) * disk.block_size);
       piece.set(read);
       for (const [start, end] of dataRanges(piece)) {
-        const target = path`/disks/${disk.name}/image?offset=${offset + start}&force=true`;
+        const at = offset + start;
+        const target = path`/disks/${disk.name}/image?offset=${at}&fill=${disk.id}&force=true`;
         const data = piece.subarray(start, end);
         await withRetries(disk, signal, () => send("PUT", target, data, signal));
       }

@@ -436,11 +436,12 @@ impl State {
                 offset,
                 length,
             } => self.read(snapshot.id, offset..offset + u64::from(length))?,
-            R::Write {
+            R::RenewGrants { .. } => SnapshotReply::Done,
+            R::Fill {
                 name, offset, data, ..
             } => {
                 let disk = self.disk(&name)?;
-                assert!(disk.record.description.starts_with("INCOMPLETE"));
+                assert!(hedgerow_protocol::takes_fills(&disk.record.description));
                 assert!(offset + data.len() as u64 <= disk.record.size_bytes);
                 let offsets = (offset..).step_by(BLOCK_LENGTH);
                 for (offset, block) in offsets.zip(data.chunks(BLOCK_LENGTH)) {

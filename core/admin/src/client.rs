@@ -127,7 +127,13 @@ impl AdminClient {
         let mut response = Response::of(admin::ask_with_codes(rpc, address, request).await);
         for fallback in fallbacks {
             if let Response::TooOld(_) = response {
-                response = Response::of(admin::ask(rpc, address, fallback).await);
+                // A node that knows the requests on snapshots also knows error codes.
+                response = Response::of(match fallback {
+                    AdminRequest::Snapshots(_) => {
+                        admin::ask_with_codes(rpc, address, fallback).await
+                    }
+                    _ => admin::ask(rpc, address, fallback).await,
+                });
             }
         }
         response

@@ -145,8 +145,20 @@ impl AdminClient {
     ) -> Result<Disk, AdminError> {
         let new = Box::new(self.new_bucket(bucket_spec(spec, partitions)?, None));
         let name = new.name.clone();
-        (self.transfer(BucketTransfer::Create { new, stamp_base })).await?;
-        self.with_retries(|| self.find_disk(&name)).await
+        let created = match self
+            .transfer(BucketTransfer::Create { new, stamp_base })
+            .await?
+        {
+            BucketReply::Bucket(entry) => entry.disk.record.disk,
+            other => return Err(unexpected(other)),
+        };
+        let found = self.with_retries(|| self.find_disk(&name)).await?;
+        // The bucket of that name may belong to another restore by now.
+        if VirtualDiskId(found.id) != created {
+            let message = format!("{name} was deleted meanwhile");
+            return Err(AdminError::new(ErrorCode::NotFound, message));
+        }
+        Ok(found)
     }
 
     /// One idempotent step of filling a bucket of [`AdminClient::create_incomplete_bucket`].

@@ -1,14 +1,20 @@
 //! A new disk that an import or a restore is filling.
 //!
-//! Invariant: until it is complete its description says that it is not, so that it cannot be taken
-//! for a good copy even after its writer was killed.
+//! Invariants: until it is complete its description says that it is not, so that it cannot be taken
+//! for a good copy even after its writer was killed; that mark is removed only when no fill can take
+//! effect any more.
 
-use crate::{
-    AdminClient, AdminError, Disk, DiskChange, DiskDetails, DiskSpec, DiskType, ErrorCode,
+use bytes::Bytes;
+use hedgerow_env::VirtualDiskId;
+pub use hedgerow_protocol::INCOMPLETE_PREFIX;
+use hedgerow_protocol::{
+    AdminReply, AdminRequest, FILLS_ENDED, PolicyChange, SnapshotReply, SnapshotRequest,
 };
 
-/// The start of the description of a disk that is still being filled, or whose writer was killed.
-pub const INCOMPLETE_PREFIX: &str = "INCOMPLETE";
+use crate::{
+    AdminClient, AdminError, Disk, DiskChange, DiskDetails, DiskKind, DiskSpec, DiskType, ErrorCode,
+};
+
 /// The cluster's limit on a description. It is checked first here, and not after hours of copying.
 const DESCRIPTION_BYTES_MAX: usize = 1024;
 
@@ -89,7 +95,61 @@ impl AdminClient {
         })
     }
 
-    /// Gives the disk the description and the protection that were asked for.
+    /// As [`AdminClient::write_disk`], for a disk that is marked as incomplete. Even after a time-out
+    /// it has no effect once that mark has been removed, unless it has met an older node.
+    ///
+    /// # Errors
+    /// The same, and `Changed` if the disk takes no more fills.
+    pub async fn fill_disk(&self, disk: &Disk, offset: u64, data: Bytes) -> Result<(), AdminError> {
+        let (name, disk) = (&disk.name, VirtualDiskId(disk.id));
+        let fill = AdminRequest::Snapshots(SnapshotRequest::Fill {
+            name: name.clone(),
+            disk,
+            offset,
+            data: data.clone(),
+        });
+        let write = AdminRequest::Snapshots(SnapshotRequest::Write {
+            name: name.clone(),
+            disk,
+            offset,
+            data,
+        });
+        match self.call_or(fill, [write]).await? {
+            AdminReply::Snapshots(reply) if *reply == SnapshotReply::Done => Ok(()),
+            other => Err(AdminError::unexpected(&other)),
+        }
+    }
+
+    /// If `description` would complete the disk `seen`, ends its fills first, and returns the disk
+    /// as it is then. The disk is still marked, so an attempt that fails is repeated in full.
+    ///
+    /// Shares and buckets need none of this: the last step of their restore ends the others.
+    pub(crate) async fn end_fills(
+        &self,
+        seen: &DiskDetails,
+        description: Option<&str>,
+    ) -> Result<Option<DiskDetails>, AdminError> {
+        let is_marked = |description: &str| description.starts_with(INCOMPLETE_PREFIX);
+        let is_incomplete = seen.kind == DiskKind::Block && is_marked(&seen.disk.description);
+        if !is_incomplete || description.is_none_or(is_marked) {
+            return Ok(None);
+        }
+        let change = PolicyChange {
+            description: Some(FILLS_ENDED.into()),
+            ..PolicyChange::default()
+        };
+        let ended = self.set_policy(seen, change).await?;
+        let (name, disk) = (seen.disk.name.clone(), VirtualDiskId(seen.disk.id));
+        // An older node knows no fills, and nor does a cluster below feature level 5.
+        let nothing = AdminRequest::ShowDisk { name: name.clone() };
+        let renew = AdminRequest::Snapshots(SnapshotRequest::RenewGrants { name, disk });
+        match self.call_or(renew, [nothing]).await {
+            Err(error) if error.code != ErrorCode::NeedsUpgrade => Err(error),
+            _ => Ok(Some(ended)),
+        }
+    }
+
+    /// Ends the disk's fills, and gives it the description and the protection that were asked for.
     ///
     /// # Errors
     /// `NotFound` if it was deleted, or no answer for a minute.

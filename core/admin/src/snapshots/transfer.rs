@@ -10,7 +10,9 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use hedgerow_env::VirtualDiskId;
-use hedgerow_protocol::{DamagedBytes, SnapshotReply, SnapshotRequest, TRANSFER_BYTES_MAX};
+use hedgerow_protocol::{
+    DamagedBytes, SnapshotReply, SnapshotRequest, TRANSFER_BYTES_MAX, takes_fills,
+};
 
 use super::{ChangedRange, Snapshot, unexpected};
 use crate::{AdminClient, AdminError, Disk, ErrorCode};
@@ -240,6 +242,8 @@ impl AdminClient {
     }
 
     /// Writes up to 4 MiB of whole blocks with one request. They are durable when it returns.
+    /// A request that timed out may take effect later, even if another node has answered its
+    /// repetition. An import therefore uses [`AdminClient::fill_disk`].
     ///
     /// # Errors
     /// `NotFound`, `Invalid`, `InUse`, or no answer: then repeat it with the same bytes.
@@ -263,7 +267,8 @@ impl AdminClient {
 
     /// Writes `extents` of any size to a disk that reads as zeros there, and leaves out their
     /// blocks of zeros. They must be whole blocks, and must not overlap. Calls `on_written` with
-    /// the length of each write that has become durable.
+    /// the length of each write that has become durable. They are sent as fills if `disk` is marked
+    /// as incomplete.
     ///
     /// # Errors
     /// The first error of `extents`, or of a write after its retries.
@@ -281,7 +286,12 @@ impl AdminClient {
             stream::iter(writes).map(Ok::<Extent, E>)
         };
         let write = |Extent { offset, data }| async move {
-            let attempt = || self.write_disk(disk, offset, data.clone());
+            let attempt = || async {
+                match takes_fills(&disk.description) {
+                    true => self.fill_disk(disk, offset, data.clone()).await,
+                    false => self.write_disk(disk, offset, data.clone()).await,
+                }
+            };
             self.with_retries(attempt).await?;
             Ok::<u64, E>(data.len() as u64)
         };

@@ -287,6 +287,8 @@ impl AdminClient {
             space_threshold_percent: change.space_threshold_percent.into(),
             ..ScsiEdit::default()
         });
+        let filled = Box::pin(self.end_fills(seen, edit.description.as_deref())).await?;
+        let seen = filled.as_ref().unwrap_or(seen);
         if edit.touches_tenancy() || edit.share().is_some() {
             let request = TenancyRequest::ChangeDisk {
                 name: seen.disk.name.clone(),

@@ -113,6 +113,30 @@ async fn verify_finds_a_stray_block_and_a_full_resync_removes_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_round_that_a_promotion_has_ended_writes_nothing_afterwards() {
+    let (_world, ams, fra) = paired().await;
+    mirror(&ams, |it| it.safe_point().is_some()).await;
+    let (source, admin) = (ams.admin().find_disk("db").await.unwrap(), fra.admin());
+    let noise = (0..32_768_u32).flat_map(|it| digest(&it.to_be_bytes()).0.to_le_bytes());
+    (ams.admin().write_disk(&source, MIB, noise.collect()).await).unwrap();
+    change(&ams, MirrorAction::Sync).await;
+    let open = mirror(&fra, |it| it.round.is_some()).await;
+    let (proxy, disk) = (fra.node.proxy().unwrap(), open.members[0].disk);
+    let writer = proxy.standby_writer((disk, "db".into()), open.run).await;
+    let writer = writer.unwrap();
+
+    change(&fra, MirrorAction::Promote { force: true }).await;
+    mirror(&fra, MirrorRecord::is_serving).await;
+    let block = |fill| Bytes::from(vec![fill; 4096]);
+    writer.write(0, block(1)).await.unwrap_err();
+    let promoted = admin.find_disk("db").await.unwrap();
+    admin.write_disk(&promoted, 0, block(2)).await.unwrap();
+    writer.write(0, block(1)).await.unwrap_err();
+    let served = proxy.attach("db").await.unwrap();
+    assert_eq!(served.read(0, 4096).await.unwrap(), block(2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn another_peer_sees_nothing_of_a_mirror() {
     let (_world, ams, _fra) = paired().await;
     let point = mirror(&ams, |it| it.newest().is_some()).await.points[0].id;

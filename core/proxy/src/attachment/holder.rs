@@ -13,11 +13,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, Instant, VirtualDiskId, event};
 use hedgerow_protocol::{HolderAction, HolderReply, HolderRequest, TRANSFER_BYTES_MAX};
 
 use crate::attachment::disk::{IoError, VirtualDisk};
 use crate::attachment::inflight::OperationTag;
+use crate::change::fill::Filled;
 use crate::change::{ChangeError, WriteRequest};
 use crate::proxy::{AttachError, Proxy, Use};
 
@@ -96,12 +98,14 @@ impl Proxy {
 
     async fn answer(&self, request: HolderRequest) -> Result<HolderReply, HolderReply> {
         let HolderRequest { disk, name, action } = request;
+        let is_fill =
+            matches!(action, HolderAction::Fill { .. }) && !active(Mutant::FillAfterCompletion);
         Ok(match action {
             HolderAction::Prepare => self.begin_hold(disk, name)?.prepare().await?,
             HolderAction::Pause { nonce } => self.pause(self.begin_hold(disk, name)?, nonce).await,
             HolderAction::Resume { nonce } => self.resume(disk, nonce).await,
             HolderAction::Write { offset, data } | HolderAction::Fill { offset, data } => {
-                let writing = self.begin_hold(disk, name)?.write(offset, data);
+                let writing = self.begin_hold(disk, name)?.write(offset, data, is_fill);
                 self.env().to_the_end("proxy-holder-write", writing).await?
             }
             HolderAction::Release => {
@@ -248,7 +252,12 @@ impl Hold {
         Err(HolderReply::TryAgain(reason))
     }
 
-    async fn write(self, offset: u64, data: Bytes) -> Result<HolderReply, HolderReply> {
+    async fn write(
+        self,
+        offset: u64,
+        data: Bytes,
+        is_fill: bool,
+    ) -> Result<HolderReply, HolderReply> {
         let length = data.len() as u64;
         let refused = |reason: &dyn std::fmt::Display| {
             let name = &self.name;
@@ -272,8 +281,16 @@ impl Hold {
         if disk.0.state.read_only() == Some(true) {
             return Err(refused(&"the disk is read-only"));
         }
-        match self.change(&disk, WriteRequest::write(offset, data)).await {
-            Ok(()) => Ok(HolderReply::Done),
+        match self
+            .change(&disk, WriteRequest::write(offset, data), is_fill)
+            .await
+        {
+            Ok(Filled::Written) => Ok(HolderReply::Done),
+            Ok(Filled::TooLate) => {
+                let text = "refused a write of an import or restore that has ended";
+                event!(self.proxy.env(), Info, "proxy", "{}: {text}", self.name);
+                Err(refused(&"it is not being imported or restored"))
+            }
             Err(ChangeError::Io(
                 error @ (IoError::OutOfRange | IoError::Misaligned { .. } | IoError::NoRoom { .. }),
             )) => Err(refused(&error)),
@@ -309,9 +326,19 @@ impl Hold {
         OperationTag(FIRST_TAG + self.proxy.holds().tags.fetch_add(1, Ordering::Relaxed))
     }
 
-    async fn change(&self, disk: &VirtualDisk, request: WriteRequest) -> Result<(), ChangeError> {
+    async fn change(
+        &self,
+        disk: &VirtualDisk,
+        request: WriteRequest,
+        is_fill: bool,
+    ) -> Result<Filled, ChangeError> {
         let tag = self.next_tag();
-        let mut changing = pin!(self.proxy.change(disk, request, tag));
+        let mut changing = pin!(async {
+            match is_fill {
+                true => disk.fill(request, tag).await,
+                false => (self.proxy.change(disk, request, tag).await).map(|()| Filled::Written),
+            }
+        });
         match self.proxy.env().timeout(WRITE_TIMEOUT, &mut changing).await {
             Ok(result) => result,
             Err(_) => join(disk.cancel(tag), changing).await.1,

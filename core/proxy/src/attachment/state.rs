@@ -236,6 +236,7 @@ mod tests {
             writers: vec![WriterId(number)],
             lineage: None,
             domain: None,
+            takes_fills: false,
         }
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use hedgerow_env::{Generation, WriterId};
 use hedgerow_protocol::{
     DiskRecord, DomainId, Grant, LayerView, Lineage, ProxySession, Retention, RootOutcome,
-    SnapshotOutcome,
+    SnapshotOutcome, takes_fills,
 };
 
 use crate::attachment::container::ContainerState;
@@ -26,6 +26,8 @@ pub(crate) struct Term {
     pub(crate) lineage: Option<Arc<Lineage>>,
     /// Of a deduplicating disk; the same in every term.
     pub(crate) domain: Option<DomainId>,
+    /// Whether an import or a restore could still write when this was granted.
+    pub(crate) takes_fills: bool,
 }
 
 impl Term {
@@ -45,6 +47,7 @@ impl Term {
             domain: domain.map(DomainId),
             generation: grant.disk.generation,
             writer: grant.writer,
+            takes_fills: takes_fills(&grant.disk.description),
             lineage: lineage.map(Arc::new),
         }
     }

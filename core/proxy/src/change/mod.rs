@@ -10,9 +10,11 @@
 //!
 //! A change claims its range (`range_locks`), reads its block if it depends on it (`rewrite`), and is cut
 //! into pieces. `piece` sends each to the write log or to a `batch`. `loan` lets another proxy store the data.
+//! A `fill` is the write of an import or a restore.
 
 pub(crate) mod batch;
 pub(crate) mod batcher;
+pub(crate) mod fill;
 pub(crate) mod loan;
 pub(crate) mod piece;
 pub(crate) mod range_locks;

@@ -27,7 +27,7 @@ use crate::admin::{AdminError, AdminService, unexpected};
 
 /// No attempt begins after this long. A dead holder's lease has ended by then, and its floor has
 /// reached the shards; the last attempt still ends within the client's time-out of 20 s.
-const RETRY_WINDOW: Duration = Duration::from_millis(LEASE_WAIT_MS + 6_000);
+pub(super) const RETRY_WINDOW: Duration = Duration::from_millis(LEASE_WAIT_MS + 6_000);
 /// For an attach and the fences. Short enough for two attempts after a holder has hung.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A pause ends by itself after this long, so a later answer to it or to its resume is of no use.
@@ -221,28 +221,11 @@ impl AdminService {
             join_all(ready.map(|(holder, _)| self.release_at(holder))).await;
         }
         prepared.into_iter().collect::<Result<(), _>>()?;
-        let mut generations = BTreeMap::new();
-        for disk in disks.iter().filter(|disk| disk.policy.clustered) {
-            // Read again: preparing may have attached it.
-            let (generation, all) = self.all_holders(wanted, disk).await?;
-            holders.retain(|holder| holder.disk != disk.disk);
-            holders.extend(all);
-            generations.insert(disk.disk, generation);
-        }
-        let nonce = self.env.random("pause-nonce").bits();
-        let paused = join_all(holders.iter().map(|holder| self.pause(holder, nonce))).await;
-        let paused: Result<Vec<_>, _> = paused.into_iter().collect();
-        let outcome = match paused.and_then(|paused| agreed(disks, generations, paused)) {
-            Ok(disks) => {
-                self.command(wanted.command(disks, self.env.cluster_time().latest))
-                    .await
-            }
-            Err(error) => Err(error),
-        };
-        let resume =
-            |holder| self.ask_holder(holder, HolderAction::Resume { nonce }, PAUSE_TIMEOUT);
-        join_all(holders.iter().map(resume)).await;
-        match outcome? {
+        let propose = |paused| self.command(wanted.command(paused, self.env.cluster_time().latest));
+        match self
+            .while_paused(wanted.owner, disks, holders, propose)
+            .await?
+        {
             RootOutcome::Snapshots(SnapshotOutcome::Snapshots(records)) => Ok(records),
             RootOutcome::Snapshots(SnapshotOutcome::NotQuiescent) => Err(AdminError::TryAgain(
                 "a disk was attached anew, or an earlier writer is not fenced in every shard yet"
@@ -260,13 +243,43 @@ impl AdminService {
         }
     }
 
+    /// Pauses `disks` at their prepared `holders`, runs `act` with the generations under which they
+    /// are paused, and resumes them. Must not be dropped half-way.
+    pub(super) async fn while_paused<T, F: Future<Output = Result<T, AdminError>>>(
+        &self,
+        owner: Option<TenantId>,
+        disks: &[DiskRecord],
+        mut holders: Vec<Holder>,
+        act: impl FnOnce(Vec<(VirtualDiskId, Generation)>) -> F,
+    ) -> Result<T, AdminError> {
+        let mut generations = BTreeMap::new();
+        for disk in disks.iter().filter(|disk| disk.policy.clustered) {
+            // Read again: preparing may have attached it.
+            let (generation, all) = self.all_holders(owner, disk).await?;
+            holders.retain(|holder| holder.disk != disk.disk);
+            holders.extend(all);
+            generations.insert(disk.disk, generation);
+        }
+        let nonce = self.env.random("pause-nonce").bits();
+        let paused = join_all(holders.iter().map(|holder| self.pause(holder, nonce))).await;
+        let paused: Result<Vec<_>, _> = paused.into_iter().collect();
+        let outcome = match paused.and_then(|paused| agreed(disks, generations, paused)) {
+            Ok(paused) => act(paused).await,
+            Err(error) => Err(error),
+        };
+        let resume =
+            |holder| self.ask_holder(holder, HolderAction::Resume { nonce }, PAUSE_TIMEOUT);
+        join_all(holders.iter().map(resume)).await;
+        outcome
+    }
+
     /// The generation of a clustered disk, and every holder that it admits.
     async fn all_holders(
         &self,
-        wanted: &Wanted,
+        owner: Option<TenantId>,
         disk: &DiskRecord,
     ) -> Result<(Generation, Vec<Holder>), AdminError> {
-        let record = self.find_for(wanted.owner, &disk.name).await?;
+        let record = self.find_for(owner, &disk.name).await?;
         if record.disk != disk.disk {
             return Err(no_such_disk(&disk.name));
         }
@@ -286,7 +299,7 @@ impl AdminService {
     }
 
     /// A disk that was attached for the snapshot is kept attached while it waits for slower ones.
-    async fn prepare_all(&self, holders: &mut [Holder]) -> Vec<Result<(), AdminError>> {
+    pub(super) async fn prepare_all(&self, holders: &mut [Holder]) -> Vec<Result<(), AdminError>> {
         let (pending, all_ended) = (&AtomicUsize::new(holders.len()), &Semaphore::new(0));
         let preparing = holders.iter_mut().map(|holder| async move {
             let prepared = self.prepare(holder).await;

@@ -28,6 +28,19 @@ pub(in crate::admin) struct Holder {
     pub(in crate::admin) node: NodeId,
 }
 
+/// What a failed call says of the request's outcome.
+fn unanswered(error: CallError) -> HolderReply {
+    match error {
+        CallError::Refused(refusal) if refusal.code == RefusalCode::Internal => {
+            HolderReply::Unknown(format!("its holder failed: {refusal}"))
+        }
+        error @ CallError::Unknown { .. } => {
+            HolderReply::Unknown(format!("its holder does not answer: {error}"))
+        }
+        error => HolderReply::TryAgain(format!("its holder does not answer: {error}")),
+    }
+}
+
 impl AdminService {
     /// The node that has `record` attached; else this one, or any that is up, if it has a proxy.
     pub(in crate::admin) async fn holder_of(
@@ -92,10 +105,25 @@ impl AdminService {
         action: HolderAction,
         timeout: Duration,
     ) -> HolderReply {
+        let request = |action| {
+            let (disk, name) = (holder.disk, holder.name.clone());
+            NodeRequest::Holder(HolderRequest { disk, name, action })
+        };
+        if let HolderAction::Fill { offset, data } = action.clone() {
+            let sent = self
+                .send_to_holder(holder.node, &request(action), true, timeout)
+                .await;
+            return match sent {
+                // An older node takes the same bytes as a plain write.
+                Err(CallError::Older { .. }) => {
+                    let write = request(HolderAction::Write { offset, data });
+                    self.call_holder(holder.node, &write, true, timeout).await
+                }
+                sent => sent.unwrap_or_else(unanswered),
+            };
+        }
         let is_bulk = matches!(action, HolderAction::Write { .. });
-        let (disk, name) = (holder.disk, holder.name.clone());
-        let request = NodeRequest::Holder(HolderRequest { disk, name, action });
-        (self.call_holder(holder.node, &request, is_bulk, timeout)).await
+        (self.call_holder(holder.node, &request(action), is_bulk, timeout)).await
     }
 
     /// Sends `node` a request that is answered with a [`HolderReply`].
@@ -106,8 +134,21 @@ impl AdminService {
         is_bulk: bool,
         timeout: Duration,
     ) -> HolderReply {
+        let sent = self.send_to_holder(node, request, is_bulk, timeout).await;
+        sent.unwrap_or_else(unanswered)
+    }
+
+    async fn send_to_holder(
+        &self,
+        node: NodeId,
+        request: &NodeRequest,
+        is_bulk: bool,
+        timeout: Duration,
+    ) -> Result<HolderReply, CallError> {
         let Some(address) = self.address_of(node).await else {
-            return HolderReply::TryAgain(format!("its holder, {node}, is not known"));
+            return Ok(HolderReply::TryAgain(format!(
+                "its holder, {node}, is not known"
+            )));
         };
         // A pause must not queue behind bulk data, nor a heartbeat behind an import.
         let options = match is_bulk {
@@ -120,20 +161,12 @@ impl AdminService {
         };
         let (peer, service) = (Peer::new(address, node), ServiceId(SERVICE_NODE));
         let message = Message::new(encode(request), Bytes::new());
-        match self.rpc.call_with(&peer, service, message, options).await {
-            Ok(reply) => match decode(&reply.head) {
-                Ok(NodeReply::Holder(reply)) => reply,
-                Ok(NodeReply::Refused(text)) => HolderReply::TryAgain(text),
-                _ => HolderReply::Unknown("unexpected answer of its holder".into()),
-            },
-            Err(CallError::Refused(refusal)) if refusal.code == RefusalCode::Internal => {
-                HolderReply::Unknown(format!("its holder failed: {refusal}"))
-            }
-            Err(error @ CallError::Unknown { .. }) => {
-                HolderReply::Unknown(format!("its holder does not answer: {error}"))
-            }
-            Err(error) => HolderReply::TryAgain(format!("its holder does not answer: {error}")),
-        }
+        let reply = self.rpc.call_with(&peer, service, message, options).await?;
+        Ok(match decode(&reply.head) {
+            Ok(NodeReply::Holder(reply)) => reply,
+            Ok(NodeReply::Refused(text)) => HolderReply::TryAgain(text),
+            _ => HolderReply::Unknown("unexpected answer of its holder".into()),
+        })
     }
 
     /// Has a disk released now that was attached only for requests such as these.

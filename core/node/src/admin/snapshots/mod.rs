@@ -7,6 +7,7 @@ mod changes;
 mod clone;
 mod create;
 mod diff;
+mod grants;
 mod holders;
 mod list;
 mod measure;
@@ -28,6 +29,7 @@ use hedgerow_protocol::{
 pub(super) use self::create::Wanted;
 pub(super) use self::holders::Holder;
 pub(super) use self::transfer::WriteHolders;
+use self::transfer::Writing;
 pub(super) use self::usage::{Measuring, RecentUsage};
 use super::disks::no_such_disk;
 use super::dispatch::match_boxed;
@@ -120,9 +122,11 @@ impl AdminService {
             R::Flatten { name, disk } => self.begin_flatten(owner, (&name, disk)).await,
             R::SetSchedule { name, disk, revision, schedule } =>
                 self.set_schedule(owner, (&name, disk), revision, schedule).await,
-            R::Write { name, disk, offset, data } | R::Fill { name, disk, offset, data } =>
-                self.write_disk(owner, (&name, disk), offset, data).await,
-            R::RenewGrants { name, .. } => Err(no_such_disk(&name)),
+            R::Write { name, disk, offset, data } =>
+                self.write_disk(owner, (&name, disk), (offset, data), Writing::Plain).await,
+            R::Fill { name, disk, offset, data } =>
+                self.write_disk(owner, (&name, disk), (offset, data), Writing::Fill).await,
+            R::RenewGrants { name, disk } => self.renew_grants(owner, (&name, disk)).await,
         });
         handler.await
     }

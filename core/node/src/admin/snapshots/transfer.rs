@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{NodeId, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     DiskRecord, HolderAction, HolderReply, RefusalKind, SnapshotRef, SnapshotReply,
-    TRANSFER_BYTES_MAX,
+    TRANSFER_BYTES_MAX, takes_fills,
 };
 use hedgerow_proxy::{SnapshotReadError, SnapshotReader};
 
@@ -49,6 +50,23 @@ impl WriteHolders {
             disks.pop_first();
         }
     }
+}
+
+/// Which request a write came as.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Writing {
+    Plain,
+    /// It belongs to an import or a restore, and must not outlive that.
+    Fill,
+}
+
+/// Only the holder's check is safe. This one has a better error, and attaches no disk in vain.
+fn check_takes_fills(disk: &DiskRecord) -> Result<(), AdminError> {
+    if takes_fills(&disk.description) || active(Mutant::FillAfterCompletion) {
+        return Ok(());
+    }
+    let text = format!("disk {} is not being imported or restored", disk.name);
+    Err(AdminError::Refused(RefusalKind::CHANGED, text))
 }
 
 fn check_length(length: usize) -> Result<(), AdminError> {
@@ -123,12 +141,15 @@ impl AdminService {
         &self,
         owner: Option<TenantId>,
         (name, disk): (&str, VirtualDiskId),
-        offset: u64,
-        data: Bytes,
+        (offset, data): (u64, Bytes),
+        writing: Writing,
     ) -> Result<SnapshotReply, AdminError> {
         check_length(data.len())?;
         let (began, length) = (self.env.now(), data.len() as u64);
-        let action = HolderAction::Write { offset, data };
+        let action = match writing {
+            Writing::Plain => HolderAction::Write { offset, data },
+            Writing::Fill => HolderAction::Fill { offset, data },
+        };
         let known = self.write_holders.disks().get(&disk).copied();
         let mut known = known.filter(|_| owner.is_none()).map(|node| Holder {
             disk,
@@ -151,6 +172,9 @@ impl AdminService {
                     let record = entry.record;
                     self.proxy_for_contents(&record)?;
                     check_within(&record, offset, length)?;
+                    if writing == Writing::Fill {
+                        check_takes_fills(&record)?;
+                    }
                     self.holder_of(&record).await?
                 }
             };

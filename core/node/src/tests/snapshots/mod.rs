@@ -4,6 +4,7 @@ mod access;
 mod clones;
 mod contents;
 mod flattening;
+mod late_writes;
 mod protection;
 mod quota;
 mod schedules;
@@ -75,7 +76,7 @@ fn fills(data: &[u8]) -> Vec<u8> {
     fills
 }
 
-/// Writes as an import does.
+/// Writes as the REST API does.
 async fn write(client: &AdminClient, disk: &Disk, first: u64, fills: &[u8]) {
     let written = client.write_disk(disk, first * BLOCK, blocks(fills));
     written.await.unwrap();
