@@ -54,7 +54,7 @@ pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     plan.management = false;
     plan.snapshots = false;
     (plan.objects, plan.events) = (false, false);
-    (plan.files, plan.late_writes) = (false, false);
+    (plan.files, plan.late_writes, plan.imports) = (false, false, false);
     (plan.clustered, plan.pair, plan.nvme) = (false, false, false);
     (plan.incidents, plan.disaster) = (None, None);
     plan.release = Release::default();

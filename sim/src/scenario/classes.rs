@@ -130,6 +130,8 @@ classes! {
     Pair = "pair",
     /// Multipath hosts use NVMe/TCP, and resend writes whose first attempts arrive late.
     Nvme = "nvme",
+    /// An import's node is cut off or paused with many fills, and returns when the import has ended.
+    Imports = "imports",
     /// Page sizes, batch limits and cache budgets are tiny.
     SmallLimits = "small-limits",
     /// Many clients write at once, and crashes wait for staged recovery, pins, prunes and reverts.
@@ -165,6 +167,7 @@ impl Class {
             Self::RollingUpgrade | Self::Specialists | Self::Tiers | Self::ScatteredRot
         );
         let yields = (excludes_incidents && wanted.contains(&Self::Incidents))
+            || (self == Self::RollingUpgrade && wanted.contains(&Self::Imports))
             || (self.yields_to_events() && wanted.contains(&Self::Events))
             || (self.yields_to_late_writes() && wanted.contains(&Self::LateWrites));
         (drawn && !yields) || wanted.contains(&self)
@@ -183,6 +186,7 @@ impl Class {
                 | Self::Clustered
                 | Self::Pair
                 | Self::Nvme
+                | Self::Imports
                 | Self::Bursts
                 | Self::Tiers
         )
@@ -246,6 +250,7 @@ impl Class {
                 | Self::Recover
                 | Self::WriteLog
                 | Self::Erasure
+                | Self::Imports
                 | Self::Mirror
                 | Self::LateWrites
         )

@@ -228,6 +228,9 @@ pub struct Plan {
     /// Whether those buckets post events to receivers that fail.
     #[serde(default)]
     pub events: bool,
+    /// Whether imports lose their nodes in the healed cluster.
+    #[serde(default)]
+    pub imports: bool,
     /// Whether NFS clients keep files in shares.
     #[serde(default)]
     pub files: bool,
@@ -332,6 +335,7 @@ impl Plan {
             objects: false,
             encrypted_objects: false,
             events: false,
+            imports: false,
             files: false,
             clustered: false,
             pair: false,
@@ -621,6 +625,7 @@ impl Plan {
             super::hosts::draw(&mut stream(seed, 251), self, wanted);
             super::hosts::nvme::draw(&mut stream(seed, 341), self, wanted);
             objects::draw_events(&mut stream(seed, 359), self, wanted);
+            super::hosts::imports::draw(&mut stream(seed, 371), self, wanted);
             super::bursts::draw(&mut stream(seed, 261), self, wanted);
             super::pool_changes::draw(&mut stream(seed, 291), self);
             incidents::draw(&mut stream(seed, 301), self, wanted);

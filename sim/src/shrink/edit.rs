@@ -204,6 +204,8 @@ pub enum Feature {
     Clustered,
     /// No pair of proxies.
     Pair,
+    /// No imports.
+    Imports,
     /// No NVMe hosts.
     Nvme,
     /// No trials of late writes.
@@ -329,6 +331,7 @@ impl Feature {
             Self::Files => plan.files = false,
             Self::Clustered => plan.clustered = false,
             Self::Pair => plan.pair = false,
+            Self::Imports => plan.imports = false,
             Self::Nvme => plan.nvme = false,
             Self::LateWrites => plan.late_writes = false,
             Self::Erasure => plan.erasure.clear(),

@@ -393,6 +393,7 @@ fn features(script: &Script) -> Vec<Edit> {
         Feature::Files,
         Feature::Clustered,
         Feature::Pair,
+        Feature::Imports,
         Feature::Nvme,
         Feature::LateWrites,
         Feature::Erasure,

@@ -48,6 +48,7 @@ impl Size {
             plan.files,
             plan.clustered,
             plan.pair,
+            plan.imports,
             plan.nvme,
             plan.late_writes,
             plan.has_erasure(),

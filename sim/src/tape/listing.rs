@@ -166,7 +166,8 @@ fn hosts(plan: &Plan) -> String {
     };
     let nvme = ["", "multipath hosts use a disk over NVMe/TCP\n"][usize::from(plan.nvme)];
     let late = ["", "hosts give up writes, at the end\n"][usize::from(plan.late_writes)];
-    format!("{iscsi}{nvme}{late}")
+    let imports = ["", "imports lose their nodes\n"][usize::from(plan.imports)];
+    format!("{iscsi}{nvme}{imports}{late}")
 }
 
 fn plural(count: impl Into<u64>, one: &str) -> String {

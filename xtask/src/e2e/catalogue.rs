@@ -2,10 +2,10 @@
 
 use super::{
     Scenario, admin, alerts, ansible, api, applications, backup, cache, chap, checks, corruption,
-    counter, dead_host, dev, doctor, drivers, drives, erasure, guards, install, kms, late_writes,
-    lifecycle, loss, memory, metrics, mirror, nbd, nfs, nodes, nvme, old_store, overwrite, pair,
-    paths, pools, process, rack, s3, scrub, secure, services, snapshots, space, suites, swift,
-    tenants, tiers, ui, unsynced, volumes,
+    counter, dead_host, dev, doctor, drivers, drives, erasure, guards, install, kms, late_import,
+    late_writes, lifecycle, loss, memory, metrics, mirror, nbd, nfs, nodes, nvme, old_store,
+    overwrite, pair, paths, pools, process, rack, s3, scrub, secure, services, snapshots, space,
+    suites, swift, tenants, tiers, ui, unsynced, volumes,
 };
 use crate::ci::Tool;
 use crate::jepsen;
@@ -194,6 +194,10 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("space", space::tell)
         .claims("mostly discarded data is freed while no client is connected")
         .covers("xtask/src/e2e/space.rs core/proxy/src/compaction/ core/node/src/compaction"),
+    Scenario::new("late-import", late_import::tell)
+        .claims("an image imported beside a partition survives kill -9, and no write of it lands late")
+        .covers("xtask/src/e2e/late_import.rs cli/src/disk/import.rs core/admin/src/snapshots/ \
+             core/node/src/admin/snapshots/ core/proxy/src/change/fill.rs"),
     Scenario::new("dead-host", dead_host::tell)
         .claims("a dead host's write that waited at a node never replaces its successor's data")
         .covers("xtask/src/e2e/dead_host.rs net/src/tcp core/proxy/src/volumes/device.rs \

@@ -38,7 +38,13 @@ pub(crate) fn copy_sources(tree: &Path, prefix: &str) -> anyhow::Result<usize> {
     Ok(names.len())
 }
 
-fn make_with(folder: &Path, edition: u64, bytes: u64, fillers: u64) -> anyhow::Result<PathBuf> {
+/// Makes an image of `bytes` with the tree and so many filler files.
+pub(crate) fn make_with(
+    folder: &Path,
+    edition: u64,
+    bytes: u64,
+    fillers: u64,
+) -> anyhow::Result<PathBuf> {
     let tree = folder.join("tree");
     copy_sources(&tree.join("source"), "")?;
     let filler = tree.join("filler");

@@ -25,6 +25,7 @@ mod guards;
 pub(crate) mod image;
 pub(crate) mod install;
 mod kms;
+mod late_import;
 mod late_writes;
 mod lifecycle;
 pub(crate) mod load;

@@ -5,6 +5,7 @@
 //! compare-and-write; `fencing` preempts them; the `operator` takes snapshots and moves the pair.
 //! [`registers`](crate::oracles::registers) judges their history. The `copier` has disks of its
 //! own, which are cloned and reverted. The class [`nvme`] runs a second such workload, on another disk.
+//! The class [`imports`] has a host overwrite a disk whose import has lost its node.
 //!
 //! Oracle `pair`: both members are never active at once. Oracle `host-service`: after the faults
 //! every portal, or one member of the pair, serves.
@@ -15,6 +16,7 @@
 mod clients;
 mod copier;
 mod fencing;
+pub(super) mod imports;
 pub(super) mod nvme;
 mod operator;
 mod workload;
@@ -87,6 +89,7 @@ pub(super) fn pair_of(plan: &Plan, index: NodeIndex) -> Option<PairConfig> {
 
 /// The running workloads that the plan has.
 pub(super) struct Hosts {
+    cluster: Cluster,
     iscsi: Option<Arc<Workload>>,
     nvme: Option<Arc<Workload>>,
 }
@@ -95,6 +98,7 @@ impl Hosts {
     /// Starts the actors, which begin steps until the faults end.
     pub(super) fn start(cluster: &Cluster) -> Self {
         Self {
+            cluster: cluster.clone(),
             iscsi: Self::start_iscsi(cluster),
             nvme: nvme::start(cluster),
         }
@@ -126,6 +130,7 @@ impl Hosts {
         if let Some(workload) = &self.nvme {
             nvme::finish(workload).await?;
         }
+        imports::run(&self.cluster).await?;
         let Some(workload) = &self.iscsi else {
             return Ok(());
         };

@@ -66,3 +66,19 @@ fn nvme_hosts_resend_writes_whose_first_attempts_arrive_late() {
                  snapshot resize";
     step_coverage::check(without_faults(plan), "NVMe workload", steps);
 }
+
+#[test]
+fn imports_end_without_their_first_node() {
+    assert!((0..20).any(|seed| Plan::draw(seed).imports));
+    assert!((0..30).all(|seed| Plan::draw_with(seed, &[Class::Imports]).imports));
+    let plan = Plan {
+        imports: true,
+        safety: Duration::from_secs(1),
+        ..without_faults(Plan::plain())
+    };
+    step_coverage::check(
+        plan,
+        "import workload",
+        "completed retried replaced cut-off paused",
+    );
+}
