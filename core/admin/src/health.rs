@@ -67,6 +67,7 @@ pub(crate) fn assess(
     findings.extend(lacking_gateways(&status.nodes));
     findings.extend(status.nodes.iter().filter_map(client_cache));
     findings.extend(level(report.feature_level));
+    findings.extend(healing.and_then(needed_nodes));
     findings.sort_by_key(|(health, _)| std::cmp::Reverse(*health));
     let health = findings.first().map_or(Health::Ok, |(health, _)| *health);
     (health, findings.into_iter().map(|(_, text)| text).collect())
@@ -179,6 +180,19 @@ fn unready(report: &HealthReport) -> Option<Finding> {
         nodes.join(", ")
     );
     (!nodes.is_empty()).then_some((Health::Degraded, text))
+}
+
+/// Nodes that `cluster maintenance` would refuse.
+fn needed_nodes(report: &HealthReport) -> Option<Finding> {
+    let (text, degrades) = report.stop_warning()?;
+    Some((
+        if degrades {
+            Health::Degraded
+        } else {
+            Health::Ok
+        },
+        text,
+    ))
 }
 
 /// Tiering fills flash pools on purpose, and empties them from 95 % on. They are nearly full only

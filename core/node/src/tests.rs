@@ -37,6 +37,7 @@ mod secrets;
 mod shares;
 mod snapshots;
 mod stage;
+mod stopping;
 mod tasks;
 mod tenants;
 mod watching;

@@ -103,6 +103,12 @@ impl Surveyed {
             .map(|one| one.node.as_str())
     }
 
+    /// A node other than `name` that cannot stand in for another just now.
+    pub(super) fn unready_beside(&self, name: &str) -> Option<&str> {
+        let mut unready = self.unready.iter().map(String::as_str);
+        unready.find(|other| *other != name)
+    }
+
     fn new(replies: Vec<Answer<'_>>) -> Self {
         let proxies = replies
             .iter()

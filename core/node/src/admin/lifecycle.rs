@@ -175,27 +175,6 @@ impl AdminService {
         }
     }
 
-    pub(super) async fn check_stop(
-        &self,
-        view: &ClusterView,
-        record: &NodeRecord,
-    ) -> Result<(), AdminError> {
-        let (table, split) = self.table_and_split().await?;
-        let groups = absence::groups(&table, split.as_ref());
-        let check = |holdings| absence::check_stop(view, &groups, record, holdings);
-        // The groups first: that needs no shard to answer.
-        check(Holdings::default()).map_err(AdminError::invalid)?;
-        if let Some(other) = self.conditions(view).await.narrow_path_beside(&record.name) {
-            return Err(AdminError::invalid(format!(
-                "{} cannot stop now: large packets to {other} are lost. Correct its MTU; or accept the \
-                 outage with --force",
-                record.name
-            )));
-        }
-        let reports = self.complete_reports(view, &table, split.as_ref()).await?;
-        check(Holdings::of(view, record, &reports)).map_err(AdminError::invalid)
-    }
-
     async fn check_removal(
         &self,
         view: &ClusterView,

@@ -53,6 +53,7 @@ pub(crate) mod snapshots;
 mod sources;
 pub(crate) mod split;
 pub(crate) mod status;
+mod stopping;
 mod tasks;
 mod tenancy;
 mod upgrade;

@@ -3,12 +3,13 @@
 //!
 //! Does not: check a policy against the cluster. The root does, as part of the command.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use hedgerow_pages::root::check_policy_change;
 use hedgerow_protocol::{
-    AdminReply, DiskEntry, LEVEL_HEALING, Location, PlacementRule, RootCommand, RootRefusal,
-    SetPolicy, Topology, check_data_centre_names,
+    AdminReply, DiskEntry, LEVEL_HEALING, PlacementRule, RootCommand, RootRefusal, SetPolicy,
+    Topology, check_data_centre_names,
 };
 
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT};
@@ -43,10 +44,10 @@ impl AdminService {
 }
 
 /// What an operator should know of the nodes that can hold the disk.
-pub(super) fn warnings(entry: &DiskEntry, topology: &Topology) -> Vec<String> {
+pub(super) fn warnings(entry: &DiskEntry, topology: &Arc<Topology>) -> Vec<String> {
     let sites = data_centres_warning(entry, topology).into_iter();
     sites
-        .chain(lone_node_warning(entry, topology))
+        .chain(super::stopping::disk_warning(entry, topology))
         .chain(super::erasure::warning(entry, topology))
         .collect()
 }
@@ -76,66 +77,4 @@ fn data_centres_warning(entry: &DiskEntry, topology: &Topology) -> Option<String
             entry.record.name
         )
     })
-}
-
-fn lone_node_warning(entry: &DiskEntry, topology: &Topology) -> Option<String> {
-    let (policy, named) = (&entry.record.policy, entry.options.data_centres());
-    let keepers = topology.nodes.iter().filter(|node| node.keeps_data());
-    let allowed =
-        keepers.filter(|node| named.is_empty() || named.contains(&node.location.data_centre));
-    let nodes = Vec::from_iter(allowed.map(|node| (node.name.as_str(), &node.location)));
-    let node = lone_node(policy.placement, policy.replication_factor, &nodes)?;
-    Some(format!(
-        "writes will wait whenever {node} is down, since they must reach two racks or data \
-         centres and the disk's other nodes share one: add a node, or use `--placement agnostic`"
-    ))
-}
-
-/// The one of `nodes` that every write needs, because it is alone in one of two failure domains and
-/// no spare node can replace it. Fewer than three nodes are all needed, under any rule.
-fn lone_node<'a>(
-    rule: PlacementRule,
-    copies: u8,
-    nodes: &[(&'a str, &Location)],
-) -> Option<&'a str> {
-    if rule == PlacementRule::Agnostic || !(3..=usize::from(copies)).contains(&nodes.len()) {
-        return None;
-    }
-    let mut domains = BTreeMap::<_, Vec<&str>>::new();
-    for (name, location) in nodes {
-        let rack = (rule == PlacementRule::RackAware).then_some(&location.rack);
-        domains
-            .entry((&location.data_centre, rack))
-            .or_default()
-            .push(name);
-    }
-    let alone = domains.values().find(|names| names.len() == 1)?;
-    (domains.len() == 2).then_some(alone[0])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_is_needed_if_it_is_alone_in_one_of_two_domains_and_none_is_spare() {
-        use PlacementRule::{Agnostic, DataCentreAware, RackAware};
-        for (rule, places, needed) in [
-            (RackAware, "a/1 a/2 a/1", Some("a/2")),
-            (RackAware, "a/1 a/2 a/3", None),
-            (RackAware, "a/1 a/1 a/1", None),
-            (RackAware, "a/1 a/2 a/1 a/1", None),
-            (DataCentreAware, "a/1 a/2 b/1", Some("b/1")),
-            (DataCentreAware, "a/1 a/2 a/1", None),
-            (Agnostic, "a/1 a/1 b/1", None),
-        ] {
-            let names = places.split(' ');
-            let locations = Vec::from_iter(names.clone().map(|it| Location {
-                data_centre: it[..1].into(),
-                rack: it[2..].into(),
-            }));
-            let nodes = Vec::from_iter(names.zip(&locations));
-            assert_eq!(lone_node(rule, 3, &nodes), needed, "{places}");
-        }
-    }
 }

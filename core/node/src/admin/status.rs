@@ -133,6 +133,7 @@ impl AdminService {
                 health.set_widest_scheme(scheme);
             }
             health.set_conditions(&conditions.of_cluster(&disks));
+            self.add_stop_warning(&cluster, &disks, &mut health).await?;
             self.add_refused_schedules(&disks, &mut health).await?;
             if health.cluster.feature_level >= LEVEL_RECOVERY {
                 let jobs = self.scheduled_backups().await?.jobs;

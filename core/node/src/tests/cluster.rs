@@ -149,6 +149,7 @@ pub(super) struct Cluster {
     /// Their journals take the largest blob.
     is_large: bool,
     pub(super) roles: hedgerow_protocol::Roles,
+    pub(super) location: hedgerow_protocol::Location,
     pub(super) key_service: Option<Arc<dyn hedgerow_env::KeyService>>,
     pub(super) nfs: Option<crate::NfsConfig>,
     pub(super) has_portals: bool,
@@ -168,6 +169,7 @@ impl Cluster {
             seed_nodes: 1..=3,
             is_large: false,
             roles: hedgerow_protocol::Roles::ALL,
+            location: config().location,
             key_service: None,
             nfs: None,
             has_portals: false,
@@ -267,6 +269,7 @@ impl Cluster {
             seeds: self.seed_nodes.clone().map(address).collect(),
             versions: self.versions,
             roles: self.roles,
+            location: self.location.clone(),
             iscsi: self.has_portals.then(|| IscsiConfig {
                 listen: format!("n{number}:3260"),
                 exports: Exports::All,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{NodeId, StoreId};
 use hedgerow_protocol::{
-    ClusterView, Erasure, Liveness, Location, NodeState, PlacementRule, Policy, Residence, Roles,
-    Topology,
+    ClusterView, DiskEntry, Erasure, Liveness, Location, NodeState, PlacementRule, Policy,
+    Residence, Roles, Topology,
 };
 
 /// A store this full gets new copies only where there is no other: the rest of its space is for
@@ -198,6 +198,15 @@ impl Rules {
             data_centres: Vec::new(),
             erasure: None,
             domain_limit: None,
+        }
+    }
+
+    /// The rules of one disk, without regard to other readers of its data.
+    pub(crate) fn of_entry(entry: &DiskEntry) -> Self {
+        Self {
+            data_centres: entry.options.data_centres(),
+            erasure: entry.options.erasure(),
+            ..Self::of_policy(&entry.record.policy)
         }
     }
 

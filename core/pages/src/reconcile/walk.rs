@@ -16,7 +16,7 @@ use super::progress::Left;
 use super::queue::Queue;
 use super::tiering::{Reason, Tiering};
 use super::{Cluster, Container, Member, Step};
-use crate::placement::Rules;
+use crate::placement::{Fitness, MEMBERS_MAX, Rules};
 use crate::service::Policies;
 
 #[derive(Debug, Default)]
@@ -215,6 +215,25 @@ impl Walk {
         all.len() < 2 || answering.filter_map(domain).collect::<BTreeSet<_>>().len() >= 2
     }
 
+    /// Whether a proxy can have `member` substituted, so that all writable members answer again.
+    fn has_substitute(&self, container: &Container, member: &Member) -> bool {
+        let mut others = container.writable().filter(|other| *other != member);
+        let Some(rules) = self.rules(container) else {
+            return false;
+        };
+        let mut spares = self.cluster.stores.iter().filter(|store| {
+            store.fitness() <= Fitness::Avoided && !store.in_maintenance && rules.allows(store)
+        });
+        others.all(|other| self.is_dependable(other))
+            && spares.any(|store| {
+                let mut on_node = container.members.iter().filter(|it| it.node == store.node);
+                match on_node.clone().next() {
+                    None => container.members.len() < MEMBERS_MAX,
+                    Some(_) => on_node.all(|it| it.store == store.id && !it.is_writable()),
+                }
+            })
+    }
+
     /// A fill that cannot advance is not counted: it would keep other containers waiting for ever.
     fn count_fills(&mut self, container: &Container, kind: ActivityKind) {
         let live = || {
@@ -305,7 +324,10 @@ impl Walk {
             // Removing a dead node ends the claim of its domain, so that must not be refused for it.
             let spans = self.cluster.stores.is_up(member.store);
             let stays = |other: &Member| other.node != member.node && self.is_dependable(other);
-            let keeps_quorum = container.is_log() || self.has_quorum(container, spans, stays);
+            let keeps_quorum = container.is_log()
+                || self.has_quorum(container, spans, stays)
+                || self.has_quorum(container, false, stays)
+                    && self.has_substitute(container, member);
             let is_blocked = plan.is_some_and(|plan| plan.irreplaceable.contains(&member.store));
             let holding = self.stores.entry(member.store).or_default();
             holding.store = member.store;

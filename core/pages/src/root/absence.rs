@@ -98,7 +98,7 @@ fn absence(view: &ClusterView, node: NodeId) -> Option<&'static str> {
 }
 
 /// Names the other nodes that are absent, as the end of a sentence; empty if there is none.
-fn others_absent(view: &ClusterView, node: NodeId) -> String {
+pub(super) fn others_absent(view: &ClusterView, node: NodeId) -> String {
     let others = view.topology.nodes.iter().filter(|one| one.node != node);
     let absent: Vec<String> = others
         .filter_map(|one| Some(format!("{} is {}", one.name, absence(view, one.node)?)))
@@ -204,7 +204,8 @@ pub fn check_removal_of_data(
     Ok(())
 }
 
-/// Checks that a node which is up can stop now without stopping any disk.
+/// Checks that the groups and the placed containers can do without a node which is up.
+/// [`StopCheck`](super::stop_check::StopCheck) also covers containers that are not placed yet.
 ///
 /// # Errors
 /// What would be lost.
@@ -214,6 +215,24 @@ pub fn check_stop(
     record: &NodeRecord,
     holdings: Holdings,
 ) -> Result<(), String> {
+    let loss = loss_without(view, groups, record, holdings);
+    loss.map_or(Ok(()), |reason| Err(stop_refusal(record, &reason)))
+}
+
+/// The message that refuses to stop the node of `record`.
+#[must_use]
+pub fn stop_refusal(record: &NodeRecord, reason: &str) -> String {
+    let name = &record.name;
+    format!("{name} cannot stop now: {reason}; or accept the outage with --force")
+}
+
+/// What a group or a container would lose without the node of `record`, and the remedy.
+pub(super) fn loss_without(
+    view: &ClusterView,
+    groups: &[&GroupRecord],
+    record: &NodeRecord,
+    holdings: Holdings,
+) -> Option<String> {
     let absent = others_absent(view, record.node);
     let loss = if let Some(loss) = lost_quorum(view, groups, record.node) {
         loss
@@ -224,14 +243,11 @@ pub fn check_stop(
         let containers = counted(holdings.quorum_containers, "container");
         format!("{containers} would lack a write quorum{absent}")
     } else {
-        return Ok(());
+        return None;
     };
     let remedy = match absent.is_empty() {
         true => "Wait for a rebuild to end, or add nodes or copies",
         false => "Wait until the other nodes are back in service",
     };
-    Err(format!(
-        "{} cannot stop now: {loss}. {remedy}; or accept the outage with --force",
-        record.name
-    ))
+    Some(format!("{loss}. {remedy}"))
 }

@@ -36,6 +36,7 @@ mod sites;
 pub(crate) mod snapshots;
 pub(crate) mod split;
 mod status;
+pub mod stop_check;
 mod tables;
 mod tenancy;
 pub(crate) mod verdicts;

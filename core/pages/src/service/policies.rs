@@ -43,19 +43,14 @@ impl Policies {
             ..Self::default()
         };
         let live = (entries.iter()).filter(|entry| entry.record.state == DiskState::Ready);
-        let rules = |entry: &DiskEntry| Rules {
-            data_centres: entry.options.data_centres(),
-            erasure: entry.options.erasure(),
-            ..Rules::of_policy(&entry.record.policy)
-        };
         for entry in live.clone() {
             let domain = entry.options.dedup_domain().map(DomainId);
-            policies.add(entry.record.disk, &rules(entry), domain);
+            policies.add(entry.record.disk, &Rules::of_entry(entry), domain);
             (policies.sizes).insert(entry.record.disk, entry.record.size_bytes);
         }
         let graph = ReadGraph::new(entries);
         for entry in live.filter(|_| !active(Mutant::CloneDemandIgnored)) {
-            let (heir, rules) = (entry.record.disk, rules(entry));
+            let (heir, rules) = (entry.record.disk, Rules::of_entry(entry));
             for (ancestor, domain) in graph.chain(heir).skip(1) {
                 for protection in policies.protections(ancestor, domain, &rules) {
                     protection.add_heir(heir, &rules);

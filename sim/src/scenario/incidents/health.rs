@@ -6,10 +6,7 @@ use hedgerow_env::GroupId;
 
 use super::Reader;
 use super::operator::Operator;
-use crate::oracles::sites::Sites;
 use crate::oracles::{answers, linearizability};
-use crate::scenario::availability::lacks_nodes;
-use crate::scenario::clients::DISK;
 use crate::scenario::cluster::Cluster;
 use crate::scenario::failure::Failure;
 use crate::scenario::last_reads::final_reads;
@@ -56,21 +53,6 @@ fn check_voters(cluster: &Cluster, applied: &BTreeMap<GroupId, u64>) -> Result<(
     Ok(())
 }
 
-/// `drawn`, or another node if the first disk's policy allows no write without that one.
-async fn dispensable(cluster: &Cluster, drawn: NodeIndex) -> NodeIndex {
-    let (plan, sites) = (cluster.plan(), Sites::of(cluster, DISK).await);
-    let all = || (0..plan.nodes).map(NodeIndex);
-    let may_stop = |node: &NodeIndex| {
-        let others = || all().filter(|other| other != node);
-        (plan.first_policies().iter())
-            .all(|policy| lacks_nodes(plan, policy, &sites, others()).is_none())
-    };
-    std::iter::once(drawn)
-        .chain(all())
-        .find(may_stop)
-        .unwrap_or(drawn)
-}
-
 /// Kills the node `stopped` the moment that health is ok. Clients must go on, and read everything.
 pub(super) async fn rely_on(
     operator: &Operator,
@@ -79,7 +61,6 @@ pub(super) async fn rely_on(
     reader: &Reader,
 ) -> Result<(), Failure> {
     let (cluster, agents) = (&operator.cluster, &operator.agents);
-    let stopped = dispensable(cluster, stopped).await;
     operator.until_ok().await?;
     let untrue = |why| Failure::correctness(ORACLE, format!("health is ok, though {why}"));
     check_voters(cluster, applied).map_err(untrue)?;

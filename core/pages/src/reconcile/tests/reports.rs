@@ -121,6 +121,22 @@ fn a_write_needs_the_second_rack_until_its_node_is_removed() {
 }
 
 #[test]
+fn the_only_member_in_a_rack_is_not_needed_while_a_spare_can_replace_it() {
+    let mut world = World::new(2);
+    world.add_node("dc1", "r2");
+    world.rules.policy.placement = PlacementRule::RackAware;
+    world.place(1, 1);
+    let needed = |world: &mut World| world.walk(true).stores[&store(3)].quorum_containers;
+    world.add_node("dc1", "r2");
+    assert_eq!(needed(&mut world), 0);
+    world.status(4).maintenance = Some(Maintenance::default());
+    assert_eq!(needed(&mut world), 1);
+    world.status(4).maintenance = None;
+    world.down(4);
+    assert_eq!(needed(&mut world), 1);
+}
+
+#[test]
 fn only_recent_copies_of_members_that_are_up_are_in_flight() {
     let mut world = three_and(0);
     let before = world.index;

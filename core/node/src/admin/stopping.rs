@@ -1,0 +1,134 @@
+//! Whether a node can stop: the answer for a maintenance, for health, and for a disk's warnings.
+//!
+//! Does not: decide (`hedgerow_pages::root::stop_check` does). It gathers what the check needs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hedgerow_pages::root::absence::{self, stop_refusal};
+use hedgerow_pages::root::stop_check::{StopCheck, StopObstacle, is_redundant, is_spread};
+use hedgerow_protocol::{
+    ClusterView, DiskEntry, DiskRecord, HealthReport, Liveness, NodeRecord, ReplicationReport,
+    Topology,
+};
+
+use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT};
+
+/// How long a maintenance waits for another node to become ready. An election or a reconnection
+/// takes less, and should not make the command fail.
+const READY_TIMEOUT: Duration = Duration::from_secs(3);
+/// Pause between two surveys of the nodes during that wait.
+const READY_POLL: Duration = Duration::from_millis(500);
+
+impl AdminService {
+    /// Checks that the node of `record`, which is up, can stop now without stopping any disk.
+    pub(super) async fn check_stop(
+        &self,
+        view: &ClusterView,
+        record: &NodeRecord,
+    ) -> Result<(), AdminError> {
+        let (table, split) = self.table_and_split().await?;
+        let groups = absence::groups(&table, split.as_ref());
+        let entries = self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries;
+        let stop_check = StopCheck::new(view, &groups, &entries);
+        let check = |reports: &[ReplicationReport]| {
+            // Every obstacle refuses, so it does not matter here which disks are redundant.
+            let obstacle = stop_check.obstacle(record, reports, &BTreeSet::new());
+            obstacle.map_or(Ok(()), |obstacle| {
+                Err(AdminError::invalid(stop_refusal(record, &obstacle.reason)))
+            })
+        };
+        // First what needs no shard to answer.
+        check(&[])?;
+        self.check_others_ready(view, record).await?;
+        check(&self.complete_reports(view, &table, split.as_ref()).await?)
+    }
+
+    /// Checks that no other node has a condition for which health says to stop no node.
+    async fn check_others_ready(
+        &self,
+        view: &ClusterView,
+        record: &NodeRecord,
+    ) -> Result<(), AdminError> {
+        let deadline = self.env.now() + READY_TIMEOUT;
+        loop {
+            let conditions = self.conditions(view).await;
+            if let Some(other) = conditions.narrow_path_beside(&record.name) {
+                let reason = format!("large packets to {other} are lost. Correct its MTU");
+                return Err(AdminError::invalid(stop_refusal(record, &reason)));
+            }
+            let Some(other) = conditions.unready_beside(&record.name) else {
+                return Ok(());
+            };
+            if self.env.now() >= deadline {
+                let reason = format!("{other} cannot stand in for it yet. Wait until health is ok");
+                return Err(AdminError::TryAgain(stop_refusal(record, &reason)));
+            }
+            self.env.sleep(READY_POLL).await;
+        }
+    }
+
+    /// Adds to `health` the nodes that [`Self::check_stop`] would refuse.
+    pub(super) async fn add_stop_warning(
+        &self,
+        view: &ClusterView,
+        disks: &[DiskRecord],
+        health: &mut HealthReport,
+    ) -> Result<(), AdminError> {
+        // Nobody expects a cluster of one node to serve without it.
+        if view.topology.nodes.len() < 2 {
+            return Ok(());
+        }
+        let mut entries = Vec::new();
+        if disks.iter().any(|disk| is_spread(&disk.policy)) {
+            entries = self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries;
+        }
+        let redundant = disks.iter().filter(|disk| is_redundant(&disk.policy));
+        let redundant = redundant.map(|disk| disk.disk).collect();
+        let table = self.groups.directory().table();
+        let groups = absence::groups(&table, None);
+        let check = StopCheck::new(view, &groups, &entries);
+        let reports = std::slice::from_ref(&health.replication);
+        let obstacle = |record: &NodeRecord| check.obstacle(record, reports, &redundant);
+        if let Some((text, is_fault)) = warning(view, obstacle) {
+            health.set_stop_warning(&text, is_fault);
+        }
+        Ok(())
+    }
+}
+
+/// Names a node that the writes of this disk alone would wait for.
+pub(super) fn disk_warning(entry: &DiskEntry, topology: &Arc<Topology>) -> Option<String> {
+    if !is_spread(&entry.record.policy) {
+        return None;
+    }
+    let view = ClusterView {
+        topology: Arc::clone(topology),
+        state: Arc::default(),
+    };
+    let check = StopCheck::new(&view, &[], std::slice::from_ref(entry));
+    let fault = |record: &NodeRecord| {
+        let obstacle = check.obstacle(record, &[], &BTreeSet::new());
+        obstacle.filter(|obstacle| obstacle.is_fault)
+    };
+    warning(&view, fault).map(|(text, _)| text)
+}
+
+/// One sentence on all nodes that are up and have an `obstacle`, and whether some has a fault. It
+/// gives the reason of the first such node, or else of the first node.
+fn warning(
+    view: &ClusterView,
+    obstacle: impl Fn(&NodeRecord) -> Option<StopObstacle>,
+) -> Option<(String, bool)> {
+    let up = (view.topology.nodes.iter()).filter(|node| view.liveness_of(node) == Liveness::Up);
+    let mut needed = Vec::from_iter(up.filter_map(|node| Some((&node.name, obstacle(node)?))));
+    needed.sort_by_key(|(name, obstacle)| (!obstacle.is_fault, *name));
+    let ((name, first), others) = needed.split_first()?;
+    let mut text = format!("node {name} cannot stop now: {}", first.reason);
+    if !others.is_empty() {
+        let names = Vec::from_iter(others.iter().map(|(name, _)| (*name).clone()));
+        text.push_str(&format!(". Nor can {}", absence::listed(&names)));
+    }
+    Some((text, first.is_fault))
+}
