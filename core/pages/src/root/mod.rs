@@ -47,7 +47,7 @@ pub use listing::DISKS_MAX;
 pub use machine::RootMachine;
 pub use policy::check_policy_change;
 pub use shares::has_shares;
-pub use snapshots::flattens;
+pub use snapshots::{flattens, scheduled_name};
 
 #[expect(deprecated, reason = "former names stay exported")]
 pub use disks::MAXIMUM_DESCRIPTION_BYTES;

@@ -59,3 +59,23 @@ async fn a_schedule_takes_one_snapshot_an_interval_through_an_election_and_expir
         "the newest stays"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_goes_on_after_every_clock_has_stepped_back() {
+    let cluster = Cluster::empty();
+    (1..=3).for_each(|node| cluster.set_clock(node, 30 * 60_000));
+    let (cluster, [n1, _n2, _n3]) = cluster.with_three().await;
+    let admin = n1.admin();
+    create(&admin, "a").await;
+    let set = schedule(&admin, json!({"every_seconds": 20, "keep_seconds": 600})).await;
+    set.unwrap();
+    cluster.env.sleep(Duration::from_secs(5)).await;
+    assert_eq!(names(&admin, "a").await, ["auto-19700101T003120Z"]);
+
+    (1..=3).for_each(|node| cluster.set_clock(node, 0));
+    cluster.env.sleep(Duration::from_secs(35)).await;
+    let mut taken = names(&admin, "a").await;
+    taken.sort();
+    let times = ["0120", "0140", "0200", "3120"];
+    assert_eq!(taken, times.map(|time| format!("auto-19700101T00{time}Z")));
+}

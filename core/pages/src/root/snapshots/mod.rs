@@ -33,6 +33,7 @@ pub(super) use self::keys::{PENDING_PRUNE, PENDING_REVERT};
 pub use self::query::flattens;
 pub(super) use self::query::{add_ancestries, answer, flag_retained, retained};
 pub(super) use self::reclaim::prune_all;
+pub use self::schedule::scheduled_name;
 use super::tables::{self, Stop, refusal};
 use super::tenancy::check_owner;
 use crate::{StateError, Update, View};

@@ -2,6 +2,7 @@
 //!
 //! Does not: take snapshots. The scheduler in `core/node` does, with `Create`.
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{TenantId, VirtualDiskId, WallTime};
 use hedgerow_protocol::{RootOutcome, RootRefusal, Schedule, SnapshotAnswer, encode};
 
@@ -13,9 +14,20 @@ use crate::{StateError, Update, View};
 
 /// Disks of one answer: at most 2 MiB.
 const DUE_MAX: usize = 1000;
-/// A snapshot from further in the future was taken by a wrong clock, and must not stop its schedule
-/// until then. A nearer one is waited for, so that clocks which differ do not repeat an interval.
+/// A timer follows the cluster's time back only over a longer step than this. Replicas apply that
+/// rule, so it must stay the same in every release.
 const CLOCK_ERROR_MS_MAX: u64 = 3_600_000;
+/// A timer that is at most this far ahead is waited for, so that a leader whose clock lags a little
+/// adds no snapshot to an interval that is over.
+const CLOCK_LAG_MS_MAX: u64 = 10_000;
+
+/// Names the snapshot of the interval that starts at `start`, such as `auto-20261226T130000Z`.
+#[must_use]
+pub fn scheduled_name(start: WallTime) -> String {
+    let time = start.to_string().replace(['-', ':'], "");
+    let seconds = time.split_once('.').map_or(&*time, |(seconds, _)| seconds);
+    format!("auto-{seconds}Z")
+}
 
 /// `SetSchedule`.
 pub(super) fn set(
@@ -83,12 +95,29 @@ fn is_due(timer: Timer, now: WallTime) -> bool {
     })
 }
 
+/// Whether the time has stepped back from the timer, into an interval that has no snapshot.
+/// The timer stays ahead after such a step, so only the snapshot's name shows that it was taken.
+fn is_due_after_step_back(
+    view: &dyn View,
+    disk: VirtualDiskId,
+    timer: Timer,
+    now: WallTime,
+) -> Result<bool, StateError> {
+    let ahead_ms = timer.last.map_or(0, |last| last.0.saturating_sub(now.0));
+    if ahead_ms <= CLOCK_LAG_MS_MAX || active(Mutant::ScheduleWaitsForClock) {
+        return Ok(false);
+    }
+    let name = scheduled_name(WallTime(now.0 - now.0 % timer.every_ms.max(1)));
+    Ok(view.get(&keys::name(disk, &name))?.is_none())
+}
+
 /// Answers `Due`.
 pub(super) fn due(view: &dyn View, now: WallTime) -> Result<SnapshotAnswer, StateError> {
     let mut due = Vec::new();
     for (key, row) in tables::rows(view, &[keys::SCHEDULE])? {
-        if is_due(Timer::decode(&row)?, now) {
-            due.push(keys::disk_in(&key)?);
+        let (disk, timer) = (keys::disk_in(&key)?, Timer::decode(&row)?);
+        if is_due(timer, now) || is_due_after_step_back(view, disk, timer, now)? {
+            due.push(disk);
         }
     }
     if due.len() > DUE_MAX {

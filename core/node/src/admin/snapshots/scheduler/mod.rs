@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_env::{Env, WallTime, event};
-use hedgerow_pages::root::query;
+use hedgerow_pages::root::{query, scheduled_name};
 use hedgerow_pages::{GroupReplica, View};
 use hedgerow_protocol::{
     DiskRecord, RootAnswer, RootQuery, Schedule, SnapshotAnswer, SnapshotCommand, SnapshotQuery,
@@ -142,7 +142,7 @@ impl AdminService {
         let Job::Snapshot { disk: id, interval } = job else {
             unreachable!("only a snapshot has a disk");
         };
-        let name = queue::name_of(interval);
+        let name = scheduled_name(interval);
         let wanted = Wanted {
             nonce: queue::nonce_of(id, interval),
             disks: vec![(disk.clone(), Some(id))],

@@ -1,4 +1,4 @@
-//! Decides which of the jobs that are due begin now, and names scheduled snapshots. Pure.
+//! Decides which of the jobs that are due begin now, and gives each snapshot its nonce. Pure.
 //!
 //! Invariants: a job runs once at a time; one that failed backs off and goes after those that have
 //! not, so disks that are stuck do not hold up the others.
@@ -40,13 +40,6 @@ impl Job {
             Self::Snapshot { disk, .. } => Some(disk),
         }
     }
-}
-
-/// Such as `auto-20261226T130000Z`.
-pub(super) fn name_of(interval: WallTime) -> String {
-    let time = interval.to_string().replace(['-', ':'], "");
-    let (seconds, _) = time.split_once('.').expect("a time has milliseconds");
-    format!("auto-{seconds}Z")
 }
 
 /// The same on every node. The multiplier is odd, so two disks never share one in an interval.
@@ -93,6 +86,7 @@ impl JobQueue {
 
 #[cfg(test)]
 mod tests {
+    use hedgerow_pages::root::scheduled_name;
     use hedgerow_protocol::check_snapshot_name;
 
     use super::*;
@@ -125,8 +119,11 @@ mod tests {
             Job::snapshot(disk, HOURLY, late),
             Job::Snapshot { disk, interval }
         );
-        assert_eq!(name_of(start), "auto-20261226T130000Z");
-        assert_eq!(check_snapshot_name("snapshot", &name_of(start)), Ok(()));
+        assert_eq!(scheduled_name(start), "auto-20261226T130000Z");
+        assert_eq!(
+            check_snapshot_name("snapshot", &scheduled_name(start)),
+            Ok(())
+        );
         assert_ne!(nonce_of(disk, start), nonce_of(VirtualDiskId(8), start));
         assert_ne!(nonce_of(disk, start), nonce_of(disk, late));
     }

@@ -98,6 +98,24 @@ fn a_disk_is_due_once_in_each_interval() {
 }
 
 #[test]
+fn after_a_step_back_an_interval_is_due_until_it_has_its_snapshot() {
+    const MINUTE: u64 = 60_000;
+    let (mut root, a) = cluster();
+    root.disk(set(&a, 0, Some(SECOND)));
+    let is_due = |root: &Root, now| root.due(now).0 == [a.disk];
+    root.scheduled(&a, 35 * MINUTE);
+    assert!(is_due(&root, MINUTE + 500));
+    let name = crate::root::scheduled_name(WallTime(MINUTE));
+    let new = NewSnapshots {
+        created: WallTime(MINUTE + 500),
+        is_scheduled: true,
+        ..root.paused(&[&a], &name)
+    };
+    root.records(take(new));
+    assert!(!is_due(&root, MINUTE + 999) && is_due(&root, MINUTE + 1000));
+}
+
+#[test]
 fn disks_that_stay_due_hide_no_others() {
     let (mut root, _) = cluster();
     for number in 0..1100 {
