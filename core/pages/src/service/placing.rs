@@ -125,7 +125,15 @@ impl Asked<'_> {
         let (epoch, barred) = match reads::local(&self.replica, ask).await? {
             (Some(refusal), ..) => return Ok(ShardReply::Refused(refusal)),
             (None, Some(placement), _) if !placement.members.is_empty() => {
-                return Ok(ShardReply::Placed { placement });
+                // The proxy knows only its own disk's rule, and not those of the clones.
+                let stores = Stores::of(&self.service.0.directory.view());
+                let writable = Vec::from_iter(placement.writable().map(|member| member.store));
+                return Ok(
+                    match stripes::obstacle(container, &stores, &rules, &writable) {
+                        Some(reason) => unplaceable(Unplaceable(reason)),
+                        None => ShardReply::Placed { placement },
+                    },
+                );
             }
             (None, former, barred) => (former.map_or(0, |it| it.epoch.0) + 1, barred),
         };

@@ -10,11 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Backoff, ContainerId, Instant, Knob, Phase, event};
 use hedgerow_net::{Message, Peer};
 use hedgerow_protocol::{
-    BUCKET_ADDRESS_BYTES, CodingQuery, HBlockRefusal, HBlockReply, HBlockRequest, IoStage,
-    Liveness, Placement, ShardReply, ShardRequest, WriteTarget, encode,
+    BUCKET_ADDRESS_BYTES, CodingQuery, DiskState, HBlockRefusal, HBlockReply, HBlockRequest,
+    IoStage, Liveness, Placement, PlacementRule, ShardReply, ShardRequest, WriteTarget, encode,
 };
 
 use super::ack_tracker::Shortfall;
@@ -62,7 +63,14 @@ fn usable(
         .writable()
         .filter(|it| view.store_liveness(it.store) == Liveness::Up);
     let nodes = Vec::from_iter(up.map(|member| member.node));
-    let domains = super::domains::domains(&view, attachment.policy().placement, &nodes);
+    // A deleted disk's rule no longer counts. The shard places and checks its companions by the
+    // rules of its clones.
+    let is_deleted = attachment.record.state == DiskState::Deleting;
+    let rule = match is_deleted && !active(Mutant::DeletedRuleBlocksCoding) {
+        true => PlacementRule::Agnostic,
+        false => attachment.policy().placement,
+    };
+    let domains = super::domains::domains(&view, rule, &nodes);
     let most = domains
         .iter()
         .map(|one| domains.iter().filter(|it| *it == one).count())

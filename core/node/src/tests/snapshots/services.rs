@@ -5,7 +5,7 @@ use hedgerow_net::VersionRange;
 use hedgerow_protocol::LEVEL_SERVICES;
 use serde_json::{Value, json};
 
-use super::{BLOCK, Host, clone, code, form, volumes};
+use super::{BLOCK, Host, clone, code, form, volumes, write};
 use crate::tests::cluster::{A_WHILE, Cluster};
 
 const SIZE_BYTES: u64 = 1 << 20;
@@ -163,4 +163,32 @@ async fn erasure_coding_comes_from_a_class_is_inherited_and_can_be_turned_off() 
         code(change(&admin, "a", json!({"replication_factor": 1})).await),
     ];
     assert_eq!(refused, [ErrorCode::Invalid; 5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_parent_is_coded_by_the_placement_rule_of_its_clone() {
+    // Two racks can hold 2+1 only for a disk that is not rack-aware.
+    let mut cluster = Cluster::empty();
+    let (n1, _n2) = (cluster.add(1).await, cluster.add(2).await);
+    cluster.location.rack = "two".into();
+    let _n3 = cluster.add(3).await;
+    let admin = n1.admin();
+    let parent = create(&admin, "parent", json!({"placement": "rack-aware"})).await;
+    let parent = parent.unwrap().disk;
+    write(&admin, &parent, 0, &[1, 2, 3, 4]).await;
+    let spec = json!({
+        "name": "heir", "placement": "agnostic", "erasure": "2+1", "erasure_after_seconds": 1,
+    });
+    clone(&admin, "parent", spec).await.unwrap();
+    cluster.env.sleep(A_WHILE).await;
+    admin.delete_disk(&parent).await.unwrap();
+    cluster.env.sleep(A_WHILE).await;
+
+    let coding = admin.status().await.unwrap().outlook.disk_coding;
+    let coding = &coding["parent (deleted, kept for its clones)"];
+    assert_eq!(coding.waiting_bytes, 0, "{coding:?}");
+    assert!(coding.coded_bytes > 0, "{coding:?}");
+    let volumes = volumes(&n1);
+    let host = Host::open(&volumes, "heir").await;
+    assert_eq!(host.read(0, 4).await, [1, 2, 3, 4]);
 }
