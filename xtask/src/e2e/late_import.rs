@@ -5,11 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use serde_json::{Value, json};
 
 use super::{image, qemu, step};
-use crate::cluster::Gateway::Iscsi;
-use crate::cluster::{CONVERGE_TIMEOUT, Cluster, Link, Node, Switch, list, wait_until};
-use crate::run::{Background, send_signal};
+use crate::cluster::Gateway::Nbd;
+use crate::cluster::{CONVERGE_TIMEOUT, Cluster, Link, Node, Switch, wait_until};
+use crate::run::{Background, expected, limited, signal_group};
 
 const SWITCH: Switch = Switch {
     name: "lan",
@@ -32,9 +33,9 @@ const REFUSAL: &str = "refused a write of an import or restore that has ended";
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     SWITCH.create()?;
     let plan = Cluster::plan(folder).connect(SWITCH);
-    let mut cluster = plan.serve(.., &[Iscsi]).start()?;
+    let mut cluster = plan.serve(.., &[Nbd]).start()?;
     let source = image::make_with(folder, 0, IMAGE_BYTES, FILLER_FILES)?;
-    let url = cluster.nodes[0].iscsi_url("root");
+    let url = cluster.nodes[0].nbd_url("root");
     step("an ext4 image is imported beside a partition", || {
         import(&cluster, &source)
     })?;
@@ -42,10 +43,17 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         let others = &mut cluster.nodes[..CUT];
         others.iter_mut().try_for_each(Node::kill)?;
         others.iter_mut().try_for_each(Node::spawn)?;
-        (others.iter_mut()).try_for_each(|node| node.wait_line("ready").map(drop))?;
+        (others.iter_mut()).try_for_each(|node| node.wait_line("serving").map(drop))?;
         await_release(&cluster)?;
-        cluster.url("root")?;
-        qemu::compare(&source, &url, IMAGE_BYTES)
+        let copy = folder.join("copy");
+        let mut convert = limited(qemu::COPY_TIMEOUT, "qemu-img");
+        expected(
+            convert
+                .args(["convert", "-f", "raw", "-O", "raw", &url])
+                .arg(&copy),
+        )?;
+        qemu::same(&source, &copy)?;
+        image::check(&copy)
     })?;
     step("a host overwrites it, and leaves", || {
         qemu::io(&url, &[&format!("write -P 0x22 0 {IMAGE_BYTES}")])?;
@@ -56,10 +64,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         cut.host()?.accept_all()?;
         cut.signal("CONT")?;
         // The waiting writes attach the disk, whether or not they are then refused.
-        let name = cut.name.as_str();
-        let is_back =
-            |disk: &serde_json::Value| list(disk, "attached_to").iter().any(|it| it == name);
-        wait_until(|| Ok(cut.log()?.contains(REFUSAL) || is_back(&cluster.ask("disk show root")?)))
+        wait_until(|| Ok(cut.log()?.contains(REFUSAL) || holders(&cluster)? == json!([cut.name])))
             .context("no write had waited at the node")?;
         await_release(&cluster)?;
         qemu::io(&url, &[&format!("read -P 0x22 0 {IMAGE_BYTES}")])
@@ -77,13 +82,13 @@ fn import(cluster: &Cluster, source: &Path) -> anyhow::Result<()> {
     let line = format!("exec \"$0\" disk import '{source}' root --connect {first},{second}");
     let mut import = Background::start("disk import", &mut cluster.shell(&line))?;
     wait_until(|| Ok(link.bytes() > IMAGE_BYTES / 8))?;
-    send_signal(import.pid(), "STOP")?;
+    signal_group(import.pid(), "STOP")?;
     await_quiet(&link)?;
     await_release(cluster)?;
 
     let peers = format!("ip saddr {}-{}", SWITCH.host(0), SWITCH.host(1));
     cut.host()?.drop_incoming(&peers)?;
-    send_signal(import.pid(), "CONT")?;
+    signal_group(import.pid(), "CONT")?;
     await_quiet(&link)?;
     cut.signal("STOP")?;
     link.cut_after(0);
@@ -98,9 +103,10 @@ fn await_quiet(link: &Link) -> anyhow::Result<()> {
     })
 }
 
+fn holders(cluster: &Cluster) -> anyhow::Result<Value> {
+    Ok(cluster.ask("disk show root")?["disk"]["attached_to"].take())
+}
+
 fn await_release(cluster: &Cluster) -> anyhow::Result<()> {
-    let released = cluster.wait_until("disk show root", |disk| {
-        list(disk, "attached_to").is_empty()
-    });
-    released.map(drop)
+    wait_until(|| Ok(holders(cluster)? == json!([])))
 }
