@@ -181,7 +181,7 @@ async fn get_disk(
 /// Change a disk's policy, owner, access rules, exports or limits
 ///
 /// The change applies whole or not at all, also while the disk is in use. Only `schedule` is set in a
-/// second step, whose failure is a 503.
+/// second step, whose failure is a 503. A `description` that completes an import ends its fills first.
 #[utoipa::path(
     patch, path = "/disks/{name}", tag = "disks", params(DiskPath),
     request_body(content = DiskChange, example = json!({ "qos": { "max_iops": 5000 } })),

@@ -56,6 +56,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         site.restart_exporter()
     })?;
     step("have another than the exporting node lead it", || {
+        (site.cluster).wait_until("status", |status| status["health"] == "ok")?;
         site.cluster.ask("cluster maintenance node-1")?;
         site.await_leader(|leader| leader != EXPORTER)
     })?;

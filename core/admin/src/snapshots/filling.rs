@@ -27,6 +27,14 @@ pub struct IncompleteDisk {
     protected: bool,
 }
 
+fn check_length(description: &str) -> Result<(), AdminError> {
+    if description.len() > DESCRIPTION_BYTES_MAX {
+        let message = format!("a description has at most {DESCRIPTION_BYTES_MAX} bytes");
+        return Err(AdminError::new(ErrorCode::Invalid, message));
+    }
+    Ok(())
+}
+
 impl AdminClient {
     /// Creates a disk that is marked as incomplete. `work` is a word such as `import`.
     ///
@@ -76,10 +84,7 @@ impl AdminClient {
         work: &str,
         bucket: Option<(u16, u64)>,
     ) -> Result<IncompleteDisk, AdminError> {
-        if spec.description.len() > DESCRIPTION_BYTES_MAX {
-            let message = format!("a description has at most {DESCRIPTION_BYTES_MAX} bytes");
-            return Err(AdminError::new(ErrorCode::Invalid, message));
-        }
+        check_length(&spec.description)?;
         self.check_snapshot_level().await?;
         let mark = format!("{INCOMPLETE_PREFIX}: its {work} is running or was interrupted");
         let description = std::mem::replace(&mut spec.description, mark);
@@ -134,6 +139,7 @@ impl AdminClient {
         if !is_incomplete || description.is_none_or(is_marked) {
             return Ok(None);
         }
+        check_length(description.unwrap_or_default())?;
         let change = PolicyChange {
             description: Some(FILLS_ENDED.into()),
             ..PolicyChange::default()

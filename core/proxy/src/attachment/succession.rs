@@ -34,6 +34,12 @@ impl Tenure {
         let earlier = (self.last, self.holder.is_some());
         is_direct_succession(earlier, (later.first, later.holder.is_some()))
     }
+
+    /// As [`Tenure::precedes_directly`], without the one generation to spare.
+    fn precedes_exactly(&self, later: &Self) -> bool {
+        let holders = u64::from(self.holder.is_some()) + u64::from(later.holder.is_some());
+        later.first.0 <= self.last.0 + holders
+    }
 }
 
 /// The tenures that one node knows of one disk.
@@ -106,7 +112,16 @@ impl HolderHistory {
         }
         let mut is_complete = true;
         for pair in tenures.windows(2) {
-            if !pair[0].precedes_directly(pair[1]) {
+            // A node that replaces its own attachment adds only one generation. So a spare one beside
+            // a reader could be an attachment of that node under which it wrote.
+            let is_reader = |tenure: &&Tenure| {
+                other(tenure).is_some() && !tenure.may_have_written && tenure.holder != exempt
+            };
+            let is_adjacent = match pair.iter().any(is_reader) {
+                true => pair[0].precedes_exactly(pair[1]),
+                false => pair[0].precedes_directly(pair[1]),
+            };
+            if !is_adjacent {
                 is_complete = false;
                 doubted.extend(pair.iter().filter_map(|tenure| other(tenure)));
             }
@@ -194,6 +209,10 @@ mod tests {
         let mut twice = history(&[(2, OWN), (4, OTHER), (6, OTHER), (8, OWN)]);
         twice.record(report(6, 6, false));
         assert!(twice.check(Generation(2), None).is_err());
+
+        let mut replaced = history(&[(2, OWN), (7, OWN)]);
+        replaced.record(report(5, 5, false));
+        assert!(replaced.check(Generation(2), None).is_err());
 
         let mut again = history(&[(2, OWN)]);
         again.record(report(4, 4, false));

@@ -5,7 +5,7 @@
 //! Invariant: a proof that has failed stays failed.
 //! Does not: order the connections of one node. The gateway does.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -118,6 +118,7 @@ pub(super) struct Proof {
     entered: AtomicU64,
     /// `None` once no further attachment may be entered. Locked while nodes are asked.
     basis: tokio::sync::Mutex<Option<Basis>>,
+    has_logged: AtomicBool,
 }
 
 #[derive(Clone, Copy)]
@@ -141,6 +142,7 @@ impl Proof {
             client: client.to_owned(),
             entered: AtomicU64::new(0),
             basis: Some(basis).into(),
+            has_logged: AtomicBool::new(false),
         }
     }
 
@@ -151,6 +153,7 @@ impl Proof {
             client: client.to_owned(),
             entered: AtomicU64::new(disk.record().generation.0),
             basis: None.into(),
+            has_logged: AtomicBool::new(false),
         }
     }
 
@@ -176,7 +179,7 @@ impl Proof {
             return Ok(());
         }
         let Some(Basis { since, exempt }) = *basis else {
-            return Err(BlockError::OutcomeUnknown);
+            return Err(self.refuse(volume));
         };
         let check = || volume.holders.known().history.check(since, exempt);
         let mut asked = Vec::new();
@@ -189,19 +192,25 @@ impl Proof {
         let has_left = exempt.is_some() && host.is_some_and(PeerProbe::has_closed);
         if check().is_err() || has_left {
             *basis = None;
-            let (env, name, client) = (volume.env(), volume.name(), &self.client);
-            event!(
-                env,
-                Warn,
-                "volumes",
-                "{name}: closing a connection of {client:?}: another node has held the disk since \
-                 it opened, so its writes may be outdated"
-            );
-            return Err(BlockError::OutcomeUnknown);
+            return Err(self.refuse(volume));
         }
         let (since, exempt) = (disk.record().generation, None);
         *basis = Some(Basis { since, exempt });
         self.entered.store(since.0, Ordering::Release);
         Ok(())
+    }
+
+    fn refuse(&self, volume: &Volume) -> BlockError {
+        if !self.has_logged.swap(true, Ordering::Relaxed) {
+            let (env, name, client) = (volume.env(), volume.name(), &self.client);
+            event!(
+                env,
+                Warn,
+                "volumes",
+                "{name}: closing a connection of {client:?}: another node may have written to the \
+                 disk since it opened, so its writes may be outdated"
+            );
+        }
+        BlockError::OutcomeUnknown
     }
 }
