@@ -80,8 +80,9 @@ const fn explain(condition: &Condition) -> (&'static str, &'static str) {
             "let a revert or shrink finish, and check that the node reaches the metadata nodes",
         ),
         ConditionCause::HELD => (
-            "a host waits while it is in use at another node",
-            "connect all of its hosts to one node, or disconnect the other host",
+            "a host waits while it is in use elsewhere",
+            "connect all of its hosts to one node, each under its own name, or disconnect the \
+             other host",
         ),
         ConditionCause::SLOW => (
             "a request does not end",

@@ -12,14 +12,15 @@ use futures_util::FutureExt as _;
 use futures_util::future::{Shared, join, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, Env, Instant, Latch, event};
-use hedgerow_ports::{BlockError, BlockSession, Claim, ClaimState, Peer};
-use tokio::sync::Notify;
+use hedgerow_ports::{BlockError, BlockSession, Claim, ClaimState};
+use tokio::sync::{Notify, OwnedMutexGuard};
 
 use crate::catalog::Subsystem;
 use crate::command::{Answer, Status};
 use crate::controller::Controller;
 use crate::ending::Ending;
 use crate::path::ActivePath;
+use crate::turn::{Route, Turn};
 
 /// The period of a controller's timers.
 const TICK: Duration = Duration::from_millis(500);
@@ -31,25 +32,15 @@ const FIRST_CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a controller that has lost its claim waits for a list of disks that says why.
 const CAUSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Whoever locks it may serve a host's I/O for one disk.
-pub(crate) type Turn = Arc<tokio::sync::Mutex<()>>;
 /// Resolves when the host's session is over: the disk was reverted under it.
 type Withdrawn = Shared<BoxFuture<'static, ()>>;
-
-/// Who is at the other end of a controller.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct HostIdentity {
-    /// Its NQN and its address.
-    pub(crate) peer: Peer,
-    pub(crate) id: [u8; 16],
-}
 
 /// A controller and what it runs on.
 pub(crate) struct Association {
     env: Env,
     /// The host and the disk, for the log.
     pub(crate) label: String,
-    pub(crate) host: HostIdentity,
+    pub(crate) route: Route,
     /// `None` for discovery.
     subsystem: Option<Arc<dyn Subsystem>>,
     state: Mutex<State>,
@@ -71,7 +62,7 @@ struct State {
 impl Association {
     pub(crate) fn new(
         env: Env,
-        (label, host): (String, HostIdentity),
+        (label, route): (String, Route),
         subsystem: Option<Arc<dyn Subsystem>>,
         controller: Controller,
     ) -> Self {
@@ -79,7 +70,7 @@ impl Association {
         Self {
             env,
             label,
-            host,
+            route,
             subsystem,
             state: Mutex::new(State { controller, path }),
             changed: Notify::new(),
@@ -199,7 +190,7 @@ impl Association {
     pub(crate) async fn run(
         &self,
         (subsystem, session): (Arc<dyn Subsystem>, BlockSession),
-        turn: Turn,
+        turn: &Turn,
         is_replaced: impl FnOnce() -> bool,
     ) {
         let (device, withdrawn) = (session.device, session.withdrawn.shared());
@@ -227,8 +218,11 @@ impl Association {
     }
 
     /// Waits for the host's turn and for a claim, and serves until I/O has stopped and drained.
-    async fn serve(&self, subsystem: Arc<dyn Subsystem>, turn: Turn, withdrawn: &Withdrawn) {
-        let acquiring = async { (self.wait_for(turn).await, self.claim(&*subsystem).await) };
+    async fn serve(&self, subsystem: Arc<dyn Subsystem>, turn: &Turn, withdrawn: &Withdrawn) {
+        let acquiring = async {
+            let turn = self.wait_for(turn, &*subsystem).await;
+            (turn, self.claim(&*subsystem).await)
+        };
         let Ok((mut turn, claim)) = self.stopped.unless_set(acquiring).await else {
             return;
         };
@@ -268,15 +262,19 @@ impl Association {
         ending
     }
 
-    async fn wait_for(&self, turn: Turn) -> Option<tokio::sync::OwnedMutexGuard<()>> {
+    async fn wait_for(
+        &self,
+        turn: &Turn,
+        subsystem: &dyn Subsystem,
+    ) -> Option<OwnedMutexGuard<()>> {
         if active(Mutant::NvmeSecondPathOptimized) {
             return None;
         }
-        if turn.try_lock().is_err() {
+        if turn.is_taken() {
             let what = "waiting for the end of an earlier controller with the same host NQN";
             event!(self.env, Info, "nvme", "{}: {what}", self.label);
         }
-        Some(turn.lock_owned().await)
+        Some(turn.take(&self.env, &self.route, subsystem).await)
     }
 
     async fn claim(&self, subsystem: &dyn Subsystem) -> Arc<dyn Claim> {

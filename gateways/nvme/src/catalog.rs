@@ -73,6 +73,10 @@ pub trait Subsystem: Send + Sync {
     /// Whether another node that is not down offers the disk too.
     fn has_other_paths(&self) -> bool;
 
+    /// The host's controller waits behind that of `namesake`, which seems to be another machine
+    /// with the same host NQN. It is called every second while that lasts, and then with `None`.
+    fn note_namesake(&self, _namesake: Option<&Peer>) {}
+
     /// Takes the disk, unless a live node uses it. It may wait for the lease of a dead one.
     fn claim(&self) -> BoxFuture<'static, Result<Arc<dyn Claim>, BlockError>>;
 }

@@ -1,7 +1,7 @@
 //! An NVMe/TCP target: each disk is a subsystem with one namespace, and each node offers a path to it.
 //!
 //! `pdu`, `queue`, `connect`, `io`, `discovery` and `controller` decide, and do no I/O. `server`,
-//! `connection`, `target`, `association` and `path` drive them through `Env`.
+//! `connection`, `target`, `association`, `turn` and `path` drive them through `Env`.
 //! docs/protocol/nvme.md has the rules that keep an abandoned write from landing after its retry.
 //!
 //! Does not: authenticate, encrypt, or keep reservations.
@@ -23,6 +23,7 @@ mod server;
 mod target;
 #[cfg(test)]
 mod tests;
+mod turn;
 
 pub use catalog::{Catalog, DISCOVERY_NQN, Listing, Opened, Refusal, Subsystem, subsystem_nqn};
 pub use server::NvmeServer;

@@ -11,11 +11,12 @@ use hedgerow_env::{Account, Env, Instant, Latch, event};
 use hedgerow_ports::{OpenError, Peer};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::association::{Association, HostIdentity, Turn};
+use crate::association::Association;
 use crate::catalog::{Catalog, DISCOVERY_NQN, Refusal, Subsystem, parse_nqn};
 use crate::command::{Answer, Status, index};
 use crate::connect::{Connect, Parameter};
 use crate::controller::{Controller, IO_QUEUES_MAX, Namespace};
+use crate::turn::{HostIdentity, Route, Turn};
 
 /// The most connections at a time, whatever the node's memory allows. Each queue is one.
 pub(crate) const CONNECTIONS_MAX: u32 = 16_384;
@@ -43,23 +44,32 @@ pub(crate) struct Target {
     state: Mutex<State>,
 }
 
+/// A controller, and the turn of its host.
+type Entry = (Arc<Association>, Arc<Turn>);
+
 #[derive(Default)]
 struct State {
     /// By subsystem and id. A controller stays until its last write has ended.
-    controllers: BTreeMap<String, BTreeMap<u16, (Arc<Association>, Turn)>>,
+    controllers: BTreeMap<String, BTreeMap<u16, Entry>>,
     /// Ids are used in turn, so that a host does not meet the id of a path that it is reconnecting.
+    /// The first is drawn at random, since such a path may have its id from an earlier process.
     last_id: u16,
     warned: BTreeMap<String, Instant>,
 }
 
 impl Target {
     pub(crate) fn new(env: Env, catalog: Arc<dyn Catalog>) -> Self {
+        let drawn = env.random("nvme-controller-id").below(IDS_PER_PORT.into());
+        let state = State {
+            last_id: u16::try_from(drawn).expect("it is below a u16"),
+            ..State::default()
+        };
         Self {
             env,
             catalog,
             stopping: Latch::new(),
             places: Arc::new(Semaphore::new(index(CONNECTIONS_MAX))),
-            state: Mutex::default(),
+            state: Mutex::new(state),
         }
     }
 
@@ -84,11 +94,12 @@ impl Target {
         Some((place, self.env.client_memory().connect(open)?))
     }
 
-    /// The controller for a Connect from `address`, with its id: a new one for an admin queue.
+    /// The controller for a Connect from `address` to `portal`, with its id: a new one for an admin
+    /// queue.
     pub(crate) async fn connect(
         self: &Arc<Self>,
         connect: &Connect,
-        address: &str,
+        (address, portal): (&str, &str),
     ) -> Result<(u16, Arc<Association>), Answer> {
         let host = HostIdentity {
             peer: Peer::at(address).named(&connect.host_nqn),
@@ -101,10 +112,12 @@ impl Target {
             Some(ip) => format!("{:?} at {ip}", connect.host_nqn),
             None => format!("{:?} at {address}", connect.host_nqn),
         };
+        let portal = portal.to_owned();
+        let route = Route { host, portal };
         if connect.subsystem_nqn == DISCOVERY_NQN {
             let (env, id) = (self.env.clone(), DISCOVERY_CONTROLLER);
             let controller = Controller::new(id, connect, None, 0, env.now());
-            let association = Arc::new(Association::new(env, (who, host), None, controller));
+            let association = Arc::new(Association::new(env, (who, route), None, controller));
             let running = Arc::clone(&association);
             (self.env).spawn(
                 "nvme-discovery",
@@ -112,7 +125,7 @@ impl Target {
             );
             return Ok((id, association));
         }
-        self.open(connect, &who, host).await.map_err(|refusal| {
+        self.open(connect, &who, route).await.map_err(|refusal| {
             let nqn = &connect.subsystem_nqn;
             self.warn(format!("{who}: refused {nqn:?}: {refusal}"));
             Answer::from(&refusal)
@@ -123,13 +136,13 @@ impl Target {
         self: &Arc<Self>,
         connect: &Connect,
         who: &str,
-        host: HostIdentity,
+        route: Route,
     ) -> Result<(u16, Arc<Association>), Refusal> {
         let nqn = connect.subsystem_nqn.clone();
         let (disk, identity) = parse_nqn(&nqn).ok_or(OpenError::NotFound)?;
         // A controller whose I/O queues are refused would take the disk, and serve nothing.
         let queues = self.io_queues().ok_or(Refusal::NoConnections)?;
-        let (subsystem, session) = self.catalog.open(disk, identity, &host.peer).await?;
+        let (subsystem, session) = self.catalog.open(disk, identity, &route.host.peer).await?;
         let geometry = subsystem.geometry();
         let env = self.env.clone();
         let (id, association, turn) = {
@@ -137,9 +150,9 @@ impl Target {
             let id = state.free_id(&nqn, &*subsystem)?;
             let namespace = Some(Namespace { identity, geometry });
             let controller = Controller::new(id, connect, namespace, queues, env.now());
-            let turn = state.of_host(&nqn, &host.peer).next();
-            let turn = turn.map_or_else(Turn::default, |(_, turn)| Arc::clone(turn));
-            let names = (format!("{who} on {disk:?}, controller {id}"), host);
+            let turn = state.of_host(&nqn, &route.host.peer).next();
+            let turn = turn.map_or_else(Arc::default, |(_, turn)| Arc::clone(turn));
+            let names = (format!("{who} on {disk:?}, controller {id}"), route);
             let association = Association::new(env, names, Some(subsystem.clone()), controller);
             let association = Arc::new(association);
             let entry = (Arc::clone(&association), Arc::clone(&turn));
@@ -151,10 +164,10 @@ impl Target {
         self.env.spawn("nvme-controller", async move {
             let is_replaced = || {
                 let state = this.state();
-                let mut all = state.of_host(&nqn, &running.host.peer);
+                let mut all = state.of_host(&nqn, &running.route.host.peer);
                 all.any(|(other, _)| other.closed.get().is_none() && !Arc::ptr_eq(other, &running))
             };
-            running.run((subsystem, session), turn, is_replaced).await;
+            running.run((subsystem, session), &turn, is_replaced).await;
             this.state().remove(&nqn, id);
         });
         Ok((id, association))
@@ -174,10 +187,12 @@ impl Target {
             found.map(|(association, _)| Arc::clone(association))
         };
         // The controller may have closed a moment ago, and the host must then go on reconnecting.
-        let association = association.filter(|it| it.host == *host).ok_or(Answer {
-            status: Status::CONNECT_INVALID_PARAMETER.retryable(),
-            ..Parameter::ControllerId.into()
-        })?;
+        let association = association
+            .filter(|it| it.route.host == *host)
+            .ok_or(Answer {
+                status: Status::CONNECT_INVALID_PARAMETER.retryable(),
+                ..Parameter::ControllerId.into()
+            })?;
         if !association.is_allowed() {
             return Err(Parameter::SubsystemNqn.into());
         }
@@ -216,13 +231,13 @@ impl State {
         &'a self,
         nqn: &str,
         host: &'a Peer,
-    ) -> impl Iterator<Item = &'a (Arc<Association>, Turn)> + use<'a> {
+    ) -> impl Iterator<Item = &'a Entry> + use<'a> {
         let all = self
             .controllers
             .get(nqn)
             .into_iter()
             .flat_map(BTreeMap::values);
-        all.filter(|(association, _)| association.host.peer.initiator == host.initiator)
+        all.filter(|(association, _)| association.route.host.peer.initiator == host.initiator)
     }
 
     fn remove(&mut self, nqn: &str, id: u16) {

@@ -25,6 +25,7 @@ const BLOCK_BYTES_MAX: u32 = 4096;
 /// How long Identify Namespace waits for a fresh list of disks. A root election fits into it.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(4);
 /// After so many refused claims, a second apart, the holder is asked whether the host has a path there.
+/// The disk is handed over for a host that has none.
 const CLAIMS_PER_PATH_CHECK: u32 = 5;
 
 /// Starts the gateway, after the node's `portal`.
@@ -221,6 +222,10 @@ impl Subsystem for OpenDisk {
         others.any(|other| {
             other.state != AccessState::Unavailable && ports.iter().any(|(id, _)| *id == other.id)
         })
+    }
+
+    fn note_namesake(&self, namesake: Option<&Peer>) {
+        (self.disks.catalog).note_namesake(&self.name, &self.host, namesake);
     }
 
     fn claim(&self) -> BoxFuture<'static, Result<Arc<dyn Claim>, BlockError>> {

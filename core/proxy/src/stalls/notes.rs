@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use hedgerow_env::{NodeId, VirtualDiskId};
 use hedgerow_net::{GroupError, GroupName};
+use hedgerow_ports::Peer;
 use hedgerow_protocol::{Condition, ConditionCause, ShardOutcome, ShardRefusal};
 
 use super::{Failure, Stalls, Step};
@@ -143,20 +144,46 @@ impl Proxy {
     /// that the host has a usable path.
     pub(crate) fn note_path(
         &self,
-        (disk, name): (VirtualDiskId, &str),
+        disk: (VirtualDiskId, &str),
         host: &str,
         holder: Option<NodeId>,
     ) {
+        let detail = holder.map(|holder| {
+            let holder = self.node_name(holder);
+            format!("{holder} holds it for other clients, and {host} has no path there")
+        });
+        self.note_host(disk, host, detail);
+    }
+
+    /// Notes that `host` waits behind `namesake`, another machine with the same name. `None` notes
+    /// that it no longer does.
+    pub(crate) fn note_namesake(
+        &self,
+        disk: (VirtualDiskId, &str),
+        host: &Peer,
+        namesake: Option<&Peer>,
+    ) {
+        let at = |peer: &Peer| (peer.address.map(|ip| format!(" at {ip}"))).unwrap_or_default();
+        let who = format!("{}{}", host.initiator.as_deref().unwrap_or(""), at(host));
+        let detail = namesake.map(|other| {
+            let other = at(other);
+            format!("{who} gets no path, since another machine{other} has the same host NQN")
+        });
+        self.note_host(disk, &format!("namesake of {who}"), detail);
+    }
+
+    /// Notes why the host that `key` stands for waits, or that it does not.
+    fn note_host(&self, (disk, name): (VirtualDiskId, &str), key: &str, detail: Option<String>) {
         let mix = |hash: u64, byte| hash.wrapping_mul(31).wrapping_add(u64::from(byte));
-        let key = (disk, Step::Path(host.bytes().fold(0, mix)));
-        let Some(holder) = holder.map(|holder| self.node_name(holder)) else {
+        let key = (disk, Step::Path(key.bytes().fold(0, mix)));
+        let Some(detail) = detail else {
             return self.stalls().succeeded(key);
         };
         let since = self.env().now();
         let failure = Failure {
             name,
             cause: ConditionCause::HELD,
-            detail: format!("{holder} holds it for other clients, and {host} has no path there"),
+            detail,
             since,
         };
         self.stalls().failed(key, failure, since);

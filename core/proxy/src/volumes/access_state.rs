@@ -1,28 +1,26 @@
-//! The asymmetric access state of a volume's ports, and the hand-over between them.
+//! The asymmetric access state of a volume's ports.
 //!
-//! Invariants: a port refuses a request as standby only on the holder's word that the disk is in
-//! use there, so a host with a single path waits for a dead or idle holder as at any other gateway;
-//! a holder gives the disk only to a port at which all of its hosts have a session.
+//! Invariant: a port refuses a request as standby only on the holder's word that the disk is in
+//! use there, so a host with a single path waits for a dead or idle holder as at any other gateway.
 //! Does not: keep writers apart. Attachments and generations do.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use hedgerow_env::{Instant, NodeId, event};
-use hedgerow_ports::{AccessState, BlockError, Paths, TargetPort};
+use hedgerow_env::{Instant, NodeId};
+use hedgerow_ports::{AccessState, Paths, TargetPort};
 use hedgerow_protocol::{DiskEntry, DiskPort, PathAction, PathUse, PortState};
 
+use super::hand_over::HandOvers;
 use super::portals::Portals;
-use super::volume::{ATTACH_TIMEOUT, Volume};
+use super::volume::Volume;
 
 /// A holder that takes longer to answer may be dead, and requests wait for its lease to end.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a host that has just left the holder gives it to end that session.
 const LEAVING_TIME: Duration = Duration::from_secs(1);
 /// The pause between probes within that time.
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
-/// A holder first finishes its requests under way.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the holder's own word counts for more than a list: as long as a dead one is listed.
 const PROBE_LIFETIME: Duration = Duration::from_secs(6);
 /// How long a former holder leaves the disk to the port that asked for it.
@@ -46,6 +44,7 @@ struct State {
     is_confirmed: bool,
     probed_at: Option<Instant>,
     yields_until: Option<Instant>,
+    hand_overs: HandOvers,
     paths: Option<Arc<Paths>>,
 }
 
@@ -80,6 +79,28 @@ impl Ports {
     /// Nodes may have gone down or come back.
     pub(super) fn invalidate(&self) {
         self.state().paths = None;
+    }
+
+    /// The node at which the disk was last known to be in use.
+    pub(super) fn user(&self) -> Option<NodeId> {
+        self.state().user
+    }
+
+    /// Whether this node still leaves the disk to the others, after a hand-over or a resignation.
+    pub(super) fn is_yielding(&self, now: Instant) -> bool {
+        self.state().yields_until.is_some_and(|until| now < until)
+    }
+
+    pub(super) fn hand_overs<T>(&self, act: impl FnOnce(&mut HandOvers) -> T) -> T {
+        act(&mut self.state().hand_overs)
+    }
+
+    /// This node leaves the disk to the node `to`.
+    pub(super) fn yield_to(&self, to: NodeId, now: Instant) {
+        let mut state = self.state();
+        state.yields_until = Some(now + YIELD_TIME);
+        state.learn(Some(to), Some(to));
+        (state.is_confirmed, state.probed_at) = (true, Some(now));
     }
 
     /// This node holds the disk now.
@@ -128,7 +149,7 @@ impl Volume {
     }
 
     /// Whether `node` belongs to another port than this node, which has one.
-    fn is_other_port(&self, node: NodeId) -> bool {
+    pub(super) fn is_other_port(&self, node: NodeId) -> bool {
         let state = self.ports.state();
         let port_of = |node| Some(state.portals.as_ref()?.table.of(node)?.0);
         port_of(self.node()).is_some_and(|own| port_of(node) != Some(own))
@@ -146,13 +167,10 @@ impl Volume {
 
     /// Whether this port must refuse requests now.
     pub(super) async fn is_standby(&self) -> bool {
-        let (holder, yields_until) = {
-            let state = self.ports.state();
-            (state.holder, state.yields_until)
-        };
-        if yields_until.is_some_and(|until| self.env().now() < until) {
+        if self.is_releasing() || self.ports.is_yielding(self.env().now()) {
             return true;
         }
+        let holder = self.ports.state().holder;
         match holder {
             Some(holder) if self.attached().is_none() => self.is_in_use_at(holder).await,
             _ => false,
@@ -185,45 +203,14 @@ impl Volume {
         }
     }
 
-    /// Whether this node holds the disk for clients that are still here.
+    /// Whether this node holds the disk for clients that are still here, or for a hand-over.
     pub(super) fn is_in_use(&self) -> bool {
-        let disk = self.attached();
-        disk.is_some_and(|disk| disk.0.lease_holds()) && !self.clients().is_empty()
+        let is_held = self.attached().is_some_and(|disk| disk.0.lease_holds());
+        (is_held && !self.clients().is_empty()) || self.is_releasing()
     }
 
-    /// Takes the disk from its holder, or waits for the lease of one that does not answer.
-    pub(super) async fn activate(&self) -> Result<(), BlockError> {
-        self.ports.state().yields_until = None;
-        if self.attached().is_none() {
-            // The last list may be older than the last hand-over.
-            let found = self
-                .env()
-                .timeout(ATTACH_TIMEOUT, self.proxy.find(self.name()));
-            let record = found.await.ok().and_then(Result::ok);
-            let record = record.ok_or(BlockError::Unavailable)?;
-            let record = record.filter(|record| !record.policy.clustered);
-            let holder = record.and_then(|record| Some(record.attachments.first()?.session.node));
-            if let Some(holder) = holder.filter(|holder| self.is_other_port(*holder)) {
-                let (client, disk) = (self.path_client(), (self.id(), self.name()));
-                let (to, clients) = (self.node(), self.clients());
-                let action = PathAction::HandOver { to, clients };
-                client.call(holder, disk, action, HAND_OVER_TIMEOUT).await;
-            }
-        }
-        self.attach_for(true).await.map(drop)
-    }
-
-    /// Tells the cluster's health whether `host`, which waits here, lacks a session at the node that
-    /// uses the disk. The list of disks cannot say, since it keeps a lost client for an hour.
-    pub(super) async fn check_path(&self, host: &str) {
-        let (user, disk) = (self.ports.state().user, (self.id(), self.name()));
-        let mut stranded_by = None;
-        if let Some(user) = user.filter(|user| *user != self.node()) {
-            let (client, action) = (self.path_client(), PathAction::HasSession(host.to_owned()));
-            let answer = client.call(user, disk, action, PROBE_TIMEOUT).await;
-            stranded_by = (answer == Some(PathUse::Unused)).then_some(user);
-        }
-        self.proxy.note_path(disk, host, stranded_by);
+    fn is_releasing(&self) -> bool {
+        (self.ports).hand_overs(|it| it.is_releasing(self.env().now()))
     }
 
     /// Refuses to attach the disk for a port during `pause`.
@@ -245,23 +232,6 @@ impl Volume {
             Some((port.port, address.to_owned()))
         });
         with_address.collect()
-    }
-
-    /// Releases the disk for the node `to`, if that strands none of the hosts here.
-    pub(super) async fn hand_over(self: &Arc<Self>, to: NodeId, clients: &[String]) {
-        let is_safe = self.clients().iter().all(|own| clients.contains(own));
-        if !is_safe || self.is_clustered() || self.attached().is_none() {
-            return;
-        }
-        {
-            let mut state = self.ports.state();
-            state.yields_until = Some(self.env().now() + YIELD_TIME);
-            state.learn(Some(to), Some(to));
-            (state.is_confirmed, state.probed_at) = (true, Some(self.env().now()));
-        }
-        let (env, name) = (self.env(), self.name());
-        event!(env, Info, "volumes", "{name}: handing it over to {to}");
-        self.release().await;
     }
 }
 

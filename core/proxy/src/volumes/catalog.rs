@@ -244,7 +244,8 @@ impl VolumeCatalog {
     }
 
     /// Reports in the cluster's health whether `client`, whose claim on the disk `name` was refused,
-    /// has no session at the disk's holder either. Call it every few seconds while that lasts.
+    /// has no session at the disk's holder either. If that lasts for 5 s, it asks the holder to
+    /// hand the disk over. Call it every few seconds while claims are refused.
     pub fn check_path(&self, name: &str, client: &str) -> BoxFuture<'static, ()> {
         let (volume, client) = (self.volume(name), client.to_ascii_lowercase());
         Box::pin(async move {
@@ -252,6 +253,15 @@ impl VolumeCatalog {
                 volume.check_path(&client).await;
             }
         })
+    }
+
+    /// Reports in the cluster's health that `host` waits for the disk `name` behind another
+    /// machine, `namesake`, which has the same name. Repeat it while that lasts; `None` ends the
+    /// report.
+    pub fn note_namesake(&self, name: &str, host: &Peer, namesake: Option<&Peer>) {
+        if let Some(volume) = self.volume(name) {
+            (volume.proxy).note_namesake((volume.id(), name), host, namesake);
+        }
     }
 
     /// The number and the NVMe/TCP address of each port that exports the disk `name`, by number.

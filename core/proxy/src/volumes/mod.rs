@@ -7,7 +7,8 @@
 //! `access` applies LUN masking and dedicated proxies, and `throttle` the QoS limits. A bucket is no
 //! volume; `traffic` gives its holder the same limits and metrics.
 //! `portals`, `access_state`, `reservations` and `threshold` hold what a disk's portals share.
-//! `claim` is a handle that ends with its attachment, for NVMe.
+//! `claim` is a handle that ends with its attachment, for NVMe. `hand_over` moves a disk between
+//! ports.
 //! `proof` keeps outdated NBD connections from writing, and `cut_off` lets hosts go while the root is
 //! unreachable.
 //!
@@ -25,6 +26,7 @@ mod clients;
 mod cut_off;
 mod detachable;
 mod device;
+mod hand_over;
 pub(crate) mod path_client;
 mod portals;
 mod proof;

@@ -535,9 +535,14 @@ impl Volume {
         drop(self.detach(disk));
     }
 
+    /// Stops using the attachment, whatever sessions there are. The caller must end it.
+    pub(super) fn take_attachment(&self) -> Option<VirtualDisk> {
+        self.with(|state| state.attached.take_if(|disk| !disk.is_lost()))
+    }
+
     /// Releases the attachment now, whatever sessions there are.
     pub(super) async fn release(self: &Arc<Self>) {
-        if let Some(disk) = self.with(|state| state.attached.take_if(|disk| !disk.is_lost())) {
+        if let Some(disk) = self.take_attachment() {
             let _ended = self.detach(disk).await;
         }
     }

@@ -88,7 +88,8 @@ impl Connection {
                 None => self.solicit(command).await?,
             };
             let connect = Connect::parse(command, &data)?;
-            let (id, association) = self.target.connect(&connect, &self.peer_address).await?;
+            let addresses = (&*self.peer_address, &*self.local_address);
+            let (id, association) = self.target.connect(&connect, addresses).await?;
             let is_admin = connect.queue_id == 0;
             locked(&self.queue).connect(connect.queue_id, connect.entries);
             self.binding.set(Binding {
@@ -138,7 +139,10 @@ impl Connection {
         window: &Range<usize>,
     ) -> Result<Vec<u8>, Status> {
         if locked(&self.discovery_log).0.is_due(window) {
-            let listings = self.target.catalog.discover(&binding.association.host.peer);
+            let listings = self
+                .target
+                .catalog
+                .discover(&binding.association.route.host.peer);
             let listings = listings.await.map_err(|_| Status::PATH_ERROR)?;
             let (log, memory) = &mut *locked(&self.discovery_log);
             if !log.update(listings) {

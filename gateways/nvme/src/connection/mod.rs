@@ -64,6 +64,7 @@ pub(crate) struct Connection {
     env: Env,
     target: Arc<Target>,
     peer_address: String,
+    local_address: String,
     account: Account,
     queue: Mutex<Queue>,
     /// The commands that wait for their data, by transfer tag.
@@ -94,6 +95,7 @@ impl Connection {
             env: target.env.clone(),
             target,
             peer_address: stream.peer_address.clone(),
+            local_address: stream.local_address.clone(),
             account,
             queue: Mutex::default(),
             receivers: Mutex::default(),

@@ -1,12 +1,15 @@
 //! Connect, Identify, discovery, resizes, and the end of a controller.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use hedgerow_ports::OpenError;
 
-use super::disk::{BLOCKS, IDENTITY, PORT};
-use super::wire::{Host, command, get_log, identify, set_configuration, u32_at};
+use super::disk::{BLOCKS, Disks, IDENTITY, PORT};
+use super::wire::{Host, Wire, command, get_log, identify, set_configuration, u32_at};
 use super::{HOST, Stage};
 use crate::command::Status;
-use crate::{DISCOVERY_NQN, Listing, Refusal, subsystem_nqn};
+use crate::{DISCOVERY_NQN, Listing, NvmeServer, Refusal, subsystem_nqn};
 
 const CHANGED_NAMESPACES: u32 = 0x04;
 
@@ -33,6 +36,25 @@ async fn a_refused_connect_ends_reconnecting_only_if_the_cause_lasts() {
         assert_eq!(wire.receive().await, None);
     }
     assert_eq!(stage.disk.state().sessions, 0);
+}
+
+/// A host keeps the id of its path to a node's former address, and refuses a new path with that id.
+#[tokio::test(start_paused = true)]
+async fn a_restarted_gateway_does_not_begin_with_the_same_controller_id() {
+    let (stage, mut ids) = (Stage::new().await, BTreeSet::new());
+    for _ in 0..8 {
+        let mut server = NvmeServer::new(&stage.env, Arc::new(Disks(Arc::clone(&stage.disk))));
+        let address = server.listen("restarted:0").await.unwrap();
+        let mut wire = Wire::open(&stage.env, &address)
+            .await
+            .initialized(0b11)
+            .await;
+        let connected = wire.connect((&stage.nqn, HOST), (0, 0xffff), 0).await;
+        assert_eq!(connected.result / 64, u64::from(PORT));
+        ids.insert(connected.result);
+        server.stop().await;
+    }
+    assert!(ids.len() >= 5, "{ids:?}");
 }
 
 #[tokio::test(start_paused = true)]

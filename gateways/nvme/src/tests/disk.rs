@@ -46,6 +46,8 @@ pub(super) struct State {
     pub(super) sessions: usize,
     pub(super) lost_hosts: usize,
     pub(super) resignations: usize,
+    /// A controller is reported to wait behind another machine with its host NQN.
+    pub(super) has_namesake: bool,
 }
 
 impl Disk {
@@ -67,6 +69,7 @@ impl Disk {
             sessions: 0,
             lost_hosts: 0,
             resignations: 0,
+            has_namesake: false,
         };
         Arc::new(Self {
             env: env.clone(),
@@ -149,6 +152,10 @@ impl Subsystem for Disks {
 
     fn has_other_paths(&self) -> bool {
         true
+    }
+
+    fn note_namesake(&self, namesake: Option<&Peer>) {
+        self.0.state().has_namesake = namesake.is_some();
     }
 
     fn claim(&self) -> BoxFuture<'static, Result<Arc<dyn Claim>, BlockError>> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hedgerow_ports::{BlockError, ClaimState};
 
-use super::wire::{Host, WRITE, capsule, data_pdu, transfer};
+use super::wire::{Host, WRITE, capsule, data_pdu, get_log, set_configuration, transfer};
 use super::{HOST, Stage};
 use crate::command::Status;
 
@@ -58,6 +58,26 @@ async fn a_second_controller_of_a_host_waits_until_the_first_has_closed() {
     abandoned.begin_write(0, 1).await;
     stage.sleep_ms(1000).await;
     assert_eq!(stage.disk.byte_of(0), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_machine_with_the_same_host_nqn_is_reported_while_it_waits() {
+    // With the first machine's host id, it is that machine's spare path.
+    for (host_id, is_reported) in [(0, false), (7, true)] {
+        let stage = Stage::new().await;
+        let (first, mut second) = (stage.host().await, stage.wire().await);
+        second.host_id = host_id;
+        second.connect((&stage.nqn, HOST), (0, 0xffff), 0).await;
+        second.ask(&set_configuration(1), &[]).await;
+        let ana_log = get_log(0x0c, 0, 52);
+        assert_eq!(second.ask(&ana_log, &[]).await.data[32], INACCESSIBLE);
+        assert_eq!(stage.disk.state().has_namesake, is_reported);
+
+        drop(first);
+        stage.sleep_ms(2000).await;
+        assert_eq!(second.ask(&ana_log, &[]).await.data[32], OPTIMIZED);
+        assert!(!stage.disk.state().has_namesake);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -108,6 +108,8 @@ pub(super) struct Wire {
     env: Env,
     stream: Stream,
     unread: BytesMut,
+    /// Each byte of the host id in its Connect.
+    pub(super) host_id: u8,
 }
 
 impl Wire {
@@ -117,6 +119,7 @@ impl Wire {
             env: env.clone(),
             stream: stream.unwrap(),
             unread: BytesMut::new(),
+            host_id: 0,
         }
     }
 
@@ -186,6 +189,7 @@ impl Wire {
     ) -> Answer {
         let dwords = [(1, 1), (10, queue << 16), (11, 127), (12, keep_alive_ms)];
         let mut data = vec![0; 1024];
+        data[..16].fill(self.host_id);
         data[16..18].copy_from_slice(&controller.to_le_bytes());
         data[256..][..subsystem.len()].copy_from_slice(subsystem.as_bytes());
         data[512..][..host.len()].copy_from_slice(host.as_bytes());

@@ -64,6 +64,8 @@ pub(super) struct State {
     /// By a tick of the history.
     paths: BTreeMap<u64, Arc<Path>>,
     last_used: Option<NodeIndex>,
+    /// The host has lost its link to this node.
+    pub(super) unreachable: Option<NodeIndex>,
     /// Set when the host disconnects.
     has_left: Latch<()>,
     is_stopped: bool,
@@ -101,6 +103,13 @@ impl Host {
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no panic under this lock")
+    }
+
+    /// The paths that it has not given up.
+    pub(super) fn paths(&self) -> Vec<Arc<Path>> {
+        let mut paths = Vec::from_iter(self.state().paths.values().cloned());
+        paths.retain(|path| path.given_up.get().is_none());
+        paths
     }
 
     /// Whether no mishap is to come.
@@ -227,7 +236,8 @@ impl Host {
 
     async fn connect(&self, node: NodeIndex, random: &mut Random) -> Option<Arc<Path>> {
         let workload = &self.workload;
-        workload.portals().contains(&node).then_some(())?;
+        let is_reachable = || self.state().unreachable != Some(node);
+        (workload.portals().contains(&node) && is_reachable()).then_some(())?;
         let mut config = self.config.clone();
         config.digests = random.chance(1, 2);
         config.in_capsule_data = random.chance(2, 3);
@@ -240,6 +250,10 @@ impl Host {
         let controller = connected
             .inspect_err(|error| self.judge(node, error))
             .ok()?;
+        if !is_reachable() {
+            controller.abandon();
+            return None;
+        }
         Some(Arc::new(Path {
             node,
             controller,

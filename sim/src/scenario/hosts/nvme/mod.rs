@@ -10,11 +10,14 @@
 //!
 //! Oracle `nvme-answers`: the target keeps the protocol, and returns no status that a well-formed
 //! command cannot get. Oracle `nvme-service`: no Connect is refused for good, and after the faults a
-//! path is optimized, serves every block, and reports a resize.
+//! path is optimized, serves every block, and reports a resize. A host that then loses its link
+//! to the holder is served by another node, although an idle host stays at the holder
+//! (`link_loss`).
 //!
 //! Invariant: a plan without this class has no such disk and no NVMe gateway, and keeps its trace.
 
 mod host;
+mod link_loss;
 mod mishap;
 pub(in crate::scenario) mod valve;
 
@@ -38,7 +41,7 @@ const ANSWERS: &str = "nvme-answers";
 const SERVICE: &str = "nvme-service";
 /// Of so many mixed seeds, one has the class.
 const ONE_SEED_OF: u64 = 6;
-/// Of so many of those, one has a second host. It keeps the disk at its holder, so that less moves.
+/// Of so many of those, one has a second host. It keeps the disk at its holder, until a hand-over.
 const ONE_HAS_TWO_HOSTS_OF: u64 = 4;
 /// The disk grows to its last size in so many steps, of which the last follows the faults.
 const RESIZES: u64 = 8;
@@ -65,6 +68,9 @@ pub(super) fn start(cluster: &Cluster) -> Option<Arc<Workload>> {
         let shared = Arc::clone(&workload);
         workload.spawn(async move {
             let host = Host::start(shared, number, Schedule::default()).await;
+            if number == 2 {
+                host.workload.spawn(link_loss::strike(Arc::clone(&host)));
+            }
             use_blocks(&host, hosts).await;
             host.stop();
         });
@@ -76,6 +82,8 @@ pub(super) fn start(cluster: &Cluster) -> Option<Arc<Workload>> {
 pub(super) async fn finish(workload: &Arc<Workload>) -> Result<(), Failure> {
     await_idle(workload, SERVICE).await?;
     workload.spawn(visit(Arc::clone(workload)));
+    await_idle(workload, SERVICE).await?;
+    workload.spawn(link_loss::drill(Arc::clone(workload)));
     await_idle(workload, SERVICE).await?;
     let counts = workload.with(|state| format!("NVMe workload: {:?}", state.counts));
     workload.console.note(counts);
