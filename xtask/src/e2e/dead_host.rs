@@ -44,6 +44,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         Ok(())
     })?;
     step("its successor writes through another node", || {
+        await_lease_end(&cluster, "dead-nbd-clustered")?;
         on_each(other, "dead", "write -P 2 0 64k")
     })?;
     step("the node returns, and serves the live host", || {
@@ -88,6 +89,13 @@ fn write_files_at_paused_node(cluster: &Cluster) -> anyhow::Result<()> {
     std::thread::sleep(PAUSE);
     qemu::io(&url(0, "live"), &["read -P 1 0 4k"])?;
     qemu::io(&url(0, "dead"), &["read -P 2 0 4k"])
+}
+
+/// An NBD connection attaches a clustered disk when it opens. Its node is fenced only by the end of its lease.
+pub(super) fn await_lease_end(cluster: &Cluster, disk: &str) -> anyhow::Result<()> {
+    cluster.wait_until(&format!("disk show {disk}"), |shown| {
+        (shown["disk"]["attached_to"].as_array()).is_some_and(Vec::is_empty)
+    })
 }
 
 /// Opens an image of 64 MiB without any I/O.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 
-use super::dead_host::open;
+use super::dead_host::{await_lease_end, open};
 use super::{qemu, step};
 use crate::cluster::Gateway::{Iscsi, Nbd};
 use crate::cluster::{CONVERGE_TIMEOUT, Cluster, Node, Switch};
@@ -95,9 +95,7 @@ fn give_up_behind_partition(cluster: &Cluster) -> anyhow::Result<()> {
     for client in &frozen {
         send_signal(client.pid(), "STOP")?;
     }
-    cluster.wait_until("disk show killed-clustered", |disk| {
-        disk["attached_to"].as_array().is_some_and(Vec::is_empty)
-    })?;
+    await_lease_end(cluster, "killed-clustered")?;
     for disk in disks {
         qemu::io(&new.nbd_url(disk), &["write -P 2 0 64k"])?;
     }
