@@ -95,7 +95,8 @@ fn write_files_at_paused_node(cluster: &Cluster) -> anyhow::Result<()> {
 pub(super) fn await_lease_end(cluster: &Cluster, disk: &str) -> anyhow::Result<()> {
     cluster.wait_until(&format!("disk show {disk}"), |shown| {
         (shown["disk"]["attached_to"].as_array()).is_some_and(Vec::is_empty)
-    })
+    })?;
+    Ok(())
 }
 
 /// Opens an image of 64 MiB without any I/O.
