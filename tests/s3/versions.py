@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import boto3
+from botocore.exceptions import ClientError
 
 CONTENT_TYPE = "application/x-fixture"
 CUSTOMER_KEY = {
@@ -78,6 +79,18 @@ def dump(s3, path):
     Path(path).write_text(json.dumps({name: objects(s3, name) for name in names}))
 
 
+def check_limits(s3, bucket):
+    """The key reads the objects below `shared/`, and is refused the object `private`."""
+    for entry in s3.list_objects_v2(Bucket=bucket, Prefix="shared/")["Contents"]:
+        assert len(s3.get_object(Bucket=bucket, Key=entry["Key"])["Body"].read()) == entry["Size"]
+    refusal = None
+    try:
+        s3.get_object(Bucket=bucket, Key="private")
+    except ClientError as error:
+        refusal = error.response["Error"]["Code"]
+    assert refusal == "AccessDenied", refusal
+
+
 def main(endpoint, key_file, command, *arguments):
     key = json.loads(Path(key_file).read_text())
     s3 = boto3.client(
@@ -87,7 +100,8 @@ def main(endpoint, key_file, command, *arguments):
         aws_access_key_id=key["id"],
         aws_secret_access_key=key["secret"],
     )
-    {"enable": enable, "put": put, "delete": delete, "dump": dump}[command](s3, *arguments)
+    commands = {each.__name__: each for each in (enable, put, delete, dump, check_limits)}
+    commands[command](s3, *arguments)
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 //! boto3 in `tests/s3/versions.py`.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -28,6 +28,11 @@ impl Clients {
     /// The file with the answer of `key create`. It is part of the fixture.
     pub(super) fn access_key(&self) -> PathBuf {
         self.folder.join("data/access-key.json")
+    }
+
+    /// The same for the key that reaches only part of a bucket.
+    pub(super) fn limited_key(&self) -> PathBuf {
+        self.folder.join("data/limited-key.json")
     }
 
     pub(super) fn put_file(&self, share: &str, name: &str, body: &[u8]) -> anyhow::Result<()> {
@@ -83,8 +88,13 @@ impl Clients {
         serde_json::from_slice(&dump).context("the dump of versions.py")
     }
 
-    /// Runs a command of `versions.py`, without the user's AWS settings and proxies.
+    /// Runs a command of `versions.py` with the key that has no limits.
     pub(super) fn s3(&self, arguments: &[&str]) -> anyhow::Result<()> {
+        self.s3_as(&self.access_key(), arguments)
+    }
+
+    /// Runs a command of `versions.py`, without the user's AWS settings and proxies.
+    pub(super) fn s3_as(&self, key: &Path, arguments: &[&str]) -> anyhow::Result<()> {
         let mut python = limited(TIMEOUT, &object_clients()?.to_string_lossy());
         python.env_clear().env("HOME", &self.folder);
         python.env("PATH", std::env::var_os("PATH").unwrap_or_default());
@@ -92,7 +102,7 @@ impl Clients {
         python.env("AWS_EC2_METADATA_DISABLED", "true");
         python.arg(repository::root().join("tests/s3/versions.py"));
         python.arg(format!("http://127.0.0.1:{}", self.s3_port));
-        python.arg(self.access_key()).args(arguments);
+        python.arg(key).args(arguments);
         expected(python.current_dir(&self.folder)).map(drop)
     }
 }

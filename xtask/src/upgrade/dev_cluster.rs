@@ -14,8 +14,8 @@ use super::model::{Contents, Model};
 use super::release::Release;
 use super::script::Action::{
     self, AddPools, Await, AwaitFlush, Backup, BackupMetadata, CloneOf, Create, CreateBucket,
-    CreateShare, Delete, DeleteObject, Discard, Duplicate, KillDuringWrites, PutFile, PutObject,
-    Resize, Restart, Restore, SetXattr, Snapshot, SplitShard, Write,
+    CreateLimitedKey, CreateShare, Delete, DeleteObject, Discard, Duplicate, KillDuringWrites,
+    PutFile, PutObject, Rename, Resize, Restart, Restore, SetXattr, Snapshot, SplitShard, Write,
 };
 use super::script::{COMPRESSIBLE, STAGED_WRITE_BYTES};
 use crate::cluster::{CONVERGE_TIMEOUT, Dev, DevStart, free_ports, wait_for};
@@ -34,7 +34,7 @@ pub(crate) struct DevCluster {
     folder: PathBuf,
     address: String,
     portal: String,
-    clients: Clients,
+    pub(super) clients: Clients,
     /// The backups made since its start, by disk. `backup restore` cannot find the newest by name
     /// if this machine's clock is behind the one that wrote the fixture.
     backup_ids: BTreeMap<&'static str, String>,
@@ -124,6 +124,7 @@ impl DevCluster {
                 self.await_size(disk, size)
             }
             Delete(disk) => ask(&["disk", "delete", disk]),
+            Rename(disk, new) => ask(&["disk", "rename", disk, new]),
             CreateShare(name, options) => {
                 let share = ["--type=nfs", "--export=127.0.0.1,no-root-squash"];
                 ask(&[&["disk", "create", name, "1GiB"], &share[..], options].concat())
@@ -135,6 +136,7 @@ impl DevCluster {
                     .set(file, name, &model.body(length))
             }
             CreateBucket(name, options) => self.create_bucket(name, options),
+            CreateLimitedKey(bucket) => self.create_limited_key(bucket),
             PutObject(name, key, length) => self.put_object(name, key, length, model),
             DeleteObject(bucket, key) => self.clients.s3(&["delete", bucket, key]),
             Snapshot(snapshot) => ask(&["snapshot", "create", snapshot]),
@@ -262,6 +264,12 @@ impl DevCluster {
         let create = ["bucket", "create", name, "--partitions=2"];
         self.cli().ask(&[&create, options].concat())?;
         self.clients.s3(&["enable", name])
+    }
+
+    fn create_limited_key(&self, bucket: &str) -> anyhow::Result<()> {
+        let limit = format!("--bucket={bucket}/shared/");
+        let key = self.cli().ask(&["key", "create", "limited", &limit])?;
+        Ok(std::fs::write(self.clients.limited_key(), key.to_string())?)
     }
 
     /// The portal may report the former size for a moment after `disk resize` has returned.

@@ -13,7 +13,7 @@ use super::dev_cluster::{DevCluster, holds};
 use super::identity;
 use super::model::Model;
 use super::release::Release;
-use super::script::Action::{CloneOf, Create, Delete, KillDuringWrites};
+use super::script::Action::{CloneOf, Create, Delete, KillDuringWrites, Rename};
 use crate::cluster::wait_for;
 use crate::e2e::step;
 use crate::repository;
@@ -50,6 +50,11 @@ pub(super) fn write(
                 identities.insert((*name).into(), identity::read(&cluster.url(name)?)?)
             }
             Delete(name) => identities.remove(*name),
+            // The T10 designator contains the disk's name.
+            Rename(name, new) => {
+                identities.remove(*name);
+                identities.insert((*new).into(), identity::read(&cluster.url(new)?)?)
+            }
             _ => None,
         };
     }
@@ -108,15 +113,16 @@ pub(crate) fn open(
 /// Fails unless the log shows that the store had acknowledged writes that were not committed.
 fn await_staged_recovery(cluster: &DevCluster) -> anyhow::Result<()> {
     let log = || Ok(cluster.dev.process.tail().into());
-    let count = wait_for(log, |log| {
-        let (before, _) = log.as_str()?.split_once(" staged writes of ")?;
+    let count_in = |line: &str| {
+        let (before, _) = line.split_once(" staged writes of ")?;
         before.rsplit_once(": recovered ")?.1.parse::<u32>().ok()
+    };
+    // A compactor only seals a write log, and reports no writes. The next holder replays it.
+    let count = wait_for(log, |log| {
+        let mut counts = log.as_str()?.lines().filter_map(count_in);
+        counts.find(|count| *count > 0)
     });
-    let count = count.context("no staged range was open at the kill; run this again")?;
-    ensure!(
-        count > 0,
-        "every write was committed before the kill; run this again"
-    );
+    let count = count.context("every write was committed before the kill; run this again")?;
     eprintln!("   the release recovered {count} staged writes");
     Ok(())
 }

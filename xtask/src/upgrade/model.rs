@@ -9,8 +9,8 @@ use anyhow::{Context as _, bail};
 
 use super::script::Action::{
     AddPools, Await, AwaitFlush, Backup, BackupMetadata, CloneOf, Create, CreateBucket,
-    CreateShare, Delete, DeleteObject, Discard, Duplicate, KillDuringWrites, PutFile, PutObject,
-    Resize, Restart, Restore, SetXattr, Snapshot, SplitShard, Write,
+    CreateLimitedKey, CreateShare, Delete, DeleteObject, Discard, Duplicate, KillDuringWrites,
+    PutFile, PutObject, Rename, Resize, Restart, Restore, SetXattr, Snapshot, SplitShard, Write,
 };
 use super::script::{Action, COMPRESSIBLE, STAGED_WRITE_BYTES};
 use super::xattrs::Xattrs;
@@ -109,6 +109,10 @@ impl Model {
                 std::fs::remove_file(self.image(disk))?;
                 self.contents.remove(disk);
             }
+            Rename(disk, new) => {
+                self.copy(disk, new)?;
+                self.apply(Delete(disk))?;
+            }
             CreateShare(name, _) => {
                 self.contents
                     .insert(name.into(), Contents::Share(Files::new()));
@@ -136,7 +140,8 @@ impl Model {
             CloneOf(snapshot, new) => self.copy(snapshot, new)?,
             Backup(name) => self.copy(name, &format!("{name}@backup"))?,
             Restore(name, new) => self.copy(&format!("{name}@backup"), new)?,
-            BackupMetadata | SplitShard | AddPools | Restart | AwaitFlush | Await(_) => {}
+            CreateLimitedKey(_) | BackupMetadata | SplitShard | AddPools | Restart | AwaitFlush
+            | Await(_) => {}
         }
         Ok(())
     }

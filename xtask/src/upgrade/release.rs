@@ -32,6 +32,12 @@ pub(crate) const RELEASES: &[Release] = &[
         level: 16,
         script: script::STORAGE_STATES,
     },
+    Release {
+        name: "90c38a77",
+        commit: "90c38a77bc15ec1481aa9c6633160708bee096e4",
+        level: 23,
+        script: script::CODING_AND_LOGS,
+    },
 ];
 
 pub(crate) struct Release {

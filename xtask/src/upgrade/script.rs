@@ -4,7 +4,8 @@
 //! `--write-fixture`; no script creates anything that expires.
 
 use super::states::State::{
-    self, Compressed, DeadGrains, Deduplicated, DroppedGrains, Pools, Shards,
+    self, Coded, Compressed, DeadGrains, Deduplicated, DroppedGrains, LimitedKey, Pools, Shards,
+    SortedFiles,
 };
 
 const KIB: u64 = 1 << 10;
@@ -33,6 +34,8 @@ pub(crate) enum Action {
     Discard(&'static str, u64, u64),
     Resize(&'static str, u64),
     Delete(&'static str),
+    /// Name, new name.
+    Rename(&'static str, &'static str),
     /// Name, options of `disk create`.
     CreateShare(&'static str, &'static [&'static str]),
     /// Share, name of a new file, length.
@@ -41,6 +44,8 @@ pub(crate) enum Action {
     SetXattr(&'static str, &'static str, &'static str, usize),
     /// Name, options of `bucket create`. Versioning is enabled.
     CreateBucket(&'static str, &'static [&'static str]),
+    /// Bucket. The key reaches only the objects below `shared/`.
+    CreateLimitedKey(&'static str),
     /// Bucket, key, length. A key that begins with `sse-s3/`, `sse-kms/` or `sse-c/` gets that
     /// server-side encryption.
     PutObject(&'static str, &'static str, usize),
@@ -65,14 +70,15 @@ pub(crate) enum Action {
     /// Waits until the cluster shows a state.
     Await(State),
     /// Name, offset, number of consecutive writes of [`STAGED_WRITE_BYTES`] each. The cluster is
-    /// killed as soon as it has acknowledged the last one, so that a staged range stays open.
+    /// killed as soon as it has acknowledged the last one, so that a staged range or a write log
+    /// stays open.
     KillDuringWrites(&'static str, u64, u64),
 }
 
 use Action::{
     AddPools, Await, AwaitFlush, Backup, BackupMetadata, CloneOf, Create, CreateBucket,
-    CreateShare, Delete, DeleteObject, Discard, Duplicate, KillDuringWrites, PutFile, PutObject,
-    Resize, Restart, Restore, SetXattr, Snapshot, SplitShard, Write,
+    CreateLimitedKey, CreateShare, Delete, DeleteObject, Discard, Duplicate, KillDuringWrites,
+    PutFile, PutObject, Rename, Resize, Restart, Restore, SetXattr, Snapshot, SplitShard, Write,
 };
 
 pub(crate) struct Script {
@@ -286,5 +292,63 @@ pub(super) const STORAGE_STATES: Script = Script {
         CloneOf("demo@old", "demo-then"),
         CloneOf("files@old", "files-then"),
         BackupMetadata,
+    ],
+};
+
+const CODE: &[&str] = &["--erasure=2+1", "--erasure-after=1s"];
+/// An NVMe host, qemu, and the client of `identity`.
+const NAMED_HOSTS: &[&str] = &[
+    "--allow-initiator=nqn.2026-11.io.hedgerow.test:fixture",
+    "--allow-initiator=iqn.2008-11.org.linux-kvm",
+    "--allow-initiator=iqn.2026-11.io.hedgerow.test:identity",
+];
+
+/// Erasure coding, a write log, sorted files, zstd, a limited key, a host NQN and a renamed disk.
+pub(super) const CODING_AND_LOGS: Script = Script {
+    written: &[
+        Create("demo", 4 * MIB, &[]),
+        Write("demo", 0, 256 * KIB, COMPRESSIBLE),
+        Snapshot("demo@old"),
+        Backup("demo"),
+        Create("coded", 4 * MIB, CODE),
+        Write("coded", 0, 512 * KIB, COMPRESSIBLE),
+        Snapshot("coded@old"),
+        Write("coded", 64 * KIB, 8 * KIB, COMPRESSIBLE),
+        Create("zstd", 4 * MIB, &[COMPRESS, "--codec=zstd"]),
+        Write("zstd", 0, 256 * KIB, COMPRESSIBLE),
+        Discard("zstd", 20 * KIB, 24 * KIB),
+        Create("misnamed", 4 * MIB, NAMED_HOSTS),
+        Write("misnamed", 0, 8 * KIB, COMPRESSIBLE),
+        Rename("misnamed", "renamed"),
+        // Its copies are not coded for a long time, so only the large object has fragments.
+        CreateBucket("archive", &["--erasure=2+1", "--erasure-after=365d"]),
+        PutObject("archive", "shared/large", 300_001),
+        PutObject("archive", "private", 100),
+        CreateLimitedKey("archive"),
+        Await(Coded("disk", "coded")),
+        SplitShard,
+        Restart,
+        Discard("coded", 256 * KIB, 64 * KIB),
+        Write("demo", 2 * MIB, 256 * KIB, COMPRESSIBLE),
+        AwaitFlush,
+        KillDuringWrites("demo", 128 * KIB, 64),
+    ],
+    states: &[
+        SortedFiles,
+        Coded("disk", "coded"),
+        Coded("bucket", "archive"),
+        Compressed("zstd"),
+        LimitedKey("archive"),
+        Shards(3),
+    ],
+    continued: &[
+        Write("demo", 130 * KIB, 8 * KIB, COMPRESSIBLE),
+        Write("coded", 100 * KIB + 512, 8 * KIB, COMPRESSIBLE),
+        Write("zstd", 16 * KIB + 512, 8 * KIB, COMPRESSIBLE),
+        PutObject("archive", "shared/large", 270_001),
+        CloneOf("coded@old", "coded-then"),
+        // It finds the changes since the release's backup in the release's index of changed blocks.
+        Backup("demo"),
+        Restore("demo", "demo-restored"),
     ],
 };

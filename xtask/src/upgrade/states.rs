@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
-use super::dev_cluster::DevCluster;
+use super::dev_cluster::{DevCluster, holds};
 use super::extents;
 use crate::cluster::wait_for;
 
@@ -23,6 +23,12 @@ pub(crate) enum State {
     Compressed(&'static str),
     /// Deduplication saves space on this disk.
     Deduplicated(&'static str),
+    /// This `disk` or `bucket` has erasure-coded data.
+    Coded(&'static str, &'static str),
+    /// Every node keeps metadata in a sorted file.
+    SortedFiles,
+    /// The limited key opens its part of this bucket, and not the rest.
+    LimitedKey(&'static str),
     /// The cluster has this many shards, and no split is in progress.
     Shards(usize),
     /// The cluster has this many pools, and each holds a container.
@@ -38,11 +44,19 @@ impl State {
             wait_for(|| cli.ask(&["disk", "show", disk]), is_saving)
         };
         let result = match self {
-            Self::DeadGrains | Self::DroppedGrains(_) => {
+            Self::DeadGrains | Self::DroppedGrains(_) | Self::SortedFiles => {
                 wait_for(|| self.check_files(data).map(|()| json!({})), |_| Some(()))
             }
             Self::Compressed(disk) => saves(disk, "compression_bytes"),
             Self::Deduplicated(disk) => saves(disk, "deduplication_bytes"),
+            Self::Coded(kind, name) => wait_for(
+                || cli.ask(&[kind, "show", name]),
+                |shown| (shown[kind]["coding"]["coded_bytes"].as_u64()? > 0).then_some(()),
+            ),
+            Self::LimitedKey(bucket) => {
+                let clients = &cluster.clients;
+                clients.s3_as(&clients.limited_key(), &["check_limits", bucket])
+            }
             Self::Shards(count) => wait_for(
                 || cli.ask(&["shard", "list"]),
                 |list| {
@@ -65,12 +79,20 @@ impl State {
     /// Whether the state shows in the files. Starting a cluster may change those, so such a state
     /// is checked with [`State::check_files`] before the start.
     pub(crate) fn is_in_files(self) -> bool {
-        matches!(self, Self::DeadGrains | Self::DroppedGrains(_))
+        matches!(
+            self,
+            Self::DeadGrains | Self::DroppedGrains(_) | Self::SortedFiles
+        )
     }
 
-    /// Fails unless the extent segments of each node below `data` show this state.
+    /// Fails unless the files of each node below `data` show this state.
     pub(crate) fn check_files(self, data: &Path) -> anyhow::Result<()> {
         for node in 1..=3 {
+            if matches!(self, Self::SortedFiles) {
+                let has_root = holds(&data.join(format!("node-{node}")), "HGSR")?;
+                ensure!(has_root, "node-{node} has no sorted file");
+                continue;
+            }
             let segments = extents::read(&data.join(format!("node-{node}/pool-0/extents")))?;
             let is_shown = segments.iter().any(|segment| match self {
                 Self::DeadGrains => segment.dead_grain_bytes > 0,
