@@ -9,8 +9,8 @@ use std::time::Duration;
 use hedgerow_pages::root::absence::{self, stop_refusal};
 use hedgerow_pages::root::stop_check::{StopCheck, StopObstacle, is_redundant, is_spread};
 use hedgerow_protocol::{
-    ClusterView, DiskEntry, DiskRecord, HealthReport, Liveness, NodeRecord, ReplicationReport,
-    Topology,
+    ClusterView, DiskEntry, DiskRecord, DiskState, HealthReport, Liveness, NodeRecord,
+    ReplicationReport, Topology,
 };
 
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT};
@@ -84,7 +84,9 @@ impl AdminService {
         if disks.iter().any(|disk| is_spread(&disk.policy)) {
             entries = self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries;
         }
-        let redundant = disks.iter().filter(|disk| is_redundant(&disk.policy));
+        // A deleted disk has the copies that its clones ask for, which may be fewer than its own.
+        let live = disks.iter().filter(|disk| disk.state == DiskState::Ready);
+        let redundant = live.filter(|disk| is_redundant(&disk.policy));
         let redundant = redundant.map(|disk| disk.disk).collect();
         let table = self.groups.directory().table();
         let groups = absence::groups(&table, None);
