@@ -252,7 +252,15 @@ impl AdminService {
             generation: disk.generation(),
             end_bytes: end,
         };
-        match self.command(done).await? {
+        // A delayed copy could end the cut during a second clearing under this attachment, and let the
+        // disk grow. So no second clearing begins until the outcome is known or the generation has risen.
+        let outcome = loop {
+            match self.command(done.clone()).await {
+                Err(_) if !disk.is_lost() => self.env.sleep(LOOK_PAUSE).await,
+                outcome => break outcome?,
+            }
+        };
+        match outcome {
             RootOutcome::Disk(record) => {
                 self.note_cleared(record.disk, record.size_bytes).await;
                 Ok(AdminReply::Disk(view(record, &self.exports().await)))

@@ -56,3 +56,33 @@ async fn nothing_is_cleared_of_another_disk_that_has_come_to_the_same_name() {
         assert_eq!(stage.with(|state| state.holder), None);
     }
 }
+
+/// The first end could arrive during a second clearing, and let the disk grow and be written.
+#[tokio::test(start_paused = true)]
+async fn no_second_clearing_begins_while_the_end_of_the_first_is_unanswered() {
+    let (stage, disk) = (Stage::set().await, demo());
+    let from_bytes = disk.size_bytes * 2;
+    let request = AdminRequest::ResizeSeenDisk {
+        disk: disk.disk,
+        from_bytes,
+        generation: disk.generation,
+        size_bytes: disk.size_bytes,
+    };
+    stage.with(|state| {
+        state.delays_cut_done = true;
+        state.resized = Some(RootOutcome::Resized {
+            disk,
+            cut_from_bytes: Some(from_bytes),
+        });
+    });
+    let mut admin = AdminService::new(stage.env.clone(), stage.rpc.clone(), stage.groups.clone());
+    admin.proxy = Some(stage.proxy.clone());
+    let (admin, principal) = (Arc::new(admin), hedgerow_protocol::Principal::local());
+    let mut commits = Vec::new();
+    for _ in 0..3 {
+        let reply = admin.reply(&principal, request.clone()).await;
+        assert!(matches!(reply, AdminReply::Working(_)), "{reply:?}");
+        commits.push(stage.with(|state| state.commits));
+    }
+    assert!(commits[0] > 0 && commits[2] == commits[0], "{commits:?}");
+}

@@ -50,6 +50,8 @@ pub(super) struct State {
     pub(super) barred: Vec<String>,
     /// Client reports are not answered, and have no effect.
     pub(super) loses_reports: bool,
+    /// The end of a shrink is not answered.
+    pub(super) delays_cut_done: bool,
     /// How often the list was requested.
     pub(super) lists: u32,
     /// So often the disk was attached.
@@ -84,6 +86,12 @@ impl State {
             RootRequest::Propose(commands)
                 if self.loses_reports
                     && matches!(commands[..], [RootCommand::ReportClients(_)]) =>
+            {
+                RootReply::Outcomes(Vec::new())
+            }
+            RootRequest::Propose(commands)
+                if self.delays_cut_done
+                    && matches!(commands[..], [RootCommand::CutDone { .. }]) =>
             {
                 RootReply::Outcomes(Vec::new())
             }
