@@ -186,6 +186,24 @@ async fn a_holder_keeps_its_disk_for_a_host_that_cannot_follow() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_disk_moves_once_if_two_nodes_want_it_for_the_same_host() {
+    let (cluster, [one, two, three], _store) = cluster_with_disk().await;
+    let mut sessions = vec![session(&two).await, session(&three).await];
+    for node in [&one, &two, &three] {
+        sessions.push(session_of(IDLE_HOST, node).await);
+    }
+    claim(&one).await.unwrap();
+    let later = async {
+        cluster.env.sleep(Duration::from_millis(300)).await;
+        check_path(HOST, &three).await;
+    };
+    join(check_path(HOST, &two), later).await;
+    let claims = [claim(&two).await, claim(&three).await];
+    let holder = claims.into_iter().position(|claim| claim.is_ok());
+    assert_eq!(holder, Some(0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hanging_write_does_not_hold_a_hand_over_up() {
     let (cluster, [one, two, _three], store) = cluster_with_disk().await;
     let _at_two = session(&two).await;

@@ -75,8 +75,10 @@ impl Volume {
     /// Takes the disk from its holder, or waits for the lease of one that does not answer.
     pub(super) async fn activate(&self) -> Result<(), BlockError> {
         self.stand_by(Duration::ZERO);
-        if self.attached().is_none() {
-            self.request_hand_over().await?;
+        if self.attached().is_none()
+            && let Some(holder) = self.holder_at_root().await?
+        {
+            self.request_hand_over(holder).await;
         }
         self.attach_for(true).await.map(drop)
     }
@@ -95,7 +97,11 @@ impl Volume {
         if !is_stranded || !may_request || self.check_keys().await.is_err() {
             return;
         }
-        if let Err(_) | Ok(Some(PathUse::InUse)) = self.request_hand_over().await {
+        // Another node may have got the disk for this host meanwhile. And without an answer of the
+        // root, this node could not attach the disk.
+        if self.holder_at_root().await != Ok(Some(holder))
+            || self.request_hand_over(holder).await == Some(PathUse::InUse)
+        {
             return;
         }
         (self.ports).hand_overs(|it| it.requested(self.env().now()));
@@ -121,23 +127,23 @@ impl Volume {
         stranded_by
     }
 
-    /// Returns the holder's answer, which is [`PathUse::InUse`] for a refusal. `None` if no other
-    /// port holds the disk, or the holder does not answer. Without an answer of the root it asks
-    /// nobody, since this node could not attach the disk.
-    async fn request_hand_over(&self) -> Result<Option<PathUse>, BlockError> {
-        // The last list may be older than the last hand-over.
+    /// The node of another port that holds the disk alone. The last list may be older than the last
+    /// hand-over, so the root is asked.
+    async fn holder_at_root(&self) -> Result<Option<NodeId>, BlockError> {
         let found = (self.env()).timeout(ATTACH_TIMEOUT, self.proxy.find(self.name()));
         let record = found.await.ok().and_then(Result::ok);
         let record = record.ok_or(BlockError::Unavailable)?;
         let record = record.filter(|record| !record.policy.clustered);
         let holder = record.and_then(|record| Some(record.attachments.first()?.session.node));
-        let Some(holder) = holder.filter(|holder| self.is_other_port(*holder)) else {
-            return Ok(None);
-        };
+        Ok(holder.filter(|holder| self.is_other_port(*holder)))
+    }
+
+    /// Returns the answer of `holder`, which is [`PathUse::InUse`] for a refusal.
+    async fn request_hand_over(&self, holder: NodeId) -> Option<PathUse> {
         let (client, disk) = (self.path_client(), (self.id(), self.name()));
         let (to, clients) = (self.node(), self.clients());
         let action = PathAction::HandOver { to, clients };
-        Ok(client.call(holder, disk, action, HAND_OVER_TIMEOUT).await)
+        client.call(holder, disk, action, HAND_OVER_TIMEOUT).await
     }
 
     /// Releases the disk for the node `to`, if that strands none of the hosts here.
