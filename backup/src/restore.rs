@@ -190,8 +190,11 @@ fn skip_warning(skipped: &[SkippedRange]) -> Option<String> {
 }
 
 /// `error`, with the news that the disk `name` could not be deleted.
-fn with_disk_left(error: BackupError, name: &str) -> BackupError {
-    let text = format!("; the incomplete disk {name} is left: delete it");
+fn with_disk_left(error: BackupError, name: &str, cause: &AdminError) -> BackupError {
+    let text = match cause.code {
+        hedgerow_admin::ErrorCode::Changed => format!("; {}", cause.message),
+        _ => format!("; the incomplete disk {name} is left: delete it"),
+    };
     match error {
         BackupError::Request(AdminError { code, message }) => {
             AdminError::new(code, message + &text).into()
@@ -290,10 +293,11 @@ impl Repository {
                         skipped,
                     })
                 }
-                (Err(error), Some(new)) if client.abandon_disk(new).await.is_err() => {
-                    Err(with_disk_left(error, &new.disk.name))
-                }
-                (Err(error), _) => Err(error),
+                (Err(error), Some(new)) => match client.abandon_disk(new).await {
+                    Ok(()) => Err(error),
+                    Err(cause) => Err(with_disk_left(error, &new.disk.name, &cause)),
+                },
+                (Err(error), None) => Err(error),
             }
         })
     }

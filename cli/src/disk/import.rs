@@ -197,8 +197,14 @@ async fn copy(session: &Session, source: &Arc<ImageSource>, disk: &Disk) -> anyh
 /// Deletes the disk, and says what became of it.
 async fn abandon(session: &Session, new: &IncompleteDisk) -> String {
     let (deleting, name) = (session.client.abandon_disk(new), &new.disk.name);
+    let deleting = async {
+        match deleting.await {
+            Err(kept) if kept.code == hedgerow_admin::ErrorCode::Changed => Ok(kept.message),
+            deleted => deleted.map(|()| format!("the incomplete disk {name} was deleted")),
+        }
+    };
     match session.wait("deleting the incomplete disk", deleting).await {
-        Ok(()) => format!("the incomplete disk {name} was deleted"),
+        Ok(outcome) => outcome,
         Err(_) => {
             let command = session.options.command_line(&format!("disk delete {name}"));
             format!("the disk {name} is incomplete: run `{command}`")

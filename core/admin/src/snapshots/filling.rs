@@ -179,12 +179,31 @@ impl AdminClient {
     /// Deletes the disk. It asks each node once, since the cluster's failure may be the reason.
     ///
     /// # Errors
-    /// No answer. The disk then stays, marked as incomplete.
+    /// No answer. The disk then stays, marked as incomplete. `Changed` if somebody has removed that
+    /// mark: the disk may be in use by now, and stays.
     pub async fn abandon_disk(&self, unfinished: &IncompleteDisk) -> Result<(), AdminError> {
         let disk = &unfinished.disk;
         if self.is_bucket(disk).await? {
             return self.delete_bucket_by_force(disk).await;
         }
-        self.delete_disk(disk).await.map(drop)
+        let found = match self.find_disk(&disk.name).await {
+            Err(error) if error.code == ErrorCode::NotFound => None,
+            found => Some(found?).filter(|found| found.id == disk.id),
+        };
+        match found {
+            // It was deleted, or it was renamed, which needs the mark removed.
+            None => Ok(()),
+            Some(found) if found.description.starts_with(INCOMPLETE_PREFIX) => {
+                self.delete_disk(disk).await.map(drop)
+            }
+            Some(_) => {
+                let name = &disk.name;
+                let message = format!(
+                    "the disk {name} is kept, since somebody has changed its description; it may \
+                     lack data"
+                );
+                Err(AdminError::new(ErrorCode::Changed, message))
+            }
+        }
     }
 }

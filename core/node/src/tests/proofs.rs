@@ -1,7 +1,6 @@
 //! A connection writes under an attachment only with a proof, and a node that is cut off lets it go.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -16,11 +15,12 @@ use super::stage::{Stage, demo};
 
 type Device = Arc<dyn BlockDevice>;
 
-/// A live machine, whose client program may have closed its socket, and may ignore pings.
+/// A live machine, whose client program may have closed its socket, and answers no pings.
 #[derive(Default)]
 struct Host {
     has_closed: bool,
-    ignores_pings: AtomicBool,
+    /// When it last proved itself.
+    answered: Mutex<Option<Instant>>,
 }
 
 impl PeerProbe for Host {
@@ -32,9 +32,9 @@ impl PeerProbe for Host {
         self.has_closed
     }
 
-    fn echo(&self, _since: Instant) -> Option<BoxFuture<'static, ()>> {
-        let ignores = self.ignores_pings.load(Ordering::Relaxed);
-        ignores.then(|| std::future::pending().boxed())
+    fn echo(&self, since: Instant) -> Option<BoxFuture<'static, ()>> {
+        let is_stale = *self.answered.lock().unwrap() < Some(since);
+        is_stale.then(|| std::future::pending().boxed())
     }
 }
 
@@ -120,18 +120,18 @@ async fn a_write_at_a_port_is_refused_as_busy_until_its_initiator_answers() {
     stage.list(&[demo()]);
     let catalog = stage.volumes().catalog(|_| true);
     catalog.refresh(None).await.unwrap();
-    let host = Arc::new(Host {
-        ignores_pings: true.into(),
-        ..Host::default()
-    });
+    let host = Arc::new(Host::default());
     let device = catalog.find("demo").unwrap().device;
     let device = device.for_host(host.clone()).unwrap();
     let write = || device.write_zeroes(0, 4096, true, OperationTag(1));
     device.read(0, 4096).await.unwrap();
     assert_eq!(write().await, Err(BlockError::Busy));
     assert_eq!(stage.with(|state| state.commits), 0);
-    host.ignores_pings.store(false, Ordering::Relaxed);
+    *host.answered.lock().unwrap() = Some(stage.env.now());
     write().await.unwrap();
+    stage.second().await;
+    let _successor = catalog.open("demo", "successor").await.unwrap();
+    assert_eq!(write().await, Err(BlockError::Busy));
 }
 
 #[tokio::test(start_paused = true)]

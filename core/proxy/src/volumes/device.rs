@@ -154,7 +154,7 @@ impl PendingWrite {
                 Some(Box::pin(proof.enter(volume, disk, host)))
             }
             Binding::Port if !active(Mutant::IscsiEntersWithoutEcho) => {
-                let echo = host?.echo(volume.adopted_at())?;
+                let echo = host?.echo(volume.changed_hands_at())?;
                 Some(Box::pin(async move {
                     let answered = volume.env().timeout(ECHO_TIMEOUT, echo).await;
                     answered.map_err(|_| BlockError::Busy)
@@ -176,7 +176,7 @@ impl PendingWrite {
                 _ => return Err(BlockError::Cancelled),
             }
             volume.env().sleep(HOST_POLL).await;
-            if !volume.holds(disk) && state() == PeerState::Alive {
+            if state() == PeerState::Alive && (!volume.holds(disk) || self.prove(disk).is_some()) {
                 return Err(BlockError::Unavailable);
             }
         }

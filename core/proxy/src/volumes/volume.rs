@@ -51,8 +51,8 @@ struct State {
     idle_sweeps: u32,
     withdrawn: bool,
     warned_full: Option<Instant>,
-    /// When the newest attachment was taken into use.
-    adopted_at: Instant,
+    /// When the newest attachment was taken into use, or the newest session began.
+    changed_hands_at: Instant,
     /// Hosts were let go since the root last answered.
     refuses_sessions: bool,
 }
@@ -142,7 +142,7 @@ impl Volume {
                 idle_sweeps: 0,
                 withdrawn: false,
                 warned_full: None,
-                adopted_at: Instant::default(),
+                changed_hands_at: Instant::default(),
                 refuses_sessions: false,
             }),
             attaching: tokio::sync::Mutex::new(()),
@@ -232,6 +232,7 @@ impl Volume {
             let is_first = state.clients.with_sessions().next().is_none();
             self.takeover.opened(self.env().now(), is_first);
             state.clients.enter(client);
+            state.changed_hands_at = self.env().now();
             state.idle_sweeps = 0;
             Ok(())
         })?;
@@ -468,9 +469,10 @@ impl Volume {
         self.with(|state| state.bars.has_ousted())
     }
 
-    /// When the newest attachment was taken into use. The bars of a revert are known by then.
-    pub(super) fn adopted_at(&self) -> Instant {
-        self.with(|state| state.adopted_at)
+    /// When a successor may last have appeared: at another node before the newest attachment, or here
+    /// with the newest session. The bars of a revert are known by then.
+    pub(super) fn changed_hands_at(&self) -> Instant {
+        self.with(|state| state.changed_hands_at)
     }
 
     /// Refuses new sessions of iSCSI and NBD until the next list.
@@ -513,7 +515,7 @@ impl Volume {
             disk.own();
             // Before any write can find the attachment.
             self.holders.attached(disk);
-            (state.attached, state.adopted_at) = (Some(disk.clone()), self.env().now());
+            (state.attached, state.changed_hands_at) = (Some(disk.clone()), self.env().now());
         });
         (self.ports).attached(self.node(), disk.record().policy.clustered);
     }

@@ -1,11 +1,16 @@
 //! [`Echo`]: the proof that an initiator still uses its session, which a device demands before the
-//! session writes under a new attachment (docs/protocol/late-writes.md).
+//! session writes under a new attachment or beside a newer session (docs/protocol/late-writes.md).
 //!
 //! TCP keeps its order, so every abort that the initiator sent before its answer has been read.
+
+use std::collections::VecDeque;
 
 use hedgerow_env::Instant;
 
 use crate::codec::{HEADER_BYTES, request};
+
+/// Each login to the disk may ask for a ping. Beyond so many, the newest is forgotten for the next.
+const PINGS_MAX: usize = 8;
 
 /// A NOP-In that is not answered yet.
 #[derive(Debug, Clone, Copy)]
@@ -18,7 +23,8 @@ struct Ping {
 
 #[derive(Debug)]
 pub(super) struct Echo {
-    ping: Option<Ping>,
+    /// Oldest first.
+    pings: VecDeque<Ping>,
     /// The initiator has answered something that was sent then or later.
     answered: Instant,
 }
@@ -27,7 +33,7 @@ impl Echo {
     /// For a connection that was accepted at `accepted`. Its login is the first proof.
     pub(super) fn new(accepted: Instant) -> Self {
         Self {
-            ping: None,
+            pings: VecDeque::new(),
             answered: accepted,
         }
     }
@@ -38,11 +44,12 @@ impl Echo {
 
     /// Whether a proof from `since` on needs another ping.
     pub(super) fn needs_ping(&self, since: Instant) -> bool {
-        self.ping.map_or(self.answered, |ping| ping.sent) < since
+        self.pings.back().map_or(self.answered, |ping| ping.sent) < since
     }
 
     pub(super) fn sent(&mut self, transfer: u32, status_sn: u32, now: Instant) {
-        self.ping = Some(Ping {
+        self.pings.truncate(PINGS_MAX - 1);
+        self.pings.push_back(Ping {
             transfer,
             status_sn,
             sent: now,
@@ -53,12 +60,13 @@ impl Echo {
     /// ExpStatSN acknowledges a later response, such as the BUSY of a write that waited (RFC 7143 4.2.2.2).
     pub(super) fn received(&mut self, opcode: u8, header: &[u8; HEADER_BYTES]) {
         let word = |at: usize| u32::from_be_bytes(std::array::from_fn(|byte| header[at + byte]));
-        let is_answered = |ping: &mut Ping| {
+        let is_answered = |ping: &Ping| {
             let is_echo = opcode == request::NOP_OUT && word(20) == ping.transfer;
             is_echo || word(28).wrapping_sub(ping.status_sn).cast_signed() > 0
         };
-        if let Some(ping) = self.ping.take_if(is_answered) {
-            self.answered = ping.sent;
+        if let Some(newest) = self.pings.iter().rposition(is_answered) {
+            self.answered = self.pings[newest].sent;
+            self.pings.drain(..=newest);
         }
     }
 }

@@ -159,3 +159,19 @@ async fn a_delayed_shrink_zeroes_nothing_of_a_disk_that_has_grown_again() {
         .await;
     assert_eq!(host.read(BORDER, 1).await, [2], "{late:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_import_never_deletes_a_disk_that_was_taken_into_use() {
+    let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    let stalled = begin_import(&admin, false).await;
+    let change = DiskChange {
+        description: Some("web server".into()),
+        ..DiskChange::default()
+    };
+    let seen = admin.show_disk("img").await.unwrap();
+    admin.change_disk(&seen, change).await.unwrap();
+    write(&admin, &stalled.disk, 0, &[2]).await;
+    assert_eq!(code(admin.abandon_disk(&stalled).await), ErrorCode::Changed);
+    assert_eq!(first_block(&admin).await, [2]);
+}
