@@ -148,7 +148,7 @@ async fn a_queued_write_is_cancelled_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_queued_write_outlives_its_attachment_unless_another_node_had_the_disk() {
-    for (foreign_grants, expected) in [(0, Ok(())), (4, Err(BlockError::Unavailable))] {
+    for (foreign_grants, expected) in [(0, Ok(())), (4, Err(BlockError::OutcomeUnknown))] {
         let (stage, [device, _other]) = limited().await;
         queue_reads(&stage, &*device, 50).await;
         let fence = async {
