@@ -4,6 +4,7 @@
 //! hide a restart; every read is compared with a model; the first error or mismatch ends the load.
 //! Does not: overlap operations. One is in flight at a time, so the model is exact.
 
+use std::ops::Range;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -23,6 +24,9 @@ const BLOCKS: usize = REGION_BYTES / BLOCK_BYTES;
 const RUN_BLOCKS_MAX: usize = 64;
 /// Discards are aligned to this many blocks, since qemu may drop the unaligned ends of one.
 const DISCARD_BLOCKS: usize = 16;
+/// The reply to an NFS read of this length is one packet. libnfs before 5.0.3 keeps the part of a
+/// reply that it has received when its connection breaks, and joins it to the next reply.
+const NFS_READ_BYTES: usize = 1024;
 /// An operation may wait for a restart, a reconnect with backoff and an election.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(180);
 /// Between operations, so that the nodes have processor time left to start and to catch up.
@@ -42,8 +46,7 @@ struct Shared {
     operations: AtomicU64,
     /// The slowest operation since somebody last asked.
     longest_ms: AtomicU64,
-    /// qemu ignores discards over NFS, so zeros are written instead.
-    writes_zeros: bool,
+    is_nfs: bool,
 }
 
 /// What a load without errors leaves.
@@ -61,7 +64,7 @@ impl Load {
         let mut command = Command::new("qemu-io");
         let qemu = Background::start_talking("qemu-io", command.args(["-f", "raw", url]))?;
         let shared = Arc::new(Shared {
-            writes_zeros: url.starts_with("nfs:"),
+            is_nfs: url.starts_with("nfs:"),
             ..Shared::default()
         });
         let own = Arc::clone(&shared);
@@ -119,18 +122,10 @@ fn drive(mut qemu: Background, seed: u64, shared: &Shared) -> anyhow::Result<Out
         if shared.paused.load(Relaxed) {
             continue;
         }
-        let mut command = model.next(seed << 32 | operations);
-        if shared.writes_zeros {
-            command = command.replace("discard", "write -P 0");
-        }
+        let operation = model.next(seed << 32 | operations);
         let began = Instant::now();
-        qemu.say(&command)?;
-        loop {
-            let line = qemu.wait_line("", OPERATION_TIMEOUT);
-            let done = is_done(&line.context(command.clone())?);
-            if done.with_context(|| format!("{command}{}", qemu.tail()))? {
-                break;
-            }
+        for command in operation.commands(shared.is_nfs) {
+            run(&mut qemu, &command)?;
         }
         longest = longest.max(began.elapsed());
         let took_ms = u64::try_from(began.elapsed().as_millis())?;
@@ -149,18 +144,49 @@ fn drive(mut qemu: Background, seed: u64, shared: &Shared) -> anyhow::Result<Out
     })
 }
 
+fn run(qemu: &mut Background, command: &str) -> anyhow::Result<()> {
+    qemu.say(command)?;
+    loop {
+        let line = qemu.wait_line("", OPERATION_TIMEOUT);
+        match is_done(&line.context(command.to_owned())?) {
+            Ok(true) => return Ok(()),
+            Ok(false) => {}
+            Err(error) => bail!("{command}: {error}{}", qemu.tail()),
+        }
+    }
+}
+
 /// Whether this line of qemu-io's output is the last one of a successful command.
 fn is_done(line: &str) -> anyhow::Result<bool> {
     ensure!(!line.contains("failed"), "{line}");
     Ok(line.contains(" ops; "))
 }
 
+struct Operation {
+    /// A command of qemu-io, without its offset and length.
+    verb: String,
+    bytes: Range<usize>,
+}
+
+impl Operation {
+    fn commands(&self, is_nfs: bool) -> Vec<String> {
+        let (verb, length) = match self.verb.as_str() {
+            // qemu ignores discards over NFS.
+            "discard" if is_nfs => ("write -P 0", self.bytes.len()),
+            verb if is_nfs && verb.starts_with("read") => (verb, NFS_READ_BYTES),
+            verb => (verb, self.bytes.len()),
+        };
+        let offsets = self.bytes.clone().step_by(length);
+        offsets.map(|at| format!("{verb} {at} {length}")).collect()
+    }
+}
+
 /// The byte that fills each block.
 struct Model([u8; BLOCKS]);
 
 impl Model {
-    /// Draws a qemu-io command from `seed`, and applies it to the model.
-    fn next(&mut self, seed: u64) -> String {
+    /// Draws an operation from `seed`, and applies it to the model.
+    fn next(&mut self, seed: u64) -> Operation {
         let [kind, byte, length, low, high] = noise(seed, 16)[11..] else {
             unreachable!("five bytes were asked for");
         };
@@ -184,7 +210,8 @@ impl Model {
                 (format!("read -P {byte}"), first, same.count())
             }
         };
-        format!("{verb} {} {}", first * BLOCK_BYTES, count * BLOCK_BYTES)
+        let bytes = first * BLOCK_BYTES..(first + count) * BLOCK_BYTES;
+        Operation { verb, bytes }
     }
 }
 
@@ -201,9 +228,17 @@ mod tests {
     }
 
     #[test]
+    fn a_read_over_nfs_checks_all_its_bytes_in_small_requests() {
+        let (verb, bytes) = ("read -P 7".to_owned(), 4096..8192);
+        let expected = [4096, 5120, 6144, 7168].map(|at| format!("read -P 7 {at} 1024"));
+        assert_eq!(Operation { verb, bytes }.commands(true), expected);
+    }
+
+    #[test]
     fn the_load_mixes_its_commands_and_most_reads_expect_written_data() {
         let mut model = Model([0; BLOCKS]);
-        let commands: Vec<String> = (0..1000).map(|seed| model.next(1 << 32 | seed)).collect();
+        let draw = |seed| model.next(1 << 32 | seed).commands(false);
+        let commands: Vec<String> = (0..1000).flat_map(draw).collect();
         let count = |start| {
             commands
                 .iter()
