@@ -151,6 +151,21 @@ pub trait Disk: Send + Sync {
 pub trait File: Send + Sync {
     /// Reads `length` bytes at `offset`; fewer only where the file ends.
     fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'static, Result<Bytes, DiskError>>;
+    /// As [`File::read_at`], but returns what the drive has, which can differ from the page cache.
+    /// It adds nothing to that cache. Writes that are only in the cache reach the drive first,
+    /// without becoming durable. A file that wraps another must pass this on.
+    fn read_uncached(
+        &self,
+        offset: u64,
+        length: usize,
+    ) -> BoxFuture<'static, Result<Bytes, DiskError>> {
+        self.read_at(offset, length)
+    }
+    /// Drops the clean pages that overlap this range from the page cache, so that the next read
+    /// comes from the drive. It is a hint, and cannot fail.
+    fn evict(&self, _offset: u64, _length: usize) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
     /// Writes all parts, one after the other, from `offset` on. The file grows as needed.
     fn write_at(&self, offset: u64, parts: Vec<Bytes>)
     -> BoxFuture<'static, Result<(), DiskError>>;
@@ -178,6 +193,10 @@ pub trait File: Send + Sync {
 pub trait BlockingFile: Send + Sync + std::fmt::Debug {
     /// Fills `buffer` from `offset`; reading past the end is an error.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
+    /// As [`BlockingFile::read_at`], but from the drive: see [`File::read_uncached`].
+    fn read_uncached(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        self.read_at(offset, buffer)
+    }
     /// Writes all of `data` at `offset`.
     fn write_at(&self, offset: u64, data: &[u8]) -> Result<(), DiskError>;
     /// As [`File::sync`].
