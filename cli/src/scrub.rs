@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use anyhow::bail;
 use clap::Args;
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{Scrub, ScrubCounts, ScrubState, ScrubbedPool};
+use hedgerow_admin::{Scrub, ScrubCounts, ScrubState, ScrubbedMetadata, ScrubbedPool};
 use hedgerow_env::ByteCount;
 
 use crate::client::Session;
@@ -29,7 +29,7 @@ pub(crate) struct ScrubOptions {
     status: bool,
 }
 
-/// Starts or shows a scrub. Fails if damage remains or a pool was not checked.
+/// Starts or shows a scrub. Fails if damage remains, or a pool or a node's metadata was not checked.
 #[inline(never)]
 pub(crate) fn run(
     session: &Session,
@@ -67,9 +67,17 @@ pub(crate) fn run(
         if options.status && !has_begun(&scrub) {
             return Ok(());
         }
-        match (scrub.counts.unrepaired, scrub.not_checked) {
+        let of_metadata: u64 = scrub.metadata.iter().map(|it| it.unrepaired).sum();
+        match (
+            scrub.counts.unrepaired,
+            scrub.not_checked + scrub.metadata_not_checked,
+        ) {
             (0, 0) => Ok(()),
             (0, _) => bail!("the scrub is incomplete: {}", not_checked(&scrub)),
+            (unrepaired, _) if of_metadata > 0 => bail!(
+                "damaged copies that could not be repaired: {unrepaired}, {of_metadata} of them of \
+                 metadata. Stop no node, and see `hedgerow status`"
+            ),
             (unrepaired, _) => bail!(
                 "damaged copies that could not be repaired: {unrepaired}. No sound copy could be \
                  fetched or stored; the repair is retried in the background"
@@ -86,6 +94,9 @@ fn not_checked(scrub: &Scrub) -> String {
     let pools = scrub.pools.iter();
     let pools = pools.filter(|pool| pool.state == ScrubState::NotChecked);
     let mut nodes: Vec<String> = pools.map(|pool| printable(&pool.node)).collect();
+    let metadata = scrub.metadata.iter().filter(|it| it.reason.is_some());
+    nodes.extend(metadata.map(|it| printable(&it.node)));
+    nodes.sort();
     nodes.dedup();
     format!("not everything on {} was checked", nodes.join(", "))
 }
@@ -118,14 +129,33 @@ fn text(scrub: &Scrub) -> String {
         Right("UNREPAIRED", 11),
     ];
     let table = render::table(columns, scrub.pools.iter().map(row));
-    let warnings: Vec<String> = scrub.pools.iter().flat_map(warnings).collect();
+    let mut warnings: Vec<String> = scrub.pools.iter().flat_map(warnings).collect();
+    warnings.extend(
+        scrub
+            .metadata
+            .iter()
+            .flat_map(|it| metadata_warnings(it, scrub)),
+    );
+    let columns = [
+        Left("NODE", 9),
+        Left("METADATA", 11),
+        Right("CHECKED", 10),
+        Right("REPLICAS", 9),
+        Right("DAMAGED", 8),
+        Right("REPAIRED", 9),
+        Right("UNREPAIRED", 11),
+    ];
+    let metadata = render::table(columns, scrub.metadata.iter().map(metadata_row));
     let started = scrub.pools.iter().filter_map(|pool| pool.started.as_ref());
     let summary = match (started.min(), scrub.running) {
         (None, _) => "no scrub to report".to_owned(),
         (Some(_), true) => progress(&scrub.counts),
         (Some(started), false) => format!("scrub of {started}: {}", findings(&scrub.counts)),
     };
-    format!("{table}\n{}\n{summary}", render::warnings(&warnings))
+    format!(
+        "{table}\n\n{metadata}\n{}\n{summary}",
+        render::warnings(&warnings)
+    )
 }
 
 fn row(pool: &ScrubbedPool) -> [String; 8] {
@@ -152,4 +182,32 @@ fn warnings(pool: &ScrubbedPool) -> Vec<String> {
     let blobs = pool.unrepaired_blobs.iter();
     let blobs = blobs.map(|blob| format!("{place} still has a damaged copy of {blob}"));
     reason.chain(blobs).collect()
+}
+
+fn metadata_row(metadata: &ScrubbedMetadata) -> [String; 7] {
+    let figure = |text: String| metadata.reason.as_ref().map_or(text, |_| "-".into());
+    [
+        metadata.node.clone(),
+        render::word(metadata.state).replace('_', " "),
+        figure(ByteCount(metadata.bytes_checked).to_string()),
+        figure(metadata.replicas_checked.to_string()),
+        figure(metadata.damaged.to_string()),
+        figure(metadata.repaired.to_string()),
+        figure(metadata.unrepaired.to_string()),
+    ]
+}
+
+/// Leaves out a reason that the node's pools have given already.
+fn metadata_warnings(metadata: &ScrubbedMetadata, scrub: &Scrub) -> Vec<String> {
+    let node = &metadata.node;
+    let is_same =
+        |pool: &ScrubbedPool| pool.node_id == metadata.node_id && pool.reason == metadata.reason;
+    let reason = metadata
+        .reason
+        .iter()
+        .filter(|_| !scrub.pools.iter().any(is_same));
+    let reason = reason.map(|reason| format!("the metadata of {node} was not checked: {reason}"));
+    let parts = metadata.unrepaired_parts.iter();
+    let parts = parts.map(|part| format!("{part} on {node} is still damaged, or does not run"));
+    reason.chain(parts).collect()
 }

@@ -17,6 +17,7 @@ mod codec;
 pub mod descriptors;
 mod direct;
 mod extent;
+mod file_check;
 mod grains;
 mod incarnation;
 mod index;
@@ -36,15 +37,18 @@ mod store_config;
 mod store_lookup;
 mod store_open;
 mod store_read;
+mod structures;
 pub mod superblock;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod thread_shares;
+mod uncached_file;
 pub mod verified;
 mod verify;
 
 pub use aligned_file::AlignedFile;
 pub use extent::ExtentConfig;
+pub use file_check::{Checked, Finding};
 pub use incarnation::Incarnation;
 pub use index::cache::Cache as MemoryCache;
 pub use journal::{
@@ -61,6 +65,7 @@ pub use store::{
 pub use store_config::StoreConfig;
 pub use store_open::Recovery;
 pub use store_read::ChooseRanges;
+pub use structures::{StructureCursor, StructureReport};
 pub use superblock::{
     JournalGeometry, PeerKnowledge, Superblock, SuperblockContent, SuperblockError,
 };

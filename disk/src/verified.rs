@@ -16,7 +16,7 @@
 //! Invariants: the pages file is written only with pages that the log holds durably; opening reads
 //! the table and the log, never all pages; an invalid log frame is *torn* only when no later frame
 //! of its generation exists, else the file is damaged; after a failed sync every call fails.
-//! Does not: cache pages (redb does), or repair them (a replica does, from a peer).
+//! Does not: cache pages (redb does), or repair a page that the page cache has lost too (a replica does, from a peer).
 //! Layout: `docs/format/verified.md`.
 
 mod file;
@@ -24,7 +24,7 @@ mod format;
 mod reserve;
 mod state;
 
-pub use file::{VerifiedFile, file_paths};
+pub use file::{ScrubCursor, VerifiedFile, file_paths};
 pub use reserve::Reserve;
 
 /// Bytes of a page.

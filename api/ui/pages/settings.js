@@ -67,6 +67,12 @@ function scrubResult(scrub) {
   const started = scrub.pools.flatMap((pool) => pool.started ?? []).sort()[0];
   if (!started) return html`<${Empty} icon="search" title="No scrub has been requested" />`;
   const skipped = scrub.pools.filter(({ state }) => state === "not_checked");
+  const skippedMetadata = scrub.metadata.filter(
+    ({ node, reason }) =>
+      reason && !skipped.some((pool) => pool.node === node && pool.reason === reason),
+  );
+  const replicas = scrub.metadata.reduce((sum, node) => sum + node.replicas_checked, 0);
+  const metadataBytes = scrub.metadata.reduce((sum, node) => sum + node.bytes_checked, 0);
   const lost = plural(scrub.unrepaired, "damaged copy", "damaged copies");
   return html`
     ${
@@ -78,11 +84,16 @@ function scrubResult(scrub) {
     <${Facts} rows=${[
       [scrub.running ? "Running, started" : "Last started", html`<${Ago} time=${started} />`],
       ["Checked", `${plural(scrub.blobs_checked, "blob")}, ${bytes(scrub.bytes_checked)}`],
+      ["Metadata checked", `${plural(replicas, "replica")}, ${bytes(metadataBytes)}`],
       ["Damaged", count(scrub.damaged)],
       ["Repaired", count(scrub.repaired)],
       skipped.length > 0 && [
         "Not checked",
         skipped.map((pool) => html`<div>${pool.node}: ${pool.reason}</div>`),
+      ],
+      skippedMetadata.length > 0 && [
+        "Metadata not checked",
+        skippedMetadata.map(({ node, reason }) => html`<div>${node}: ${reason}</div>`),
       ],
     ]} />
   `;

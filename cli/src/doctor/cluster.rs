@@ -136,6 +136,9 @@ fn cure(kind: AlertKind) -> &'static str {
     match kind {
         K::NoQuorum | K::NodeDown => "start the nodes that are down, or replace them",
         K::ReplicaLagging => "check the network to that node, its load and its first pool",
+        K::ReplicaDamaged => {
+            "do what the message says, and check the drive of the node's first pool"
+        }
         K::MtuMismatch => "compare `ip link` on the nodes, and test with `ping -M do -s SIZE`",
         K::DriveHung => "see the node's kernel log; `hedgerow pool --help` replaces a drive",
         K::DriveFailing => "drain its pool and replace the drive: `hedgerow pool --help`",
@@ -153,6 +156,7 @@ fn cure(kind: AlertKind) -> &'static str {
         K::SnapshotsRefused => "delete snapshots, or raise the tenant's quota",
         K::DataUnavailable => "start the nodes that hold it; `hedgerow disk damage` lists it",
         K::DataLost => "restore or delete what `hedgerow disk damage --snapshots` lists",
+        K::WritesMissing => "check or restore the disk; then `hedgerow disk damage DISK --dismiss`",
         K::UnderReplicated => "wait if `hedgerow status` shows a rebuild; else start or add a node",
         K::Damaged => "repair is automatic; check the drive, and run `hedgerow scrub`",
         K::EventsUndelivered => "`hedgerow bucket notify list BUCKET` says why delivery fails",

@@ -93,4 +93,10 @@ alert_kinds! {
     EventsUndelivered = "events_undelivered", "notifications.md#when-a-destination-is-down";
     /// A drive predicts its own failure.
     DriveFailing = "drive_failing", "drives.md#a-drive-that-predicts-its-failure";
+    /// A metadata replica is damaged; critical if its group has no majority because of that.
+    ReplicaDamaged = "replica_damaged", "recovery.md#metadata-replicas-are-damaged";
+    /// A background job on a disk keeps skipping unreadable data, or failing.
+    JobStalled = "job_stalled", "recovery.md#jobs-and-unreadable-data";
+    /// A disk may lack writes that were acknowledged.
+    WritesMissing = "writes_missing", "recovery.md#a-lost-or-corrupt-write-log";
 }

@@ -17,7 +17,7 @@ use crate::{Alert, AlertKind, ClusterStatus, Health, Severity};
 #[non_exhaustive]
 pub struct DiskCondition {
     /// `key`, `recovery`, `space`, `metadata`, `write_quorum`, `read`, `attach`, `held`, `slow`,
-    /// `bucket_key` or `events`.
+    /// `bucket_key` or `events`; or `job` for a background job that cannot finish.
     pub cause: String,
     /// What it makes of the disk's health.
     pub health: Health,
@@ -33,7 +33,10 @@ impl DiskCondition {
         let condition = Condition::attached_to(fields)?;
         Some(Self {
             cause: condition.cause.name().into(),
-            health: health(condition.is_critical),
+            health: match condition.cause {
+                ConditionCause::JOB => Health::Ok,
+                _ => health(condition.is_critical),
+            },
             seconds: condition.seconds,
             message: message(&condition),
         })
@@ -57,7 +60,7 @@ const fn explain(condition: &Condition) -> (&'static str, &'static str) {
         ConditionCause::RECOVERY => (
             "I/O waits for the replay of a write log, or the recovery of staged writes",
             "start the nodes that hold them or make room there, or remove those that are lost \
-             for good",
+             for good. If no copy is intact, see `hedgerow disk damage`",
         ),
         ConditionCause::SPACE => (
             "writes find no space",
@@ -88,9 +91,20 @@ const fn explain(condition: &Condition) -> (&'static str, &'static str) {
             "a request does not end",
             "`hedgerow why DISK` shows what it waits for",
         ),
+        _ => explain_other(condition),
+    }
+}
+
+/// The same for the causes that are not a step of a host's request.
+const fn explain_other(condition: &Condition) -> (&'static str, &'static str) {
+    match condition.cause {
         ConditionCause::REPLICA_LAG => (
             "a metadata replica lags",
             "check that node's network, load and first pool, and stop no other node meanwhile",
+        ),
+        ConditionCause::REPLICA_DAMAGED => (
+            "a metadata replica is damaged",
+            "check the drive of that node's first pool, and stop no other node meanwhile",
         ),
         ConditionCause::MTU => (
             "large packets are lost while small ones pass",
@@ -115,6 +129,16 @@ const fn explain(condition: &Condition) -> (&'static str, &'static str) {
             },
             "check the receiver with `hedgerow destination test`, correct it with `hedgerow \
              destination set`, or remove the bucket's rules with `hedgerow bucket notify remove`",
+        ),
+        ConditionCause::WRITES_MISSING => (
+            "acknowledged writes may be missing, and their blocks read as they did before",
+            "restart its hosts, check it as after a power loss or restore it, and then run \
+             `hedgerow disk damage DISK --dismiss`",
+        ),
+        ConditionCause::JOB => (
+            "a background job cannot finish",
+            "it is retried. If `hedgerow disk damage` lists data, start its nodes, overwrite it or \
+             accept its loss",
         ),
         _ => ("hosts wait or fail", "see the node's log"),
     }
@@ -149,12 +173,28 @@ fn alert(condition: &Condition) -> Alert {
             let text = format!("bucket {bucket}: {text}");
             (AlertKind::EventsUndelivered, bucket.as_str(), text)
         }
+        (Some((_, disk)), ConditionCause::WRITES_MISSING) => {
+            let text = format!(
+                "disk {disk}: {}",
+                text.replace("damage DISK", &format!("damage {disk}"))
+            );
+            (AlertKind::WritesMissing, disk.as_str(), text)
+        }
+        (Some((_, disk)), ConditionCause::JOB) => {
+            let text = format!("disk {disk}: {text}");
+            (AlertKind::JobStalled, disk.as_str(), text)
+        }
         (Some((_, disk)), _) => {
             let text = format!("disk {disk}: {text}");
             (AlertKind::IoBlocked, disk.as_str(), text)
         }
         (None, ConditionCause::KEY) => (AlertKind::KeyUnavailable, node, text),
         (None, ConditionCause::REPLICA_LAG) => (AlertKind::ReplicaLagging, node, text),
+        // The detail of a stopped group has its own cure.
+        (None, ConditionCause::REPLICA_DAMAGED) if condition.is_critical => {
+            (AlertKind::ReplicaDamaged, node, condition.detail.clone())
+        }
+        (None, ConditionCause::REPLICA_DAMAGED) => (AlertKind::ReplicaDamaged, node, text),
         (None, ConditionCause::MTU) => (AlertKind::MtuMismatch, node, text),
         (None, ConditionCause::DRIVE_HUNG) => (AlertKind::DriveHung, node, text),
         (None, ConditionCause::DRIVE_FAILING) => {
@@ -188,8 +228,8 @@ pub(crate) fn apply(conditions: &ClusterConditions, status: &mut ClusterStatus) 
 /// The alerts that [`apply`] has given `status`. Its other figures do not show their causes.
 pub(crate) fn alerts(status: &ClusterStatus) -> impl Iterator<Item = &Alert> {
     use AlertKind::{
-        DriveFailing, DriveHung, EventsUndelivered, IoBlocked, KeyUnavailable, MtuMismatch,
-        ReplicaLagging,
+        DriveFailing, DriveHung, EventsUndelivered, IoBlocked, JobStalled, KeyUnavailable,
+        MtuMismatch, ReplicaLagging,
     };
     let alerts = status.alerts.iter();
     alerts.filter(|alert| {
@@ -198,17 +238,25 @@ pub(crate) fn alerts(status: &ClusterStatus) -> impl Iterator<Item = &Alert> {
             IoBlocked
                 | KeyUnavailable
                 | ReplicaLagging
+                | AlertKind::ReplicaDamaged
                 | MtuMismatch
                 | DriveHung
                 | DriveFailing
                 | EventsUndelivered
+                | JobStalled
+                | AlertKind::WritesMissing
         )
     })
 }
 
-/// A finding for each of those alerts, but only for the worst few about disks, events and drives.
+/// A finding for each of those alerts, but only for the worst few about disks, events, drives and jobs.
 pub(crate) fn findings(status: &ClusterStatus) -> Vec<(Health, String)> {
-    const COUNTED: [(AlertKind, &str, &str); 3] = [
+    const COUNTED: [(AlertKind, &str, &str); 5] = [
+        (
+            AlertKind::WritesMissing,
+            "writes may be missing from",
+            "more disk",
+        ),
         (AlertKind::IoBlocked, "hosts wait for", "more disk"),
         (
             AlertKind::EventsUndelivered,
@@ -220,10 +268,11 @@ pub(crate) fn findings(status: &ClusterStatus) -> Vec<(Health, String)> {
             "failure is predicted by",
             "more drive",
         ),
+        (AlertKind::JobStalled, "jobs are stalled on", "more disk"),
     ];
     let health = |alert: &Alert| match alert.kind {
         // No copy is missing yet, and no host waits.
-        AlertKind::DriveFailing => Health::Ok,
+        AlertKind::DriveFailing | AlertKind::WritesMissing | AlertKind::JobStalled => Health::Ok,
         _ => health(alert.severity == Severity::Critical),
     };
     let finding = |alert: &Alert| (health(alert), alert.message.clone());

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use hedgerow_env::Instant;
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, NodeScrub, PoolScrub, ScrubAction, ScrubAnswer, ScrubProgress,
+    AdminReply, AdminRequest, MetadataScrub, NodeScrub, PoolScrub, ScrubAction, ScrubAnswer,
+    ScrubProgress,
 };
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -21,6 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// How often a start is sent while some node that is up has not answered it.
 const START_ATTEMPTS: usize = 3;
+const TOO_OLD: &str = "the node's version is too old for this";
 
 /// How far the scrub of a pool is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
@@ -45,7 +47,7 @@ pub struct ScrubCounts {
     pub blobs_checked: u64,
     /// Their bytes, as stored.
     pub bytes_checked: u64,
-    /// Copies found damaged.
+    /// Copies found damaged, of blobs and of metadata.
     pub damaged: u64,
     /// Of those, the repaired ones.
     pub repaired: u64,
@@ -77,6 +79,33 @@ pub struct ScrubbedPool {
     pub unrepaired_blobs: Vec<String>,
 }
 
+/// The scrub of one node's metadata replicas. Their damage also counts in the node's first pool, whose journal
+/// has their logs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct ScrubbedMetadata {
+    /// The node's name.
+    pub node: String,
+    /// The node's id, in hexadecimal.
+    pub node_id: String,
+    /// How far it is.
+    pub state: ScrubState,
+    /// Why it was not checked.
+    pub reason: Option<String>,
+    /// Replicas checked.
+    pub replicas_checked: u64,
+    /// Bytes read from the drive.
+    pub bytes_checked: u64,
+    /// Replicas found damaged; on a node without the role `hblock`, also structures of its first pool.
+    pub damaged: u64,
+    /// Of those, the repaired ones.
+    pub repaired: u64,
+    /// Of those, the ones that could not be repaired.
+    pub unrepaired: u64,
+    /// The first few of those.
+    pub unrepaired_parts: Vec<String>,
+}
+
 /// A scrub of the cluster, or of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
@@ -90,6 +119,10 @@ pub struct Scrub {
     pub counts: ScrubCounts,
     /// By node name.
     pub pools: Vec<ScrubbedPool>,
+    /// Entries of `metadata` that were not checked.
+    pub metadata_not_checked: usize,
+    /// By node name.
+    pub metadata: Vec<ScrubbedMetadata>,
 }
 
 /// A scrub that this client has started.
@@ -143,7 +176,14 @@ fn state_of(pool: &PoolScrub) -> ScrubState {
 impl Scrub {
     /// `forgotten` is the reason for a pool that knows of no such scrub.
     fn of<'a>(nodes: impl Iterator<Item = &'a NodeScrub>, forgotten: &str) -> Self {
-        let pools: Vec<ScrubbedPool> = nodes.flat_map(|node| pools_of(node, forgotten)).collect();
+        let (mut pools, mut metadata) = (Vec::new(), Vec::new());
+        for node in nodes {
+            pools.extend(pools_of(node, forgotten));
+            metadata.push(metadata_of(node, forgotten));
+        }
+        let unchecked = metadata
+            .iter()
+            .filter(|it| it.state == ScrubState::NotChecked);
         let mut counts = ScrubCounts::default();
         for pool in pools.iter().filter_map(|pool| pool.counts) {
             counts.blobs_total += pool.blobs_total;
@@ -157,8 +197,10 @@ impl Scrub {
         Self {
             running: count(ScrubState::Running) > 0,
             not_checked: count(ScrubState::NotChecked),
+            metadata_not_checked: unchecked.count(),
             counts,
             pools,
+            metadata,
         }
     }
 }
@@ -192,11 +234,46 @@ fn pools_of(node: &NodeScrub, forgotten: &str) -> Vec<ScrubbedPool> {
             ..not_checked("")
         }
     };
+    match reported_pools(node) {
+        Ok(pools) => pools.iter().map(of_pool).collect(),
+        Err(reason) => vec![not_checked(reason)],
+    }
+}
+
+/// The error is why there are none.
+fn reported_pools(node: &NodeScrub) -> Result<&[PoolScrub], &'static str> {
     match &node.answer {
-        ScrubAnswer::Pools(pools) => pools.iter().map(of_pool).collect(),
-        ScrubAnswer::Down => vec![not_checked("the node is down")],
-        ScrubAnswer::Silent => vec![not_checked("the node does not answer")],
-        ScrubAnswer::TooOld => vec![not_checked("the node's version is too old for this")],
+        ScrubAnswer::Pools(pools) => Ok(pools),
+        ScrubAnswer::Down => Err("the node is down"),
+        ScrubAnswer::Silent => Err("the node does not answer"),
+        ScrubAnswer::TooOld => Err(TOO_OLD),
+    }
+}
+
+fn metadata_of(node: &NodeScrub, forgotten: &str) -> ScrubbedMetadata {
+    let found = reported_pools(node)
+        .and_then(|pools| pools.iter().find_map(PoolScrub::metadata).ok_or(TOO_OLD));
+    let (state, reason, found) = match found {
+        Err(reason) => (
+            ScrubState::NotChecked,
+            Some(reason),
+            MetadataScrub::default(),
+        ),
+        Ok(found) if found.started.is_none() => (ScrubState::NotChecked, Some(forgotten), found),
+        Ok(found) if found.finished => (ScrubState::Finished, None, found),
+        Ok(found) => (ScrubState::Running, None, found),
+    };
+    ScrubbedMetadata {
+        node: node.name.clone(),
+        node_id: node_id(node.node),
+        state,
+        reason: reason.map(str::to_owned),
+        replicas_checked: found.replicas_checked,
+        bytes_checked: found.bytes_checked,
+        damaged: found.damaged,
+        repaired: found.repaired,
+        unrepaired: found.unrepaired,
+        unrepaired_parts: found.unrepaired_parts,
     }
 }
 
@@ -353,6 +430,19 @@ mod tests {
         ] {
             assert_eq!(after(&answers), (ScrubState::NotChecked, reason.into()));
         }
+    }
+
+    #[test]
+    fn a_node_of_an_earlier_release_has_not_checked_its_metadata() {
+        let node = NodeScrub {
+            node: NodeId(1),
+            name: "a".into(),
+            answer: scrubbing(true),
+            extensions: Extensions::default(),
+        };
+        let scrub = Scrub::of([&node].into_iter(), "");
+        assert_eq!((scrub.not_checked, scrub.metadata_not_checked), (0, 1));
+        assert_eq!(scrub.metadata[0].reason.as_deref(), Some(TOO_OLD));
     }
 
     #[test]

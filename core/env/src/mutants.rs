@@ -723,6 +723,44 @@ catalogue! {
     DeletedRuleBlocksCoding = "deleted-rule-blocks-coding",
     /// Health and maintenance overlook a node that is alone in one of a disk's two failure domains.
     LoneNodeMayStop = "lone-node-may-stop",
+    /// Placement and erasure coding take a node in maintenance for one that stays up.
+    PlacementIgnoresMaintenance = "placement-ignores-maintenance",
+    /// A maintenance stands although data was placed on its node between the check and the grant.
+    MaintenanceNotConfirmed = "maintenance-not-confirmed",
+    /// A disk's report goes by the node's cached view, which may lack the last change of its policy.
+    ReportByCachedView = "report-by-cached-view",
+    /// After the cluster's time has stepped back, a scheduled backup waits until it has caught up.
+    BackupWaitsForClock = "backup-waits-for-clock",
+    /// A repair takes only a copy, or k fragments, without any damaged unit.
+    RepairNeedsWholeCopy = "repair-needs-whole-copy",
+    /// A repair decides by the page cache that a copy is intact.
+    RepairTrustsCache = "repair-trusts-cache",
+    /// Corrupt units are marked as lost although a member that may have them does not answer.
+    SilentMemberCountsAsCorrupt = "silent-member-counts-as-corrupt",
+    /// A whole blob is marked as lost because one of its units is corrupt.
+    CorruptUnitLosesBlob = "corrupt-unit-loses-blob",
+    /// A relocation stops at a blob whose holders are down, instead of skipping it.
+    MoveWaitsForDeadHolder = "move-waits-for-dead-holder",
+    /// A conversion rewrites the small coded blobs beside an unreadable one in every pass.
+    SmallBlobsRecodedForEver = "small-blobs-recoded-for-ever",
+    /// A mirror's secondary has zeros where the primary's data is unreadable.
+    MirrorZeroesUnreadable = "mirror-zeroes-unreadable",
+    /// A fill that can never finish counts against its store's limits.
+    StuckFillCounts = "stuck-fill-counts",
+    /// The check of a blob in an extent reads the page cache.
+    BlobCheckReadsCache = "blob-check-reads-cache",
+    /// A scrub checks blobs, and nothing that a start needs to find them.
+    ScrubSkipsStructures = "scrub-skips-structures",
+    /// The fastest erasure kernel is used although it has failed its self-test.
+    FailedKernelUsed = "failed-kernel-used",
+    /// The scrub of a sorted file reads its tables through the page cache.
+    StateScrubReadsCache = "state-scrub-reads-cache",
+    /// A replica with a damaged state retires although its vote and log are intact.
+    DamagedStateRetires = "damaged-state-retires",
+    /// A damaged state is replaced by that of a peer which lacks entries that the own log has purged.
+    StaleStateTaken = "stale-state-taken",
+    /// A replica keeps log entries that conflict with the state that it copies from a peer.
+    RepairKeepsConflicts = "repair-keeps-conflicts",
 }
 
 #[cfg(feature = "mutants")]

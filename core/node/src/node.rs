@@ -722,6 +722,11 @@ impl Node {
         self.0.running.promises()
     }
 
+    #[cfg(test)]
+    pub(crate) fn pages(&self) -> Option<Arc<hedgerow_pages::raft::PagesHost>> {
+        self.0.running.pages()
+    }
+
     /// Its replicas, for oracles and status.
     #[must_use]
     pub fn replicas(&self) -> Vec<Arc<dyn hedgerow_pages::GroupReplica>> {

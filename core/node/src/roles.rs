@@ -12,7 +12,7 @@ use hedgerow_net::{GroupClient, Rpc, ServiceId};
 use hedgerow_pages::drivers::Drivers;
 use hedgerow_pages::raft::{HostConfig, HostError, PagesHost};
 use hedgerow_pages::root::RootMachine;
-use hedgerow_pages::service::{GroupService, Replicas};
+use hedgerow_pages::service::{CorruptionReports, GroupService, Replicas};
 use hedgerow_pages::shard::ShardMachine;
 use hedgerow_pages::{GroupReplica, Machine};
 use hedgerow_protocol::{
@@ -51,6 +51,7 @@ pub(crate) type RootReplica = Arc<dyn Fn() -> Option<Arc<dyn GroupReplica>> + Se
 #[derive(Default)]
 struct Parts {
     pages: Option<Arc<PagesHost>>,
+    corrupt: CorruptionReports,
     hblock: Option<HBlock>,
     proxy: Option<Proxy>,
     /// None on a node without gateways of block disks.
@@ -97,6 +98,11 @@ impl Running {
         self.with(|parts| parts.pages.clone())
     }
 
+    /// Whether a shard that is led here has been asked to rewrite a damaged blob.
+    pub(crate) fn has_rewrites(&self) -> bool {
+        !self.with(|parts| parts.corrupt.rewrites(self.env.now()).is_empty())
+    }
+
     /// Opens Pages with every replica that the system store holds.
     pub(crate) async fn open_pages(
         &self,
@@ -121,6 +127,14 @@ impl Running {
             addresses: Arc::new(move |member| directory.address_of(member.node)),
         })
         .await?;
+        let directory = Arc::clone(self.groups.directory());
+        host.find_voters_with(Arc::new(move |group| {
+            let table = directory.table();
+            (table.group(group).map(|it| it.members.clone())).unwrap_or_default()
+        }));
+        if !config.roles.contains(Roles::HBLOCK) {
+            host.scrub_pool_too(system.clone());
+        }
         let host = Arc::new(host);
         self.with(|parts| parts.pages = Some(Arc::clone(&host)));
         let directory = Arc::clone(self.groups.directory());
@@ -131,6 +145,7 @@ impl Running {
         let replicas: Arc<dyn Replicas> = host;
         let directory = Arc::clone(self.groups.directory());
         let service = GroupService::new(self.env.clone(), Arc::clone(&replicas), directory);
+        self.with(|parts| parts.corrupt = service.corruption_reports());
         self.rpc
             .serve(ServiceId(SERVICE_GROUP), Arc::new(service.clone()));
         let shards = usize::try_from(config.shards).expect("checked: at most 1024");

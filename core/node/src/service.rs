@@ -7,8 +7,9 @@ use hedgerow_env::{BoxFuture, Env, Instant, Phase};
 use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
     ClockReport, DiskRecord, Encryption, Export, FEATURE_LEVEL, NodeRecord, NodeReply, NodeRequest,
-    PoolChange, PoolReport, PoolScrub, RecoveryAnswer, RecoveryCall, ScrubAction, SecretsKeyReply,
-    SecretsKeyRequest, SecurityReport, ShardTable, decode, encode, protocol_version_of,
+    PoolChange, PoolReport, PoolScrub, RecoveryAnswer, RecoveryCall, Roles, ScrubAction,
+    SecretsKeyReply, SecretsKeyRequest, SecurityReport, ShardTable, decode, encode,
+    protocol_version_of,
 };
 use tokio::sync::Notify;
 
@@ -92,6 +93,7 @@ fn is_for_blanks(request: &NodeRequest) -> bool {
             | NodeRequest::Path(_)
             | NodeRequest::Conditions
             | NodeRequest::Drives
+            | NodeRequest::Replicas
             | NodeRequest::Recovery(_)
             | NodeRequest::ChangePool { .. }
     )
@@ -164,6 +166,7 @@ impl NodeService {
             NodeRequest::ExportsOf(names) => self.exports(Some(&names)).await,
             NodeRequest::Conditions => self.conditions(),
             NodeRequest::Drives => self.report_drives(),
+            NodeRequest::Replicas => self.replicas(),
             NodeRequest::Pools => self.report_pools().await,
             NodeRequest::ChangePool { directory, change } => self.change(directory, change).await,
             NodeRequest::Scrub(action) => self.scrub(action).await,
@@ -318,18 +321,36 @@ impl NodeService {
     }
 
     async fn scrub(&self, action: ScrubAction) -> NodeReply {
-        let Some(hblock) = self.running.hblock() else {
-            return NodeReply::Refused("the data service is not running".into());
+        let hblock = self.running.hblock();
+        let is_ready = hblock.is_some() || !self.record.roles.contains(Roles::HBLOCK);
+        let Some(pages) = self.running.pages().filter(|_| is_ready) else {
+            return NodeReply::Refused("it is starting".into());
         };
         let pools = pools::report(&self.env, &self.stores).await;
         let scrub = |pool: PoolReport| PoolScrub {
-            progress: pool.store.and_then(|store| hblock.scrub(store, action)),
+            progress: (pool.store).and_then(|store| hblock.as_ref()?.scrub(store, action)),
             directory: pool.directory,
             store: pool.store,
             failure: pool.failure,
             ..PoolScrub::default()
         };
-        NodeReply::Scrub(pools.into_iter().map(scrub).collect())
+        let mut pools = Vec::from_iter(pools.into_iter().map(scrub));
+        let has_metadata = |pool: &PoolScrub| pool.store == Some(pages.store());
+        pools.retain(|pool| hblock.is_some() || has_metadata(pool));
+        if let Some(system) = pools.iter_mut().find(|pool| has_metadata(pool)) {
+            system.add_metadata(&pages.scrub(action));
+        }
+        NodeReply::Scrub(pools)
+    }
+
+    fn replicas(&self) -> NodeReply {
+        match self.running.pages() {
+            Some(pages) => NodeReply::Replicas {
+                name: self.record.name.clone(),
+                replicas: pages.statuses(),
+            },
+            None => NodeReply::Refused("it is starting".into()),
+        }
     }
 
     async fn claim(

@@ -45,6 +45,8 @@ impl ConditionCause {
     pub const SLOW: Self = Self(90);
     /// A metadata replica stays behind its leader.
     pub const REPLICA_LAG: Self = Self(100);
+    /// A metadata replica is damaged; critical if its group has no majority because of that.
+    pub const REPLICA_DAMAGED: Self = Self(105);
     /// Small packets reach a node, and large ones do not.
     pub const MTU: Self = Self(110);
     /// A drive of a node has not answered for seconds.
@@ -55,6 +57,10 @@ impl ConditionCause {
     pub const EVENTS: Self = Self(140);
     /// A drive of a node predicts its failure.
     pub const DRIVE_FAILING: Self = Self(150);
+    /// A background job on a disk keeps skipping unreadable data, or failing. No host waits for it.
+    pub const JOB: Self = Self(210);
+    /// A disk may lack writes that were acknowledged. The root stores that; no node reports it.
+    pub const WRITES_MISSING: Self = Self(200);
 
     /// The causes that this release knows, with their names in JSON and metrics.
     pub const NAMED: &[(Self, &str)] = &[
@@ -68,11 +74,13 @@ impl ConditionCause {
         (Self::HELD, "held"),
         (Self::SLOW, "slow"),
         (Self::REPLICA_LAG, "replica_lag"),
+        (Self::REPLICA_DAMAGED, "replica_damaged"),
         (Self::MTU, "mtu"),
         (Self::DRIVE_HUNG, "drive_hung"),
         (Self::BUCKET_KEY, "bucket_key"),
         (Self::EVENTS, "events"),
         (Self::DRIVE_FAILING, "drive_failing"),
+        (Self::JOB, "job"),
     ];
 
     /// Its name; `other` for a cause of a later release.

@@ -123,6 +123,8 @@ pub enum NodeRequest {
     ObjectEndpoints,
     /// The drives of this node's machine. Since protocol version 26.
     Drives,
+    /// The state of this node's metadata replicas. Since protocol version 27.
+    Replicas,
 }
 
 impl NodeRequest {
@@ -151,6 +153,7 @@ impl NodeRequest {
             Self::ProbeTarget { .. } => 19,
             Self::ObjectEndpoints => 25,
             Self::Drives => 26,
+            Self::Replicas => 27,
             _ => 1,
         }
     }
@@ -260,6 +263,13 @@ pub enum NodeReply {
     ObjectEndpoints(Vec<crate::ObjectEndpoint>),
     /// To `Drives`.
     Drives(Box<crate::NodeDrives>),
+    /// To `Replicas`.
+    Replicas {
+        /// The node's name, which the asker may not know without a root group.
+        name: String,
+        /// By group.
+        replicas: Vec<crate::ReplicaStatus>,
+    },
 }
 
 envelope! {

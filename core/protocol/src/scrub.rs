@@ -61,7 +61,7 @@ pub struct PoolScrub {
     pub failure: Option<String>,
     /// `None` if the store has not run the scrub in question since its node started.
     pub progress: Option<ScrubProgress>,
-    /// Later fields; none is defined.
+    /// Later fields: [`PoolScrub::metadata`].
     pub extensions: Extensions,
 }
 

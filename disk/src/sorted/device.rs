@@ -1,6 +1,6 @@
 //! [`Device`]: the file below the sorted runs, with its free space and its block cache.
 //!
-//! Invariants: pages are written only between their allocation and their first use; they are free again
+//! Invariants: pages change only between their allocation and their first use; they are free again
 //! when their [`Allocation`] is dropped; after a failed fsync every write returns that failure.
 //! Does not: know what the pages hold.
 
@@ -12,6 +12,7 @@ use hedgerow_env::{BlockingFile, DiskError};
 
 use super::space::Space;
 use crate::codec::{narrow, wide, word};
+use crate::file_check::FromDrive;
 use crate::read_around::fill_around;
 use crate::{MemoryCache, PAGE_BYTES, Reserve, VerifiedError};
 
@@ -30,6 +31,9 @@ pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(super) fn bytes_of(pages: u32) -> u64 {
     u64::from(pages) * wide(PAGE_BYTES)
 }
+
+/// [`Device::read_at`] or [`Device::read_uncached`].
+pub(super) type Read = fn(&Device, u64, &mut [u8]) -> Result<(), DiskError>;
 
 pub(super) struct Device {
     path: String,
@@ -96,6 +100,11 @@ impl Device {
     /// Unreadable sectors come back as bytes that fail every checksum.
     pub(super) fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         fill_around(&*self.file, &[], offset, buffer)
+    }
+
+    /// As [`Device::read_at`], from the drive.
+    pub(super) fn read_uncached(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        fill_around(&FromDrive(&*self.file), &[], offset, buffer)
     }
 
     pub(super) fn sync(&self) -> Result<(), DiskError> {
@@ -184,6 +193,26 @@ impl Allocation {
 
     /// Reads `range` of its bytes, unverified.
     pub(super) fn read(&self, range: Range<usize>) -> Result<Vec<u8>, VerifiedError> {
+        self.read_with(Device::read_at, range)
+    }
+
+    /// Writes the pages in which `intact` differs from `stored`, durably. Both are all of its bytes.
+    pub(super) fn restore(&self, stored: &[u8], intact: &[u8]) -> Result<(), DiskError> {
+        let pages = self.extents.iter().cloned().flatten();
+        let contents = stored.chunks(PAGE_BYTES).zip(intact.chunks(PAGE_BYTES));
+        for (page, (stored, intact)) in pages.zip(contents) {
+            if stored != intact {
+                self.device.write_at(bytes_of(page), intact)?;
+            }
+        }
+        self.device.sync()
+    }
+
+    pub(super) fn read_with(
+        &self,
+        read: Read,
+        range: Range<usize>,
+    ) -> Result<Vec<u8>, VerifiedError> {
         if range.start > range.end || wide(range.end) > self.bytes() {
             return Err(self.device.damaged("an offset"));
         }
@@ -194,7 +223,7 @@ impl Allocation {
             if from < to {
                 let offset = bytes_of(extent.start) + wide(from - position);
                 let part = &mut bytes[from - range.start..to - range.start];
-                self.device.read_at(offset, part)?;
+                read(&self.device, offset, part)?;
             }
             position = end;
         }

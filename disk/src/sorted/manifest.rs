@@ -11,7 +11,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::block::{put_varint, take_varint};
-use super::device::{Allocation, Device, READ_ATTEMPTS, bytes_of};
+use super::device::{Allocation, Device, READ_ATTEMPTS, Read, bytes_of};
 use super::snapshot::{Run, Snapshot};
 use super::space::ROOT_PAGES;
 use super::table::{Summary, Table};
@@ -83,10 +83,10 @@ impl Root {
         (input.u64()? == checksum).then_some(root)
     }
 
-    fn read(device: &Device, copy: u32) -> Result<Option<Self>, DiskError> {
+    fn read(device: &Device, read: Read, copy: u32) -> Result<Option<Self>, DiskError> {
         let mut page = [0; PAGE_BYTES];
         for _ in 0..READ_ATTEMPTS {
-            device.read_at(bytes_of(copy), &mut page)?;
+            read(device, bytes_of(copy), &mut page)?;
             if let Some(root) = Self::decode(&page) {
                 return Ok(Some(root));
             }
@@ -183,14 +183,16 @@ impl Durable {
         })
     }
 
-    /// Whether the file still has both copies of its root, and its manifest.
+    /// Whether the drive still has both copies of its root, and its manifest.
     pub(super) fn is_intact(&self, device: &Device) -> Result<bool, VerifiedError> {
         for copy in 0..ROOT_PAGES {
-            let Some(root) = Root::read(device, copy)?.filter(|it| it.sequence == self.sequence)
-            else {
+            let root = Root::read(device, Device::read_uncached, copy)?;
+            let Some(root) = root.filter(|it| it.sequence == self.sequence) else {
                 return Ok(false);
             };
-            if xxh3_64(&self.manifest.read(0..root.manifest_bytes)?) != root.manifest_checksum {
+            let manifest =
+                (self.manifest).read_with(Device::read_uncached, 0..root.manifest_bytes)?;
+            if xxh3_64(&manifest) != root.manifest_checksum {
                 return Ok(false);
             }
         }
@@ -202,7 +204,8 @@ impl Durable {
         if device.length() < bytes_of(ROOT_PAGES) {
             return Ok(None);
         }
-        let roots = [Root::read(device, 0)?, Root::read(device, 1)?];
+        let read = |copy| Root::read(device, Device::read_at, copy);
+        let roots = [read(0)?, read(1)?];
         let Some(root) = roots.iter().flatten().max_by_key(|root| root.sequence) else {
             return Ok(None);
         };

@@ -4,8 +4,8 @@
 //! changed row costs a few hundred written bytes instead of a page. The owner keeps the memtable and the log.
 //!
 //! Invariants: after a crash the file has exactly the rows and the note of one commit, and at least those
-//! of the last [`SortedFile::persist`]; pages that the durable manifest or a [`Snapshot`] refers to are never
-//! written; every block is verified when it is read; a call that finds no space changes no row.
+//! of the last [`SortedFile::persist`]; pages that the durable manifest or a [`Snapshot`] refers to never
+//! change; every block is verified when it is read; a call that finds no space changes no row.
 //! Does not: spawn tasks. All calls but the two that open it block.
 //! Layout: `docs/format/sorted.md`.
 
@@ -14,6 +14,7 @@ mod cursor;
 mod device;
 mod manifest;
 mod merge;
+mod scrub;
 mod snapshot;
 mod space;
 mod table;
@@ -28,6 +29,7 @@ pub use self::block::Change;
 pub use self::cursor::Direction;
 use self::device::{Device, locked};
 use self::manifest::Durable;
+pub use self::scrub::ScrubCursor;
 use self::snapshot::Run;
 pub use self::snapshot::{Scan, Snapshot};
 use self::table::Table;
@@ -267,25 +269,6 @@ impl SortedFile {
     #[must_use]
     pub fn is_merge_due(&self) -> bool {
         merge::choose(self.snapshot().runs()).is_some()
-    }
-
-    /// Verifies the table at `position` among all, and returns its size; `None` beyond the last. At position 0 it
-    /// also verifies the roots and the manifest, and writes them again if they are damaged.
-    ///
-    /// # Errors
-    /// As [`SortedFile::commit`].
-    pub fn scrub_step(&self, position: usize) -> Result<Option<u64>, VerifiedError> {
-        if position == 0 {
-            let durable = locked(&self.durable);
-            let is_intact = durable.as_ref().map(|it| it.is_intact(&self.device));
-            drop(durable);
-            if is_intact.transpose()? == Some(false) {
-                self.persist_unless(|_, _| false)?;
-            }
-        }
-        let snapshot = self.snapshot();
-        let table = snapshot.runs().iter().flatten().nth(position);
-        (table.map(|table| table.verified_bytes().map(|_| table.bytes()))).transpose()
     }
 
     /// The free space that the file may keep. One that `is_busy` keeps more, for its next merges.

@@ -11,9 +11,9 @@ use hedgerow_env::mutants::{Mutant, active};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::block::{Block, Decoded, number_at, partition};
-use super::device::{Allocation, READ_ATTEMPTS, locked};
-use crate::VerifiedError;
+use super::device::{Allocation, Device, READ_ATTEMPTS, Read, locked};
 use crate::codec::{narrow, wide};
+use crate::{Finding, VerifiedError};
 
 /// Behind each part.
 pub(super) const CHECKSUM_BYTES: usize = 8;
@@ -71,6 +71,11 @@ pub(super) struct Index {
 }
 
 impl Index {
+    fn parse(bytes: Arc<[u8]>) -> Option<Self> {
+        let blocks = number_at(&bytes, bytes.len().saturating_sub(4))?;
+        (blocks > 0).then_some(Self { bytes, blocks })
+    }
+
     /// The range of block `number`'s key (`field` 0) or bytes (`field` 4).
     fn range(&self, number: usize, field: usize) -> Option<Range<usize>> {
         let end_of = |number: usize| number_at(&self.bytes, 8 * number + field);
@@ -126,10 +131,11 @@ impl Table {
     }
 
     pub(super) fn index(&self) -> Result<Index, VerifiedError> {
-        let bytes = self.cached_part(self.summary.index_offset..self.summary.filter_offset)?;
-        let blocks = number_at(&bytes, bytes.len().saturating_sub(4));
-        let blocks = self.sound(blocks.filter(|blocks| *blocks > 0))?;
-        Ok(Index { bytes, blocks })
+        self.sound(Index::parse(self.cached_part(self.index_part())?))
+    }
+
+    fn index_part(&self) -> Range<usize> {
+        self.summary.index_offset..self.summary.filter_offset
     }
 
     pub(super) fn block(&self, index: &Index, number: usize) -> Result<Arc<[u8]>, VerifiedError> {
@@ -172,13 +178,81 @@ impl Table {
         Ok(found.map(|(_, value)| value.map(<[u8]>::to_vec)))
     }
 
+    /// The ranges of all its parts, ascending.
+    fn parts(&self, index: &Index) -> Option<Vec<Range<usize>>> {
+        let blocks = (0..index.blocks).map(|number| index.range(number, 4));
+        let mut parts = blocks.collect::<Option<Vec<_>>>()?;
+        parts.push(self.index_part());
+        let filters = 0..self.summary.filter_lines.div_ceil(PART_LINES);
+        parts.extend(filters.map(|number| self.filter_part(number)));
+        Some(parts)
+    }
+
+    /// The contents of the part at `range` of `image`, which is all of the table's bytes.
+    fn part_of<'a>(&self, image: &'a [u8], range: &Range<usize>) -> Option<&'a [u8]> {
+        self.verified(range.start, image.get(range.clone())?)
+    }
+
+    fn parts_of(&self, image: &[u8]) -> Option<Vec<Range<usize>>> {
+        self.parts(&Index::parse(
+            self.part_of(image, &self.index_part())?.into(),
+        )?)
+    }
+
+    /// Its bytes on the drive, if they are damaged.
+    fn damaged_image(&self) -> Result<Option<Vec<u8>>, VerifiedError> {
+        let read: Read = match active(Mutant::StateScrubReadsCache) {
+            true => Device::read_at,
+            false => Device::read_uncached,
+        };
+        let mut image = Vec::new();
+        for _ in 0..READ_ATTEMPTS {
+            image = self.pages.read_with(read, 0..narrow(self.bytes()))?;
+            let is_intact = |range: &Range<usize>| self.part_of(&image, range).is_some();
+            if self
+                .parts_of(&image)
+                .is_some_and(|all| all.iter().all(is_intact))
+            {
+                return Ok(None);
+            }
+        }
+        Ok(Some(image))
+    }
+
+    /// Makes the part at `range` of `image` intact, from the block cache or the page cache.
+    fn restore_part(&self, image: &mut [u8], range: Range<usize>) -> Option<()> {
+        if self.part_of(image, &range).is_none() {
+            let (seed, contents) = (self.summary.seed, self.cached_part(range.clone()).ok()?);
+            let part = [&contents[..], &checksum(seed, range.start, &contents)].concat();
+            let target = image.get_mut(range).filter(|it| it.len() == part.len())?;
+            target.copy_from_slice(&part);
+        }
+        Some(())
+    }
+
+    /// Verifies it on the drive, and writes damaged pages again if a cache has their bytes. An intact
+    /// table changes no cache.
+    pub(super) fn scrub(&self) -> Result<Finding, VerifiedError> {
+        let Some(stored) = self.damaged_image()? else {
+            return Ok(Finding::Intact);
+        };
+        let mut image = stored.clone();
+        let restored = self
+            .restore_part(&mut image, self.index_part())
+            .and_then(|()| {
+                let mut parts = self.parts_of(&image)?.into_iter();
+                parts.try_for_each(|range| self.restore_part(&mut image, range))
+            });
+        if restored.is_none() {
+            return Ok(Finding::Damaged);
+        }
+        self.pages.restore(&stored, &image)?;
+        Ok((self.damaged_image()?).map_or(Finding::Rewritten, |_| Finding::Damaged))
+    }
+
     /// Its bytes as they are stored, for a copy.
     pub(super) fn verified_bytes(&self) -> Result<Vec<u8>, VerifiedError> {
-        let (summary, index) = (&self.summary, self.index()?);
-        let blocks = (0..index.blocks).map(|number| index.range(number, 4));
-        let mut parts = self.sound(blocks.collect::<Option<Vec<_>>>())?;
-        parts.push(summary.index_offset..summary.filter_offset);
-        parts.extend((0..summary.filter_lines.div_ceil(PART_LINES)).map(|it| self.filter_part(it)));
+        let (summary, parts) = (&self.summary, self.sound(self.parts(&self.index()?))?);
         let mut bytes = Vec::with_capacity(narrow(self.bytes()));
         for range in parts {
             let part = self.read_part(range.clone())?;

@@ -242,6 +242,30 @@ fn a_scrub_mends_the_roots_and_reports_damaged_tables_that_nobody_reads() {
 }
 
 #[test]
+fn a_scrub_rewrites_tables_that_have_rotted_beneath_the_page_cache() {
+    let world = World::new(1);
+    let (env, disk) = (world.env(), world.disk().clone());
+    world.run(async move {
+        let file = create(&env).await;
+        work(&file, &Mutex::new(0)).unwrap();
+        file.persist().unwrap();
+        let worst = || {
+            let mut cursor = ScrubCursor::default();
+            let steps = std::iter::from_fn(|| file.scrub_next(&mut cursor).unwrap());
+            steps.map(|checked| checked.finding).max()
+        };
+        assert_eq!(worst(), Some(crate::Finding::Intact));
+        for table in file.snapshot().runs().iter().flatten() {
+            let offset = u64::from(table.pages.extents[0].start) * 4096;
+            disk.rot_beneath_cache(PATH, offset + 2, 1);
+        }
+        assert_eq!(worst(), Some(crate::Finding::Rewritten));
+        disk.drop_cache();
+        assert_eq!(contents(&open(&env).await.snapshot()), Ok(model_after(8)));
+    });
+}
+
+#[test]
 fn the_file_shrinks_after_a_deletion_and_scans_do_not_pass_its_tombstones_twice() {
     let world = World::new(1);
     let (env, disk) = (world.env(), world.disk().clone());

@@ -5,6 +5,8 @@
 //! the next generation is durable.
 //! Does not: spawn or await; every call blocks its thread.
 
+mod scrub;
+
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
@@ -12,6 +14,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlockingFile, DiskError, Env, OpenMode, Phase};
 
+pub use self::scrub::ScrubCursor;
 use super::format::{
     FRAME_ALIGNMENT, FRAME_PAGES_MAX, Frame, PageEntry, Table, decode_frame, decode_table,
     encode_frame, encode_table, frame_bytes, frame_header_bytes, page_checksum, table_bytes,
@@ -136,7 +139,7 @@ impl VerifiedFile {
         reserve: Option<Reserve>,
     ) -> Result<Self, VerifiedError> {
         let tables = [first_table, second_table];
-        let table = match read_best_table(&tables, &*pages)? {
+        let table = match read_best_table([&*tables[0], &*tables[1]], &*pages)? {
             Some(table) => table,
             // Pages are written only after a table was durable once.
             None if pages.length()? == 0 => Table::default(),
@@ -540,14 +543,14 @@ fn piece(offset: u64, length: usize) -> (u64, usize, usize) {
 }
 
 fn read_best_table(
-    tables: &[Arc<dyn BlockingFile>; 2],
+    tables: [&dyn BlockingFile; 2],
     pages: &dyn BlockingFile,
 ) -> Result<Option<Table>, DiskError> {
     let mut best: Option<Table> = None;
     for (copy, file) in tables.iter().enumerate() {
         let mut bytes = vec![0; narrow(file.length()?)];
         // A copy may be as short as one page.
-        fill_around(&**file, &[&*tables[1 - copy], pages], 0, &mut bytes)?;
+        fill_around(*file, &[tables[1 - copy], pages], 0, &mut bytes)?;
         let table = decode_table(&bytes);
         let is_newer = |table: &Table| {
             best.as_ref()

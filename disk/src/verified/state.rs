@@ -101,6 +101,14 @@ impl State {
         }
     }
 
+    /// The checksum of `page` in the pages file, if a restart would read the page there.
+    pub(super) fn checkpointed_checksum(&self, page: u64) -> Option<u64> {
+        let is_replaced =
+            self.logged.contains_key(&page) || page * wide(PAGE_BYTES) >= self.logged_cut;
+        let entry = self.table.entries.get(narrow(page))?;
+        (entry.counter > 0 && !is_replaced).then_some(entry.checksum)
+    }
+
     pub(super) fn put(&mut self, page: u64, bytes: Arc<[u8]>) {
         assert_eq!(bytes.len(), PAGE_BYTES, "page {page} is not written whole");
         self.dirty.insert(page, bytes);

@@ -4,8 +4,8 @@ use super::{
     Scenario, admin, alerts, ansible, api, applications, backup, cache, chap, checks, corruption,
     counter, dead_host, dev, doctor, drivers, drives, erasure, guards, install, kms, late_import,
     late_writes, lifecycle, loss, memory, metrics, mirror, nbd, nfs, nodes, nvme, old_store,
-    overwrite, pair, paths, pools, process, rack, s3, scrub, secure, services, snapshots, space,
-    suites, swift, tenants, tiers, ui, unsynced, volumes,
+    overwrite, pair, paths, pools, process, rack, rot, s3, scrub, secure, services, snapshots,
+    space, suites, swift, tenants, tiers, ui, unsynced, volumes,
 };
 use crate::ci::Tool;
 use crate::jepsen;
@@ -177,10 +177,13 @@ pub(super) const USUAL: &[Scenario] = &[
         .claims("restic backs a tree up while the bucket's holder is killed, and restores it equal")
         .covers("xtask/src/e2e/s3/ core/node/src/objects/ core/namespace/src/held/"),
     Scenario::new("scrub", scrub::tell)
-        .claims("a scrub finds and repairs a flipped byte, and names a node that it could not check")
-        .covers("xtask/src/e2e/scrub.rs core/hblock/"),
+        .claims("a scrub finds and repairs a flipped byte and damaged metadata, and names a node that it could not check")
+        .covers("xtask/src/e2e/scrub.rs core/hblock/ core/pages/src/raft/s"),
+    Scenario::new("rot", rot::tell)
+        .claims("bits flip beneath every drive of six nodes; after a scrub two are lost, and no data is")
+        .covers("xtask/src/e2e/rot.rs xtask/src/cluster/drive.rs core/hblock/ core/erasure/ disk/"),
     Scenario::new("corruption", corruption::tell)
-        .claims("data that is corrupt beyond repair makes its disks critical, and `disk damage` lists it")
+        .claims("data that is corrupt beyond repair makes its disks critical, and is listed and given up")
         .covers("xtask/src/e2e/corruption.rs core/hblock/ core/node/src/admin/"),
     Scenario::new("memory", memory::tell)
         .claims("nodes with the least `memory` keep to it under fio, qemu and rclone at once")

@@ -35,6 +35,27 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         check(&again, [2, 0, 0, 0, 0])?;
         qemu::io(&url, &[&format!("read -P {} 0 64k", PATTERNS[0])])
     })?;
+    step("damaged metadata on two running nodes is repaired", || {
+        (cluster.nodes[1..].iter()).try_for_each(|node| damage_states(&node.data_directory))?;
+        // The periodic scrub may have been first, so only the outcome is certain.
+        let report = scrub(&cluster, "scrub", true)?;
+        ensure!(
+            report["metadata"][1]["replicas_checked"].as_u64() > Some(1),
+            "{report}"
+        );
+        check(&scrub(&cluster, "scrub", true)?, [6, 0, 0, 0, 0])
+    })?;
+    step("and on two stopped nodes", || {
+        for node in &mut cluster.nodes[1..] {
+            node.terminate()?;
+            damage_states(&node.data_directory)?;
+        }
+        for node in &mut cluster.nodes[1..] {
+            node.start()?;
+        }
+        cluster.wait_until("status", |status| status["health"] == "ok")?;
+        qemu::io(&url, &[&format!("read -P {} 1M 64k", PATTERNS[1])])
+    })?;
     step("a node that is stopped is named", || {
         cluster.nodes[2].terminate()?;
         let report = scrub(&cluster, "scrub", false)?;
@@ -54,6 +75,18 @@ fn start(folder: &Path) -> anyhow::Result<(Cluster, String)> {
     }
     cluster.wait_until_whole()?;
     Ok((cluster, url))
+}
+
+/// Overwrites the first two pages of each state file, which hold both copies of its root.
+fn damage_states(node: &Path) -> anyhow::Result<()> {
+    for entry in std::fs::read_dir(node.join("pool-0/pages"))? {
+        let path = entry?.path();
+        if path.to_string_lossy().ends_with(".state.runs") {
+            let file = File::options().write(true).open(path)?;
+            file.write_all_at(&[0xff; 8192], 0)?;
+        }
+    }
+    Ok(())
 }
 
 /// The report of `hedgerow scrub`, which must succeed or fail as `succeeds` says.

@@ -1,4 +1,4 @@
-//! An operator's scrub: passes the request on to the nodes that store data, and gathers their reports.
+//! An operator's scrub: passes the request on to the nodes that store data or metadata, and gathers their reports.
 //!
 //! Invariant: every such node is in the answer, with a reason if it did not report. Only a node that
 //! another has replaced is left out: its stores will not come back.
@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_net::Peer;
 use hedgerow_protocol::{
-    AdminReply, ClusterView, Extensions, LEVEL_HEALING, Liveness, NodeRecord, NodeReply,
-    NodeRequest, NodeScrub, RefusalKind, Roles, ScrubAction, ScrubAnswer,
+    AdminReply, ClusterView, Extensions, LEVEL_HEALING, Liveness, MetadataScrub, NodeRecord,
+    NodeReply, NodeRequest, NodeScrub, RefusalKind, Roles, ScrubAction, ScrubAnswer,
 };
 
 use crate::admin::naming::member;
@@ -18,6 +18,8 @@ use crate::admin::{AdminError, AdminService};
 
 /// Longer than for a status: a node that misses the start is not checked.
 const SCRUB_TIMEOUT: Duration = Duration::from_secs(2);
+/// How a node of an earlier release refuses a scrub if it has only metadata.
+const OLDER_REFUSAL: &str = "the data service is not running";
 
 impl AdminService {
     /// Answers `Scrub`.
@@ -57,7 +59,24 @@ impl AdminService {
             .node_request(&peer, &request, SCRUB_TIMEOUT)
             .await
         {
-            Some(NodeReply::Scrub(pools)) => ScrubAnswer::Pools(pools),
+            Some(NodeReply::Scrub(mut pools)) => {
+                // A node of an earlier release does not say that it has no metadata to check.
+                let is_older = pools.iter().all(|pool| pool.metadata().is_none());
+                if let Some(first) = pools.first_mut().filter(|_| is_older)
+                    && !node.roles.contains(Roles::PAGES)
+                {
+                    let mut none = MetadataScrub::default();
+                    (none.started, none.finished) =
+                        (first.progress.as_ref().map(|it| it.started), true);
+                    first.add_metadata(&none);
+                }
+                ScrubAnswer::Pools(pools)
+            }
+            Some(NodeReply::Refused(reason))
+                if reason == OLDER_REFUSAL && !node.roles.contains(Roles::HBLOCK) =>
+            {
+                ScrubAnswer::TooOld
+            }
             Some(_) => ScrubAnswer::Silent,
             None if view.liveness_of(node) != Liveness::Up => ScrubAnswer::Down,
             None => match self.groups.node_level(&peer, SCRUB_TIMEOUT).await {
@@ -74,12 +93,13 @@ impl AdminService {
     }
 }
 
-/// The node that is named, or every node that stores data.
+/// The node that is named, or every node that stores data or metadata.
 fn chosen<'a>(
     view: &'a ClusterView,
     named: Option<&str>,
 ) -> Result<Vec<&'a NodeRecord>, AdminError> {
-    let stores_data = |node: &NodeRecord| node.roles.contains(Roles::HBLOCK);
+    let stores_data =
+        |node: &NodeRecord| node.roles.contains(Roles::HBLOCK) || node.roles.contains(Roles::PAGES);
     let Some(named) = named else {
         let is_replaced = |node: &NodeRecord| {
             let status = view.state.node(node.node);
@@ -90,7 +110,10 @@ fn chosen<'a>(
     };
     let node = member(view, named)?;
     if !stores_data(node) {
-        let text = format!("{} stores no data: it lacks the role hblock", node.name);
+        let text = format!(
+            "{} stores no data: it lacks the roles hblock and pages",
+            node.name
+        );
         return Err(AdminError::Refused(RefusalKind::INVALID, text));
     }
     Ok(vec![node])

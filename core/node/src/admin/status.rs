@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 use futures_util::future::{join, join_all};
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
-    BackupHealth, ClusterReport, ClusterView, DiskRecord, Extensions, FullStatus, HealthReport,
-    LEVEL_RECOVERY, NodeRecord, NodeReply, NodeRequest, NodeState, ReplicationReport, Residence,
-    RootAnswer, RootQuery, ShardReply, ShardRequest, ShardView, StatusView, StoreRecord,
+    BackupHealth, ClusterReport, ClusterView, Condition, ConditionCause, DiskRecord, Extensions,
+    FullStatus, HealthReport, LEVEL_RECOVERY, NodeRecord, NodeReply, NodeRequest, NodeState,
+    ReplicationReport, Residence, RootAnswer, RootQuery, ShardReply, ShardRequest, ShardView,
+    StatusView, StoreRecord,
 };
 
 use crate::admin::copies::Copies;
@@ -17,6 +18,7 @@ use crate::admin::sources::orphan_label;
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, unexpected_answer};
 use crate::control::Pending;
 use crate::recovery::quorum::is_behind_small_mtu;
+use crate::recovery::stopped_groups;
 
 /// The state of the cluster, and what it was summed from.
 pub(super) struct Survey {
@@ -132,7 +134,16 @@ impl AdminService {
             if let Some(scheme) = self.widest_scheme(&health.replication).await? {
                 health.set_widest_scheme(scheme);
             }
-            health.set_conditions(&conditions.of_cluster(&disks));
+            let mut of_cluster = conditions.of_cluster(&disks);
+            if !health.cluster.status.view.silent_groups.is_empty()
+                && let Some(advice) = Box::pin(stopped_groups::advice(&self.groups)).await
+            {
+                let mut stopped = Condition::new(ConditionCause::REPLICA_DAMAGED, "", 0, &advice);
+                stopped.is_critical = true;
+                of_cluster.conditions.insert(0, stopped);
+            }
+            health.set_conditions(&of_cluster);
+            self.add_missing_writes(&disks, &mut health).await?;
             self.add_stop_warning(&cluster, &disks, &mut health).await?;
             self.add_refused_schedules(&disks, &mut health).await?;
             if health.cluster.feature_level >= LEVEL_RECOVERY {

@@ -7,6 +7,7 @@ pub(crate) mod drives;
 mod keys;
 mod lag;
 mod readiness;
+mod replicas;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
@@ -93,6 +94,11 @@ pub(crate) fn report(
     let of_secrets = || keys::of_secrets(running.proxy()?.secret_keys(), name);
     let mut all = Vec::from_iter(of_keys.or_else(of_secrets));
     all.extend(locked(&own.lag).conditions());
+    all.extend(
+        running
+            .pages()
+            .and_then(|pages| replicas::condition(&pages, name)),
+    );
     all.extend(drive_watch::condition(stores, name));
     all.extend(black_holes(groups, name));
     let mut of_disks = (running.proxy()).map_or_else(Vec::new, |proxy| proxy.conditions(name));
@@ -112,6 +118,7 @@ pub(crate) fn report(
     report.set_has_gateways(!running.gateways().is_empty());
     if let Some(hblock) = running.hblock() {
         hblock.unrepairable().attach_to(&mut report);
+        hblock.corrupt().attach_to(&mut report);
     }
     let (view, replicas) = (groups.directory().view(), running.replicas());
     let positions = (replicas.iter()).flat_map(|replica| lag::positions(&**replica, &view));

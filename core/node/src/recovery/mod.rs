@@ -11,3 +11,4 @@ pub(crate) mod hold;
 pub(crate) mod mode;
 pub(crate) mod quorum;
 pub(crate) mod record;
+pub(crate) mod stopped_groups;

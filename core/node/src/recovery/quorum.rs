@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use hedgerow_env::NodeId;
 use hedgerow_net::{GroupClient, Peer};
 use hedgerow_protocol::{AdminRequest, GroupRecord, NodeRequest, decode};
 
+use super::stopped_groups;
 use crate::admin::HEALTH_TIMEOUT;
 
 /// Whether a failure of `request` comes with the advice: an operator makes it in an outage.
@@ -29,8 +30,16 @@ pub(crate) fn is_behind_small_mtu(groups: &GroupClient) -> bool {
     cut > 1 && 2 * cut > others
 }
 
-/// Probes the members of every group. `None` if each group has a majority that answers.
+/// Probes the members of every group. `None` if each group has a majority that answers and is intact.
 pub(crate) async fn advice(groups: &GroupClient) -> Option<String> {
+    let (damage, absence) = join(stopped_groups::advice(groups), absent_nodes(groups)).await;
+    absence
+        .into_iter()
+        .chain(damage)
+        .reduce(|first, second| format!("{first}; {second}"))
+}
+
+async fn absent_nodes(groups: &GroupClient) -> Option<String> {
     if is_behind_small_mtu(groups) {
         return None;
     }

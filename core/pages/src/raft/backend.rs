@@ -21,6 +21,8 @@ use crate::StateError;
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     damaged: AtomicBool,
+    /// It is damaged on the drive, and serves on because no peer could replace it.
+    pub(super) corrupt: AtomicBool,
     full: AtomicBool,
     unreadable: AtomicBool,
     found: Notify,
@@ -103,7 +105,7 @@ impl Health {
 #[derive(Debug)]
 pub(crate) struct Backend {
     env: EnvHandle,
-    file: VerifiedFile,
+    pub(super) file: Arc<VerifiedFile>,
     health: Arc<Health>,
     length: Arc<AtomicU64>,
     is_abandoned: Arc<AtomicBool>,
@@ -131,7 +133,7 @@ impl Backend {
         Self {
             env: EnvHandle(env),
             length: Arc::new(file.len().into()),
-            file,
+            file: Arc::new(file),
             health,
             is_abandoned: Arc::default(),
         }

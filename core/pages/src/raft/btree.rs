@@ -5,6 +5,7 @@
 //! Does not: keep changes in memory (`store` does).
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -12,7 +13,8 @@ use hedgerow_disk::VerifiedFile;
 use hedgerow_env::Env;
 use hedgerow_env::mutants::{Mutant, active};
 use redb::{
-    CompactionError, Database, Durability, ReadableDatabase, TableHandle, WriteTransaction,
+    CompactionError, Database, DatabaseError, Durability, ReadableDatabase, StorageError,
+    TableHandle, WriteTransaction,
 };
 
 use super::backend::{Backend, Health};
@@ -29,6 +31,8 @@ const APPLIED: &[u8] = b"applied";
 
 pub(super) struct BTree {
     database: Database,
+    /// The file below the database, for the scrub.
+    pub(super) file: Arc<VerifiedFile>,
     health: Arc<Health>,
     file_bytes: Arc<AtomicU64>,
     is_abandoned: Arc<AtomicBool>,
@@ -44,13 +48,20 @@ impl BTree {
     ) -> Result<Self, StateError> {
         let backend = Backend::new(env.clone(), file, Arc::clone(&health));
         let (file_bytes, is_abandoned) = (backend.length(), backend.abandonment());
+        let file = Arc::clone(&backend.file);
         let database = Database::builder()
             .set_cache_size(cache_bytes)
             .create_with_backend(backend)
+            .inspect_err(|error| {
+                if lacks_header(error) {
+                    health.set_damaged();
+                }
+            })
             .map_err(|error| state_error(&health, error))?;
         prepare(&database).map_err(|error| state_error(&health, error))?;
         Ok(Self {
             database,
+            file,
             health,
             file_bytes,
             is_abandoned,
@@ -179,6 +190,11 @@ impl BTree {
         self.check(transaction.rename_table(INCOMING, STATE))?;
         self.commit_applied(transaction, applied)
     }
+}
+
+/// redb writes its magic number last, so a crash while a repair creates the file leaves one without it.
+fn lacks_header(error: &DatabaseError) -> bool {
+    matches!(error, DatabaseError::Storage(StorageError::Io(cause)) if cause.kind() == ErrorKind::InvalidData)
 }
 
 /// Makes the tables, finishes a commit in steps, and forgets a snapshot that was not installed.

@@ -17,7 +17,7 @@ use super::conversion::convert;
 use super::host::HostState;
 use super::machine::StateHandle;
 use super::replica::Replica;
-use super::state_scrub::StateScrub;
+use super::state_scrub::PeriodicScrub;
 use super::store::StateStore;
 
 const ROUND: Duration = Duration::from_secs(5);
@@ -92,16 +92,15 @@ async fn shrink_runs(state: &StateHandle, is_busy: bool) {
 /// Looks after the replicas of `host`, one at a time, while it lives.
 pub(super) async fn compact_states(env: Env, host: Weak<HostState>) {
     let mut trends: BTreeMap<GroupId, Trend> = BTreeMap::new();
-    let mut scrub = StateScrub::default();
+    let mut scrub = PeriodicScrub::default();
     for round in 1_u64.. {
         env.sleep(ROUND).await;
         let Some(shared) = host.upgrade() else { return };
         let replicas: Vec<Arc<Replica>> = shared.all_running().values().cloned().collect();
         let allows_runs = shared.allows_runs();
+        shared.views.close_idle(env.now());
         drop(shared);
         trends.retain(|group, _| replicas.iter().any(|replica| replica.group == *group));
-        let states = Vec::from_iter(replicas.iter().map(|it| (it.group, it.state.clone())));
-        let scrubbed = round.is_multiple_of(SCRUB_ROUNDS).then_some(states);
         for replica in replicas {
             let (group, state) = (replica.group, replica.state.clone());
             let metrics = replica.raft.server_metrics().borrow_watched().clone();
@@ -143,8 +142,8 @@ pub(super) async fn compact_states(env: Env, host: Weak<HostState>) {
                 );
             }
         }
-        if let Some(states) = scrubbed {
-            scrub.turn(states).await;
+        if round.is_multiple_of(SCRUB_ROUNDS) {
+            scrub.turn(&host).await;
         }
     }
 }

@@ -173,7 +173,11 @@ pub(super) async fn convert(
     if let Progress::Discarded(reason) = progress {
         let text = format!("the conversion of its state will begin again: {reason}");
         event!(env, Info, "raft", "{group}: {text}");
-        return Ok(remove_file(env, &runs_path(&path)).await?);
+        // A repair may have put a new state there since the replica stopped. The next open removes a copy.
+        if !state.store.is_closed() {
+            remove_file(env, &runs_path(&path)).await?;
+        }
+        return Ok(());
     }
     remove_btree(env, &path).await?;
     let after = ByteCount(state.store.size().1);

@@ -4,30 +4,29 @@
 //! durably, before that; a retired number never runs again; a replica whose log or state is damaged
 //! does not run until it is mended, or is retired, durably, before this start shows anything, while
 //! the others go on; a journal that stops halts the node.
-//! Does not: decide where replicas belong (the root does), mend (`log_repair`), wait for room (`reserve`), or
+//! Does not: decide where replicas belong (the root does), repair (`log_repair`, `state_repair`), wait for room (`reserve`), or
 //! leave (`retire`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use hedgerow_disk::journal::{
-    CLOSED, CopyForward, DamagedRange, HeaderCopy, Journal, RecoveredRecord, StreamTag,
+    CLOSED, DamagedRange, HeaderCopy, Journal, RecoveredRecord, StreamTag,
 };
-use hedgerow_disk::{Reserve, VerifiedConfig, descriptors};
+use hedgerow_disk::{Reserve, Store, VerifiedConfig, descriptors};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
-    AbortOnDrop, Backoff, BoxFuture, DiskError, Env, GroupId, HaltReason, NodeId, ReplicaNumber,
-    StoreId, event, with_current_env,
+    AbortOnDrop, BoxFuture, DiskError, Env, GroupId, HaltReason, NodeId, ReplicaNumber, StoreId,
+    event, with_current_env,
 };
 use hedgerow_net::{Rpc, ServiceId};
 use hedgerow_protocol::{GroupMember, MemberId, SERVICE_LOG, SERVICE_QUIET, SERVICE_RAFT};
 use openraft::Raft;
-use tokio::sync::mpsc;
 
 use super::backend::{Health, Trouble};
 use super::compaction::{compact_states, merge_runs};
+use super::copy_forward::copy_forward;
 use super::durability_audit::ReplicaLife;
 use super::failover::Failover;
 use super::host_config::{DamagedReplica, HostConfig, HostError, Machines};
@@ -44,8 +43,11 @@ use super::registry::{Key, REGISTRY_STREAM, Registry, ReplicaRecord};
 use super::replica::{Replica, ReplicaHandle};
 use super::reserve::{Pace, keep_reserve, new_reserve};
 use super::retire::Departing;
+use super::scrub::ScrubJob;
 use super::serve::{LogService, RaftService};
 use super::state_names::{STATE_SUFFIX, state_name, state_owner};
+use super::state_repair::Voters;
+use super::state_source::OpenViews;
 use super::store::StateStore;
 use super::timing::RaftTiming;
 use crate::{GroupReplica, Machine, StateError};
@@ -67,7 +69,7 @@ pub(crate) struct HostState {
     pub(crate) registry: Registry,
     running: Mutex<BTreeMap<GroupId, Arc<Replica>>>,
     damaged: Mutex<BTreeMap<GroupId, DamagedReplica>>,
-    /// Logs that wait for entries of their peers.
+    /// Logs that wait for entries of their peers, or for a state.
     pub(crate) healing: Mutex<BTreeMap<GroupId, LogRepair>>,
     /// Retired replicas that their groups may still count as members.
     pub(crate) departing: Mutex<BTreeMap<GroupId, Departing>>,
@@ -78,6 +80,14 @@ pub(crate) struct HostState {
     pub(crate) unjudged: Mutex<BTreeMap<GroupId, AbortOnDrop>>,
     /// How long to wait before replicas are started again that found no room.
     pub(crate) paces: Mutex<BTreeMap<GroupId, Pace>>,
+    /// Where replicas with damaged states look for their peers.
+    pub(super) voters: OnceLock<Voters>,
+    /// The states that such peers are copying from here.
+    pub(super) views: OpenViews,
+    /// The pool, if nobody else scrubs its journal.
+    pub(super) scrubbed_pool: OnceLock<Store>,
+    /// The operator's newest scrub.
+    pub(super) scrub: Mutex<ScrubJob>,
     /// One start or retirement at a time.
     pub(crate) changing: tokio::sync::Mutex<()>,
 }
@@ -145,16 +155,13 @@ impl HostState {
         let raft = with_current_env(env, Box::pin(starting))
             .await
             .map_err(|fatal| HostError::Raft(fatal.to_string()))?;
-        let make_snapshot = {
-            let raft = raft.clone();
-            move || {
-                let raft = raft.clone();
-                // A replica that has stopped copies instead.
-                async move { drop(raft.trigger().snapshot().await) }
-            }
-        };
         let requests = self.journal.copy_forward_requests(StreamTag::raft(group));
-        let copying = copy_forward(self.env.clone(), requests, Arc::clone(&log), make_snapshot);
+        let copying = copy_forward(
+            self.env.clone(),
+            requests,
+            Arc::clone(&log),
+            Some(raft.clone()),
+        );
         let copying = self.env.spawn("raft-copy-forward", copying);
         let watching = self.watch_state(group, me.member, Arc::clone(state.store.health()));
         let merging = merge_runs(&self.env, &state.store);
@@ -180,8 +187,7 @@ impl HostState {
         Ok(replica)
     }
 
-    /// Gives the replica up when its state is found damaged, and stops it for as long as there is
-    /// no room for it, or it cannot be read.
+    /// Stops the replica until its state is repaired, has room again, or can be read again.
     fn watch_state(
         self: &Arc<Self>,
         group: GroupId,
@@ -199,9 +205,8 @@ impl HostState {
             // A task of its own: this one ends with the replica.
             let env = shared.env.clone();
             match trouble {
-                Trouble::Damage => env.spawn("raft-condemn", async move {
-                    let reason = "its state is damaged".to_owned();
-                    shared.condemn_running(group, member, reason).await;
+                Trouble::Damage => env.spawn("raft-damaged", async move {
+                    shared.repair_running(group, member).await;
                 }),
                 Trouble::Waits => env.spawn("raft-room", async move {
                     match given_up {
@@ -251,11 +256,11 @@ impl HostState {
             self.depart(group, me.member);
             return Ok(());
         }
-        let store = match self.open_state(group, me.member.replica).await {
-            Ok(store) => Some(store),
-            Err(error) if error.may_pass() => None,
+        let (store, damage) = match self.open_state(group, me.member.replica).await {
+            Ok(store) => (Some(store), None),
+            Err(error) if error.may_pass() => (None, None),
             Err(HostError::State(error @ StateError::Damaged(_))) => {
-                return self.condemn(group, me, error.to_string()).await;
+                (None, Some(error.to_string()))
             }
             Err(HostError::State(error)) => {
                 let reason = error.to_string();
@@ -268,16 +273,17 @@ impl HostState {
         let cache = self.log_cache_bytes(store.as_ref());
         let replica = me.member.replica;
         // Kept for later where the state, which is to tell what it covers, cannot be opened.
-        let kept = store.is_none().then(|| found.clone());
+        let is_known = store.is_some() || damage.is_some();
+        let kept = (!is_known).then(|| found.clone());
         let judged = recover_log(group, replica, found, damaged, cache, applied.log_id);
         let Judged {
             core,
             dead,
             rewrites,
-            mut memberships,
+            memberships,
         } = match judged {
-            Ok(judged) if store.is_some() || judged.core.lost().is_empty() => judged,
-            Err(LogDamage(reason)) if store.is_some() => {
+            Ok(judged) if is_known || judged.core.lost().is_empty() => judged,
+            Err(LogDamage(reason)) if is_known => {
                 return self.condemn(group, me, reason).await;
             }
             // What the state covers is no loss, and nobody can tell yet what that is.
@@ -292,15 +298,11 @@ impl HostState {
         let settled = log.settle(rewrites).await;
         settled.map_err(|error| HostError::Journal(error.to_string()))?;
         self.journal.release_all(dead);
-        if !is_open {
-            self.rest_with(group, me, log, machine);
-            return Ok(());
+        match damage {
+            Some(reason) => self.repair_state(me, (log, memberships), machine, reason),
+            None if is_open => return self.run_or_heal(me, log, memberships).await,
+            None => self.rest_with(group, me, log, machine),
         }
-        if log.lost().is_empty() {
-            return self.run_resumed(group, me, log).await;
-        }
-        memberships.insert(0, applied.membership.membership().clone());
-        self.heal(group, me, log, &memberships);
         Ok(())
     }
 
@@ -353,34 +355,9 @@ fn may_hide_registrations(range: &DamagedRange) -> bool {
     !range.complete || range.records.iter().any(is_nameless)
 }
 
-/// Pause after a record could not be copied forward; it doubles up to [`COPY_RETRY_MAX`].
-const COPY_RETRY_FIRST: Duration = Duration::from_secs(1);
-/// Keeps the warnings of a record that stays unreadable rare.
-const COPY_RETRY_MAX: Duration = Duration::from_secs(60);
-
-/// Copies the log's records out of segments that the journal wants to free.
-pub(crate) async fn copy_forward<F: Future<Output = ()>>(
-    env: Env,
-    mut requests: mpsc::Receiver<CopyForward>,
-    log: Arc<Log>,
-    make_snapshot: impl Fn() -> F,
-) {
-    while let Some(request) = requests.recv().await {
-        // The journal asks once for each segment, and frees none behind it meanwhile.
-        let mut backoff = Backoff::new(COPY_RETRY_FIRST, COPY_RETRY_MAX);
-        while let Err(error) = log.free_segment(request.clone(), make_snapshot()).await {
-            let group = log.group();
-            event!(env, Warn, "raft", "{group}: copying forward: {error}");
-            // The next read may succeed. If not, a purge may make the entry unnecessary.
-            make_snapshot().await;
-            env.sleep(backoff.next_pause()).await;
-        }
-    }
-}
-
 /// Whether the log goes on where the state ends. A file whose writes went astray may look like an older one, or
 /// like one that was never written; a whole log fills it again, and one that begins later cannot.
-fn check_reach(log: &Log, state: &StateHandle) -> Result<(), StateError> {
+pub(super) fn check_reach(log: &Log, state: &StateHandle) -> Result<(), StateError> {
     if active(Mutant::ReachUnchecked) {
         return Ok(());
     }
@@ -461,6 +438,10 @@ impl PagesHost {
                 unjudged: Mutex::default(),
                 unopened: Mutex::default(),
                 paces: Mutex::default(),
+                voters: OnceLock::new(),
+                views: OpenViews::default(),
+                scrubbed_pool: OnceLock::new(),
+                scrub: Mutex::default(),
                 changing: tokio::sync::Mutex::new(()),
             });
             let host = Self(shared);
@@ -740,7 +721,7 @@ impl PagesHost {
                 group: replica.group,
                 member: replica.me.member,
                 reason,
-                is_lost: replica.state.store.is_damaged(),
+                is_lost: false,
             }));
         }
         damaged
@@ -752,6 +733,8 @@ impl PagesHost {
         self.0.all_healing().clear();
         self.0.all_departing().clear();
         self.0.all_unjudged().clear();
+        self.0.views.all().clear();
+        *self.0.scrub_job() = ScrubJob::default();
         let running = std::mem::take(&mut *self.0.all_running());
         for replica in running.into_values() {
             stop(replica).await;

@@ -121,7 +121,7 @@ pub struct DamagedReplica {
     pub member: MemberId,
     /// What is wrong.
     pub reason: String,
-    /// Whether its log or state is lost: retire it, and join the group again under a new number.
-    /// Else it stopped for a reason that a restart of the node may cure.
+    /// Whether it is lost: retire it, and join the group again under a new number.
+    /// Else it is being repaired, or stopped for a reason that a restart of the node may cure.
     pub is_lost: bool,
 }

@@ -235,6 +235,11 @@ impl Log {
         self.state_slot().replace(state)
     }
 
+    /// Takes away a damaged state. Until another is put there, the log is only copied and read.
+    pub(super) fn take_state(&self) -> Option<StateHandle> {
+        self.state_slot().take()
+    }
+
     /// Returns once every entry that was appended is durable: whoever starts on this log may take
     /// all of it for durable.
     pub(crate) async fn settled(&self) -> io::Result<()> {
@@ -388,6 +393,12 @@ fn give_up(journal: &Journal, superseded: impl IntoIterator<Item = Position>, by
     journal.release_all(superseded);
 }
 
+/// Whether a read has failed because its record is damaged.
+pub(super) fn is_damage(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(JournalReadError::Damaged(_)))
+}
+
 fn gone() -> io::Error {
     io::Error::other("the journal stopped")
 }
@@ -457,8 +468,7 @@ impl Log {
     async fn read_or_halt(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let entries = self.entries(from, to, bytes_max).await;
         if let Err(error) = &entries
-            && let Some(JournalReadError::Damaged(_)) =
-                error.get_ref().and_then(|cause| cause.downcast_ref())
+            && is_damage(error)
         {
             let reason = format!("the log of {}: {error}", self.group);
             self.env.halt(HaltReason::DiskFailed(reason));

@@ -250,6 +250,16 @@ impl LogCore {
         })
     }
 
+    /// The last log id that may precede or follow the `committed` entry. Later ones can never be committed.
+    pub(crate) fn last_compatible(&self, committed: LogId) -> Option<LogId> {
+        let mut ids = self.slots.iter().rev().map(|slot| slot.log_id);
+        if self.purged() >= Some(committed) || ids.clone().any(|id| id == committed) {
+            return self.last();
+        }
+        let kept = ids.find(|id| id.index < committed.index && *id < committed);
+        kept.or(self.purged())
+    }
+
     /// The live record of this sequence now lies at `position`: it was written again.
     pub(crate) fn rewritten(&mut self, sequence: u64, position: Position) {
         let vote = self.vote.iter_mut().map(|(_, placed)| placed);

@@ -7,7 +7,7 @@
 //! checksum; a replica is given up only when nobody has what it lost, or when the group goes on
 //! without it. Giving up is always safe, for a retired number never votes; waiting is what may make
 //! it unnecessary.
-//! Does not: take snapshots of peers (whoever rejoins gets one of the leader).
+//! Does not: take states of peers (`state_repair` does).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, Weak};
@@ -16,16 +16,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_disk::journal::StreamTag;
 use hedgerow_env::{AbortOnDrop, GroupId, Instant, Knob, Phase, event};
-use hedgerow_net::{CallOptions, Message, Peer, ServiceId};
+use hedgerow_net::{CallError, CallOptions, Message, Peer, ServiceId};
 use hedgerow_protocol::{
-    GroupMember, LOG_FETCH_ENTRIES_MAX, LogEntryName, LogFetch, LogFetched, MemberId, SERVICE_LOG,
-    decode, encode,
+    CodecError, Envelope, GroupMember, LOG_FETCH_ENTRIES_MAX, LogEntryName, LogFetch, LogFetched,
+    MemberId, SERVICE_LOG, decode, encode,
 };
 
-use super::host::{HostState, copy_forward};
+use super::copy_forward::copy_forward;
+use super::host::{HostState, check_reach};
 use super::host_config::HostError;
 use super::log::Log;
 use super::log_record::{Body, LostEntry};
+use super::state_repair::RepairProgress;
 use super::types::Membership;
 use crate::StateError;
 
@@ -37,9 +39,11 @@ const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// rejoins instead. A restart of the silent ones is over by then.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A log that waits for entries, or for room for its state.
+/// A log that waits for entries, for a state, or for room for its state.
 pub(crate) struct LogRepair {
     log: Arc<Log>,
+    /// Set while its state is being replaced.
+    pub(super) state: Option<RepairProgress>,
     _copying: AbortOnDrop,
 }
 
@@ -64,11 +68,11 @@ impl HostState {
     /// Keeps `log`, whose replica does not run, at the disposal of peers and of the journal.
     pub(crate) fn wait_with(&self, group: GroupId, log: Arc<Log>) {
         let requests = self.journal.copy_forward_requests(StreamTag::raft(group));
-        let no_snapshot = || async {};
-        let copying = copy_forward(self.env.clone(), requests, Arc::clone(&log), no_snapshot);
+        let copying = copy_forward(self.env.clone(), requests, Arc::clone(&log), None);
         let copying = self.env.spawn("raft-copy-forward", copying);
         let healing = LogRepair {
             log,
+            state: None,
             _copying: copying.abort_on_drop(),
         };
         self.all_healing().insert(group, healing);
@@ -80,8 +84,31 @@ impl HostState {
         waiting.is_some_and(|waiting| Arc::ptr_eq(&waiting, log))
     }
 
+    /// Runs the replica of `log`, which has an open state, once it has all its entries. `memberships` are
+    /// those among the entries.
+    pub(super) async fn run_or_heal(
+        self: &Arc<Self>,
+        me: GroupMember,
+        log: Arc<Log>,
+        mut memberships: Vec<Membership>,
+    ) -> Result<(), HostError> {
+        if log.lost().is_empty() {
+            return self.run_resumed(log.group(), me, log).await;
+        }
+        let state = log.state();
+        // Such a state has no membership to go by, and its replacement may cover the lost entries.
+        if let Err(error) = check_reach(&log, &state) {
+            self.repair_state(me, (log, memberships), state.machine(), error.to_string());
+            return Ok(());
+        }
+        let applied = state.store.applied();
+        memberships.insert(0, applied.membership.membership().clone());
+        self.heal(log.group(), me, log, &memberships);
+        Ok(())
+    }
+
     /// Begins to mend `log`, whose group had these memberships, the newest last.
-    pub(crate) fn heal(
+    fn heal(
         self: &Arc<Self>,
         group: GroupId,
         me: GroupMember,
@@ -97,10 +124,13 @@ impl HostState {
             "{group} {member}: {count} entries are damaged; asking the other members"
         );
         let nodes = memberships.iter().flat_map(Membership::nodes);
-        let peers: BTreeMap<MemberId, GroupMember> = nodes
-            .filter(|(member, _)| **member != me.member)
-            .map(|(member, node)| (*member, node.clone()))
-            .collect();
+        let mut peers = BTreeMap::from_iter(nodes.map(|(member, node)| (*member, node.clone())));
+        if peers.is_empty()
+            && let Some(voters) = self.voters.get()
+        {
+            peers.extend(voters(group).into_iter().map(|voter| (voter.member, voter)));
+        }
+        peers.remove(&member);
         let voters = memberships
             .last()
             .map(|newest| newest.voter_ids().collect());
@@ -137,7 +167,8 @@ impl HostState {
             return Ok(());
         }
         if store.is_damaged() || matches!(error, HostError::State(StateError::Damaged(_))) {
-            return self.condemn(group, me, error.to_string()).await;
+            self.repair_state(me, (log, Vec::new()), state.machine(), error.to_string());
+            return Ok(());
         }
         match error {
             HostError::State(error) => {
@@ -281,19 +312,42 @@ impl LogRepairer {
         peer: &GroupMember,
         lost: &[LostEntry],
     ) -> Option<LogFetched> {
-        let address = (host.addresses)(peer).unwrap_or_else(|| peer.address.clone());
         let request = LogFetch {
             group: self.group,
             wanted: lost.iter().map(name_of).collect(),
         };
-        let request = Message::new(encode(&request), Bytes::new());
-        let peer = Peer::new(address, peer.node);
         let options = CallOptions::within(FETCH_TIMEOUT);
-        let service = ServiceId(SERVICE_LOG);
-        let call = host.rpc.call_with(&peer, service, request, options);
+        host.ask_log_store(peer, encode(&request), options)
+            .await
+            .ok()
+    }
+}
+
+/// Why a peer's log store gave no answer.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AskError {
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error(transparent)]
+    Codec(#[from] CodecError),
+    #[error("no answer in time")]
+    TimedOut,
+}
+
+impl HostState {
+    pub(super) async fn ask_log_store<T: Envelope>(
+        &self,
+        peer: &GroupMember,
+        request: Bytes,
+        options: CallOptions,
+    ) -> Result<T, AskError> {
+        let address = (self.addresses)(peer).unwrap_or_else(|| peer.address.clone());
+        let (peer, timeout) = (Peer::new(address, peer.node), options.timeout);
+        let request = Message::new(request, Bytes::new());
+        let call = (self.rpc).call_with(&peer, ServiceId(SERVICE_LOG), request, options);
         // RPC keeps the deadline, too; this one holds even where it waits for a connection.
-        let answered = host.env.timeout(FETCH_TIMEOUT, call).await.ok()?;
-        decode(&answered.ok()?.head).ok()
+        let answered = self.env.timeout(timeout, call).await;
+        Ok(decode(&answered.map_err(|_| AskError::TimedOut)??.head)?)
     }
 }
 

@@ -209,7 +209,7 @@ impl StateHandle {
     }
 }
 
-fn meta_of(applied: &Applied) -> SnapshotMeta {
+pub(super) fn meta_of(applied: &Applied) -> SnapshotMeta {
     SnapshotMeta {
         last_log_id: applied.log_id,
         last_membership: applied.membership.clone(),

@@ -196,21 +196,21 @@ impl HostState {
         }
     }
 
-    fn slow_down(&self, group: GroupId) {
+    pub(super) fn slow_down(&self, group: GroupId) {
         let mut paces = self.paces.lock().expect("no panic under this lock");
         let now = self.env.now();
         let next = paces.get(&group).map_or(Pace::FIRST, |pace| pace.next(now));
         paces.insert(group, next);
     }
 
-    fn pause(&self, group: GroupId) -> Duration {
+    pub(super) fn pause(&self, group: GroupId) -> Duration {
         let paces = self.paces.lock().expect("no panic under this lock");
         paces
             .get(&group)
             .map_or(PAUSE_MIN, |pace| pace.backoff.peek())
     }
 
-    fn note_start(&self, group: GroupId) {
+    pub(super) fn note_start(&self, group: GroupId) {
         let mut paces = self.paces.lock().expect("no panic under this lock");
         if let Some(pace) = paces.get_mut(&group) {
             pace.started = Some(self.env.now());
@@ -313,13 +313,16 @@ impl Resting {
                     if error.is_unreadable()
                         && let Some(reason) = host.note_unreadable(self.group)
                     {
-                        let lost = HostError::State(StateError::Damaged(reason));
-                        return self.give_up(&host, lost).await;
+                        return host.retire_waiting(self.group, self.me, reason).await;
                     }
                     event!(env, Debug, "raft", "{} {member}: {error}", self.group);
                     host.slow_down(self.group);
                 }
-                Err(error) => return self.give_up(&host, error).await,
+                Err(error @ HostError::State(StateError::Damaged(_))) => {
+                    let log = (self.log, Vec::new());
+                    return host.repair_state(self.me, log, self.machine, error.to_string());
+                }
+                Err(error) => return host.fail_to_run(self.group, self.me.member, &error),
             }
         }
     }
@@ -354,20 +357,5 @@ impl Resting {
         if let Err(error) = host.run_resumed(group, me, self.log).await {
             host.fail_to_run(group, member, &error);
         }
-    }
-
-    /// Something else is wrong with the state.
-    async fn give_up(self, host: &HostState, error: HostError) {
-        let (group, me) = (self.group, self.me);
-        let member = me.member;
-        if matches!(error, HostError::State(StateError::Damaged(_))) {
-            host.all_healing().remove(&group);
-            let reason = error.to_string();
-            if let Err(error) = host.condemn(group, me, reason).await {
-                host.report_damage(group, member, error.to_string(), true);
-            }
-            return;
-        }
-        host.fail_to_run(group, member, &error);
     }
 }

@@ -75,6 +75,15 @@ impl HostState {
         Ok(())
     }
 
+    /// Retires a replica that waits with its log.
+    pub(super) async fn retire_waiting(&self, group: GroupId, me: GroupMember, reason: String) {
+        let member = me.member;
+        self.all_healing().remove(&group);
+        if let Err(error) = self.condemn(group, me, reason).await {
+            self.report_damage(group, member, error.to_string(), true);
+        }
+    }
+
     /// Stops the replica `member` of `group` and retires it.
     pub(crate) async fn condemn_running(
         self: &Arc<Self>,

@@ -26,13 +26,18 @@ pub(super) fn sorted_config(cache_bytes: usize) -> SortedConfig {
     config
 }
 
-/// Records the failures of one sorted file in its replica's health.
+/// Records the failures of one file in its replica's health.
 pub(crate) struct Failures {
     env: Env,
     health: Arc<Health>,
 }
 
 impl Failures {
+    pub(super) fn new(env: &Env, health: Arc<Health>) -> Self {
+        let env = env.clone();
+        Self { env, health }
+    }
+
     pub(super) fn check<T>(&self, result: Result<T, VerifiedError>) -> Result<T, StateError> {
         result.map_err(|error| {
             let text = error.to_string();
@@ -68,10 +73,9 @@ pub(super) struct Runs {
 
 impl Runs {
     pub(super) fn new(env: &Env, file: SortedFile, health: Arc<Health>) -> Self {
-        let env = env.clone();
         Self {
             file,
-            failures: Arc::new(Failures { env, health }),
+            failures: Arc::new(Failures::new(env, health)),
             incoming: Mutex::default(),
         }
     }

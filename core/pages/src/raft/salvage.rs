@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use hedgerow_disk::Recovery;
 use hedgerow_disk::journal::{DamagedRange, Journal, RecoveredRecord, StreamTag};
+use hedgerow_disk::sorted::Direction;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{GroupId, event};
 use hedgerow_net::GroupName;
@@ -139,6 +140,10 @@ async fn open_replica(
             _ => &ShardMachine,
         };
         state.look(|view, _| machine.check_level(view?))?;
+        // A damaged state must be left out now, or a run would choose it and then fail.
+        let committed = state.view()?;
+        let mut rows = committed.reading.rows(&[], None, Direction::Ascending)?;
+        rows.try_for_each(|row| row.map(drop))?;
         state.apply_in_memory(&entries, machine)
     };
     files.env.blocking("pages-salvage", apply).await?;

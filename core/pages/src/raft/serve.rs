@@ -1,5 +1,5 @@
 //! The Raft service: hands each message to the replica that it names. And the log service: hands
-//! out entries by name, also of a replica that does not run because it waits for some itself.
+//! out entries by name, also of a replica that does not run because it waits for some itself, and states (`state_source`).
 //!
 //! Invariants: a message for another member than the one that runs here is refused, so that neither
 //! a wiped store nor a later replica of the group ever speaks for an earlier one.
@@ -11,7 +11,9 @@ use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, Instant, Knob, Phase};
 use hedgerow_net::{Caller, Message, Refusal, RefusalCode, Service};
-use hedgerow_protocol::{LOG_FETCH_ENTRIES_MAX, LogFetch, LogFetched, decode, encode};
+use hedgerow_protocol::{
+    CodecError, Envelope as _, LOG_FETCH_ENTRIES_MAX, LogFetch, LogFetched, decode, encode,
+};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{SnapshotResponse, VoteResponse};
 use openraft::storage::Snapshot;
@@ -21,7 +23,9 @@ use super::log::{Log, READ_BYTES_MAX};
 use super::machine::SnapshotData;
 use super::replica::Replica;
 use super::staging::StagingError;
-use super::types::{LogId, RaftMessage, RaftReply, RaftRequest, SnapshotMeta, Types, Vote};
+use super::types::{
+    LogId, RaftMessage, RaftReply, RaftRequest, SnapshotMeta, StateFetch, Types, Vote,
+};
 
 /// The service of one node.
 pub(crate) struct RaftService(pub(crate) Weak<HostState>);
@@ -67,15 +71,19 @@ impl Service for LogService {
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
         let host = self.0.clone();
         Box::pin(async move {
-            let request = decode::<LogFetch>(&request.head)
-                .map_err(|error| Refusal::new(RefusalCode::Malformed, error.to_string()))?;
+            let malformed =
+                |error: CodecError| Refusal::new(RefusalCode::Malformed, error.to_string());
+            let host = host.upgrade().ok_or_else(|| stopped("the node stops"))?;
+            if request.head.starts_with(&StateFetch::KIND.to_le_bytes()) {
+                let request = decode(&request.head).map_err(malformed)?;
+                let fetched = host.serve_state(request).await?;
+                return Ok(Message::new(encode(&fetched), Bytes::new()));
+            }
+            let request = decode::<LogFetch>(&request.head).map_err(malformed)?;
             if request.wanted.len() > LOG_FETCH_ENTRIES_MAX {
                 let text = format!("more than {LOG_FETCH_ENTRIES_MAX} entries");
                 return Err(Refusal::new(RefusalCode::Malformed, text));
             }
-            let host = host
-                .upgrade()
-                .ok_or_else(|| Refusal::new(RefusalCode::Stopping, "the node stops"))?;
             let group = request.group;
             let log = host.log(group).ok_or_else(|| {
                 Refusal::new(RefusalCode::NotHere, format!("no log of {group} here"))

@@ -12,6 +12,8 @@
 //! Does not: run on async threads: every call here but [`StateStore::try_apply`] blocks and belongs into
 //! [`Env::blocking`].
 
+mod scrub;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -25,6 +27,7 @@ use openraft::EntryPayload;
 use redb::Durability;
 use tokio::sync::Notify;
 
+pub(super) use self::scrub::StateCursor;
 use super::backend::Health;
 use super::btree::BTree;
 use super::changes::Changes;

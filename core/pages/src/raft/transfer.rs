@@ -308,7 +308,10 @@ impl Client {
 /// Beyond every key: keys of the state are shorter than this and begin with a table kind.
 const AFTER_ALL_KEYS: [u8; 64] = [0xff; 64];
 
-fn pairs_after(view: &dyn View, held: Option<Vec<u8>>) -> Result<Vec<Pair>, crate::StateError> {
+pub(super) fn pairs_after(
+    view: &dyn View,
+    held: Option<Vec<u8>>,
+) -> Result<Vec<Pair>, crate::StateError> {
     let mut from = held.map_or_else(Vec::new, successor);
     let mut pairs: Vec<Pair> = Vec::new();
     let mut bytes = 0;

@@ -185,3 +185,56 @@ impl Envelope for RaftReply {
     const KIND: u16 = 77;
     const VERSION: u16 = 1;
 }
+
+/// A request of a replica whose state is damaged, to any replica of its group that runs.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(crate) struct StateFetch {
+    pub(crate) group: GroupId,
+    /// The replica that asks.
+    pub(crate) from: MemberId,
+    pub(crate) step: FetchStep,
+}
+
+/// What a [`StateFetch`] asks for.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(crate) enum FetchStep {
+    /// Keep a view of the state, if state and log together reach the asker's purge mark.
+    Open { purged: LogId },
+    /// The next pairs of the view at `snapshot`.
+    Rows {
+        snapshot: LogId,
+        after: Option<Vec<u8>>,
+    },
+    /// The first entries of `from..to`.
+    Entries { from: u64, to: u64 },
+    /// Would `Open` succeed, with a state in which no scrub has found damage?
+    Probe { purged: LogId },
+}
+
+/// The answer to a [`StateFetch`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(crate) enum StateFetched {
+    /// To `Open`: what the view reflects, and the peer's vote.
+    Opened(Box<SnapshotMeta>, Option<Vote>),
+    /// To `Open` and `Probe`: the peer lacks entries that the asker has purged.
+    Behind,
+    /// To `Rows`; none after the last.
+    Rows(Vec<(Vec<u8>, Vec<u8>)>),
+    /// To `Entries`.
+    Entries(Vec<Entry>),
+    /// To `Probe`: yes.
+    Intact,
+}
+
+impl Envelope for StateFetch {
+    const KIND: u16 = 86;
+    const VERSION: u16 = 1;
+}
+
+impl Envelope for StateFetched {
+    const KIND: u16 = 87;
+    const VERSION: u16 = 1;
+}

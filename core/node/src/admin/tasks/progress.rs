@@ -111,6 +111,9 @@ pub(super) fn scrub(nodes: &[NodeScrub]) -> Observed {
             }
             continue;
         };
+        if pools.iter().all(|pool| pool.metadata().is_none()) {
+            unchecked.push(node.name.clone());
+        }
         for pool in pools {
             let Some(progress) = pool.progress.as_ref().filter(|_| pool.failure.is_none()) else {
                 unchecked.push(node.name.clone());
@@ -127,7 +130,7 @@ pub(super) fn scrub(nodes: &[NodeScrub]) -> Observed {
     let mut message = format!("{damaged} damaged, {unrepaired} not repaired");
     if !unchecked.is_empty() {
         let names = listed(&unchecked);
-        message += &format!("; no result from {names}: down, restarted, or a failed pool");
+        message += &format!("; no result from {names}: down, restarted, too old, or a failed pool");
     }
     let phase = match (is_running, unrepaired == 0 && unchecked.is_empty()) {
         (true, _) => TaskPhase::Running,
@@ -169,24 +172,41 @@ pub(super) fn cleared(size_bytes: u64) -> Observed {
     Observed::new(TaskPhase::Succeeded, message).with(Amount::DoneOf(2, 2))
 }
 
-/// `copies` is of all the data that the disk reads, if every shard gave a report.
+/// `copies` is of all the data that the disk reads, if every shard gave a report. The task does not wait
+/// for copies to be erasure-coded: a disk that is written to always has some that are too young.
 pub(super) fn policy_change(copies: Option<&DiskReplication>) -> Observed {
     let Some(copies) = copies else {
         return Observed::new(TaskPhase::Running, "a shard did not report its copies");
     };
     let missing = (copies.under_replicated_bytes).saturating_sub(copies.in_flight_bytes);
     let left = missing.saturating_add(copies.misplaced_bytes);
-    let observed = match &copies.blocked_reason {
+    let (usage, leftover) = (copies.coded().unwrap_or_default(), copies.leftover_bytes());
+    let obstacle = usage.obstacle.as_ref().filter(|_| leftover > 0);
+    let observed = match copies.blocked_reason.as_ref().or(obstacle) {
         Some(reason) => Observed::new(TaskPhase::Running, format!("blocked: {reason}")),
         None if left > 0 => Observed::new(TaskPhase::Running, "moving copies"),
+        None if leftover > 0 => Observed::new(TaskPhase::Running, "converting erasure-coded data"),
+        None if usage.waiting_bytes > 0 => {
+            let bytes = ByteCount(usage.waiting_bytes);
+            let text = format!("the copies meet the policy; {bytes} have yet to be erasure-coded");
+            Observed::new(TaskPhase::Succeeded, text)
+        }
         None => Observed::new(TaskPhase::Succeeded, "the copies meet the policy"),
     };
-    observed.with(Amount::Left(left))
+    observed.with(Amount::Left(left.saturating_add(leftover)))
 }
 
 /// `inherited_bytes` is `None` if they were not measured.
-pub(super) fn flatten(ancestry: &DiskAncestry, inherited_bytes: Option<u64>) -> Observed {
+pub(super) fn flatten(
+    ancestry: &DiskAncestry,
+    inherited_bytes: Option<u64>,
+    is_stalled: bool,
+) -> Observed {
     let (phase, message) = match (ancestry.flattening, &ancestry.parent) {
+        (Flattening::Running, _) if is_stalled => (
+            TaskPhase::Running,
+            "stalled: `hedgerow disk show` says why, and `hedgerow disk damage` lists unreadable data",
+        ),
         (Flattening::Running, _) => (TaskPhase::Running, "copying inherited data"),
         (Flattening::Done, _) | (_, None) => (TaskPhase::Succeeded, "the disk has all its data"),
         (Flattening::NotAsked, Some(_)) => (TaskPhase::Cancelled, "the disk was reverted"),
@@ -207,7 +227,7 @@ pub(super) fn revert(is_reverting: bool, shards_left: Option<u64>, shards: u64) 
 #[cfg(test)]
 mod tests {
     use hedgerow_env::VirtualDiskId;
-    use hedgerow_protocol::{Extensions, PoolScrub, ScrubProgress, TaskWork};
+    use hedgerow_protocol::{CodedUsage, Extensions, PoolScrub, ScrubProgress, TaskWork};
 
     use super::TaskPhase::{Cancelled, Failed, Running, Succeeded};
     use super::*;
@@ -249,18 +269,40 @@ mod tests {
     }
 
     #[test]
+    fn a_policy_change_waits_for_leftover_fragments_but_not_for_young_copies() {
+        let (mut copies, mut usage) = (DiskReplication::default(), CodedUsage::default());
+        (usage.waiting_bytes, usage.obstacle) = (4096, Some("too full".into()));
+        copies.add_coded(usage);
+        let young = policy_change(Some(&copies));
+        assert!(young.phase == Succeeded && young.message.contains("yet to be"));
+        copies.add_leftover_bytes(4096);
+        let left = policy_change(Some(&copies));
+        assert_eq!((left.phase, &*left.message), (Running, "blocked: too full"));
+    }
+
+    #[test]
     fn a_scrub_succeeds_only_if_every_pool_was_checked_and_is_sound() {
         let pool = |progress: Option<(bool, u64)>| {
-            ScrubAnswer::Pools(vec![PoolScrub {
+            let mut pool = PoolScrub {
                 progress: progress.map(|(finished, unrepaired)| ScrubProgress {
                     finished,
                     unrepaired,
                     ..ScrubProgress::default()
                 }),
                 ..PoolScrub::default()
-            }])
+            };
+            pool.add_metadata(&hedgerow_protocol::MetadataScrub::default());
+            ScrubAnswer::Pools(vec![pool])
+        };
+        let older = PoolScrub {
+            progress: Some(ScrubProgress {
+                finished: true,
+                ..ScrubProgress::default()
+            }),
+            ..PoolScrub::default()
         };
         for (second, phase) in [
+            (ScrubAnswer::Pools(vec![older]), Failed),
             (pool(Some((true, 0))), Succeeded),
             (pool(Some((false, 1))), Running),
             (ScrubAnswer::Silent, Running),

@@ -62,6 +62,15 @@ pub(crate) fn damage(disk: &FaultDisk, lying: &Lying) {
     disk.rot(&lying.path, u64::try_from(from).unwrap(), length);
 }
 
+/// Damages the sector in which the record begins on the drive alone.
+pub(crate) fn damage_beneath_cache(disk: &FaultDisk, lying: &Lying) {
+    disk.rot_beneath_cache(
+        &lying.path,
+        u64::try_from(lying.offset / 512 * 512).unwrap(),
+        512,
+    );
+}
+
 /// Damages the whole sector in which the record begins, and so its frame.
 pub(crate) fn damage_sectors(disk: &FaultDisk, lying: &Lying, sectors: usize) {
     let first = lying.offset / 512 * 512;

@@ -13,8 +13,9 @@ use openraft::vote::RaftLeaderId as _;
 
 use super::super::registry::ReplicaRecord;
 use super::super::types::{
-    Batch, Entry, LeaderId, LogId, Membership, RaftMessage, RaftReply, RaftRequest, StoredApplied,
-    StoredEntry, StoredMembership, StoredPurge, StoredTruncation, StoredVote, Vote,
+    Batch, Entry, FetchStep, LeaderId, LogId, Membership, RaftMessage, RaftReply, RaftRequest,
+    StateFetch, StateFetched, StoredApplied, StoredEntry, StoredMembership, StoredPurge,
+    StoredTruncation, StoredVote, Vote,
 };
 
 fn member(store: u64) -> MemberId {
@@ -111,4 +112,14 @@ fn what_is_said_has_the_bytes_that_it_always_had() {
         "4d0001000000",
     );
     check(&RaftReply::SnapshotBusy, "4d00010005");
+    let fetch = StateFetch {
+        group: GroupId(1),
+        from: member(3),
+        step: FetchStep::Open { purged: log_id(14) },
+    };
+    check(&fetch, "5600010001030200050e");
+    check(
+        &StateFetched::Rows(vec![(vec![7], vec![8])]),
+        "57000100020101070108",
+    );
 }

@@ -474,64 +474,6 @@ async fn a_message_for_another_member_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_state_stops_that_replica_and_a_successor_replaces_it() {
-    let mut cluster = Cluster::of_three(13).await;
-    let mut model = Model::new();
-    write_all(&cluster, &mut model, 0..200).await;
-    let leader = cluster.leader().await;
-    let hurt = (leader + 1) % 3;
-    // Opening moves everything into the pages file; then its pages rot.
-    cluster.nodes[hurt].stop().await;
-    cluster.nodes[hurt].start().await;
-    cluster.nodes[hurt].stop().await;
-    let disk = &cluster.nodes[hurt].disk;
-    let pages = disk
-        .paths("pool/pages/")
-        .into_iter()
-        .find(|path| path.ends_with(".state"));
-    let pages = pages.expect("the replica has a state");
-    disk.rot(&pages, 0, disk.content(&pages).len());
-    cluster.nodes[hurt].start().await;
-    write_all(&cluster, &mut model, 200..240).await;
-
-    let node = &cluster.nodes[hurt];
-    let wait = async {
-        while node.host().damaged().is_empty() {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, wait)
-        .await
-        .expect("the damage is met");
-    let damaged = &node.host().damaged()[0];
-    assert_eq!(
-        (damaged.group, damaged.member),
-        (GROUP, node.member(1).member)
-    );
-    assert!(damaged.reason.contains("damaged"), "{}", damaged.reason);
-    assert!(damaged.is_lost);
-    assert_eq!(node.halted(), None, "the node lives on");
-
-    assert_eq!(node.host().retire_replica(GROUP).await, Ok(()));
-    node.start_replica(2, None).await;
-    let successor = node.member(2);
-    let voters: Vec<MemberId> = (0..3)
-        .map(|at| {
-            cluster.nodes[at]
-                .member(if at == hurt { 2 } else { 1 })
-                .member
-        })
-        .collect();
-    let leader = cluster.leader().await;
-    let replica = cluster.nodes[leader].replica();
-    let changed = cluster.nodes[leader]
-        .inside(async move { replica.change_voters(vec![successor], voters).await })
-        .await;
-    assert_eq!(changed, Ok(()));
-    cluster.converge(&model).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_failed_sync_halts_the_node() {
     let cluster = Cluster::of_three(14).await;
     cluster.write("a", "1").await;

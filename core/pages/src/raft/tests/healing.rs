@@ -18,7 +18,7 @@ type Model = BTreeMap<String, String>;
 const STREAM: u64 = GROUP.0 as u64;
 
 /// Too few for a snapshot: what is lost must come from peers.
-async fn of_three_with(writes: u32, seed: u64) -> (Cluster, Model) {
+pub(super) async fn of_three_with(writes: u32, seed: u64) -> (Cluster, Model) {
     let cluster = Cluster::of_three(seed).await;
     let mut model = Model::new();
     for number in 0..writes {
@@ -36,14 +36,14 @@ fn entries(node: &Node) -> Vec<Lying> {
     records(&node.disk, STREAM, Kind::Entry)
 }
 
-fn entry_at(node: &Node, index: u64) -> Lying {
+pub(super) fn entry_at(node: &Node, index: u64) -> Lying {
     let mut found = entries(node);
     found.retain(|lying| lying.header.index == index);
     found.pop().expect("the log holds it")
 }
 
 /// Waits until the replica of `node` runs.
-async fn until_it_runs(node: &Node) {
+pub(super) async fn until_it_runs(node: &Node) {
     let wait = async {
         while node.host().replica(GROUP).is_none() {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -54,7 +54,7 @@ async fn until_it_runs(node: &Node) {
 }
 
 /// Waits until the replica of `node` is retired; answers why.
-async fn until_it_is_retired(node: &Node) -> String {
+pub(super) async fn until_it_is_retired(node: &Node) -> String {
     let wait = async {
         while node.host().retired().is_empty() {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -261,7 +261,7 @@ async fn a_damaged_vote_retires_the_number_and_a_successor_takes_its_place() {
 
 /// Writes that went astray leave files that look as if they had never been written. A whole log fills them again.
 #[tokio::test(start_paused = true)]
-async fn a_state_that_ends_before_its_log_begins_is_lost() {
+async fn a_state_that_ends_before_its_log_begins_is_replaced() {
     for (writes, is_lost) in [(30, false), (200, true)] {
         let (mut cluster, mut model) = of_three_with(writes, 28).await;
         let hurt = (cluster.leader().await + 1) % 3;
@@ -275,9 +275,9 @@ async fn a_state_that_ends_before_its_log_begins_is_lost() {
         disk.sync_directory("pool/pages").await.unwrap();
         cluster.nodes[hurt].start().await;
         if is_lost {
-            let reason = until_it_is_retired(&cluster.nodes[hurt]).await;
+            let reason = cluster.nodes[hurt].host().damaged().remove(0).reason;
             assert!(reason.contains("it is empty"), "{reason}");
-            replace(&cluster, hurt).await;
+            until_it_runs(&cluster.nodes[hurt]).await;
         }
         cluster.write("after", "1").await;
         model.insert("after".into(), "1".into());

@@ -14,6 +14,7 @@ mod rejoin;
 mod replacing;
 mod reserve;
 mod runtime;
+mod state_repair;
 mod states;
 mod transfers;
 mod world;

@@ -1,5 +1,5 @@
-//! The whole way back, by the duties of the nodes alone: a damaged replica of the root and one of a
-//! shard are retired, let go, and replaced under new numbers.
+//! The whole way back, by the duties of the nodes alone: a replica of the root that has lost its vote is
+//! retired, let go, and replaced under a new number. One of a shard with damaged pages keeps its number.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -266,29 +266,26 @@ async fn a_replica_with_a_damaged_vote_and_one_with_damaged_pages_come_back_by_t
     cluster.nodes[hurt].start().await;
     let retired = cluster.nodes[hurt].host().retired();
     let groups: Vec<GroupId> = retired.iter().map(|(group, _)| *group).collect();
-    assert_eq!(groups, [ROOT_GROUP, SHARD]);
+    assert_eq!(groups, [ROOT_GROUP]);
     serve(&cluster.nodes[hurt], &root);
 
+    until("the store votes under a new number", || {
+        let voters = voters(&cluster, ROOT_GROUP);
+        voters.len() == 3 && voters.get(&store).is_some_and(|number| *number > 1)
+    })
+    .await;
     for group in [ROOT_GROUP, SHARD] {
-        until("the store votes under a new number", || {
-            let voters = voters(&cluster, group);
-            voters.len() == 3 && voters.get(&store).is_some_and(|number| *number > 1)
-        })
-        .await;
         check_equal(&cluster, group).await;
     }
     assert!(cluster.nodes[hurt].host().retired().is_empty());
     assert!(cluster.nodes[hurt].host().damaged().is_empty());
     // And the table knows.
     let known = |table: &ShardTable| {
-        let groups = [&table.root, &table.shards[0]];
-        groups.iter().all(|group| {
-            let mut members = group.members.iter();
-            members.any(|known| known.member.store == store && known.member.replica.0 > 1)
-        })
+        let mut members = table.root.members.iter();
+        members.any(|known| known.member.store == store && known.member.replica.0 > 1)
     };
     let client = &clients[0];
-    until("the table names the successors", || {
+    until("the table names the successor", || {
         let table = client.directory().table();
         !table.shards.is_empty() && known(&table)
     })

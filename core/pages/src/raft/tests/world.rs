@@ -15,7 +15,7 @@ use hedgerow_env::{
 };
 use hedgerow_net::testing::{MemoryNetwork, TestParts};
 use hedgerow_net::{Identity, RoleSet, Rpc, RpcConfig};
-use hedgerow_protocol::{GroupMember, MemberId, ROOT_GROUP};
+use hedgerow_protocol::{GroupMember, MemberId, MetadataScrub, ROOT_GROUP, ScrubAction};
 
 use super::super::{HostConfig, PagesHost, RaftTiming};
 use crate::root::RootMachine;
@@ -144,6 +144,10 @@ pub(crate) struct Node {
     starts: u64,
     /// A node that its replicas look for at a wrong address.
     misdirected: Arc<Mutex<Option<NodeId>>>,
+    /// The voters of [`GROUP`], as the cluster's table would list them.
+    voters: Arc<Mutex<Vec<GroupMember>>>,
+    /// The newest RPC version that it speaks, from its next start on.
+    pub(crate) version: u16,
     running: Option<Running>,
 }
 
@@ -169,6 +173,8 @@ impl Node {
             seed,
             starts: 0,
             misdirected: Arc::default(),
+            voters: Arc::default(),
+            version: RpcConfig::default().versions.newest,
             running: None,
         }
     }
@@ -212,10 +218,7 @@ impl Node {
             GROUP => Arc::clone(&own),
             _ => machine_of(group),
         };
-        self.network.unlisten(&self.address());
-        let rpc = Rpc::start(env.clone(), identity, RpcConfig::default(), &self.address())
-            .await
-            .expect("nobody else listens there");
+        let rpc = self.listen(&env, identity).await;
         let misdirected = Arc::clone(&self.misdirected);
         let address = move |member: &GroupMember| {
             (*misdirected.lock().unwrap() == Some(member.node)).then(|| "nowhere:700".to_owned())
@@ -236,6 +239,8 @@ impl Node {
         })
         .await
         .expect("the host starts");
+        let voters = Arc::clone(&self.voters);
+        host.find_voters_with(Arc::new(move |_| voters.lock().unwrap().clone()));
         self.running = Some(Running {
             host: Arc::new(host),
             rpc,
@@ -243,6 +248,25 @@ impl Node {
             tasks,
             env,
         });
+    }
+
+    async fn listen(&self, env: &Env, identity: Identity) -> Rpc {
+        let (mut config, address) = (RpcConfig::default(), self.address());
+        config.versions.newest = self.version;
+        self.network.unlisten(&address);
+        let started = Rpc::start(env.clone(), identity, config, &address).await;
+        started.expect("nobody else listens there")
+    }
+
+    /// Scrubs its metadata and its journal, as an operator does.
+    pub(crate) async fn scrub(&self, nonce: u64) -> MetadataScrub {
+        self.host().scrub_pool_too(self.running().store.clone());
+        loop {
+            match self.host().scrub(ScrubAction::Start { nonce }) {
+                report if report.finished => return report,
+                _ => tokio::time::sleep(Duration::from_millis(100)).await,
+            }
+        }
     }
 
     /// Ends the node at once and loses what was not synced.
@@ -430,6 +454,7 @@ impl Cluster {
     pub(crate) async fn found(&self) {
         let members: Vec<GroupMember> = self.nodes.iter().map(|node| node.member(1)).collect();
         for (at, node) in self.nodes.iter().enumerate() {
+            node.voters.lock().unwrap().clone_from(&members);
             let initialise = (at == 0).then(|| members.clone());
             node.start_replica(1, initialise).await;
         }
