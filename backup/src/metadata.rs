@@ -181,7 +181,7 @@ impl Repository {
             let lock = &self
                 .lock(mode, "a backup of the metadata", progress)
                 .await?;
-            let taken = self.env.cluster_time().estimate;
+            let taken = self.env.cluster_time().latest;
             let random = self.env.random("metadata-backup").bits() >> 48;
             let mut contents = Contents {
                 version: VERSION,

@@ -116,7 +116,7 @@ impl ScheduledBackup {
     }
 
     fn of_job(job: BackupJob, now: WallTime) -> Self {
-        let (state, due) = (job.state(now), job.due().max(now));
+        let (state, due) = (job.state(now), job.due_at(now).max(now));
         let (last_good, taken) = job.record.last_good.unzip();
         Self {
             class: job.class,

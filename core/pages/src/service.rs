@@ -9,6 +9,7 @@
 //! Does not: look for leaders elsewhere (clients do), or keep state of its own beyond the queues.
 
 mod coding;
+mod corrupt;
 mod demand;
 mod levels;
 mod members;
@@ -20,7 +21,7 @@ mod reports;
 mod watch_reports;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
@@ -41,6 +42,7 @@ use proposals::{Proposals, RootKind, ShardKind};
 use reads::Reads;
 use watch_reports::WatchReports;
 
+pub use corrupt::CorruptionReports;
 pub(crate) use policies::{Policies, PolicyCache};
 pub(crate) use reports::{Indexes, ReportDesk};
 
@@ -102,6 +104,8 @@ struct Front {
     reports: Arc<ReportDesk>,
     /// The highest feature level that a check has found committed.
     level: Arc<AtomicU16>,
+    /// The last term in which a placement has waited for the root's view.
+    informed_term: Arc<AtomicU64>,
 }
 
 impl Front {
@@ -134,6 +138,7 @@ struct Inner {
     /// Groups to which this node is adding a learner.
     adding: Mutex<BTreeSet<GroupId>>,
     watch_reports: WatchReports,
+    corrupt: CorruptionReports,
     /// Wakes the root's leader when a command may have left prunes or reverts.
     history: Notify,
 }
@@ -183,8 +188,15 @@ impl GroupService {
             retired: Mutex::default(),
             adding: Mutex::default(),
             watch_reports: WatchReports::default(),
+            corrupt: CorruptionReports::default(),
             history: Notify::new(),
         }))
+    }
+
+    /// What stores have reported to the shards that are led here.
+    #[must_use]
+    pub fn corruption_reports(&self) -> CorruptionReports {
+        self.0.corrupt.clone()
     }
 
     fn front(&self, group: GroupId) -> Front {
@@ -196,6 +208,7 @@ impl GroupService {
             base: Arc::default(),
             reports: Arc::default(),
             level: Arc::default(),
+            informed_term: Arc::default(),
         });
         front.clone()
     }
@@ -387,8 +400,10 @@ impl Asked<'_> {
 
     async fn answer_shard(&self, request: ShardRequest) -> Result<ShardReply, Failure> {
         match request {
-            ShardRequest::Propose(commands) => {
-                let replica = Arc::clone(&self.replica);
+            ShardRequest::Propose(mut commands) => {
+                let (service, replica) = (&self.service.0, Arc::clone(&self.replica));
+                (commands.iter_mut())
+                    .for_each(|it| service.corrupt.withhold(it, service.env.now()));
                 let applied = self.front.shard.propose(replica, commands).await?;
                 Ok(ShardReply::Outcomes(applied))
             }
@@ -442,16 +457,17 @@ impl Asked<'_> {
             ShardRequest::Coding(CodingQuery::Jobs { after }) => {
                 Box::pin(self.coding_jobs(after)).await
             }
+            ShardRequest::Coding(CodingQuery::Rows { job, layer, from }) => {
+                Box::pin(self.coding_rows(job, layer, from)).await
+            }
+            ShardRequest::Damage(query) => Box::pin(self.damage(query)).await,
             ShardRequest::Heat(report) => Ok(self.note_heat(&report)),
             ShardRequest::Dedup(query) if query.is_hint() => {
                 let request = ShardRequest::Dedup(query);
                 let ask = move |view: &dyn View, index| ask_shard(view, index, request);
                 reads::local(&self.replica, ask).await
             }
-            other => {
-                self.read(move |view, index| ask_shard(view, index, other))
-                    .await
-            }
+            other => (self.read(move |view, index| ask_shard(view, index, other))).await,
         }
     }
 }
@@ -517,7 +533,7 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
         ShardRequest::History(query) => crate::shard::history::answer(view, index, &query),
         ShardRequest::Rows(query) => crate::shard::partition::answer(view, &query),
         ShardRequest::Dedup(query) => crate::shard::dedup::answer(view, &query),
-        ShardRequest::Coding(query) => coding::answer(view, index, query),
+        ShardRequest::Coding(query) => coding::answer(view, query),
         ShardRequest::Size => crate::shard::counters::size(view),
         ShardRequest::Damage(query) => crate::shard::damage::answer(view, &query),
         ShardRequest::Moving { to, from } => moving::page(view, to, &from),

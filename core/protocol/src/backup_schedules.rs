@@ -3,6 +3,7 @@
 //! Invariant: pure. A job is due once in each interval, and after a failure only when its pause is over.
 //! Does not: choose the node that runs it, or reach a target.
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ClusterId, NodeId, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,8 @@ const RETRY_FIRST_MS: u64 = 30_000;
 const RETRY_MAX_MS: u64 = 3_600_000;
 /// Beside one interval, what a backup may be late by. It outlasts the lock of a node that has died.
 const GRACE_MS: u64 = 20 * 60_000;
+/// A recorded time that is at most this far ahead is waited for: the nodes' clocks differ a little.
+const CLOCK_LAG_MS_MAX: u64 = 10_000;
 
 /// What a schedule is of.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -178,18 +181,32 @@ pub struct BackupJob {
 }
 
 impl BackupJob {
-    /// When its next attempt is to begin.
+    /// When its next attempt is to begin, if the cluster's time has never stepped back.
     #[must_use]
     pub fn due(&self) -> WallTime {
+        self.due_at(WallTime(u64::MAX))
+    }
+
+    /// When its next attempt is to begin, as seen at `now`. A recorded time that lies ahead was read
+    /// before the cluster's time stepped back, and is not waited for.
+    #[must_use]
+    pub fn due_at(&self, now: WallTime) -> WallTime {
         let record = &self.record;
-        let next =
-            (record.last_good.as_ref()).map(|(_, taken)| self.schedule.next_interval(*taken));
-        let retry = record.failure.as_ref().map_or(0, |failure| {
+        let is_past = |time: WallTime| {
+            time.0.saturating_sub(now.0) <= CLOCK_LAG_MS_MAX || active(Mutant::BackupWaitsForClock)
+        };
+        let next = match &record.last_good {
+            Some((_, taken)) if is_past(*taken) => self.schedule.next_interval(*taken),
+            None if is_past(record.since) => record.since.0,
+            _ => 0,
+        };
+        let failure = record.failure.as_ref().filter(|it| is_past(it.at));
+        let retry = failure.map_or(0, |failure| {
             let pause = RETRY_FIRST_MS << failure.count.saturating_sub(1).min(16);
             let pause = pause.min(RETRY_MAX_MS).min(self.schedule.every_ms);
             failure.at.0.saturating_add(pause)
         });
-        WallTime(next.unwrap_or(record.since.0).max(retry))
+        WallTime(next.max(retry))
     }
 
     /// The verdict at `now`.
@@ -198,10 +215,11 @@ impl BackupJob {
         let (record, schedule) = (&self.record, &self.schedule);
         let good = record.last_good.as_ref();
         let due = good.map_or(record.since.0, |(_, taken)| schedule.next_interval(*taken));
+        // After a step back of the time, the age of the last backup is unknown until the next one.
+        let recorded = good.map_or(record.since, |(_, taken)| *taken);
+        let off_ms = (now.0.saturating_sub(due)).max(recorded.0.saturating_sub(now.0));
         match good {
-            _ if now.0.saturating_sub(due) > schedule.every_ms + GRACE_MS => {
-                BackupJobState::Overdue
-            }
+            _ if off_ms > schedule.every_ms + GRACE_MS => BackupJobState::Overdue,
             _ if record.failure.is_some() => BackupJobState::Failed,
             Some(_) => BackupJobState::Ok,
             None => BackupJobState::Pending,
@@ -367,6 +385,20 @@ mod tests {
             nightly(Some(10 * DAY + 2 * HOUR)).due().0,
             11 * DAY + 2 * HOUR
         );
+    }
+
+    #[test]
+    fn no_recorded_time_is_waited_for_after_the_time_has_stepped_back() {
+        let (taken, now) = (11 * DAY + 3 * HOUR, WallTime(5 * DAY));
+        let mut job = nightly(Some(taken));
+        assert_eq!(job.due_at(WallTime(taken - 1000)), job.due(), "a mere lag");
+        assert!(job.due_at(now) <= now && nightly(None).due_at(now) <= now);
+        assert_eq!(job.state(now), BackupJobState::Overdue);
+        for (at, due) in [(WallTime(taken), 0), (now, now.0 + RETRY_FIRST_MS)] {
+            let (count, message) = (1, String::new());
+            job.record.failure = Some(BackupFailure { at, count, message });
+            assert_eq!(job.due_at(now).0, due);
+        }
     }
 
     #[test]

@@ -80,6 +80,7 @@ impl ReplicationReport {
                 if let Some(coded) = part.coded() {
                     sum.add_coded(coded);
                 }
+                sum.add_leftover_bytes(part.leftover_bytes());
                 sum.add_shared(part.shared());
                 sum.add_lost_bytes(part.lost_bytes());
                 sum.blocked_reason = sum.blocked_reason.take().or(part.blocked_reason);

@@ -109,10 +109,14 @@ fn compare_coding(census: &Census, reports: &[ReplicationReport]) -> Result<(), 
         }
         let told = sum.coded().unwrap_or_default();
         let (mut data, mut fragments, mut waiting) = (0, 0, 0);
+        let mut live = census.entries.iter();
+        let asks_for_scheme =
+            live.any(|it| it.record.disk == *disk && it.options.erasure().is_some());
         for placed in (census.containers.iter()).filter(|it| it.container.disk.home() == *disk) {
             let (id, (target, wanted)) = (placed.container, target_of(census, placed));
             let bytes = placed.stored_bytes * u64::from(id.read_quorum());
-            waiting += bytes * u64::from(id != target);
+            let is_overruled = asks_for_scheme && target.scheme().is_none();
+            waiting += bytes * u64::from(id != target || is_overruled);
             if let Some(scheme) = id.scheme() {
                 data += bytes;
                 fragments += placed.stored_bytes * u64::from(scheme.width());

@@ -97,8 +97,10 @@ impl AdminService {
         }
     }
 
+    /// The time that dates snapshots. Two nodes whose clocks disagree share it, so neither takes the
+    /// other's last backup for one from the future.
     pub(super) fn backup_time(&self) -> WallTime {
-        self.env.cluster_time().estimate
+        self.env.cluster_time().latest
     }
 
     /// Without a schedule it costs one small query.
@@ -227,7 +229,7 @@ impl AdminService {
         let (all, now) = (self.scheduled_backups().await?, self.backup_time());
         self.keep_backup_records(&all).await?;
         let is_live = |lease: &BackupLease| {
-            let is_recent = now.0.saturating_sub(lease.renewed.0) < BACKUP_SILENCE_MAX_MS;
+            let is_recent = now.0.abs_diff(lease.renewed.0) < BACKUP_SILENCE_MAX_MS;
             is_recent && lease.node != own && up.contains(&lease.node)
         };
         let is_running = |job: &&BackupJob| job.record.lease.as_ref().is_some_and(is_live);
@@ -240,12 +242,16 @@ impl AdminService {
         let has_keys = self.env.key_service().is_ok();
         // A held cluster may have only one replica of its metadata, and no backup of it yet.
         let may_run = |job: &&BackupJob| !is_held || job.key == METADATA_KEY;
-        let due =
-            (all.jobs.iter()).filter(|job| job.due() <= now && !busy.contains(&job.record.target));
+        let due = (all.jobs.iter())
+            .filter(|job| job.due_at(now) <= now && !busy.contains(&job.record.target));
         let able = due
             .clone()
             .filter(|job| has_keys || !all.encrypted.contains(&job.key));
-        let Some(mut job) = able.filter(may_run).min_by_key(|job| job.due()).cloned() else {
+        let Some(mut job) = able
+            .filter(may_run)
+            .min_by_key(|job| job.due_at(now))
+            .cloned()
+        else {
             return Ok(idle);
         };
         // The last job of a round, and the first disk of its target in case rounds never end.

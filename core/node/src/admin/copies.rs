@@ -1,11 +1,13 @@
 //! The state of all copies, summed from the shards' reports.
 //!
-//! Invariant: a shard that did not report is named.
+//! Invariant: a shard that did not report is named; a report goes by every change of a policy that
+//! was acknowledged before it was asked for.
 
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use hedgerow_env::GroupId;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{ClusterView, DiskEntry, ReplicationReport, RootAnswer, RootQuery};
 
 use crate::admin::AdminService;
@@ -43,7 +45,14 @@ impl AdminService {
 
     /// The state of the data that each of `entries` reads; empty if a shard or the root is silent.
     pub(super) async fn health_of(&self, entries: &[DiskEntry]) -> Vec<DataHealth> {
-        let view = self.view_for(entries).await;
+        // The cached view may lack the last change of a policy, and the shards would report by the old one.
+        let view = match active(Mutant::ReportByCachedView) {
+            true => Ok(self.groups.directory().view()),
+            false => self.groups.cluster_view(REPORT_TIMEOUT).await,
+        };
+        let Ok(view) = view else {
+            return Vec::new();
+        };
         let (mut copies, conditions) = join(self.copies(&view), self.conditions(&view)).await;
         conditions.unrepairable.add_to(&mut copies.sum);
         if !copies.unreported.is_empty() {

@@ -1,12 +1,14 @@
 //! Maintenance and removal of a node: checks what depends on it, then tells the root.
 //!
 //! Invariants: the root gets a command only if no node or store has come or gone since the check,
-//! and applies it only on that view; the check has heard every shard, with no split under way.
+//! and applies it only on that view; the check has heard every shard, with no split under way; a
+//! maintenance is reported as granted only after a second check, by a view that has it.
 //! Does not: decide what is safe (`hedgerow_pages::root::absence` does).
 
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{NodeId, StoreId};
 use hedgerow_pages::root::absence::{self, Holdings};
 use hedgerow_protocol::{
@@ -123,8 +125,27 @@ impl AdminService {
             }
             None => Change::EndMaintenance,
         };
-        let node = naming::member(&self.healing_view().await?, named)?.node;
-        self.change_node(node, change).await
+        let view = self.healing_view().await?;
+        let node = naming::member(&view, named)?.node;
+        let granted = self.change_node(node, change).await?;
+        let is_new = (view.state.node(node)).is_none_or(|status| status.maintenance.is_none());
+        let is_checked = matches!(change, Change::Maintain { force: false, .. });
+        if is_new
+            && is_checked
+            && !active(Mutant::MaintenanceNotConfirmed)
+            && let Err(refusal) = Box::pin(self.confirm_stop(node)).await
+        {
+            let Err(error) = Box::pin(self.change_node(node, Change::EndMaintenance)).await else {
+                return Err(refusal);
+            };
+            // Never `TryAgain`: a second request would find the maintenance granted.
+            return Err(AdminError::invalid(format!(
+                "{}. Do not stop {named}, though it may be shown in maintenance: ending that failed ({})",
+                refusal.text(),
+                error.text()
+            )));
+        }
+        Ok(granted)
     }
 
     /// Checks and proposes `change`, and does both again while other changes get in between.

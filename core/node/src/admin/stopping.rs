@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hedgerow_env::NodeId;
 use hedgerow_pages::root::absence::{self, stop_refusal};
 use hedgerow_pages::root::stop_check::{StopCheck, StopObstacle, is_redundant, is_spread};
 use hedgerow_protocol::{
     ClusterView, DiskEntry, DiskRecord, DiskState, HealthReport, Liveness, NodeRecord,
-    ReplicationReport, Topology,
+    PlacementRule, ReplicationReport, Topology,
 };
 
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT};
@@ -28,6 +29,27 @@ impl AdminService {
         view: &ClusterView,
         record: &NodeRecord,
     ) -> Result<(), AdminError> {
+        self.check_holdings(view, record, true).await
+    }
+
+    /// Checks again after a maintenance was granted. A shard may have placed data on the node between
+    /// its first report and the grant, but not after a report by a view that has the grant.
+    pub(super) async fn confirm_stop(&self, node: NodeId) -> Result<(), AdminError> {
+        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+        match view.record(node) {
+            Some(record) if view.liveness_of(record) == Liveness::Up => {
+                self.check_holdings(&view, record, false).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn check_holdings(
+        &self,
+        view: &ClusterView,
+        record: &NodeRecord,
+        asks_nodes: bool,
+    ) -> Result<(), AdminError> {
         let (table, split) = self.table_and_split().await?;
         let groups = absence::groups(&table, split.as_ref());
         let entries = self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries;
@@ -41,7 +63,9 @@ impl AdminService {
         };
         // First what needs no shard to answer.
         check(&[])?;
-        self.check_others_ready(view, record).await?;
+        if asks_nodes {
+            self.check_others_ready(view, record).await?;
+        }
         check(&self.complete_reports(view, &table, split.as_ref()).await?)
     }
 
@@ -80,10 +104,12 @@ impl AdminService {
         if view.topology.nodes.len() < 2 {
             return Ok(());
         }
-        let mut entries = Vec::new();
-        if disks.iter().any(|disk| is_spread(&disk.policy)) {
-            entries = self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries;
-        }
+        // An agnostic disk has no option that the check reads.
+        let is_agnostic = |disk: &DiskRecord| disk.policy.placement == PlacementRule::Agnostic;
+        let entries = match disks.iter().all(is_agnostic) {
+            true => Vec::from_iter(disks.iter().cloned().map(DiskEntry::from)),
+            false => self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries,
+        };
         // A deleted disk has the copies that its clones ask for, which may be fewer than its own.
         let live = disks.iter().filter(|disk| disk.state == DiskState::Ready);
         let redundant = live.filter(|disk| is_redundant(&disk.policy));

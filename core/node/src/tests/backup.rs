@@ -139,3 +139,23 @@ async fn a_scheduled_backup_has_one_runner_and_passes_on_when_that_dies() {
     cluster.env.sleep(A_WHILE).await;
     assert_eq!(alerts().await, ["backup_overdue:db"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_scheduled_backup_goes_on_after_every_clock_has_stepped_back() {
+    let cluster = Cluster::empty();
+    (1..=3).for_each(|node| cluster.set_clock(node, 86_400_000));
+    let (cluster, [n1, _n2, _n3]) = cluster.with_three().await;
+    let admin = n1.admin();
+    schedule_by_class(&admin).await;
+    let back_up = async || {
+        let job = lease(&admin).await.expect("the job is due");
+        let (good, error) = (Some(("id".into(), n1.node.env().wall())), None);
+        let report = admin.report_backup(&job, BackupOutcome::Ended { good, error });
+        report.await.unwrap();
+        assert_eq!(lease(&admin).await, None);
+    };
+    back_up().await;
+    (1..=3).for_each(|node| cluster.set_clock(node, 0));
+    cluster.env.sleep(A_WHILE).await;
+    back_up().await;
+}

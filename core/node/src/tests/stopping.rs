@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{join, join_all};
 use hedgerow_admin::{AdminClient, AdminError, Disk, Health};
 use hedgerow_protocol::Location;
 use serde_json::{Value, from_value, json};
@@ -123,7 +124,55 @@ async fn health_stays_ok_but_names_the_nodes_that_a_disk_of_two_copies_needs() {
     let (disk, _) = create(&admin, policy).await;
     write_each_container(&admin, &disk).await;
     cluster.env.sleep(A_WHILE).await;
-    check(&machines, Health::Ok, &["n1", "n2"]).await;
+    let warning = check(&machines, Health::Ok, &["n1", "n2"]).await;
+    let is_true = warning.contains("`--replication-factor` of db") && !warning.contains("Wait");
+    assert!(is_true, "{warning}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_without_a_container_needs_the_nodes_that_its_first_write_would() {
+    let (_cluster, machines) = start("a/1 a/1 b/1").await;
+    let policy = json!({"placement": "rack-aware", "replication_factor": 2});
+    create(&machines[0].admin(), policy).await;
+    let warning = check(&machines, Health::Ok, &["n1", "n2"]).await;
+    assert!(warning.contains("need 2 nodes in a"), "{warning}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_single_copy_lands_on_a_node_whose_maintenance_is_granted() {
+    let (cluster, machines) = start("a/1 a/1 a/1").await;
+    let admin = machines[0].admin();
+    let size_bytes = 16 * CONTAINER_BYTES;
+    // The writes begin at this time after the request, or else as soon as it is answered.
+    for delay_ms in [Some(0), Some(1), Some(5), Some(20), Some(100), None] {
+        let policy = json!({"replication_factor": 1, "size_bytes": size_bytes});
+        let (disk, _) = create(&admin, policy).await;
+        let write = async || {
+            let write =
+                |index| admin.write_disk(&disk, index * CONTAINER_BYTES, vec![7; 4096].into());
+            assert!(join_all((0..16).map(write)).await.iter().all(Result::is_ok));
+        };
+        let meanwhile = async {
+            if let Some(delay_ms) = delay_ms {
+                cluster.env.sleep(Duration::from_millis(delay_ms)).await;
+                write().await;
+            }
+        };
+        let is_granted = join(maintain(&admin, "n3"), meanwhile).await.0.is_ok();
+        if delay_ms.is_none() {
+            assert!(is_granted);
+            write().await;
+        }
+        let nodes = admin.locate_disk("db").await.unwrap().nodes;
+        let has_data = nodes.iter().any(|it| it.name == "n3" && it.containers > 0);
+        assert!(!(is_granted && has_data), "{delay_ms:?}: {nodes:?}");
+        let nodes = admin.status().await.unwrap().nodes;
+        assert_eq!(nodes.iter().any(|node| node.maintenance), is_granted);
+        cluster.env.sleep(A_WHILE).await;
+        admin.delete_disk(&disk).await.unwrap();
+        admin.set_maintenance("n3", None, false).await.unwrap();
+        cluster.env.sleep(A_WHILE).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -18,7 +18,7 @@ use hedgerow_protocol::{
 
 use super::Drivers;
 use crate::placement::Stores;
-use crate::reconcile::{Cluster, FillLevels, Horizon, Progress, Queue, Walk};
+use crate::reconcile::{Cluster, Fill, FillLevels, Horizon, Progress, Queue, StuckFills, Walk};
 use crate::service::{Indexes, Policies, ReportDesk, read_local};
 use crate::shard::work::Cursor;
 use crate::shard::{forget, survey};
@@ -47,6 +47,7 @@ struct Inputs {
     cluster: Arc<Cluster>,
     view: Indexes,
     placements: u64,
+    stuck_fills: BTreeSet<Fill>,
 }
 
 /// The last walk.
@@ -67,6 +68,7 @@ struct Reconciler {
     desk: Arc<ReportDesk>,
     fill_levels: FillLevels,
     progress: Progress,
+    stuck_fills: StuckFills,
     horizon: Horizon,
     /// Whether the view and the policies were fetched in this term.
     is_synced: bool,
@@ -96,13 +98,16 @@ impl Drivers {
         }
     }
 
-    /// Fetches the disks' policies whenever a shard that is led here asks for them.
+    /// Fetches the view and the disks' policies whenever a shard that is led here asks for them.
     pub(super) async fn fetch_policies(self) {
         let cache = self.service.policies();
         loop {
             cache.refreshes.asked().await;
             let requests = cache.refreshes.take();
             if requests.is_empty() {
+                continue;
+            }
+            if self.client.cluster_view(ROOT_TIMEOUT).await.is_err() {
                 continue;
             }
             let state = self.client.directory().view().state;
@@ -139,6 +144,7 @@ impl Reconciler {
             replica,
             fill_levels: FillLevels::default(),
             progress: Progress::default(),
+            stuck_fills: StuckFills::default(),
             horizon: Horizon::default(),
             is_synced: false,
             synced_at: Instant::default(),
@@ -236,6 +242,7 @@ impl Reconciler {
             has_current_rules: self.is_synced && policies.is_current(&view.state),
             moves_copies,
             rebalances: moves_copies && view.state.settings.settings.rebalance,
+            is_held: view.state.settings.settings.is_held(),
         };
         Inputs {
             cluster: Arc::new(cluster),
@@ -244,6 +251,7 @@ impl Reconciler {
                 state: view.state.index,
             },
             placements: self.desk.placements(),
+            stuck_fills: self.stuck_fills.at(self.drivers.env.now()),
         }
     }
 
@@ -262,10 +270,13 @@ impl Reconciler {
 
     /// Walks; if that meets something which only the root can explain, asks it and walks again.
     async fn informed_walk(&mut self, is_reporting: bool) -> Option<(ClusterView, Walk)> {
-        let (mut view, mut walk) = self.walk(is_reporting).await?;
+        let mut view = self.drivers.client.directory().view();
+        let mut walk = self.walk(&view, is_reporting).await?;
         let is_stale = self.needs_root(&view, &walk) || is_reporting && self.may_miss_clones(&view);
-        if is_stale && self.sync(&walk).await {
-            (view, walk) = self.walk(is_reporting).await?;
+        if is_stale && let Some(fetched) = self.sync(&walk).await {
+            // The policies are current for this view, even if the root keeps changing them.
+            view = fetched;
+            walk = self.walk(&view, is_reporting).await?;
         }
         if self.needs_root(&view, &walk) {
             self.walked = None;
@@ -304,11 +315,9 @@ impl Reconciler {
         view
     }
 
-    /// Fetches the view and the policies. What `walk` did not know and they lack is gone.
-    async fn sync(&mut self, walk: &Walk) -> bool {
-        let Some(view) = self.fetch_view().await else {
-            return false;
-        };
+    /// Fetches the view and then the policies. What `walk` did not know and they lack is gone.
+    async fn sync(&mut self, walk: &Walk) -> Option<ClusterView> {
+        let view = self.fetch_view().await?;
         self.vanished.extend(&walk.unknown_stores);
         self.vanished.retain(|store| {
             walk.stores.contains_key(store) && view.topology.node_of(*store).is_none()
@@ -319,20 +328,20 @@ impl Reconciler {
             self.is_synced = true;
             self.synced_at = self.drivers.env.now();
         }
-        true
+        Some(view)
     }
 
     /// One pass over the containers; `None` if the state cannot be read, or not linearizably.
-    async fn walk(&mut self, is_reporting: bool) -> Option<(ClusterView, Walk)> {
-        let view = self.drivers.client.directory().view();
+    async fn walk(&mut self, view: &ClusterView, is_reporting: bool) -> Option<Walk> {
         let policies = self.drivers.service.policies().get();
-        let inputs = self.inputs(&view, &policies);
+        let inputs = self.inputs(view, &policies);
         if is_reporting {
             self.catch_up().await?;
         }
         // Taken before the state is read: an entry applied in between is looked at again.
         let applied = self.replica.applied_index();
         let mut walk = Walk::new(Arc::clone(&inputs.cluster), policies, is_reporting);
+        walk.stuck_fills.clone_from(&inputs.stuck_fills);
         let tiers = view.state.settings.settings.tiers();
         self.give_heat(&mut walk, tiers);
         let horizon = self.horizon.advance(self.drivers.env.now(), applied);
@@ -368,6 +377,7 @@ impl Reconciler {
             self.desk.heat().restart();
         }
         let now = self.drivers.env.now();
+        self.stuck_fills.observe(now, &walk.fills);
         self.walked = Some(Walked {
             inputs,
             applied,
@@ -375,7 +385,7 @@ impl Reconciler {
             tiers_due_at: walk.tiering.is_watching.then(|| now + tiers.period()),
             is_unsettled: walk.is_unsettled || walk.is_splitting,
         });
-        Some((view, walk))
+        Some(walk)
     }
 
     fn give_heat(&self, walk: &mut Walk, settings: TierSettings) {
@@ -401,15 +411,12 @@ impl Reconciler {
     }
 
     fn report(&mut self, view: &ClusterView, walk: &Walk) -> ReplicationReport {
-        let is_current = walk.disks.is_empty() || walk.policies.is_current(&view.state);
+        // A walk by older rules plans no moves, so its report would call a policy change complete.
+        let is_current = walk.disks.is_empty() || walk.has_current_rules();
         let now = self.drivers.env.now();
         let mut report = ReplicationReport {
             topology_index: view.topology.index,
-            state_index: if is_current {
-                view.state.index
-            } else {
-                walk.policies.state_index
-            },
+            state_index: if is_current { view.state.index } else { 0 },
             disks: walk.disks.values().cloned().collect(),
             stores: walk.stores.values().cloned().collect(),
             activities: self.progress.update(now, &walk.work),

@@ -5,7 +5,7 @@
 //! that take new blobs on nodes that are not down and were not complained about; a resting member
 //! that is up is taken back before anyone new is named; nobody on a node that an operator empties is
 //! substituted for another or taken back; no store outside the disk's data centres is named, and no
-//! store of a drained node.
+//! store of a drained node; a node in maintenance is named only if no other can take the write.
 
 use std::collections::BTreeSet;
 
@@ -69,20 +69,20 @@ pub(crate) fn candidates<'a>(
     scored.collect()
 }
 
-/// Takes up to `wanted` stores on distinct nodes: by `fitness`, then by how they suit the policy
+/// Takes up to `wanted` stores on distinct nodes: by `rank`, then by how they suit the policy
 /// beside those `chosen`, then by score.
-pub(crate) fn pick<'a>(
+pub(crate) fn pick<'a, R: Ord>(
     mut pool: Vec<Candidate<'a>>,
     rules: &Rules,
     mut chosen: Vec<&'a Store>,
     wanted: usize,
-    fitness: fn(&Store) -> Fitness,
+    rank: fn(&Store) -> R,
 ) -> Vec<&'a Store> {
     let mut picked = Vec::new();
     while picked.len() < wanted {
         let ranked = pool.iter().map(|candidate| {
             let store = candidate.store;
-            ((fitness(store), rules.misfit(store, &chosen)), candidate)
+            ((rank(store), rules.misfit(store, &chosen)), candidate)
         });
         let best = ranked.min_by(|(rank_a, a), (rank_b, b)| {
             let by_score = b.score.total_cmp(&a.score);
@@ -114,6 +114,9 @@ fn notes_on(picked: &[&Store], rules: &Rules) -> Vec<String> {
     for store in picked {
         let name = &store.node_name;
         match store.fitness() {
+            Fitness::Good if store.may_stop() => notes.push(format!(
+                "{name} is in maintenance, and there are too few other nodes"
+            )),
             Fitness::Good => {}
             Fitness::Avoided | Fitness::Full => notes.push(format!(
                 "{} of {name} is suspect or nearly full, and there are too few other nodes",
@@ -172,7 +175,7 @@ pub(crate) fn place_among(
 fn place_on(pool: Vec<Candidate<'_>>, rules: &Rules, fewest: u8) -> Result<Decision, Unplaceable> {
     let copies = usize::from(rules.policy.replication_factor);
     let quorum = usize::from(rules.policy.write_quorum());
-    let picked = pick(pool, rules, Vec::new(), copies, Store::fitness);
+    let picked = pick(pool, rules, Vec::new(), copies, Store::rank);
     let scope = rules.scope();
     if picked.len() < usize::from(fewest) {
         return Err(Unplaceable(format!(
@@ -232,10 +235,14 @@ pub(crate) fn substitute_among(
             && rules.allows(store)
             && !unavailable.contains(&store.id)
     };
-    let mut places = missing.len();
+    let mut pool = spares(container, stores, rules, current);
+    pool.retain(|Candidate { store, .. }| is_usable(store) && !barred.contains(&store.id));
+    let (mut places, room) = (missing.len(), MEMBERS_MAX.saturating_sub(members.len()));
+    let has_spares = dependable_nodes(&pool).min(room) >= places;
+    let returns = |store: &Store| is_usable(store) && !(has_spares && store.may_stop());
     let mut writing: BTreeSet<NodeId> = current.writable().map(|member| member.node).collect();
     for member in &mut members {
-        let is_back = stores.get(member.store).is_some_and(is_usable);
+        let is_back = stores.get(member.store).is_some_and(returns);
         if places > 0 && is_back && writing.insert(member.node) {
             member.state = MemberState::Filling;
             places -= 1;
@@ -247,18 +254,7 @@ pub(crate) fn substitute_among(
         .filter(|_| !active(Mutant::SubstituteBesideAnybody))
         .filter_map(|member| stores.get(member.store))
         .collect();
-    let mut used: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
-    used.extend(
-        members
-            .iter()
-            .filter_map(|member| Some(stores.get(member.store)?.node)),
-    );
-    let mut pool = candidates(container, stores, rules);
-    pool.retain(|Candidate { store, .. }| {
-        is_usable(store) && !used.contains(&store.node) && !barred.contains(&store.id)
-    });
-    let room = MEMBERS_MAX.saturating_sub(members.len());
-    let picked = pick(pool, rules, staying, places.min(room), Store::fitness);
+    let picked = pick(pool, rules, staying, places.min(room), Store::rank);
     let replaced = missing.len() - (places - picked.len());
     if replaced == 0 {
         return Err(Unplaceable(format!(
@@ -289,6 +285,28 @@ pub(crate) fn substitute_among(
         members,
         notes: notes_on(&picked, rules),
     })
+}
+
+/// The candidates on nodes that have no member of `current`.
+fn spares<'a>(
+    container: ContainerId,
+    stores: &'a Stores,
+    rules: &Rules,
+    current: &Placement,
+) -> Vec<Candidate<'a>> {
+    let members = current.members.iter();
+    let mut used: BTreeSet<NodeId> = members.clone().map(|member| member.node).collect();
+    used.extend(members.filter_map(|member| Some(stores.get(member.store)?.node)));
+    let mut pool = candidates(container, stores, rules);
+    pool.retain(|candidate| !used.contains(&candidate.store.node));
+    pool
+}
+
+/// How many nodes of `pool` have room, and are not in maintenance.
+pub(crate) fn dependable_nodes(pool: &[Candidate<'_>]) -> usize {
+    let stores = pool.iter().map(|candidate| candidate.store);
+    let fit = stores.filter(|store| store.fitness() <= Fitness::Avoided && !store.may_stop());
+    BTreeSet::from_iter(fit.map(|store| store.node)).len()
 }
 
 #[cfg(test)]

@@ -21,7 +21,9 @@ pub use groups::{choose_group_members, replicas_wanted};
 pub use location::location_of_name;
 pub use watchers::{WATCHERS, WatchRing};
 
-pub(crate) use choose::{Candidate, candidates, pick, place_among, substitute_among};
+pub(crate) use choose::{
+    Candidate, candidates, dependable_nodes, pick, place_among, substitute_among,
+};
 pub(crate) use protection::Protection;
 pub(crate) use stores::{Fitness, Misfit, Rules, Store, Stores};
 pub(crate) use tiers::place_tiered;

@@ -79,9 +79,9 @@ impl Protection {
         self.heir = self.heir.max(Some((policy.replication_factor, disk)));
     }
 
-    /// Why the data stays as copies, though its disk asks for a scheme.
+    /// Why the data stays as copies, though its disk asks for a scheme. A deleted disk asks for none.
     pub(crate) fn why_uncoded(&self) -> Option<String> {
-        let (scheme, losses) = (self.asked?.scheme, self.losses);
+        let (scheme, losses) = (self.owned.as_ref()?.erasure?.scheme, self.losses);
         let why = || format!("a clone has to survive {losses} losses, which {scheme} does not");
         self.rules.erasure.is_none().then(why)
     }

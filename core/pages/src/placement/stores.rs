@@ -50,6 +50,23 @@ impl Store {
         self.liveness == Liveness::Up
     }
 
+    /// Whether it is up, and its node has no leave to stop.
+    pub(crate) fn is_dependable(&self) -> bool {
+        self.is_up() && !self.may_stop()
+    }
+
+    /// Whether its node is in maintenance, so that no data may come to need it.
+    pub(crate) fn may_stop(&self) -> bool {
+        self.in_maintenance && !active(Mutant::PlacementIgnoresMaintenance)
+    }
+
+    /// The order in which stores get a new copy. One in maintenance comes last of those that take
+    /// writes.
+    pub(crate) fn rank(&self) -> (Fitness, bool, Fitness) {
+        let fitness = self.fitness();
+        (fitness.max(Fitness::Avoided), self.may_stop(), fitness)
+    }
+
     pub(crate) fn fitness(&self) -> Fitness {
         match self.liveness {
             Liveness::Failed => Fitness::Failed,

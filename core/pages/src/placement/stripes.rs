@@ -1,7 +1,7 @@
 //! Members for a companion, and what keeps one from taking new blobs.
 //!
-//! Invariant: a new companion is on k + m nodes that are up, with at most m in one failure domain, unless
-//! the cluster has only one.
+//! Invariant: a new companion is on k + m nodes that are up and not in maintenance, with at most m in one
+//! failure domain, unless the cluster has only one.
 
 use hedgerow_env::{ContainerId, Scheme, StoreId};
 use hedgerow_protocol::{MemberState, PlacementMember, PlacementRule, Residence};
@@ -58,6 +58,11 @@ pub(crate) fn place(
     );
     let (mut pool, mut chosen) = (candidates(companion, stores, &rules), Vec::new());
     pool.retain(|it| it.store.fitness() <= Fitness::Full && !barred.contains(&it.store.id));
+    let state = match pool.iter().any(|it| it.store.may_stop()) {
+        true => "up, not draining and not in maintenance",
+        false => "up and not draining",
+    };
+    pool.retain(|it| !it.store.may_stop());
     while chosen.len() < width {
         let Some(best) = pick(pool.clone(), &rules, chosen.clone(), 1, Store::fitness).pop() else {
             let (scope, found, noun) = (rules.scope(), chosen.len(), rules.domain_noun());
@@ -66,7 +71,7 @@ pub(crate) fn place(
                 .map(|it| format!(", at most {it} in a {noun}"));
             let limit = limit.unwrap_or_default();
             return Err(Unplaceable(format!(
-                "{scheme} needs {width} nodes{scope}{limit}; up and not draining: {found}"
+                "{scheme} needs {width} nodes{scope}{limit}; {state}: {found}"
             )));
         };
         chosen.push(best);
@@ -82,8 +87,26 @@ pub(crate) fn place(
     Ok(chosen.into_iter().map(member).collect())
 }
 
-/// Why no blob can be coded in `target` now, whose `writable` members these are. `None` for copies.
+/// Why no further data can be coded in `target` now, whose `writable` members these are. `None` for copies.
 pub(crate) fn obstacle(
+    target: ContainerId,
+    stores: &Stores,
+    rules: &Rules,
+    writable: &[StoreId],
+) -> Option<String> {
+    let scheme = target.scheme()?;
+    rewrite_obstacle(target, stores, rules, writable).or_else(|| {
+        let mut members = writable.iter().filter_map(|it| stores.get(*it));
+        let name = &members.find(|store| store.may_stop())?.node_name;
+        Some(format!(
+            "{scheme} writes every fragment, and {name} is in maintenance"
+        ))
+    })
+}
+
+/// Why not even the blobs that `target` has can be rewritten. That goes on during a maintenance: it
+/// frees space, and the data stays on the same nodes.
+pub(crate) fn rewrite_obstacle(
     target: ContainerId,
     stores: &Stores,
     rules: &Rules,

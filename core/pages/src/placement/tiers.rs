@@ -45,6 +45,7 @@ impl Store {
     pub(crate) fn has_flash_room(&self, bytes: u64, limit_percent: u8) -> bool {
         self.residence == Residence::Flash
             && self.fitness() == Fitness::Good
+            && !self.may_stop()
             && (self.percent_with(bytes) < limit_percent.into()
                 || active(Mutant::FlashLimitIgnored))
     }

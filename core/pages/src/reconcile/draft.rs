@@ -10,6 +10,7 @@ use hedgerow_protocol::MemberState;
 
 use super::{Cluster, Container, Member};
 use crate::placement::{Candidate, Fitness, MEMBERS_MAX, Misfit, Rules, Store, candidates, pick};
+use crate::root::stop_check::{is_spread, needs_for_spread};
 
 pub(super) struct Draft<'a> {
     pub(super) cluster: &'a Cluster,
@@ -143,6 +144,41 @@ impl<'a> Draft<'a> {
         })
     }
 
+    fn is_dependable(&self, member: &Member) -> bool {
+        self.store(member).is_some_and(Store::is_dependable)
+    }
+
+    /// Whether `store` is in maintenance, and the container would come to need it as a member in place of
+    /// `leaving`. A member that is down or in maintenance itself is no better than `store`.
+    pub(super) fn would_need(&self, store: &Store, leaving: Option<StoreId>) -> bool {
+        if !store.may_stop() {
+            return false;
+        }
+        let writable = self.writable().into_iter();
+        let (left, others): (Vec<_>, Vec<_>) = writable.partition(|it| Some(it.store) == leaving);
+        if left.iter().any(|it| !self.is_dependable(it)) {
+            return false;
+        }
+        let staying = others.iter().filter(|it| self.is_dependable(it));
+        if self.container.is_coded() {
+            return !self.container.is_readable(staying);
+        }
+        let (copies, stores) = (others.len() + 1, &self.cluster.stores);
+        staying.count() <= copies / 2
+            || is_spread(&self.rules.policy)
+                && needs_for_spread(stores, self.rules, store.node, Store::is_dependable)
+    }
+
+    /// A writable member in maintenance, if the writable members could not be read without those.
+    pub(super) fn needed_in_maintenance(&self) -> Option<&'a Store> {
+        let (writable, stopping) = (self.writable(), |it: &Member| {
+            self.store(it).filter(|store| store.may_stop())
+        });
+        let staying = writable.iter().filter(|it| stopping(it).is_none());
+        let needed = writable.iter().find_map(stopping);
+        needed.filter(|_| !self.container.is_readable(staying))
+    }
+
     /// The resting member that lacks least, of those that are up, `suitable`, and could take the
     /// place of `leaving`.
     pub(super) fn returnee(
@@ -156,7 +192,7 @@ impl<'a> Draft<'a> {
             store.is_up() && self.rules.allows(store) && self.has_place_for(store, leaving)
         });
         let best = usable.filter(|(_, store)| suitable(store));
-        best.min_by_key(|(missing, store)| (*missing, store.id))
+        best.min_by_key(|(missing, store)| (store.may_stop(), *missing, store.id))
             .map(|(_, store)| store)
     }
 
@@ -181,7 +217,7 @@ impl<'a> Draft<'a> {
             self.rules,
             self.others(leaving),
             1,
-            Store::fitness,
+            Store::rank,
         )
         .pop()
     }

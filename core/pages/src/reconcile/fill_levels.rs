@@ -49,6 +49,7 @@ impl Balance {
         let added = bytes.saturating_mul(100) / store.capacity_bytes.max(1);
         let limit = (self.mean_of(store) + ACCEPT_ABOVE_MEAN).min(ACCEPT_PERCENT);
         store.fitness() == Fitness::Good
+            && !store.may_stop()
             && !self.is_cooling(store.id)
             && added.saturating_add(store.used_percent.into()) <= limit
     }

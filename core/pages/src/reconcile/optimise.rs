@@ -56,8 +56,10 @@ impl<'a> Draft<'a> {
             return;
         }
         for member in self.leavers() {
-            if let Some(store) = self.better_than(&member, |store| store.fitness() == Fitness::Good)
-            {
+            let suitable = |store: &Store| {
+                store.fitness() == Fitness::Good && !self.would_need(store, Some(member.store))
+            };
+            if let Some(store) = self.better_than(&member, suitable) {
                 self.replace(member.store, store);
             }
         }
@@ -139,7 +141,10 @@ impl<'a> Draft<'a> {
                     && (self.suits_less(store, &member) || self.balances_less(store, &member))
             };
             let suitable = |store: &Store| {
-                store.fitness() <= Fitness::Avoided && lacks_less(store) && !is_move(store)
+                store.fitness() <= Fitness::Avoided
+                    && lacks_less(store)
+                    && !is_move(store)
+                    && !self.would_need(store, Some(member.store))
             };
             if let Some(store) = self.returnee(Some(member.store), suitable) {
                 self.replace(member.store, store);

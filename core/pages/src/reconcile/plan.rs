@@ -5,7 +5,7 @@
 //!
 //! Invariants: a member that is replaced rests, so no step deletes a copy and adds one; a member
 //! that is only down keeps its place, unless a drain or a policy change waits for it, or a resting member
-//! can restore the write quorum.
+//! can restore the write quorum; no step makes the container need a node that is in maintenance.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use hedgerow_protocol::{ActivityKind, Liveness, PlacementMember};
 use super::draft::Draft;
 use super::optimise::LAG_BYTES;
 use super::{Balance, Container, Member};
-use crate::placement::{Fitness, MEMBERS_MAX, Rules, Store, Stores};
+use crate::placement::{Fitness, MEMBERS_MAX, Rules, Store, Stores, dependable_nodes};
 
 /// What all containers of one walk are judged by.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,6 +30,8 @@ pub(crate) struct Cluster {
     pub(crate) moves_copies: bool,
     /// Whether they also move for balance.
     pub(crate) rebalances: bool,
+    /// Whether the cluster is held after a recovery, so that no data is converted.
+    pub(crate) is_held: bool,
 }
 
 /// One PLACE.
@@ -146,13 +148,15 @@ impl<'a> Draft<'a> {
         self.cluster.has_current_rules && self.cluster.moves_copies
     }
 
-    /// Whether it is an empty companion that is not asked for, or that would have to be repaired.
+    /// Whether it is an empty companion that is not asked for, or that has a member to replace.
     fn is_useless_companion(&self) -> bool {
         let (container, scheme) = (self.container, self.rules.erasure.map(|it| it.scheme));
         let is_unwanted = self.may_move() && scheme != container.id.scheme();
+        let is_unfit =
+            |it: &Member| self.fault(it).is_some() || self.store(it).is_some_and(Store::may_stop);
         container.is_coded()
             && container.live_blobs == 0
-            && (is_unwanted || container.writable().any(|it| self.fault(it).is_some()))
+            && (is_unwanted || container.writable().any(is_unfit))
     }
 
     fn wanted(&self) -> usize {
@@ -197,7 +201,11 @@ impl<'a> Draft<'a> {
         leaving: Option<StoreId>,
         suitable: impl Fn(&Store) -> bool,
     ) -> Option<&'a Store> {
-        let suitable = |store: &Store| suitable(store) && self.is_within_limit(store, leaving);
+        let suitable = |store: &Store| {
+            suitable(store)
+                && self.is_within_limit(store, leaving)
+                && !self.would_need(store, leaving)
+        };
         self.returnee(leaving, suitable)
             .or_else(|| self.newcomer(leaving, suitable))
     }
@@ -210,6 +218,7 @@ impl<'a> Draft<'a> {
                 (
                     self.fault(member) == Some(Fault::Failed),
                     !self.is_up(member),
+                    store.is_some_and(Store::may_stop),
                     store.is_some_and(|store| store.is_suspect),
                     self.fault(member).is_some(),
                     store.map(|store| self.misfit(store, member.store)),
@@ -307,12 +316,20 @@ impl<'a> Draft<'a> {
         leaving.map(|member| member.position).collect()
     }
 
+    /// The store in maintenance that the data would need if the resting members left.
+    fn awaited_maintenance(&self) -> Option<&'a Store> {
+        let stands_in = |it: &Member| self.store(it).is_some_and(Store::is_dependable);
+        self.needed_in_maintenance()
+            .filter(|_| self.resting().iter().any(stands_in))
+    }
+
     /// Removes the resting members whose blobs all their successors hold.
     fn retire(&mut self) {
         let (container, stores) = (self.container, &self.cluster.stores);
         let is_hasty = active(Mutant::RetireBeforeFilled);
         if container.resting().next().is_some()
             && (container.is_coded() || container.is_on_quorum())
+            && self.awaited_maintenance().is_none()
         {
             let leaves = |it: &Member| {
                 is_hasty || is_filled(stores, container, it) && container.is_covered(it)
@@ -452,6 +469,12 @@ impl Draft<'_> {
         if writable.len() < self.wanted() || writable.iter().any(|one| self.fault(one).is_some()) {
             return Some(self.shortage());
         }
+        if let Some(store) = self.awaited_maintenance() {
+            let name = &store.node_name;
+            return Some(format!(
+                "a copy can leave only when the maintenance of {name} has ended"
+            ));
+        }
         let awaited = self.awaited_positions();
         if let Some(down) = writable
             .iter()
@@ -489,6 +512,9 @@ impl Draft<'_> {
             format!("{need}; {} up", are(up))
         } else if nodes(Fitness::Avoided) < wanted {
             format!("{need}; {} up and not full", are(nodes(Fitness::Avoided)))
+        } else if dependable_nodes(&self.pool) < wanted {
+            let count = are(dependable_nodes(&self.pool));
+            format!("{need}; {count} up and not in maintenance")
         } else if let Some(limit) = self.rules.domain_limit {
             format!("{need}, at most {limit} in a failure domain; no such node is free yet")
         } else if self.container.may_share_node {
@@ -513,6 +539,7 @@ impl Draft<'_> {
                 let state = match better.fitness() {
                     Fitness::Failed => "has failed",
                     Fitness::Down => "is down",
+                    Fitness::Good if better.may_stop() => "is in maintenance",
                     _ if better.is_suspect => "is suspect",
                     _ => "is nearly full",
                 };

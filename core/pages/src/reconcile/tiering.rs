@@ -177,7 +177,9 @@ impl Tiering {
         match reason {
             Reason::Hot(_) => store.has_flash_room(bytes, self.settings.flash_limit_percent),
             Reason::Cold | Reason::Pressure { .. } => {
-                store.residence == Residence::Hdd && store.fitness() == Fitness::Good
+                store.residence == Residence::Hdd
+                    && store.fitness() == Fitness::Good
+                    && !store.may_stop()
             }
         }
     }

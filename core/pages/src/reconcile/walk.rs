@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{StoreId, VirtualDiskId};
 use hedgerow_protocol::{
     ActivityKind, DiskReplication, Liveness, MemberState, SharedCopies, Shortfall, StoreHolding,
@@ -15,8 +16,8 @@ use super::plan::{self, Plan};
 use super::progress::Left;
 use super::queue::Queue;
 use super::tiering::{Reason, Tiering};
-use super::{Cluster, Container, Member, Step};
-use crate::placement::{Fitness, MEMBERS_MAX, Rules};
+use super::{Cluster, Container, Fill, Member, Step};
+use crate::placement::{Fitness, MEMBERS_MAX, Rules, Store};
 use crate::service::Policies;
 
 #[derive(Debug, Default)]
@@ -26,6 +27,10 @@ pub(crate) struct Walk {
     /// Whether the sums will be reported: only then are blobs read to make them exact.
     is_exact: bool,
     pub(crate) queue: Queue,
+    /// The fills under way, each with the blobs that it lacks.
+    pub(crate) fills: BTreeMap<Fill, u64>,
+    /// Those that earlier walks have found to be stuck.
+    pub(crate) stuck_fills: BTreeSet<Fill>,
     pub(crate) tiering: Tiering,
     pub(crate) disks: BTreeMap<VirtualDiskId, DiskReplication>,
     /// Goes into `disks` at the end.
@@ -55,6 +60,11 @@ impl Walk {
             is_exact,
             ..Self::default()
         }
+    }
+
+    /// Whether it plans the moves that the policies ask for. Otherwise its sums lack them.
+    pub(crate) fn has_current_rules(&self) -> bool {
+        self.cluster.has_current_rules
     }
 
     /// Whether the blobs of `container` have to be read before it is visited.
@@ -146,9 +156,7 @@ impl Walk {
         for (disk, usage) in self.tiering.take_usage() {
             self.disks.entry(disk).or_default().add_tiers(usage);
         }
-        for (disk, usage) in std::mem::take(&mut self.coding).disks {
-            self.disks.entry(disk).or_default().add_coded(usage);
-        }
+        std::mem::take(&mut self.coding).add_to(&mut self.disks);
         for (id, shared) in std::mem::take(&mut self.shared) {
             let disk = self.disks.entry(id).or_default();
             disk.disk = id;
@@ -158,11 +166,7 @@ impl Walk {
 
     /// Counts what `container` has of coded data, or of data that waits to be coded.
     pub(crate) fn count_coding(&mut self, container: &Container, dead_bytes: u64) {
-        self.coding.count(
-            (&self.cluster.stores, &self.policies),
-            container,
-            dead_bytes,
-        );
+        (self.coding).count((&self.cluster, &self.policies), container, dead_bytes);
     }
 
     /// Notes blocks of `disk` that are marked as lost.
@@ -215,6 +219,24 @@ impl Walk {
         all.len() < 2 || answering.filter_map(domain).collect::<BTreeSet<_>>().len() >= 2
     }
 
+    /// Whether the next blob of a write log or a companion could be lost with the node of `member` and those
+    /// in maintenance. Writes can bypass both, but a proxy with an older view does not know that it has to.
+    fn risks_next_blob(&self, container: &Container, member: &Member) -> bool {
+        let stores = &self.cluster.stores;
+        let stops = |it: &&Member| {
+            it.node == member.node || stores.get(it.store).is_some_and(Store::may_stop)
+        };
+        let writable = container.writable();
+        let is_at_risk = match container.is_coded() {
+            true => !container.is_readable(writable.filter(|it| !stops(it))),
+            false => writable.filter(stops).count() >= usize::from(container.write_quorum),
+        };
+        (container.is_coded() || container.is_log())
+            && member.is_writable()
+            && stores.is_up(member.store)
+            && is_at_risk
+    }
+
     /// Whether a proxy can have `member` substituted, so that all writable members answer again.
     fn has_substitute(&self, container: &Container, member: &Member) -> bool {
         let mut others = container.writable().filter(|other| *other != member);
@@ -244,8 +266,12 @@ impl Walk {
         };
         let least_missing = live().map(|member| member.missing).min().unwrap_or(0);
         for member in live().filter(|one| one.is_filling() && one.missing > least_missing) {
-            self.queue
-                .note_fill(kind, member.store, member.missing_bytes);
+            let fill = (member.store, container.id);
+            self.fills.insert(fill, member.missing);
+            if !self.stuck_fills.contains(&fill) || active(Mutant::StuckFillCounts) {
+                self.queue
+                    .note_fill(kind, member.store, member.missing_bytes);
+            }
         }
     }
 
@@ -328,6 +354,7 @@ impl Walk {
                 || self.has_quorum(container, spans, stays)
                 || self.has_quorum(container, false, stays)
                     && self.has_substitute(container, member);
+            let keeps_quorum = keeps_quorum && !self.risks_next_blob(container, member);
             let is_blocked = plan.is_some_and(|plan| plan.irreplaceable.contains(&member.store));
             let holding = self.stores.entry(member.store).or_default();
             holding.store = member.store;

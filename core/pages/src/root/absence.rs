@@ -215,7 +215,7 @@ pub fn check_stop(
     record: &NodeRecord,
     holdings: Holdings,
 ) -> Result<(), String> {
-    let loss = loss_without(view, groups, record, holdings);
+    let loss = loss_without(view, groups, record, (holdings, Vec::new()));
     loss.map_or(Ok(()), |reason| Err(stop_refusal(record, &reason)))
 }
 
@@ -226,15 +226,18 @@ pub fn stop_refusal(record: &NodeRecord, reason: &str) -> String {
     format!("{name} cannot stop now: {reason}; or accept the outage with --force")
 }
 
-/// What a group or a container would lose without the node of `record`, and the remedy.
+/// What a group or a container would lose without the node of `record`, and what to do about it.
+/// `remedies` are those for the containers, apart from waiting for absent nodes.
 pub(super) fn loss_without(
     view: &ClusterView,
     groups: &[&GroupRecord],
     record: &NodeRecord,
-    holdings: Holdings,
+    (holdings, mut remedies): (Holdings, Vec<String>),
 ) -> Option<String> {
     let absent = others_absent(view, record.node);
     let loss = if let Some(loss) = lost_quorum(view, groups, record.node) {
+        let more = "Add nodes with the role `pages`, and wait until they have replicas";
+        remedies = Vec::from_iter(absent.is_empty().then(|| more.to_owned()));
         loss
     } else if holdings.last_copy_containers > 0 {
         let containers = counted(holdings.last_copy_containers, "container");
@@ -245,9 +248,10 @@ pub(super) fn loss_without(
     } else {
         return None;
     };
-    let remedy = match absent.is_empty() {
-        true => "Wait for a rebuild to end, or add nodes or copies",
-        false => "Wait until the other nodes are back in service",
-    };
-    Some(format!("{loss}. {remedy}"))
+    if !absent.is_empty() {
+        remedies.insert(0, "Wait until the other nodes are back in service".into());
+    } else if remedies.is_empty() {
+        remedies.push("Add nodes or copies".into());
+    }
+    Some(format!("{loss}. {}", remedies.join(". ")))
 }

@@ -1,8 +1,8 @@
 //! [`StopCheck`]: decides whether a node can stop without making any disk wait. Pure.
 //!
 //! Health, maintenance and the warnings of a disk all ask here, so they give the same answer.
-//! Invariant: a disk's placement rule counts before the disk has a container, because its next
-//! write may place one.
+//! Invariant: a disk's copies and placement rule count before the disk has a container, because its
+//! next write may place one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,10 +38,14 @@ pub struct StopCheck<'a> {
     stores: Stores,
     /// The disks whose writes must reach two failure domains, grouped by their rules.
     spread_disks: Vec<(Rules, Vec<String>)>,
+    /// All disks, grouped by their write quorum and their data centres.
+    quorums: BTreeMap<(u8, Vec<String>), (Rules, Vec<String>)>,
+    /// The names of the disks whose policy has too few copies to do without a node.
+    thin_disks: BTreeMap<VirtualDiskId, String>,
 }
 
 /// Whether the writes of a disk with `policy` must reach two failure domains, and are meant to go
-/// on without any one node. [`StopCheck::new`] ignores all other disks.
+/// on without any one node.
 #[must_use]
 pub fn is_spread(policy: &Policy) -> bool {
     policy.placement != PlacementRule::Agnostic && is_redundant(policy)
@@ -57,9 +61,19 @@ impl<'a> StopCheck<'a> {
     /// `disks` includes shares, buckets and clones.
     #[must_use]
     pub fn new(view: &'a ClusterView, groups: &'a [&'a GroupRecord], disks: &[DiskEntry]) -> Self {
-        let mut by_rules = BTreeMap::new();
+        let (mut by_rules, mut quorums, mut thin_disks) =
+            (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         for entry in disks {
             let policy = &entry.record.policy;
+            if entry.record.state == DiskState::Ready {
+                let key = (policy.write_quorum(), entry.options.data_centres());
+                let (_, names) =
+                    (quorums.entry(key)).or_insert_with(|| (Rules::of_entry(entry), Vec::new()));
+                names.push(entry.record.name.clone());
+                if !is_redundant(policy) {
+                    thin_disks.insert(entry.record.disk, entry.record.name.clone());
+                }
+            }
             let is_written =
                 entry.record.state == DiskState::Ready && !entry.options.is_read_only();
             if is_written && is_spread(policy) && !active(Mutant::LoneNodeMayStop) {
@@ -75,6 +89,8 @@ impl<'a> StopCheck<'a> {
             groups,
             stores: Stores::of(view),
             spread_disks: by_rules.into_values().collect(),
+            quorums,
+            thin_disks,
         }
     }
 
@@ -91,7 +107,10 @@ impl<'a> StopCheck<'a> {
         if let Some((rules, disks)) = self.disks_that_need(record.node, |_| true) {
             return Some(obstacle(lone_node_reason(rules, disks), true));
         }
-        let loss = |holdings| absence::loss_without(self.view, self.groups, record, holdings);
+        let loss = |holdings| {
+            let remedies = self.remedies(reports);
+            absence::loss_without(self.view, self.groups, record, (holdings, remedies))
+        };
         if let Some(reason) = loss(Holdings::default()) {
             return Some(obstacle(reason, false));
         }
@@ -103,7 +122,10 @@ impl<'a> StopCheck<'a> {
             return Some(obstacle(reason, is_fault));
         }
         let is_present = |store: &Store| store.is_up() && !store.in_maintenance;
-        let (_, disks) = self.disks_that_need(record.node, is_present)?;
+        let Some((_, disks)) = self.disks_that_need(record.node, is_present) else {
+            let reason = self.lack_of_quorum(record.node, is_present)?;
+            return Some(obstacle(reason, false));
+        };
         let reason = format!(
             "writes to {} would not reach two failure domains{}. Wait until the other nodes are \
              back in service",
@@ -111,6 +133,49 @@ impl<'a> StopCheck<'a> {
             absence::others_absent(self.view, record.node)
         );
         Some(obstacle(reason, false))
+    }
+
+    /// What would let the containers in `reports` do without a node.
+    fn remedies(&self, reports: &[ReplicationReport]) -> Vec<String> {
+        let disks = reports.iter().flat_map(|report| &report.disks);
+        let placed = disks.filter(|disk| disk.containers > 0);
+        let thin = BTreeSet::from_iter(placed.filter_map(|it| self.thin_disks.get(&it.disk)));
+        let mut remedies = Vec::new();
+        if reports.iter().any(|report| !report.activities.is_empty()) {
+            remedies.push("Wait for the copying that `hedgerow status` shows to end".to_owned());
+        }
+        if !thin.is_empty() {
+            remedies.push(format!(
+                "A disk with fewer than {REDUNDANT_COPIES} copies needs every node that has one: \
+                 raise `--replication-factor` of {}",
+                listed(&Vec::from_iter(thin.into_iter().cloned()))
+            ));
+        }
+        remedies
+    }
+
+    /// Names the first disks whose next container would have no write quorum without `node`.
+    fn lack_of_quorum(&self, node: NodeId, is_present: impl Fn(&Store) -> bool) -> Option<String> {
+        self.quorums.values().find_map(|(rules, disks)| {
+            let usable = usable_stores(&self.stores, rules);
+            let others = usable.iter().filter(|it| it.node != node && is_present(it));
+            let left = BTreeSet::from_iter(others.map(|store| store.node)).len();
+            let quorum = rules.policy.write_quorum();
+            if left >= quorum.into() || usable.iter().all(|store| store.node != node) {
+                return None;
+            }
+            let absent = absence::others_absent(self.view, node);
+            let remedy = match absent.is_empty() {
+                true => "Add a node",
+                false => "Wait until the other nodes are back in service, or add a node",
+            };
+            Some(format!(
+                "writes to {} need {}{}, and {left} would be left{absent}. {remedy}",
+                listed(disks),
+                absence::counted(quorum.into(), "node"),
+                rules.scope()
+            ))
+        })
     }
 
     /// The first disks that can take no write without `node`, if only the `present` stores answer.
@@ -124,17 +189,22 @@ impl<'a> StopCheck<'a> {
     }
 }
 
+/// The stores that a new container with `rules` may be placed on.
+fn usable_stores<'a>(stores: &'a Stores, rules: &Rules) -> Vec<&'a Store> {
+    Vec::from_iter(stores.iter().filter(|store| {
+        rules.allows(store) && !store.is_draining && store.fitness() != Fitness::Failed
+    }))
+}
+
 /// Whether writes under `rules` wait for `node`: the other nodes that are present share one failure
 /// domain, and are too few to hold all copies. A member outside that domain then has no substitute.
-fn needs_for_spread(
+pub(crate) fn needs_for_spread(
     stores: &Stores,
     rules: &Rules,
     node: NodeId,
     is_present: impl Fn(&Store) -> bool,
 ) -> bool {
-    let usable = Vec::from_iter(stores.iter().filter(|store| {
-        rules.allows(store) && !store.is_draining && store.fitness() != Fitness::Failed
-    }));
+    let usable = usable_stores(stores, rules);
     let domains = |stores: &[&Store]| {
         BTreeSet::from_iter(stores.iter().map(|store| rules.domain(&store.location))).len()
     };

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -151,15 +152,20 @@ impl PolicyCache {
 
 impl Asked<'_> {
     /// The rules of `disk`: the root's if it answers soon, else the cached ones, else those of the
-    /// policy that the request brought.
+    /// policy that the request brought. A new leader asks in any case, which also renews its view: it
+    /// may have taken over from a node whose maintenance it has not heard of yet.
     pub(super) async fn rules(&self, disk: VirtualDiskId, requested: &Policy) -> Rules {
         let service = &self.service.0;
         let cached = service.policies.get();
-        if !cached.disks.contains_key(&disk) || !cached.is_current(&service.directory.view().state)
+        let (term, informed) = (self.replica.leadership().term, &self.front.informed_term);
+        if informed.load(Ordering::Relaxed) != term
+            || !cached.disks.contains_key(&disk)
+            || !cached.is_current(&service.directory.view().state)
         {
             let refresh = service.policies.refreshes.ask(());
             // Whatever the outcome, the cache is the best that there is afterwards.
             service.env.timeout(ROOT_WAIT, refresh).await.ok();
+            informed.store(term, Ordering::Relaxed);
         }
         let policies = service.policies.get();
         let known = policies.rules(disk, None).map(Cow::into_owned);

@@ -7,6 +7,8 @@ use crate::{DiskReplication, decode, encode};
 
 /// The field of a [`DiskReplication`] that holds its encoded [`CodedUsage`].
 pub const TAG_CODED_USAGE: u16 = 179;
+/// The field of a [`DiskReplication`] that holds [`DiskReplication::leftover_bytes`].
+pub const TAG_LEFTOVER_BYTES: u16 = 184;
 /// A longer reason is cut off, so that the field fits into its record.
 const REASON_CHARS_MAX: usize = 256;
 
@@ -44,6 +46,21 @@ impl DiskReplication {
         let cut = |reason: String| reason.chars().take(REASON_CHARS_MAX).collect();
         sum.obstacle = sum.obstacle.or(part.obstacle.map(cut));
         self.extensions.set(TAG_CODED_USAGE, encode(&sum).to_vec());
+    }
+
+    /// The part of [`CodedUsage::waiting_bytes`] that is in fragments of a scheme which the policy no
+    /// longer asks for. Unlike waiting copies, it does not grow as clients write.
+    #[must_use]
+    pub fn leftover_bytes(&self) -> u64 {
+        self.extensions.number(TAG_LEFTOVER_BYTES).unwrap_or(0)
+    }
+
+    /// Adds to [`DiskReplication::leftover_bytes`].
+    pub fn add_leftover_bytes(&mut self, bytes: u64) {
+        if bytes > 0 {
+            let sum = self.leftover_bytes().saturating_add(bytes);
+            self.extensions.set_number(TAG_LEFTOVER_BYTES, sum);
+        }
     }
 }
 

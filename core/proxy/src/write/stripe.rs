@@ -131,15 +131,21 @@ pub(crate) fn ingest_target(
         .then_some(companion)
 }
 
-/// The placement for such a write. After a failure the shard is asked again.
+/// The placement for such a write. After a failure, or while a member is in maintenance, the shard is asked
+/// again.
 pub(crate) async fn ingest_placement(
     attachment: &Attachment,
     container: &Container,
     companion: ContainerId,
 ) -> Option<Placement> {
     let is_trusted = container.with(|state| state.ingest.failures == 0);
+    let has_maintenance = |placement: &Placement| {
+        let state = attachment.groups.directory().view().state;
+        let mut nodes = placement.writable().filter_map(|it| state.node(it.node));
+        nodes.any(|status| status.maintenance.is_some())
+    };
     let placement = match usable(attachment, container, companion) {
-        Some(known) if is_trusted => Some(known),
+        Some(known) if is_trusted && !has_maintenance(&known) => Some(known),
         _ => place(attachment, (container, companion), true).await,
     };
     if placement.is_none() {

@@ -13,8 +13,8 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_pages::ReadGraph;
 use hedgerow_protocol::{
-    DiskEntry, DiskRecord, DiskReplication, FaultySource, LEVEL_GUARDS, ReplicationReport,
-    Shortfall,
+    CodedUsage, DiskEntry, DiskRecord, DiskReplication, DiskState, FaultySource, LEVEL_GUARDS,
+    ReplicationReport, Shortfall,
 };
 
 /// Sources that a disk's report names. Its figures include the others.
@@ -49,7 +49,7 @@ struct Lent {
 pub(in crate::admin) struct Sources<'a> {
     report: &'a ReplicationReport,
     graph: ReadGraph,
-    records: BTreeMap<VirtualDiskId, &'a DiskRecord>,
+    entries: BTreeMap<VirtualDiskId, &'a DiskEntry>,
     written: BTreeMap<VirtualDiskId, Written>,
     domains: BTreeMap<u64, Lent>,
     /// Whether every shard's leader reports references, and containers with pins apart.
@@ -111,10 +111,10 @@ impl<'a> Sources<'a> {
         for domain in domains.values_mut() {
             domain.faulty.sort_by_key(|(_, lent)| worst_first(lent));
         }
-        let records = entries.clone().into_iter().map(|entry| &entry.record);
+        let known = entries.clone().into_iter();
         Self {
             report,
-            records: records.map(|record| (record.disk, record)).collect(),
+            entries: known.map(|entry| (entry.record.disk, entry)).collect(),
             graph: ReadGraph::new(entries),
             written,
             domains,
@@ -157,6 +157,32 @@ impl<'a> Sources<'a> {
         copies
     }
 
+    /// [`Self::copies_of`] for the owner of `disk`. Inherited data also counts as waiting if the disk's
+    /// policy decides its form: that of a deleted ancestor, and fragments that survive too few losses.
+    pub(in crate::admin) fn copies_and_conversions(&self, disk: VirtualDiskId) -> DiskReplication {
+        let mut copies = self.copies_of(disk, Audience::Owner);
+        let chain = self.graph.chain(disk);
+        let mut chain = chain.filter_map(|(member, _)| self.entries.get(&member));
+        let Some(own) = chain.next() else {
+            return copies;
+        };
+        let losses = own.record.policy.losses_to_survive(own.options.erasure());
+        for ancestor in chain {
+            let theirs = self.report.disk(ancestor.record.disk);
+            let (usage, mut part) = (theirs.coded().unwrap_or_default(), CodedUsage::default());
+            if ancestor.record.state == DiskState::Deleting {
+                (part.waiting_bytes, part.obstacle) = (usage.waiting_bytes, usage.obstacle);
+            } else if (ancestor.options.erasure()).is_some_and(|it| it.scheme.parity() < losses) {
+                part.waiting_bytes = usage.coded_bytes;
+            }
+            if part.waiting_bytes > 0 {
+                copies.add_coded(part);
+                copies.add_leftover_bytes(theirs.leftover_bytes());
+            }
+        }
+        copies
+    }
+
     /// The bytes that are to move of what `disk` reads and other disks wrote.
     pub(in crate::admin) fn misplaced_elsewhere(&self, disk: VirtualDiskId) -> u64 {
         self.of_others(disk).0.misplaced_bytes
@@ -195,10 +221,10 @@ impl<'a> Sources<'a> {
     }
 
     fn label(&self, reader: VirtualDiskId, source: VirtualDiskId, audience: Audience) -> String {
-        let Some(record) = self.records.get(&source) else {
+        let Some(DiskEntry { record, .. }) = self.entries.get(&source).copied() else {
             return orphan_label(source);
         };
-        let reader = self.records.get(&reader);
+        let reader = self.entries.get(&reader).map(|entry| &entry.record);
         match audience == Audience::Operator || reader.is_some_and(|one| may_name(one, record)) {
             true => record.label(),
             false => "a disk of another owner".into(),

@@ -1,15 +1,14 @@
 //! The health of the data that disks read: asks the root for the disks that wrote it, and has
 //! `faults` add those up.
 //!
-//! Invariant: while every copy is in place, no other disk is looked up. A report on one disk
-//! otherwise looks up its chain, not its siblings.
+//! Invariant: while every copy is in place and no data waits to be converted, no other disk is looked
+//! up. A report on one disk otherwise looks up its chain, not its siblings.
 
 mod faults;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
@@ -24,9 +23,6 @@ use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT};
 /// Disks that are looked up one at a time. For more, the list of all disks is cheaper.
 const LOOKUPS_MAX: usize = 8;
 
-/// The root has just listed the disks. If it is silent now, the cached view has to do.
-const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// The state of the data that one disk reads.
 pub(super) struct DataHealth {
     pub(super) copies: DiskReplication,
@@ -35,22 +31,6 @@ pub(super) struct DataHealth {
 }
 
 impl AdminService {
-    /// The view to ask the shards for reports on `entries` by. One that has just been cloned or
-    /// changed may ask more of other disks' containers, which the cached view would not show yet.
-    pub(super) async fn view_for(&self, entries: &[DiskEntry]) -> ClusterView {
-        let shares_data = |entry: &DiskEntry| {
-            entry.parent_disk().is_some()
-                || entry.ancestry().has_history
-                || entry.record.policy.deduplication && entry.revision > 0
-        };
-        if entries.iter().any(shares_data)
-            && let Ok(view) = self.groups.cluster_view(VIEW_TIMEOUT).await
-        {
-            return view;
-        }
-        self.groups.directory().view()
-    }
-
     /// One for each of `entries`. `report` is the sum of all shards' reports.
     pub(super) async fn data_health(
         &self,
@@ -60,7 +40,7 @@ impl AdminService {
     ) -> Result<Vec<DataHealth>, AdminError> {
         let kept = |entry: &DiskEntry| report.disk(entry.record.disk).shared().kept;
         let mut others = Vec::new();
-        if (report.disks.iter()).any(|one| shortfall(one).is_fault()) {
+        if (report.disks.iter()).any(|one| shortfall(one).is_fault() || is_converting(one)) {
             others = self.sources_of(entries, report).await?;
         }
         if let [entry] = entries
@@ -71,7 +51,7 @@ impl AdminService {
         let known = entries.iter().chain(&others);
         let sources = Sources::new(report, known.clone(), view.state.feature_level);
         let health = |entry: &DiskEntry| DataHealth {
-            copies: sources.copies_of(entry.record.disk, Audience::Owner),
+            copies: sources.copies_and_conversions(entry.record.disk),
             warning: kept(entry).map(|kept| {
                 let mut records = known.clone().map(|other| &other.record);
                 let clone = records.find(|other| Some(other.disk) == kept.clone);
@@ -89,12 +69,14 @@ impl AdminService {
         report: &ReplicationReport,
     ) -> Result<DiskReplication, AdminError> {
         let mut others = Vec::new();
-        if (report.disks.iter()).any(|one| shortfall(one) != Shortfall::default()) {
+        if (report.disks.iter())
+            .any(|one| shortfall(one) != Shortfall::default() || is_converting(one))
+        {
             others = self.sources_of(std::slice::from_ref(entry), report).await?;
         }
         let known = std::iter::once(entry).chain(&others);
         let sources = Sources::new(report, known, view.state.feature_level);
-        let mut copies = sources.copies_of(entry.record.disk, Audience::Owner);
+        let mut copies = sources.copies_and_conversions(entry.record.disk);
         copies.misplaced_bytes += sources.misplaced_elsewhere(entry.record.disk);
         Ok(copies)
     }
@@ -165,6 +147,10 @@ impl AdminService {
         }
         Ok(found)
     }
+}
+
+fn is_converting(copies: &DiskReplication) -> bool {
+    copies.coded().is_some_and(|usage| usage.waiting_bytes > 0)
 }
 
 /// `clone` is the record of the clone that `kept` names, if it is known.

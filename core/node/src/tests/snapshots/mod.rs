@@ -3,6 +3,7 @@
 mod access;
 mod clones;
 mod contents;
+mod conversions;
 mod flattening;
 mod late_writes;
 mod protection;
@@ -10,6 +11,7 @@ mod quota;
 mod schedules;
 mod services;
 mod taking;
+mod unreadable;
 
 use std::fmt::Debug;
 use std::sync::Arc;

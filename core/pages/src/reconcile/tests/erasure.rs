@@ -53,6 +53,7 @@ impl World {
             policies: Arc::new(policies),
             stores: self.stores(),
             time,
+            damaged: std::collections::BTreeSet::new(),
         };
         let (mut page, ages) = plan.page(&self.shard, None).unwrap();
         ages.into_iter().for_each(|age| drop(self.apply(age)));
@@ -170,5 +171,53 @@ fn coded_data_becomes_copies_only_where_they_fit() {
             .obstacle
             .unwrap()
             .contains("90 %")
+    );
+}
+
+#[test]
+fn copies_are_not_coded_onto_a_node_in_maintenance() {
+    let mut world = World::coded("abcdef", 1);
+    world.place(1, 2);
+    let jobs = [1000, 1060, 1060].map(|at| world.job_at(at));
+    assert!(jobs[2].is_some());
+    world.maintain(1);
+    assert_eq!(world.job_at(1061), None);
+    let obstacle = world.report().coded().unwrap().obstacle.unwrap();
+    assert!(obstacle.contains("maintenance"), "{obstacle}");
+    world.status(1).maintenance = None;
+    assert!(world.job_at(1062).is_some());
+}
+
+#[test]
+fn an_empty_companion_counts_as_needed_until_it_has_left_the_nodes_in_maintenance() {
+    let mut world = World::coded("abcdefgh", 0);
+    let stripe = world.stripe();
+    let needed = |world: &mut World| world.walk(true).stores[&store(stripe[2])].quorum_containers;
+    world.maintain(stripe[0]);
+    assert_eq!(needed(&mut world), 0);
+    world.maintain(stripe[1]);
+    assert_eq!(needed(&mut world), 1);
+    world.settle();
+    assert!(world.stripe().is_empty());
+    let members = stripes::place(companion(), SCHEME, &world.stores(), &world.rules, &[]).unwrap();
+    assert!(members.iter().all(|it| !stripe[..2].contains(&it.node.0)));
+}
+
+#[test]
+fn a_held_cluster_says_why_it_converts_nothing() {
+    let mut world = World::coded("abcdef", 1);
+    world.rules.erasure = None;
+    let report = world.report();
+    let obstacle = report.coded().unwrap().obstacle;
+    assert_eq!((report.leftover_bytes(), obstacle), (4 * BLOB, None));
+    world.state.settings.settings.set_held(true);
+    assert!(
+        world
+            .report()
+            .coded()
+            .unwrap()
+            .obstacle
+            .unwrap()
+            .contains("held")
     );
 }

@@ -3,6 +3,7 @@
 
 mod balance;
 mod erasure;
+mod maintenance;
 mod pins;
 mod policies;
 mod random;
@@ -25,7 +26,7 @@ use hedgerow_protocol::{
     ShardReply, StoreRecord, StoreStatus, Topology,
 };
 
-use super::{Cluster, FillLevels, Heat, Walk};
+use super::{Cluster, FillLevels, Heat, StuckFills, Walk};
 use crate::MemoryState;
 use crate::placement::{Rules, Stores, place_among};
 use crate::service::Policies;
@@ -63,6 +64,7 @@ struct World {
     containers: u32,
     now: Instant,
     fill_levels: FillLevels,
+    stuck_fills: StuckFills,
     heat: Heat,
     /// The shards of the root's table.
     shards: BTreeSet<GroupId>,
@@ -89,6 +91,7 @@ impl World {
             containers: 0,
             now: Instant::default(),
             fill_levels: FillLevels::default(),
+            stuck_fills: StuckFills::default(),
             heat: Heat::default(),
             shards: BTreeSet::new(),
             copied: 0,
@@ -180,6 +183,10 @@ impl World {
     fn revive(&mut self, node: u64) {
         let status = self.status(node);
         (status.unreachable, status.failed) = (false, false);
+    }
+
+    fn maintain(&mut self, node: u64) {
+        self.status(node).maintenance = Some(hedgerow_protocol::Maintenance::default());
     }
 
     fn drain(&mut self, node: u64) {
@@ -294,6 +301,7 @@ impl World {
             has_current_rules: true,
             moves_copies,
             rebalances: moves_copies && self.state.settings.settings.rebalance,
+            is_held: self.state.settings.settings.is_held(),
         };
         let mut policies = Policies::default();
         if !self.is_dropped {
@@ -303,6 +311,7 @@ impl World {
             policies.add(VirtualDiskId(2), rules, Some(DOMAIN));
         }
         let mut walk = Walk::new(Arc::new(cluster), Arc::new(policies), is_exact);
+        walk.stuck_fills = self.stuck_fills.at(self.now);
         let tiers = self.state.settings.settings.tiers();
         self.heat.watch(self.now, &tiers, [DISK].into_iter());
         walk.tiering.go_by(self.heat.clone(), self.now, tiers);
@@ -310,6 +319,7 @@ impl World {
         loop {
             survey::step(&self.shard, &mut cursor, &self.shards, &mut walk).unwrap();
             if cursor.is_empty() {
+                self.stuck_fills.observe(self.now, &walk.fills);
                 return walk;
             }
         }

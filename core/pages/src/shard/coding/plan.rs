@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use hedgerow_env::{ClusterTime, ContainerId, Knob};
+use hedgerow_env::{BlobName, ClusterTime, ContainerId, Knob};
 use hedgerow_protocol::{Age, CodingJob, CodingJobs, Erasure, ShardCommand};
 
 use crate::fields::after_prefix;
@@ -50,6 +50,8 @@ pub(crate) struct CodingPlan {
     pub(crate) policies: Arc<Policies>,
     pub(crate) stores: Stores,
     pub(crate) time: ClusterTime,
+    /// Blobs with a corrupt unit that only their relocation gets rid of.
+    pub(crate) damaged: BTreeSet<BlobName>,
 }
 
 impl CodingPlan {
@@ -68,6 +70,8 @@ impl CodingPlan {
         let (own, rows) = (Own::of(view)?, view.scan(&from, &end, limit)?);
         let (mut page, mut ages, mut seen) = (CodingJobs::default(), Vec::new(), BTreeSet::new());
         page.is_in_use = self.policies.has_erasure();
+        let damaged = self.damaged_containers(view)?;
+        page.is_waiting = !damaged.is_empty();
         for (key, _) in &rows {
             let id = keys::container_of_key(key)?;
             page.next = (rows.len() == limit).then_some(id);
@@ -78,7 +82,7 @@ impl CodingPlan {
             };
             let (home, is_concerned) =
                 (id.home(), rules.erasure.is_some() || id.scheme().is_some());
-            if !is_concerned || !own.has(home) || !seen.insert(home) {
+            if !(is_concerned || damaged.contains(&id)) || !own.has(home) || !seen.insert(home) {
                 continue;
             }
             let row = tables::container(view, home)?.unwrap_or_default();
@@ -92,9 +96,20 @@ impl CodingPlan {
             let read = |id| Ok((id, tables::container(view, id)?.unwrap_or_default()));
             let companions: Result<Vec<_>, StateError> = home.companions().map(read).collect();
             page.jobs
-                .extend(self.job(&rules, (home, &row), &companions?));
+                .extend(self.job(&rules, (home, &row), &companions?, &damaged));
         }
         Ok((page, ages))
+    }
+
+    /// The containers of the damaged blobs that rows still refer to.
+    fn damaged_containers(&self, view: &dyn View) -> Result<BTreeSet<ContainerId>, StateError> {
+        let mut containers = BTreeSet::new();
+        for name in &self.damaged {
+            if tables::blob(view, *name)?.is_some_and(|blob| blob.live_blocks > 0) {
+                containers.insert(name.container);
+            }
+        }
+        Ok(containers)
     }
 
     fn age(
@@ -120,6 +135,7 @@ impl CodingPlan {
         rules: &Rules,
         (home, copies): (ContainerId, &ContainerRow),
         companions: &[(ContainerId, ContainerRow)],
+        damaged: &BTreeSet<ContainerId>,
     ) -> Option<CodingJob> {
         let wanted = rules.erasure.map_or(home, |it| home.companion(it.scheme));
         let has_unwanted = companions
@@ -141,10 +157,16 @@ impl CodingPlan {
                 takes_coded: target == wanted && has_unwanted && used_percent < GROWTH_PERCENT_MAX,
                 used_percent,
             };
-            let is_due =
-                job != job.garbage_only() || target != home && is_sparse(row, job.live_percent);
-            let obstacle = || stripes::obstacle(target, &self.stores, rules, &writable(row));
-            (is_due && obstacle().is_none()).then_some(job)
+            let (stores, members) = (&self.stores, writable(row));
+            if job != job.garbage_only()
+                && stripes::obstacle(target, stores, rules, &members).is_none()
+            {
+                return Some(job);
+            }
+            let has_garbage = target != home && is_sparse(row, job.live_percent);
+            let frees = (has_garbage || damaged.contains(&target))
+                && stripes::rewrite_obstacle(target, stores, rules, &members).is_none();
+            frees.then(|| job.garbage_only())
         })
     }
 
