@@ -63,6 +63,8 @@ pub(crate) struct Changes<'a> {
     pub(crate) has_rows: bool,
     /// What is not read, and taken for zeros.
     pub(crate) lost: &'a [DamagedBytes],
+    /// Units that turn out to be corrupt are taken for zeros too.
+    pub(crate) skips_corrupt: bool,
     /// Where the next page begins.
     pub(crate) offset: u64,
 }
@@ -80,31 +82,28 @@ impl Changes<'_> {
         Ok(client.with_retries(ask).await?)
     }
 
-    /// The bytes of one chunk of the snapshot.
-    pub(crate) async fn read(&self, range: &Range<u64>) -> Result<Bytes> {
+    /// The bytes of one chunk of the snapshot, and how many of them are zeros for corrupt units.
+    pub(crate) async fn read(&self, range: &Range<u64>) -> Result<(Bytes, u64)> {
         let parts = DamagedBytes::around(self.lost, range.clone());
         if parts.first() == Some(range) {
-            return self.read_intact(range).await;
+            return self.read_part(range.clone()).await;
         }
         let within = |offset: u64| usize::try_from(offset - range.start).expect("one chunk");
-        let mut data = vec![0; within(range.end)];
+        let (mut data, mut corrupt_bytes) = (vec![0; within(range.end)], 0);
         for part in parts {
-            let read = self.read_intact(&part).await?;
+            let (read, corrupt) = self.read_part(part.clone()).await?;
             data[within(part.start)..within(part.end)].copy_from_slice(&read);
+            corrupt_bytes += corrupt;
         }
-        Ok(data.into())
+        Ok((data.into(), corrupt_bytes))
     }
 
-    async fn read_intact(&self, range: &Range<u64>) -> Result<Bytes> {
-        let (client, snapshot, offset) = (self.client, self.snapshot, range.start);
-        let length = u32::try_from(range.end - offset).expect("one chunk");
-        let read = || async move {
-            match self.has_rows {
-                true => client.read_bucket_snapshot(snapshot, offset, length).await,
-                false => client.read_snapshot(snapshot, offset, length).await,
-            }
-        };
-        Ok(client.with_retries(read).await?)
+    async fn read_part(&self, range: Range<u64>) -> Result<(Bytes, u64)> {
+        let (client, snapshot, has_rows) = (self.client, self.snapshot, self.has_rows);
+        Ok(match self.skips_corrupt {
+            true => client.salvage_range(snapshot, range, has_rows).await?,
+            false => (client.read_range(snapshot, range, has_rows).await?, 0),
+        })
     }
 
     /// The next steps, which may be none; `None` at the end.

@@ -1,7 +1,7 @@
 //! Makes a backup: chooses the snapshot and the base, and looks after their holds.
 //!
-//! Invariants: a base is a backup of the same disk identity in which no damage is known; a hold is
-//! released only after the backup that replaces its snapshot as the base is complete.
+//! Invariants: a base is a backup of the same disk identity in which no damage is known, and which has no
+//! zeros for corrupt data; a hold is released only after the backup that replaces its snapshot as the base is complete.
 
 use bytes::Bytes;
 use hedgerow_admin::{AdminClient, AdminError, ErrorCode, NewSnapshot, Snapshot};
@@ -48,7 +48,7 @@ pub struct NewBackup {
 pub struct BackupOptions {
     /// Encrypt it even if its disk is not. The disk's later backups in this repository then are too.
     pub encrypt: bool,
-    /// Take ranges that are marked as lost for zeros, instead of failing.
+    /// Take data that is lost or corrupt beyond repair for zeros, instead of failing.
     pub skip_lost: bool,
 }
 
@@ -409,7 +409,7 @@ impl Job<'_> {
             .filter(|snapshot| self.was_taken_by_us(snapshot))
             .max_by_key(|snapshot| snapshot.id);
         if let Some(snapshot) = interrupted.cloned()
-            && !self.give_up_if_lost(&snapshot).await?
+            && !self.give_up_if_damaged(&snapshot).await?
         {
             return Ok(snapshot);
         }
@@ -423,11 +423,15 @@ impl Job<'_> {
         Ok(client.with_retries(take).await?)
     }
 
-    /// Deletes the checkpoint of a snapshot with lost ranges: the disk may have been healed since.
-    async fn give_up_if_lost(&mut self, snapshot: &Snapshot) -> Result<bool> {
+    /// Deletes the checkpoint of a snapshot with unreadable ranges: the disk may have been healed since.
+    async fn give_up_if_damaged(&mut self, snapshot: &Snapshot) -> Result<bool> {
         // An older cluster refuses the question, and has no such ranges.
         let ranges = self.client.damaged_ranges(&snapshot.label()).await;
-        if self.skips_lost || !ranges.is_ok_and(|all| all.iter().any(|it| it.is_lost)) {
+        let telling = (ranges.unwrap_or_default().into_iter()).min_by_key(|it| !it.is_lost);
+        let Some(range) = telling.filter(|_| !self.skips_lost) else {
+            return Ok(false);
+        };
+        if !self.client.is_beyond_repair(snapshot, range).await {
             return Ok(false);
         }
         let id = backup_id(&self.disk, &SourceSnapshot::of(snapshot));
@@ -436,10 +440,11 @@ impl Job<'_> {
         Ok(true)
     }
 
-    /// The newest good backup before the snapshot `before` whose own snapshot exists.
+    /// The newest good backup before the snapshot `before` whose own snapshot exists. Corrupt data may
+    /// be repaired without showing as a change, so a backup with zeros for such data is no base.
     fn newest_base(&self, before: u64) -> Option<(&Manifest, &Snapshot)> {
         (self.items.iter().filter_map(Item::good))
-            .filter(|manifest| manifest.snapshot.id < before)
+            .filter(|manifest| manifest.snapshot.id < before && manifest.corrupt_bytes.is_none())
             .filter_map(|manifest| Some((manifest, manifest.snapshot.among(&self.snapshots)?)))
             .max_by_key(|(_, snapshot)| snapshot.id)
     }
@@ -451,6 +456,7 @@ impl Job<'_> {
         Manifest {
             version: self.version(snapshot),
             lost_bytes: self.lost_bytes(),
+            corrupt_bytes: None,
             bucket: self.bucket.clone(),
             share: snapshot.is_share.then_some(SourceShare { size_bytes }),
             encryption: None,
@@ -477,7 +483,8 @@ impl Job<'_> {
         let state = checkpoint.unfinished.as_ref()?;
         let has_base =
             (state.base_snapshot.iter()).all(|base| base.among(&self.snapshots).is_some());
-        (has_base && (state.rewrite || !is_full)).then_some(checkpoint)
+        let is_allowed = self.skips_lost || checkpoint.corrupt_bytes.is_none();
+        (has_base && is_allowed && (state.rewrite || !is_full)).then_some(checkpoint)
     }
 
     /// Also returns whether it resumed.
@@ -512,6 +519,8 @@ impl Job<'_> {
         marks: &Marks,
     ) -> Result<(Manifest, Transferred)> {
         (checkpoint.version, checkpoint.lost_bytes) = (self.version(snapshot), self.lost_bytes());
+        let corrupt_bytes = checkpoint.corrupt_bytes.take();
+        checkpoint.add_corrupt_bytes(corrupt_bytes.unwrap_or(0));
         let state = checkpoint.unfinished.as_ref();
         let base = state.and_then(|state| state.base_snapshot.as_ref()?.among(&self.snapshots));
         if let Some(base) = base.filter(|base| !base.holds.contains(&self.hold)) {
@@ -524,6 +533,7 @@ impl Job<'_> {
             base,
             has_rows: checkpoint.has_inventory(),
             lost: &self.lost,
+            skips_corrupt: self.skips_lost,
             offset: 0,
         };
         let run = Run::new(

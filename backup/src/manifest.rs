@@ -223,9 +223,21 @@ pub(crate) struct Manifest {
     /// Bytes that were lost in the cluster, and may be zeros here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) lost_bytes: Option<u64>,
+    /// The part of `lost_bytes` that was corrupt, and not marked as lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) corrupt_bytes: Option<u64>,
 }
 
 impl Manifest {
+    /// So many more bytes are zeros here because they were corrupt in the cluster.
+    pub(crate) fn add_corrupt_bytes(&mut self, bytes: u64) {
+        if bytes > 0 {
+            *self.corrupt_bytes.get_or_insert(0) += bytes;
+            *self.lost_bytes.get_or_insert(0) += bytes;
+            self.version = self.version.max(OPTIONS_VERSION);
+        }
+    }
+
     /// One line of JSON, and one with the SHA-256 of that line.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let line = serde_json::to_string(self).expect("it has only string keys") + "\n";

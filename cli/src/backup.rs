@@ -105,7 +105,7 @@ pub(crate) struct ContentFlags {
     /// backups at this target then are too
     #[arg(long)]
     encrypt: bool,
-    /// Back ranges that are marked as lost up as zeros, instead of failing
+    /// Store zeros for data that is lost or corrupt beyond repair, instead of failing
     #[arg(long)]
     skip_lost: bool,
 }

@@ -29,6 +29,8 @@ Scenarios, for the clusters ams and fra, paired with `hedgerow peer`:
   When ams is back       ams$ hedgerow mirror demote db
                          ams$ hedgerow mirror resync db --wait";
 
+/// A mirror is shown without its lost data if the cluster's status takes longer.
+const LOSS_TIMEOUT: Duration = Duration::from_secs(3);
 const CLOSED: &str = "Access rules do not travel: disks and shares that were created as standby \
     copies are closed until access is set, with `hedgerow disk set NAME --allow-ip RANGE`, or \
     --export for a share.";
@@ -151,7 +153,7 @@ pub(crate) fn run(
     Box::pin(async move {
         let mirror = match command {
             C::Create(options) => create(session, options).await?,
-            C::Show { name } => find(session, &name).await?,
+            C::Show { name } => return show(session, &name).await,
             C::Set { name, every } => {
                 let action = MirrorAction::SetInterval(every.as_secs().saturating_mul(1000));
                 change(session, &find(session, &name).await?, action).await?
@@ -192,6 +194,38 @@ pub(crate) fn run(
         );
         Ok(())
     })
+}
+
+async fn show(session: &Session, name: &str) -> anyhow::Result<()> {
+    let mirror = find(session, name).await?;
+    let warnings = loss_warnings(session, &mirror).await;
+    let text = text::details(&mirror) + &render::warnings(&warnings);
+    print(
+        session,
+        &json!({ "mirror": mirror, "warnings": warnings }),
+        &text,
+    );
+    Ok(())
+}
+
+/// Names the mirror's disks that have lost ranges in this cluster, as far as its shards answer.
+async fn loss_warnings(session: &Session, mirror: &Mirror) -> Vec<String> {
+    let asking = session.env.timeout(LOSS_TIMEOUT, session.client.status());
+    let disks = asking
+        .await
+        .ok()
+        .and_then(|status| status.ok()?.disk_health);
+    let mut warnings = Vec::new();
+    for disk in disks.into_iter().flatten() {
+        if disk.copies.lost_bytes > 0 && mirror.disks.contains(&disk.name) {
+            let (name, bytes) = (disk.name, hedgerow_env::ByteCount(disk.copies.lost_bytes));
+            warnings.push(format!(
+                "{name} has {bytes} of lost data in this cluster, which cannot be read; see \
+                 `hedgerow disk damage --snapshots`"
+            ));
+        }
+    }
+    warnings
 }
 
 fn print(session: &Session, document: &Value, text: &str) {
@@ -283,10 +317,11 @@ async fn force(session: &Session, name: &str, yes: bool) -> anyhow::Result<()> {
         printable(name)
     );
     let age_seconds = start.lag_seconds.filter(|_| text::is_copy(&start));
+    let warnings = loss_warnings(session, &mirror).await;
     print(
         session,
-        &json!({ "mirror": mirror, "age_seconds": age_seconds }),
-        &text,
+        &json!({ "mirror": mirror, "age_seconds": age_seconds, "warnings": warnings }),
+        &(text + &render::warnings(&warnings)),
     );
     Ok(())
 }
@@ -323,6 +358,12 @@ async fn verify(session: &Session, name: &str) -> anyhow::Result<()> {
         lines.push("the rest was not compared".into());
     }
     print(session, &json!({ "verification": sum }), &lines.join("\n"));
+    // A resync from a primary with unreadable data would replace the secondary's intact copy.
+    ensure!(
+        !(sum.differences.iter()).any(|it| it.contains("cannot be read")),
+        "some data cannot be read: see `hedgerow disk damage` in both clusters. Overwrite what the \
+         primary lacks; if only the secondary lacks it, run `hedgerow mirror resync {name} --full` there"
+    );
     ensure!(
         sum.differences.is_empty(),
         "the copies differ: run `hedgerow mirror resync {name} --full` at the secondary"

@@ -251,7 +251,7 @@ struct NewBackup {
     /// Encrypt it even if its disk is not. The disk's later backups at this target then are too.
     #[serde(default)]
     encrypt: bool,
-    /// Back ranges that are marked as lost up as zeros, instead of failing.
+    /// Store zeros for data that is lost or corrupt beyond repair, instead of failing.
     #[serde(default)]
     skip_lost: bool,
 }

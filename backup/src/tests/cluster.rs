@@ -12,10 +12,10 @@ use hedgerow_env::{
 };
 use hedgerow_protocol::{
     AdminReply, AdminRequest, BackupKey, BucketReply, BucketRequest, BucketTransfer, ChangedRange,
-    DiskRecord, DiskReport, DiskState, DiskView, Extensions, KmsReply, KmsRequest, Policy,
-    Principal, RefusalKind, RestoreStep, RowPage, SHARE_ADDRESS_BYTES, ShareTotals, SnapshotId,
-    SnapshotRecord, SnapshotReply, SnapshotReport, SnapshotRequest, StatusView, TenancyReply,
-    TenancyRequest, WrappedBackupKey, decode,
+    DamageReply, DamagedBytes, DiskRecord, DiskReport, DiskState, DiskView, Extensions, KmsReply,
+    KmsRequest, Policy, Principal, RefusalKind, RestoreStep, RowPage, SHARE_ADDRESS_BYTES,
+    ShareTotals, SnapshotId, SnapshotRecord, SnapshotReply, SnapshotReport, SnapshotRequest,
+    StatusView, TenancyReply, TenancyRequest, WrappedBackupKey, decode,
 };
 
 use super::BLOCK;
@@ -59,6 +59,8 @@ pub(super) struct State {
     pub(super) reads: Vec<u64>,
     /// Reads from this offset on are refused.
     pub(super) fail_from: Option<u64>,
+    /// What is corrupt in each snapshot. `None`: the cluster is too old to list damage.
+    pub(super) corrupt: Option<Vec<DamagedBytes>>,
     /// Reads from this offset on take an hour.
     pub(super) stall_from: Option<u64>,
     /// The last one is current. Each wraps by XOR.
@@ -245,6 +247,31 @@ impl State {
         self.snapshots.iter().map(name).collect()
     }
 
+    /// Lists what is corrupt, and refuses reads of it.
+    fn answer_damage(&self, request: &AdminRequest) -> Option<AdminReply> {
+        match (request, self.corrupt.clone()) {
+            (AdminRequest::Damage(_), None) => {
+                Some(AdminReply::Refused("not at this level".into()))
+            }
+            (AdminRequest::Damage(_), Some(ranges)) => {
+                let cursor = None;
+                Some(AdminReply::Damage(Box::new(DamageReply::Ranges {
+                    ranges,
+                    cursor,
+                })))
+            }
+            (
+                AdminRequest::Snapshots(SnapshotRequest::Read { offset, length, .. }),
+                Some(ranges),
+            ) => {
+                let read = *offset..offset + u64::from(*length);
+                let is_corrupt = ranges.iter().any(|it| read.contains(&it.offset));
+                is_corrupt.then(|| AdminReply::Refused("no intact copy".into()))
+            }
+            _ => None,
+        }
+    }
+
     fn answer(&mut self, request: AdminRequest) -> Option<AdminReply> {
         Some(match request {
             AdminRequest::Status => AdminReply::Status(StatusView {
@@ -287,7 +314,7 @@ impl State {
                 AdminReply::Tenancy(Box::new(TenancyReply::Disk(Box::new(report(record)))))
             }
             AdminRequest::ListDisks => AdminReply::Disks(Vec::new()),
-            AdminRequest::Damage(_) => AdminReply::Refused("not at this level".into()),
+            _ if let Some(reply) = self.answer_damage(&request) => reply,
             AdminRequest::Kms(request) => self.answer_kms(request).map_or_else(
                 || AdminReply::RefusedWithCode {
                     kind: RefusalKind::INVALID,
@@ -437,6 +464,7 @@ impl State {
                 length,
             } => self.read(snapshot.id, offset..offset + u64::from(length))?,
             R::RenewGrants { .. } => SnapshotReply::Done,
+            R::FindUnreadable { .. } => SnapshotReply::Unreadable(self.corrupt.clone()?),
             R::Fill {
                 name, offset, data, ..
             } => {

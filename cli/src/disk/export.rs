@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use hedgerow_admin::Snapshot;
 use hedgerow_env::ByteCount;
 use hedgerow_protocol::{DamagedBytes, Encryption};
@@ -35,7 +35,7 @@ pub(crate) struct ExportDisk {
     /// Overwrite the file or the block device
     #[arg(long)]
     force: bool,
-    /// Write zeros for ranges that are marked as lost, instead of failing
+    /// Write zeros for data that is lost or corrupt beyond repair, instead of failing
     #[arg(long)]
     skip_lost: bool,
 }
@@ -70,10 +70,8 @@ pub(super) async fn run(session: &Session, options: ExportDisk) -> anyhow::Resul
             session.wait("taking a snapshot", taking).await?
         }
     };
-    let copying = async {
-        let lost = lost_ranges(session, &snapshot, options.skip_lost, &mut warnings).await?;
-        copy(session, (&snapshot, &lost), target, path).await
-    };
+    let skips = options.skip_lost;
+    let copying = export(session, (&snapshot, skips), (target, path), &mut warnings);
     let copied = process::unless_stopped(copying).await;
     if let Some(file) = temporary_file.filter(|_| copied.is_err()) {
         // After Ctrl-C the process may end before the thread that holds the target drops it.
@@ -108,37 +106,45 @@ pub(super) async fn run(session: &Session, options: ExportDisk) -> anyhow::Resul
     Ok(())
 }
 
-/// What is to be skipped. It gets a warning.
+/// Returns how many bytes are not zeros. What it `skips` gets a warning.
+async fn export(
+    session: &Session,
+    (snapshot, skips): (&Snapshot, bool),
+    (target, path): (ImageTarget, &Path),
+    warnings: &mut Vec<String>,
+) -> anyhow::Result<u64> {
+    let lost = match skips {
+        true => Some(lost_ranges(session, snapshot, warnings).await?),
+        false => None,
+    };
+    let copying = copy(session, (snapshot, lost.as_deref()), target, path);
+    let (data_bytes, corrupt_bytes) = copying.await?;
+    warn_of_zeros(session, (corrupt_bytes, "corrupt"), warnings);
+    Ok(data_bytes)
+}
+
+/// The ranges that are marked as lost. They get a warning.
 async fn lost_ranges(
     session: &Session,
     snapshot: &Snapshot,
-    skips: bool,
     warnings: &mut Vec<String>,
 ) -> anyhow::Result<Vec<DamagedBytes>> {
-    if !skips {
-        return Ok(Vec::new());
-    }
     let label = snapshot.label();
-    let lost = session
-        .wait(
-            "looking for lost ranges",
-            session.client.lost_ranges(&label),
-        )
-        .await?;
-    if let Some(bytes) = lost
-        .iter()
-        .map(|range| range.length)
-        .reduce(u64::saturating_add)
-    {
-        warnings.push(format!(
-            "{} is lost, and zeros in the image",
-            ByteCount(bytes)
-        ));
+    let listing = session.client.lost_ranges(&label);
+    let lost = session.wait("looking for lost ranges", listing).await?;
+    let bytes = (lost.iter().map(|range| range.length)).fold(0, u64::saturating_add);
+    warn_of_zeros(session, (bytes, "lost"), warnings);
+    Ok(lost)
+}
+
+fn warn_of_zeros(session: &Session, (bytes, state): (u64, &str), warnings: &mut Vec<String>) {
+    if bytes > 0 {
+        let bytes = ByteCount(bytes);
+        warnings.push(format!("{bytes} is {state}, and zeros in the image"));
         if !session.options.json {
             crate::confirm::warn(&warnings[warnings.len() - 1..]);
         }
     }
-    Ok(lost)
 }
 
 fn cannot_write(path: &Path) -> String {
@@ -159,17 +165,25 @@ async fn on_target(
     result.with_context(|| cannot_write(path))
 }
 
-/// Returns how many bytes are not zeros.
+/// Returns how many bytes are not zeros, and how many were corrupt. Without `lost` it skips nothing.
 async fn copy(
     session: &Session,
-    (snapshot, lost): (&Snapshot, &[DamagedBytes]),
+    (snapshot, lost): (&Snapshot, Option<&[DamagedBytes]>),
     mut target: ImageTarget,
     path: &Path,
-) -> anyhow::Result<u64> {
+) -> anyhow::Result<(u64, u64)> {
+    let corrupt_bytes = Cell::new(0);
+    let count = |(extent, bytes)| {
+        corrupt_bytes.set(corrupt_bytes.get() + bytes);
+        extent
+    };
     let (position, data_bytes, size) = (Cell::new(0), Cell::new(0), snapshot.size_bytes);
     target.begin(size).with_context(|| cannot_write(path))?;
     let copying = async {
-        let mut extents = session.client.read_data_around(snapshot, lost);
+        let mut extents = match lost {
+            Some(lost) => (session.client.salvage_data(snapshot, lost).map_ok(count)).boxed_local(),
+            None => session.client.read_data(snapshot, 0..size).boxed_local(),
+        };
         loop {
             let extent = extents.try_next().await?;
             let hole_end = extent.as_ref().map_or(size, |extent| extent.offset);
@@ -192,7 +206,7 @@ async fn copy(
     };
     let line = || progress::copied("exporting", position.get(), size, data_bytes.get());
     session.show(line, copying).await?;
-    Ok(data_bytes.get())
+    Ok((data_bytes.get(), corrupt_bytes.get()))
 }
 
 async fn delete_temporary(session: &Session, snapshot: &Snapshot) {

@@ -302,7 +302,8 @@ impl AdminRequest {
             Self::Pairs(_) | Self::Paths(_) => 12,
             Self::ReportSavings { .. } => 10,
             Self::ChangePool { .. } => 15,
-            Self::Recovery(_) | Self::Damage(_) | Self::BackupSchedules(_) => 16,
+            Self::Recovery(_) | Self::BackupSchedules(_) => 16,
+            Self::Damage(request) => request.since_version(),
             Self::Monitoring(_) => 18,
             Self::Mirrors(_) | Self::Peers(_) => 23,
             Self::ReportDrives { .. } | Self::AlertLog(_) | Self::RenameDisk { .. } => 26,
@@ -322,7 +323,9 @@ impl AdminRequest {
             | Self::Metrics(_)
             | Self::Alerts(_) => 6,
             Self::Snapshots(
-                crate::SnapshotRequest::Fill { .. } | crate::SnapshotRequest::RenewGrants { .. },
+                crate::SnapshotRequest::Fill { .. }
+                | crate::SnapshotRequest::RenewGrants { .. }
+                | crate::SnapshotRequest::FindUnreadable { .. },
             ) => 27,
             Self::Snapshots(_) | Self::Backup(_) => 7,
             Self::Kms(_) | Self::Buckets(crate::BucketRequest::Transfer(_)) => 10,
@@ -357,7 +360,8 @@ impl AdminRequest {
                 return matches!(**request, crate::BackupScheduleRequest::List(_));
             }
             Self::Damage(request) => {
-                return !matches!(**request, crate::DamageRequest::Accept { .. });
+                use crate::DamageRequest::{Ranges, Rows};
+                return matches!(**request, Ranges { .. } | Rows { .. });
             }
             Self::Recovery(request) => {
                 use crate::RecoveryRequest::{Dump, Report};

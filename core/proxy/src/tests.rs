@@ -18,6 +18,7 @@ mod reads;
 mod recovery;
 mod rows;
 mod sites;
+mod unreadable;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -147,6 +148,7 @@ struct State {
     merging: merging::Played,
     recovery: recovery::Played,
     rows: rows::Played,
+    unreadable: unreadable::Played,
 }
 
 /// The node that plays everybody else.
@@ -234,7 +236,8 @@ impl Other {
         if let Some(reply) = self.with(|state| state.rows.answer(&request)) {
             return reply;
         }
-        if let Some(reply) = self.answer_flattening(&request) {
+        let unreadable = self.answer_unreadable(&request);
+        if let Some(reply) = unreadable.or_else(|| self.answer_flattening(&request)) {
             return reply;
         }
         let merging = self.answer_merging(&request);
@@ -406,6 +409,11 @@ impl Other {
     fn store(&self, request: &HBlockRequest) -> (HBlockReply, Bytes) {
         match request {
             _ if let Some(answer) = self.with(|state| state.recovery.answer(request)) => answer,
+            HBlockRequest::Read { name, .. }
+                if self.with(|state| state.unreadable.refuses(*name)) =>
+            {
+                (HBlockReply::Refused(HBlockRefusal::Damaged), Bytes::new())
+            }
             HBlockRequest::Read { store, .. } if self.with(|state| state.lacks.contains(store)) => {
                 (HBlockReply::Refused(HBlockRefusal::Missing), Bytes::new())
             }

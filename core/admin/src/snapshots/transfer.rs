@@ -84,6 +84,11 @@ impl Extent {
     }
 }
 
+/// The length of one transfer. A node refuses any that is too long.
+fn length_of(range: &Range<u64>) -> u32 {
+    u32::try_from(range.end - range.start).unwrap_or(u32::MAX)
+}
+
 /// `range` in pieces that one request can carry.
 fn transfers(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     pieces(range, TRANSFER_BYTES_MAX)
@@ -232,13 +237,113 @@ impl AdminClient {
         snapshot: &'a Snapshot,
         lost: &'a [DamagedBytes],
     ) -> BoxStream<'a, Result<Extent, AdminError>> {
+        self.read_ranges(snapshot, self.data_around(snapshot, lost))
+    }
+
+    /// Where `snapshot` has data, without the ascending ranges `lost`.
+    fn data_around<'a>(
+        &'a self,
+        snapshot: &'a Snapshot,
+        lost: &'a [DamagedBytes],
+    ) -> BoxStream<'a, Result<Range<u64>, AdminError>> {
         let size = snapshot.size_bytes;
         let intact = move |page: Vec<ChangedRange>| {
             let ranges = joined(&page, &(0..size)).into_iter();
             stream::iter(ranges.flat_map(|range| DamagedBytes::around(lost, range))).map(Ok)
         };
         let pages = self.change_pages(snapshot, None, (0, size));
-        self.read_ranges(snapshot, pages.map_ok(intact).try_flatten())
+        pages.map_ok(intact).try_flatten().boxed()
+    }
+
+    /// As [`AdminClient::read_data_around`], with zeros for the units that turn out to be corrupt. Each
+    /// extent comes with the number of those bytes.
+    #[must_use]
+    pub fn salvage_data<'a>(
+        &'a self,
+        snapshot: &'a Snapshot,
+        lost: &'a [DamagedBytes],
+    ) -> BoxStream<'a, Result<(Extent, u64), AdminError>> {
+        let read = move |piece: Range<u64>| async move {
+            let offset = piece.start;
+            let (data, corrupt_bytes) = self.salvage_range(snapshot, piece, false).await?;
+            Ok((Extent { offset, data }, corrupt_bytes))
+        };
+        let pieces =
+            (self.data_around(snapshot, lost)).map_ok(|it| stream::iter(transfers(it)).map(Ok));
+        let pieces: BoxStream<'a, Result<Range<u64>, AdminError>> = pieces.try_flatten().boxed();
+        pieces
+            .map_ok(read)
+            .try_buffered(TRANSFERS_IN_FLIGHT)
+            .boxed()
+    }
+
+    /// Reads up to 4 MiB of a snapshot, with retries. With `has_rows` it is a share's or a bucket's.
+    ///
+    /// # Errors
+    /// As [`AdminClient::read_snapshot`].
+    pub async fn read_range(
+        &self,
+        snapshot: &Snapshot,
+        range: Range<u64>,
+        has_rows: bool,
+    ) -> Result<Bytes, AdminError> {
+        let (offset, length) = (range.start, length_of(&range));
+        let read = || async move {
+            match has_rows {
+                true => self.read_bucket_snapshot(snapshot, offset, length).await,
+                false => self.read_snapshot(snapshot, offset, length).await,
+            }
+        };
+        self.with_retries(read).await
+    }
+
+    /// As [`AdminClient::read_range`], with zeros for what is lost or corrupt beyond repair. Also returns
+    /// the number of those bytes.
+    ///
+    /// # Errors
+    /// The same. Data on a node that is down is never taken for zeros.
+    pub async fn salvage_range(
+        &self,
+        snapshot: &Snapshot,
+        range: Range<u64>,
+        has_rows: bool,
+    ) -> Result<(Bytes, u64), AdminError> {
+        let refusal = match self.read_range(snapshot, range.clone(), has_rows).await {
+            Err(error) if error.code == ErrorCode::Refused => error,
+            read => return read.map(|data| (data, 0)),
+        };
+        let search = || {
+            self.call_snapshots(SnapshotRequest::FindUnreadable {
+                snapshot: snapshot.reference(),
+                offset: range.start,
+                length: length_of(&range),
+            })
+        };
+        // An older node does not know the question.
+        let Ok(SnapshotReply::Unreadable(unreadable)) = self.with_retries(search).await else {
+            return Err(refusal);
+        };
+        let mut data = vec![0; length_of(&range) as usize];
+        let mut zeroed_bytes = range.end - range.start;
+        for part in DamagedBytes::around(&unreadable, range.clone()) {
+            let at = length_of(&(range.start..part.start)) as usize;
+            let read = self.read_range(snapshot, part, has_rows).await?;
+            data[at..at + read.len()].copy_from_slice(&read);
+            zeroed_bytes -= read.len() as u64;
+        }
+        Ok((data.into(), zeroed_bytes))
+    }
+
+    /// Whether `range` of a snapshot is lost, or begins with data that is corrupt beyond repair. Data that
+    /// is only on a node that is down is neither.
+    pub async fn is_beyond_repair(&self, snapshot: &Snapshot, range: DamagedBytes) -> bool {
+        let search = SnapshotRequest::FindUnreadable {
+            snapshot: snapshot.reference(),
+            offset: range.offset,
+            length: length_of(&(0..range.length.min(hedgerow_protocol::UNIT_BYTES_MAX.into()))),
+        };
+        range.is_lost
+            || matches!(self.call_snapshots(search).await, Ok(SnapshotReply::Unreadable(found)) if !found.is_empty())
     }
 
     /// Writes up to 4 MiB of whole blocks with one request. They are durable when it returns.

@@ -8,8 +8,8 @@ use futures_util::future::join_all;
 use hedgerow_env::{BoxFuture, KeyError, VirtualDiskId};
 use hedgerow_protocol::{
     CONDITIONS_MAX, CatchingUp, ClusterConditions, ClusterView, Condition, ConditionCause,
-    DiskRecord, Encryption, Liveness, NodeConditions, NodeRecord, NodeReply, NodeRequest, Roles,
-    UnrepairableBlobs,
+    CorruptBlob, CorruptBlobs, DiskRecord, Encryption, Liveness, NodeConditions, NodeRecord,
+    NodeReply, NodeRequest, Roles, UnrepairableBlobs,
 };
 
 use crate::admin::AdminService;
@@ -29,6 +29,7 @@ pub(super) struct Surveyed {
     catching_up: Vec<String>,
     unready: Vec<String>,
     pub(super) unrepairable: UnrepairableBlobs,
+    corrupt: CorruptBlobs,
 }
 
 impl AdminService {
@@ -56,6 +57,11 @@ impl AdminService {
 
 fn is_key_service(condition: &Condition) -> bool {
     condition.cause == ConditionCause::KEY && condition.disk.is_none()
+}
+
+/// Such a condition lowers no disk's health: no host waits for a background job.
+fn is_job(condition: &Condition) -> bool {
+    condition.cause == ConditionCause::JOB
 }
 
 /// A proxy that did not answer is given the benefit of the doubt.
@@ -123,6 +129,7 @@ impl Surveyed {
 
         let reports = replies.iter().filter_map(|(_, report)| report.as_ref());
         let unrepairable = UnrepairableBlobs::attached_to(reports.clone());
+        let corrupt = CorruptBlobs::attached_to(reports.clone());
         let unready = reports
             .clone()
             .flat_map(|it| CatchingUp::unready_in(&it.extensions).0);
@@ -147,6 +154,7 @@ impl Surveyed {
             catching_up,
             unready,
             unrepairable,
+            corrupt,
             of_nodes,
             of_disks: (of_disks.filter_map(|one| Some((one.disk.as_ref()?.0, one)))).collect(),
             unconfigured,
@@ -164,14 +172,26 @@ impl Surveyed {
         both.min_by_key(|condition| condition.rank())
     }
 
+    /// Whether some background job cannot finish on `disk`.
+    pub(super) fn has_stalled_job(&self, disk: VirtualDiskId) -> bool {
+        self.of_disks.get(&disk).is_some_and(is_job)
+    }
+
     /// For the health of a cluster that has these disks.
     pub(super) fn of_cluster(&self, disks: &[DiskRecord]) -> ClusterConditions {
         let mut report = ClusterConditions::default();
-        let mut blocked = Vec::new();
+        let (mut blocked, mut jobs) = (Vec::new(), Vec::new());
         for record in disks {
-            let worst = self.of_disk(record);
+            let worst = self.of_disk(record).filter(|one| !is_job(one));
             (report.disks).extend(worst.map(|one| (record.disk, one.is_critical)));
-            blocked.extend(self.of_disks.get(&record.disk));
+            match self.of_disks.get(&record.disk) {
+                Some(job) if is_job(job) => {
+                    let mut job = job.clone();
+                    job.disk = Some((record.disk, record.label()));
+                    jobs.push(job);
+                }
+                other => blocked.extend(other),
+            }
         }
         blocked.sort_by_key(|condition| condition.rank());
         let unconfigured = (self.unconfigured.iter()).filter(|_| disks.iter().any(is_encrypted));
@@ -179,11 +199,23 @@ impl Surveyed {
         let (of_drives, of_nodes): (Vec<_>, Vec<_>) =
             self.of_nodes.iter().partition(|one| one.drive().is_some());
         let all = unconfigured.chain(of_nodes).chain(blocked).chain(of_drives);
-        report.conditions = all.take(CONDITIONS_MAX).cloned().collect();
+        report.conditions = all.cloned().chain(jobs).take(CONDITIONS_MAX).collect();
         report.conditions.sort_by_key(Condition::rank);
         CatchingUp(self.catching_up.clone()).attach_to(&mut report.extensions);
         CatchingUp(self.unready.clone()).attach_as_unready(&mut report.extensions);
         report
+    }
+
+    /// The unrepairable blobs, ascending, with what is known of their corrupt units.
+    pub(super) fn corrupt_blobs(&self) -> Vec<CorruptBlob> {
+        let names = BTreeSet::from_iter(self.unrepairable.names()).into_iter();
+        names.map(|name| self.corrupt.of(name)).collect()
+    }
+
+    /// The disks whose I/O waits for the recovery of a former holder's writes.
+    pub(super) fn unrecovered(&self) -> Vec<VirtualDiskId> {
+        let waiting = (self.of_disks.iter()).filter(|it| it.1.cause == ConditionCause::RECOVERY);
+        waiting.map(|(disk, _)| *disk).collect()
     }
 
     /// The names of the buckets whose key for server-side encryption is lost.

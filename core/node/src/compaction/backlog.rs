@@ -76,7 +76,8 @@ impl Backlog {
     }
 
     /// The containers to compact now. `attached` has every disk, from a list newer than the scan.
-    /// Those with an open range come first, and are to be fenced like those with a compactor.
+    /// Those with an open range come first, and are to be fenced like those with a compactor. Those that
+    /// keep failing come last, so that they cannot use up every turn.
     pub(super) fn due(
         &mut self,
         now: Instant,
@@ -95,7 +96,10 @@ impl Backlog {
             }
             is_attached.is_some()
         });
-        due.sort_by_key(|one| !self.waiting[&one.container].is_staged);
+        due.sort_by_key(|one| {
+            let waiting = &self.waiting[&one.container];
+            (!waiting.is_staged, waiting.failures)
+        });
         due
     }
 
@@ -183,6 +187,15 @@ mod tests {
         assert_eq!(backlog.due(later, &detached), [fenced, of_disk(1)]);
         backlog.set_staged(&[], now);
         assert_eq!(backlog.due(later, &detached), [of_disk(1), of_disk(2)]);
+    }
+
+    #[test]
+    fn a_container_that_keeps_failing_waits_for_the_others() {
+        let (mut backlog, now) = (Backlog::default(), Instant::default());
+        backlog.scanned(1, 1, vec![of_disk(1), of_disk(2)]);
+        backlog.failed(of_disk(1).container, now);
+        let due = backlog.due(now + RETRY_MAX, &disks(&[(1, false), (2, false)]));
+        assert_eq!(due, [of_disk(2), of_disk(1)]);
     }
 
     #[test]

@@ -92,6 +92,7 @@ pub(crate) async fn run(
         let Some(attached) = list_disks(&groups, has_retained).await else {
             continue;
         };
+        compactor.keep_notes_of(|disk| attached.get(&disk) == Some(&false));
         for replica in &shards {
             let backlog = backlogs.entry(replica.group()).or_default();
             let due = backlog.due(env.now(), &attached);

@@ -11,8 +11,9 @@ pub(super) fn series(page: &mut Exposition, node: &str, conditions: &[Condition]
         page.gauge("hedgerow_conditions", help, &labels, count);
     }
     for condition in conditions {
-        // Late events block nobody until their queue is full.
-        if condition.cause == ConditionCause::EVENTS && !condition.is_critical {
+        // Late events block nobody until their queue is full, and a stalled job never does.
+        let is_late = condition.cause == ConditionCause::EVENTS && !condition.is_critical;
+        if is_late || condition.cause == ConditionCause::JOB {
             continue;
         }
         if let Some((_, disk)) = &condition.disk {

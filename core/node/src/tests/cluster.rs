@@ -93,6 +93,21 @@ impl Machine {
         self.client(Principal::local())
     }
 
+    /// Flips a byte of a block full of `fill`, once that is in an extent file. Returns where.
+    pub(super) async fn corrupt_block_of(&self, fill: u8) -> (String, u64) {
+        for _ in 0..600 {
+            for path in (self.disk.paths("").iter()).filter(|path| path.contains("extents/")) {
+                let content = self.disk.content(path);
+                if let Some(at) = content.chunks(1024).position(|it| it == [fill; 1024]) {
+                    self.disk.rot(path, at as u64 * 1024, 1);
+                    return (path.clone(), at as u64 * 1024);
+                }
+            }
+            self.node.env().sleep(Duration::from_secs(1)).await;
+        }
+        panic!("no extent file has the block");
+    }
+
     /// A service of its own on this node's groups.
     pub(super) fn service(&self) -> AdminService {
         let (env, groups) = (self.node.env().clone(), self.node.groups().clone());

@@ -178,3 +178,67 @@ async fn a_mirror_waits_until_its_name_is_free_in_both_clusters() {
     change(&fra, MirrorAction::Delete { with_disks: true }).await;
     assert_eq!(mirror(&fra, |it| it.newest().is_some()).await.name, "db");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_unit_is_lost_at_the_secondary_until_it_is_repaired_or_overwritten() {
+    const UNIT: usize = 64 << 10;
+    let (_world, ams, fra) = paired().await;
+    mirror(&ams, |it| it.safe_point().is_some()).await;
+    let (primary, secondary) = (ams.admin(), fra.admin());
+    let spec = from_value(json!({"compression": false})).unwrap();
+    let seen = primary.show_disk("db").await.unwrap();
+    let disk = primary.change_disk(&seen, spec).await.unwrap().disk;
+    let sync = async || {
+        let before = mirror(&fra, |_| true).await.points;
+        change(&ams, MirrorAction::Sync).await;
+        let name = mirror(&fra, |it| it.points != before).await.points[0]
+            .name
+            .clone();
+        secondary.find_snapshot("db", &name).await.unwrap()
+    };
+    let data = [vec![0xa5; UNIT], vec![1; UNIT]].concat();
+    primary.write_disk(&disk, 0, data.into()).await.unwrap();
+    let (path, offset) = ams.corrupt_block_of(0xa5).await;
+    let point = sync().await;
+    secondary.read_snapshot(&point, 0, 512).await.unwrap_err();
+    // A repair at the primary is no change of the disk.
+    ams.disk.rot(&path, offset, 1);
+    let point = sync().await;
+    let repaired = secondary.read_snapshot(&point, 0, 512).await;
+    assert_eq!(repaired.unwrap(), [0xa5; 512][..]);
+
+    primary
+        .write_disk(&disk, 0, vec![0xa6; UNIT].into())
+        .await
+        .unwrap();
+    ams.corrupt_block_of(0xa6).await;
+    let point = sync().await;
+    let lost = secondary.lost_ranges(&point.label()).await.unwrap();
+    let lost = Vec::from_iter(lost.iter().map(|it| (it.offset, it.length)));
+    assert_eq!(lost, [(0, UNIT as u64)]);
+    secondary.read_snapshot(&point, 0, 512).await.unwrap_err();
+    let intact = secondary.read_snapshot(&point, UNIT as u64, 512).await;
+    assert_eq!(intact.unwrap(), [1; 512][..]);
+    let alerts = secondary.status().await.unwrap().alerts;
+    assert!(
+        alerts.iter().any(|it| it.id.starts_with("data_lost")),
+        "{alerts:?}"
+    );
+    let found = secondary.verify_mirror("db", |_| {}).await.unwrap();
+    let unreadable = |place| format!("db cannot be read {place} between the bytes 0 and {UNIT}");
+    assert_eq!(found.differences, ["here", "at the peer"].map(unreadable));
+
+    primary
+        .write_disk(&disk, 0, vec![2; UNIT].into())
+        .await
+        .unwrap();
+    let point = sync().await;
+    let healed = secondary.read_snapshot(&point, 0, 512).await;
+    assert_eq!(healed.unwrap(), [2; 512][..]);
+    ams.node.env().sleep(super::cluster::A_WHILE).await;
+    let alerts = secondary.status().await.unwrap().alerts;
+    assert!(
+        !alerts.iter().any(|it| it.id.starts_with("data_lost")),
+        "{alerts:?}"
+    );
+}

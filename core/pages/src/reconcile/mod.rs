@@ -3,7 +3,7 @@
 //!
 //! `plan` decides one container with the operations of `draft`; `optimise` holds the moves of
 //! healthy containers, and `fill_levels` says which pools are too full; `queue` orders and limits
-//! the steps; `walk` sums up the report, `progress` adds the rates, and `lag` tells
+//! the steps, without the fills that are `stuck`; `walk` sums up the report, `progress` adds the rates, and `lag` tells
 //! which copies are merely in flight. `tiering` moves containers between flash and HDD by their `heat`.
 //!
 //! Invariants: everything here is a pure function of its arguments; a step is one PLACE,
@@ -21,6 +21,7 @@ mod optimise;
 mod plan;
 mod progress;
 mod queue;
+mod stuck;
 mod tiering;
 mod walk;
 
@@ -31,6 +32,7 @@ pub(crate) use lag::Horizon;
 pub(crate) use plan::{Cluster, Step};
 pub(crate) use progress::Progress;
 pub(crate) use queue::Queue;
+pub(crate) use stuck::{Fill, StuckFills};
 pub(crate) use walk::Walk;
 
 #[cfg(test)]

@@ -102,6 +102,9 @@ pub enum MirrorPull {
         /// The page ends with the row that takes it past so many bytes.
         page_bytes: u32,
     },
+    /// The parts of these ranges that are marked as lost or corrupt beyond repair. A peer before
+    /// RPC version 27 refuses it as malformed.
+    Unreadable(PointMember, Vec<Range<u64>>),
 }
 
 /// What a secondary must know before it copies a point.
@@ -139,6 +142,8 @@ pub enum MirrorPulled {
     Packed(Bytes, Digest),
     /// One for each range.
     Digests(Vec<Digest>),
+    /// Ascending.
+    Unreadable(Vec<crate::DamagedBytes>),
 }
 
 envelope! { MirrorPull = 402 v 1, MirrorPulled = 403 v 1, RowChanges = 404 v 1 }

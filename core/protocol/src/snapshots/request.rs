@@ -164,6 +164,16 @@ pub enum SnapshotRequest {
         /// The id that the requester saw.
         disk: VirtualDiskId,
     },
+    /// Read each unit within a range of a snapshot, also of a share or a bucket; answered
+    /// [`SnapshotReply::Unreadable`]. Since protocol version 27.
+    FindUnreadable {
+        /// The snapshot.
+        snapshot: SnapshotRef,
+        /// Where, in bytes: a multiple of 512.
+        offset: u64,
+        /// A multiple of 512, at most [`TRANSFER_BYTES_MAX`].
+        length: u32,
+    },
 }
 
 impl SnapshotRequest {
@@ -178,6 +188,7 @@ impl SnapshotRequest {
                 | Self::Family { .. }
                 | Self::Diff { .. }
                 | Self::Read { .. }
+                | Self::FindUnreadable { .. }
         )
     }
 }
@@ -288,4 +299,6 @@ pub enum SnapshotReply {
     },
     /// To `Read`.
     Data(Bytes),
+    /// To `FindUnreadable`: the ranges that are marked as lost or corrupt beyond repair, ascending.
+    Unreadable(Vec<crate::DamagedBytes>),
 }

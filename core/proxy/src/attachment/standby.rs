@@ -4,6 +4,7 @@
 //! A write that is delayed past a promotion or a later run is therefore fenced.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, VirtualDiskId};
@@ -11,6 +12,8 @@ use hedgerow_protocol::{HolderReply, Mirrored};
 
 use crate::attachment::disk::{IoError, VirtualDisk};
 use crate::attachment::holder::Hold;
+use crate::change::WriteRequest;
+use crate::dedup::Original;
 use crate::proxy::Proxy;
 
 /// A longer range is zeroed only where containers exist, a few at a time.
@@ -70,6 +73,23 @@ impl StandbyWriter {
     /// [`IoError`].
     pub async fn write(&self, offset: u64, data: Bytes) -> Result<(), IoError> {
         self.disk.write(offset, data, self.hold.next_tag()).await
+    }
+
+    /// Marks whole blocks as lost: reads of them fail until they are overwritten.
+    ///
+    /// # Errors
+    /// [`IoError`].
+    #[must_use]
+    pub fn mark_lost(&self, range: Range<u64>) -> BoxFuture<'_, Result<(), IoError>> {
+        Box::pin(async move {
+            let (loss, length) = (Original::lost(), range.end - range.start);
+            let change = WriteRequest::copy(range.start, length, Arc::clone(&loss));
+            self.disk.once(change, self.hold.next_tag()).await?;
+            match loss.is_declined() {
+                true => Err(IoError::Unavailable("its commit was voided".into())),
+                false => Ok(()),
+            }
+        })
     }
 
     /// Zeroes a range of any length, also beyond the end of the disk.

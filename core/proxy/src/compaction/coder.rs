@@ -22,6 +22,7 @@ use super::pacer::Outcome;
 use crate::Proxy;
 use crate::attachment::disk::{Attachment, VirtualDisk};
 use crate::attachment::term::grant_of;
+use crate::stalls::jobs::Job;
 use crate::write::stripe;
 
 /// No step begins after this long, so that a job follows the stores' fill level, and others get a turn.
@@ -63,20 +64,13 @@ async fn take_turn(
             moved_bytes: 0,
         },
     );
-    while let Some(CodingCursor {
-        clone,
-        row,
-        has_listed,
-    }) = turn.next.filter(|_| env.now() < end)
-    {
-        let (began, at) = (
-            env.now(),
-            Cursor {
-                clone,
-                row,
-                has_listed,
-            },
-        );
+    while let Some(cursor) = turn.next.filter(|_| env.now() < end) {
+        let began = env.now();
+        let at = Cursor {
+            clone: cursor.clone,
+            row: cursor.row,
+            has_listed: cursor.has_listed,
+        };
         let (outcome, transferred_bytes) = attachment
             .relocate_for(&container, at, job)
             .await
@@ -89,10 +83,14 @@ async fn take_turn(
                     row: it.row,
                     has_listed: it.has_listed,
                 });
+                if next.is_none() {
+                    attachment.note_pass_ended(&container, Job::Conversion);
+                }
             }
             Outcome::Yielded => {}
             _ if turn.moved_bytes > 0 => break,
-            _ => return Err(interrupted("a move did not succeed")),
+            Outcome::Failed(setback) => return Err(interrupted(setback)),
+            Outcome::Counted { .. } | Outcome::Uncounted => unreachable!("a move counts nothing"),
         }
         if job.used_percent < URGENT_PERCENT {
             join(
@@ -150,12 +148,18 @@ impl Compactor {
         from: CodingCursor,
     ) -> hedgerow_env::BoxFuture<'_, Result<CodingTurn, CompactError>> {
         Box::pin(async move {
-            match self.code_here(job, from).await {
+            let turn = match self.code_here(job, from).await {
                 Err(CompactError::NoKey(KeyError::NotConfigured)) => {
                     self.code_elsewhere(job, from).await
                 }
                 ended => ended,
+            };
+            let (jobs, home, now) = (&self.stalls.jobs, job.target.home(), self.env.now());
+            match &turn {
+                Ok(_) => jobs.advanced(home, Job::Conversion),
+                Err(error) => jobs.failed(home, Job::Conversion, &error.to_string(), now),
             }
+            turn
         })
     }
 

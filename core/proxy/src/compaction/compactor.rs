@@ -28,6 +28,7 @@ use crate::compaction::merge::can_merge;
 use crate::compaction::pacer::Outcome;
 use crate::compaction::relocate::count_garbage;
 use crate::dedup::DedupPool;
+use crate::stalls::jobs::Job;
 use crate::write::commit::Committers;
 use crate::{AttachError, Proxy, Stalls};
 
@@ -181,6 +182,16 @@ impl Compactor {
     }
 
     pub(crate) async fn compact_here(
+        &self,
+        container: ContainerId,
+        has_compactor: bool,
+    ) -> Result<Compacted, CompactError> {
+        let compacted = self.make_pass(container, has_compactor).await?;
+        (self.stalls.jobs).forget(|it, job| (it, job) == (container, Job::Detached));
+        Ok(compacted)
+    }
+
+    async fn make_pass(
         &self,
         container: ContainerId,
         has_compactor: bool,
@@ -371,6 +382,7 @@ impl Compactor {
                 bytes,
                 next,
                 skipped,
+                ..
             } = outcome
             else {
                 return Err(interrupted("a move did not succeed"));
@@ -379,6 +391,7 @@ impl Compactor {
             let pause = self.env.sleep(self.env.now().since(began));
             join(pause, self.budget.pay(transferred_bytes)).await;
         }
+        attachment.note_pass_ended(&container, Job::Detached);
         let whole = is_whole.then_some(moved_bytes);
         whole.ok_or_else(|| interrupted("some blob has no intact copy"))
     }

@@ -1,6 +1,6 @@
 //! [`Cursor`]: where a pass over a container goes on.
 //!
-//! A pass walks the disk's own layer. If nothing there refers to the garbage that was counted, it
+//! A pass walks the disk's own layer. If it finds nothing there that it can move, it
 //! walks the layers of later disks of the family: a reverted clone refers to its ancestors' blobs.
 
 use hedgerow_env::LayerId;
@@ -12,7 +12,7 @@ pub(crate) struct Cursor {
     /// A clone's layer; `None` for the disk's own.
     pub(crate) clone: Option<LayerId>,
     pub(crate) row: RowPosition,
-    /// An earlier page has listed something.
+    /// An earlier page has listed something that could be read.
     pub(crate) has_listed: bool,
 }
 

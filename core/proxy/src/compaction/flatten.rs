@@ -21,7 +21,9 @@ use crate::Proxy;
 use crate::attachment::container::Container;
 use crate::attachment::disk::{Attachment, IoError, VirtualDisk};
 use crate::compaction::pack::pack;
+use crate::compaction::readable;
 use crate::metacache::KnownExtent;
+use crate::read::fetch::salvage::is_read;
 use crate::write::map_update::MapUpdate;
 
 /// The views of the clone `disk` as it is now.
@@ -108,10 +110,10 @@ impl Attachment {
             (extent.version.iter_mut()).for_each(|it| it.sequence.0 |= INHERITED_LOSS);
         }
         let _phase = self.env.phase(Phase::Relocation);
-        let Some((read, units)) = self.fetch_intact(container, &listed).await else {
+        let Some(units) = readable::fetch(self, container, &listed).await else {
             return Ok(None);
         };
-        let extents: Vec<_> = read.iter().map(|at| listed[*at].clone()).collect();
+        let extents = Vec::from_iter(listed.iter().filter(|it| is_read(it, &units)).cloned());
         let (packed, moves) = pack(&extents, &units, self.format());
         let transferred = packed.payload.len() + units.values().map(Bytes::len).sum::<usize>();
         drop(units);

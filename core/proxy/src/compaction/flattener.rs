@@ -31,6 +31,7 @@ use crate::compaction::compactor::{
 };
 use crate::compaction::flatten::{chain_of, inherited};
 use crate::compaction::relocate::ASK_TIMEOUT;
+use crate::stalls::jobs::Job;
 
 /// A node that flattens for another begins no step after this long.
 const PEER_TURN: Duration = Duration::from_secs(2);
@@ -53,7 +54,8 @@ struct Lane {
     /// For each partition that was begun, the key at which its rows go on; `None` when all are
     /// copied. It outlasts a pass: a step skips nothing, and only a revert undoes it.
     rows: BTreeMap<ContainerIndex, Option<Vec<u8>>>,
-    /// Steps that succeeded and skipped nothing.
+    /// Steps that succeeded before their pass had skipped something. The later ones may list nothing,
+    /// and would then count again in every pass.
     steps: u64,
 }
 
@@ -128,7 +130,21 @@ impl Compactor {
         progress: &mut FlattenProgress,
         until: Instant,
     ) -> Result<Flattened, CompactError> {
-        self.flatten_boxed(clone, progress, until).await
+        let steps = progress.steps();
+        let ended = self.flatten_boxed(clone, progress, until).await;
+        let first = ContainerId {
+            family: clone.disk.family,
+            disk: clone.disk.disk,
+            index: ContainerIndex(0),
+        };
+        let jobs = &self.stalls.jobs;
+        if progress.steps() > steps || ended == Ok(Flattened::Done) {
+            jobs.advanced(first, Job::Flattening);
+        }
+        if let Err(error) = &ended {
+            jobs.failed(first, Job::Flattening, &error.to_string(), self.env.now());
+        }
+        ended
     }
 
     #[inline(never)]
@@ -308,7 +324,7 @@ impl Compactor {
             };
             pass.advance(step.next);
             pass.has_skipped |= step.skipped;
-            *steps += u64::from(!step.skipped);
+            *steps += u64::from(!pass.has_skipped);
             let pause = self.env.sleep(self.env.now().since(began));
             join(pause, self.budget.pay(step.transferred_bytes)).await;
             let is_last = step.next.is_none_or(|next| next == INHERITED_ROWS_FOLLOW);

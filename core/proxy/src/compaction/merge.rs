@@ -22,7 +22,9 @@ use crate::compaction::budget::Budget;
 use crate::compaction::compactor::{CompactError, Compactor, STEP_TIMEOUT, interrupted};
 use crate::compaction::merge_plan::{GENTLE_PAUSE_MAX, GENTLE_PAUSE_MIN, MergeStep};
 use crate::compaction::pack::pack;
+use crate::compaction::readable;
 use crate::compaction::relocate::ASK_TIMEOUT;
+use crate::stalls::jobs::Job;
 use crate::write::map_update::MapUpdate;
 
 /// No write of a detached disk is young.
@@ -40,7 +42,7 @@ enum Merged {
         next: Option<u32>,
         bytes: u64,
     },
-    /// Some blob of the group had no intact copy: it was freed meanwhile, or is damaged.
+    /// Some unit of the group could not be read.
     Unreadable {
         next: Option<u32>,
     },
@@ -105,13 +107,19 @@ impl Attachment {
             let load = (compaction.requests.load(Ordering::Relaxed), !self.is_idle());
             let pause = compaction.with_merges(|plan| {
                 match merged {
-                    Merged::Done { next, .. } | Merged::Unreadable { next } => {
+                    Merged::Done { next, .. } => plan.advance(index, next),
+                    Merged::Unreadable { next } => {
+                        plan.skip(index);
                         plan.advance(index, next);
                     }
                     Merged::NoRoom | Merged::Failed => plan.postpone(index, now),
                 }
                 plan.pause(now, now.since(began), load)
             });
+            if let Merged::Done { next: None, .. } | Merged::Unreadable { next: None } = merged {
+                compaction.with_merges(|plan| plan.end_pass(index, now));
+                self.note_pass_ended(&container, Job::Merge);
+            }
             let bytes = match merged {
                 Merged::Done { bytes, .. } => bytes,
                 _ => 0,
@@ -158,13 +166,16 @@ impl Attachment {
             return Ok(Merged::NoRoom);
         }
         let _phase = self.env.phase(Phase::Relocation);
-        let (packed, moves) = match self.fetch_intact(container, &extents).await {
-            None => return Ok(Merged::Failed),
-            Some((read, _)) if read.len() < extents.len() => {
-                return Ok(Merged::Unreadable { next });
-            }
-            Some((_, units)) => pack(&extents, &units, self.format()),
+        let Some(units) = readable::fetch(self, container, &extents).await else {
+            return Ok(Merged::Failed);
         };
+        let unread = readable::unread_blobs(&extents, &units);
+        if !unread.is_empty() {
+            self.note_skipped(container, Job::Merge, &unread);
+            return Ok(Merged::Unreadable { next });
+        }
+        let (packed, moves) = pack(&extents, &units, self.format());
+        drop(units);
         let blocks: u32 = extents.iter().map(|extent| extent.blocks).sum();
         let bytes = u64::from(blocks) * BLOCK_UNIT_BYTES;
         let moved = self.move_to_new(container, packed, MapUpdate::Merge(moves));

@@ -1,7 +1,7 @@
 //! [`MergePlan`]: which container of an attached disk is merged next, and how soon.
 //!
 //! Invariants: a container gets one pass after the attach and one after its last change, and none
-//! otherwise; a pass leaves out what was written less than [`COOL_DOWN`] before it began, so a hot range
+//! otherwise, unless a pass has skipped unreadable data; a pass leaves out what was written less than [`COOL_DOWN`] before it began, so a hot range
 //! is not rewritten. Does not: perform I/O, or judge what is worth merging (the shard does).
 
 use std::collections::BTreeMap;
@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use hedgerow_env::{Backoff, ContainerIndex, Instant};
 use hedgerow_protocol::Version;
+
+use super::pacer::SKIPPED_RETRY;
 
 /// Data that has not been overwritten for this long is worth merging.
 const COOL_DOWN: Duration = Duration::from_secs(5);
@@ -37,6 +39,12 @@ struct Progress {
     step: Option<MergeStep>,
     not_before: Instant,
     failures: u32,
+    /// The pass has skipped unreadable data.
+    has_skipped: bool,
+    /// So many passes in a row have.
+    skipping_passes: u32,
+    /// When the last of those is repeated.
+    retry_at: Option<Instant>,
 }
 
 /// The passes of one attachment.
@@ -67,6 +75,7 @@ impl MergePlan {
         unsettled: impl Fn(ContainerIndex) -> Version,
     ) -> Option<(ContainerIndex, MergeStep)> {
         for (index, progress) in &mut self.containers {
+            progress.is_unchanged &= progress.retry_at.take_if(|at| *at <= now).is_none();
             if progress.step.is_none() && !std::mem::replace(&mut progress.is_unchanged, true) {
                 progress.not_before = now + COOL_DOWN;
                 progress.step = Some(MergeStep {
@@ -92,6 +101,22 @@ impl MergePlan {
             ..step
         };
         progress.step = progress.step.zip(next).map(go_on);
+    }
+
+    /// The step has skipped a group that it could not read.
+    pub(crate) fn skip(&mut self, index: ContainerIndex) {
+        self.containers.entry(index).or_default().has_skipped = true;
+    }
+
+    /// Plans the repetition of the pass that has ended, if it has skipped something.
+    pub(crate) fn end_pass(&mut self, index: ContainerIndex, now: Instant) {
+        let progress = self.containers.entry(index).or_default();
+        let earlier = std::mem::take(&mut progress.skipping_passes);
+        progress.retry_at = None;
+        if std::mem::take(&mut progress.has_skipped) {
+            progress.retry_at = Some(now + SKIPPED_RETRY.pause_after(earlier));
+            progress.skipping_passes = earlier.saturating_add(1);
+        }
     }
 
     /// The step is to be taken again later.

@@ -18,6 +18,7 @@ pub(crate) mod merge_plan;
 mod orphaned_log;
 pub(crate) mod pacer;
 pub(crate) mod pack;
+mod readable;
 pub(crate) mod relocate;
 
 use std::pin::pin;
@@ -39,6 +40,7 @@ use crate::compaction::crowding::Crowding;
 use crate::compaction::merge_plan::MergePlan;
 use crate::compaction::pacer::{Changed, Outcome, Pace, Pacer, Step};
 use crate::compaction::relocate::count_garbage;
+use crate::stalls::jobs::Job;
 
 /// Pause between two steps while there is little garbage: with at most 1 MiB in each, half a MiB a
 /// second beside clients that move hundreds.
@@ -203,6 +205,11 @@ impl Attachment {
         };
         let working = pin!(join(self.take_steps(&budget), merging));
         select(pin!(self.state.wait_lost()), working).await;
+        if let Some(stalls) = self.stalls.get() {
+            stalls.jobs.forget(|container, job| {
+                container.disk == self.record.disk && matches!(job, Job::Compaction | Job::Merge)
+            });
+        }
     }
 
     async fn take_steps(&self, budget: &Budget) -> Result<(), IoError> {
@@ -295,18 +302,21 @@ impl Attachment {
             }
             Step::Move { from } => self.relocate(&container, from).await?,
         };
-        if outcome == Outcome::Failed {
+        if matches!(outcome, Outcome::Failed(_)) {
             // The container may have moved to another shard.
             self.refresh_directory().await;
         }
         let now = self.env.now();
-        self.compaction.with(|state| {
+        let has_ended = self.compaction.with(|state| {
             state.step_began = None;
-            state.pacer.end(index, outcome, now);
             if matches!(outcome, Outcome::Moved { bytes: 1.., .. }) {
                 state.merges.note(index);
             }
+            state.pacer.end(index, outcome, now)
         });
+        if has_ended {
+            self.note_pass_ended(&container, Job::Compaction);
+        }
         self.compaction.progress.notify_waiters();
         Ok(transferred_bytes)
     }

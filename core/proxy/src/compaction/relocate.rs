@@ -3,7 +3,7 @@
 //! Invariants: the bytes that are written are those that were read under the digests of the map;
 //! the shard moves only entries that still refer to what was read, whatever was written meanwhile;
 //! a step moves at most one blob's worth, and one that is cancelled or cannot end soon is made void,
-//! so that it does not hold the low-water mark.
+//! so that it does not hold the low-water mark; rows that cannot be read stay (`readable`).
 //!
 //! Does not: choose blobs (the shard does, by its accounts), or decide when a step is taken
 //! (`compaction` does for an attached disk, `compactor` for a detached one).
@@ -11,13 +11,12 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::pin::pin;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Knob, Phase, WriterId, event};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Phase, WriterId, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
     BlobHeader, ClusterState, CodingJob, CodingQuery, HistoryAnswer, HistoryQuery, MapTarget,
@@ -29,12 +28,14 @@ use crate::attachment::container::{Container, known_extents};
 use crate::attachment::disk::{Attachment, IoError};
 use crate::compaction::crowding::Crowding;
 use crate::compaction::cursor::Cursor;
-use crate::compaction::pacer::Outcome;
+use crate::compaction::pacer::{Outcome, Setback};
 use crate::compaction::pack::{Packed, pack};
+use crate::compaction::readable;
 use crate::dedup::Freshness;
 use crate::metacache::KnownExtent;
-use crate::metrics::Trace;
-use crate::read::fetch::{FetchError, Units};
+use crate::read::fetch::Units;
+use crate::read::fetch::salvage::is_read;
+use crate::stalls::jobs::Job;
 use crate::unit::Format;
 use crate::write::map_update::MapUpdate;
 use crate::write::{Attempt, Ended, Frame};
@@ -46,10 +47,9 @@ pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// What one step moves on a full store, unless a single blob has more: 128 KiB.
 const FULL_MOVE_BLOCKS: u32 = 256;
-/// Units read at once, so that 2 MiB are ahead of clients' reads.
-const UNITS_AT_ONCE: usize = 32;
 
 /// One page of the rows that refer to mostly dead blobs.
+#[derive(Clone)]
 struct Sparse {
     extents: Vec<KnownExtent>,
     /// For each extent, the overwriter of its history row. `None`: the disk has no history.
@@ -116,6 +116,16 @@ impl Sparse {
     }
 }
 
+/// The rows of a page that a step moves, with their bytes.
+struct Loaded {
+    rows: Sparse,
+    units: Units,
+    /// The page also has rows that could not be read.
+    skipped: bool,
+    /// It has more than the step may move.
+    is_cut: bool,
+}
+
 /// The blob that an extent refers to.
 pub(super) fn blob_of(extent: &KnownExtent) -> Option<BlobName> {
     match extent.target {
@@ -144,7 +154,7 @@ pub(crate) async fn count_garbage(
     crowding: Crowding,
 ) -> Outcome {
     let Some(group) = groups.directory().shard_of(container) else {
-        return Outcome::Failed;
+        return Outcome::Failed(Setback::Metadata);
     };
     let request = match crowding {
         Crowding::Roomy => ShardRequest::Garbage { container, after },
@@ -158,7 +168,7 @@ pub(crate) async fn count_garbage(
         Ok(ShardReply::Garbage { count, next }) => Outcome::Counted { count, next },
         // The answer to the fallback that an older leader gets.
         Ok(ShardReply::Names(_)) => Outcome::Uncounted,
-        Ok(_) | Err(_) => Outcome::Failed,
+        Ok(_) | Err(_) => Outcome::Failed(Setback::Metadata),
     }
 }
 
@@ -173,10 +183,10 @@ impl Attachment {
         self.ensure_fenced(container).await?;
         let request = self.sparse_request(container, from);
         let Some(mut listed) = self.ask_sparse(container, request).await? else {
-            return Ok((Outcome::Failed, 0));
+            return Ok((Outcome::Failed(Setback::Metadata), 0));
         };
-        let mut is_cut = false;
-        if self.compaction.crowding() == Crowding::Full {
+        let is_full = self.compaction.crowding() == Crowding::Full;
+        if is_full {
             self.locate(container, &mut listed.extents, Freshness::Known)
                 .await;
             listed.keep_relieving(
@@ -184,10 +194,15 @@ impl Attachment {
                 container.id,
                 &self.groups.directory().view().state,
             );
-            is_cut = listed.keep_first_blobs();
         }
-        self.move_listed(container, from, (listed, is_cut), self.format())
-            .await
+        let _phase = (!listed.extents.is_empty()).then(|| self.env.phase(Phase::Relocation));
+        match (self.load_rows(container, Job::Compaction, listed, is_full)).await {
+            Some(loaded) => {
+                self.move_loaded(container, from, loaded, self.format())
+                    .await
+            }
+            None => Ok((Outcome::Failed(Setback::Read), 0)),
+        }
     }
 
     /// The same for the rows that a job of erasure coding moves.
@@ -198,23 +213,44 @@ impl Attachment {
         job: CodingJob,
     ) -> Result<(Outcome, u64), IoError> {
         let layer = from.clone.unwrap_or(self.layer());
-        let request = ShardRequest::Coding(CodingQuery::Rows {
-            job,
-            layer,
-            from: from.row,
-        });
-        let Some(mut listed) = self.ask_sparse(container, request).await? else {
-            return Ok((Outcome::Failed, 0));
+        let rows_of = |job| {
+            ShardRequest::Coding(CodingQuery::Rows {
+                job,
+                layer,
+                from: from.row,
+            })
+        };
+        let Some(mut listed) = self.ask_sparse(container, rows_of(job)).await? else {
+            return Ok((Outcome::Failed(Setback::Metadata), 0));
         };
         listed.keep_relieving(container, job.target, &self.groups.directory().view().state);
-        let earned_bytes = super::credit::earned_bytes(&listed.extents);
+        let _phase = (!listed.extents.is_empty()).then(|| self.env.phase(Phase::Relocation));
+        let Some(mut loaded) = (self.load_rows(container, Job::Conversion, listed, false)).await
+        else {
+            return Ok((Outcome::Failed(Setback::Read), 0));
+        };
+        // The shard lists small coded blobs beside data that changes its form. If that data is
+        // unreadable, every pass would rewrite them.
+        let is_converted =
+            |it: &KnownExtent| blob_of(it).is_some_and(|it| it.container == job.target);
+        if loaded.skipped
+            && !loaded.rows.extents.is_empty()
+            && loaded.rows.extents.iter().all(is_converted)
+            && !active(Mutant::SmallBlobsRecodedForEver)
+        {
+            let request = rows_of(job.garbage_only());
+            let Some(garbage) = self.ask_sparse(container, request).await? else {
+                return Ok((Outcome::Failed(Setback::Metadata), 0));
+            };
+            let blobs = BTreeSet::from_iter(garbage.extents.iter().map(blob_of));
+            loaded.rows.retain(|it| blobs.contains(&blob_of(it)));
+        }
+        let earned_bytes = super::credit::earned_bytes(&loaded.rows.extents);
         let mut format = self.format();
         format.scheme = job.target.scheme();
         // Whole units compress better, and fragments never lose a grain.
         format.compresses_grains &= format.scheme.is_none();
-        let step = self
-            .move_listed(container, from, (listed, false), format)
-            .await?;
+        let step = self.move_loaded(container, from, loaded, format).await?;
         if let Outcome::Moved { bytes: 1.., .. } = step.0 {
             self.compaction
                 .note_coded(self.env.now(), job, earned_bytes);
@@ -222,27 +258,54 @@ impl Attachment {
         Ok(step)
     }
 
-    /// Moves the rows of the page at `from`, which `is_cut` if it had more, to a blob of `format`.
-    async fn move_listed(
+    /// Reads the rows of a page that can be read. If a store `is_full`, it reads only the first blobs
+    /// that have such rows. `None`: as [`readable::fetch`].
+    async fn load_rows(
+        &self,
+        container: &Container,
+        job: Job,
+        mut left: Sparse,
+        is_full: bool,
+    ) -> Option<Loaded> {
+        let mut skipped = false;
+        loop {
+            let mut rows = left.clone();
+            let is_cut = is_full && rows.keep_first_blobs();
+            let units = readable::fetch(self, container, &rows.extents).await?;
+            let unread = readable::unread_blobs(&rows.extents, &units);
+            self.note_skipped(container, job, &unread);
+            skipped |= rows.retain(|extent| is_read(extent, &units));
+            if !is_cut || !rows.extents.is_empty() {
+                return Some(Loaded {
+                    rows,
+                    units,
+                    skipped,
+                    is_cut,
+                });
+            }
+            left.retain(|extent| blob_of(extent).is_none_or(|blob| !unread.contains(&blob)));
+        }
+    }
+
+    /// Moves the rows that were read of the page at `from` to a blob of `format`.
+    async fn move_loaded(
         &self,
         container: &Container,
         from: Cursor,
-        (listed, is_cut): (Sparse, bool),
+        loaded: Loaded,
         format: Format,
     ) -> Result<(Outcome, u64), IoError> {
-        let Some(next) = self.cursor_after(container, from, &listed).await else {
-            return Ok((Outcome::Failed, 0));
+        let (rows, units) = (loaded.rows, loaded.units);
+        let Some(next) = self.cursor_after(container, from, &rows).await else {
+            return Ok((Outcome::Failed(Setback::Metadata), 0));
         };
-        let _phase = (!listed.extents.is_empty()).then(|| self.env.phase(Phase::Relocation));
-        let Some((read, units)) = self.fetch_intact(container, &listed.extents).await else {
-            return Ok((Outcome::Failed, 0));
-        };
-        let extents: Vec<_> = read.iter().map(|at| listed.extents[*at].clone()).collect();
+        let extents = rows.extents;
         let blocks: u32 = extents.iter().map(|extent| extent.blocks).sum();
         let moved = Outcome::Moved {
             bytes: u64::from(blocks) * BLOCK_UNIT_BYTES,
             next,
-            skipped: is_cut || extents.len() < listed.extents.len(),
+            skipped: loaded.skipped,
+            is_cut: loaded.is_cut,
         };
         if extents.is_empty() {
             return Ok((moved, 0));
@@ -251,12 +314,9 @@ impl Attachment {
         let transferred = packed.payload.len() + units.values().map(Bytes::len).sum::<usize>();
         drop(units);
         let blobs: BTreeSet<BlobName> = moves.iter().map(|one| one.from).collect();
-        let change = match listed.overwritten {
+        let change = match rows.overwritten {
             None => MapUpdate::Relocate(moves),
-            Some(overwritten) => {
-                let rows = read.iter().map(|at| overwritten[*at]).collect();
-                MapUpdate::RelocateRows(moves, rows, from.clone)
-            }
+            Some(overwritten) => MapUpdate::RelocateRows(moves, overwritten, from.clone),
         };
         let outcome = match self.move_to_new(container, packed, change).await? {
             Ok(name) => {
@@ -300,50 +360,6 @@ impl Attachment {
             container.with(|state| state.clone_layers = later);
         }
         Some(container.with(|state| at.next_layer(&state.clone_layers)))
-    }
-
-    /// Reads `listed`, less the ranges of blobs without an intact copy: they were overwritten and freed
-    /// meanwhile, or are damaged. Returns the positions read. None: a member did not answer.
-    pub(crate) async fn fetch_intact(
-        &self,
-        container: &Container,
-        listed: &[KnownExtent],
-    ) -> Option<(Vec<usize>, Units)> {
-        let mut listed = listed.to_vec();
-        // Under a stale placement an intact blob would seem to have no copy.
-        let is_fresh = self.locate(container, &mut listed, Freshness::Fresh).await;
-        let (mut read, mut units) = (Vec::new(), Units::new());
-        // A unit is read once, with all grains that are needed of it.
-        let unit_of = |at: &usize| match listed[*at].target {
-            MapTarget::Data { blob, unit, .. } => Some((blob, unit)),
-            MapTarget::Hole => None,
-        };
-        let mut sorted = Vec::from_iter(0..listed.len());
-        sorted.sort_by_key(unit_of);
-        let by_unit = Vec::from_iter(sorted.chunk_by(|one, next| unit_of(one) == unit_of(next)));
-        for some in by_unit.chunks(Knob::RelocateRanges.of(UNITS_AT_ONCE)) {
-            let mut positions = some.concat();
-            let fetched = loop {
-                let some: Vec<_> = positions.iter().map(|at| listed[*at].clone()).collect();
-                let (lacking, trace) = (Mutex::default(), Trace::default());
-                match self
-                    .fetcher
-                    .fetch_units(container, &some, &lacking, &trace)
-                    .await
-                {
-                    Ok(fetched) => break fetched,
-                    Err(FetchError::Unreachable) => return None,
-                    Err(FetchError::NoIntactCopy(_)) if !is_fresh => return None,
-                    Err(FetchError::NoIntactCopy(gone)) => {
-                        positions.retain(|at| blob_of(&listed[*at]) != Some(gone));
-                    }
-                }
-            };
-            units.extend(fetched);
-            read.extend(positions);
-        }
-        read.sort_unstable();
-        Some((read, units))
     }
 
     /// The question of what refers to mostly dead blobs.
@@ -449,7 +465,7 @@ impl Attachment {
     ) -> Result<Result<BlobName, Outcome>, IoError> {
         let chunks = self.moved_chunks(&packed.moved, &std::mem::take(&mut packed.plain));
         let Some((sequence, operation)) = self.open_move(container).await? else {
-            return Ok(Err(Outcome::Failed));
+            return Ok(Err(Outcome::Failed(Setback::Write)));
         };
         let name = BlobName {
             container: packed
@@ -520,10 +536,10 @@ impl Attachment {
             match raced.await {
                 Ok(Either::Right((ended, _))) => {
                     let is_applied = matches!(ended?.0, Ended::Applied);
-                    return Ok((!is_applied).then_some(Outcome::Failed));
+                    return Ok((!is_applied).then_some(Outcome::Failed(Setback::Write)));
                 }
                 Ok(Either::Left(_)) => Outcome::Yielded,
-                Err(_) => Outcome::Failed,
+                Err(_) => Outcome::Failed(Setback::Write),
             }
         };
         attempt.operation.cancel();

@@ -289,6 +289,7 @@ impl Proxy {
         );
         let mut compactor = Compactor::with_budget(env, rpc, groups, Arc::clone(&self.0.budget));
         compactor.proxy = Some(self.clone());
+        compactor.stalls = Arc::new(self.stalls().sibling());
         compactor
     }
 

@@ -4,6 +4,7 @@
 //! revision of the retention or a later one. A pruned snapshot therefore never reads as zeros.
 //! Does not: cache the map, or keep the snapshot from being deleted.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -11,11 +12,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use hedgerow_env::{BLOCK_UNIT_BYTES, BoxFuture, ContainerId, Env, KeyError};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, BoxFuture, ContainerId, Env, KeyError};
 use hedgerow_net::{GroupClient, Rpc};
 use hedgerow_protocol::{
-    HistoryAnswer, HistoryQuery, ReadSource, RootAnswer, RootQuery, ShardRefusal, ShardReply,
-    ShardRequest, SnapshotAnswer, SnapshotQuery,
+    DamagedBytes, HistoryAnswer, HistoryQuery, ReadSource, RootAnswer, RootQuery, ShardRefusal,
+    ShardReply, ShardRequest, SnapshotAnswer, SnapshotQuery,
 };
 
 use crate::attachment::container::{Container, known_extents};
@@ -27,6 +28,7 @@ use crate::metrics::Trace;
 use crate::pieces::{Piece, pieces};
 use crate::place::Place;
 use crate::read::LOOK_UP_TIMEOUT;
+use crate::read::fetch::salvage::{is_read, unit_of};
 use crate::read::fetch::{DamageWatch, FetchError, Fetcher, REFRESH_TIMEOUT};
 use crate::read::suspects::Lacking;
 use crate::{AttachError, Proxy};
@@ -35,6 +37,13 @@ use crate::{AttachError, Proxy};
 const READ_BYTES_MAX: u64 = 16 << 20;
 /// How long the root is asked whether the snapshot exists; an election ends within it.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pieces that a search for unreadable ranges reads at the same time.
+const PROBES_AT_ONCE: usize = 16;
+/// Between two reads of a piece that has no intact copy, until that has lasted.
+const PROBE_PAUSE: Duration = Duration::from_secs(1);
+/// Ends the message on data that no retry will read.
+const ADVICE: &str =
+    "`hedgerow disk damage` lists such ranges, and --skip-lost reads them as zeros";
 
 /// Why a snapshot was not read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -179,6 +188,97 @@ impl SnapshotReader {
         })
     }
 
+    /// The parts of `ranges` that are marked as lost, or whose units have no intact copy, ascending. Each
+    /// range is as for [`SnapshotReader::read`].
+    ///
+    /// # Errors
+    /// [`SnapshotReadError`]. Data on a store that does not answer is unavailable, and never listed.
+    #[must_use]
+    pub fn find_unreadable<'a>(
+        &'a self,
+        ranges: &'a [Range<u64>],
+    ) -> BoxFuture<'a, Result<Vec<DamagedBytes>, SnapshotReadError>> {
+        Box::pin(async move {
+            // Without the keys, every unit would seem to be corrupt.
+            if self.0.is_locked {
+                return Err(SnapshotReadError::Key(KeyError::NotConfigured));
+            }
+            let (env, container_bytes) = (&self.0.env, self.0.source.disk.container_bytes);
+            let mut suspects = Vec::new();
+            for range in ranges {
+                let length = range.end.saturating_sub(range.start);
+                self.check(range.start, length)?;
+                suspects.extend(pieces(
+                    range.start,
+                    length,
+                    container_bytes,
+                    container_bytes,
+                ));
+            }
+            let (mut found, mut damaged) = (Vec::new(), DamageWatch::default());
+            let give_up = env.now() + READ_TIMEOUT;
+            loop {
+                let mut probed = Vec::new();
+                for some in suspects.chunks(PROBES_AT_ONCE) {
+                    let probes = Vec::from_iter(some.iter().map(|piece| self.probe(piece)));
+                    probed.extend(try_join_all(probes).await?);
+                }
+                for (piece, (parts, blobs)) in std::mem::take(&mut suspects).into_iter().zip(probed)
+                {
+                    let new = blobs
+                        .iter()
+                        .filter(|it| !damaged.is_lasting(**it, env.now()));
+                    match new.count() {
+                        0 => found.extend(parts),
+                        _ => suspects.push(piece),
+                    }
+                }
+                if suspects.is_empty() {
+                    DamagedBytes::coalesce(&mut found);
+                    return Ok(found);
+                }
+                if env.now() >= give_up {
+                    return Err(unavailable("its blobs keep moving"));
+                }
+                env.sleep(PROBE_PAUSE).await;
+            }
+        })
+    }
+
+    /// What cannot be read of `piece` now, and the blobs of that which is not marked as lost.
+    async fn probe(
+        &self,
+        piece: &Piece,
+    ) -> Result<(Vec<DamagedBytes>, BTreeSet<BlobName>), SnapshotReadError> {
+        let (container, container_bytes) =
+            (self.container_of(piece), self.0.source.disk.container_bytes);
+        let range = piece.first_block..piece.first_block + piece.blocks;
+        let (mut extents, lost) = self.look_up_all(&container, &range).await?;
+        let salvaged = self.0.fetcher.salvage(&container, &extents).await;
+        if !salvaged.unreachable.is_empty() {
+            let place = Place::new(piece.index, container_bytes);
+            return Err(unavailable(format!("{place} has no usable copy")));
+        }
+        extents.retain(|extent| !is_read(extent, &salvaged.units));
+        let start = u64::from(piece.index.0) * container_bytes;
+        let parts = extents.iter().chain(&lost).map(|extent| DamagedBytes {
+            offset: start + u64::from(extent.first_block) * BLOCK_UNIT_BYTES,
+            length: u64::from(extent.blocks) * BLOCK_UNIT_BYTES,
+            is_lost: extent.target.is_lost(),
+        });
+        let blobs = extents.iter().filter_map(unit_of).map(|(blob, _)| blob);
+        Ok((parts.collect(), blobs.collect()))
+    }
+
+    fn container_of(&self, piece: &Piece) -> Container {
+        let disk = &self.0.source.disk;
+        Container::new(ContainerId {
+            family: disk.family,
+            disk: disk.disk,
+            index: piece.index,
+        })
+    }
+
     /// Returns when a shard's answer that carries `revision` may be used. It asks the root only if
     /// the snapshot has not been seen to exist at that revision.
     ///
@@ -244,11 +344,7 @@ impl SnapshotReader {
             fetcher,
             ..
         } = &*self.0;
-        let container = Container::new(ContainerId {
-            family: source.disk.family,
-            disk: source.disk.disk,
-            index: piece.index,
-        });
+        let container = self.container_of(piece);
         let place = Place::new(piece.index, source.disk.container_bytes);
         let range = piece.first_block..piece.first_block + piece.blocks;
         let give_up = env.now() + READ_TIMEOUT;
@@ -266,7 +362,8 @@ impl SnapshotReader {
                         }
                         Err(FetchError::NoIntactCopy(blob)) => {
                             if damaged.is_lasting(blob, env.now()) {
-                                return Err(SnapshotReadError::Damaged(place.blocks(&range)));
+                                let text = format!("{}; {ADVICE}", place.blocks(&range));
+                                return Err(SnapshotReadError::Damaged(text));
                             }
                         }
                         Err(FetchError::Unreachable) => damaged.clear(),
@@ -283,12 +380,26 @@ impl SnapshotReader {
         }
     }
 
-    /// The extents of `range`; `container` learns their placements.
+    /// The extents of `range`, none of which may be lost; `container` learns their placements.
     async fn look_up(
         &self,
         container: &Container,
         range: &Range<u32>,
     ) -> Result<Vec<KnownExtent>, SnapshotReadError> {
+        let (extents, lost) = self.look_up_all(container, range).await?;
+        let place = Place::new(container.id.index, self.0.source.disk.container_bytes);
+        match super::first_lost(place, &lost) {
+            Some(lost) => Err(SnapshotReadError::Damaged(format!("{lost}; {ADVICE}"))),
+            None => Ok(extents),
+        }
+    }
+
+    /// The same, with the extents that are marked as lost apart, second.
+    async fn look_up_all(
+        &self,
+        container: &Container,
+        range: &Range<u32>,
+    ) -> Result<(Vec<KnownExtent>, Vec<KnownExtent>), SnapshotReadError> {
         let Shared {
             env,
             source,
@@ -315,16 +426,11 @@ impl SnapshotReader {
                     container.learn(*id, placement.clone());
                 }
                 let (mut extents, fresh) = (known_extents(&view), Freshness::Fresh);
-                let place = Place::new(container.id.index, source.disk.container_bytes);
-                if let Some(lost) = super::first_lost(place, &extents) {
-                    let advice = "`hedgerow disk damage` lists the lost ranges, and --skip-lost \
-                                  reads them as zeros";
-                    return Err(SnapshotReadError::Damaged(format!("{lost}; {advice}")));
-                }
+                let lost = Vec::from_iter(extents.extract_if(.., |it| it.target.is_lost()));
                 if !source.disk.policy.deduplication
                     || locate((env, groups), container, &mut extents, fresh).await
                 {
-                    return Ok(extents);
+                    return Ok((extents, lost));
                 }
                 unavailable("the shard of a shared blob does not answer")
             }

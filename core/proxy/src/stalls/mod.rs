@@ -6,11 +6,12 @@
 //! Invariants: while nothing fails a success costs one atomic load; no I/O depends on the table.
 //! Does not: probe anything, so a stall that no request meets any more is forgotten.
 
+pub(crate) mod jobs;
 mod notes;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_env::{ContainerIndex, Instant, VirtualDiskId};
@@ -68,9 +69,18 @@ impl Stall {
 pub struct Stalls {
     has_any: AtomicBool,
     table: Mutex<BTreeMap<(VirtualDiskId, Step), Stall>>,
+    pub(crate) jobs: Arc<jobs::StalledJobs>,
 }
 
 impl Stalls {
+    /// A table of its own, which shares the notes on background jobs with this one.
+    pub(crate) fn sibling(&self) -> Self {
+        Self {
+            jobs: Arc::clone(&self.jobs),
+            ..Self::default()
+        }
+    }
+
     fn table(&self) -> MutexGuard<'_, BTreeMap<(VirtualDiskId, Step), Stall>> {
         self.table.lock().expect("no panic under this lock")
     }
@@ -102,12 +112,13 @@ impl Stalls {
 
     /// Forgets the steps that nobody has tried for a while.
     pub fn expire(&self, now: Instant) {
+        self.jobs.expire(now);
         let mut table = self.table();
         table.retain(|_, stall| stall.is_current(now));
         self.has_any.store(!table.is_empty(), Relaxed);
     }
 
-    /// The worst lasting stall of each disk, as conditions of the node called `node`.
+    /// The worst lasting stall of each disk, and its stalled jobs, as conditions of the node called `node`.
     #[must_use]
     pub fn conditions(&self, node: &str, now: Instant) -> Vec<Condition> {
         let (table, mut worst) = (self.table(), BTreeMap::<VirtualDiskId, &Stall>::new());
@@ -125,7 +136,8 @@ impl Stalls {
             condition.disk = Some((disk, stall.name.clone()));
             condition
         };
-        worst.into_iter().map(condition).collect()
+        let jobs = self.jobs.conditions(node, now);
+        worst.into_iter().map(condition).chain(jobs).collect()
     }
 }
 

@@ -1,16 +1,18 @@
 //! Turns the results of a proxy's steps into entries of its [`Stalls`].
 //!
-//! Does not: note the background work on a detached disk, for which no host waits, except for the
-//! recovery of its staged writes.
+//! Does not: note the steps of background work on a detached disk, for which no host waits, except for
+//! the recovery of its staged writes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::{NodeId, VirtualDiskId};
+use hedgerow_env::{BlobName, NodeId, VirtualDiskId};
 use hedgerow_net::{GroupError, GroupName};
 use hedgerow_ports::Peer;
 use hedgerow_protocol::{Condition, ConditionCause, ShardOutcome, ShardRefusal};
 
+use super::jobs::Job;
 use super::{Failure, Stalls, Step};
 use crate::attachment::container::Container;
 use crate::attachment::disk::Attachment;
@@ -42,6 +44,25 @@ impl Attachment {
     pub(crate) fn note_success(&self, step: Step) {
         if let Some(stalls) = self.stalls.get() {
             stalls.succeeded((self.record.disk, step));
+        }
+    }
+
+    /// Notes that a step of `job` could not read some unit of each of `blobs`.
+    pub(crate) fn note_skipped(&self, container: &Container, job: Job, blobs: &BTreeSet<BlobName>) {
+        let job = match job {
+            Job::Compaction | Job::Merge if self.compaction.is_background() => Job::Detached,
+            job => job,
+        };
+        if let Some(stalls) = self.stalls.get() {
+            for blob in blobs {
+                (stalls.jobs).skipped(container.id, job, *blob, self.env.now());
+            }
+        }
+    }
+
+    pub(crate) fn note_pass_ended(&self, container: &Container, job: Job) {
+        if let Some(stalls) = self.stalls.get() {
+            stalls.jobs.pass_ended(container.id, job);
         }
     }
 
@@ -233,6 +254,12 @@ impl Proxy {
 }
 
 impl Compactor {
+    /// Forgets what it has left undone on the disks that are no longer detached. A holder reports for itself.
+    pub fn keep_notes_of(&self, is_detached: impl Fn(VirtualDiskId) -> bool) {
+        let jobs = &self.stalls.jobs;
+        jobs.forget(|container, job| job == Job::Detached && !is_detached(container.disk));
+    }
+
     /// The recoveries that wait, of the detached disks that it works on.
     #[must_use]
     pub fn stalls(&self) -> Arc<Stalls> {

@@ -26,6 +26,8 @@ pub(super) struct Played {
     /// So many fills are answered as applied, and change nothing.
     lost_fills: u32,
     fills: Vec<Fill>,
+    /// What a container inherits is followed by a page without anything.
+    has_empty_page: bool,
     /// Two history rows refer to the one blob, which is mostly dead.
     has_sparse_history: bool,
     moved: Vec<RelocateRows>,
@@ -75,7 +77,11 @@ impl Other {
                 let placement = placement();
                 return Some(ShardReply::Placed { placement });
             }
-            ShardRequest::History(HistoryQuery::Inherited { container, .. }) => {
+            ShardRequest::History(HistoryQuery::Inherited {
+                container,
+                first_block,
+                ..
+            }) => {
                 let mut view = self.view();
                 view.extents.push(MapExtent {
                     first_block: HOLE.first_block,
@@ -85,9 +91,11 @@ impl Other {
                 });
                 let inheriting = self.with(|state| state.flattening.inheriting.clone());
                 view.extents
-                    .retain(|_| inheriting.contains(&container.index.0));
+                    .retain(|_| inheriting.contains(&container.index.0) && *first_block == 0);
                 let has_rows = self.with(|state| state.rows.inherited.contains(&container.index.0));
-                let next = has_rows.then_some(INHERITED_ROWS_FOLLOW);
+                let has_more =
+                    self.with(|state| state.flattening.has_empty_page) && *first_block == 0;
+                let next = (has_more.then_some(200)).or(has_rows.then_some(INHERITED_ROWS_FOLLOW));
                 HistoryAnswer::Inherited { view, next }
             }
             ShardRequest::History(HistoryQuery::Sparse { .. })
@@ -194,7 +202,7 @@ async fn a_blob_without_an_intact_copy_keeps_the_flattening_from_ending() {
     let everywhere = [StoreId(10), StoreId(20)].into();
     stage.other.with(|state| state.rotten = everywhere);
     // The hole is copied all the same.
-    stage.played(|played| played.lost_fills = 1);
+    stage.played(|played| (played.lost_fills, played.has_empty_page) = (1, true));
     let error = stage.flatten(&mut progress).await.unwrap_err();
     assert_eq!(error.to_string(), "some blob has no intact copy");
     assert_eq!(progress.steps(), 0, "so the retries back off");

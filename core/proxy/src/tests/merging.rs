@@ -70,7 +70,7 @@ impl Stage {
         stage
     }
 
-    fn change_cluster(&self, change: impl FnOnce(&mut ClusterState)) {
+    pub(super) fn change_cluster(&self, change: impl FnOnce(&mut ClusterState)) {
         let directory = self.proxy.groups().directory();
         let mut state = (*directory.view().state).clone();
         state.index += 1;
@@ -78,7 +78,7 @@ impl Stage {
         directory.learn_state(state);
     }
 
-    fn fill_stores(&self, used_percent: u8) {
+    pub(super) fn fill_stores(&self, used_percent: u8) {
         self.change_cluster(|state| {
             state.stores = vec![StoreStatus {
                 store: StoreId(20),
@@ -174,6 +174,19 @@ async fn a_group_without_an_intact_copy_is_not_written() {
     let compacted = stage.proxy.compactor().compact(container(0), false).await;
     assert!(compacted.is_err());
     assert_eq!(stage.other.with(|state| state.header.clone()), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_reports_a_group_that_it_cannot_read_and_merges_it_after_its_repair() {
+    let stage = Stage::with_scattered(1).await;
+    let everywhere = [StoreId(10), StoreId(20)].into();
+    stage.other.with(|state| state.rotten = everywhere);
+    let _disk = stage.attach().await;
+    stage.seconds(90).await;
+    assert_eq!(stage.stalled_jobs(), ["merging skips unreadable data"]);
+    stage.other.with(|state| state.rotten.clear());
+    stage.seconds(90).await;
+    assert_eq!((stage.groups_left(), stage.stalled_jobs().len()), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -318,7 +318,12 @@ fn describe_damage(request: &DamageRequest) -> Option<Description> {
         DamageRequest::Accept { nodes, cursor } if *cursor == DamageCursor::default() => {
             Some(Description::named("cluster.accept-loss", "").with("nodes", nodes.join(",")))
         }
+        DamageRequest::AcceptCorrupt { nodes, after: None } => {
+            Some(Description::named("cluster.accept-corruption", "").with("nodes", nodes.join(",")))
+        }
+        DamageRequest::Dismiss { disk } => Some(Description::named("disk.dismiss-damage", disk)),
         DamageRequest::Accept { .. }
+        | DamageRequest::AcceptCorrupt { .. }
         | DamageRequest::Ranges { .. }
         | DamageRequest::Rows { .. } => None,
     }
@@ -412,8 +417,8 @@ fn describe_snapshots(request: &SnapshotRequest) -> Option<Description> {
             .given("keep_ms", schedule.map(|schedule| schedule.keep_ms)),
         R::Write { disk, .. } | R::Fill { disk, .. } => on_disk("disk.write", disk),
         R::RenewGrants { disk, .. } => on_disk("disk.pause", disk),
-        R::List { .. } | R::Show { .. } | R::Space { .. } | R::Family { .. } | R::Diff { .. } =>
-            return None,
+        R::List { .. } | R::Show { .. } | R::Space { .. } | R::Family { .. } | R::Diff { .. }
+        | R::FindUnreadable { .. } => return None,
     })
 }
 

@@ -237,6 +237,7 @@ fn allowed_snapshots(request: &SnapshotRequest) -> Allowed {
         | R::Flatten { .. }
         | R::SetSchedule { .. }
         | R::Read { .. }
+        | R::FindUnreadable { .. }
         | R::Write { .. }
         | R::Fill { .. }
         | R::RenewGrants { .. } => Allowed::OperatorsAndTenants,
@@ -270,8 +271,8 @@ fn allowed_damage(request: &DamageRequest) -> Allowed {
     match request {
         DamageRequest::Ranges { .. } => Allowed::Viewers,
         // The names of files and objects are data.
-        DamageRequest::Rows { .. } => Allowed::Operators,
-        DamageRequest::Accept { .. } => Allowed::Admins,
+        DamageRequest::Rows { .. } | DamageRequest::Dismiss { .. } => Allowed::Operators,
+        DamageRequest::Accept { .. } | DamageRequest::AcceptCorrupt { .. } => Allowed::Admins,
     }
 }
 
@@ -338,17 +339,7 @@ mod tests {
     #[rustfmt::skip]
     fn table() -> Vec<(&'static str, AdminRequest)> {
         let (name, disk) = (|| "a".to_owned(), VirtualDiskId(1));
-        let id = SnapshotId { disk, watermark: WriterId(1) };
-        let snapshot = || SnapshotRef { id, label: "a@s".into() };
         vec![
-            ("aovt", R::Snapshots(S::Space { disk: name() })),
-            ("aovt", R::Snapshots(S::Diff { snapshot: snapshot(), base: None, offset: 0, limit: 1 })),
-            ("ao t", R::Snapshots(S::Read { snapshot: snapshot(), offset: 0, length: 512 })),
-            ("ao t", R::Snapshots(S::Write { name: name(), disk, offset: 0, data: "".into() })),
-            ("ao t", R::Snapshots(S::Delete { snapshot: snapshot(), force: false })),
-            ("ao t", R::Snapshots(S::Fill { name: name(), disk, offset: 0, data: "".into() })),
-            ("ao t", R::Snapshots(S::RenewGrants { name: name(), disk })),
-            ("ao t", R::Snapshots(S::Flatten { name: name(), disk })),
             ("aovt", R::Buckets(BucketRequest::Show { name: name() })),
             ("aovt", R::Buckets(BucketRequest::ListKeys)),
             ("ao t", R::Buckets(BucketRequest::CreateKey(Box::default()))),
@@ -410,6 +401,24 @@ mod tests {
     }
 
     #[rustfmt::skip]
+    fn snapshot_table() -> Vec<(&'static str, AdminRequest)> {
+        let (name, disk) = (|| "a".to_owned(), VirtualDiskId(1));
+        let id = SnapshotId { disk, watermark: WriterId(1) };
+        let snapshot = || SnapshotRef { id, label: "a@s".into() };
+        vec![
+            ("aovt", R::Snapshots(S::Space { disk: name() })),
+            ("aovt", R::Snapshots(S::Diff { snapshot: snapshot(), base: None, offset: 0, limit: 1 })),
+            ("ao t", R::Snapshots(S::Read { snapshot: snapshot(), offset: 0, length: 512 })),
+            ("ao t", R::Snapshots(S::FindUnreadable { snapshot: snapshot(), offset: 0, length: 512 })),
+            ("ao t", R::Snapshots(S::Write { name: name(), disk, offset: 0, data: "".into() })),
+            ("ao t", R::Snapshots(S::Delete { snapshot: snapshot(), force: false })),
+            ("ao t", R::Snapshots(S::Fill { name: name(), disk, offset: 0, data: "".into() })),
+            ("ao t", R::Snapshots(S::RenewGrants { name: name(), disk })),
+            ("ao t", R::Snapshots(S::Flatten { name: name(), disk })),
+        ]
+    }
+
+    #[rustfmt::skip]
     fn mirror_table() -> impl Iterator<Item = (&'static str, AdminRequest)> {
         use MirrorRequest as M;
         let (name, id) = (String::new, hedgerow_protocol::MirrorId(1));
@@ -430,7 +439,11 @@ mod tests {
     #[test]
     fn each_role_may_make_the_requests_of_its_column() {
         let tenant = Role::Tenant(TenantId(1));
-        for (initials, request) in table().into_iter().chain(mirror_table()) {
+        for (initials, request) in table()
+            .into_iter()
+            .chain(snapshot_table())
+            .chain(mirror_table())
+        {
             for role in [Role::Admin, Role::Operator, Role::Viewer, tenant] {
                 let principal = Principal {
                     role,
@@ -445,7 +458,11 @@ mod tests {
 
     #[test]
     fn changes_and_reads_of_data_are_audited_and_other_reads_are_not() {
-        for (_, request) in table().into_iter().chain(mirror_table()) {
+        for (_, request) in table()
+            .into_iter()
+            .chain(snapshot_table())
+            .chain(mirror_table())
+        {
             let is_audited = describe(&request).is_some();
             let reads_data = matches!(
                 request,

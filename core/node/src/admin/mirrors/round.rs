@@ -1,7 +1,8 @@
 //! One run of a round: copies a point from the peer into the standby disks.
 //!
 //! Invariants: a checkpoint covers only durable changes; any failure ends the run, because a write
-//! of unknown outcome is settled only by the next run's fence.
+//! of unknown outcome is settled only by the next run's fence; what the primary has lost, or has only
+//! corrupt copies of, is marked as lost here, and never left stale or zeroed.
 
 use std::ops::Range;
 use std::pin::pin;
@@ -12,19 +13,19 @@ use futures_util::future::select;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BoxFuture, Instant, WallTime};
+use hedgerow_env::{BoxFuture, Instant, WallTime, event};
 use hedgerow_mirror::{Batch, BlockCopy, unpack};
 use hedgerow_protocol::{
-    MemberKind, MemberPosition, MirrorCursor, MirrorMember, MirrorPull, MirrorPulled, MirrorRecord,
-    MirrorRound, MirrorStep, PARTITIONS_MAX, PointId, PointMember, ROW_KEY_BYTES_MAX, RefusalKind,
-    RowChanges, decode,
+    MIRROR_RANGES_MAX, MemberKind, MemberPosition, MirrorCursor, MirrorMember, MirrorPull,
+    MirrorPulled, MirrorRecord, MirrorRound, MirrorStep, PARTITIONS_MAX, PointId, PointMember,
+    ROW_KEY_BYTES_MAX, RefusalKind, RowChanges, decode,
 };
 use hedgerow_proxy::{IoError, StandbyWriter};
 
 use super::link::Link;
 use super::points::Occasion;
 use super::source::snapshot_of;
-use super::{failed, malformed_reply};
+use super::{around, failed, malformed_reply, unreadable_in};
 use crate::admin::{AdminError, AdminService};
 
 /// At most this much work is repeated after a crash.
@@ -37,6 +38,11 @@ const WRITES_AT_ONCE: usize = 32;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// One page of rows is in flight at a time. It has the size of a round's first window.
 pub(super) const ROW_PAGE_BYTES: u32 = 256 << 10;
+/// A round asks again for the first so many pieces of a member's lost ranges, so that a large loss does not
+/// slow every round down.
+const LOST_PIECES_MAX: usize = 256;
+const LOST_PIECE_BYTES: u32 = 256 << 10;
+const LOST_PIECES_AT_ONCE: usize = 8;
 /// Beyond the end of every disk, and a multiple of every block size.
 const END_OF_ADDRESSES: u64 = u64::MAX << 20;
 
@@ -195,6 +201,7 @@ impl Run<'_> {
             let next = match self.round.cursor.position.clone() {
                 MemberPosition::Start => {
                     self.clear_unlisted(member, writer, first).await?;
+                    self.copy_lost(member, writer).boxed().await?;
                     MemberPosition::Blocks(first)
                 }
                 MemberPosition::Blocks(offset) => {
@@ -235,6 +242,34 @@ impl Run<'_> {
             return Ok(());
         }
         (writer.zero(stale).await).map_err(|error| unwritable(writer, &error))
+    }
+
+    /// Asks again for what is marked as lost here. A repair at the primary does not show as a change.
+    async fn copy_lost(
+        &self,
+        member: &MirrorMember,
+        writer: &StandbyWriter,
+    ) -> Result<(), AdminError> {
+        let (link, source) = (self.link, self.source());
+        let Some(base) = self.round.base.and_then(|id| self.mirror.point(id)) else {
+            return Ok(());
+        };
+        let base = (link.admin.snapshot_source(None, &snapshot_of(member, base))).await?;
+        let mut pieces = Vec::new();
+        for range in link.admin.lost_in(&base).await? {
+            let end = (range.offset + range.length).min(writer.disk().size_bytes());
+            let starts = (range.offset..end).step_by(LOST_PIECE_BYTES as usize);
+            let all = starts.map(|start| start..end.min(start + u64::from(LOST_PIECE_BYTES)));
+            pieces.extend(all.take(LOST_PIECES_MAX - pieces.len()));
+        }
+        let copy =
+            |piece| async move { apply_data(link, writer, source, &[piece]).await.map(drop) };
+        let copies = stream::iter(pieces).map(copy);
+        (copies
+            .buffer_unordered(LOST_PIECES_AT_ONCE)
+            .try_collect()
+            .boxed())
+        .await
     }
 
     async fn copy_blocks(
@@ -326,21 +361,87 @@ async fn apply(
         let zeroed = zeros.buffer_unordered(WRITES_AT_ONCE).try_collect::<()>();
         (zeroed.boxed().await).map_err(|error| unwritable(writer, &error))?;
     }
-    if batch.data.is_empty() {
+    apply_data(link, writer, source, &batch.data).await
+}
+
+/// Copies `data`, and marks what the primary cannot read as lost. Returns the bytes that were received.
+async fn apply_data(
+    link: &Link,
+    writer: &StandbyWriter,
+    source: PointMember,
+    data: &[Range<u64>],
+) -> Result<u64, AdminError> {
+    if data.is_empty() {
         return Ok(0);
     }
     let _memory = link.admin.mirror_memory.receiving.acquire().await;
-    let request = MirrorPull::Read(source, batch.data.clone());
-    let (reply, received_bytes) = link.pull(request, batch.data_bytes).await?;
-    let plain = unpack(&reply).filter(|plain| plain.len() as u64 == batch.data_bytes);
-    let mut plain = plain.ok_or_else(malformed_reply)?;
+    let refusal = match copy_data(link, writer, source, data).await {
+        Err(Uncopied::Refused(refusal)) => refusal,
+        copied => return Ok(copied?),
+    };
+    // An older peer does not know the question.
+    let question = MirrorPull::Unreadable(source, data.to_vec());
+    let (reply, mut received_bytes) = link.pull(question, 0).await.map_err(|_| refusal)?;
+    let unreadable = unreadable_in(reply, data)?;
+    for range in &unreadable {
+        let (name, range) = (
+            &writer.disk().record().name,
+            range.offset..range.offset + range.length,
+        );
+        let text =
+            format!("the primary cannot read bytes {range:?} of {name}, so they are lost here too");
+        event!(link.admin.env, Warn, "node", "{text}");
+        let marking = match active(Mutant::MirrorZeroesUnreadable) {
+            true => writer.zero(range).boxed(),
+            false => writer.mark_lost(range),
+        };
+        let marked = link.admin.env.timeout(WRITE_TIMEOUT, marking).await;
+        (marked.map_err(|_| stuck(writer))?).map_err(|error| unwritable(writer, &error))?;
+    }
+    for intact in around(&unreadable, data).chunks(MIRROR_RANGES_MAX) {
+        received_bytes += copy_data(link, writer, source, intact).await?;
+    }
+    Ok(received_bytes)
+}
+
+/// Why ranges were not copied.
+enum Uncopied {
+    /// The primary will not read them, perhaps because some are unreadable. Nothing was written.
+    Refused(AdminError),
+    Failed(AdminError),
+}
+
+impl From<Uncopied> for AdminError {
+    fn from(uncopied: Uncopied) -> Self {
+        let (Uncopied::Refused(error) | Uncopied::Failed(error)) = uncopied;
+        error
+    }
+}
+
+/// Reads `ranges` at the primary, and writes them. Returns the bytes that were received.
+async fn copy_data(
+    link: &Link,
+    writer: &StandbyWriter,
+    source: PointMember,
+    ranges: &[Range<u64>],
+) -> Result<u64, Uncopied> {
+    let data_bytes = ranges.iter().map(|range| range.end - range.start).sum();
+    let pulled = link.pull(MirrorPull::Read(source, ranges.to_vec()), data_bytes);
+    let (reply, received_bytes) = pulled.await.map_err(|error| match error {
+        AdminError::Refused(RefusalKind::OTHER, _) => Uncopied::Refused(error),
+        _ => Uncopied::Failed(error),
+    })?;
+    let plain = unpack(&reply).filter(|plain| plain.len() as u64 == data_bytes);
+    let mut plain = plain.ok_or_else(|| Uncopied::Failed(malformed_reply()))?;
     drop(reply);
-    let writes = stream::iter(batch.data).map(|range| {
+    let writes = stream::iter(ranges.to_vec()).map(|range| {
         let length = usize::try_from(range.end - range.start).expect("within a batch");
         writer.write(range.start, plain.split_to(length))
     });
     let written = writes.buffer_unordered(WRITES_AT_ONCE).try_collect::<()>();
-    let written = link.admin.env.timeout(WRITE_TIMEOUT, written.boxed()).await;
-    (written.map_err(|_| stuck(writer))?).map_err(|error| unwritable(writer, &error))?;
-    Ok(received_bytes)
+    match link.admin.env.timeout(WRITE_TIMEOUT, written.boxed()).await {
+        Ok(Ok(())) => Ok(received_bytes),
+        Ok(Err(error)) => Err(Uncopied::Failed(unwritable(writer, &error))),
+        Err(_) => Err(Uncopied::Failed(stuck(writer))),
+    }
 }

@@ -34,6 +34,19 @@ fn not_found() -> AdminError {
     AdminError::Refused(RefusalKind::NOT_FOUND, text.into())
 }
 
+/// A secondary that is refused as [`RefusalKind::OTHER`] asks which ranges are unreadable.
+fn unreadable(point: &SnapshotRef, offset: u64, error: &SnapshotReadError) -> AdminError {
+    let text = format!("{} cannot be read at byte {offset}: {error}", point.label);
+    match error {
+        SnapshotReadError::Deleted => not_found(),
+        SnapshotReadError::Invalid(_) | SnapshotReadError::Damaged(_) => failed(text),
+        SnapshotReadError::Key(_) => AdminError::TryAgain(text),
+        SnapshotReadError::Unavailable(_) => {
+            AdminError::TryAgain(format!("{text}; see `hedgerow disk damage` at the primary"))
+        }
+    }
+}
+
 pub(super) fn snapshot_of(member: &MirrorMember, point: &MirrorPoint) -> SnapshotRef {
     SnapshotRef {
         id: point.snapshot_of(member.disk),
@@ -68,6 +81,15 @@ impl AdminService {
                 let _memory = self.mirror_memory.sending.acquire().await;
                 let parts = self.read_point(peer, source, ranges).await?;
                 Ok(MirrorPulled::Digests(parts.iter().map(|part| digest(part)).collect()))
+            },
+            MirrorPull::Unreadable(source, ranges) => {
+                // Older stores refuse all of a copy that is damaged in part.
+                self.check_level(hedgerow_protocol::LEVEL_CORRUPTION).await?;
+                let _memory = self.mirror_memory.sending.acquire().await;
+                let (point, reader) = self.open_point(peer, source, &ranges).await?;
+                let (first, found) = (ranges.first(), reader.find_unreadable(&ranges).await);
+                let failure = |error| unreadable(&point, first.map_or(0, |it| it.start), &error);
+                found.map(MirrorPulled::Unreadable).map_err(failure)
             },
             MirrorPull::Rows { source, base, partition, from, page_bytes } => {
                 let _memory = self.mirror_memory.sending.acquire().await;
@@ -135,12 +157,13 @@ impl AdminService {
         }
     }
 
-    async fn read_point(
+    /// The snapshot of `source` and a reader of it, if one request may read `ranges`.
+    async fn open_point(
         &self,
         peer: &str,
         source: PointMember,
-        ranges: Vec<Range<u64>>,
-    ) -> Result<Vec<Bytes>, AdminError> {
+        ranges: &[Range<u64>],
+    ) -> Result<(SnapshotRef, SnapshotReader), AdminError> {
         let add = |sum: u64, it: &Range<u64>| sum.checked_add(it.end.checked_sub(it.start)?);
         let bytes = ranges.iter().try_fold(0, add);
         if ranges.len() > MIRROR_RANGES_MAX || bytes.is_none_or(|it| it > MIRROR_READ_BYTES_MAX) {
@@ -150,29 +173,23 @@ impl AdminService {
         }
         let (_, point, _) = self.resolve_point(peer, (source, None)).await?;
         let source = self.snapshot_source(None, &point).await?;
-        let unreadable = |offset: u64, error: SnapshotReadError| {
-            let text = format!("{} cannot be read at byte {offset}: {error}", point.label);
-            match error {
-                SnapshotReadError::Deleted => not_found(),
-                SnapshotReadError::Invalid(_) => failed(text),
-                SnapshotReadError::Damaged(_) => failed(format!(
-                    "{text}; the secondary may still have that data, which `hedgerow mirror drill` \
-                     there shows. Promote the secondary, or overwrite the data and run `hedgerow \
-                     mirror sync` at the primary and `hedgerow mirror resync` at the secondary"
-                )),
-                _ => AdminError::TryAgain(text),
-            }
-        };
-        let (env, rpc, groups) = (self.env.clone(), self.rpc.clone(), self.groups.clone());
         // The peer then asks another node.
         let elsewhere = |error: AdminError| AdminError::TryAgain(error.text().into());
-        let reader = &match self.proxy_for_contents(&source.disk).map_err(elsewhere)? {
-            Some(proxy) => (proxy.snapshot_reader(source).await).map_err(|it| unreadable(0, it))?,
-            None => SnapshotReader::new(env, rpc, groups, source),
-        };
+        let reader = self.open_snapshot(source).map_err(elsewhere)?.await;
+        let reader = reader.map_err(|error| unreadable(&point, 0, &error))?;
+        Ok((point, reader))
+    }
+
+    async fn read_point(
+        &self,
+        peer: &str,
+        source: PointMember,
+        ranges: Vec<Range<u64>>,
+    ) -> Result<Vec<Bytes>, AdminError> {
+        let (point, reader) = &self.open_point(peer, source, &ranges).await?;
         let reads = stream::iter(ranges).map(|range| async move {
             let read = reader.read(range.start, range.end - range.start).await;
-            read.map_err(|error| unreadable(range.start, error))
+            read.map_err(|error| unreadable(point, range.start, &error))
         });
         reads.buffered(READS_AT_ONCE).try_collect().boxed().await
     }

@@ -1,20 +1,22 @@
 //! Compares a point in both clusters, one part for each request.
 //!
 //! Each part is of the newest point that both have, so a comparison of hours holds no round back.
-//! Blocks are read in both clusters, and only their digests travel.
+//! Blocks are read in both clusters, and only their digests travel. A range that either cannot read
+//! counts as a difference.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::{try_join, try_join_all};
 use hedgerow_env::Instant;
 use hedgerow_mirror::{BlockCopy, differing_rows, union_of};
 use hedgerow_protocol::{
-    MemberPosition, MirrorComparison, MirrorCursor, MirrorMember, MirrorPull, MirrorPulled,
-    MirrorRecord, PeerRecord, PointId, PointMember, RefusalKind,
+    MIRROR_RANGES_MAX, MemberPosition, MirrorComparison, MirrorCursor, MirrorMember, MirrorPull,
+    MirrorPulled, MirrorRecord, PeerRecord, PointId, PointMember, RefusalKind,
 };
 
 use super::round::{ROW_PAGE_BYTES, rows_in};
-use super::{failed, malformed_reply, rows};
+use super::{around, failed, malformed_reply, rows, unreadable_in};
 use crate::admin::{AdminError, AdminService};
 
 /// No further step of a part begins after this long.
@@ -138,7 +140,7 @@ impl Part<'_> {
         offset: u64,
         size_bytes: u64,
     ) -> Result<(), AdminError> {
-        use MirrorPulled::{Changes, Digests};
+        use MirrorPulled::Changes;
         let listed = self
             .ask_both(MirrorPull::Changes(self.source(), None, offset))
             .await?;
@@ -159,29 +161,67 @@ impl Part<'_> {
             && self.admin.env.now() < end_at
             && self.found.differences.len() < DIFFERENCES_MAX
         {
-            let (began, source) = (self.admin.env.now(), self.source());
+            let began = self.admin.env.now();
             let some = Vec::from_iter(std::iter::from_fn(|| batches.next_batch()));
             let asked = some
                 .iter()
-                .map(|it| self.ask_both(MirrorPull::Digests(source, it.data.clone())));
+                .map(|it| self.compare_batch(&member.name, &it.data));
             let answers = try_join_all(asked).await?;
-            for (batch, answers) in some.iter().zip(answers) {
-                let [Digests(own), Digests(other)] = answers else {
-                    return Err(malformed_reply());
-                };
-                for (at, range) in batch.data.iter().enumerate() {
-                    let (name, start, end) = (&member.name, range.start, range.end);
-                    let text = || format!("{name} differs between the bytes {start} and {end}");
-                    self.found
-                        .differences
-                        .extend((own.get(at) != other.get(at)).then(text));
-                }
+            for (batch, differences) in some.iter().zip(answers) {
+                self.found.differences.extend(differences);
                 self.found.bytes += batches.done(batch.start, self.admin.env.now().since(began));
             }
             self.cursor.position = MemberPosition::Blocks(batches.position());
         }
         self.cursor.position = MemberPosition::Blocks(batches.position());
         Ok(())
+    }
+
+    /// The differences within the ranges of one batch of the member `name`.
+    async fn compare_batch(
+        &self,
+        name: &str,
+        ranges: &[Range<u64>],
+    ) -> Result<Vec<String>, AdminError> {
+        let refusal = match self.compare_digests(name, ranges).await {
+            Err(refusal @ AdminError::Refused(RefusalKind::OTHER, _)) => refusal,
+            compared => return compared,
+        };
+        // An older peer does not know the question.
+        let question = MirrorPull::Unreadable(self.source(), ranges.to_vec());
+        let [own, other] = self.ask_both(question).await.map_err(|_| refusal)?;
+        let (mut differences, mut intact) = (Vec::new(), ranges.to_vec());
+        for (reply, place) in [(own, "here"), (other, "at the peer")] {
+            let unreadable = unreadable_in(reply, ranges)?;
+            intact = around(&unreadable, &intact);
+            for range in unreadable {
+                let (start, end) = (range.offset, range.offset + range.length);
+                differences.push(format!(
+                    "{name} cannot be read {place} between the bytes {start} and {end}"
+                ));
+            }
+        }
+        for some in intact.chunks(MIRROR_RANGES_MAX) {
+            differences.extend(self.compare_digests(name, some).await?);
+        }
+        Ok(differences)
+    }
+
+    async fn compare_digests(
+        &self,
+        name: &str,
+        ranges: &[Range<u64>],
+    ) -> Result<Vec<String>, AdminError> {
+        let answers = self.ask_both(MirrorPull::Digests(self.source(), ranges.to_vec()));
+        let [MirrorPulled::Digests(own), MirrorPulled::Digests(other)] = answers.await? else {
+            return Err(malformed_reply());
+        };
+        let differing =
+            (ranges.iter().enumerate()).filter(|(at, _)| own.get(*at) != other.get(*at));
+        let text = |Range { start, end }: &Range<u64>| {
+            format!("{name} differs between the bytes {start} and {end}")
+        };
+        Ok(differing.map(|(_, range)| text(range)).collect())
     }
 
     async fn compare_rows(

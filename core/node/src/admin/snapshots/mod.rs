@@ -97,6 +97,8 @@ impl AdminService {
                 self.diff(owner, (&snapshot, base.as_ref()), (offset, limit), Reading::Image).await,
             R::Read { snapshot, offset, length } =>
                 self.read_snapshot(owner, &snapshot, (offset, length), Reading::Image).await,
+            R::FindUnreadable { snapshot, offset, length } =>
+                self.find_unreadable(owner, &snapshot, (offset, length)).await,
             R::Create { nonce, disks, name, description, keep_ms } => {
                 let wanted = create::Wanted {
                     nonce,

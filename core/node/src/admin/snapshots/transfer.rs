@@ -10,9 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{NodeId, TenantId, VirtualDiskId};
+use hedgerow_env::{BoxFuture, NodeId, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskRecord, HolderAction, HolderReply, RefusalKind, SnapshotRef, SnapshotReply,
+    DiskRecord, HolderAction, HolderReply, ReadSource, RefusalKind, SnapshotRef, SnapshotReply,
     TRANSFER_BYTES_MAX, takes_fills,
 };
 use hedgerow_proxy::{SnapshotReadError, SnapshotReader};
@@ -107,24 +107,62 @@ impl AdminService {
             super::refuse_share(&source, "be read as an image")?;
             self.refuse_bucket(disk, what).await?;
         }
+        let opening = self.open_snapshot(source)?;
+        let read = async { opening.await?.read(offset, length.into()).await };
+        let data = self.within_transfer(snapshot, offset, read.boxed()).await?;
+        Ok(SnapshotReply::Data(data))
+    }
+
+    pub(super) async fn find_unreadable(
+        &self,
+        owner: Option<TenantId>,
+        snapshot: &SnapshotRef,
+        (offset, length): (u64, u32),
+    ) -> Result<SnapshotReply, AdminError> {
+        check_length(length as usize)?;
+        // Older stores refuse all of a copy that is damaged in part.
+        self.check_level(hedgerow_protocol::LEVEL_CORRUPTION)
+            .await?;
+        let opening = self.open_snapshot(self.snapshot_source(owner, snapshot).await?)?;
+        let range = offset..offset.saturating_add(length.into());
+        let search = async { (opening.await?.find_unreadable(std::slice::from_ref(&range))).await };
+        let found = self
+            .within_transfer(snapshot, offset, search.boxed())
+            .await?;
+        Ok(SnapshotReply::Unreadable(found))
+    }
+
+    /// Makes a reader of `source`, which has its keys if it is encrypted.
+    pub(in crate::admin) fn open_snapshot(
+        &self,
+        source: ReadSource,
+    ) -> Result<BoxFuture<'_, Result<SnapshotReader, SnapshotReadError>>, AdminError> {
         let (env, rpc, groups) = (self.env.clone(), self.rpc.clone(), self.groups.clone());
         let proxy = self.proxy_for_contents(&source.disk)?;
-        let read = async {
-            let reader = match proxy {
-                Some(proxy) => proxy.snapshot_reader(source).await?,
-                None => SnapshotReader::new(env, rpc, groups, source),
-            };
-            reader.read(offset, length.into()).await
-        };
-        let read = read.boxed();
+        Ok(Box::pin(async move {
+            match proxy {
+                Some(proxy) => proxy.snapshot_reader(source).await,
+                None => Ok(SnapshotReader::new(env, rpc, groups, source)),
+            }
+        }))
+    }
+
+    /// Awaits a `read` at `offset` of `snapshot` for the time of one call, and words its failure.
+    async fn within_transfer<T>(
+        &self,
+        snapshot: &SnapshotRef,
+        offset: u64,
+        read: BoxFuture<'_, Result<T, SnapshotReadError>>,
+    ) -> Result<T, AdminError> {
         let failed = |text| format!("{:?} could not be read at {offset}: {text}", snapshot.label);
         match self.env.timeout(TRANSFER_TIMEOUT, read).await {
-            Ok(Ok(data)) => Ok(SnapshotReply::Data(data)),
+            Ok(Ok(value)) => Ok(value),
             Ok(Err(SnapshotReadError::Invalid(text))) => Err(AdminError::invalid(text)),
             Ok(Err(SnapshotReadError::Deleted)) => Err(no_such_snapshot(&snapshot.label)),
-            Ok(Err(SnapshotReadError::Damaged(text))) => {
-                Err(AdminError::Refused(RefusalKind::OTHER, failed(text)))
-            }
+            Ok(Err(error @ SnapshotReadError::Damaged(_))) => Err(AdminError::Refused(
+                RefusalKind::OTHER,
+                failed(error.to_string()),
+            )),
             // Not to be tried again: a transfer would hide the cause behind minutes of retries.
             Ok(Err(SnapshotReadError::Key(error))) => Err(AdminError::Refused(
                 RefusalKind::OTHER,

@@ -38,13 +38,20 @@ impl AdminService {
             return Ok(Observed::new(TaskPhase::Cancelled, "the disk was deleted"));
         };
         let (ancestry, mut inherited_bytes) = (entry.ancestry(), None);
+        let mut is_stalled = false;
         if ancestry.flattening == Flattening::Running {
+            let view = self.groups.directory().view();
+            let surveyed = self
+                .env
+                .timeout(MEASURE_TIMEOUT, self.conditions(&view))
+                .await;
+            is_stalled = surveyed.is_ok_and(|it| it.has_stalled_job(disk));
             let measured = self.measure_mapped(&entry.record);
             if let Ok(Ok(space)) = self.env.timeout(MEASURE_TIMEOUT, measured).await {
                 inherited_bytes = Some(space.inherited_bytes);
             }
         }
-        Ok(progress::flatten(&ancestry, inherited_bytes))
+        Ok(progress::flatten(&ancestry, inherited_bytes, is_stalled))
     }
 
     pub(super) async fn observe_revert(&self, disk: VirtualDiskId) -> Result<Observed, AdminError> {

@@ -94,3 +94,16 @@ fn a_member_whose_pool_refuses_writes_is_replaced_without_rebalancing() {
     world.reconcile();
     assert_eq!(world.members(0), "1 2 (3) 4+");
 }
+
+/// The store never copies the blobs of its first containers, as if those were corrupt in every copy.
+#[test]
+fn fills_that_never_finish_hold_up_no_other_container() {
+    let mut world = balancing(3, 200);
+    world.add_node("dc1", "r1");
+    let first = world.reconcile();
+    assert_eq!(first.len(), 8);
+    assert!((0..60).all(|_| world.reconcile().is_empty()));
+    let next = world.reconcile();
+    assert!(next.len() == 8 && next.iter().all(|it| !first.contains(it)));
+    assert_eq!(world.reconcile(), [0; 0], "the new fills count");
+}

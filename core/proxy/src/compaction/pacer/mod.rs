@@ -10,6 +10,7 @@
 //! so they never make a writer wait; neither does a container whose compaction fails.
 //! While its stores are crowded, the disk is allowed less of both ([`Crowding`]).
 //! A prune frees blocks without the holder's knowledge, so a disk with snapshots is also recounted.
+//! A pass that has skipped unreadable data is repeated with backoff.
 //! Does not: perform I/O, or know the operator's limit on background work.
 
 use std::collections::BTreeMap;
@@ -33,6 +34,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const RECOUNT_FIRST: Duration = Duration::from_secs(10);
 /// The pause doubles up to this while the count stays the same: each count wakes a shard.
 const RECOUNT_MAX: Duration = Duration::from_secs(160);
+
+/// Between passes that skip unreadable data, unless a client changes the container.
+pub(crate) const SKIPPED_RETRY: Backoff = Backoff::new(RETRY_PAUSE, RECOUNT_MAX);
 
 /// How soon the next step follows the last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,12 +74,25 @@ pub(crate) enum Outcome {
     Moved {
         bytes: u64,
         next: Option<Cursor>,
-        /// Some blob stays, because no member had an intact copy.
+        /// Some row stays, because its unit could not be read.
         skipped: bool,
+        /// Some row stays, because a step moves little on a full store.
+        is_cut: bool,
     },
     /// The move was withdrawn in favour of clients.
     Yielded,
-    Failed,
+    Failed(Setback),
+}
+
+/// Why a step failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Setback {
+    #[error("a metadata group does not answer")]
+    Metadata,
+    #[error("a store that holds its data does not answer")]
+    Read,
+    #[error("a new blob was not stored or committed: check the space and the drives of its nodes")]
+    Write,
 }
 
 /// What a client did to a container.
@@ -121,6 +138,10 @@ struct Account {
     /// When it is counted again even if no client has changed it.
     recount_at: Option<Instant>,
     recounts: u32,
+    /// The pass in progress has skipped unreadable data.
+    has_skipped: bool,
+    /// So many passes in a row have.
+    skipping_passes: u32,
 }
 
 impl Account {
@@ -176,6 +197,20 @@ impl Account {
         });
         if next.is_none() {
             self.debt_bytes -= pass.debt_bytes;
+        }
+    }
+
+    /// Plans the pass that is due even if no client changes the container.
+    fn plan_next_pass(&mut self, now: Instant, has_history: bool) {
+        self.recount_at = None;
+        if has_history {
+            self.plan_recount(now);
+        }
+        let earlier = std::mem::take(&mut self.skipping_passes);
+        if std::mem::take(&mut self.has_skipped) {
+            let retry_at = now + SKIPPED_RETRY.pause_after(earlier);
+            self.recount_at = Some(self.recount_at.map_or(retry_at, |at| at.min(retry_at)));
+            self.skipping_passes = earlier.saturating_add(1);
         }
     }
 
@@ -309,12 +344,12 @@ impl Pacer {
         })
     }
 
-    /// Takes in the outcome of the step that was begun.
-    pub(crate) fn end(&mut self, index: ContainerIndex, outcome: Outcome, now: Instant) {
+    /// Takes in the outcome of the step that was begun. True if that was the last of its pass.
+    pub(crate) fn end(&mut self, index: ContainerIndex, outcome: Outcome, now: Instant) -> bool {
         let (has_history, crowding) = (self.has_history, self.crowding);
         self.update(index, |account| {
             let pass = account.pass.expect("a step was begun");
-            account.retry_at = (outcome == Outcome::Failed).then(|| now + RETRY_PAUSE);
+            account.retry_at = matches!(outcome, Outcome::Failed(_)).then(|| now + RETRY_PAUSE);
             match outcome {
                 Outcome::Counted { count, next } => account.counted(pass, count, next),
                 Outcome::Uncounted => {
@@ -326,16 +361,19 @@ impl Pacer {
                     bytes,
                     next,
                     skipped,
+                    is_cut,
                 } => {
-                    account.is_unchanged &= !skipped;
+                    account.is_unchanged &= !is_cut;
+                    account.has_skipped |= skipped;
                     account.moved(pass, crowding.freed_bytes(bytes), next);
                 }
-                Outcome::Yielded | Outcome::Failed => {}
+                Outcome::Yielded | Outcome::Failed(_) => {}
             }
-            if has_history && account.pass.is_none() {
-                account.plan_recount(now);
+            if account.pass.is_none() {
+                account.plan_next_pass(now, has_history);
             }
-        });
+            account.pass.is_none()
+        })
     }
 
     /// The pace that the garbage in this container and in the whole disk asks for.

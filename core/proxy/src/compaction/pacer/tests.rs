@@ -114,6 +114,7 @@ impl Disk {
             bytes: blocks.len() as u64 * BLOCK,
             next,
             skipped: false,
+            is_cut: false,
         }
     }
 }
@@ -231,7 +232,10 @@ fn a_discard_hurries_compaction_and_makes_no_writer_wait() {
 #[test]
 fn no_writer_waits_for_a_container_that_cannot_be_compacted_or_counted() {
     let now = Instant::default();
-    for (outcome, later) in [(Outcome::Failed, None), (Outcome::Uncounted, Some(FIRST))] {
+    for (outcome, later) in [
+        (Outcome::Failed(Setback::Read), None),
+        (Outcome::Uncounted, Some(FIRST)),
+    ] {
         let mut pacer = Pacer::default();
         pacer.note(FIRST, Changed::Written(1 << 30));
         assert!(pacer.is_over_limit());
@@ -260,6 +264,7 @@ fn passes(pacer: &mut Pacer, now: Instant, live_bytes: u64, garbage_bytes: u64) 
                 bytes: 0,
                 next: None,
                 skipped: false,
+                is_cut: false,
             },
         };
         pacer.end(index, outcome, now);
@@ -285,6 +290,7 @@ fn little_garbage_is_moved_briskly_only_on_a_nearly_full_store() {
         bytes: BLOCK,
         next: Some(next),
         skipped: false,
+        is_cut: false,
     };
     pacer.end(FIRST, moved, now);
     assert_eq!(pacer.plan(now, false), Some((FIRST, Pace::Gentle)));

@@ -4,12 +4,15 @@
 //! waited for alone. Does not: look anything up, or know whether the extents are still current.
 
 mod assemble;
+mod by_unit;
 mod cached;
 mod coded;
+pub(crate) mod salvage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -169,7 +172,24 @@ impl Fetcher {
         Ok(fetched.into_iter().flatten().collect())
     }
 
+    /// Damaged copies may have all of `want` between them.
     async fn fetch_blob(
+        &self,
+        container: &Container,
+        want: &Wanted,
+        lacking: &Mutex<Vec<Lacking>>,
+        trace: &Trace,
+    ) -> Result<Reply, FetchError> {
+        match self.fetch_at_once(container, want, lacking, trace).await {
+            Err(_) if want.units.len() > 1 && want.met_damage.load(Relaxed) => {
+                Box::pin(self.fetch_by_unit(container, want, lacking, trace)).await
+            }
+            fetched => fetched,
+        }
+    }
+
+    /// Asks each member for all that `want` needs of it in one request.
+    async fn fetch_at_once(
         &self,
         container: &Container,
         want: &Wanted,
@@ -300,7 +320,8 @@ impl Fetcher {
                 *error = FetchError::Unreachable;
                 event!(self.env, Debug, "proxy", "{name}: no answer from {store}");
             }
-            Fetched::Missing | Fetched::Trimmed | Fetched::Damaged | Fetched::Units(_) => {}
+            Fetched::Damaged => want.met_damage.store(true, Relaxed),
+            Fetched::Missing | Fetched::Trimmed | Fetched::Units(_) => {}
         }
     }
 
@@ -493,6 +514,8 @@ struct Wanted {
     fills_cache: bool,
     /// It is one small extent, so the rest of its unit need not be sent.
     takes_excerpt: bool,
+    /// Some member's copy of it is damaged.
+    met_damage: AtomicBool,
 }
 
 impl Wanted {
@@ -534,6 +557,7 @@ fn wanted(extents: &[KnownExtent], hedges_early: bool) -> Vec<Wanted> {
                 hedges_early,
                 fills_cache: false,
                 takes_excerpt: false,
+                met_damage: AtomicBool::new(false),
             };
             wanted.insert(at, want);
             at

@@ -1,0 +1,58 @@
+//! Backups of a disk with data that is corrupt in the cluster.
+
+use hedgerow_protocol::DamagedBytes;
+
+use super::{BLOCK, M, Rig};
+use crate::{BackupOptions, CreatedBackup, NewBackup, Progress};
+
+/// The first backup has been made. Then the second chunk was rewritten, and its first block rotted.
+async fn damaged() -> (Rig, CreatedBackup) {
+    let rig = Rig::new(4 * M);
+    rig.write_chunks(3);
+    let first = rig.back_up().await;
+    rig.write(M, M, 9);
+    rig.cluster.state().corrupt = Some(vec![DamagedBytes {
+        offset: M,
+        length: BLOCK,
+        is_lost: false,
+    }]);
+    (rig, first)
+}
+
+#[tokio::test(start_paused = true)]
+async fn skipping_costs_only_the_corrupt_unit_and_the_next_backup_reads_it_again() {
+    let (rig, first) = damaged().await;
+    let new = NewBackup {
+        disk: "db".into(),
+        ..NewBackup::default()
+    };
+    let options = BackupOptions {
+        skip_lost: true,
+        ..BackupOptions::default()
+    };
+    let progress = Progress::default();
+    let skipping = rig
+        .repository
+        .create_with(&rig.client, &new, options, &progress);
+    let made = skipping.await.unwrap();
+    assert_eq!((made.backup.lost_bytes, made.warnings.len()), (BLOCK, 1));
+    let mut expected = rig.cluster.state().image("db");
+    expected.1.remove(&M);
+    assert_eq!(rig.restore(&made.backup.id).await.unwrap(), expected);
+
+    // A repair shows in no diff.
+    rig.cluster.state().corrupt = Some(Vec::new());
+    assert_eq!(rig.back_up().await.backup.base, Some(first.backup.id));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_failed_at_corrupt_data_is_not_resumed_from_that_snapshot() {
+    let (rig, _) = damaged().await;
+    let newest = || rig.cluster.state().snapshots.last().unwrap().0.id;
+    rig.try_back_up("db", false).await.unwrap_err();
+    let failed = newest();
+    let error = rig.try_back_up("db", false).await.unwrap_err();
+    assert!(error.to_string().contains("no intact copy"), "{error}");
+    assert_ne!(newest(), failed, "the disk may have been overwritten since");
+    assert_eq!(rig.cluster.state().snapshots.len(), 2);
+}
