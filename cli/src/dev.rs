@@ -311,6 +311,7 @@ async fn start_nodes(
             }
             Err(error) => return Err(error),
         };
+        crate::production::log_erasure_kernel(&env);
         let env = with_keys(&env, directory, number == 0);
         let total_bytes = env.disk().total_bytes(&config.pools[0].directory).await;
         let config = fitted(config, total_bytes.ok().flatten());

@@ -99,6 +99,7 @@ async fn run_node(
     pki::check_mode(&site)?;
     let name = file.node.name.clone();
     let env = node_env(&file, logging)?;
+    crate::production::log_erasure_kernel(&env);
     warn_of_secrets(&env, path, &file);
     let protocols = file.protocols();
     let env = crate::kms::with_key_service(env, file.kms);

@@ -82,6 +82,29 @@ pub(crate) fn production_env(
     Ok(env.with_tuning(performance.tuning))
 }
 
+/// Runs the self-test of the erasure kernel before a node serves, and logs the result once for the process.
+pub(crate) fn log_erasure_kernel(env: &Env) {
+    static LOGGED: Once = Once::new();
+    LOGGED.call_once(|| {
+        let kernel = hedgerow_erasure::Kernel::get();
+        for name in kernel.rejected() {
+            event!(
+                env,
+                Warn,
+                "erasure",
+                "the kernel {name} computes wrong results on this processor and is not used"
+            );
+        }
+        let name = kernel.name();
+        event!(
+            env,
+            Info,
+            "erasure",
+            "erasure coding uses the kernel {name}"
+        );
+    });
+}
+
 fn open_disk(root: &Path, performance: Performance) -> anyhow::Result<Arc<OsDisk>> {
     let options = OsOptions {
         io_uring: performance.io_uring,

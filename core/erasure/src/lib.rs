@@ -7,11 +7,13 @@
 //! Does not: perform I/O, or choose members.
 
 mod fragments;
+mod kernel;
 mod read;
 mod row;
 #[cfg(test)]
 mod tests;
 
-pub use self::fragments::{Blob, decode, encode, even_unit_bytes};
+pub use self::fragments::{Blob, decode, encode, even_unit_bytes, parity_of};
+pub use self::kernel::Kernel;
 pub use self::read::{Source, StripeRead};
 pub use self::row::{Unit, locate};

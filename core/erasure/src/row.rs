@@ -3,13 +3,13 @@
 //! Units count as padded with zeros to the longest, and those that the last row lacks as zeros.
 
 use std::borrow::Cow;
-use std::sync::LazyLock;
 
 use bytes::Bytes;
 use hedgerow_env::Scheme;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{Digest, RowRecords, UnitEncoding, UnitRecord, digest};
-use rusty_erasure::{Coder, Matrix};
+
+use crate::Kernel;
 
 /// A unit's record, and its stored bytes.
 pub type Unit = (UnitRecord, Bytes);
@@ -19,27 +19,6 @@ pub type Unit = (UnitRecord, Bytes);
 pub fn locate(scheme: Scheme, unit: u16) -> (u8, u16) {
     let data = u16::from(scheme.data());
     ((unit % data).to_le_bytes()[0], unit / data)
-}
-
-/// It uses the vector instructions that this processor has.
-fn coder(scheme: Scheme) -> &'static Coder {
-    static CODERS: LazyLock<Vec<(Scheme, Coder)>> = LazyLock::new(|| {
-        let of = |scheme: &Scheme| {
-            let matrix = Matrix::cauchy(scheme.data().into(), scheme.parity().into());
-            (
-                *scheme,
-                matrix
-                    .and_then(rusty_erasure::coder)
-                    .expect("schemes are small"),
-            )
-        };
-        Scheme::ALL.iter().map(of).collect()
-    });
-    &CODERS
-        .iter()
-        .find(|it| it.0 == scheme)
-        .expect("each scheme has one")
-        .1
 }
 
 fn padded(bytes: &[u8], length: usize) -> Cow<'_, [u8]> {
@@ -64,7 +43,8 @@ pub(crate) fn append_parity(
         &mut payload[start..]
     }));
     let data = Vec::from_iter(data.iter().map(|it| &it[..]));
-    coder(scheme)
+    Kernel::get()
+        .coder(scheme)
         .encode(&data, &mut parity)
         .expect("all have one length");
     let trailer = hedgerow_protocol::encode(&RowRecords(row.iter().map(|it| it.0).collect()));
@@ -118,7 +98,8 @@ pub(crate) fn recover(
         let inputs = Vec::from_iter(chosen.map(|unit| unit.map(|it: &Unit| padded(&it.1, length))));
         let inputs = Vec::from_iter(inputs.iter().map(Option::as_deref));
         let mut stored = vec![0; length];
-        coder(scheme)
+        Kernel::get()
+            .coder(scheme)
             .recover(&inputs, &[wanted], &mut [&mut stored])
             .ok()?;
         let is_right = record.digest_of(&stored) == digest || active(Mutant::DecodeUnchecked);

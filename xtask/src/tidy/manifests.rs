@@ -104,6 +104,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "hedgerow-backup",
         &[
+            "hedgerow-disk",
             "hedgerow-env",
             "hedgerow-protocol",
             "hedgerow-admin",
@@ -170,6 +171,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "hedgerow",
         &[
+            "hedgerow-erasure",
             "hedgerow-env",
             "hedgerow-protocol",
             "hedgerow-net",
