@@ -36,6 +36,18 @@ impl File for AlignedFile {
         self.0.read_at(offset, length)
     }
 
+    fn read_uncached(
+        &self,
+        offset: u64,
+        length: usize,
+    ) -> BoxFuture<'static, Result<Bytes, DiskError>> {
+        self.0.read_uncached(offset, length)
+    }
+
+    fn evict(&self, offset: u64, length: usize) -> BoxFuture<'static, ()> {
+        self.0.evict(offset, length)
+    }
+
     fn write_at(
         &self,
         offset: u64,

@@ -31,17 +31,32 @@ pub(crate) fn open(env: &Env, path: &str) -> Result<Arc<dyn File>, DiskError> {
 struct Ready(Arc<dyn BlockingFile>);
 
 impl Ready {
-    fn read(&self, offset: u64, length: usize) -> Result<Bytes, DiskError> {
+    fn read(
+        &self,
+        offset: u64,
+        length: usize,
+        fill: impl FnOnce(&mut [u8]) -> Result<(), DiskError>,
+    ) -> Result<Bytes, DiskError> {
         let left = self.0.length()?.saturating_sub(offset);
         let mut bytes = vec![0; length.min(crate::codec::narrow(left))];
-        self.0.read_at(offset, &mut bytes)?;
+        fill(&mut bytes)?;
         Ok(bytes.into())
     }
 }
 
 impl File for Ready {
     fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'static, Result<Bytes, DiskError>> {
-        Box::pin(ready(self.read(offset, length)))
+        let fill = |bytes: &mut [u8]| self.0.read_at(offset, bytes);
+        Box::pin(ready(self.read(offset, length, fill)))
+    }
+
+    fn read_uncached(
+        &self,
+        offset: u64,
+        length: usize,
+    ) -> BoxFuture<'static, Result<Bytes, DiskError>> {
+        let fill = |bytes: &mut [u8]| self.0.read_uncached(offset, bytes);
+        Box::pin(ready(self.read(offset, length, fill)))
     }
 
     fn write_at(

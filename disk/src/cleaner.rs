@@ -15,7 +15,8 @@ use hedgerow_env::{DiskError, Instant, Phase};
 
 use crate::blocking_file::Io;
 use crate::codec::{narrow, wide};
-use crate::extent::{FetchError, Meta, Place, chunks_match};
+use crate::extent::{FetchError, Meta, Outgoing, Place, chunks_match};
+use crate::grains::Moving;
 use crate::index::{Garbage, Index, Location};
 use crate::maintenance::{
     await_note, batch_limits, kill_doomed, lose_and_tell, note_progress, referenced, spill_index,
@@ -193,6 +194,29 @@ async fn move_batch(inner: &Inner, batch: Vec<Live>) -> Result<(), DiskError> {
     }
     let copied = outgoing.iter().map(|copy| wide(copy.payload.len())).sum();
     (inner.admission.copied_bytes).fetch_add(copied, Ordering::Relaxed);
+    append_copies(inner, moves, outgoing).await
+}
+
+/// Moves one entry to the open segment. Returns false if its payload does not read intact.
+pub(crate) async fn move_entry(
+    inner: &Inner,
+    (from, place, meta): Live,
+) -> Result<bool, DiskError> {
+    let length = narrow(meta.payload_bytes.into());
+    let Ok(payload) = inner.extents.read(place, &meta, 0, length).await else {
+        return Ok(false);
+    };
+    let (moving, copy) = inner.begin_move(&meta, from, payload);
+    let appended = append_copies(inner, vec![moving], vec![copy]).await;
+    await_note(inner).await?;
+    appended.map(|()| true)
+}
+
+async fn append_copies(
+    inner: &Inner,
+    moves: Vec<Moving>,
+    outgoing: Vec<Outgoing>,
+) -> Result<(), DiskError> {
     let (places, appended) = inner.extents.append(&outgoing).await;
     note_progress(inner);
     for ((moving, to), copy) in moves.iter().zip(places).zip(outgoing) {

@@ -11,6 +11,7 @@
 mod background;
 mod budget;
 pub(crate) mod cache;
+mod check;
 mod disk_index;
 mod format;
 mod lookup;

@@ -25,6 +25,7 @@ mod file_systems;
 mod locks;
 mod request;
 mod ring;
+mod uncached;
 
 use std::collections::BTreeSet;
 use std::fs::{DirBuilder, OpenOptions};
@@ -39,6 +40,7 @@ use hedgerow_env::{BlockingFile, BoxFuture, Disk, DiskError, File, OpenMode};
 
 use self::device::Devices;
 use self::file::{Caching, OsFile};
+pub use self::uncached::read_uncached;
 use crate::thread_shares::{Share, ThreadShares};
 
 /// The file in the root that is locked while a process uses it.
@@ -52,7 +54,7 @@ const DIRECTORY_MODE: u32 = 0o700;
 pub struct OsOptions {
     /// Use io_uring where the kernel allows it. The tokio runtime needs its I/O and time drivers.
     pub io_uring: bool,
-    /// [`Disk::open_direct`] bypasses the page cache where the file system can.
+    /// [`Disk::open_direct`] and [`File::read_uncached`] use `O_DIRECT` where the file system has it.
     pub direct_io: bool,
     /// The most that idle I/O buffers may hold.
     pub buffer_bytes: u64,
@@ -175,7 +177,7 @@ impl OsDisk {
                 reason: error.to_string(),
             },
         };
-        let devices = Devices::new(lock, backend == Backend::IoUring, options.buffer_bytes);
+        let devices = Devices::new(lock, backend == Backend::IoUring, options);
         Ok(Self {
             root: root.into(),
             devices: Arc::new(devices),
@@ -577,3 +579,5 @@ mod io_tests;
 #[cfg(test)]
 #[path = "os_tests.rs"]
 mod tests;
+#[cfg(test)]
+mod uncached_tests;

@@ -1,22 +1,26 @@
-//! The scrub of a pool: verifies its blobs in disk order, and remembers how far it has come.
+//! The scrub of a pool: verifies its extents' blobs in disk order and then its structures, and remembers how far
+//! it has come. Blobs that are only in the journal are checked with its frames (`structures`).
 //!
 //! Invariants: a pass ends at the segment that was the newest when it began, so writers cannot prolong it;
 //! its bookmark is only a hint, without which a pass begins anew.
 //! Does not: set the pace (the caller gives the budget). Layout: `docs/format/extent.md`.
 
 use std::collections::VecDeque;
-use std::sync::MutexGuard;
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use bytes::Bytes;
 use hedgerow_env::{BlobName, DiskError, Instant, OpenMode, Phase, WallTime, event};
 use hedgerow_protocol::PeriodicScrub;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::codec::word;
-use crate::extent::FetchError;
+use crate::codec::{narrow, wide, word};
+use crate::extent::{Meta, Place};
 use crate::index::Location;
-use crate::maintenance::{lose, referenced};
-use crate::store::{Inner, ScrubReport, Store, StoreError};
+use crate::maintenance::referenced;
+use crate::store::{Inner, ReadError, ScrubReport, Store, StoreError};
+use crate::structures::{self, StructureCursor};
+use crate::verify;
 
 /// The bookmark's file in the pool.
 const NAME: &str = "scrub";
@@ -24,6 +28,8 @@ const NAME: &str = "scrub";
 const SAVE_PAUSE: Duration = Duration::from_secs(30);
 /// Five fields and their checksum.
 const FILE_BYTES: usize = 48;
+/// Small entries are read this much at a time: the kernel does not read ahead for an uncached read.
+const WINDOW_BYTES: u64 = 256 << 10;
 
 /// How far scrubbing has come.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -73,7 +79,37 @@ pub(crate) struct Cursor {
     ordinal: u32,
     /// The entries of the bookmark's segment from there on.
     entries: VecDeque<(u32, BlobName)>,
+    structures: StructureCursor,
     saved: Option<Instant>,
+}
+
+/// Bytes of a segment that one stretch has read from the drive.
+#[derive(Default)]
+struct Window {
+    segment: u64,
+    offset: u64,
+    bytes: Bytes,
+}
+
+impl Window {
+    /// Whether the entry at `place` is intact. It is read unless the window has it.
+    async fn shows_intact(&mut self, inner: &Inner, place: Place, meta: &Meta) -> bool {
+        let (segment, offset) = (place.segment, place.offset);
+        let is_covered = self.segment == segment
+            && self.offset <= offset
+            && offset + meta.entry_bytes() <= self.offset + wide(self.bytes.len());
+        if !is_covered {
+            let span = offset..offset + meta.entry_bytes().max(WINDOW_BYTES);
+            let read = inner.extents.read_uncached(segment, span).await;
+            *self = Self {
+                segment,
+                offset,
+                bytes: read.unwrap_or_default(),
+            };
+        }
+        let stored = &self.bytes[narrow(offset - self.offset)..];
+        inner.extents.is_intact(place, meta, stored)
+    }
 }
 
 fn bookmark(inner: &Inner) -> MutexGuard<'_, Bookmark> {
@@ -134,41 +170,66 @@ async fn next(inner: &Inner, cursor: &mut Cursor) -> Option<(u64, u32, BlobName)
     }
 }
 
-/// Verifies stored blobs until the budget is used, or the pass ends.
-pub(crate) async fn stretch(inner: &Inner, budget_bytes: u64) -> Result<ScrubReport, StoreError> {
-    let _phase = inner.env.phase(Phase::Scrub);
-    let mut worker = inner.worker.lock().await;
+/// Reads blobs until the budget is used, and adds their bytes to `report`. Returns those that need a closer
+/// look, and where the check of the structures stands if no blob is left.
+async fn read_blobs(
+    inner: &Inner,
+    budget_bytes: u64,
+    report: &mut ScrubReport,
+) -> Result<(Vec<BlobName>, Option<StructureCursor>), StoreError> {
+    let cursor = &mut inner.worker.lock().await.scrub;
     if let Some(stopped) = inner.journal.is_stopped() {
         return Err(stopped.into());
     }
-    let (cursor, mut report) = (&mut worker.scrub, ScrubReport::default());
     if bookmark(inner).began_ms == 0 {
         let mut bookmark = bookmark(inner);
         bookmark.last_segment = inner.extents.progress().segment;
         bookmark.began_ms = inner.env.wall().0.max(1);
     }
+    let (mut suspects, mut window) = (Vec::new(), Window::default());
     while report.bytes < budget_bytes {
         let Some((segment, ordinal, name)) = next(inner, cursor).await else {
-            *bookmark(inner) = Bookmark {
-                ended_ms: inner.env.wall().0.max(1),
-                ..Bookmark::default()
-            };
-            (*cursor, report.wrapped) = (Cursor::default(), true);
-            break;
+            return Ok((suspects, Some(cursor.structures)));
         };
-        let Some((_, place, meta)) = referenced(inner, segment, ordinal, name).await else {
+        let Some((location, place, meta)) = referenced(inner, segment, ordinal, name).await else {
             continue;
         };
         report.bytes += meta.entry_bytes();
         bookmark(inner).bytes += meta.entry_bytes();
-        match inner.extents.verify(place, &meta).await {
-            Ok(()) | Err(FetchError::Moved) => {}
-            // A sector that cannot be read is as bad as one that reads wrong.
-            Err(FetchError::Damaged | FetchError::Disk(_)) => {
-                lose(inner, &meta, Location::Extent(place)).await;
-                report.bad.push(name);
-            }
+        if matches!(location, Location::Lost(_)) || !window.shows_intact(inner, place, &meta).await
+        {
+            suspects.push(name);
         }
+    }
+    Ok((suspects, None))
+}
+
+/// Verifies until the budget is used, or the pass ends.
+pub(crate) async fn stretch(
+    inner: &Arc<Inner>,
+    budget_bytes: u64,
+) -> Result<ScrubReport, StoreError> {
+    let _phase = inner.env.phase(Phase::Scrub);
+    let mut report = ScrubReport::default();
+    let (suspects, mut structures) = read_blobs(inner, budget_bytes, &mut report).await?;
+    for name in suspects {
+        if let Err(ReadError::Damaged(name)) = verify::check(inner, name).await {
+            report.bad.push(name);
+        }
+    }
+    if let Some(from) = structures {
+        let checked = structures::stretch(inner, from, budget_bytes - report.bytes).await?;
+        report.bytes += checked.bytes;
+        (report.wrapped, structures) = (checked.next.is_none(), checked.next);
+    }
+    let cursor = &mut inner.worker.lock().await.scrub;
+    cursor.structures = structures.unwrap_or_default();
+    if report.wrapped {
+        *bookmark(inner) = Bookmark {
+            ended_ms: inner.env.wall().0.max(1),
+            ..Bookmark::default()
+        };
+        *cursor = Cursor::default();
     }
     let now = inner.env.now();
     if cursor.saved.is_none_or(|at| now.since(at) >= SAVE_PAUSE) {

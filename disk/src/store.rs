@@ -175,9 +175,9 @@ pub struct Usage {
 pub struct ScrubReport {
     /// Bytes read.
     pub bytes: u64,
-    /// Blobs whose copy here is damaged; they read as damaged until they are put again.
+    /// Blobs whose copy on the drive was damaged: see [`Store::scrub_blob`].
     pub bad: Vec<BlobName>,
-    /// The step ended at the last blob: the next one begins anew.
+    /// The step ended the pass: the next one begins anew.
     pub wrapped: bool,
 }
 
@@ -624,10 +624,11 @@ impl Store {
         maintenance::flush_all(&self.inner).await
     }
 
-    /// Verifies up to about `budget_bytes` of stored blobs, going on where the last call ended.
+    /// Verifies about `budget_bytes` on the drive, going on where the last call ended. A pass covers the blobs in
+    /// the extents, and then [the pool's structures](Store::scrub_structures).
     ///
     /// # Errors
-    /// [`StoreError::Disk`] when the device fails a read.
+    /// [`StoreError::Stopped`].
     pub async fn scrub(&self, budget_bytes: u64) -> Result<ScrubReport, StoreError> {
         crate::scrub::stretch(&self.inner, budget_bytes).await
     }

@@ -22,6 +22,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::codec::{Reader, Writer, narrow, wide, word};
 use crate::descriptors;
 use crate::read_around::Around;
+use crate::uncached_file::UncachedFile;
 
 const FILE_NAME: &str = "superblock";
 const MAGIC: u64 = u64::from_le_bytes(*b"HEDGEROW");
@@ -245,6 +246,22 @@ impl Superblock {
     /// Its file, of which no device loses all.
     pub(crate) fn file(&self) -> Arc<dyn File> {
         Arc::clone(&self.open.file)
+    }
+
+    /// Whether both copies on the drive are sound. The next update writes a damaged one first.
+    pub(crate) async fn check(&self) -> Result<bool, DiskError> {
+        let mut writer = self.open.writer.lock().await;
+        let (file, sequence) = (UncachedFile(self.file()), writer.sequence);
+        let written = encode(sequence, &self.content());
+        let length = written.map_or(narrow(SUPERBLOCK_COPY_BYTES), |bytes| bytes.len());
+        for copy in [0, 1] {
+            let read = Around::alone(&file).read(copy * SUPERBLOCK_COPY_BYTES, length);
+            if !matches!(decode(&read.await?), Decoded::Valid(found, _) if found == sequence) {
+                writer.first = copy;
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// A copy of the present content.

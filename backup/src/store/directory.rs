@@ -1,7 +1,8 @@
 //! A [`Store`] in a directory of this machine.
 //!
 //! Invariants: a file gets its name only after fsync; only the owner may read what is created; what
-//! root creates belongs to the repository's owner, whose later backups must read and delete it.
+//! root creates belongs to the repository's owner, whose later backups must read and delete it; every
+//! read comes from the drive, so no verification trusts the page cache, and none fills it.
 //! Does not: create the directory's parent, so that it never fills a missing mount's place.
 
 #![expect(
@@ -10,7 +11,7 @@
 )]
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{
     DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown, lchown,
 };
@@ -108,10 +109,7 @@ fn read(path: &Path, bytes_max: usize) -> io::Result<Bytes> {
     if !metadata.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
-    let length = usize::try_from(metadata.len()).unwrap_or(usize::MAX);
-    let mut contents = Vec::with_capacity(length.min(bytes_max));
-    (File::open(path)?.take(bytes_max as u64)).read_to_end(&mut contents)?;
-    Ok(contents.into())
+    hedgerow_disk::os::read_uncached(&File::open(path)?, 0, bytes_max)
 }
 
 fn list(folder: &Path) -> io::Result<Vec<Listed>> {
@@ -165,6 +163,34 @@ impl Store for Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The bytes that this thread has had read from drives.
+    fn bytes_from_drives() -> usize {
+        let text = fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+        let mut lines = text.lines();
+        let bytes = lines.find_map(|line| line.strip_prefix("read_bytes: "));
+        bytes.map_or(0, |bytes| bytes.parse().unwrap())
+    }
+
+    #[test]
+    fn every_read_of_a_file_comes_from_the_drive() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tmp/backup");
+        fs::create_dir_all(&root).unwrap();
+        let path = root.join(format!("uncached-{}", std::process::id()));
+        let contents = Vec::from_iter((0..=u8::MAX).cycle().take(100_001));
+        write(&path, &path.with_extension("new"), &contents, None).unwrap();
+        let before = bytes_from_drives();
+        hedgerow_disk::os::read_uncached(&File::open(&path).unwrap(), 0, 1).unwrap();
+        // On tmpfs, for one, the page cache is all there is.
+        let is_on_drive = bytes_from_drives() > before;
+        for _ in 0..2 {
+            let before = bytes_from_drives();
+            assert_eq!(read(&path, 1 << 20).unwrap(), contents);
+            assert!(!is_on_drive || bytes_from_drives() >= before + contents.len());
+        }
+        assert_eq!(read(&path, 10).unwrap(), contents[..10]);
+        fs::remove_file(&path).unwrap();
+    }
 
     #[test]
     fn what_root_writes_belongs_to_the_owner_of_the_repository() {

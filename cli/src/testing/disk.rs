@@ -102,6 +102,11 @@ impl TestDisk {
     }
 }
 
+type Read = fn(&dyn BlockingFile, u64, &mut [u8]) -> Result<(), DiskError>;
+
+const CACHED: Read = |file, offset, buffer| file.read_at(offset, buffer);
+const UNCACHED: Read = |file, offset, buffer| file.read_uncached(offset, buffer);
+
 /// One open file.
 #[derive(Clone)]
 struct TestFile {
@@ -209,9 +214,10 @@ impl TestFile {
         pages.expect("no panic under this lock")
     }
 
-    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+    /// Reads the real file by `from_file`, and puts the unsynced pages over the result.
+    fn read(&self, from_file: Read, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         let pages = self.pages();
-        self.real.read_at(offset, buffer)?;
+        from_file(&*self.real, offset, buffer)?;
         let end = offset + buffer.len() as u64;
         let first = offset / PAGE_BYTES;
         for (number, page) in pages.range(first..end.div_ceil(PAGE_BYTES)) {
@@ -295,7 +301,11 @@ fn size(bytes: u64) -> usize {
 
 impl BlockingFile for TestFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
-        self.read(offset, buffer)
+        self.read(CACHED, offset, buffer)
+    }
+
+    fn read_uncached(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        self.read(UNCACHED, offset, buffer)
     }
 
     fn write_at(&self, offset: u64, data: &[u8]) -> Result<(), DiskError> {
@@ -322,14 +332,33 @@ struct AsyncFile {
     alignment: usize,
 }
 
-impl File for AsyncFile {
-    fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'static, Result<Bytes, DiskError>> {
+impl AsyncFile {
+    fn read(
+        &self,
+        from_file: Read,
+        offset: u64,
+        length: usize,
+    ) -> BoxFuture<'static, Result<Bytes, DiskError>> {
         self.file.run(move |file| {
             let there = file.real.length()?.saturating_sub(offset);
             let mut buffer = vec![0; length.min(size(there))];
-            file.read(offset, &mut buffer)?;
+            file.read(from_file, offset, &mut buffer)?;
             Ok(buffer.into())
         })
+    }
+}
+
+impl File for AsyncFile {
+    fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'static, Result<Bytes, DiskError>> {
+        self.read(CACHED, offset, length)
+    }
+
+    fn read_uncached(
+        &self,
+        offset: u64,
+        length: usize,
+    ) -> BoxFuture<'static, Result<Bytes, DiskError>> {
+        self.read(UNCACHED, offset, length)
     }
 
     fn write_at(
@@ -520,7 +549,7 @@ mod tests {
         file.write(4_000, &[2; 5_000]).unwrap();
         file.write(12_000, &[3; 10]).unwrap();
         let mut seen = vec![0; 12_010];
-        file.read(0, &mut seen).unwrap();
+        file.read(CACHED, 0, &mut seen).unwrap();
         assert_eq!(
             (seen[3_999], seen[4_000], seen[8_999], seen[9_000]),
             (1, 2, 2, 1)
@@ -530,7 +559,7 @@ mod tests {
         drop((file, disk));
         let (_disk, file) = open(&root);
         let mut seen = vec![9; 12_010];
-        file.read(0, &mut seen).unwrap();
+        file.read(CACHED, 0, &mut seen).unwrap();
         assert!(seen[..10_000].iter().all(|byte| *byte == 1));
         assert!(seen[10_000..].iter().all(|byte| *byte == 0));
         std::fs::remove_dir_all(&root).unwrap();

@@ -2,6 +2,7 @@
 //!
 //! Does not: decide anything.
 
+mod control_keys;
 mod disk;
 pub(crate) mod network;
 mod read_cache;

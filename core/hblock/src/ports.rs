@@ -74,6 +74,8 @@ pub enum ControlKey {
     Container(ContainerId),
     /// Of a shard's feed: [`crate::FeedRecord`].
     Feed(GroupId),
+    /// The names of the blobs of write logs that are damaged here.
+    DamagedLogs,
 }
 
 /// One store of this node. A put or delete is durable once its future completes, whether or not it
@@ -210,13 +212,28 @@ pub trait BlobStore: Send + Sync {
     fn scrub_progress(&self) -> hedgerow_protocol::PeriodicScrub {
         hedgerow_protocol::PeriodicScrub::default()
     }
-    /// Reads the copy of a blob from the device, past any copy in the store's memory, and checks it.
+    /// Reads the copy of a blob from the drive, past every cache, and checks it. It is for a copy that a reader
+    /// suspects: if the drive's is sound, later reads return that and not what was cached.
     fn verify(&self, name: BlobName) -> BoxFuture<'static, Result<(), StoreFault>> {
         let read = self.read_blob(name);
         Box::pin(async move {
             let (header, payload) = read.await?;
             verify_blob(&header, &payload).map_err(|_| StoreFault::Damaged)
         })
+    }
+    /// As [`BlobStore::verify`], for a copy that nobody suspects: it stays cached if it is sound.
+    fn scrub_blob(&self, name: BlobName) -> BoxFuture<'static, Result<(), StoreFault>> {
+        self.verify(name)
+    }
+    /// Checks about `bytes` of what the store needs to find its blobs and records at a start, and repairs it.
+    fn scrub_structures(
+        &self,
+        _from: hedgerow_disk::StructureCursor,
+        _bytes: u64,
+    ) -> BoxFuture<'static, Result<hedgerow_disk::StructureReport, StoreFault>> {
+        Box::pin(std::future::ready(Ok(
+            hedgerow_disk::StructureReport::default(),
+        )))
     }
     /// A mark between the puts so far and all later ones.
     fn write_mark(&self) -> u64 {

@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::local::LocalStore;
 
 /// Bytes of one stretch: long enough to be sequential, short enough to yield to clients.
-const STRETCH_BYTES: u64 = 1 << 20;
+pub(crate) const STRETCH_BYTES: u64 = 1 << 20;
 
 /// Pause after a device failed a read; the stretch is read again then.
 const FAULT_PAUSE: Duration = Duration::from_secs(60);

@@ -78,6 +78,16 @@ impl ScrubJob {
         }
     }
 
+    /// So many damaged structures of the store have an outcome.
+    pub(crate) fn settled_structures(&mut self, repaired: u64, unrepaired: u64) {
+        self.progress.repaired += repaired;
+        self.progress.unrepaired += unrepaired;
+    }
+
+    pub(crate) fn repaired(&self) -> u64 {
+        self.progress.repaired
+    }
+
     pub(crate) fn finish(&mut self) {
         assert!(self.repairing.is_empty(), "every repair has an outcome");
         self.progress.finished = true;

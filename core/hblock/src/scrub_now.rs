@@ -1,4 +1,5 @@
-//! An operator's scrub: one pass over a store at the background rate, and the repairs that follow.
+//! An operator's scrub: one pass over a store's structures and blobs at the background rate, and the repairs
+//! that follow.
 //!
 //! Invariants: a pass checks every blob that was stored before it began and is still there, and no
 //! later one, so it ends under any load; a copy counts as repaired only after it was read back.
@@ -8,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
+use hedgerow_disk::StructureCursor;
 use hedgerow_env::{BlobName, Knob, event};
 use hedgerow_protocol::{FETCH_NAMES_MAX, ScrubAction, ScrubProgress};
 use tokio::sync::Notify;
@@ -17,6 +19,7 @@ use crate::context::Context;
 use crate::fetch::{READS_IN_FLIGHT, first_step};
 use crate::local::LocalStore;
 use crate::ports::StoreFault;
+use crate::scrub::STRETCH_BYTES;
 use crate::scrub_job::ScrubJob;
 
 /// Names listed at a time.
@@ -101,6 +104,8 @@ impl Scrubber {
         }
         self.queue_repairs(&lost);
         self.update(pass, |job| job.found(lost))?;
+        // Structures first: their repair moves blobs, and marks the damaged ones that it meets.
+        let mut unrepaired = self.check_structures(pass).await?;
         let mut after = None;
         loop {
             let Ok(listed) = store.list(after, Knob::NamesPage.of(PAGE_NAMES)).await else {
@@ -126,7 +131,41 @@ impl Scrubber {
             self.context.env.sleep(PAGE_PAUSE).await;
         }
         self.await_repairs(pass).await?;
-        self.update(pass, ScrubJob::finish)
+        if unrepaired > 0 {
+            // A segment cannot be replaced before its damaged blobs are repaired.
+            let before = self.update(pass, |job| job.repaired())?;
+            let still_unrepaired = self.check_structures(pass).await?;
+            self.update(pass, |job| {
+                let counted = still_unrepaired + job.repaired() - before;
+                job.settled_structures(unrepaired.saturating_sub(counted), 0);
+            })?;
+            unrepaired = still_unrepaired;
+        }
+        self.update(pass, |job| {
+            job.settled_structures(0, unrepaired);
+            job.finish();
+        })
+    }
+
+    /// Has the store check and repair its own structures. Counts the repaired ones, and returns the number of the others.
+    async fn check_structures(&self, pass: u64) -> Result<u64, Interrupted> {
+        let (store, background) = (self.local.store(), &self.context.background);
+        let (mut next, mut unrepaired) = (Some(StructureCursor::default()), 0);
+        // How much a stretch reads is known only afterwards, so each step pays for the one before.
+        let mut read_bytes = 0;
+        while let Some(from) = next {
+            let step = background.step(Direction::Local, read_bytes, false).await;
+            let checked = store.scrub_structures(from, STRETCH_BYTES).await;
+            drop(step);
+            let report = checked.map_err(|fault| {
+                self.local.refusal(fault);
+                Interrupted
+            })?;
+            self.update(pass, |job| job.settled_structures(report.repaired, 0))?;
+            unrepaired += report.unrepaired;
+            (next, read_bytes) = (report.next, report.bytes);
+        }
+        Ok(unrepaired)
     }
 
     /// One step of background work.
@@ -151,7 +190,7 @@ impl Scrubber {
     }
 
     async fn is_damaged(&self, name: BlobName) -> bool {
-        match self.local.store().verify(name).await {
+        match self.local.store().scrub_blob(name).await {
             Ok(()) | Err(StoreFault::Missing) => false,
             Err(fault) => {
                 // Notes a store that has stopped. A copy that was not read is never taken as sound.

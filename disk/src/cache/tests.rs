@@ -281,6 +281,13 @@ impl File for Hanging<Arc<dyn File>> {
         }
     }
 
+    fn read_uncached(&self, offset: u64, length: usize) -> Call<Bytes> {
+        match self.1.load(SeqCst) {
+            true => Box::pin(std::future::pending()),
+            false => self.0.read_uncached(offset, length),
+        }
+    }
+
     fn write_at(&self, offset: u64, parts: Vec<Bytes>) -> Call<()> {
         match self.1.load(SeqCst) {
             true => Box::pin(std::future::pending()),

@@ -103,6 +103,20 @@ impl Extents {
         Ok((self.record(run), following))
     }
 
+    /// Writes the footer of segment `number`, if that is the open one. Returns whether it was.
+    pub(super) async fn finish_if_open(&self, number: u64) -> Result<bool, DiskError> {
+        let mut turn = self.turn().await;
+        if let Some(failure) = turn.as_ref() {
+            return Err(failure.clone());
+        }
+        if self.state().open.as_ref().map(|open| open.number) != Some(number) {
+            return Ok(false);
+        }
+        let finished = self.finish_open().await;
+        finished.map_err(|error| remember(&mut turn, error))?;
+        Ok(true)
+    }
+
     async fn write_run(&self, batch: &[Outgoing], sync: bool) -> Result<Run, DiskError> {
         let number = self.open_segment(batch[0].meta.entry_bytes()).await?;
         self.write(self.lay_out(number, batch), sync).await

@@ -19,6 +19,8 @@ use super::format::DeadMap;
 use super::trims::Trims;
 use crate::codec::{Reader, Writer, narrow, wide, word};
 use crate::descriptors;
+use crate::structures::Checked;
+use crate::uncached_file::UncachedFile;
 
 /// A pool with fewer segments keeps no log: it opens in a moment anyway.
 const SEGMENTS_MIN: usize = 256;
@@ -121,7 +123,7 @@ async fn read(file: &dyn File, store: StoreId, session: u64) -> Option<(Logged, 
 }
 
 impl Extents {
-    fn dead_log_path(&self) -> String {
+    pub(crate) fn dead_log_path(&self) -> String {
         format!("{}.dead-log", self.directory)
     }
 
@@ -144,6 +146,21 @@ impl Extents {
         self.state().logged = Some(maps);
         let frame = encode(self.store, session, unsure.into_iter().map(|it| (it, None)));
         self.append_frame(&mut log, frame).await
+    }
+
+    /// Checks on the drive that the next start could use the log, if there is one.
+    pub(crate) async fn check_dead_log(&self) -> Checked<()> {
+        let log = self.dead_log.lock().await;
+        let Some(file) = log.file.clone().map(UncachedFile) else {
+            return Checked::whole(0, true);
+        };
+        let is_sound = read(&file, self.store, log.session).await.is_some();
+        Checked::whole(log.end, is_sound)
+    }
+
+    /// Has the next round write the log anew.
+    pub(crate) async fn mark_dead_log_damaged(&self) {
+        self.dead_log.lock().await.end_max = 0;
     }
 
     /// The dead map of a segment that is being opened, if the log has it.

@@ -13,6 +13,7 @@
 //! Layout: `docs/format/extent.md`.
 
 mod append;
+mod check;
 mod dead_log;
 pub(crate) mod format;
 mod indexed;
@@ -34,8 +35,8 @@ use futures_util::{StreamExt as _, stream};
 use hedgerow_env::{DiskError, Env, File, OpenMode, Phase, StoreId};
 
 use self::format::{
-    BATCH_ALIGNMENT, DATA_AT, TRAILER_BYTES, encode_dead, encode_footer, encode_meta,
-    encode_segment_header, footer_checksum, segment_path,
+    BATCH_ALIGNMENT, DATA_AT, TRAILER_BYTES, encode_dead, encode_footer, encode_segment_header,
+    footer_checksum, segment_path,
 };
 pub(crate) use self::format::{
     CHUNK_BYTES, DEAD_SLOT_AT, Found, Meta, Place, chunk_sums, chunk_sums_of_grains, chunks_match,
@@ -513,21 +514,6 @@ impl Extents {
     pub(crate) fn payload_place(&self, place: Place, meta: &Meta) -> (String, u64) {
         let path = segment_path(&self.directory, place.segment);
         (path, place.offset + wide(meta.encoded_bytes()))
-    }
-
-    /// Verifies everything stored for the entry at `place`.
-    pub(crate) async fn verify(&self, place: Place, meta: &Meta) -> Result<(), FetchError> {
-        let _pin = self.pin(place.segment)?;
-        let file = self.file(place.segment).await?;
-        let stored = file.read_at(place.offset, meta.encoded_bytes()).await?;
-        if stored != encode_meta(self.store, place, meta) {
-            return Err(FetchError::Damaged);
-        }
-        let payload_at = place.offset + wide(meta.encoded_bytes());
-        let length = narrow(u64::from(meta.payload_bytes));
-        read_chunks(&*file, payload_at, meta, 0, length)
-            .await
-            .map(drop)
     }
 
     /// Up to `limit` finished segments of which `percent` is dead, but for those that are `kept`: the emptiest

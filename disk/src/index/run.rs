@@ -20,6 +20,7 @@ use crate::blocking_file::{self, Io};
 use crate::codec::{narrow, wide};
 use crate::descriptors;
 use crate::extent::Summary;
+use crate::uncached_file::UncachedFile;
 
 /// A device may fail a read, or read wrong, what it holds well.
 const READ_ATTEMPTS: usize = 4;
@@ -75,6 +76,24 @@ impl Run {
             }
         }
         Ok(None)
+    }
+
+    /// The same run, with asynchronous reads that bypass the page cache.
+    pub(super) fn uncached(&self) -> Self {
+        Self {
+            path: self.path.clone(),
+            root: self.root.clone(),
+            env: self.env.clone(),
+            file: Arc::new(UncachedFile(Arc::clone(&self.file))),
+            is_damaged: AtomicBool::new(false),
+            ..*self
+        }
+    }
+
+    /// Whether its file has a tail with which it could be opened.
+    pub(super) async fn has_tail(&self, store: StoreId) -> bool {
+        let tail = read_tail(&*self.file, store, self.file_bytes).await;
+        tail.is_some()
     }
 
     pub(super) fn is_damaged(&self) -> bool {

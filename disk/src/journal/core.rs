@@ -6,6 +6,8 @@
 //! accepted for which no segment file exists.
 //! Does not: touch files or wait; `driver` performs the [`Action`]s and reports back.
 
+mod evacuate;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -257,13 +257,17 @@ impl DecodedFrame {
 /// Where a frame ends by its own word, if `bytes` begin like one that lies at `position`. Nothing is verified: the checksum
 /// of a header takes parts of the whole frame.
 pub(super) fn claimed_end(bytes: &[u8], position: u64, alignment: u32) -> Option<u64> {
+    Some(position + claimed_bytes(bytes, position, alignment)?.min(wide(bytes.len())))
+}
+
+/// The length of that frame, which may exceed `bytes`.
+pub(super) fn claimed_bytes(bytes: &[u8], position: u64, alignment: u32) -> Option<u64> {
     let field = |at| bytes.get(at..).map(Reader);
     if field(0)?.u32()? != MAGIC || field(FRAME_POSITION_AT)?.u64()? != position {
         return None;
     }
     let length = wide(FRAME_HEADER_BYTES) + u64::from(field(FRAME_BODY_BYTES_AT)?.u32()?);
-    let length = length.next_multiple_of(u64::from(alignment));
-    Some(position + length.min(wide(bytes.len())))
+    Some(length.next_multiple_of(u64::from(alignment)))
 }
 
 /// Decodes the frame at `offset` of a segment's bytes, which lies at `position` of the journal.

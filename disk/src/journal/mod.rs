@@ -10,6 +10,7 @@
 //! Does not: know what records mean, or release any by itself: owners do.
 //! Layout and recovery rules: `docs/format/journal.md`.
 
+mod check;
 mod core;
 mod driver;
 mod format;
@@ -32,6 +33,7 @@ use hedgerow_env::{
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 
+pub(crate) use check::FrameCursor;
 pub use driver::SILENCE_TIMEOUT;
 pub(crate) use format::is_segment_name;
 pub(crate) use open::{JournalOpenError, JournalRecovery, Opening};
@@ -47,6 +49,7 @@ use self::core::Core;
 use crate::codec::wide;
 use crate::read_around::Around;
 use crate::superblock::JournalGeometry;
+use crate::uncached_file::UncachedFile;
 
 /// How much of each record's header is kept a second time, in the frame after the record's own.
 pub const HEADER_COPY_BYTES: usize = 128;
@@ -346,15 +349,34 @@ impl Journal {
             let in_memory = self.shared.core().in_memory(position);
             match in_memory {
                 Some(record) => Ok(Record::clone(&record)),
-                None => self.read_from_device(position).await,
+                None => self.read_stored(position, |file| file).await,
             }
         })
     }
 
-    /// As [`Journal::read`], of a durable record, ignoring any copy in memory.
-    pub(crate) async fn read_from_device(
+    /// As [`Journal::read`], of a durable record, ignoring any copy in memory or in the page cache.
+    ///
+    /// # Errors
+    /// See [`JournalReadError`].
+    pub async fn read_from_device(&self, position: Position) -> Result<Record, JournalReadError> {
+        let uncached = |file| Arc::new(UncachedFile(file)) as Arc<dyn File>;
+        self.read_stored(position, uncached).await
+    }
+
+    /// Drops a live record from the page cache.
+    pub(crate) async fn evict(&self, position: Position) {
+        let live = self.shared.core().live(position);
+        let (segment, offset) = format::locate(position.0, self.shared.config.segment_bytes);
+        if let Some((live, file)) = live.zip(self.shared.file(segment)) {
+            file.evict(offset, live.length).await;
+        }
+    }
+
+    /// Reads a durable record from its segment's file, as `through` wraps that.
+    async fn read_stored(
         &self,
         position: Position,
+        through: fn(Arc<dyn File>) -> Arc<dyn File>,
     ) -> Result<Record, JournalReadError> {
         let live = self.shared.core().live(position);
         let live = live.ok_or(JournalReadError::Missing(position))?;
@@ -362,6 +384,7 @@ impl Journal {
         let file = self
             .shared
             .file(segment)
+            .map(through)
             .ok_or(JournalReadError::Missing(position))?;
         let bytes = Around::alone(&*file).read(offset, live.length).await?;
         if let Some((record, _)) = format::decode_record(self.shared.store, position, &bytes)

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::OsOptions;
 use super::buffers::{Buffers, IdleBudget};
 use super::file_systems;
 use super::locks;
@@ -24,16 +25,18 @@ pub(super) struct Devices {
     /// The root's lock file.
     lock: Arc<std::fs::File>,
     io_uring: bool,
+    direct_io: bool,
     budget: Arc<IdleBudget>,
     known: Mutex<BTreeMap<(String, u64), Arc<Device>>>,
 }
 
 impl Devices {
-    pub(super) fn new(lock: std::fs::File, io_uring: bool, buffer_bytes: u64) -> Self {
+    pub(super) fn new(lock: std::fs::File, io_uring: bool, options: OsOptions) -> Self {
         Self {
             lock: Arc::new(lock),
             io_uring,
-            budget: Arc::new(IdleBudget::new(buffer_bytes)),
+            direct_io: options.direct_io,
+            budget: Arc::new(IdleBudget::new(options.buffer_bytes)),
             known: Mutex::default(),
         }
     }
@@ -50,6 +53,7 @@ impl Devices {
         let device = Arc::new(Device {
             buffers: Buffers::new(Arc::clone(&self.budget)),
             writes_never_wait: self.io_uring && file_systems::submits_without_waiting(file, key.1),
+            direct_io: self.direct_io,
             ring: self.io_uring.then(Mutex::default),
             lock: Arc::clone(&self.lock),
         });
@@ -97,6 +101,8 @@ pub(super) struct Device {
     pub(super) buffers: Arc<Buffers>,
     /// See [`file_systems::submits_without_waiting`].
     pub(super) writes_never_wait: bool,
+    /// See [`OsOptions::direct_io`].
+    pub(super) direct_io: bool,
     /// `None` without io_uring.
     ring: Option<Mutex<Slot>>,
     /// Keeps the root locked until the last file is closed.

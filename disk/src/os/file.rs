@@ -18,7 +18,7 @@ use super::calls::{self, Durability};
 use super::device::Device;
 use super::request::{COPY_IN_PLACE_BYTES_MAX, Request, Work};
 use super::ring::Outcome;
-use super::{blocking, failure, shutting_down};
+use super::{blocking, failure, shutting_down, uncached};
 use crate::codec::wide;
 use crate::thread_shares::Share;
 
@@ -108,6 +108,13 @@ impl Handle {
         if read.is_err_and(|error| calls::is_unsupported(&error)) {
             self.reads_in_place.store(false, Ordering::Relaxed);
         }
+    }
+
+    /// It blocks.
+    fn read_uncached(&self, offset: u64, length: usize) -> io::Result<Bytes> {
+        check_range(offset, length)?;
+        let (buffers, direct_io) = (&self.device.buffers, self.device.direct_io);
+        uncached::read(&self.file, buffers, direct_io, offset, length)
     }
 
     async fn write(
@@ -202,12 +209,12 @@ impl OsFile {
     fn run<T, J>(&self, operation: &'static str, job: J) -> BoxFuture<'static, Result<T, DiskError>>
     where
         T: Send + 'static,
-        J: FnOnce(&std::fs::File) -> io::Result<T> + Send + 'static,
+        J: FnOnce(&Handle) -> io::Result<T> + Send + 'static,
     {
         let handle = Arc::clone(&self.0);
         Box::pin(async move {
             let (path, share) = (handle.path.clone(), handle.share.clone());
-            blocking(share, path, operation, move || job(&handle.file)).await
+            blocking(share, path, operation, move || job(&handle)).await
         })
     }
 
@@ -232,6 +239,21 @@ impl File for OsFile {
             let read = handle.read(offset, length).await;
             read.map_err(handle.fail("read"))
         })
+    }
+
+    fn read_uncached(
+        &self,
+        offset: u64,
+        length: usize,
+    ) -> BoxFuture<'static, Result<Bytes, DiskError>> {
+        self.run("read", move |handle| handle.read_uncached(offset, length))
+    }
+
+    fn evict(&self, offset: u64, length: usize) -> BoxFuture<'static, ()> {
+        let evicting = self.run("evict", move |handle| {
+            check_range(offset, length).map(|()| uncached::evict(&handle.file, offset, length))
+        });
+        Box::pin(async move { drop(evicting.await) })
     }
 
     fn write_at(
@@ -259,11 +281,11 @@ impl File for OsFile {
     }
 
     fn resize(&self, length: u64) -> BoxFuture<'static, Result<(), DiskError>> {
-        self.run("resize", move |file| calls::resize(file, length))
+        self.run("resize", move |handle| calls::resize(&handle.file, length))
     }
 
     fn length(&self) -> BoxFuture<'static, Result<u64, DiskError>> {
-        self.run("length", |file| Ok(file.metadata()?.len()))
+        self.run("length", |handle| Ok(handle.file.metadata()?.len()))
     }
 }
 
@@ -273,6 +295,12 @@ impl BlockingFile for OsFile {
             .file
             .read_exact_at(buffer, offset)
             .map_err(self.0.fail("read"))
+    }
+
+    fn read_uncached(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        let bytes = self.0.read_uncached(offset, buffer.len());
+        let filled = bytes.and_then(|bytes| io::Read::read_exact(&mut &bytes[..], buffer));
+        filled.map_err(self.0.fail("read"))
     }
 
     fn write_at(&self, offset: u64, data: &[u8]) -> Result<(), DiskError> {

@@ -1,5 +1,7 @@
 //! The disk of the test world.
 
+mod page_cache;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::pin::Pin;
@@ -21,6 +23,8 @@ struct Node {
     durable: Vec<u8>,
     current: Vec<u8>,
     unsynced: Vec<Change>,
+    /// Offsets at which the drive has the inverse of `current`, which is the page cache.
+    differing: BTreeSet<usize>,
 }
 
 enum Change {
@@ -56,6 +60,7 @@ struct State {
     misreads: Vec<Misread>,
     /// Files and pages that cannot be read until they are written.
     lost: BTreeSet<(u64, usize)>,
+    evictions: u64,
 }
 
 /// A byte that reads wrong a few times, and is as it was.
@@ -92,6 +97,7 @@ impl FaultDisk {
             held: Vec::new(),
             misreads: Vec::new(),
             lost: BTreeSet::new(),
+            evictions: 0,
         })))
     }
 
@@ -140,6 +146,7 @@ impl FaultDisk {
                 }
             }
             node.current = node.durable.clone();
+            node.differing.clear();
         }
         if state.random.chance(1, 2) {
             state.durable_names = state.names.clone();
@@ -506,6 +513,7 @@ fn write(
     let is_written = |(of, page): &(u64, usize)| *of == node && pages.contains(page);
     state.lost.retain(|lost| !is_written(lost));
     let node = state.nodes.get_mut(&node).expect("open files have nodes");
+    node.write_back(offset, data.len());
     apply_write(&mut node.current, offset, data);
     node.unsynced.push(Change::Write(offset, data.to_vec()));
     Ok(())
@@ -520,6 +528,7 @@ fn resize(state: &mut State, node: u64, path: &str, length: u64) -> Result<(), D
     }
     let node = state.nodes.get_mut(&node).expect("open files have nodes");
     node.current.resize(narrow(length), 0);
+    node.differing.retain(|at| *at < narrow(length));
     node.unsynced.push(Change::Resize(narrow(length)));
     Ok(())
 }
@@ -562,6 +571,25 @@ impl File for FaultFile {
             }
             Ok(misread(state, node, offset, bytes))
         })
+    }
+
+    fn read_uncached(
+        &self,
+        offset: u64,
+        length: usize,
+    ) -> BoxFuture<'static, Result<Bytes, DiskError>> {
+        let (disk, node) = (self.disk.clone(), self.node);
+        let read = File::read_at(self, offset, length);
+        Box::pin(async move {
+            let mut bytes = Vec::from(read.await?);
+            disk.show_drive(node, offset, &mut bytes);
+            Ok(bytes.into())
+        })
+    }
+
+    fn evict(&self, offset: u64, length: usize) -> BoxFuture<'static, ()> {
+        let (disk, node) = (self.disk.clone(), self.node);
+        Box::pin(async move { disk.evict(node, offset, length) })
     }
 
     fn write_at(
@@ -667,6 +695,12 @@ impl BlockingFile for FaultFile {
             return Err(failed("past the end"));
         }
         buffer.copy_from_slice(&bytes);
+        Ok(())
+    }
+
+    fn read_uncached(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        BlockingFile::read_at(self, offset, buffer)?;
+        self.disk.show_drive(self.node, offset, buffer);
         Ok(())
     }
 

@@ -201,6 +201,14 @@ impl File for Description {
         self.file.read_at(offset, length)
     }
 
+    fn read_uncached(&self, offset: u64, length: usize) -> Answer<Bytes> {
+        self.file.read_uncached(offset, length)
+    }
+
+    fn evict(&self, offset: u64, length: usize) -> BoxFuture<'static, ()> {
+        self.file.evict(offset, length)
+    }
+
     fn write_at(&self, offset: u64, parts: Vec<Bytes>) -> Answer<()> {
         let mut state = self.disk.state();
         if !std::mem::take(&mut state.fail_next_write) {

@@ -73,6 +73,7 @@ const SEAMS: &[&str] = &[
     "disk/src/os/file_systems.rs",
     "disk/src/os/locks.rs",
     "disk/src/os/ring.rs",
+    "disk/src/os/uncached.rs",
     "disk/src/thread_shares.rs",
     "net/src/tcp.rs",
     "net/src/tcp/addresses.rs",

@@ -18,23 +18,18 @@ use hedgerow_disk::journal::{
     AppendError, CLOSED, Class, CopyForward, Journal, Position, Receipt, Record, RecoveredRecord,
     Stopped, StreamTag,
 };
-use hedgerow_disk::{ReadError, Recovery, Store, StoreError, WriteClass};
-use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{
-    AbortOnDrop, BlobName, BoxFuture, ContainerId, ContainerIndex, DiskError, Env, FamilyId,
-    GroupId, StoreId, VirtualDiskId,
+use hedgerow_disk::{
+    ReadError, Recovery, Store, StoreError, StructureCursor, StructureReport, WriteClass,
 };
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{AbortOnDrop, BlobName, BoxFuture, DiskError, Env, StoreId};
 use hedgerow_protocol::{BlobGrains, BlobHeader, GrainMask, UnitRecord, decode, encode};
 
 use super::ReadCache;
+use super::control_keys::{decode_key, encode_key};
 use crate::member::ContainerRecord;
 use crate::ports::{BlobStore, ControlKey, ScrubStretch, StoreFault, StoreUsage};
 use crate::pull::FeedRecord;
-
-/// Journal kind of a container's record.
-const KIND_CONTAINER: u8 = 1;
-/// Journal kind of a feed's record.
-const KIND_FEED: u8 = 2;
 
 /// How long a blob waits for the flush to make room in the journal before it is *busy*: a client
 /// that writes faster than the disks is slowed down, not sent away with all of its bytes.
@@ -85,6 +80,7 @@ impl DiskStore {
         for (key, former) in BTreeMap::from_iter(stream.iter().filter_map(keyed)) {
             let payload = match key {
                 ControlKey::Feed(group) => encode(&FeedRecord { group, handled: 0 }),
+                ControlKey::DamagedLogs => continue,
                 ControlKey::Container(container) => encode(&ContainerRecord {
                     container,
                     ..ContainerRecord::default()
@@ -550,6 +546,20 @@ impl BlobStore for DiskStore {
         Box::pin(async move { store.verify_blob(name).await.map_err(read_fault) })
     }
 
+    fn scrub_blob(&self, name: BlobName) -> BoxFuture<'static, Result<(), StoreFault>> {
+        let store = self.shared.store.clone();
+        Box::pin(async move { store.scrub_blob(name).await.map_err(read_fault) })
+    }
+
+    fn scrub_structures(
+        &self,
+        from: StructureCursor,
+        bytes: u64,
+    ) -> BoxFuture<'static, Result<StructureReport, StoreFault>> {
+        let store = self.shared.store.clone();
+        Box::pin(async move { store.scrub_structures(from, bytes).await.map_err(fault) })
+    }
+
     fn write_mark(&self) -> u64 {
         self.shared.journal().end().0
     }
@@ -722,72 +732,5 @@ fn read_fault(error: ReadError) -> StoreFault {
         ReadError::Damaged(_) | ReadError::OutOfRange { .. } | ReadError::Device(_) => {
             StoreFault::Damaged
         }
-    }
-}
-
-/// Journal kind and header of a record: the key, in fixed widths.
-fn encode_key(key: ControlKey) -> (u8, Bytes) {
-    let mut bytes = Vec::with_capacity(20);
-    match key {
-        ControlKey::Container(container) => {
-            bytes.extend_from_slice(&container.family.0.to_le_bytes());
-            bytes.extend_from_slice(&container.disk.0.to_le_bytes());
-            bytes.extend_from_slice(&container.index.0.to_le_bytes());
-            (KIND_CONTAINER, Bytes::from(bytes))
-        }
-        ControlKey::Feed(group) => {
-            bytes.extend_from_slice(&group.0.to_le_bytes());
-            (KIND_FEED, Bytes::from(bytes))
-        }
-    }
-}
-
-fn decode_key(kind: u8, header: &[u8]) -> Option<ControlKey> {
-    match kind {
-        KIND_CONTAINER => {
-            let (family, rest) = header.split_first_chunk::<8>()?;
-            let (disk, rest) = rest.split_first_chunk::<8>()?;
-            let index = <[u8; 4]>::try_from(rest).ok()?;
-            Some(ControlKey::Container(ContainerId {
-                family: FamilyId(u64::from_le_bytes(*family)),
-                disk: VirtualDiskId(u64::from_le_bytes(*disk)),
-                index: ContainerIndex(u32::from_le_bytes(index)),
-            }))
-        }
-        KIND_FEED => {
-            let group = <[u8; 4]>::try_from(header).ok()?;
-            Some(ControlKey::Feed(GroupId(u32::from_le_bytes(group))))
-        }
-        _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_of_control_records_have_fixed_bytes() {
-        let container = ControlKey::Container(ContainerId {
-            family: FamilyId(0x0102),
-            disk: VirtualDiskId(0x0304),
-            index: ContainerIndex(0x0506),
-        });
-        let feed = ControlKey::Feed(GroupId(7));
-        let golden = [
-            (
-                container,
-                1,
-                &[2, 1, 0, 0, 0, 0, 0, 0, 4, 3, 0, 0, 0, 0, 0, 0, 6, 5, 0, 0][..],
-            ),
-            (feed, 2, &[7, 0, 0, 0][..]),
-        ];
-        for (key, kind, bytes) in golden {
-            assert_eq!(encode_key(key), (kind, Bytes::from_static(bytes)));
-            assert_eq!(decode_key(kind, bytes), Some(key));
-        }
-        assert_eq!(decode_key(1, &[0; 19]), None, "too short");
-        assert_eq!(decode_key(1, &[0; 21]), None, "too long");
-        assert_eq!(decode_key(9, &[0; 4]), None, "of a newer build");
     }
 }

@@ -291,6 +291,50 @@ fn an_unverified_read_returns_its_units_from_the_journal_and_from_an_extent() {
 }
 
 #[test]
+fn a_scrub_rewrites_a_control_record_that_has_rotted_beneath_the_page_cache() {
+    const PLACEMENT: &[u8] = b"the only record of this container";
+    let (world, key) = (World::new(5), ControlKey::Container(container()));
+    let (env, disk) = (world.env(), world.disk().clone());
+    world.run(async move {
+        let store = Arc::new(open(&env).await);
+        let members = MembersHandle(env.clone(), Arc::<FakeNetwork>::default());
+        let shards = ShardHandle(env.clone(), Arc::<FakeShard>::default());
+        let stores: Vec<Arc<dyn BlobStore>> = vec![Arc::clone(&store) as _];
+        let (members, shards, config) =
+            (Arc::new(members), Arc::new(shards), HBlockConfig::default());
+        let hblock = HBlock::with_ports(env.clone(), stores, members, shards, config).await;
+        let hblock = hblock.unwrap();
+        store.put_record(key, PLACEMENT.into()).await.unwrap();
+        let path = disk.paths("pool/journal/").remove(0);
+        let content = disk.content(&path);
+        let at = content
+            .windows(PLACEMENT.len())
+            .position(|it| it == PLACEMENT);
+        disk.rot_beneath_cache(&path, at.unwrap() as u64, 1);
+
+        let action = hedgerow_protocol::ScrubAction::Start { nonce: 1 };
+        let progress = || hblock.scrub(store.id(), action).unwrap();
+        while !progress().finished {
+            env.sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!((progress().damaged, progress().repaired), (1, 1));
+    });
+    world.power_cut();
+    let env = world.env();
+    world.run(async move {
+        let store = open(&env).await;
+        assert!(!store.has_lost_records());
+        assert!(
+            store
+                .records()
+                .await
+                .unwrap()
+                .contains(&(key, PLACEMENT.into()))
+        );
+    });
+}
+
+#[test]
 fn a_failed_sync_stops_the_store_and_the_node_with_it() {
     let world = World::new(3);
     let (env, shard) = (world.env(), Arc::<FakeShard>::default());
