@@ -6,7 +6,8 @@
 //! runs differ, `timeline` shows one, `story` explains its failure; `from_test` takes tests of real
 //! processes over, `target` runs them as they are; `coverage` shows which faults struck during what;
 //! `measures` times rebuilds and stalls; `disaster` destroys nodes for good, and recovers the
-//! cluster; `mirror` runs two clusters; `sent` records which requests a run sends.
+//! cluster; `mirror` runs two clusters; `rot` corrupts drives beneath their page caches;
+//! `sent` records which requests a run sends.
 //! Invariant: the same plan gives the same trace.
 
 // Whether a client's future is `Send` depends on a node's whole path of an admin request.
@@ -26,6 +27,7 @@ pub mod from_test;
 pub mod measures;
 pub mod mirror;
 pub mod oracles;
+pub mod rot;
 pub mod scenario;
 pub mod sent;
 pub mod shrink;

@@ -44,7 +44,7 @@ pub(crate) fn is_bucket(disk: &DiskRecord) -> bool {
     disk.size_bytes == BUCKET_ADDRESS_BYTES
 }
 
-pub(super) fn container(disk: &DiskRecord, index: u32) -> ContainerId {
+pub(crate) fn container(disk: &DiskRecord, index: u32) -> ContainerId {
     ContainerId {
         family: disk.family,
         disk: disk.disk,
@@ -247,7 +247,7 @@ impl Named {
 
 /// Asks the shard of `container` through any node that knows it, and again for a while: what a node
 /// knows of the table may be a second old, and a shard may have moved by a split.
-pub(super) async fn ask(
+pub(crate) async fn ask(
     cluster: &Cluster,
     container: ContainerId,
     request: ShardRequest,

@@ -201,11 +201,11 @@ impl Disk for Faulty<Arc<dyn Disk>> {
     }
 }
 
-impl File for Faulty<Arc<dyn File>> {
-    fn read_at(&self, offset: u64, length: usize) -> Call<Bytes> {
+impl Faulty<Arc<dyn File>> {
+    fn read(&self, offset: u64, read_at: impl Fn(u64) -> Call<Bytes>) -> Call<Bytes> {
         let is_misdirected = self.faults.strikes(Fault::MisdirectedRead);
         let offset = if is_misdirected { 0 } else { offset };
-        let reading = self.faults.call(|| self.inner.read_at(offset, length));
+        let reading = self.faults.call(|| read_at(offset));
         let faults = Arc::clone(&self.faults);
         Box::pin(async move {
             let bytes = reading.await?;
@@ -217,6 +217,20 @@ impl File for Faulty<Arc<dyn File>> {
             flipped[at] ^= 1 << faults.below(8);
             Ok(flipped.into())
         })
+    }
+}
+
+impl File for Faulty<Arc<dyn File>> {
+    fn read_at(&self, offset: u64, length: usize) -> Call<Bytes> {
+        self.read(offset, |offset| self.inner.read_at(offset, length))
+    }
+
+    fn read_uncached(&self, offset: u64, length: usize) -> Call<Bytes> {
+        self.read(offset, |offset| self.inner.read_uncached(offset, length))
+    }
+
+    fn evict(&self, offset: u64, length: usize) -> BoxFuture<'static, ()> {
+        self.inner.evict(offset, length)
     }
 
     fn write_at(&self, offset: u64, parts: Vec<Bytes>) -> Call<()> {

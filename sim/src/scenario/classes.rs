@@ -150,6 +150,8 @@ classes! {
     Mirror = "mirror",
     /// Hosts give up hundreds of writes, and successors use other nodes. Most other workloads are left out unless asked for.
     LateWrites = "late-writes",
+    /// Drives rot beneath their page caches, an operator scrubs, and nodes are lost. It takes the place of the usual workloads.
+    Rot = "rot",
 }
 
 impl Class {
@@ -253,6 +255,7 @@ impl Class {
                 | Self::Imports
                 | Self::Mirror
                 | Self::LateWrites
+                | Self::Rot
         )
     }
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::disaster::Disaster;
 use crate::mirror::Mirroring;
+use crate::rot::Rotting;
 use crate::world::{DiskIndex, LatencyMatrix, NodeIndex, TimedFault};
 
 use super::additions::{self, Addition};
@@ -44,6 +45,8 @@ use super::{
 const INCIDENT_DRAWS_MAX: u64 = 8;
 /// Of so many seeds, one has the class `recover`, and one asks for `incidents`.
 const EXCLUSIVE_ONE_IN: u64 = 16;
+/// Of so many seeds, one has the class `rot`. It displaces none of the first 20, which CI needs for other classes.
+const ROT_ONE_IN: u64 = 32;
 /// The longest pauses of clients. Few seeds are in a hurry: such a one costs as much as three others and finds
 /// what two of them find.
 const PAUSES_MS: [u64; 6] = [10, 50, 50, 100, 100, 200];
@@ -270,6 +273,9 @@ pub struct Plan {
     /// The nodes are two clusters. This takes the place of the usual workloads, faults and phases.
     #[serde(default)]
     pub mirror: Option<Mirroring>,
+    /// Drives rot beneath their page caches. This takes the place of the usual workloads, faults and phases.
+    #[serde(default)]
+    pub rot: Option<Rotting>,
 }
 
 /// The fewest copies whose write quorum is that of `copies`.
@@ -349,6 +355,7 @@ impl Plan {
             disaster: None,
             erasure: Vec::new(),
             mirror: None,
+            rot: None,
         }
     }
 
@@ -485,6 +492,7 @@ impl Plan {
         let wanted = match (wanted, seed % EXCLUSIVE_ONE_IN) {
             ([], 1) => &[Class::Incidents],
             ([], 13) => &[Class::Recover],
+            ([], _) if seed % ROT_ONE_IN == 21 => &[Class::Rot],
             _ => wanted,
         };
         let mut plan = Self::draw_usual(seed, wanted);
@@ -494,6 +502,9 @@ impl Plan {
                 plan = Self::draw_usual(seed ^ (attempt << 48), wanted);
                 plan.seed = seed;
             }
+        }
+        if wanted.contains(&Class::Rot) {
+            return Rotting::draw(&mut stream(seed, 391)).plan(&plan);
         }
         if wanted.contains(&Class::Mirror) {
             return Mirroring::draw(&mut stream(seed, 331)).plan(&plan);

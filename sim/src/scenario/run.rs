@@ -297,6 +297,10 @@ async fn live(world: &World, script: &Script, journal: &Journal) -> Told {
         let verdict = disaster.strike(world, plan).await.map(drop);
         return Told::new(world, verdict, None);
     }
+    if let Some(rot) = plan.rot {
+        journal.begins(world, "rot");
+        return Told::new(world, Box::pin(rot.run(world, plan)).await, None);
+    }
     if let Some(mirror) = &plan.mirror {
         let stages = Arc::clone(&journal.stages);
         return Told::new(world, mirror.run(world, plan, stages).await, None);

@@ -116,6 +116,9 @@ fn check_what_comes_last(plan: &Plan) -> Result<(), TapeError> {
     if let Some(problem) = plan.disaster.and_then(|it| it.problem(plan)) {
         return Err(TapeError::field("plan.disaster", problem));
     }
+    if let Some(problem) = plan.rot.and_then(|it| it.problem(plan)) {
+        return Err(TapeError::field("plan.rot", problem));
+    }
     if let Some(problem) = plan.mirror.as_ref().and_then(|it| it.problem(plan)) {
         return Err(TapeError::field("plan.mirror", problem));
     }

@@ -20,18 +20,21 @@ use super::Tape;
 #[must_use]
 pub fn describe(tape: &Tape) -> String {
     let plan = &tape.script.plan;
-    let mut text = match (plan.disaster, &plan.mirror) {
-        (Some(disaster), _) => disaster.text() + &plan.knobs.text(),
-        (None, Some(mirror)) => mirror.text() + &plan.knobs.text(),
-        (None, None) => shape(plan),
+    // These classes take the place of the usual workloads and faults.
+    let exclusive = match (plan.disaster, &plan.mirror, plan.rot) {
+        (Some(disaster), ..) => Some(disaster.text()),
+        (_, Some(mirror), _) => Some(mirror.text()),
+        (.., rot) => rot.map(crate::rot::Rotting::text),
     };
+    let is_usual = exclusive.is_none();
+    let mut text = exclusive.map_or_else(|| shape(plan), |text| text + &plan.knobs.text());
     if let Some(mutant) = &tape.mutant {
         push(&mut text, &format!("mutant: {mutant}"));
     }
     for strike in &tape.script.strikes {
         push(&mut text, &format!("struck: {}", strike_words(strike)));
     }
-    if plan.disaster.is_none() && plan.mirror.is_none() {
+    if is_usual {
         describe_events(tape, &mut text);
     }
     if let Some(failure) = &tape.failure {

@@ -5,15 +5,19 @@
 //! nothing. Invariants: a page that no pending change touches is durable as the reader sees it; every
 //! page that some pending change touches has its durable form in `shadow`. After a power loss each
 //! sector holds its durable form or that of some pending change, and nothing else.
+//! A write is on the drive at once, though not durable, as if a read that bypasses the page cache had
+//! written it back. So only rot makes the [`PageCache`] differ from the drive.
 //! Does not: know of time (it is an argument), names or faults.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::page_cache::{PageCache, pages_of};
 use super::seeds::Rng;
 
 /// A page of contents.
@@ -106,6 +110,13 @@ impl Sparse {
         self.length = self.length.max(offset + long(data.len()));
     }
 
+    /// Flips bits of one byte; false when its page was never written.
+    fn flip(&mut self, offset: u64, mask: u8) -> bool {
+        let page = self.pages.get_mut(&(offset / PAGE_BYTES));
+        page.map(|page| page.bytes_mut()[position(offset % PAGE_BYTES)] ^= mask)
+            .is_some()
+    }
+
     fn resize(&mut self, length: u64) {
         if length < self.length {
             self.pages.split_off(&length.div_ceil(PAGE_BYTES));
@@ -179,7 +190,9 @@ impl Pending {
 /// One file. See the file's head.
 #[derive(Debug, Clone, Default)]
 pub(super) struct CachedFile {
+    /// What the drive returns, unsynced changes included.
     cache: Sparse,
+    page_cache: PageCache,
     durable_length: u64,
     shadow: BTreeMap<u64, Option<Page>>,
     /// What pages held durably before they changed last.
@@ -196,7 +209,7 @@ impl CachedFile {
         self.cache.length
     }
 
-    /// Bytes at `offset`, fewer where the file ends; if `stale`, what was durable there before the last change.
+    /// The drive's bytes at `offset`, fewer where the file ends; if `stale`, what was durable there before the last change.
     pub(super) fn read(&self, offset: u64, length: usize, stale: bool) -> Vec<u8> {
         let available = self.cache.length.saturating_sub(offset).min(long(length));
         let available = position(available);
@@ -218,6 +231,28 @@ impl CachedFile {
         bytes
     }
 
+    /// As [`Self::read`], through the page cache.
+    pub(super) fn read_cached(&mut self, offset: u64, length: usize, stale: bool) -> Vec<u8> {
+        let mut bytes = self.read(offset, length, stale);
+        self.page_cache.read(offset, &mut bytes);
+        bytes
+    }
+
+    pub(super) fn cached_bytes(&self) -> u64 {
+        self.page_cache.bytes()
+    }
+
+    /// Drops those clean `pages` from the page cache that `is_chosen` names.
+    pub(super) fn evict(&mut self, pages: Range<u64>, is_chosen: impl Fn(u64) -> bool) {
+        let is_dropped = |page| !self.shadow.contains_key(&page) && is_chosen(page);
+        self.page_cache.evict(pages, is_dropped);
+    }
+
+    /// Drops the pages that a direct write has replaced.
+    pub(super) fn invalidate(&mut self, offset: u64, length: usize) {
+        self.page_cache.evict(pages_of(offset, length), |_| true);
+    }
+
     /// Writes; the device completes it at `completes_ns`.
     pub(super) fn write(&mut self, offset: u64, data: Bytes, completes_ns: u64) {
         if data.is_empty() {
@@ -227,6 +262,9 @@ impl CachedFile {
         for page in offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES) {
             self.keep_durable(page);
             self.unreadable.remove(&page);
+        }
+        for (at, mask) in self.page_cache.write(pages_of(offset, data.len())) {
+            self.cache.flip(at, mask);
         }
         self.cache.write(offset, &data);
         self.note(completes_ns, Change::Write { offset, data });
@@ -265,6 +303,7 @@ impl CachedFile {
             for page in touched {
                 self.keep_durable(page);
             }
+            self.page_cache.evict(from..u64::MAX, |_| true);
         }
         self.cache.resize(length);
         self.note(completes_ns, Change::Resize { length });
@@ -375,6 +414,7 @@ impl CachedFile {
 
     /// The power fails. What is left is durable.
     pub(super) fn power_loss(&mut self, survival: Survival, rng: Rng) {
+        self.page_cache = PageCache::default();
         let mut left = std::mem::take(&mut self.cache);
         for (page, durable) in std::mem::take(&mut self.shadow) {
             match durable {
@@ -408,18 +448,26 @@ impl CachedFile {
         self.cache = left;
     }
 
-    /// Flips a bit of the medium; false when the place was never written.
+    /// Flips a bit of the medium, which every read shows at once; false when the place was never written.
     pub(super) fn rot(&mut self, offset: u64, bit: u32) -> bool {
         let (number, within) = (offset / PAGE_BYTES, position(offset % PAGE_BYTES));
         let mask = 1_u8 << (bit % 8);
-        let mut rotted = false;
-        if let Some(page) = self.cache.pages.get_mut(&number) {
-            page.bytes_mut()[within] ^= mask;
-            rotted = true;
-        }
+        let mut rotted = self.cache.flip(offset, mask);
         if let Some(Some(page)) = self.shadow.get_mut(&number) {
             page.bytes_mut()[within] ^= mask;
             rotted = true;
+        }
+        rotted
+    }
+
+    /// Flips a bit that the page cache hides while it has the page. False when the place was never
+    /// written, or when the page is dirty, since its write-back would undo that.
+    pub(super) fn rot_beneath_cache(&mut self, offset: u64, bit: u32) -> bool {
+        let mask = 1_u8 << (bit % 8);
+        let is_dirty = self.shadow.contains_key(&(offset / PAGE_BYTES));
+        let rotted = !is_dirty && self.cache.flip(offset, mask);
+        if rotted {
+            self.page_cache.note_rot(offset, mask);
         }
         rotted
     }
@@ -469,7 +517,7 @@ fn leave(left: &mut Sparse, change: &Change, whole: bool, torn: bool, rng: Rng) 
 }
 
 /// The parts of a write at `offset` that fall into different sectors: where, and which bytes.
-fn sectors(offset: u64, data: &[u8]) -> impl Iterator<Item = (u64, std::ops::Range<usize>)> {
+fn sectors(offset: u64, data: &[u8]) -> impl Iterator<Item = (u64, Range<usize>)> {
     let end = offset + long(data.len());
     (offset / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES)).map(move |sector| {
         let low = (sector * SECTOR_BYTES).max(offset);

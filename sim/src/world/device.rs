@@ -107,6 +107,15 @@ pub(super) struct Handle {
     pub(super) file: FileId,
     pub(super) path: String,
     pub(super) path_hash: u64,
+    /// How its writes and its ordinary reads go.
+    pub(super) route: Route,
+}
+
+/// Whether a call uses the page cache.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Route {
+    Cached,
+    Direct,
 }
 
 /// A call that the device has taken.
@@ -207,6 +216,7 @@ impl Device {
         handle: &Handle,
         offset: u64,
         length: usize,
+        route: Route,
     ) -> Taken<Bytes> {
         let mut state = self.lock();
         let path = (handle.path.as_str(), handle.path_hash);
@@ -226,7 +236,10 @@ impl Device {
                 }
                 _ => offset,
             };
-            let mut data = file.read(from, length, stale);
+            let mut data = match route {
+                Route::Cached => file.read_cached(from, length, stale),
+                Route::Direct => file.read(from, length, stale),
+            };
             if let (Some(DiskFault::FlipOnRead { bit }), false) = (fault, data.is_empty()) {
                 let bits = u64::try_from(data.len()).expect("a length fits 64 bits") * 8;
                 let at = usize::try_from(bit % bits).expect("within a buffer");
@@ -292,6 +305,9 @@ impl Device {
             }
             _ => Ok(state.files.write(handle.file, offset, data.clone(), at_ns)),
         };
+        if handle.route == Route::Direct {
+            state.files.file(handle.file).invalidate(offset, data.len());
+        }
         if fault.is_none() && result == Ok(true) {
             state.written.note(&handle.path, offset, bytes, now_ns);
         }
@@ -471,6 +487,7 @@ impl Device {
                 file,
                 path: path.to_owned(),
                 path_hash: xxh3_64(path.as_bytes()),
+                route: Route::Cached,
             })
         })
     }

@@ -11,10 +11,11 @@ use hedgerow_env::{BlockingFile, BoxFuture, Disk, DiskError, File, OpenMode};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::World;
-use super::device::{Device, Handle, Taken};
+use super::device::{Device, Handle, Route, Taken};
 use super::file_system::plain;
 use super::lifecycle::Crash;
 use super::node::{NodeEnv, NodeStatus};
+use super::page_cache::pages_of;
 use super::timers::TrueSleep;
 use super::trace::EventKind;
 
@@ -131,6 +132,27 @@ impl NodeEnv {
         self.record_call((EventKind::DiskOther, call), path, content);
     }
 
+    fn open_file(
+        &self,
+        path: &str,
+        mode: OpenMode,
+        route: Route,
+    ) -> BoxFuture<'static, Result<Arc<dyn File>, DiskError>> {
+        let (env, path) = (self.clone(), plain(path));
+        Box::pin(async move {
+            let device = Arc::clone(env.device(&path));
+            let open = |device: &Device, world: &World| device.open(world, &path, mode);
+            let result = env.call(&device, open, |_, _| {}).await;
+            env.record_name(OPEN, &path, &result);
+            let opened = Opened {
+                env,
+                device,
+                handle: Handle { route, ..result? },
+            };
+            Ok(Arc::new(SimFile(Arc::new(opened))) as Arc<dyn File>)
+        })
+    }
+
     /// Waits while the first disk is stuck; for blocking jobs, which cannot wait themselves and use
     /// no other disk.
     pub(super) async fn disk_unstuck(&self) {
@@ -149,19 +171,7 @@ impl Disk for NodeEnv {
         path: &str,
         mode: OpenMode,
     ) -> BoxFuture<'static, Result<Arc<dyn File>, DiskError>> {
-        let (env, path) = (self.clone(), plain(path));
-        Box::pin(async move {
-            let device = Arc::clone(env.device(&path));
-            let open = |device: &Device, world: &World| device.open(world, &path, mode);
-            let result = env.call(&device, open, |_, _| {}).await;
-            env.record_name(OPEN, &path, &result);
-            let opened = Opened {
-                env,
-                device,
-                handle: result?,
-            };
-            Ok(Arc::new(SimFile(Arc::new(opened))) as Arc<dyn File>)
-        })
+        self.open_file(path, mode, Route::Cached)
     }
 
     fn open_direct(
@@ -169,7 +179,7 @@ impl Disk for NodeEnv {
         path: &str,
         mode: OpenMode,
     ) -> BoxFuture<'static, Result<Arc<dyn File>, DiskError>> {
-        hedgerow_disk::AlignedFile::wrap(self.open(path, mode))
+        hedgerow_disk::AlignedFile::wrap(self.open_file(path, mode, Route::Direct))
     }
 
     fn rename(&self, from: &str, to: &str) -> BoxFuture<'static, Result<(), DiskError>> {
@@ -305,15 +315,46 @@ impl Drop for Opened {
 /// The async file. Calls in flight keep it open.
 struct SimFile(Arc<Opened>);
 
-impl File for SimFile {
-    fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'static, Result<Bytes, DiskError>> {
+impl SimFile {
+    fn read(
+        &self,
+        offset: u64,
+        length: usize,
+        route: Route,
+    ) -> BoxFuture<'static, Result<Bytes, DiskError>> {
         let file = Arc::clone(&self.0);
         Box::pin(async move {
-            let read =
-                |device: &Device, world: &World| device.read(world, &file.handle, offset, length);
+            let read = |device: &Device, world: &World| {
+                device.read(world, &file.handle, offset, length, route)
+            };
             let result = file.env.call(&file.device, read, |_, _| {}).await;
             file.record(EventKind::DiskRead, offset, result.as_deref());
             result
+        })
+    }
+}
+
+impl File for SimFile {
+    fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'static, Result<Bytes, DiskError>> {
+        self.read(offset, length, self.0.handle.route)
+    }
+
+    fn read_uncached(
+        &self,
+        offset: u64,
+        length: usize,
+    ) -> BoxFuture<'static, Result<Bytes, DiskError>> {
+        self.read(offset, length, Route::Direct)
+    }
+
+    fn evict(&self, offset: u64, length: usize) -> BoxFuture<'static, ()> {
+        let file = Arc::clone(&self.0);
+        Box::pin(async move {
+            if file.env.incarnation.is_over() {
+                return std::future::pending().await;
+            }
+            let files = &mut file.device.lock().files;
+            (files.file(file.handle.file)).evict(pages_of(offset, length), |_| true);
         })
     }
 
@@ -425,15 +466,15 @@ impl std::fmt::Debug for SimBlockingFile {
     }
 }
 
-impl BlockingFile for SimBlockingFile {
-    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+impl SimBlockingFile {
+    fn read(&self, offset: u64, buffer: &mut [u8], route: Route) -> Result<(), DiskError> {
         let Opened {
             env,
             device,
             handle,
         } = &self.0;
         let taken = env.call_blocking(device, &handle.path, "read", |device, world| {
-            device.read(world, handle, offset, buffer.len())
+            device.read(world, handle, offset, buffer.len(), route)
         })?;
         self.0
             .record(EventKind::DiskRead, offset, taken.result.as_deref());
@@ -447,6 +488,16 @@ impl BlockingFile for SimBlockingFile {
         }
         buffer.copy_from_slice(&data);
         Ok(())
+    }
+}
+
+impl BlockingFile for SimBlockingFile {
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        self.read(offset, buffer, Route::Cached)
+    }
+
+    fn read_uncached(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        self.read(offset, buffer, Route::Direct)
     }
 
     fn write_at(&self, offset: u64, data: &[u8]) -> Result<(), DiskError> {

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::World;
+use super::cached_file::CachedFile;
 use super::coverage::FaultKind;
 use super::device::Device;
 use super::disk_faults::{DiskArea, DiskFaults, StandingFaults};
@@ -304,7 +305,78 @@ impl World {
         lengths.sum()
     }
 
-    /// Flips a bit of a file on the medium; false when nothing was ever written there.
+    /// Calls `visit` with each file of a node in `area`, and its path.
+    fn each_file(
+        &self,
+        node: NodeIndex,
+        area: DiskArea,
+        mut visit: impl FnMut(&str, &mut CachedFile),
+    ) {
+        for device in &self.node(node).disks.devices {
+            let files = &mut device.lock().files;
+            for path in files.paths().iter().filter(|path| area.holds(path)) {
+                visit(path, files.named(path).expect("it was listed"));
+            }
+        }
+    }
+
+    /// The path and length of each file of a node in `area`.
+    pub(crate) fn files_in(&self, node: NodeIndex, area: DiskArea) -> Vec<(String, u64)> {
+        let mut found = Vec::new();
+        self.each_file(node, area, |path, file| {
+            found.push((path.to_owned(), file.length()))
+        });
+        found
+    }
+
+    /// How much of a node's files in `area` is in its page cache.
+    #[must_use]
+    pub fn cached_bytes(&self, node: NodeIndex, area: DiskArea) -> u64 {
+        let mut bytes = 0;
+        self.each_file(node, area, |_, file| bytes += file.cached_bytes());
+        bytes
+    }
+
+    /// Memory pressure: drops about this share of the clean pages from a node's page cache.
+    pub fn drop_caches(&self, node: NodeIndex, share_ppm: u32) {
+        let rng = self
+            .rng("memory pressure")
+            .of(u64::from(node.0))
+            .of(self.now_ns());
+        self.each_file(node, DiskArea::Everything, |path, file| {
+            let rng = rng.of(xxh3_64(path.as_bytes()));
+            file.evict(0..u64::MAX, |page| rng.chance(page, share_ppm));
+        });
+    }
+
+    /// What the drive has of a file, without any effect on the run. Fewer bytes where the file ends,
+    /// and none if it does not exist.
+    pub(crate) fn drive_bytes(
+        &self,
+        node: NodeIndex,
+        path: &str,
+        offset: u64,
+        length: usize,
+    ) -> Vec<u8> {
+        let (machine, path) = (self.node(node), plain(path));
+        let files = &mut machine.disks.holding(&path).lock().files;
+        let file = files.named(&path);
+        file.map_or_else(Vec::new, |file| file.read(offset, length, false))
+    }
+
+    /// Flips a bit on the drive, and leaves the page cache as it is. False when nothing was ever
+    /// written there, or the page has an unsynced write.
+    pub fn rot_beneath_cache(&self, node: NodeIndex, path: &str, offset: u64, bit: u32) -> bool {
+        let (machine, path) = (self.node(node), plain(path));
+        let rotten = (machine.disks.holding(&path).lock().files.named(&path))
+            .is_some_and(|file| file.rot_beneath_cache(offset, bit));
+        if rotten {
+            self.struck(FaultKind::Rot, node);
+        }
+        rotten
+    }
+
+    /// Flips a bit of a file on the medium, and in the page cache too; false when nothing was ever written there.
     pub fn rot(&self, node: NodeIndex, path: &str, offset: u64, bit: u32) -> bool {
         let path = plain(path);
         self.node(node).disks.holding(&path).rot(&path, offset, bit)

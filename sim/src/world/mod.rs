@@ -24,6 +24,7 @@ mod lifecycle;
 mod link;
 mod network;
 mod node;
+mod page_cache;
 mod rot;
 mod run;
 mod secrets;

@@ -9,6 +9,7 @@ mod medium;
 mod network;
 mod nodes;
 mod output;
+mod page_cache;
 mod tapes;
 
 use hedgerow_sim::world::{NodeIndex, NodeSpec, World, WorldConfig, run_in_world};

@@ -18,6 +18,8 @@ const USUAL_SEEDS: Range<u64> = 0..20;
 const AGED_SEEDS: Range<u64> = 1..3;
 /// Those that run with the class `mirror`, which no seed draws by itself.
 const MIRROR_SEEDS: Range<u64> = 0..3;
+/// Those that run with the class `rot`, which none of the usual ones draws.
+const ROT_SEEDS: Range<u64> = 0..3;
 /// The seeds of `--long`, within which each sampled mutant has to die. One that one seed in eight
 /// kills survives them with a probability of (7/8)^100, about 2e-6.
 pub(crate) const SEEDS: Range<u64> = 0..100;
@@ -145,14 +147,17 @@ pub(super) fn sweep() -> anyhow::Result<Tally> {
     FIRST_TRACES.get_or_init(|| usual.traces.clone());
     let aged = all_pass("ci-aged", AGED_SEEDS, &["--with", "aged"])?;
     let mirror = all_pass("ci-mirror", MIRROR_SEEDS, &["--with", "mirror", "--sent"])?;
+    let rot = all_pass("ci-rot", ROT_SEEDS, &["--with", "rot", "--sent"])?;
+    let sweeps = [usual, aged, mirror, rot];
+    let tally = Tally {
+        passed: sweeps.iter().map(|it| it.passed).sum(),
+        failed: sweeps.iter().map(|it| it.failures.len()).sum(),
+    };
     // A seed that fails ends early.
-    if usual.failures.is_empty() && mirror.failures.is_empty() {
-        sent::check(&(&usual.sent | &mirror.sent))?;
+    if tally.failed == 0 {
+        sent::check(&sweeps.into_iter().flat_map(|it| it.sent).collect())?;
     }
-    Ok(Tally {
-        passed: usual.passed + aged.passed + mirror.passed,
-        failed: usual.failures.len() + aged.failures.len() + mirror.failures.len(),
-    })
+    Ok(tally)
 }
 
 /// The seeds of `--long`, also with the classes that some sampled mutants need.

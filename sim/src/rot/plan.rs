@@ -1,0 +1,157 @@
+//! [`Rotting`]: what a seed of the class `rot` draws, and what its tape says.
+
+use hedgerow_env::{Random, Scheme};
+use serde::{Deserialize, Serialize};
+
+use crate::scenario::{JOURNAL_SEGMENT_PAGES, Plan, Tunables};
+
+/// A write log of this size keeps its records for about ten seconds of the busy writer.
+const LOG_BYTES: u32 = 1 << 20;
+/// Longer than a run, so that the periodic scrub does not do the work of the operator's.
+const RARE_SCRUBS_MS: u64 = 3_600_000;
+
+/// Who meets the rot first. An operator's scrub follows in every case.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Finder {
+    Operator,
+    /// Clients read everything.
+    Readers,
+    PeriodicScrub,
+}
+
+/// What has rotted of a busy write log when all nodes lose power.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Blackout {
+    /// Each record has an intact copy left.
+    SomeCopies,
+    /// One record has none.
+    AllCopies,
+}
+
+/// The cluster and the steps of a run. The seed draws the data, and which bits flip.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Rotting {
+    /// Of the coded disks. It decides the number of nodes, and how many are lost in the end.
+    pub(super) scheme: Scheme,
+    /// Journals are written past the page cache, as on servers.
+    pub(super) has_direct_journals: bool,
+    pub(super) blackout: Option<Blackout>,
+    pub(super) finder: Finder,
+    /// Raft records and sorted files rot too.
+    pub(super) strikes_pages: bool,
+    /// After the first scrub, a few units rot beyond repair.
+    pub(super) destroys_units: bool,
+}
+
+impl Rotting {
+    pub(crate) fn draw(random: &mut Random) -> Self {
+        use Blackout::{AllCopies, SomeCopies};
+        use Finder::{Operator, PeriodicScrub, Readers};
+        use Scheme::{FourPlusTwo, TwoPlusOne, TwoPlusTwo};
+        Self {
+            scheme: [TwoPlusOne, TwoPlusOne, TwoPlusTwo, FourPlusTwo, FourPlusTwo][random.index(5)],
+            has_direct_journals: random.chance(1, 2),
+            blackout: [None, None, Some(SomeCopies), Some(AllCopies)][random.index(4)],
+            finder: [Operator, Operator, Readers, PeriodicScrub][random.index(4)],
+            strikes_pages: random.chance(3, 4),
+            destroys_units: random.chance(1, 2),
+        }
+    }
+
+    /// How many nodes the disks and the Raft groups can do without.
+    pub(super) fn tolerated_losses(self) -> usize {
+        self.scheme.parity().into()
+    }
+
+    pub(super) fn group_replicas(self) -> usize {
+        2 * self.tolerated_losses() + 1
+    }
+
+    fn nodes(self) -> u16 {
+        u16::from(self.scheme.width() + 1).min(6)
+    }
+
+    /// Its plan, with the shards, limits and tuning of `usual`.
+    pub(crate) fn plan(self, usual: &Plan) -> Plan {
+        let mut tunables = Tunables::USUAL;
+        tunables.group_replicas = self.group_replicas();
+        // As on servers, so that a log's records stay in the journals.
+        tunables.limits.flush_ms = 10_000;
+        // So few that every group has tables in its sorted file, and has purged its log.
+        (tunables.snapshot_entries, tunables.kept_entries) = (16, 4);
+        tunables.journal_segments = 8;
+        tunables.paces.journal_segment_pages = JOURNAL_SEGMENT_PAGES;
+        if self.finder != Finder::PeriodicScrub {
+            tunables.limits.scrub_ms = RARE_SCRUBS_MS;
+        }
+        let mut tuning = usual.tuning.unwrap_or_default();
+        (tuning.parallel_commits, tuning.write_log_bytes) = (true, Some(LOG_BYTES));
+        if self.has_direct_journals {
+            tunables.limits.frame_alignment = 4_096;
+            tuning.direct_blob_bytes.get_or_insert(256 << 10);
+        }
+        Plan {
+            seed: usual.seed,
+            nodes: self.nodes(),
+            racks: self.nodes(),
+            shards: usual.shards.min(2),
+            tunables: Some(tunables),
+            knobs: usual.knobs.clone(),
+            tuning: Some(tuning),
+            rot: Some(self),
+            ..Plan::plain()
+        }
+    }
+
+    /// Why a tape cannot have it with `plan`.
+    pub(crate) fn problem(self, plan: &Plan) -> Option<&'static str> {
+        let text = "`nodes`, `racks`, `tunables` and the write log must fit it; beside it only \
+                    `seed`, `shards` (1 or 2), `knobs` and `tuning` may be edited";
+        (*plan != self.plan(plan)).then_some(text)
+    }
+
+    /// In words, for whoever reads a tape.
+    pub(crate) fn text(self) -> String {
+        let (nodes, scheme, losses) = (self.nodes(), self.scheme, self.tolerated_losses());
+        let blackout = match self.blackout {
+            None => "",
+            Some(Blackout::SomeCopies) => "log records rot in some copies, and the power fails\n",
+            Some(Blackout::AllCopies) => "a log record rots in all copies, and the power fails\n",
+        };
+        let pages = ["", ", Raft records, sorted files"][usize::from(self.strikes_pages)];
+        let finder = match self.finder {
+            Finder::Operator => "",
+            Finder::Readers => "clients read everything\n",
+            Finder::PeriodicScrub => "the periodic scrub passes\n",
+        };
+        let destruction = match self.destroys_units {
+            true => "some units rot beyond repair, and the operator accepts their loss\n",
+            false => "",
+        };
+        format!(
+            "{nodes} nodes store copies, {scheme} and a busy write log\n{blackout}\
+             copies, fragments{pages} and log records rot beneath the page caches\n{finder}\
+             an operator scrubs\n{destruction}the caches are emptied, and {losses} of the nodes fail\n"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::Class;
+
+    #[test]
+    fn default_seeds_draw_the_class_and_its_tapes_are_valid() {
+        let plans = Vec::from_iter((0..320).map(Plan::draw).filter(|plan| plan.rot.is_some()));
+        assert_eq!(plans.len(), 10);
+        for plan in plans.into_iter().chain([Plan::draw_with(0, &[Class::Rot])]) {
+            let rot = plan.rot.unwrap();
+            assert_eq!(rot.problem(&plan), None);
+            assert!(rot.problem(&Plan { nodes: 3, ..plan }).is_some());
+        }
+    }
+}
