@@ -237,10 +237,13 @@ impl Repository {
         // Each further round follows one more backup that was found damaged.
         'plan: loop {
             let facts = (items.iter()).map(|item| (snapshot(item).1, item.good().is_some()));
-            let keeps = rule.keeps_by_id_or_time(
+            let mut keeps = rule.keeps_by_id_or_time(
                 &facts.collect::<Vec<_>>(),
                 self.env.cluster_time().earliest.0,
             );
+            let is_whole = |item: &Item| item.good().is_some() && item.report().lost_bytes == 0;
+            let spared = (items.iter().position(is_whole))
+                .filter(|newest| !std::mem::replace(&mut keeps[*newest], true));
             let (kept, removed): (Vec<usize>, Vec<usize>) =
                 (0..items.len()).partition(|index| keeps[*index]);
             // The oldest shares most with those that go.
@@ -258,6 +261,10 @@ impl Repository {
                     continue 'plan;
                 }
             }
+            removal.warnings.extend(spared.map(|index| {
+                let id = &items[index].id;
+                format!("{id} is kept, because every later backup has zeros for lost data")
+            }));
             let oldest_first = removed.into_iter().rev();
             (removal.deleted).extend(oldest_first.map(|index| items[index].id.clone()));
             return Ok(());

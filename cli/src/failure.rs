@@ -54,8 +54,11 @@ pub(crate) fn tell(error: &anyhow::Error, in_json: bool) -> ExitCode {
 fn report(error: &anyhow::Error, in_json: bool) -> (String, u8) {
     let code = error.downcast_ref::<AdminError>().map(|error| error.code);
     let exit = code.map_or(EXIT_OTHER, exit_code);
-    let remedy = code.and_then(remedy);
     let message = format!("{error:#}");
+    // Waiting does not help a cluster that needs a recovery.
+    let remedy = code
+        .and_then(remedy)
+        .filter(|_| !message.contains("`hedgerow recover apply"));
     if in_json {
         return (json_line(&message, remedy, code, exit), exit);
     }

@@ -80,7 +80,8 @@ pub(crate) fn run(
             ),
             (unrepaired, _) => bail!(
                 "damaged copies that could not be repaired: {unrepaired}. No sound copy could be \
-                 fetched or stored; the repair is retried in the background"
+                 fetched or stored; the repair is retried in the background. `hedgerow disk damage` lists \
+                 the data that cannot be read"
             ),
         }
     })

@@ -40,6 +40,9 @@ async fn skipping_costs_only_the_corrupt_unit_and_the_next_backup_reads_it_again
     expected.1.remove(&M);
     assert_eq!(rig.restore(&made.backup.id).await.unwrap(), expected);
 
+    let removal = rig.expire(1).await.unwrap();
+    assert_eq!((removal.deleted.len(), removal.warnings.len()), (0, 1));
+
     // A repair shows in no diff.
     rig.cluster.state().corrupt = Some(Vec::new());
     assert_eq!(rig.back_up().await.backup.base, Some(first.backup.id));

@@ -30,7 +30,16 @@ pub(super) fn table(backups: &[Backup]) -> String {
             backup.snapshot.clone().unwrap_or_else(|| "-".into()),
         ]
     };
-    let problem = |backup: &Backup| Some(format!("{}: {}", backup.id, backup.problem.as_ref()?));
+    let problem = |backup: &Backup| {
+        let lost = ByteCount(backup.lost_bytes);
+        let zeros =
+            (backup.lost_bytes > 0).then(|| format!("{lost} were lost, and may be zeros in it"));
+        Some(format!(
+            "{}: {}",
+            backup.id,
+            backup.problem.clone().or(zeros)?
+        ))
+    };
     let problems: Vec<String> = backups.iter().filter_map(problem).collect();
     render::table(columns, backups.iter().map(row)) + &render::warnings(&problems)
 }

@@ -154,11 +154,15 @@ fn cure(kind: AlertKind) -> &'static str {
             "mend what `hedgerow backup schedule list` names, or back up less often"
         }
         K::SnapshotsRefused => "delete snapshots, or raise the tenant's quota",
-        K::DataUnavailable => "start the nodes that hold it; `hedgerow disk damage` lists it",
+        K::DataUnavailable => {
+            "`hedgerow disk damage` lists it: start the nodes that are down, or give up corrupt data with --accept-loss"
+        }
         K::DataLost => "restore or delete what `hedgerow disk damage --snapshots` lists",
         K::WritesMissing => "check or restore the disk; then `hedgerow disk damage DISK --dismiss`",
         K::UnderReplicated => "wait if `hedgerow status` shows a rebuild; else start or add a node",
-        K::Damaged => "repair is automatic; check the drive, and run `hedgerow scrub`",
+        K::Damaged => {
+            "repair is automatic if an intact copy exists; check the drive, and run `hedgerow scrub`"
+        }
         K::EventsUndelivered => "`hedgerow bucket notify list BUCKET` says why delivery fails",
         K::PeerSilent => "start the peer, and open the RPC ports between the two clusters",
         K::MirrorLagging | K::MirrorUnprotected | K::MirrorHoldsSpace => {

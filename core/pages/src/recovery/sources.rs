@@ -169,7 +169,8 @@ impl<'a> Sources<'a> {
         let absent = || {
             RecoveryError(
                 "no survivor has a replica of the root group, which lists the disks and holds their \
-                 keys: name a backup of the metadata with --metadata-backup"
+                 keys. A node that does not answer yet may have one: start it, and repeat the command. \
+                 Otherwise name a backup of the metadata with --metadata-backup"
                     .into(),
             )
         };
