@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_env::{BlobName, ContainerId, ContainerIndex, GroupId, Phase, PlacementEpoch, event};
-use hedgerow_protocol::{HBlockRefusal, Placement, ShardReply, ShardRequest};
+use hedgerow_protocol::{HBlockRefusal, NameState, Placement, ShardReply, ShardRequest};
 
 use crate::context::Context;
 use crate::local::LocalStore;
@@ -26,6 +26,8 @@ use crate::sweep;
 
 /// Pause after a question that was not answered, and while many wounds wait for their repair.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How often a scrub asks for one page.
+const PAGE_ATTEMPTS: u32 = 3;
 /// With so many wounds listed the comparison waits: others need room in the list too.
 const ENOUGH_WOUNDS: usize = QUEUED_REPAIRS_MAX / 2;
 
@@ -176,13 +178,92 @@ async fn placement_of(
 
 /// Lists what is not held for repair; how many.
 async fn look_for(local: &LocalStore, names: &[BlobName]) -> Result<u64, HBlockRefusal> {
-    let mut missing = 0;
+    let missing = absent(local, names).await?;
+    missing.iter().for_each(|name| local.wound(*name));
+    Ok(missing.len() as u64)
+}
+
+/// Those of `names` that the store should hold, does not hold, and has not listed for repair.
+async fn absent(local: &LocalStore, names: &[BlobName]) -> Result<Vec<BlobName>, HBlockRefusal> {
+    let mut missing = Vec::new();
     for name in names {
         let known = local.is_wounded(*name) || !local.with_member(|member| member.wants(*name));
         if !known && !local.holds(*name).await? {
-            local.wound(*name);
-            missing += 1;
+            missing.push(*name);
         }
     }
     Ok(missing)
+}
+
+/// A scrub's comparison with every shard. A segment file that has vanished leaves no other trace in its store.
+pub(crate) struct Comparison {
+    /// The last one is being compared.
+    groups: Vec<GroupId>,
+    after: Option<BlobName>,
+}
+
+impl Comparison {
+    pub(crate) fn new(context: &Context) -> Self {
+        Self {
+            groups: context.shards.groups(),
+            after: None,
+        }
+    }
+
+    /// The missing blobs of the next page, or `None` at the end. A shard that does not answer is passed over.
+    pub(crate) async fn next(
+        &mut self,
+        context: &Context,
+        local: &LocalStore,
+    ) -> Option<Vec<BlobName>> {
+        let (group, store) = (*self.groups.last()?, local.id());
+        if self.after.is_some() {
+            context.env.sleep(context.config.sweep_pause).await;
+        }
+        for _ in 0..PAGE_ATTEMPTS {
+            if let Some((missing, next)) = self.page(context, local, group).await {
+                self.after = next;
+                self.groups
+                    .truncate(self.groups.len() - usize::from(next.is_none()));
+                return Some(missing);
+            }
+            context.env.sleep(RETRY_PAUSE).await;
+        }
+        event!(
+            context.env,
+            Warn,
+            "hblock",
+            "{store}: scrub: {group} does not say which blobs belong here"
+        );
+        self.groups.pop();
+        self.after = None;
+        Some(Vec::new())
+    }
+
+    async fn page(
+        &self,
+        context: &Context,
+        local: &LocalStore,
+        group: GroupId,
+    ) -> Option<(Vec<BlobName>, Option<BlobName>)> {
+        let (store, after) = (local.id(), self.after);
+        let request = ShardRequest::Holdings { store, after };
+        let page = context
+            .shards
+            .ask(group, request, context.config.shard_timeout);
+        let Ok(ShardReply::Holdings { names, next }) = page.await else {
+            return None;
+        };
+        let missing = absent(local, &names).await.ok()?;
+        if missing.is_empty() {
+            return Some((missing, next));
+        }
+        // A blob that was collected since the page was read is not missing.
+        let states = context.name_states(store, &missing).await?;
+        let live = missing
+            .into_iter()
+            .zip(states)
+            .filter(|it| it.1 == NameState::Live);
+        Some((live.map(|it| it.0).collect(), next))
+    }
 }

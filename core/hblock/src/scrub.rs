@@ -15,6 +15,7 @@ use hedgerow_protocol::PeriodicScrub;
 use crate::background::Direction;
 use crate::config::HBlockConfig;
 use crate::context::Context;
+use crate::holdings::Comparison;
 use crate::local::LocalStore;
 
 /// Bytes of one stretch: long enough to be sequential, short enough to yield to clients.
@@ -22,6 +23,9 @@ pub(crate) const STRETCH_BYTES: u64 = 1 << 20;
 
 /// Pause after a device failed a read; the stretch is read again then.
 const FAULT_PAUSE: Duration = Duration::from_secs(60);
+
+/// A comparison loads the shards, so a store whose passes are shorter than this does not end each with one.
+const COMPARISON_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A pass that is behind its time goes at most so many times as fast as one that is not.
 const CATCH_UP_FACTOR: u32 = 4;
@@ -68,6 +72,7 @@ async fn listen(local: &LocalStore) {
 
 async fn scrub(context: &Context, local: &LocalStore) {
     let env = &context.env;
+    let mut compared = env.now();
     env.sleep(first_pause(
         &context.config,
         &local.store().scrub_progress(),
@@ -95,6 +100,13 @@ async fn scrub(context: &Context, local: &LocalStore) {
             local.wound(name);
         }
         if stretch.finished {
+            if env.now().since(compared) >= COMPARISON_INTERVAL {
+                let mut comparison = Comparison::new(context);
+                while let Some(missing) = comparison.next(context, local).await {
+                    missing.into_iter().for_each(|name| local.wound(name));
+                }
+                compared = env.now();
+            }
             env.sleep(context.config.scrub_interval).await;
         } else {
             // A stretch without bytes costs a page, so that an odd store cannot make this spin.

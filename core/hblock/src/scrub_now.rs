@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 use crate::background::Direction;
 use crate::context::Context;
 use crate::fetch::{READS_IN_FLIGHT, first_step};
+use crate::holdings::Comparison;
 use crate::local::LocalStore;
 use crate::ports::StoreFault;
 use crate::scrub::STRETCH_BYTES;
@@ -130,6 +131,10 @@ impl Scrubber {
             }
             self.context.env.sleep(PAGE_PAUSE).await;
         }
+        let mut comparison = Comparison::new(&self.context);
+        while let Some(missing) = comparison.next(&self.context, &self.local).await {
+            self.repair(pass, missing).await?;
+        }
         self.await_repairs(pass).await?;
         if unrepaired > 0 {
             // A segment cannot be replaced before its damaged blobs are repaired.
@@ -177,9 +182,14 @@ impl Scrubber {
         let verified: Vec<_> = verified.buffered(READS_IN_FLIGHT).collect().await;
         drop(step);
         let damaged: Vec<BlobName> = verified.into_iter().flatten().collect();
+        self.update(pass, |job| job.checked(names.len(), bytes))?;
+        self.repair(pass, damaged).await
+    }
+
+    /// Counts copies as damaged, and queues their repairs.
+    async fn repair(&self, pass: u64, damaged: Vec<BlobName>) -> Result<(), Interrupted> {
         self.queue_repairs(&damaged);
         let repairing = self.update(pass, |job| {
-            job.checked(names.len(), bytes);
             job.found(damaged);
             job.repairing().len()
         })?;

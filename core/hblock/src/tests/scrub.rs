@@ -53,6 +53,23 @@ async fn a_scrub_repairs_what_it_can_and_names_the_rest() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn both_scrubs_find_copies_that_have_vanished_without_a_trace() {
+    let cluster = filled().await;
+    cluster.shard.count(StoreId(3), (1..=9).map(name));
+    cluster.shard.set_state(name(8), NameState::Collected);
+    for sequence in [2, 7, 8] {
+        cluster.store(3).lose(name(sequence));
+    }
+    let report = scrub(&cluster, 1).await;
+    assert_eq!((report.damaged, report.repaired), (2, 2));
+    assert!(cluster.store(3).sound(name(2)) && cluster.store(3).sound(name(7)));
+
+    cluster.store(3).lose(name(5));
+    cluster.sleep(1_300_000).await;
+    assert!(cluster.store(3).sound(name(5)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_scrub_keeps_to_the_cap_and_a_restart_forgets_it() {
     let cluster = filled().await;
     cluster
