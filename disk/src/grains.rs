@@ -187,6 +187,23 @@ impl Inner {
         (moving, outgoing)
     }
 
+    /// The same for a journal record whose payload is damaged. It keeps its checksums, and so all its grains.
+    pub(crate) fn begin_damaged_move(&self, meta: &Meta, payload: Bytes) -> (Moving, Outgoing) {
+        let header = self.extents.numbers_grains().then(|| header_of(meta));
+        let sizes = header.flatten().as_ref().map(sizes).unwrap_or_default();
+        let outgoing = Outgoing {
+            meta: meta.clone(),
+            grains: sizes.len(),
+            payload,
+        };
+        let moving = Moving {
+            from: Location::Journal,
+            dropped: vec![false; sizes.len()],
+            sizes,
+        };
+        (moving, outgoing)
+    }
+
     /// Switches the index to the copy `meta` at `to`, unless the blob has changed. The caller holds it.
     pub(crate) fn end_move(
         &self,

@@ -2,7 +2,8 @@
 //!
 //! One worker does all of it, one thing after the other.
 //!
-//! Invariants: bytes are verified before they are copied; a deletion's record is released only
+//! Invariants: bytes are verified before they are copied, and damaged ones keep their checksums;
+//! a deletion's record is released only
 //! after a dead-map sync that began after its kill; a full disk pauses the flush, and what was moved
 //! before it was met stays moved; any disk failure but that of a read stops the pool.
 //! Does not: decide what is deleted.
@@ -230,13 +231,14 @@ async fn flush(inner: &Inner, scope: Scope) -> Result<(), DiskError> {
             return Ok(());
         }
         let (mut moves, mut batch) = (Vec::new(), Vec::with_capacity(metas.len()));
+        let mut damaged = Vec::new();
         for meta in metas {
             let mut read = inner.journal.read(meta.origin).await;
             if read.as_ref().map_or_else(is_damage, |record| {
                 !chunks_match(&record.payload, &meta.sums)
             }) {
-                // A device may read wrong once what it holds well.
-                read = inner.journal.read(meta.origin).await;
+                // A drive may read wrong once what it holds well, and the page cache keeps the result.
+                read = inner.journal.read_from_device(meta.origin).await;
             }
             match read {
                 Ok(record) if chunks_match(&record.payload, &meta.sums) => {
@@ -245,7 +247,14 @@ async fn flush(inner: &Inner, scope: Scope) -> Result<(), DiskError> {
                     batch.push(copy);
                 }
                 Ok(_) | Err(JournalReadError::Damaged(_)) => {
-                    lose_and_tell(inner, &meta, Location::Journal).await;
+                    let Some(payload) = damaged_payload(inner, &meta).await else {
+                        lose_and_tell(inner, &meta, Location::Journal).await;
+                        continue;
+                    };
+                    let (moving, copy) = inner.begin_damaged_move(&meta, payload);
+                    moves.push(moving);
+                    batch.push(copy);
+                    damaged.push(meta);
                 }
                 // Deleted or replaced meanwhile.
                 Err(JournalReadError::Missing(_)) => assert!(
@@ -259,12 +268,24 @@ async fn flush(inner: &Inner, scope: Scope) -> Result<(), DiskError> {
         let (places, appended) = inner.extents.append(&batch).await;
         note_progress(inner);
         for ((moving, to), copy) in moves.iter().zip(places).zip(batch) {
+            let damaged = damaged.iter().find(|it| it.origin == copy.meta.origin);
             let garbage = inner.end_move(&mut inner.index(), moving, copy.meta, to);
             inner.discard(garbage);
+            if let Some(meta) = damaged {
+                lose_and_tell(inner, meta, Location::Extent(to)).await;
+            }
         }
         appended?;
         spill_index(inner).await?;
     }
+}
+
+/// The payload of a damaged record as the drive returns it. A repair may need its intact units.
+async fn damaged_payload(inner: &Inner, meta: &Meta) -> Option<bytes::Bytes> {
+    let length = crate::codec::narrow(meta.payload_bytes.into());
+    let lengths = (crate::blob_record::put_header_bytes(meta), length);
+    let read = (inner.journal).read_unverified(meta.origin, lengths, 0..length);
+    read.await.filter(|payload| payload.len() == length)
 }
 
 /// A client's write to the journal waits behind a whole batch where they share the device. So batches are

@@ -41,8 +41,9 @@ impl HeldBlob<'_> {
         self.entry.location == Location::Journal
     }
 
-    /// `range` of the payload, **not verified**. `None` if the range is wrong, the blob has moved or is
-    /// known to be damaged, or the device fails: [`Store::read_blob`] then has the bytes or the reason.
+    /// `range` of the payload, **not verified**. A copy that is known to be damaged is read too, since
+    /// this part of it may be intact. `None` if the range is wrong, the blob has moved or has no bytes
+    /// here, or the device fails: [`Store::read_blob`] then has the bytes or the reason.
     pub async fn read_unverified(&self, range: Range<usize>) -> Option<Bytes> {
         let (inner, meta) = (&self.store.inner, &*self.entry.meta);
         let (length, payload_bytes) = (range.len(), narrow(u64::from(meta.payload_bytes)));
@@ -50,8 +51,10 @@ impl HeldBlob<'_> {
             return None;
         }
         let bytes = match self.entry.location {
-            Location::Lost(_) => None,
-            Location::Extent(place) => inner.extents.read_unverified(place, meta, range).await,
+            Location::Lost(None) => None,
+            Location::Extent(place) | Location::Lost(Some(place)) => {
+                inner.extents.read_unverified(place, meta, range).await
+            }
             Location::Journal => {
                 let lengths = (put_header_bytes(meta), payload_bytes);
                 let read = inner.journal.read_unverified(meta.origin, lengths, range);

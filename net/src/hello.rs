@@ -47,7 +47,7 @@ impl VersionRange {
     /// - 24: it knows feature level 21.
     /// - 25: it knows feature level 22, and answers requests on buckets' settings and destinations.
     /// - 26: it knows feature level 23, and reports its drives.
-    /// - 27: it answers the requests that keep abandoned writes from taking effect late.
+    /// - 27: it knows feature level 24, and keeps abandoned writes from taking effect late.
     pub const SPOKEN: Self = Self {
         oldest: 1,
         newest: 27,

@@ -308,6 +308,8 @@ def test_a_repeat_with_an_idempotency_key_gets_the_first_answer():
 def test_long_work_is_a_task():
     scrub = admin.finish(admin.expect(202, "POST", "/scrub"))
     assert (scrub["kind"], scrub["state"]) == ("scrub", "succeeded")
+    admin.expect(204, "POST", "/damage/accept", {"corrupt": True, "force": True})
+    admin.expect(404, "POST", "/disks/no-such-disk/damage/dismiss")
 
     shards = admin.get("/shards")["shards"]
     split = ("POST", f"/shards/{shards[0]['shard']}/split", None, {"Idempotency-Key": "k-3"})

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::http::StatusCode;
-use hedgerow_admin::DiskKind;
+use hedgerow_admin::{AdminError, DiskKind, ErrorCode};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -23,6 +23,7 @@ const NAMES_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) fn routes() -> OpenApiRouter {
     OpenApiRouter::new()
         .routes(routes!(get_damage))
+        .routes(routes!(dismiss_missing_writes))
         .routes(routes!(accept_loss))
 }
 
@@ -31,7 +32,7 @@ pub(super) fn routes() -> OpenApiRouter {
 struct Damage {
     /// Marked as lost.
     lost_bytes: u64,
-    /// Only on nodes and pools that are away.
+    /// Corrupt, or only on nodes and pools that are away.
     unavailable_bytes: u64,
     /// The first 1,000 ranges.
     ranges: Vec<DamagedRange>,
@@ -50,7 +51,7 @@ struct DamagedRange {
     offset: u64,
     /// How many.
     length: u64,
-    /// They are marked as lost. Else their copies are away.
+    /// They are marked as lost. Else their copies are corrupt or away.
     is_lost: bool,
 }
 
@@ -122,6 +123,21 @@ async fn get_damage(
     }))
 }
 
+/// End the alert that a disk may lack acknowledged writes
+///
+/// For operators, once the disk is checked or restored. Harmless without that alert.
+#[utoipa::path(
+    post, path = "/disks/{name}/damage/dismiss", tag = "disks", params(DiskPath),
+    responses((status = 204, description = "The disk has no such alert any more."))
+)]
+async fn dismiss_missing_writes(
+    caller: Caller,
+    Path(path): Path<DiskPath>,
+) -> Result<StatusCode, Problem> {
+    caller.client.dismiss_missing_writes(&path.name).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
 /// Whose data is given up.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -130,12 +146,15 @@ struct AcceptedLoss {
     #[serde(default)]
     #[schema(max_items = 1024)]
     nodes: Vec<String>,
+    /// Also give up what is corrupt beyond repair, unless a node with a copy is down. Needs feature level 24.
+    #[serde(default)]
+    corrupt: bool,
     /// Confirms that it cannot be undone.
     #[serde(default)]
     force: bool,
 }
 
-/// Mark as lost what only dead nodes and failed pools held
+/// Mark as lost what only dead nodes and failed pools held, or is corrupt
 ///
 /// For admins. Reads of it then fail at once, and it can be overwritten. It does not come back with
 /// its node or its drive. A request that is cut off may be repeated.
@@ -144,7 +163,7 @@ struct AcceptedLoss {
     responses(
         (status = 204, description = "It is marked."),
         (status = 404, description = "There is no such node."),
-        (status = 409, description = "`force_required`."),
+        (status = 409, description = "`force_required`; or `refused`, if a down node may have corrupt data intact."),
     )
 )]
 async fn accept_loss(
@@ -157,5 +176,16 @@ async fn accept_loss(
         ));
     }
     caller.client.accept_loss(&loss.nodes, drop).await?;
+    if loss.corrupt {
+        let accepted = caller.client.accept_corruption(&loss.nodes, drop).await?;
+        if !accepted.awaited.is_empty() {
+            let text = format!(
+                "corrupt data that may be intact on {} is not marked as lost, unlike the rest: start \
+                 each such node, or name it if it is lost for good",
+                accepted.awaited.join(", ")
+            );
+            return Err(AdminError::new(ErrorCode::Refused, text).into());
+        }
+    }
     Ok(StatusCode::NO_CONTENT)
 }

@@ -18,6 +18,8 @@ import { may } from "../lib/session.js";
 /** @import { Resource } from "../lib/resource.js" */
 
 const CONFIRMATION = "accept";
+/** From this feature level on, corrupt data can be given up. */
+const LEVEL_CORRUPTION = 24;
 
 /** @param {Api.Damage} damage */
 function damageList({ ranges, names, truncated, error }) {
@@ -41,11 +43,11 @@ function Details({ name }) {
   <//>`;
 }
 
-/** @param {{ down: string[] }} props the nodes that are down */
-function AcceptLoss({ down }) {
+/** @param {{ down: string[], corrupt: boolean }} props the nodes that are down, and whether corrupt data counts */
+function AcceptLoss({ down, corrupt }) {
   const { values, bind } = useForm({ nodes: /** @type {string[]} */ ([]), typed: "" });
   const accept = async () => {
-    await send("POST", "/damage/accept", { nodes: values.nodes, force: true });
+    await send("POST", "/damage/accept", { nodes: values.nodes, corrupt, force: true });
     return "The data is marked as lost.";
   };
   return html`<${FormDialog} title="Accept the loss?" action="Accept the loss" danger
@@ -54,6 +56,7 @@ function AcceptLoss({ down }) {
       What only failed pools and the nodes chosen here hold is given up, also in snapshots and
       ${" "}clones. It can then be overwritten, and does not come back with its node or its drive.
     </p>
+    ${corrupt && html`<p>So is corrupt data, unless a node that is down may have it intact.</p>`}
     ${
       down.length > 0 &&
       html`<${Checkboxes} label="Lost nodes" options=${down} ...${bind("nodes")} />`
@@ -82,17 +85,23 @@ function diskTable(disks) {
 }
 
 /** @param {Api.ClusterStatus} status */
-function overview({ disk_health: all, damaged, under_replicated_bytes: missing, nodes }) {
+function overview(status) {
+  const { disk_health: all, damaged, under_replicated_bytes: missing, nodes, alerts } = status;
   const disks = all?.filter((disk) => disk.unavailable_bytes + disk.lost_bytes > 0);
+  const corrupt = status.feature_level >= LEVEL_CORRUPTION;
+  // A write log that cannot be replayed blocks its disk, although all stored data can be read.
+  const blocked = alerts.filter(({ kind }) => kind === "io_blocked");
   const down = nodes.filter((node) => node.state === "down").map(({ name }) => name);
   const accept =
     may("administer") &&
-    disks?.some((disk) => disk.unavailable_bytes > 0) &&
-    html`<${Button} kind="danger" onClick=${() => openDialog(AcceptLoss, { down })}>
+    (blocked.length > 0 || disks?.some((disk) => disk.unavailable_bytes > 0)) &&
+    html`<${Button} kind="danger" onClick=${() => openDialog(AcceptLoss, { down, corrupt })}>
       Accept the loss
     <//>`;
+  const notice = (/** @type {Api.Alert} */ { message }) =>
+    html`<${Notice} tone="warn">${withCommands(message)}<//>`;
   const none = disks
-    ? html`<${Empty} icon="ok" tone="ok" title="All data can be read" />`
+    ? blocked.length === 0 && html`<${Empty} icon="ok" tone="ok" title="All data can be read" />`
     : html`<${Notice} tone="warn">This is not known while a metadata shard does not answer.<//>`;
   return html`
     <div class="columns stats">
@@ -100,7 +109,8 @@ function overview({ disk_health: all, damaged, under_replicated_bytes: missing, 
       <${Stat} label="Missing copies" value=${bytes(missing)} detail="Rebuilt from the others" />
     </div>
     <${Card} title="Data without a copy" actions=${accept}
-      summary="Unavailable data returns with its node. Lost data needs a backup.">
+      summary="Unavailable data returns with its node. Corrupt and lost data need a backup.">
+      ${[...blocked, ...alerts.filter(({ kind }) => kind === "writes_missing")].map(notice)}
       ${disks?.length ? diskTable(disks) : none}
     <//>
   `;

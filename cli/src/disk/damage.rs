@@ -29,8 +29,9 @@ pub(crate) struct DamageOptions {
     /// Also list each snapshot
     #[arg(long)]
     snapshots: bool,
-    /// First mark as lost, in every disk, what only failed and removed pools held. Its reads then fail
-    /// at once, and it can be overwritten. `cluster remove --accept-loss` does so for a node
+    /// First mark as lost, in every disk, what is corrupt beyond repair and what only failed and removed
+    /// pools held. Its reads then fail at once, and it can be overwritten. `cluster remove --accept-loss`
+    /// gives up what only one node held
     #[arg(long, conflicts_with = "source")]
     accept_loss: bool,
     /// Also count these dead nodes as lost, separated by commas: for data that is on several of them
@@ -44,6 +45,16 @@ pub(crate) struct DamageOptions {
     /// Confirm that it cannot be undone
     #[arg(long, short, requires = "accept_loss")]
     yes: bool,
+    /// End the alert that the disk may lack acknowledged writes, once it is checked or restored
+    #[arg(long, requires = "source", conflicts_with = "snapshots")]
+    dismiss: bool,
+}
+
+/// What an acceptance gives up beside the data of failed pools and named nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    NothingElse,
+    CorruptData,
 }
 
 #[derive(Debug, Serialize)]
@@ -68,7 +79,16 @@ struct Damage {
 
 pub(super) async fn run(session: &Session, options: DamageOptions) -> anyhow::Result<()> {
     if options.accept_loss {
-        accept_loss(session, &super::trimmed(&options.nodes), options.yes).await?;
+        let nodes = super::trimmed(&options.nodes);
+        give_up(session, &nodes, Scope::CorruptData, options.yes).await?;
+    }
+    if let Some(source) = options.source.as_ref().filter(|_| options.dismiss) {
+        let dismissing = session.client.dismiss_missing_writes(&source.disk);
+        let outcome = match session.wait("dismissing the alert", dismissing).await? {
+            true => "its alert about missing writes has ended",
+            false => "it has no alert about missing writes",
+        };
+        eprintln!("{}: {outcome}", printable(&source.disk));
     }
     let found = survey(session, options.source.as_ref(), options.snapshots).await?;
     match session.options.json {
@@ -92,6 +112,15 @@ pub(crate) async fn accept_loss(
     nodes: &[String],
     yes: bool,
 ) -> anyhow::Result<()> {
+    give_up(session, nodes, Scope::NothingElse, yes).await
+}
+
+async fn give_up(
+    session: &Session,
+    nodes: &[String],
+    scope: Scope,
+    yes: bool,
+) -> anyhow::Result<()> {
     if !yes {
         if !confirm::is_interactive() {
             let text =
@@ -99,8 +128,15 @@ pub(crate) async fn accept_loss(
             return Err(AdminError::new(ErrorCode::Invalid, text).into());
         }
         eprintln!("{}", text(&survey(session, None, false).await?, LINES_MAX));
-        let consequence = "What only the named nodes and failed pools hold is given up, also in snapshots and clones. It does \
-                           not come back with its node or its drive.";
+        let what = match scope {
+            Scope::NothingElse => "What only the named nodes and failed pools hold is",
+            Scope::CorruptData => {
+                "Corrupt data, and what only the named nodes and failed pools hold, are"
+            }
+        };
+        let consequence = &format!(
+            "{what} given up, also in snapshots and clones. It does not come back with its node or its drive."
+        );
         confirm::ask(consequence, "Accept the loss?")?;
     }
     let shard = Mutex::new(String::new());
@@ -114,18 +150,61 @@ pub(crate) async fn accept_loss(
     session
         .show(line, session.client.with_retries(accept))
         .await?;
+    let replayed = match scope {
+        Scope::CorruptData => give_up_corrupt(session, nodes).await?,
+        Scope::NothingElse => Vec::new(),
+    };
     for damage in survey(session, None, false).await? {
-        if damage.is_all_unavailable {
+        if damage.is_all_unavailable && !replayed.contains(&damage.name) {
             eprintln!(
                 "warning: all of {} is still unavailable. Nothing is given up that a down node outside --nodes \
                  could bring back. If its write log was on the lost nodes, it is served \
                  again once `hedgerow cluster remove` has removed them all. It may then lack writes of its last \
-                 30 s, which no alert shows: restart its hosts, and check it as after a power loss",
+                 30 s: restart its hosts, and check it as after a power loss",
                 printable(&damage.name)
             );
         }
     }
     Ok(())
+}
+
+/// Returns the disks whose write logs it has given up.
+async fn give_up_corrupt(session: &Session, nodes: &[String]) -> anyhow::Result<Vec<String>> {
+    let blob = Mutex::new(String::new());
+    let at = || blob.lock().expect("no panic under this lock");
+    let accept =
+        || (session.client).accept_corruption(nodes, |name| *at() = format!(", at {name}"));
+    let line = || format!("reading corrupt data again{}", at());
+    let accepted = match session
+        .show(line, session.client.with_retries(accept))
+        .await
+    {
+        // The rest of the command has worked at such a level.
+        Err(error) if error.code == ErrorCode::NeedsUpgrade => {
+            eprintln!("warning: corrupt data is not marked as lost: {error}");
+            return Ok(Vec::new());
+        }
+        accepted => accepted?,
+    };
+    if !accepted.awaited.is_empty() {
+        eprintln!(
+            "warning: corrupt data that may be intact on {} is not marked as lost: start each such node, or name \
+             it in --nodes if it is lost for good",
+            printable(&accepted.awaited.join(", "))
+        );
+    }
+    let when = match nodes {
+        [] => "now",
+        _ => "once `hedgerow cluster remove` has removed the named nodes",
+    };
+    for disk in &accepted.logs {
+        eprintln!(
+            "warning: the write log of {} is replayed without its corrupt records {when}. The disk may then \
+             lack writes of its last 30 s: restart its hosts, and check it as after a power loss",
+            printable(disk)
+        );
+    }
+    Ok(accepted.logs)
 }
 
 async fn survey(

@@ -1,6 +1,6 @@
 //! The client's side of a recovery, of dumps of the metadata, and of damage.
 
-use hedgerow_env::{GroupId, NodeId};
+use hedgerow_env::{BlobName, GroupId, NodeId};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DamageCursor, DamageReply, DamageRequest, DamagedBytes, DumpCursor,
     DumpPage, RecoveryReply, RecoveryReport, RecoveryRequest, RecoveryRun, RowPage,
@@ -34,6 +34,16 @@ impl DumpReader {
             node: None,
         }
     }
+}
+
+/// What giving up corrupt data has done beside marking it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AcceptedCorruption {
+    /// The nodes that did not answer. Nothing was marked that they may have intact.
+    pub awaited: Vec<String>,
+    /// The disks whose write logs are now replayed without their corrupt records.
+    pub logs: Vec<String>,
 }
 
 impl AdminClient {
@@ -190,5 +200,53 @@ impl AdminClient {
             next.iter().for_each(|cursor| progress(cursor.group));
         }
         Ok(())
+    }
+
+    /// Marks as lost the units that repairs have found corrupt, and that a fresh read cannot recover without
+    /// failed and removed stores and those of `nodes`. Tells `progress` the blob that it has come to.
+    ///
+    /// # Errors
+    /// [`AdminError`]; `NeedsUpgrade` below feature level 24. It may be repeated.
+    pub async fn accept_corruption(
+        &self,
+        nodes: &[String],
+        mut progress: impl FnMut(BlobName) + Send,
+    ) -> Result<AcceptedCorruption, AdminError> {
+        let (mut accepted, mut after) = (AcceptedCorruption::default(), None);
+        loop {
+            let nodes = nodes.to_vec();
+            let reply = self
+                .damage(DamageRequest::AcceptCorrupt { nodes, after })
+                .await?;
+            let DamageReply::AcceptedCorrupt {
+                awaited,
+                logs,
+                next,
+            } = reply
+            else {
+                return Err(unexpected());
+            };
+            accepted.awaited.extend(awaited);
+            accepted.awaited.sort();
+            accepted.awaited.dedup();
+            accepted.logs.extend(logs);
+            let Some(name) = next else {
+                return Ok(accepted);
+            };
+            progress(name);
+            after = next;
+        }
+    }
+
+    /// Ends the alert that `disk` may lack acknowledged writes. Returns whether it had that alert.
+    ///
+    /// # Errors
+    /// [`AdminError`]; `NeedsUpgrade` below feature level 24.
+    pub async fn dismiss_missing_writes(&self, disk: &str) -> Result<bool, AdminError> {
+        let disk = disk.to_owned();
+        match self.damage(DamageRequest::Dismiss { disk }).await? {
+            DamageReply::Dismissed(had_alert) => Ok(had_alert),
+            _ => Err(unexpected()),
+        }
     }
 }

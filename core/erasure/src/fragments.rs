@@ -82,6 +82,16 @@ pub fn encode(header: &BlobHeader, payload: &Bytes) -> Vec<Blob> {
     (0..).zip(fragments).map(finish).collect()
 }
 
+/// The parity unit at `position` of the `row` with these data units. `None` for a position of data.
+#[must_use]
+pub fn parity_of(scheme: Scheme, row: &[Unit], position: u8) -> Option<Unit> {
+    let index = position.checked_sub(scheme.data())?;
+    let mut fragments = vec![(Vec::new(), Vec::new()); scheme.parity().into()];
+    append_parity(scheme, row, &mut fragments);
+    let (mut records, payload) = fragments.into_iter().nth(index.into())?;
+    Some((records.pop()?, payload.into()))
+}
+
 /// The blob of which these are fragments. `None` if too few of them are intact.
 #[must_use]
 pub fn decode(fragments: &[Blob]) -> Option<Blob> {

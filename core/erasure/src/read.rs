@@ -183,6 +183,12 @@ impl StripeRead {
         self.rows.is_empty().then_some(&self.found)
     }
 
+    /// The wanted unit `number`, if it is there, whatever has become of the others.
+    #[must_use]
+    pub fn unit(&self, number: u16) -> Option<&Unit> {
+        self.found.get(&number)
+    }
+
     /// Whether some unit came from parity.
     #[must_use]
     pub fn has_decoded(&self) -> bool {

@@ -18,7 +18,7 @@ use crate::sources::is_down;
 /// Blobs that one round rebuilds. Each takes its whole size in memory.
 pub(crate) const ROUND_BLOBS: usize = 4;
 
-async fn placement_of(context: &Context, companion: ContainerId) -> Option<Placement> {
+pub(crate) async fn placement_of(context: &Context, companion: ContainerId) -> Option<Placement> {
     let group = context.shards.shard_of(companion)?;
     let request = ShardRequest::Coding(CodingQuery::Placement(companion));
     match context

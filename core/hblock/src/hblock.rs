@@ -11,11 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::{AbortOnDrop, BoxFuture, Env, GroupId, Instant, StoreId, TaskHandle, event};
 use hedgerow_protocol::{
-    CodecError, HBlockReply, HBlockRequest, ScrubAction, ScrubProgress, UnrepairableBlobs, decode,
+    CodecError, CorruptBlob, CorruptBlobs, HBlockReply, HBlockRequest, ScrubAction, ScrubProgress,
+    UnrepairableBlobs, decode,
 };
 
 use crate::background::Background;
 use crate::context::Context;
+use crate::damaged_logs::DamagedLogs;
 use crate::durability_audit::StorePromises;
 use crate::local::LocalStore;
 use crate::member::{ContainerRecord, Member};
@@ -229,9 +231,19 @@ impl HBlock {
     /// The damaged blobs whose repair finds no intact source, in all stores that run.
     #[must_use]
     pub fn unrepairable(&self) -> UnrepairableBlobs {
+        UnrepairableBlobs::new(self.beyond_repair().map(|(blob, bytes)| (blob.name, bytes)))
+    }
+
+    /// The corrupt units of those blobs.
+    #[must_use]
+    pub fn corrupt(&self) -> CorruptBlobs {
+        CorruptBlobs::new(self.beyond_repair().map(|(blob, _)| blob))
+    }
+
+    fn beyond_repair(&self) -> impl Iterator<Item = (CorruptBlob, u64)> {
         let locals = self.0.front.locals().into_iter();
         let running = locals.filter(|local| local.stopped().is_none());
-        UnrepairableBlobs::new(running.flat_map(|it| it.with_wounds(|queue| queue.unrepairable())))
+        running.flat_map(|local| local.with_wounds(|queue| queue.unrepairable()))
     }
 
     /// Stops: new requests are refused at once, running writes may finish for the configured time,
@@ -268,9 +280,9 @@ impl Inner {
         self.loops.lock().expect("no panic under this lock")
     }
 
-    fn start(&self, (local, handled): Recovered) {
+    fn start(&self, (local, handled, logs): Recovered) {
         let context = &self.context;
-        let mut tasks = start_store(context, &local, handled);
+        let mut tasks = start_store(context, &local, handled, logs);
         let scrubber = Scrubber::new(Arc::clone(context), Arc::clone(&local));
         let scrubbing = Arc::clone(&scrubber).run();
         tasks.push(context.env.spawn("hblock-scrub-now", scrubbing));
@@ -285,32 +297,40 @@ impl Inner {
     }
 }
 
-/// A store that is ready to serve, and how far each feed was handled.
-type Recovered = (Arc<LocalStore>, BTreeMap<GroupId, u64>);
+/// A store that is ready to serve, how far each feed was handled, and its damaged log blobs.
+type Recovered = (Arc<LocalStore>, BTreeMap<GroupId, u64>, DamagedLogs);
 
 async fn recover_local(
     context: &Context,
     store: Arc<dyn BlobStore>,
 ) -> Result<Recovered, HBlockError> {
-    let (member, handled) = recover(store.as_ref()).await?;
+    let (member, handled, mut logs) = recover(store.as_ref()).await?;
     let shards = Arc::clone(&context.shards);
     let local = LocalStore::new(context.env.clone(), store, shards, member);
     local.doubt.load(local.store().has_lost_records(), &handled);
-    for name in local.store().damaged() {
+    for name in local
+        .store()
+        .damaged()
+        .into_iter()
+        .chain(logs.0.iter().copied())
+    {
         local.wound(name);
     }
+    logs.update(&local).await;
     drop_what_came_back(&context.env, &local).await;
-    Ok((local, handled))
+    Ok((local, handled, logs))
 }
 
-/// What a store's records say: its member core, and how far each feed was handled.
-async fn recover(store: &dyn BlobStore) -> Result<(Member, BTreeMap<GroupId, u64>), HBlockError> {
+/// What a store's records say: its member core, how far each feed was handled, and its damaged log blobs.
+async fn recover(
+    store: &dyn BlobStore,
+) -> Result<(Member, BTreeMap<GroupId, u64>, DamagedLogs), HBlockError> {
     let id = store.id();
     let records = store.records().await;
     let records = records.map_err(|fault| HBlockError::Store { store: id, fault })?;
     let unreadable = |fault| HBlockError::Record { store: id, fault };
     let mut containers = Vec::new();
-    let mut handled = BTreeMap::new();
+    let (mut handled, mut logs) = (BTreeMap::new(), DamagedLogs::default());
     for (key, value) in records {
         match key {
             ControlKey::Container(_) => {
@@ -321,9 +341,10 @@ async fn recover(store: &dyn BlobStore) -> Result<(Member, BTreeMap<GroupId, u64
                 let record: FeedRecord = decode(&value).map_err(unreadable)?;
                 handled.insert(record.group, record.handled);
             }
+            ControlKey::DamagedLogs => logs = decode(&value).map_err(unreadable)?,
         }
     }
-    Ok((Member::recovered(containers), handled))
+    Ok((Member::recovered(containers), handled, logs))
 }
 
 /// Frees what is held of containers that the store has left: a damaged journal lost its deletion, and no
@@ -349,12 +370,13 @@ fn start_store(
     context: &Arc<Context>,
     local: &Arc<LocalStore>,
     handled: BTreeMap<GroupId, u64>,
+    logs: DamagedLogs,
 ) -> Vec<TaskHandle> {
     let env = &context.env;
     let pair = || (Arc::clone(context), Arc::clone(local));
     let mut tasks = Vec::new();
     let (loop_context, loop_local) = pair();
-    tasks.push(env.spawn("hblock-repair", repair::run(loop_context, loop_local)));
+    tasks.push(env.spawn("hblock-repair", repair::run(loop_context, loop_local, logs)));
     let (loop_context, loop_local) = pair();
     tasks.push(env.spawn("hblock-sweep", sweep::run(loop_context, loop_local)));
     let (loop_context, loop_local) = pair();

@@ -7,7 +7,7 @@
 //!
 //! Layout: `member`, `write`, `feed`, `repair_queue`, `ranges`, `budget`, `throttle`, `sources`,
 //! `recent_writes`, `scrub_job` and `verify` are pure cores; `local`, `coordinate`, `service`, `pull`,
-//! `catch_up`, `excerpts`, `fetch`, `background`, `repair`, `seal`, `sweep`, `scrub` and `scrub_now` are drivers over the
+//! `catch_up`, `excerpts`, `fetch`, `background`, `repair`, `salvage`, `seal`, `sweep`, `scrub` and `scrub_now` are drivers over the
 //! `ports`; `adapters` binds the ports to the disk, RPC and the shards.
 //!
 //! Does not: place containers, commit maps, or decide what is free (the shards do).
@@ -19,6 +19,7 @@ mod catch_up;
 mod config;
 mod context;
 mod coordinate;
+mod damaged_logs;
 mod doubt;
 mod durability_audit;
 mod excerpts;
@@ -36,6 +37,7 @@ mod ranges;
 mod recent_writes;
 mod repair;
 mod repair_queue;
+mod salvage;
 mod scrub;
 mod scrub_job;
 mod scrub_now;

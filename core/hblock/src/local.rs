@@ -341,6 +341,11 @@ impl LocalStore {
         if blobs.is_empty() || self.is_held() {
             return Ok(());
         }
+        // What a repair could not find may be dead now.
+        for blob in blobs.iter().filter(|it| self.is_wounded(it.blob)) {
+            self.with_wounds(|queue| queue.retry_now(self.env.now(), blob.blob));
+            self.wake_repair();
+        }
         self.enable_trims().await?;
         let trimmed = self.store.trim(blobs).await;
         trimmed.map_err(|fault| self.refusal(fault))
@@ -467,7 +472,14 @@ impl LocalStore {
             let read = self.store.read_units_unverified(name, units).await;
             return read.map_err(|fault| self.read_fault(name, fault));
         }
-        let read = self.store.read_units(name, units).await;
+        let read = match self.store.read_units(name, units.clone()).await {
+            // The damage may be in other units.
+            Err(StoreFault::Damaged) => {
+                self.wound(name);
+                self.store.read_units_unverified(name, units).await
+            }
+            read => read,
+        };
         let (records, payload) = read.map_err(|fault| self.read_fault(name, fault))?;
         match verify_units(&records, &payload) {
             Ok(()) => Ok((records, payload)),
@@ -488,6 +500,15 @@ impl LocalStore {
             return Err(self.read_fault(name, StoreFault::Damaged));
         }
         Ok((header, payload))
+    }
+
+    /// Checks the copy on the drive, whatever the page cache has, and lists it for repair if it is damaged.
+    pub(crate) async fn check(&self, name: BlobName) -> StoreResult {
+        if !active(Mutant::RepairTrustsCache) {
+            let verified = self.store.verify(name).await;
+            verified.map_err(|fault| self.read_fault(name, fault))?;
+        }
+        self.read_blob(name).await.map(drop)
     }
 
     fn is_held(&self) -> bool {

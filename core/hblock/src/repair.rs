@@ -1,4 +1,5 @@
-//! Repair of damaged copies: fetch a sound one from another member, write it in place.
+//! Repair of damaged copies: fetch a sound one from another member, or else salvage one from the damaged
+//! ones, and write it in place.
 //!
 //! Invariants: a copy is replaced only by bytes whose every unit has its digest, and whose header
 //! is that of the damaged copy where that can still be read; nothing is fetched for a name that its
@@ -10,20 +11,27 @@ use std::sync::Arc;
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, Phase, StoreId, event};
-use hedgerow_protocol::{HBlockRefusal, NameState};
+use hedgerow_protocol::{
+    CorruptBlob, DamageQuery, HBlockRefusal, LEVEL_CORRUPTION, LOG_INDEX, NameState, ShardRequest,
+};
 
 use crate::catch_up;
 use crate::context::Context;
+use crate::damaged_logs::DamagedLogs;
 use crate::fetch::{Blob, Fetch, payload_bytes};
 use crate::fragments::Rebuild;
 use crate::local::LocalStore;
+use crate::salvage::Salvage;
 
 /// Repairs the copies of one store, one at a time, for as long as the task lives.
-pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>) {
+pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>, mut logs: DamagedLogs) {
     loop {
         let now = context.env.now();
         if let Some(name) = local.with_wounds(|repair_queue| repair_queue.next(now)) {
             repair(&context, &local, name).await;
+            if name.container.index == LOG_INDEX {
+                logs.update(&local).await;
+            }
             continue;
         }
         let wounded = std::pin::pin!(local.wounded());
@@ -39,8 +47,8 @@ pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>) {
 /// Settles one damaged copy, or leaves it listed for a later attempt.
 async fn repair(context: &Context, local: &Arc<LocalStore>, name: BlobName) {
     let _phase = context.env.phase(Phase::Repair);
-    let missing = match local.read_blob(name).await {
-        Ok(_) => {
+    let missing = match local.check(name).await {
+        Ok(()) => {
             local.with_wounds(|repair_queue| repair_queue.settled(name));
             return;
         }
@@ -70,23 +78,32 @@ async fn repair(context: &Context, local: &Arc<LocalStore>, name: BlobName) {
         // an answer nothing is known. Either way it stays listed.
         _ => return,
     }
-    let (blobs, met_busy_source) = fetch(context, local, name).await;
-    if blobs.is_empty() {
-        if met_busy_source {
+    let blob = match find_intact(context, local, name).await {
+        Ok(blob) => blob,
+        Err(NoSource::Busy) => {
             local.with_wounds(|repair_queue| repair_queue.discount_attempt(name));
-        } else if matches!(states.as_deref(), Some([NameState::Live])) {
-            let bytes = stored_bytes(local, name).await;
-            local.with_wounds(|repair_queue| repair_queue.found_no_source(name, bytes));
+            return;
         }
-        event!(
-            context.env,
-            Debug,
-            "hblock",
-            "no sound copy of {name} found yet"
-        );
-        return;
-    }
+        Err(NoSource::Corrupt(units)) => {
+            if matches!(states.as_deref(), Some([NameState::Live])) {
+                report_corrupt(context, local, CorruptBlob { name, units }).await;
+            }
+            event!(
+                context.env,
+                Debug,
+                "hblock",
+                "no sound copy of {name} found yet"
+            );
+            return;
+        }
+    };
     local.with_wounds(|repair_queue| repair_queue.found_source(name));
+    replace(context, local, blob).await;
+}
+
+/// Writes `blob` in the place of its damaged copy.
+async fn replace(context: &Context, local: &Arc<LocalStore>, blob: Blob) {
+    let (name, blobs) = (blob.0.name, vec![blob]);
     if active(Mutant::RepairSettlesUnwritten) {
         local.with_wounds(|repair_queue| repair_queue.repaired(name));
         return;
@@ -112,11 +129,66 @@ async fn repair(context: &Context, local: &Arc<LocalStore>, name: BlobName) {
     }
 }
 
-/// The size of the blob without parity; one block if its header cannot be read.
-async fn stored_bytes(local: &LocalStore, name: BlobName) -> u64 {
-    let header = local.store().read_header(name).await;
-    let held = header.map_or(0, |header| header.payload_bytes());
-    (held * u64::from(name.container.read_quorum())).max(BLOCK_UNIT_BYTES)
+/// Why no intact copy or fragment was found.
+enum NoSource {
+    /// A source was too busy to answer.
+    Busy,
+    /// These units of the blob are intact at no member that answers. Empty if they are not known.
+    Corrupt(Vec<u16>),
+}
+
+/// A store without a header of its own waits until another has salvaged its copy.
+async fn find_intact(
+    context: &Context,
+    local: &LocalStore,
+    name: BlobName,
+) -> Result<Blob, NoSource> {
+    let (mut blobs, mut is_busy) = fetch(context, local, name).await;
+    if let Some(blob) = blobs.pop() {
+        return Ok(blob);
+    }
+    let mut corrupt = Vec::new();
+    if !is_busy
+        && !active(Mutant::RepairNeedsWholeCopy)
+        && let Ok(header) = local.store().read_header(name).await
+    {
+        let mut salvage = Salvage::new(context, local, &header, sources(local, name));
+        match Box::pin(salvage.run()).await {
+            Ok(blob) => return Ok(blob),
+            Err(units) => corrupt = units,
+        }
+        is_busy = salvage.met_busy_source;
+    }
+    Err(match is_busy {
+        true => NoSource::Busy,
+        false => NoSource::Corrupt(corrupt),
+    })
+}
+
+/// Lists `blob` for the cluster's health. If its corrupt units are dead, its shard has the rest relocated.
+async fn report_corrupt(context: &Context, local: &LocalStore, blob: CorruptBlob) {
+    let bytes = corrupt_bytes(local, &blob).await;
+    local.with_wounds(|repair_queue| repair_queue.found_no_source(blob.clone(), bytes));
+    let shards = &context.shards;
+    if !blob.units.is_empty()
+        && shards.view().state.feature_level >= LEVEL_CORRUPTION
+        && let Some(group) = shards.shard_of(blob.name.container)
+    {
+        let request = ShardRequest::Damage(Box::new(DamageQuery::Rewrite(blob)));
+        let asked = shards.ask(group, request, context.config.shard_timeout);
+        let _asked_again_at_the_next_attempt = asked.await;
+    }
+}
+
+/// The plain bytes of the corrupt units; one block if the header cannot be read.
+async fn corrupt_bytes(local: &LocalStore, blob: &CorruptBlob) -> u64 {
+    let header = local.store().read_header(blob.name).await;
+    let units = header
+        .iter()
+        .flat_map(|it| (0..=u16::MAX).zip(it.blob_units()));
+    let corrupt = units.filter(|(number, _)| blob.covers(*number));
+    let bytes: u64 = corrupt.map(|(_, unit)| u64::from(unit.logical_bytes)).sum();
+    bytes.max(BLOCK_UNIT_BYTES)
 }
 
 /// A sound copy or fragment, if there is one, and whether a source was too busy to answer.

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hedgerow_env::{BlobName, Instant};
+use hedgerow_protocol::CorruptBlob;
 
 /// Most damaged copies known at a time. A store with more has lost a disk's worth, which is a
 /// matter of replacing it.
@@ -38,8 +39,8 @@ pub struct RepairCounters {
 pub struct RepairQueue {
     listed: BTreeMap<BlobName, (Instant, u32)>,
     due: BTreeSet<(Instant, BlobName)>,
-    /// Those of `listed` whose repair finds no intact source, with their blobs' stored bytes.
-    unrepairable: BTreeMap<BlobName, u64>,
+    /// Those of `listed` whose repair finds no intact source, with the bytes of their corrupt units.
+    unrepairable: BTreeMap<BlobName, (CorruptBlob, u64)>,
     found: u64,
     repaired: u64,
 }
@@ -94,10 +95,10 @@ impl RepairQueue {
         }
     }
 
-    /// A repair of `name`, a live blob of `bytes`, found no intact source. One such failure may be a lost message.
-    pub(crate) fn found_no_source(&mut self, name: BlobName, bytes: u64) {
-        if self.attempts(name) > Some(1) {
-            self.unrepairable.insert(name, bytes);
+    /// A repair of a live blob found no intact source for `bytes` of it. One such failure may be a lost message.
+    pub(crate) fn found_no_source(&mut self, blob: CorruptBlob, bytes: u64) {
+        if self.attempts(blob.name) > Some(1) {
+            self.unrepairable.insert(blob.name, (blob, bytes));
         }
     }
 
@@ -106,9 +107,9 @@ impl RepairQueue {
         self.unrepairable.remove(&name);
     }
 
-    /// The blobs whose repair finds no intact source, with their stored bytes.
-    pub(crate) fn unrepairable(&self) -> BTreeMap<BlobName, u64> {
-        self.unrepairable.clone()
+    /// The blobs whose repair finds no intact source, with the bytes of their corrupt units.
+    pub(crate) fn unrepairable(&self) -> Vec<(CorruptBlob, u64)> {
+        self.unrepairable.values().cloned().collect()
     }
 
     /// Resets the backoff of `name`, if it is listed.

@@ -279,13 +279,13 @@ impl Front {
         Ok((HBlockReply::Sealed(page), Bytes::new()))
     }
 
-    /// Verifies the suspected copy; reading it lists it for repair when it is damaged.
+    /// Verifies the suspected copy on the drive, which lists it for repair when it is damaged.
     async fn suspect(&self, store: StoreId, name: BlobName) -> Answer {
         let local = self.local(store)?;
         let _room = self.context.read_room(BLOB_BYTES_MAX.into()).await?;
         let _permit = self.read_permit().await?;
-        match local.read_blob(name).await {
-            Ok(_) | Err(HBlockRefusal::Damaged) => done(),
+        match local.check(name).await {
+            Ok(()) | Err(HBlockRefusal::Damaged) => done(),
             // The repair asks the shard whether the blob lives before it fetches one.
             Err(HBlockRefusal::Missing) => {
                 local.wound(name);

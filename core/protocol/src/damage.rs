@@ -7,11 +7,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use hedgerow_env::{
-    BlobName, ContainerId, ContainerIndex, FamilyId, GroupId, Sequence, StoreId, WriterId,
+    BlobName, ContainerId, ContainerIndex, FamilyId, Generation, GroupId, Sequence, StoreId,
+    WriterId,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{Digest, DiskReplication, LayerView, MapTarget, Pin, RowPage};
+use crate::{CorruptBlob, Digest, DiskReplication, LayerView, MapTarget, Pin, RowPage};
 
 /// The field of a [`DiskReplication`] that holds its lost bytes: 8 bytes, little-endian.
 pub const TAG_LOST_BYTES: u16 = 171;
@@ -114,6 +115,54 @@ pub enum DamageQuery {
         /// The names of [`crate::UnrepairableBlobs`].
         unrepairable: Vec<BlobName>,
     },
+    /// As `ExtentsWithUnrepairable`, but only the corrupt units count. Feature level 24, like the next.
+    ExtentsWithCorrupt {
+        /// The views' family.
+        family: FamilyId,
+        /// Nearest first.
+        chain: Vec<LayerView>,
+        /// The stores that do not count.
+        down: Vec<StoreId>,
+        /// The container index and block at which the page begins.
+        from: (ContainerIndex, u32),
+        /// The unrepairable blobs.
+        corrupt: Vec<CorruptBlob>,
+    },
+    /// What still refers to a blob.
+    Blob(BlobName),
+    /// The state of a write log.
+    Log(ContainerId),
+    /// Reports corrupt units. For some minutes the leader lets no write refer to the blob, and has the
+    /// rest of it relocated if nothing refers to those units and stores cannot drop them.
+    Rewrite(CorruptBlob),
+}
+
+impl DamageQuery {
+    /// The protocol version that brought it.
+    #[must_use]
+    pub const fn since_version(&self) -> u16 {
+        match self {
+            Self::Extents { .. }
+            | Self::Among { .. }
+            | Self::Containers { .. }
+            | Self::ExtentsWithUnrepairable { .. } => 16,
+            Self::ExtentsWithCorrupt { .. } | Self::Blob(_) | Self::Log(_) | Self::Rewrite(_) => 27,
+        }
+    }
+
+    /// The container whose shard has to answer, if it is about one.
+    #[must_use]
+    pub const fn container(&self) -> Option<ContainerId> {
+        match self {
+            Self::Blob(name) | Self::Rewrite(CorruptBlob { name, .. }) => Some(name.container),
+            Self::Log(container) => Some(*container),
+            Self::Extents { .. }
+            | Self::Among { .. }
+            | Self::Containers { .. }
+            | Self::ExtentsWithUnrepairable { .. }
+            | Self::ExtentsWithCorrupt { .. } => None,
+        }
+    }
 }
 
 /// What is wrong with an extent.
@@ -161,6 +210,22 @@ pub enum DamageAnswer {
         /// The cursor of the next page, if there is one.
         next: Option<Vec<u8>>,
     },
+    /// To `Blob`.
+    Blob {
+        /// The units that something refers to; `None` if the shard does not count them.
+        live_units: Option<Vec<u16>>,
+        /// The containers with writes that refer to it through pins.
+        pinned_by: Vec<ContainerId>,
+    },
+    /// To `Log`.
+    Log {
+        /// The disk's generation when it was opened; `None` if it is closed.
+        opened_under: Option<Generation>,
+        /// An operator has given up its corrupt records.
+        is_given_up: bool,
+    },
+    /// To `Rewrite`: whether it will be relocated.
+    Rewrite(bool),
 }
 
 /// Bytes of a disk that cannot be read.
@@ -241,6 +306,30 @@ pub enum DamageRequest {
         /// Where to go on.
         cursor: DamageCursor,
     },
+    /// Marks the units that a fresh read finds intact nowhere as lost, and gives up corrupt records of
+    /// write logs; answered [`DamageReply::AcceptedCorrupt`]. Feature level 24, like the next.
+    AcceptCorrupt {
+        /// Nodes that are down, whose stores count as failed.
+        nodes: Vec<String>,
+        /// The blob after which it goes on.
+        after: Option<BlobName>,
+    },
+    /// Ends the alert that a disk may lack writes; answered [`DamageReply::Dismissed`].
+    Dismiss {
+        /// The disk's name.
+        disk: String,
+    },
+}
+
+impl DamageRequest {
+    /// The protocol version that brought it.
+    #[must_use]
+    pub const fn since_version(&self) -> u16 {
+        match self {
+            Self::Ranges { .. } | Self::Rows { .. } | Self::Accept { .. } => 16,
+            Self::AcceptCorrupt { .. } | Self::Dismiss { .. } => 27,
+        }
+    }
 }
 
 /// The answer to a [`DamageRequest`].
@@ -262,6 +351,17 @@ pub enum DamageReply {
     },
     /// A step of accepting a loss; without a cursor, the last.
     Accepted(Option<DamageCursor>),
+    /// A step of giving up corrupt data.
+    AcceptedCorrupt {
+        /// The nodes that did not answer. Nothing was marked that they may have intact.
+        awaited: Vec<String>,
+        /// The disks whose write logs are now replayed without their corrupt records.
+        logs: Vec<String>,
+        /// Absent after the last step.
+        next: Option<BlobName>,
+    },
+    /// Whether the disk had that alert.
+    Dismissed(bool),
 }
 
 #[cfg(test)]

@@ -84,6 +84,8 @@ pub const LEVEL_NVME: u16 = 21;
 pub const LEVEL_APPLICATIONS: u16 = 22;
 /// The feature level that brought the renaming of disks, and the history and silences of alerts.
 pub const LEVEL_OPERATIONS: u16 = 23;
+/// The feature level at which corrupt data can be marked as lost.
+pub const LEVEL_CORRUPTION: u16 = 24;
 
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
@@ -116,7 +118,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         20 => 23,
         21 => 24,
         22 => 25,
-        23.. => 26,
+        23 => 26,
+        24.. => 27,
     }
 }
 
@@ -244,6 +247,7 @@ impl ShardCommand {
             Self::CommitIf(_) => LEVEL_CLUSTERED,
             Self::Count | Self::Track { .. } => LEVEL_COUNTERS,
             Self::MarkLost(_) => LEVEL_RECOVERY,
+            Self::MarkCorrupt(_) => LEVEL_CORRUPTION,
         }
     }
 }
@@ -311,7 +315,7 @@ impl GroupBody {
             Self::Root(RootRequest::Query(RootQuery::Mirrors(_))) => 23,
             Self::Shard(ShardRequest::Rows(query)) if query.is_diff() => 23,
             Self::Shard(ShardRequest::Size) => 15,
-            Self::Shard(ShardRequest::Damage(_)) => 16,
+            Self::Shard(ShardRequest::Damage(query)) => query.since_version(),
             Self::Shard(ShardRequest::Copies { .. }) => 6,
             Self::Shard(ShardRequest::Heat(_)) => 10,
             Self::Root(RootRequest::Query(RootQuery::Pairs | RootQuery::Paths(_))) => 12,

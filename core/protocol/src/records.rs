@@ -58,6 +58,8 @@ impl RecordTable {
     pub const ALERT_LOG: Self = Self(17);
     /// The silences of alerts, by pattern. Level 23.
     pub const SILENCES: Self = Self(18);
+    /// The disks that may lack acknowledged writes, by id. Level 24.
+    pub const MISSING_WRITES: Self = Self(19);
 }
 
 /// Writes or deletes one record, if it is still as the requester saw it.

@@ -265,6 +265,8 @@ pub enum ShardCommand {
     MarkLost(Box<crate::MarkLost>),
     /// The blobs that the last AGE noted are cold, and those of now are noted. Level 19.
     Age(crate::Age),
+    /// Marks corrupt units as lost; answered [`ShardOutcome::MarkedLost`]. Level 24.
+    MarkCorrupt(Box<crate::MarkCorrupt>),
 }
 
 /// How an attempt ended.

@@ -1,9 +1,13 @@
-//! [`Drive`]: ext4 on a loop device, which a test can freeze, fail and replace. It needs root.
+//! [`Drive`]: ext4 on a loop device, which a test can freeze, corrupt, fail and replace. It needs root.
 
-#![expect(unsafe_code, reason = "the standard library lacks ioctl(2)")]
+#![expect(
+    unsafe_code,
+    reason = "the standard library lacks ioctl(2) and SEEK_DATA"
+)]
 
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -18,8 +22,12 @@ const IMAGE_BYTES: u64 = 32 << 30;
 /// `EXT4_IOC_SHUTDOWN` and `EXT4_GOING_FLAGS_NOLOGFLUSH` of `linux/ext4.h`.
 const SHUTDOWN: u32 = 0x8004_587d;
 const WITHOUT_FLUSH: u32 = 2;
+const PAGE_BYTES: usize = 4096;
+/// How much of the image is read at once.
+const WINDOW_BYTES: usize = 256 << 10;
 
 pub(crate) struct Drive {
+    image: PathBuf,
     mount_point: PathBuf,
     is_mounted: bool,
     /// Thaws the file system when its input ends.
@@ -47,6 +55,7 @@ impl Drive {
         mount.args(["-o", "loop,noinit_itable"]);
         expected(mount.args([image, mount_point]))?;
         Ok(Self {
+            image: image.to_owned(),
             mount_point: mount_point.to_owned(),
             is_mounted: true,
             freezer: None,
@@ -81,6 +90,39 @@ impl Drive {
             return Err(std::io::Error::last_os_error()).context("shutting a file system down");
         }
         Ok(())
+    }
+
+    /// Flips a bit in each written page that `rots`, beneath the file system, whose page cache stays as
+    /// it is. Returns how many.
+    pub(crate) fn rot(&self, mut rots: impl FnMut(&[u8]) -> bool) -> anyhow::Result<u64> {
+        expected(system("sync").arg("-f").arg(&self.mount_point))?;
+        let image = File::options().read(true).write(true).open(&self.image)?;
+        let (mut window, mut next, mut flipped) = (vec![0; WINDOW_BYTES], 0, 0);
+        loop {
+            // SAFETY: the descriptor is open, and the call touches no memory.
+            let data = unsafe { libc::lseek(image.as_raw_fd(), next, libc::SEEK_DATA) };
+            // It fails behind the last data.
+            let Ok(start) = u64::try_from(data) else {
+                return Ok(flipped);
+            };
+            let length = image.read_at(&mut window, start)?;
+            let pages = window[..length].chunks(PAGE_BYTES);
+            for (offset, page) in (start..).step_by(PAGE_BYTES).zip(pages) {
+                if rots(page) {
+                    image.write_all_at(&[page[0] ^ 1], offset)?;
+                    flipped += 1;
+                }
+            }
+            next = data + i64::try_from(WINDOW_BYTES)?;
+        }
+    }
+
+    /// Drops the clean pages of all its files from the page cache.
+    pub(crate) fn drop_cache(&self) -> anyhow::Result<()> {
+        // A file may be removed meanwhile.
+        let script = r#"sync -f "$0"; find "$0" -type f |
+            while read -r file; do dd if="$file" iflag=nocache count=0 status=none; done; true"#;
+        expected(system("sh").args(["-c", script]).arg(&self.mount_point)).map(drop)
     }
 
     /// Fails while a process has a file open on it, as an operator's `umount` does.

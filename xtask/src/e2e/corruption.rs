@@ -37,6 +37,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("health and `disk damage` name the data", || {
         check_reported(&cluster)
     })?;
+    step("`--accept-loss` marks it as lost", || give_up(&cluster))?;
     step("overwriting and deleting it restores health", || {
         cluster.ask("disk delete clone --yes")?;
         cluster.ask("snapshot delete copied@before")?;
@@ -108,4 +109,20 @@ fn check_reported(cluster: &Cluster) -> anyhow::Result<()> {
     ensure!(critical_disks(&status) == AFFECTED, "{status}");
     ensure!(cluster.ask("disk damage intact")?["damage"] == json!([]));
     Ok(())
+}
+
+fn give_up(cluster: &Cluster) -> anyhow::Result<()> {
+    cluster.ask("disk damage --accept-loss --yes")?;
+    let expected = json!([{ "offset": OFFSET, "length": BYTES, "is_lost": true }]);
+    for name in AFFECTED {
+        let found = cluster.ask(&format!("disk damage {name}"))?;
+        ensure!(found["damage"][0]["ranges"] == expected, "{name}: {found}");
+    }
+    let (url, [lost, beside]) = (cluster.url("copied")?, [OFFSET, OFFSET + BYTES]);
+    let read = qemu::io(&url, &[&format!("read {lost} 4k")]);
+    ensure!(read.is_err(), "lost data was read");
+    qemu::io(&url, &[&format!("read -P 0 {beside} 4k")])?;
+    cluster
+        .wait_until("status", |status| status["damaged"] == 0)
+        .map(drop)
 }

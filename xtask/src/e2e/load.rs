@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn the_load_mixes_its_commands_and_most_reads_expect_written_data() {
         let mut model = Model([0; BLOCKS]);
-        let draw = |seed| model.next(1 << 32 | seed).commands(false);
+        let draw = |seed: u64| model.next(1 << 32 | seed).commands(false);
         let commands: Vec<String> = (0..1000).flat_map(draw).collect();
         let count = |start| {
             commands

@@ -48,6 +48,7 @@ mod power;
 mod process;
 pub(crate) mod qemu;
 mod rack;
+mod rot;
 pub(crate) mod runner;
 mod s3;
 mod scenario;

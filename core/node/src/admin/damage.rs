@@ -2,6 +2,7 @@
 //!
 //! Invariants: only what failed drives, removed stores and the named nodes hold is marked, never what another
 //! node does that is down; a request works for a bounded time, and returns a cursor.
+//! Does not: mark corrupt data (`corruption` does).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,16 +11,16 @@ use bytes::Bytes;
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, ContainerIndex, GroupId, StoreId};
 use hedgerow_net::GroupName;
 use hedgerow_protocol::{
-    ClusterView, DamageAnswer, DamageCursor, DamageQuery, DamageReply, DamageRequest, DamagedBytes,
-    DamagedExtent, ExtentDamage, LEVEL_ERASURE, LEVEL_RECOVERY, LOG_INDEX, Liveness, MarkLost,
-    NAMES_MAX, PARTITIONS_MAX, Pin, ReadSource, RowAnswer, RowRead, RowScan, SCAN_ROWS_MAX,
-    ShardCommand, ShardOutcome, ShardReply, ShardRequest,
+    ClusterView, CorruptBlob, DamageAnswer, DamageCursor, DamageQuery, DamageReply, DamageRequest,
+    DamagedBytes, DamagedExtent, ExtentDamage, LEVEL_CORRUPTION, LEVEL_ERASURE, LEVEL_RECOVERY,
+    LOG_INDEX, Liveness, MarkLost, NAMES_MAX, PARTITIONS_MAX, Pin, ReadSource, RowAnswer, RowRead,
+    RowScan, SCAN_ROWS_MAX, ShardCommand, ShardOutcome, ShardReply, ShardRequest,
 };
 
 use super::{AdminError, AdminService, GROUP_TIMEOUT, naming, unexpected_answer};
 
 /// No page begins later than this, so that the answer comes before the client gives up.
-const PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 /// An answer ends with the page that brings it to so many ranges.
 const RANGES_MAX: usize = 1 << 16;
 
@@ -32,27 +33,53 @@ fn stores(view: &ClusterView, counts: impl Fn(StoreId) -> bool) -> Vec<StoreId> 
     Vec::from_iter(BTreeSet::from_iter(found.chain(removed)))
 }
 
-/// Shards of an older release know only the form without unrepairable blobs.
+/// The stores whose data is given up: removed ones, those of failed drives, and those of `nodes`.
+pub(super) fn gone_stores(
+    view: &ClusterView,
+    nodes: &[String],
+) -> Result<Vec<StoreId>, AdminError> {
+    // A store's liveness is also `Failed` while its node has only been off for some minutes.
+    let has_failed = |store| (view.state.store(store)).is_some_and(|it| it.failure.is_some());
+    let mut gone = stores(view, has_failed);
+    for node in nodes {
+        let record = naming::member(view, node)?;
+        if view.liveness_of(record) == Liveness::Up {
+            let text = format!("{} is up, so nothing of it is lost: drain it", record.name);
+            return Err(AdminError::invalid(text));
+        }
+        gone.extend(record.stores.iter().map(|store| store.store));
+    }
+    Ok(gone)
+}
+
+/// The most exact form that all shards at the feature `level` know.
 fn extents_query(
     source: &ReadSource,
     down: &[StoreId],
-    unrepairable: &[BlobName],
+    (corrupt, level): (&[CorruptBlob], u16),
     from: (ContainerIndex, u32),
 ) -> DamageQuery {
     let (family, chain, down) = (source.disk.family, source.chain.clone(), down.to_vec());
-    match unrepairable {
-        [] => DamageQuery::Extents {
+    match (corrupt, level) {
+        ([], _) | (_, ..LEVEL_ERASURE) => DamageQuery::Extents {
             family,
             chain,
             down,
             from,
         },
-        _ => DamageQuery::ExtentsWithUnrepairable {
+        (_, LEVEL_ERASURE..LEVEL_CORRUPTION) => DamageQuery::ExtentsWithUnrepairable {
             family,
             chain,
             down,
             from,
-            unrepairable: unrepairable.to_vec(),
+            unrepairable: corrupt.iter().map(|blob| blob.name).collect(),
+        },
+        (_, LEVEL_CORRUPTION..) => DamageQuery::ExtentsWithCorrupt {
+            family,
+            chain,
+            down,
+            from,
+            corrupt: corrupt.to_vec(),
         },
     }
 }
@@ -71,11 +98,15 @@ impl AdminService {
                 from,
             } => self.rows_of(&source, partition, from).await,
             DamageRequest::Accept { nodes, cursor } => self.accept(&nodes, cursor).await,
+            DamageRequest::AcceptCorrupt { nodes, after } => {
+                Box::pin(self.accept_corrupt(&nodes, after)).await
+            }
+            DamageRequest::Dismiss { disk } => self.dismiss_missing_writes(&disk).await,
         }
     }
 
     /// The shards from `first` on, in the order of their numbers. A split adds a higher one.
-    async fn shards_from(&self, first: GroupId) -> Result<Vec<GroupId>, AdminError> {
+    pub(super) async fn shards_from(&self, first: GroupId) -> Result<Vec<GroupId>, AdminError> {
         let (table, split) = self.table_and_split().await?;
         if split.is_some() {
             return Err(AdminError::TryAgain("a shard is being split".into()));
@@ -84,7 +115,7 @@ impl AdminService {
         Ok(groups.range(first..).copied().collect())
     }
 
-    async fn ask_damage(
+    pub(super) async fn ask_damage(
         &self,
         group: GroupId,
         query: DamageQuery,
@@ -104,10 +135,29 @@ impl AdminService {
     ) -> Result<DamageReply, AdminError> {
         let source = self.source_called(name).await?;
         let view = self.healing_view().await?;
-        let unrepairable = self.unrepairable_in(&source, &view).await;
+        let (surveyed, level) = (self.conditions(&view).await, view.state.feature_level);
+        let (disk, mut corrupt) = (&source.disk, surveyed.corrupt_blobs());
+        corrupt.retain(|it| disk.policy.deduplication || it.name.container.family == disk.family);
         let began = self.env.now();
         let down = stores(&view, |store| view.store_liveness(store) != Liveness::Up);
         let (mut ranges, mut next) = (Vec::new(), Some(cursor.position));
+        let is_live = source
+            .chain
+            .first()
+            .is_some_and(|it| it.watermark.is_none());
+        if cursor == DamageCursor::default()
+            && is_live
+            && level >= LEVEL_CORRUPTION
+            && surveyed.unrecovered().contains(&disk.disk)
+            && self.awaits_replay(disk).await?
+        {
+            // Nothing is served before the log is replayed.
+            ranges.push(DamagedBytes {
+                offset: 0,
+                length: disk.size_bytes,
+                is_lost: false,
+            });
+        }
         for group in self.shards_from(cursor.group).await? {
             let mut position = next.take().or(Some((ContainerIndex(0), 0)));
             while let Some(from) = position {
@@ -119,7 +169,7 @@ impl AdminService {
                     });
                     return Ok(DamageReply::Ranges { ranges, cursor });
                 }
-                let query = extents_query(&source, &down, &unrepairable, from);
+                let query = extents_query(&source, &down, (&corrupt, level), from);
                 let DamageAnswer::Extents { extents, next } = self.ask_damage(group, query).await?
                 else {
                     return Err(unexpected_answer());
@@ -132,15 +182,26 @@ impl AdminService {
         Ok(DamageReply::Ranges { ranges, cursor })
     }
 
-    /// The unrepairable blobs that `source` may refer to, if every shard can be asked about them.
-    async fn unrepairable_in(&self, source: &ReadSource, view: &ClusterView) -> Vec<BlobName> {
-        if view.state.feature_level < LEVEL_ERASURE {
-            return Vec::new();
+    /// The first ranges of `source` that are marked as lost. It costs one question to each shard if there are none.
+    pub(super) async fn lost_in(
+        &self,
+        source: &ReadSource,
+    ) -> Result<Vec<DamagedBytes>, AdminError> {
+        let mut ranges = Vec::new();
+        for group in self.groups.directory().shards() {
+            let mut position = Some((ContainerIndex(0), 0));
+            while let Some(from) = position.filter(|_| ranges.len() < RANGES_MAX) {
+                let query = extents_query(source, &[], (&[], LEVEL_RECOVERY), from);
+                let DamageAnswer::Extents { extents, next } = self.ask_damage(group, query).await?
+                else {
+                    return Err(unexpected_answer());
+                };
+                ranges.extend(self.ranges_of(source, &extents, &[]).await?);
+                position = next;
+            }
         }
-        let (disk, all) = (&source.disk, self.conditions(view).await.unrepairable);
-        let may_refer =
-            |it: &BlobName| disk.policy.deduplication || it.container.family == disk.family;
-        all.names().filter(may_refer).collect()
+        ranges.retain(|range| range.is_lost);
+        Ok(ranges)
     }
 
     /// Leaves out the references whose blobs have a copy, by the word of those blobs' shards.
@@ -193,7 +254,7 @@ impl AdminService {
         Ok(ranges)
     }
 
-    fn shard_for(&self, container: ContainerId) -> Result<GroupId, AdminError> {
+    pub(super) fn shard_for(&self, container: ContainerId) -> Result<GroupId, AdminError> {
         let group = self.groups.directory().shard_of(container);
         group.ok_or_else(|| AdminError::TryAgain("no shard is known".into()))
     }
@@ -233,21 +294,7 @@ impl AdminService {
         mut cursor: DamageCursor,
     ) -> Result<DamageReply, AdminError> {
         let (view, began) = (self.healing_view().await?, self.env.now());
-        // A store's liveness is also `Failed` while its node has only been off for some minutes.
-        let has_failed = |store| {
-            view.state
-                .store(store)
-                .is_some_and(|it| it.failure.is_some())
-        };
-        let mut gone = stores(&view, has_failed);
-        for node in nodes {
-            let record = naming::member(&view, node)?;
-            if view.liveness_of(record) == Liveness::Up {
-                let text = format!("{} is up, so nothing of it is lost: drain it", record.name);
-                return Err(AdminError::invalid(text));
-            }
-            gone.extend(record.stores.iter().map(|store| store.store));
-        }
+        let gone = gone_stores(&view, nodes)?;
         let shards = self.shards_from(cursor.group).await?;
         let Some(group) = shards.first().copied() else {
             return Ok(DamageReply::Accepted(None));
@@ -275,7 +322,16 @@ impl AdminService {
             if self.env.now().since(began) >= PATIENCE {
                 return Ok(DamageReply::Accepted(Some(cursor)));
             }
-            self.mark_lost(container, &gone, pins).await?;
+            let step = |from| {
+                let (gone, pins) = (gone.clone(), pins.clone());
+                ShardCommand::MarkLost(Box::new(MarkLost {
+                    container,
+                    gone,
+                    pins,
+                    from,
+                }))
+            };
+            self.mark(container, step).await?;
         }
         Ok(DamageReply::Accepted(match next {
             Some(key) => Some(DamageCursor { key, ..cursor }),
@@ -286,23 +342,17 @@ impl AdminService {
         }))
     }
 
-    async fn mark_lost(
+    /// Proposes the `step` for each cursor, until all rows at the index of `container` are looked at.
+    pub(super) async fn mark(
         &self,
         container: ContainerId,
-        gone: &[StoreId],
-        pins: Vec<Pin>,
+        step: impl Fn(Vec<u8>) -> ShardCommand,
     ) -> Result<(), AdminError> {
         let mut cursor = Some(Vec::new());
         while let Some(from) = cursor {
-            let command = ShardCommand::MarkLost(Box::new(MarkLost {
-                container,
-                gone: gone.to_vec(),
-                pins: pins.clone(),
-                from,
-            }));
             let (group, request) = (
                 self.shard_for(container)?,
-                ShardRequest::Propose(vec![command]),
+                ShardRequest::Propose(vec![step(from)]),
             );
             let ShardReply::Outcomes(outcomes) =
                 self.groups.shard(group, request, GROUP_TIMEOUT).await?

@@ -14,6 +14,7 @@ mod conditions;
 mod container_size;
 mod control;
 mod copies;
+mod corruption;
 mod create;
 mod damage;
 mod disks;

@@ -103,6 +103,7 @@ impl Coder {
             let kept = former.remove(&group).filter(|it| {
                 it.policy_index == policy_index
                     && !it.found.is_waiting
+                    && !running.has_rewrites()
                     && (!it.found.is_in_use || it.inputs == inputs)
             });
             let listing = match kept {

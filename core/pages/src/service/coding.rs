@@ -4,26 +4,22 @@
 
 use std::sync::Arc;
 
-use hedgerow_env::ContainerId;
+use hedgerow_env::{ContainerId, LayerId};
 use hedgerow_protocol::{
-    CodingJobs, CodingQuery, LEVEL_ERASURE, ShardRefusal, ShardReply, ShardRequest,
+    CodingJob, CodingJobs, CodingQuery, DamageAnswer, DamageQuery, LEVEL_ERASURE, RowPosition,
+    ShardRefusal, ShardReply, ShardRequest,
 };
 
 use super::policies::ROOT_WAIT;
-use super::{Asked, Failure, reads};
+use super::{Asked, Failure, ask_shard, reads};
 use crate::placement::Stores;
 use crate::shard::coding::{self, CodingPlan};
-use crate::shard::{ShardMachine, moving, query};
+use crate::shard::{ShardMachine, moving, query, split};
 use crate::{StateError, View};
 
 /// Answers a question that takes nothing but the state.
-pub(super) fn answer(
-    view: &dyn View,
-    index: u64,
-    question: CodingQuery,
-) -> Result<ShardReply, StateError> {
+pub(super) fn answer(view: &dyn View, question: CodingQuery) -> Result<ShardReply, StateError> {
     match question {
-        CodingQuery::Rows { job, layer, from } => coding::rows(view, index, job, layer, from),
         CodingQuery::Placement(container) => Ok(match query::placement(view, container)? {
             Some(placement) => ShardReply::Placed { placement },
             None => ShardReply::Refused(ShardRefusal::NotPlaced),
@@ -33,6 +29,44 @@ pub(super) fn answer(
 }
 
 impl Asked<'_> {
+    /// Answers a question about damage, and remembers a corrupt blob that a store reports.
+    pub(super) async fn damage(&self, query: Box<DamageQuery>) -> Result<ShardReply, Failure> {
+        let name = match &*query {
+            DamageQuery::Rewrite(blob) => Some(blob.name),
+            _ => None,
+        };
+        let request = ShardRequest::Damage(query);
+        let reply = (self.read(move |view, index| ask_shard(view, index, request))).await?;
+        if let (Some(name), ShardReply::Damage(DamageAnswer::Rewrite(is_due))) = (name, &reply) {
+            let service = &self.service.0;
+            service.corrupt.add(name, *is_due, service.env.now());
+        }
+        Ok(reply)
+    }
+
+    /// Answers the next rows that `job` moves.
+    pub(super) async fn coding_rows(
+        &self,
+        job: CodingJob,
+        layer: LayerId,
+        from: RowPosition,
+    ) -> Result<ShardReply, Failure> {
+        let service = &self.service.0;
+        let damaged = service.corrupt.rewrites(service.env.now());
+        let request = ShardRequest::Coding(CodingQuery::Rows { job, layer, from });
+        let ask = move |view: &dyn View, index| match moving::refusal_of(view, &request)? {
+            Some(refusal) => Ok(ShardReply::Refused(refusal)),
+            None => coding::rows(
+                view,
+                split::position(view, index)?,
+                (job, &damaged),
+                layer,
+                from,
+            ),
+        };
+        self.read(ask).await
+    }
+
     /// Answers a page of jobs, and proposes the AGE commands that are due.
     pub(super) async fn coding_jobs(
         &self,
@@ -48,6 +82,7 @@ impl Asked<'_> {
             policies: service.policies.get(),
             stores: Stores::of(&cluster),
             time: service.env.cluster_time(),
+            damaged: service.corrupt.rewrites(service.env.now()),
         };
         let may_plan =
             plan.policies.is_current(&cluster.state) && !cluster.state.settings.settings.is_held();

@@ -3,12 +3,12 @@
 //! Invariant: a page reads a bounded number of rows, and none of a container whose counters show that
 //! it is unaffected.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::{BlobName, ContainerId, ContainerIndex, FamilyId, Knob, StoreId};
 use hedgerow_protocol::{
-    DamageAnswer, DamageQuery, DamagedExtent, ExtentDamage, LEVEL_WRITE_LOG, LOG_INDEX, LayerView,
-    NAMES_MAX, ShardReply,
+    CorruptBlob, DamageAnswer, DamageQuery, DamagedExtent, ExtentDamage, LEVEL_WRITE_LOG,
+    LOG_INDEX, LayerView, NAMES_MAX, ShardReply,
 };
 
 use super::attempt::malformed;
@@ -17,8 +17,10 @@ use super::dedup::references::Owner;
 use super::dedup::rows::{pin_of_key, put_name};
 use super::history::chain;
 use super::loss::{is_read_quorum, is_readable, is_unavailable};
+use super::map::Entry;
 use super::moving::Own;
 use super::rows::{BlobRow, ContainerRow};
+use super::staging::Staging;
 use super::{ShardMachine, keys, tables};
 use crate::fields::{Put, after_prefix};
 use crate::{StateError, View};
@@ -46,15 +48,19 @@ pub(crate) fn answer(view: &dyn View, query: &DamageQuery) -> Result<ShardReply,
             down,
             from,
             ..
+        }
+        | DamageQuery::ExtentsWithCorrupt {
+            family,
+            chain,
+            down,
+            from,
+            ..
         } => {
             if let Err(refusal) = chain::check_length(chain) {
                 return Ok(ShardReply::Refused(refusal));
             }
-            let unrepairable = match query {
-                DamageQuery::ExtentsWithUnrepairable { unrepairable, .. } => &unrepairable[..],
-                _ => &[],
-            };
-            let (extents, next) = extents(view, (*family, chain), &set(down), unrepairable, *from)?;
+            let corrupt = corrupt_in(query);
+            let (extents, next) = extents(view, (*family, chain), &set(down), &corrupt, *from)?;
             DamageAnswer::Extents { extents, next }
         }
         DamageQuery::Among { blobs, .. } if blobs.len() > NAMES_MAX => {
@@ -71,6 +77,60 @@ pub(crate) fn answer(view: &dyn View, query: &DamageQuery) -> Result<ShardReply,
             logs(view, &set(down), from)?
         }
         DamageQuery::Containers { down, from } => containers(view, &set(down), from)?,
+        DamageQuery::Blob(name) => references(view, *name)?,
+        DamageQuery::Log(container) => log_state(view, *container)?,
+        DamageQuery::Rewrite(blob) => DamageAnswer::Rewrite(needs_rewrite(view, blob)?),
+    }))
+}
+
+fn corrupt_in(query: &DamageQuery) -> Vec<CorruptBlob> {
+    let whole = |name: &BlobName| CorruptBlob {
+        name: *name,
+        units: Vec::new(),
+    };
+    match query {
+        DamageQuery::ExtentsWithUnrepairable { unrepairable, .. } => {
+            unrepairable.iter().map(whole).collect()
+        }
+        DamageQuery::ExtentsWithCorrupt { corrupt, .. } => corrupt.clone(),
+        _ => Vec::new(),
+    }
+}
+
+fn references(view: &dyn View, name: BlobName) -> Result<DamageAnswer, StateError> {
+    let live_units = match tables::blob(view, name)? {
+        Some(blob) => (blob.grains).map(|it| it.live().units().map(|(unit, _)| unit).collect()),
+        None => Some(Vec::new()),
+    };
+    let pins = pins_of(view, name)?.into_iter();
+    let pinned_by = Vec::from_iter(BTreeSet::from_iter(pins.map(|pin| pin.by.container)));
+    Ok(DamageAnswer::Blob {
+        live_units,
+        pinned_by,
+    })
+}
+
+fn log_state(view: &dyn View, container: ContainerId) -> Result<DamageAnswer, StateError> {
+    let staging = tables::container(view, container)?.and_then(|row| row.staging);
+    let (opened_under, is_given_up) = match staging {
+        Some(Staging::Open(range, log)) => (Some(range.generation), log.is_corruption_accepted),
+        Some(Staging::Closed(_)) | None => (None, false),
+    };
+    Ok(DamageAnswer::Log {
+        opened_under,
+        is_given_up,
+    })
+}
+
+/// Stores drop the dead units of copies by themselves, but only if the shard counts their grains.
+fn needs_rewrite(view: &dyn View, corrupt: &CorruptBlob) -> Result<bool, StateError> {
+    // A pinned blob cannot move.
+    let Some(blob) = tables::blob(view, corrupt.name)?.filter(|it| !it.is_pinned()) else {
+        return Ok(false);
+    };
+    Ok(blob.grains.is_none_or(|counts| {
+        let is_needed = counts.live().units().any(|(unit, _)| corrupt.covers(unit));
+        corrupt.name.container.scheme().is_some() && !is_needed
     }))
 }
 
@@ -87,12 +147,12 @@ pub(crate) fn extents(
     view: &dyn View,
     (family, chain): (FamilyId, &[LayerView]),
     down: &Down,
-    unrepairable: &[BlobName],
+    unrepairable: &[CorruptBlob],
     (first_index, first_block): (ContainerIndex, u32),
 ) -> Result<(Vec<DamagedExtent>, Option<Cursor>), StateError> {
     let (own, is_counted) = (Own::of(view)?, counters::is_complete(view)?);
-    let corrupt = BTreeSet::from_iter(unrepairable.iter().map(|name| name.container));
-    let unrepairable = BTreeSet::from_iter(unrepairable);
+    let corrupt = BTreeSet::from_iter(unrepairable.iter().map(|it| it.name.container));
+    let unrepairable = BTreeMap::from_iter(unrepairable.iter().map(|it| (it.name, it)));
     let has_faults = !down.is_empty() || !unrepairable.is_empty();
     let from = Put::new(keys::CONTAINER).u64(family.0).u32(first_index.0);
     let (mut looked_at, mut stop) = (0, None);
@@ -137,15 +197,8 @@ pub(crate) fn extents(
     let seen = chain::resolve(view, container, chain, range, limit)?;
     let mut found = Vec::new();
     for entry in seen.parts.iter().map(|part| part.entry) {
-        let damage = match entry.owner() {
-            None if entry.target.is_lost() => ExtentDamage::Lost,
-            Some(Owner::Pin(pin)) if unrepairable.contains(&pin.blob) => ExtentDamage::Unavailable,
-            Some(Owner::Blob(name)) if unrepairable.contains(&name) => ExtentDamage::Unavailable,
-            Some(Owner::Pin(pin)) if !down.is_empty() => ExtentDamage::Elsewhere(pin.blob),
-            Some(Owner::Blob(name)) if is_unavailable(view, name, down)? => {
-                ExtentDamage::Unavailable
-            }
-            _ => continue,
+        let Some(damage) = damage_of(view, &entry, down, &unrepairable)? else {
+            continue;
         };
         found.push(DamagedExtent {
             index,
@@ -159,6 +212,27 @@ pub(crate) fn extents(
         end => Some((index, end)),
     };
     Ok((found, next))
+}
+
+fn damage_of(
+    view: &dyn View,
+    entry: &Entry,
+    down: &Down,
+    unrepairable: &BTreeMap<BlobName, &CorruptBlob>,
+) -> Result<Option<ExtentDamage>, StateError> {
+    let is_corrupt = |name: BlobName| {
+        let found = unrepairable.get(&name).zip(entry.span());
+        found.is_some_and(|(blob, span)| blob.covers(span.unit))
+    };
+    Ok(match entry.owner() {
+        None if entry.target.is_lost() => Some(ExtentDamage::Lost),
+        Some(Owner::Pin(pin)) if is_corrupt(pin.blob) => Some(ExtentDamage::Unavailable),
+        Some(Owner::Pin(pin)) if !down.is_empty() => Some(ExtentDamage::Elsewhere(pin.blob)),
+        Some(Owner::Blob(name)) if is_corrupt(name) || is_unavailable(view, name, down)? => {
+            Some(ExtentDamage::Unavailable)
+        }
+        _ => None,
+    })
 }
 
 /// One page of the write logs without a quorum whose loss is not accepted yet. The cursor is a key of the

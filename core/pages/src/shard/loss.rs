@@ -1,13 +1,16 @@
-//! MARK LOST: rows whose data has no copy, or too few fragments, stop referring to it.
+//! MARK LOST and MARK CORRUPT: rows whose data cannot be read any more stop referring to it.
 //!
 //! Invariants: a row keeps its range and version, so no view changes but for what cannot be read; its
 //! blocks are released as by an overwrite, so the blob is freed and no longer holds up a rebuild.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, ContainerId, Knob, LayerId, StoreId};
-use hedgerow_protocol::{GRAIN_BLOCKS, GrainMask, GrainSet, MapTarget, MarkLost, ShardOutcome};
+use hedgerow_protocol::{
+    GRAIN_BLOCKS, GrainMask, GrainSet, MARKED_BLOBS_MAX, MapTarget, MarkCorrupt, MarkLost,
+    ShardOutcome,
+};
 
 use super::apply::{Apply, Stop};
 use super::attempt::malformed;
@@ -65,10 +68,7 @@ pub(super) fn is_unavailable(
 
 /// MARK LOST.
 pub(super) fn mark_lost(apply: &mut Apply<'_>, command: &MarkLost) -> Result<ShardOutcome, Stop> {
-    let tables = [keys::MAP, keys::HISTORY].map(|table| prefix(table, command.container));
-    if !command.from.is_empty() && !tables.iter().any(|one| command.from.starts_with(one)) {
-        return Err(malformed("the cursor is of another container").into());
-    }
+    check_cursor(command.container, &command.from)?;
     apply.write_back()?;
     let gone = BTreeSet::from_iter(command.gone.iter().copied());
     if command.container.index == hedgerow_protocol::LOG_INDEX {
@@ -90,6 +90,49 @@ pub(super) fn mark_lost(apply: &mut Apply<'_>, command: &MarkLost) -> Result<Sha
         &mut BTreeSet::new(),
     )?;
     Ok(ShardOutcome::MarkedLost(next))
+}
+
+/// MARK CORRUPT.
+pub(super) fn mark_corrupt(
+    apply: &mut Apply<'_>,
+    command: &MarkCorrupt,
+) -> Result<ShardOutcome, Stop> {
+    check_cursor(command.container, &command.from)?;
+    if command.blobs.len() > MARKED_BLOBS_MAX {
+        return Err(malformed("too many blobs").into());
+    }
+    apply.write_back()?;
+    if command.container.index == hedgerow_protocol::LOG_INDEX {
+        super::staging::give_up_corrupt_records(apply, command.container)?;
+        return Ok(ShardOutcome::MarkedLost(None));
+    }
+    let mut corrupt = BTreeMap::<BlobName, GrainSet>::new();
+    for blob in &command.blobs {
+        let grains = corrupt.entry(blob.name).or_default();
+        (blob.units.iter()).for_each(|unit| grains.add(*unit, GrainMask::ALL));
+    }
+    let judge = |_: &dyn View, owner| {
+        let name = match owner {
+            Owner::Blob(name) => name,
+            Owner::Pin(pin) => pin.blob,
+        };
+        let missing = |grains: &GrainSet| match active(Mutant::CorruptUnitLosesBlob) {
+            true => Missing::All,
+            false => Missing::Grains(grains.clone()),
+        };
+        Ok(corrupt.get(&name).map(missing))
+    };
+    let from = (command.container, &command.from[..]);
+    let next = step(apply, from, &judge, &mut BTreeSet::new())?;
+    Ok(ShardOutcome::MarkedLost(next))
+}
+
+fn check_cursor(container: ContainerId, from: &[u8]) -> Result<(), Stop> {
+    let tables = [keys::MAP, keys::HISTORY].map(|table| prefix(table, container));
+    match from.is_empty() || tables.iter().any(|one| from.starts_with(one)) {
+        true => Ok(()),
+        false => Err(malformed("the cursor is of another container").into()),
+    }
 }
 
 fn prefix(table: u8, container: ContainerId) -> Vec<u8> {

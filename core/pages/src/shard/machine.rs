@@ -134,6 +134,7 @@ fn apply_one(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOutco
         ShardCommand::Age(command) => super::coding::age(apply, command),
         ShardCommand::Count => counters::count(apply),
         ShardCommand::MarkLost(command) => super::loss::mark_lost(apply, command),
+        ShardCommand::MarkCorrupt(command) => super::loss::mark_corrupt(apply, command),
         ShardCommand::Split { .. }
         | ShardCommand::Track { .. }
         | ShardCommand::Begin { .. }

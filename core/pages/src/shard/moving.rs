@@ -144,6 +144,7 @@ pub fn refusal_of(
         | ShardRequest::Sparse { container, .. } => vec![*container],
         ShardRequest::History(query) if let Some(container) = query.container() => vec![container],
         ShardRequest::Coding(query) if let Some(container) = query.container() => vec![container],
+        ShardRequest::Damage(query) if let Some(container) = query.container() => vec![container],
         ShardRequest::Rows(query) => vec![query.container],
         ShardRequest::Dedup(query) if !matches!(query, DedupQuery::Orphans { .. }) => {
             query.containers()

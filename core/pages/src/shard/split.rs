@@ -155,6 +155,7 @@ pub(super) fn container_of(command: &ShardCommand) -> Option<ContainerId> {
         ShardCommand::CommitIf(command) => Some(command.commit.container),
         ShardCommand::Age(command) => Some(command.container),
         ShardCommand::MarkLost(command) => Some(command.container),
+        ShardCommand::MarkCorrupt(command) => Some(command.container),
         ShardCommand::History(command) => command.container(),
         ShardCommand::Rows(command) => Some(command.container()),
         ShardCommand::Staging(command) => Some(command.container()),

@@ -40,10 +40,13 @@ pub(super) struct LogState {
     pub(super) keeps: Option<Vec<ContainerIndex>>,
     /// An operator has given up a quorum of its members.
     pub(super) is_loss_accepted: bool,
+    /// An operator has given up its records that have no intact copy.
+    pub(super) is_corruption_accepted: bool,
 }
 
 const HAS_KEEPS: u8 = 1;
 const IS_LOSS_ACCEPTED: u8 = 2;
+const IS_CORRUPTION_ACCEPTED: u8 = 4;
 
 impl LogState {
     fn put(&self, put: Put) -> Put {
@@ -52,7 +55,8 @@ impl LogState {
         }
         let keeps = self.keeps.as_deref().unwrap_or_default();
         let flags = (u8::from(self.keeps.is_some()) * HAS_KEEPS)
-            | (u8::from(self.is_loss_accepted) * IS_LOSS_ACCEPTED);
+            | (u8::from(self.is_loss_accepted) * IS_LOSS_ACCEPTED)
+            | (u8::from(self.is_corruption_accepted) * IS_CORRUPTION_ACCEPTED);
         let put = put.u8(flags).varint(keeps.len() as u64);
         keeps.iter().fold(put, |put, index| put.u32(index.0))
     }
@@ -67,6 +71,7 @@ impl LogState {
         Ok(Self {
             keeps: (flags & HAS_KEEPS != 0).then_some(keeps),
             is_loss_accepted: flags & IS_LOSS_ACCEPTED != 0,
+            is_corruption_accepted: flags & IS_CORRUPTION_ACCEPTED != 0,
         })
     }
 }
@@ -329,6 +334,20 @@ pub(super) fn accept_log_loss(
         if let Some(Staging::Open(_, log)) = &mut row.staging {
             log.is_loss_accepted = true;
         }
+        apply.set_container(container, Some(row));
+    }
+    Ok(())
+}
+
+/// MARK CORRUPT of a write log. It holds for the range that is open now.
+pub(super) fn give_up_corrupt_records(
+    apply: &mut Apply<'_>,
+    container: ContainerId,
+) -> Result<(), StateError> {
+    if let Some(mut row) = apply.container(container)?
+        && let Some(Staging::Open(_, log)) = &mut row.staging
+    {
+        log.is_corruption_accepted = true;
         apply.set_container(container, Some(row));
     }
     Ok(())

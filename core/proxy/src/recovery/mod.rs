@@ -2,13 +2,15 @@
 //! `seals` decides what the members' answers prove. The blobs of a write log are passed to `log`.
 //!
 //! Invariants: the range is closed only when every write that may have been acknowledged is
-//! committed, or no member is left that could have it; each step may be repeated, and may race with
+//! committed, or no member is left that could have it, which `loss` records first; each step may be repeated, and may race with
 //! the writer or with another recovery.
 
 pub(crate) mod audit;
+mod loss;
 mod seals;
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -66,6 +68,8 @@ struct Recovery<'a> {
     attachment: &'a Attachment,
     container: &'a Container,
     unrecovered: &'a Unrecovered,
+    /// The first reason why acknowledged writes may be left out.
+    loss: OnceLock<String>,
 }
 
 impl Attachment {
@@ -80,6 +84,7 @@ impl Attachment {
             attachment: self,
             container,
             unrecovered,
+            loss: OnceLock::new(),
         };
         let (id, writer) = (container.id, unrecovered.range.id.writer);
         audit::leave(&self.env, || StagingStep::Refused(id, unrecovered.clone()));
@@ -121,6 +126,7 @@ impl Recovery<'_> {
             let committed = try_join_all(recoveries).await?;
             writes += committed.into_iter().filter(|done| *done).count();
         }
+        self.record_loss().await?;
         let (container, id) = (self.container.id, self.unrecovered.range.id);
         match self
             .propose(StagingCommand::Close { container, id })
@@ -153,6 +159,21 @@ impl Recovery<'_> {
         if self.attachment.compaction.is_background() {
             return Ok(0);
         }
+        let mut read = self.read_log(seals, accepts_loss).await;
+        if read.is_err() && !accepts_loss && self.is_given_up(seals).await {
+            read = self.read_log(seals, true).await;
+        }
+        let (blobs, is_whole) = read?;
+        self.record_loss().await?;
+        crate::log::replay_range(self.attachment, self.unrecovered, blobs, is_whole).await
+    }
+
+    /// The blobs of a write log, and whether they are known to be all that were acknowledged.
+    async fn read_log(
+        &self,
+        seals: &Seals<'_>,
+        accepts_loss: bool,
+    ) -> Result<(Vec<(BlobHeader, Bytes)>, bool), Unfinished> {
         let (listed, mut blobs) = (Vec::from_iter(seals.blobs()), Vec::new());
         for some in listed.chunks(Knob::SealPage.of(LOG_BLOBS_AT_ONCE)) {
             let reads = some.iter().map(|(sequence, copies)| {
@@ -163,7 +184,7 @@ impl Recovery<'_> {
         }
         // Positions may be lost with the other writes.
         let is_whole = seals.is_conclusive() && (!accepts_loss || blobs.len() == listed.len());
-        crate::log::replay_range(self.attachment, self.unrecovered, blobs, is_whole).await
+        Ok((blobs, is_whole))
     }
 
     /// It is left out as in [`Self::recover_blob`].
@@ -469,12 +490,6 @@ impl Recovery<'_> {
             None => "a pool that has left the cluster".to_owned(),
         };
         stores.map(name).collect::<Vec<_>>().join(", ")
-    }
-
-    fn report_loss(&self, reason: &str) {
-        let (name, id) = (&self.attachment.record.name, self.container.id);
-        let text = format!("{name}: acknowledged writes to {id} may be lost: {reason}");
-        event!(self.attachment.env, Error, "proxy", "{text}");
     }
 }
 

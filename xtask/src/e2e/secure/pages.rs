@@ -39,7 +39,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
         "The owner of a directory", "Through the REST API and the web UI", "On a schedule",
         "Back the metadata up", "Drives", "Add a drive", "Replace a drive", "Settings",
         "Maintenance", "Split a shard", "Upgrade", "Drain and remove a node",
-        "Some data has no copy",
+        "Some data has no copy", "Corrupt data", "A lost or corrupt write log",
     ]),
     ("networks", &[
         "The first node on two networks", "Further nodes on two networks", "Close the ports",

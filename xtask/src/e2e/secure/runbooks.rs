@@ -94,7 +94,10 @@ fn join(servers: &mut Servers) -> anyhow::Result<()> {
     copy_keys(servers, 3)?;
     servers.wait_until_healthy()?;
     ensure!(offered(servers)? == SERVERS);
-    servers.follow_lines(&lines[1..], 2).map(drop)
+    servers.follow_lines(&lines[1..], 2)?;
+    // Nothing is damaged yet, so these must leave the disk as it is. The scenario `corruption` has damage.
+    servers.follow("Corrupt data", 2)?;
+    servers.follow("A lost or corrupt write log", 2).map(drop)
 }
 
 fn rotate(servers: &mut Servers) -> anyhow::Result<()> {

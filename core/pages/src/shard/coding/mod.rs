@@ -24,6 +24,7 @@ pub(super) fn check_container(command: &ShardCommand) -> Result<(), ShardRefusal
             | ShardCommand::Collect { .. }
             | ShardCommand::Retired { .. }
             | ShardCommand::MarkLost(_)
+            | ShardCommand::MarkCorrupt(_)
     );
     match super::split::container_of(command) {
         Some(container) if container.scheme().is_some() && !takes_companion => {

@@ -1,6 +1,6 @@
 //! Lists the rows that a job of erasure coding moves.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::{BlobName, LayerId};
 use hedgerow_protocol::{CodingJob, HistoryAnswer, RowPosition, ShardReply};
@@ -23,6 +23,7 @@ enum Reason {
     WrongForm,
     Garbage,
     Small,
+    Damaged,
 }
 
 fn reason(job: CodingJob, cold: Position, name: BlobName, blob: &BlobRow) -> Option<Reason> {
@@ -36,11 +37,12 @@ fn reason(job: CodingJob, cold: Position, name: BlobName, blob: &BlobRow) -> Opt
     }
 }
 
-/// Answers the next rows of `layer` that `job` moves, as many as one relocation can.
+/// Answers the next rows of `layer` that `job` moves, as many as one relocation can. It also moves the
+/// target's blobs that are `damaged`.
 pub(crate) fn rows(
     view: &dyn View,
     index: u64,
-    job: CodingJob,
+    (job, damaged): (CodingJob, &BTreeSet<BlobName>),
     layer: LayerId,
     from: RowPosition,
 ) -> Result<ShardReply, StateError> {
@@ -55,6 +57,9 @@ pub(crate) fn rows(
             };
             let found = match known.get(&name) {
                 Some(found) => *found,
+                None if name.container == job.target && damaged.contains(&name) => {
+                    Some(Reason::Damaged)
+                }
                 None => tables::blob(view, name)?.and_then(|blob| reason(job, cold, name, &blob)),
             };
             known.insert(name, found);

@@ -116,7 +116,7 @@ fn dead_grains_of_a_coded_blob_are_garbage_and_never_trimmed() {
         match coding::rows(
             &shard.state,
             shard.index,
-            job,
+            (job, &std::collections::BTreeSet::new()),
             LayerId(1),
             RowPosition::default(),
         ) {
