@@ -114,10 +114,11 @@ async fn no_request_of_a_failed_import_reaches_its_retry() {
 
 #[tokio::test(start_paused = true)]
 async fn an_import_works_through_an_older_node_and_with_an_older_holder() {
-    let (mut cluster, [n1, _n2, n3]) = Cluster::of_three().await;
+    let mut cluster = Cluster::empty();
     cluster.versions.newest = BEFORE_FILLS;
-    let _n3 = cluster.restart(3, n3).await;
+    let (mut cluster, [n1, n2, _n3]) = cluster.with_three().await;
     cluster.versions = VersionRange::SPOKEN;
+    let (n1, _n2) = (cluster.restart(1, n1).await, cluster.restart(2, n2).await);
     let through_older = AdminClient::new(cluster.env.clone(), vec!["n3:1".into()]).unwrap();
     for completer in [&through_older, &n1.admin()] {
         let new = begin_import(&through_older, false).await;
