@@ -43,7 +43,10 @@ function Details({ name }) {
   <//>`;
 }
 
-/** @param {{ down: string[], corrupt: boolean }} props the nodes that are down, and whether corrupt data counts */
+/**
+ * @param {{ down: string[], corrupt: boolean }} props the nodes that are down, and whether corrupt
+ *   data is given up too
+ */
 function AcceptLoss({ down, corrupt }) {
   const { values, bind } = useForm({ nodes: /** @type {string[]} */ ([]), typed: "" });
   const accept = async () => {
