@@ -11,7 +11,7 @@ pub(super) fn condition(pages: &PagesHost, name: &str) -> Option<Condition> {
     let is_lost = |group| damaged.iter().any(|it| it.group == group && it.is_lost);
     let mut details = pages.statuses().into_iter().filter_map(|replica| {
         let what = match replica.health {
-            ReplicaHealth::Corrupt => "is the only one, and may not survive a restart",
+            ReplicaHealth::Corrupt => "has no replacement yet, and may not survive a restart",
             ReplicaHealth::Repairing => "is being replaced by a copy",
             ReplicaHealth::Stuck => "waits for a peer with an intact, current state",
             ReplicaHealth::Retired if is_lost(replica.group) => "has to rejoin its group",
