@@ -12,7 +12,7 @@ use crate::{MemberId, PoolScrub, decode, encode};
 pub enum ReplicaHealth {
     /// It runs.
     Running,
-    /// It runs as its group's only voter, although its state is damaged on the drive.
+    /// It runs although its state is damaged on the drive, because no peer can replace that.
     Corrupt,
     /// It waits for space, for its drive, or for log entries from its peers.
     Waiting,
