@@ -2,6 +2,7 @@
 //!
 //! Invariant: interrupting a wait does not undo the request before it.
 
+mod members;
 pub(crate) mod text;
 
 use std::cell::RefCell;
@@ -55,6 +56,10 @@ pub(crate) enum MirrorCommand {
         #[arg(long, value_name = "TIME", value_parser = duration::parse_long)]
         every: Duration,
     },
+    /// Add disks, shares or buckets, at the primary. Only they are copied in full
+    Add(members::AddMembers),
+    /// Remove disks, shares or buckets, at the primary. Both clusters keep them as ordinary disks
+    Remove(members::RemoveMembers),
     /// Take a point now, at the primary
     Sync {
         /// The mirror's name
@@ -154,6 +159,8 @@ pub(crate) fn run(
     Box::pin(async move {
         let mirror = match command {
             C::Create(options) => return create(session, options).await,
+            C::Add(options) => return members::add(session, options).await,
+            C::Remove(options) => return members::remove(session, options).await,
             C::Show { name } => return show(session, &name).await,
             C::Set { name, every } => {
                 let action = MirrorAction::SetInterval(every.as_secs().saturating_mul(1000));
@@ -322,7 +329,9 @@ async fn force(session: &Session, name: &str, yes: bool) -> anyhow::Result<()> {
         "If {peer} still serves the disks, there are two primaries: keep hosts away from it."
     );
     let consequence = format!("{} {risk}", text::starting_point(&seen));
-    let consequence = consequence + &render::warnings(seen.warning.as_slice());
+    let doomed = text::uncopied_warning(&seen);
+    let warnings = Vec::from_iter(seen.warning.iter().cloned().chain(doomed));
+    let consequence = consequence + &render::warnings(&warnings);
     ask(yes, &consequence, &format!("Promote {name} by force?"))?;
     // A round may have finished while the question was open. The change still names `seen`.
     let asked = session.env.now();

@@ -15,7 +15,7 @@ const peer = { name: "ams", state: "invited", addresses: ["ams.invalid:7100"], p
 const mirror = {
   ...{ name: "db", peer: "ams", role: "secondary", state: "mirroring", serving: false, epoch: 1 },
   ...{ disks: ["db", "long".repeat(30)], every_seconds: 300, point: "mirror-1", lag_seconds: 121 },
-  ...{ failing: true, error: "at ams: <b>bold</b>" },
+  ...{ uncopied_disks: ["db"], failing: true, error: "at ams: <b>bold</b>" },
 };
 const sent = [];
 await page.route(/\/api\/v1\/(mirrors|peers)/, (route) => {
@@ -61,6 +61,12 @@ test("a mirror is created, shows its peer's error as text, is promoted and delet
   await dialog.getByText("The point is 3 min old.").waitFor();
   Object.assign(mirror, { role: "primary", serving: true });
   await submit("Promote by force", "POST", "/mirrors/db/promote", { force: true });
+  await click("Add disk");
+  await dialog.getByLabel("Disk, share or bucket").selectOption("demo");
+  await submit("Add disk", "POST", "/mirrors/db/disks", { disks: ["demo"] });
+  await click("Remove disk");
+  await dialog.getByLabel("Disk, share or bucket").selectOption("db");
+  await submit("Remove disk", "DELETE", "/mirrors/db/disks/db", null);
   await click("Demote");
   await submit("Demote", "POST", "/mirrors/db/demote", null);
   await click("Delete");

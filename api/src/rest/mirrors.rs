@@ -23,6 +23,8 @@ pub(super) fn routes() -> OpenApiRouter {
     OpenApiRouter::new()
         .routes(routes!(list_mirrors, create_mirror))
         .routes(routes!(get_mirror, change_mirror, delete_mirror))
+        .routes(routes!(add_mirror_disks))
+        .routes(routes!(remove_mirror_disk))
         .routes(routes!(sync_mirror))
         .routes(routes!(demote_mirror))
         .routes(routes!(promote_mirror))
@@ -146,6 +148,62 @@ async fn delete_mirror(
     };
     (client.change_mirror(&seen, MirrorAction::Delete { with_disks })).await?;
     Ok(with_warnings(StatusCode::NO_CONTENT, &warnings))
+}
+
+/// What is added to a mirror.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct MirrorAddition {
+    /// Disks, shares and buckets. Those that the mirror has already are passed over.
+    #[schema(min_items = 1, max_items = 64, example = json!(["db-2"]))]
+    disks: Vec<String>,
+}
+
+/// Add disks to a mirror
+///
+/// For admins, at the primary. The peer copies only these disks in full; until then they are listed
+/// in `uncopied_disks`. `warnings` names the settings that do not travel.
+#[utoipa::path(
+    post, path = "/mirrors/{name}/disks", tag = "mirrors", params(MirrorPath),
+    request_body = MirrorAddition,
+    responses((status = 200, description = "The mirror.", body = Mirror))
+)]
+async fn add_mirror_disks(
+    caller: Caller,
+    Path(path): Path<MirrorPath>,
+    Body(body): Body<MirrorAddition>,
+) -> Result<Response, Problem> {
+    let seen = caller.client.show_mirror(&path.name).await?;
+    let added = caller.client.add_to_mirror(&seen, body.disks).await;
+    let mirror = added.map_err(Problem::of_reference)?;
+    Ok(with_warnings(Json(&mirror), &mirror.warnings))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+struct MemberPath {
+    /// The mirror's name.
+    #[param(example = "db-1")]
+    name: String,
+    /// The name of the disk, share or bucket.
+    #[param(example = "db-2")]
+    disk: String,
+}
+
+/// Remove a disk from a mirror
+///
+/// For admins, at the primary. Both clusters keep it as an ordinary disk.
+#[utoipa::path(
+    delete, path = "/mirrors/{name}/disks/{disk}", tag = "mirrors", params(MemberPath),
+    responses((status = 204, description = "The disk is no longer mirrored."))
+)]
+async fn remove_mirror_disk(
+    caller: Caller,
+    Path(path): Path<MemberPath>,
+) -> Result<StatusCode, Problem> {
+    let seen = caller.client.show_mirror(&path.name).await?;
+    (caller.client.remove_from_mirror(&seen, vec![path.disk])).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Take a point now

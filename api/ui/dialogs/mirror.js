@@ -1,7 +1,7 @@
-// The dialogs that create a mirror, change its role, try its copy and delete it.
+// The dialogs that create a mirror, change its disks and its role, try its copy and delete it.
 
 import { FormDialog } from "../components/dialog.js";
-import { Checkbox, NameField, TextField, useForm } from "../components/fields.js";
+import { Checkbox, NameField, SelectField, TextField, useForm } from "../components/fields.js";
 import { HoldWarnings } from "../components/guards.js";
 import { Notice } from "../components/layout.js";
 import { NameChoice } from "../components/name-choice.js";
@@ -40,7 +40,7 @@ export function AddMirror() {
     <${NameChoice} label="Disk, share or bucket" required list=${disks} none="Choose one"
       ...${bind("disk")} />
     <${TextField} label="Together with" ...${bind("others")}
-      hint="Others that must be consistent with it, with commas. None can be added later." />
+      hint="Others that must be consistent with it, with commas." />
     <${NameChoice} label="Peer" required list=${peers} none="Choose a peer" ...${bind("peer")}
       hint="That cluster gets all of their data." />
     <${QuantityField} label="Every" required ...${bind("every")} />
@@ -61,6 +61,35 @@ export function EditMirror({ mirror: { name, every_seconds: every } }) {
 }
 
 /** @param {Props} props */
+export function AddMirrorDisk({ mirror: { name, peer } }) {
+  const { values, bind } = useForm({ disk: "" });
+  const disks = useList("/disks");
+  const add = async () => {
+    await send("POST", path`/mirrors/${name}/disks`, { disks: [values.disk] });
+    return `Added ${values.disk} to ${name}.`;
+  };
+  return html`<${FormDialog} title="Add a disk to ${name}" action="Add disk" onSubmit=${add}>
+    <${NameChoice} label="Disk, share or bucket" required list=${disks} none="Choose one"
+      hint="${peer} copies it in full. The lag of the others grows until then." ...${bind("disk")} />
+  <//>`;
+}
+
+/** @param {Props} props */
+export function RemoveMirrorDisk({ mirror: { name, peer, disks } }) {
+  const { values, bind } = useForm({ disk: "" });
+  const options = [["", "Choose one"], ...disks.map((disk) => [disk, disk])];
+  const remove = async () => {
+    await send("DELETE", path`/mirrors/${name}/disks/${values.disk}`);
+    return `Removed ${values.disk} from ${name}.`;
+  };
+  return html`<${FormDialog} title="Remove a disk from ${name}" action="Remove disk" danger
+    onSubmit=${remove}>
+    <${SelectField} label="Disk, share or bucket" required options=${options} ...${bind("disk")} />
+    <p>It is served as before. ${peer} keeps its last finished copy as an ordinary disk.</p>
+  <//>`;
+}
+
+/** @param {Props} props */
 export function DemoteMirror({ mirror: { name, peer, disks } }) {
   const demote = () => send("POST", path`/mirrors/${name}/demote`).then(() => `Demoted ${name}.`);
   return html`<${FormDialog} title="Demote ${name}?" action="Demote" danger onSubmit=${demote}>
@@ -70,11 +99,13 @@ export function DemoteMirror({ mirror: { name, peer, disks } }) {
 }
 
 /** @param {Api.Mirror} mirror */
-function startingPoint({ role, point, peer, lag_seconds: lag }) {
+function startingPoint({ role, point, peer, lag_seconds: lag, uncopied_disks: uncopied }) {
   if (role !== "secondary") return "The disks keep the data that they have in this cluster.";
   if (!point) return "This cluster has no finished point to serve.";
   const age = lag == null ? "of unknown age" : `${atMost(lag)} old`;
-  return `The point is ${age}. The disks will lack what ${peer} has written since.`;
+  const text = `The point is ${age}. The disks will lack what ${peer} has written since.`;
+  if (uncopied.length === 0) return text;
+  return `${text} The unfinished first copy of ${uncopied.join(", ")} is deleted.`;
 }
 
 /** @param {Props} props */

@@ -76,6 +76,7 @@ function actions(mirror) {
   const { name, role, serving, point } = mirror;
   const isStandby = !serving && role !== "promoting";
   const mayResync = isStandby && role !== "primary" && may("administer");
+  const mayChangeDisks = serving && may("administer");
   const sync = () => report(send("POST", path`/mirrors/${name}/sync`), `Took a point of ${name}.`);
   /** @type {(text: string, dialog: typeof dialogs.EditMirror, kind?: string) => unknown} */
   const button = (text, dialog, kind) =>
@@ -83,6 +84,8 @@ function actions(mirror) {
   return [
     serving && html`<${Button} onClick=${sync}>Sync now<//>`,
     serving && button("Edit", dialogs.EditMirror),
+    mayChangeDisks && button("Add disk", dialogs.AddMirrorDisk),
+    mayChangeDisks && mirror.disks.length > 1 && button("Remove disk", dialogs.RemoveMirrorDisk),
     role === "primary" && button("Demote", dialogs.DemoteMirror),
     role === "secondary" && point && button("Drill", dialogs.DrillMirror),
     isStandby && button("Promote", dialogs.PromoteMirror),
@@ -114,6 +117,7 @@ function details(mirror) {
       ["Lag", twoLines(lag(mirror), mirror.point)],
       ["Every", period(mirror.every_seconds)],
       ["Disks", disks()],
+      mirror.uncopied_disks.length > 0 && ["Not copied yet", mirror.uncopied_disks.join(", ")],
       !!mirror.round && ["Round under way", transfer(mirror.round)],
       !!mirror.last_round && ["Last round", transfer(mirror.last_round)],
       mirror.held_bytes != null && ["Space held", bytes(mirror.held_bytes)],

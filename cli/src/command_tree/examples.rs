@@ -99,6 +99,8 @@ const EXAMPLES: &[&str] = &[
     "hedgerow mirror show db",
     "hedgerow mirror verify db",
     "hedgerow mirror set db --every 1m",
+    "hedgerow mirror add db db-index --wait",
+    "hedgerow mirror remove db db-index",
     "hedgerow mirror sync db --wait",
     "hedgerow mirror demote db",
     "hedgerow mirror promote db",

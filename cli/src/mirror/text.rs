@@ -84,6 +84,7 @@ fn details_with(
         ("lag", lag(mirror)),
     ];
     let known = [
+        ("not copied yet", uncopied(mirror)),
         ("point", mirror.point.clone()),
         ("round", mirror.round.map(transfer)),
         ("last round", mirror.last_round.map(transfer)),
@@ -182,6 +183,16 @@ pub(crate) fn field(mirror: &DiskMirror) -> (&'static str, String) {
 /// Whether the disks hold a point of the peer, and not this cluster's own writes.
 pub(super) fn is_copy(mirror: &Mirror) -> bool {
     matches!(mirror.role, "secondary" | "promoting")
+}
+
+fn uncopied(mirror: &Mirror) -> Option<String> {
+    Some(mirror.uncopied_disks.join(", ")).filter(|names| !names.is_empty())
+}
+
+/// Names the standbys that a forced promotion of `mirror` deletes.
+pub(super) fn uncopied_warning(mirror: &Mirror) -> Option<String> {
+    let names = uncopied(mirror).filter(|_| is_copy(mirror))?;
+    Some(format!("the unfinished first copy of {names} is deleted"))
 }
 
 /// What a forced promotion of `mirror` serves.

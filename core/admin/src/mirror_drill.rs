@@ -77,15 +77,15 @@ impl AdminClient {
                 let message = format!("mirror {name} has no finished point yet");
                 return Err(AdminError::new(ErrorCode::Unavailable, message));
             };
-            let mut names = Vec::new();
-            for member in &record.members {
+            let (members, mut names) = (record.members_in(point), Vec::new());
+            for member in &members {
                 let clone = format!("{}{suffix}", member.name);
                 check_disk_name(&clone).map_err(invalid)?;
                 names.push(clone);
             }
             let drill = Drill {
                 client: self,
-                members: &record.members,
+                members: &members,
                 point,
                 names,
                 hold: format!("drill-{:016x}", self.nonce_or_drawn(None)),

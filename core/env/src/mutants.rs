@@ -667,6 +667,14 @@ catalogue! {
     RoundSkipsZeroedRanges = "round-skips-zeroed-ranges",
     /// A resync does not revert the disks to the common point.
     ResyncWithoutRevert = "resync-without-revert",
+    /// A standby that leaves its mirror keeps what an open round has written to it.
+    RemovalKeepsPartialRound = "removal-keeps-partial-round",
+    /// A secondary takes a new member for the removed member whose number it has.
+    MembersMatchedByNumber = "members-matched-by-number",
+    /// A round shrinks a protected standby.
+    RoundIgnoresGuard = "round-ignores-guard",
+    /// A round may fill the secondary's pools to the end.
+    RoundTakesLastRoom = "round-takes-last-room",
     /// A primary counts the lag from its newest point, which the secondary may lack.
     LagCountsUnsentPoint = "lag-counts-unsent-point",
     /// A claim whose attachment was lost attaches the disk again, and goes on writing.

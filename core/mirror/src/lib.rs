@@ -4,6 +4,7 @@
 
 mod block_copy;
 mod compare;
+mod membership;
 mod pacer;
 mod packing;
 mod roles;
@@ -11,6 +12,7 @@ mod room;
 
 pub use block_copy::{Batch, BlockCopy};
 pub use compare::{differing_rows, union_of};
+pub use membership::{MemberDifference, member_difference, new_identities};
 pub use pacer::Pacer;
 pub use packing::{pack, unpack};
 pub use roles::{Duty, Obstacle, PeerAnswer, check_deletion, duty, promotion, resync};

@@ -7,7 +7,7 @@ use hedgerow_env::WallTime;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::MirrorHandover::{Granted, Requested};
 use hedgerow_protocol::MirrorRole::{Demoted, Primary, Promoting, Secondary};
-use hedgerow_protocol::{MirrorRecord, MirrorStep, MirrorSummary, PointId};
+use hedgerow_protocol::{MirrorRecord, MirrorStep, MirrorSummary, PointId, UNPROTECT_FIRST};
 
 use crate::round_to_resume;
 
@@ -57,8 +57,8 @@ pub fn duty(own: &MirrorRecord, peer: PeerAnswer<'_>, now: WallTime) -> Option<D
             let newest = own.points.last()?;
             // A point from the future shows that the clock was set back.
             let is_due = (now.0.checked_sub(newest.as_of.0)).is_none_or(|age| age >= own.every_ms);
-            ((is_due || peer.contents.is_resyncing) && peer.points.contains(&newest.id))
-                .then_some(Duty::TakePoint)
+            let is_wanted = is_due || peer.contents.is_resyncing || own.has_changed_since(newest);
+            (is_wanted && peer.points.contains(&newest.id)).then_some(Duty::TakePoint)
         }
         (Demoted(Some(last)), Secondary(Some(Requested(point)))) if point == last => {
             propose(MirrorStep::SetHandover(Some(Granted(last))))
@@ -246,7 +246,7 @@ pub fn check_deletion(own: &MirrorRecord, with_disks: bool) -> Result<(), String
         )),
         Secondary(_) if own.points.is_empty() => Err(format!(
             "the disks of mirror {name} are standby copies without a finished point: run `hedgerow \
-             mirror delete {name} --with-disks`"
+             mirror delete {name} --with-disks` ({UNPROTECT_FIRST})"
         )),
         Demoted(_) | Secondary(_) => Ok(()),
     }

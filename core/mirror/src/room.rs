@@ -2,10 +2,11 @@
 //!
 //! Invariants: no admitted write takes a pool's headroom; a round is given up only for a newer point
 //! or for a full pool, and repeating the round brings about neither.
-//! Does not: limit discards or rows.
+//! Does not: limit discards, or the deletion of rows.
 
 use std::time::Duration;
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Instant, StoreId};
 use hedgerow_protocol::{
     ChangedRange, ClusterView, Liveness, MIRROR_POINTS_MAX, MirrorRecord, MirrorRole, MirrorRound,
@@ -107,7 +108,7 @@ impl PoolGauge {
     /// Why a round may not write `bytes` more to this pool of `node`, if it may not.
     #[must_use]
     pub fn refusal(&self, bytes: u64, balance: RoundBalance, node: &str) -> Option<String> {
-        let space = self.space.as_ref()?;
+        let space = (self.space.as_ref()).filter(|_| !active(Mutant::RoundTakesLastRoom))?;
         let percent = match balance.is_shrinking() {
             true => SHRINKING_LIMIT_PERCENT,
             false => LIMIT_PERCENT,

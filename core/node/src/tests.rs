@@ -29,6 +29,7 @@ mod metrics;
 mod mirror_advice;
 mod mirror_buckets;
 mod mirror_containers;
+mod mirror_members;
 mod mirror_room;
 mod mirror_settings;
 mod mirrors;

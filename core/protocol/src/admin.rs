@@ -305,7 +305,8 @@ impl AdminRequest {
             Self::Recovery(_) | Self::BackupSchedules(_) => 16,
             Self::Damage(request) => request.since_version(),
             Self::Monitoring(_) => 18,
-            Self::Mirrors(_) | Self::Peers(_) => 23,
+            Self::Mirrors(request) => request.since_version(),
+            Self::Peers(_) => 23,
             Self::ReportDrives { .. } | Self::AlertLog(_) | Self::RenameDisk { .. } => 26,
             Self::ShareLocks(_) | Self::Backup(crate::BackupRequest::CheckTarget(_)) => 19,
             Self::Kms(

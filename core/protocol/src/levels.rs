@@ -86,6 +86,8 @@ pub const LEVEL_APPLICATIONS: u16 = 22;
 pub const LEVEL_OPERATIONS: u16 = 23;
 /// The feature level at which corrupt data can be marked as lost.
 pub const LEVEL_CORRUPTION: u16 = 24;
+/// The feature level at which a mirror's members can be added and removed.
+pub const LEVEL_MIRROR_MEMBERS: u16 = 24;
 
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
@@ -198,7 +200,7 @@ impl RootCommand {
             Self::Keys(_) => LEVEL_SERVICES,
             Self::Shares(_) => LEVEL_FILES,
             Self::SplitCopied { .. } => LEVEL_COUNTERS,
-            Self::Mirrors(_) => LEVEL_MIRRORS,
+            Self::Mirrors(command) => command.level(),
             Self::RenameDisk { .. } => LEVEL_OPERATIONS,
         }
     }

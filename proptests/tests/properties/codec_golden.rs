@@ -74,7 +74,8 @@ macro_rules! for_each_kind {
             hedgerow_protocol::PeerRecord, hedgerow_protocol::PeerTicket,
             hedgerow_protocol::PeerCall, hedgerow_protocol::PeerAnswer,
             hedgerow_protocol::KeyLimits, hedgerow_protocol::DestinationRecord,
-            hedgerow_protocol::MemberSettings,
+            hedgerow_protocol::MemberSettings, hedgerow_protocol::Membership,
+            hedgerow_protocol::MemberIdentity,
             hedgerow_protocol::AlertRecord, hedgerow_protocol::SilenceRecord)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {

@@ -38,7 +38,7 @@ pub(super) async fn run(sites: Sites, side: usize) {
 
 async fn session(sites: Sites, side: usize, node: Node, seed: u64) -> Result<(), String> {
     let (env, mut random) = (node.env().clone(), Random::from_seed(seed));
-    let (mut mount, members) = (Mount::new(node, String::new()), sites.plan.members());
+    let (mut mount, members) = (Mount::new(node, String::new()), sites.members(side));
     let writing = async {
         for _ in 0..=random.below(SESSION_WRITES) {
             let member = members[random.index(members.len())];

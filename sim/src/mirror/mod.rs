@@ -1,7 +1,8 @@
 //! The class `mirror`: two clusters mirror disks, a share and a bucket, and fail over under faults.
 //!
-//! `clients` write in both clusters, `operator` changes the roles, `nemesis` aims faults at the
-//! mirror's steps, and `oracle` compares what is read with the `model`. A *side* is 0 or 1.
+//! `clients` write in both clusters, `operator` changes the roles, `upkeep` the rest, `nemesis`
+//! aims faults at the mirror's steps, and `oracle` compares what is read with the `model`.
+//! A *side* is 0 or 1.
 //!
 //! Invariant: a run is a function of its plan.
 
@@ -16,6 +17,7 @@ mod requests;
 mod setup;
 #[cfg(test)]
 mod tests;
+mod upkeep;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -24,7 +26,7 @@ use std::time::Duration;
 use hedgerow_env::{Env, event};
 use hedgerow_protocol::{MirrorRecord, PointId};
 
-use self::model::Tenure;
+use self::model::{Member, Tenure};
 pub use self::plan::Mirroring;
 use crate::scenario::{Cluster, Failure, Plan, Report, check_invariants};
 use crate::world::{LinkRules, World};
@@ -44,6 +46,9 @@ const FAILOVER: &str = "failover";
 const FORCED_FAILOVER: &str = "forced failover";
 const REVERTED_ROUND: &str = "reverted round";
 const RESYNC: &str = "resync";
+const ADDED_MEMBER: &str = "added member";
+const GUARDED_ROUND: &str = "guarded round";
+const ROUND_WITHOUT_ROOM: &str = "roomless round";
 
 /// ` rounds=N resumed_rounds=N` and so on, for a run's summary. Empty for other classes.
 #[must_use]
@@ -60,6 +65,9 @@ pub fn counts(report: &Report) -> String {
         FAILOVER,
         FORCED_FAILOVER,
         RESYNC,
+        ADDED_MEMBER,
+        GUARDED_ROUND,
+        ROUND_WITHOUT_ROOM,
     ];
     names
         .map(|name| format!(" {}s={}", name.replace(' ', "_"), count(name)))
@@ -108,6 +116,10 @@ struct Side {
     /// The newest record that a replica has shown, and that replica's log index.
     record: MirrorRecord,
     applied: u64,
+    /// The member that is being removed and added again, which its client and its reads leave out.
+    absent: Option<Member>,
+    /// Its newest point when it was first seen to have released a member.
+    released_in: Option<PointId>,
 }
 
 /// Where a point was taken.
@@ -182,6 +194,16 @@ impl Sites {
 
     fn with<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         change(&mut self.state.lock().expect("no panic under this lock"))
+    }
+
+    /// The members that the cluster's client may use.
+    fn members(&self, side: usize) -> Vec<Member> {
+        let (absent, mut members) = (
+            self.with(|state| state.sides[side].absent),
+            self.plan.members(),
+        );
+        members.retain(|member| Some(*member) != absent);
+        members
     }
 
     /// Ends the run. The first failure counts.

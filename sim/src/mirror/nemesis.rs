@@ -8,6 +8,7 @@ use hedgerow_pages::root::query;
 use hedgerow_protocol::{MirrorRecord, MirrorRole, ROOT_GROUP, RootAnswer, RootQuery};
 
 use super::{MILLISECOND_NS, Origin, RESUMED_ROUND, ROUND, Sites, text};
+use crate::scenario::Failure;
 use crate::world::{Crash, FaultAction, FaultNumber, LinkRules, LinkState, NodeIndex, TimedFault};
 
 /// Between two looks at a replica: shorter than any round.
@@ -71,6 +72,7 @@ impl Sites {
                     .or_insert(Origin { tenure, seen_ns });
             }
         });
+        self.observe_members(side, &before, &record);
         let [was_open, open] = [&before, &record].map(|it| it.round.as_ref().map(|it| it.point));
         if record.run > before.run && open.is_some() && open == was_open {
             self.mark(RESUMED_ROUND);
@@ -89,6 +91,20 @@ impl Sites {
         };
         if self.with(|state| state.faults_left > 0) && random.chance(1, one_of) {
             self.strike(if random.chance(2, 3) { side } else { 1 - side }, random);
+        }
+    }
+
+    fn observe_members(&self, side: usize, before: &MirrorRecord, record: &MirrorRecord) {
+        let has_lost_one = before.members.iter().any(|it| !record.members.contains(it));
+        let is_changing = self.with(|state| {
+            let own = &mut state.sides[side];
+            own.released_in = (own.released_in).or(record.newest().filter(|_| has_lost_one));
+            own.absent.is_some()
+        });
+        let is_full_copy = record.round.iter().any(|round| round.base.is_none());
+        if is_changing && is_full_copy && !record.contents.may_replace {
+            let text = "a change of members makes the secondary copy all members again";
+            self.end(Err(Failure::correctness("mirror-members", text)));
         }
     }
 
@@ -144,7 +160,7 @@ impl Sites {
     }
 
     /// The actions that begin and end `fault`.
-    fn with_end(&self, fault: FaultAction) -> (FaultAction, FaultAction) {
+    pub(super) fn with_end(&self, fault: FaultAction) -> (FaultAction, FaultAction) {
         let number = FaultNumber(u32::try_from(self.number()).expect("a run is short"));
         match fault {
             FaultAction::Crash(node, _) => (fault, FaultAction::Restart(node)),

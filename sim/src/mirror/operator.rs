@@ -26,10 +26,10 @@ const COMPLETE: RangeInclusive<u64> = END..=END;
 /// An interval that no run reaches.
 const HOUR_MS: u64 = 3_600_000;
 
-struct Operator<'a> {
-    sites: &'a Sites,
-    random: Random,
-    primary: usize,
+pub(super) struct Operator<'a> {
+    pub(super) sites: &'a Sites,
+    pub(super) random: Random,
+    pub(super) primary: usize,
 }
 
 pub(super) async fn run(sites: &Sites) -> Result<(), Failure> {
@@ -55,8 +55,13 @@ pub(super) async fn run(sites: &Sites) -> Result<(), Failure> {
 }
 
 impl Operator<'_> {
-    async fn pause(&mut self, most_ms: u64) {
+    pub(super) async fn pause(&mut self, most_ms: u64) {
         self.sites.sleep_ms(self.random.below(most_ms)).await;
+    }
+
+    pub(super) fn any_disk(&mut self) -> Member {
+        let number = self.random.below(self.sites.plan.disks.into());
+        Member::Disk(u8::try_from(number).expect("a few"))
     }
 
     async fn create(&mut self) -> Result<(), Failure> {
@@ -104,8 +109,7 @@ impl Operator<'_> {
             }
             Episode::Verify => sites.verify(self.random.index(2)).await,
             Episode::Resize => {
-                let number = self.random.below(sites.plan.disks.into());
-                let disk = Member::Disk(u8::try_from(number).expect("a few"));
+                let disk = self.any_disk();
                 let slots = BLOCKS / 2 + self.random.below(BLOCKS / 2);
                 self.resize(disk, slots).await?;
                 if self.random.chance(1, 2) {
@@ -124,6 +128,9 @@ impl Operator<'_> {
             Episode::Failover => Box::pin(self.fail_over(false)).await,
             Episode::ContestedFailover => Box::pin(self.fail_over(true)).await,
             Episode::ForcedFailover => Box::pin(self.force()).await,
+            Episode::ChangeMembers => Box::pin(self.change_members()).await,
+            Episode::Guard => Box::pin(self.guard()).await,
+            Episode::FullSecondary => Box::pin(self.fill_secondary()).await,
             Episode::FullResync => {
                 sites
                     .change(1 - primary, MirrorAction::Resync { full: true })
@@ -134,7 +141,7 @@ impl Operator<'_> {
         }
     }
 
-    async fn resize(&self, disk: Member, slots: u64) -> Result<(), Failure> {
+    pub(super) async fn resize(&self, disk: Member, slots: u64) -> Result<(), Failure> {
         let (sites, name, size_bytes) = (self.sites, disk.name(), offset(disk, slots));
         let _turn = sites.turns[self.primary].lock().await;
         let mut cells = Cells::from_iter((slots..BLOCKS).map(|slot| (Cell::Slot(slot), NOTHING)));
@@ -257,7 +264,7 @@ impl Operator<'_> {
     }
 
     /// Waits until a round has probably written to some members, but not to all.
-    async fn await_partial_round(&mut self, side: usize) {
+    pub(super) async fn await_partial_round(&mut self, side: usize) {
         let sites = self.sites;
         let run = sites.with(|state| state.sides[side].record.run);
         let give_up = sites.env.now() + 15 * SECOND;
@@ -269,7 +276,7 @@ impl Operator<'_> {
         self.pause(4 * sites.plan.delay_ms + 40).await;
     }
 
-    async fn force(&mut self) -> Result<(), Failure> {
+    pub(super) async fn force(&mut self) -> Result<(), Failure> {
         let (sites, old, new) = (self.sites, self.primary, 1 - self.primary);
         if self.random.chance(4, 5) {
             self.await_partial_round(new).await;
@@ -284,9 +291,9 @@ impl Operator<'_> {
         sites
             .change(new, MirrorAction::Promote { force: true })
             .await?;
-        sites
-            .wait(new, "the promotion", MirrorRecord::is_serving)
-            .await?;
+        let promoted = (sites.wait(new, "the promotion", MirrorRecord::is_serving)).await?;
+        let is_whole = promoted.members.len() == sites.plan.members().len();
+        sites.with(|state| state.sides[new].absent.take_if(|_| is_whole));
         sites.mark(FORCED_FAILOVER);
         if before.is_partial {
             sites.mark(REVERTED_ROUND);
@@ -314,7 +321,11 @@ impl Operator<'_> {
                 })
                 .await?;
         }
-        self.primary = if self.random.chance(3, 4) { new } else { old };
+        self.primary = if self.random.chance(3, 4) && is_whole {
+            new
+        } else {
+            old
+        };
         // A full copy that was under way had given up the common point.
         self.resync_loser(!before.may_replace).await
     }

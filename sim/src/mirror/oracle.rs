@@ -6,8 +6,9 @@ use std::ops::RangeInclusive;
 
 use hedgerow_node::Node;
 use hedgerow_protocol::{
-    AdminRequest, DiskEdit, Extensions, MirrorCursor, MirrorPoint, MirrorReply, MirrorReport,
-    MirrorRequest, MirrorRole, NewClone, PointId, SnapshotRef, SnapshotReply, SnapshotRequest,
+    AdminRequest, DiskEdit, Extensions, MirrorCursor, MirrorPoint, MirrorRecord, MirrorReply,
+    MirrorReport, MirrorRequest, MirrorRole, NewClone, PointId, SnapshotRef, SnapshotReply,
+    SnapshotRequest,
 };
 
 use super::model::{END, Image, Member, Tenure};
@@ -87,7 +88,7 @@ impl Sites {
         }
         if known.as_ref().is_none_or(|(id, _)| *id != point.id) {
             self.history_of(point.id)?;
-            *known = Some((point.id, self.read_point(side, point).await.ok()?));
+            *known = Some((point.id, self.read_point(side, &own, point).await.ok()?));
             self.mark(CHECKED_POINT);
         }
         let ((_, image), (tenure, seen_ns)) = (known.as_ref()?, self.history_of(point.id)?);
@@ -115,11 +116,19 @@ impl Sites {
     }
 
     /// The block disks in a point. The snapshots of other members can be read only through clones.
-    async fn read_point(&self, side: usize, point: &MirrorPoint) -> Result<Image, String> {
+    async fn read_point(
+        &self,
+        side: usize,
+        record: &MirrorRecord,
+        point: &MirrorPoint,
+    ) -> Result<Image, String> {
         let mut image = Image::new();
         for number in 0..self.plan.disks {
             let member = Member::Disk(number);
             let (disk, name) = (member.name(), point.name.clone());
+            if record.members_in(point).iter().all(|it| it.name != disk) {
+                continue;
+            }
             let record = match self
                 .ask_snapshots(side, SnapshotRequest::Show { disk, name })
                 .await?
@@ -148,9 +157,18 @@ impl Sites {
 
     /// All members, or their clones whose names end in `suffix`.
     pub(super) async fn read_all(&self, side: usize, suffix: &str) -> Result<Image, Failure> {
+        self.read_members(side, self.members(side), suffix).await
+    }
+
+    pub(super) async fn read_members(
+        &self,
+        side: usize,
+        members: Vec<Member>,
+        suffix: &str,
+    ) -> Result<Image, Failure> {
         let _turn = self.turns[side].lock().await;
         let attempt = || {
-            let (members, suffix) = (self.plan.members(), suffix.to_owned());
+            let (members, suffix) = (members.clone(), suffix.to_owned());
             self.on(side, self.any_node(side), move |node: Node| async move {
                 let mut mount = Mount::new(node, suffix);
                 let image = mount.read(members).await;
@@ -165,7 +183,7 @@ impl Sites {
     /// All members in the snapshots of this name, through clones.
     pub(super) async fn read_clones(&self, side: usize, snapshot: &str) -> Result<Image, Failure> {
         let suffix = format!("-copy{}", self.number());
-        for member in self.plan.members() {
+        for member in self.members(side) {
             let request = SnapshotRequest::Clone(Box::new(NewClone {
                 nonce: self.number(),
                 disk: member.name(),

@@ -27,6 +27,11 @@ pub(super) enum Episode {
     /// Both clusters then serve, until one of them is demoted and resynced.
     ForcedFailover,
     FullResync,
+    /// Removes a member and adds it again, sometimes with a forced failover during its first copy.
+    ChangeMembers,
+    /// Protects a disk and its standby, and shrinks the disk.
+    Guard,
+    FullSecondary,
 }
 
 /// Two clusters, their mirror and the operator's tasks. The seed draws operations and faults.
@@ -64,6 +69,10 @@ impl Mirroring {
         let [one, another] = [(); 2].map(|()| others[random.index(others.len())]);
         let mut episodes = vec![Episode::Resize];
         for episode in [Episode::Failover, Episode::ForcedFailover, one, another] {
+            episodes.insert(random.index(episodes.len() + 1), episode);
+        }
+        let upkeep = [Episode::Guard, Episode::FullSecondary][random.index(2)];
+        for episode in [Episode::ChangeMembers, upkeep] {
             episodes.insert(random.index(episodes.len() + 1), episode);
         }
         Self {

@@ -153,7 +153,7 @@ impl Sites {
         &self,
         side: usize,
         what: &str,
-        is_reached: fn(&MirrorRecord) -> bool,
+        is_reached: impl Fn(&MirrorRecord) -> bool + Copy,
     ) -> Result<MirrorRecord, Failure> {
         let look = || async move {
             let record = self.show(side).await?.record;

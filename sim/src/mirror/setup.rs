@@ -151,7 +151,7 @@ impl Sites {
             .collect()
     }
 
-    fn client(&self, side: usize) -> AdminClient {
+    pub(super) fn client(&self, side: usize) -> AdminClient {
         AdminClient::new(self.env.clone(), self.addresses(side)).expect("a client does not listen")
     }
 

@@ -4,7 +4,7 @@
 //! names. `core/node/src/tests/mirror_advice.rs` runs them all.
 
 use hedgerow_protocol::MirrorRole::{Demoted, Primary, Promoting, Secondary};
-use hedgerow_protocol::{MirrorRecord, MirrorState, MirrorSummary};
+use hedgerow_protocol::{MirrorRecord, MirrorState, MirrorSummary, UNPROTECT_FIRST};
 
 /// One cluster of a mirror.
 struct Side<'a> {
@@ -199,7 +199,10 @@ fn orphaned(own: &Side<'_>, peer: &str, deletion: &str) -> String {
     let text = format!("{peer} has deleted the mirror: run {deletion}");
     // A demoted cluster may have the only copy of some writes, so the root refuses this there.
     match own.is_secondary() && own.force().is_some() {
-        true => format!("{text}, or {}", own.command("delete", " --with-disks")),
+        true => format!(
+            "{text}, or {} ({UNPROTECT_FIRST})",
+            own.command("delete", " --with-disks")
+        ),
         false => text,
     }
 }

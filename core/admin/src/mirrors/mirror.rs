@@ -83,6 +83,8 @@ pub struct Mirror {
     pub peer_epoch: Option<u64>,
     /// The names of its disks, shares and buckets in this cluster.
     pub disks: Vec<String>,
+    /// Those that were added after `point`. A forced failover lacks them.
+    pub uncopied_disks: Vec<String>,
     /// The interval between points.
     pub every_seconds: u64,
     /// The snapshot name of the newest point that the secondary is known to have finished.
@@ -112,7 +114,7 @@ pub struct Mirror {
     pub warning: Option<String>,
     /// What the state means and what to run next, if it needs an operator.
     pub advice: Option<String>,
-    /// Only in the answer to a creation or a promotion: the settings that the standby copies lack.
+    /// Only in the answer to a creation, an addition or a promotion: what the standby copies lack.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub warnings: Vec<String>,
@@ -152,6 +154,7 @@ impl From<&MirrorReport> for Mirror {
             epoch: record.epoch,
             peer_epoch: peer.map(|it| it.epoch),
             disks: record.members.iter().map(|it| it.name.clone()).collect(),
+            uncopied_disks: (record.uncopied_members().into_iter().map(|it| it.name)).collect(),
             every_seconds,
             point: record.safe_point().map(|it| it.name.clone()),
             lag_seconds,

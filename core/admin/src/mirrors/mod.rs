@@ -9,8 +9,8 @@ mod mirror;
 mod waiting;
 
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, MemberPosition, MirrorAction, MirrorCursor, MirrorId, MirrorReply,
-    MirrorRequest,
+    AdminReply, AdminRequest, MemberChange, MemberPosition, MirrorAction, MirrorCursor, MirrorId,
+    MirrorReply, MirrorRequest,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -30,7 +30,7 @@ const EVERY_SECONDS_DEFAULT: u64 = 300;
 pub struct MirrorSpec {
     /// Its name; by default that of the first disk.
     pub name: Option<String>,
-    /// Its disks, shares and buckets. They cannot be changed later.
+    /// Its disks, shares and buckets.
     #[schema(min_items = 1, max_items = 64)]
     pub disks: Vec<String>,
     /// The peer that keeps the standby copy.
@@ -161,6 +161,34 @@ impl AdminClient {
             MirrorAction::Delete { .. } => Ok(seen.clone()),
             _ => only(changed, &seen.name),
         }
+    }
+
+    /// Adds disks, shares or buckets to a mirror that is still as `seen`, at its primary.
+    ///
+    /// # Errors
+    /// As [`AdminClient::change_mirror`].
+    pub async fn add_to_mirror(
+        &self,
+        seen: &Mirror,
+        disks: Vec<String>,
+    ) -> Result<Mirror, AdminError> {
+        let change = MemberChange::new(&seen.record, self.nonce_or_drawn(None), disks);
+        let request = MirrorRequest::AddMembers(change);
+        only(self.call_mirrors(request).await?, &seen.name)
+    }
+
+    /// Removes some in the same way. Both clusters keep them as ordinary disks.
+    ///
+    /// # Errors
+    /// As [`AdminClient::change_mirror`].
+    pub async fn remove_from_mirror(
+        &self,
+        seen: &Mirror,
+        disks: Vec<String>,
+    ) -> Result<Mirror, AdminError> {
+        let change = MemberChange::new(&seen.record, self.nonce_or_drawn(None), disks);
+        let request = MirrorRequest::RemoveMembers(change);
+        only(self.call_mirrors(request).await?, &seen.name)
     }
 
     /// Compares one part of the newest point that both clusters have; the first without `cursor`.

@@ -39,6 +39,10 @@ pub enum MirrorGoal {
     Serving,
     /// This cluster has a new point after a resync.
     Resynced,
+    /// The peer has a point with the present members.
+    MembersCopied,
+    /// The same, or an error is known, or a few seconds have passed.
+    MembersAccepted,
 }
 
 impl MirrorGoal {
@@ -60,6 +64,13 @@ impl MirrorGoal {
                 MirrorRole::Demoted(Some(_)) | MirrorRole::Secondary(_)
             ),
             Self::Serving => record.is_serving(),
+            Self::MembersCopied => {
+                (record.safe_point()).is_some_and(|it| !first.has_changed_since(it))
+            }
+            Self::MembersAccepted => {
+                let is_copied = Self::MembersCopied.is_reached(first, mirror, waited);
+                is_copied || mirror.error.is_some() || waited >= ACCEPT_TIMEOUT
+            }
             Self::Resynced => !record.contents.is_resyncing,
         }
     }
@@ -71,7 +82,7 @@ impl MirrorGoal {
             (Self::Serving, Secondary(None)) => Some(
                 "the handover was withdrawn, because the peer no longer offers its final point",
             ),
-            (Self::Copied, Secondary(_))
+            (Self::Copied | Self::MembersCopied, Secondary(_))
             | (Self::Demoted, Primary)
             | (Self::Resynced, Primary | Promoting | Demoted(_)) => Some("its role has changed"),
             _ => None,

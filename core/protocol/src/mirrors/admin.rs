@@ -3,7 +3,7 @@
 use hedgerow_env::WallTime;
 use serde::{Deserialize, Serialize};
 
-use crate::{Extensions, MirrorCursor, MirrorId, MirrorRecord};
+use crate::{Extensions, MemberChange, MirrorCursor, MirrorId, MirrorRecord};
 
 /// What an operator changes. The reply does not wait for the peer, or for a revert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,9 +70,22 @@ pub enum MirrorRequest {
         /// Where to go on.
         from: MirrorCursor,
     },
+    /// Adds disks, shares or buckets. The secondary copies only those in full. RPC version 27.
+    AddMembers(MemberChange),
+    /// Removes some. Both clusters keep them as ordinary disks. RPC version 27.
+    RemoveMembers(MemberChange),
 }
 
 impl MirrorRequest {
+    /// The RPC version that brought this request.
+    #[must_use]
+    pub const fn since_version(&self) -> u16 {
+        match self {
+            Self::List(_) | Self::Create { .. } | Self::Change { .. } | Self::Verify { .. } => 23,
+            Self::AddMembers(_) | Self::RemoveMembers(_) => 27,
+        }
+    }
+
     /// Whether it certainly changes nothing.
     #[must_use]
     pub const fn is_read_only(&self) -> bool {

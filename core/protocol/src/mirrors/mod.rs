@@ -2,6 +2,7 @@
 //! the protocol.
 
 mod admin;
+mod membership;
 mod record;
 mod root;
 mod settings;
@@ -9,6 +10,7 @@ mod status;
 mod transfer;
 
 pub use admin::*;
+pub use membership::*;
 pub use record::*;
 pub use root::*;
 pub use settings::*;

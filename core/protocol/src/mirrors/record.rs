@@ -88,7 +88,7 @@ impl MemberKind {
     }
 }
 
-/// One disk of a mirror. It has the same position in both clusters.
+/// One disk of a mirror. Both clusters know it by its [`crate::MemberIdentity`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorMember {
     /// The disk.
@@ -99,7 +99,7 @@ pub struct MirrorMember {
     pub kind: MemberKind,
 }
 
-/// A snapshot of all members at one instant of the primary.
+/// A snapshot of all members that the mirror had, at one instant of the primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPoint {
     /// Its identity.
@@ -136,7 +136,7 @@ pub enum MemberPosition {
 /// How far a round or a comparison has come.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MirrorCursor {
-    /// The members before this one are done.
+    /// The members with a lower number are done.
     pub member: u16,
     /// The position within that member.
     pub position: MemberPosition,
@@ -242,7 +242,7 @@ pub struct MirrorRecord {
     pub diverged: Option<String>,
     /// What the driver has found.
     pub observed: MirrorObservation,
-    /// Later fields; none is defined.
+    /// Later fields: [`crate::TAG_MEMBERSHIP`].
     pub extensions: Extensions,
 }
 

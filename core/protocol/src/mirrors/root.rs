@@ -6,8 +6,8 @@ use hedgerow_env::{VirtualDiskId, WallTime};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    MemberShape, MirrorCursor, MirrorHandover, MirrorId, MirrorObservation, MirrorRound,
-    NewSnapshots, PointId, RoundTotals,
+    LEVEL_MIRROR_MEMBERS, LEVEL_MIRRORS, MemberIdentity, MemberShape, MirrorCursor, MirrorHandover,
+    MirrorId, MirrorObservation, MirrorRound, NewSnapshots, PointId, RoundTotals,
 };
 
 /// A mirror that is to be created.
@@ -43,6 +43,20 @@ pub enum MirrorCommand {
         /// What to do.
         step: MirrorStep,
     },
+}
+
+impl MirrorCommand {
+    /// The feature level that the root must have committed before this is proposed.
+    #[must_use]
+    pub const fn level(&self) -> u16 {
+        match self {
+            Self::Change {
+                step: MirrorStep::AddMembers(_) | MirrorStep::RemoveMembers(_),
+                ..
+            } => LEVEL_MIRROR_MEMBERS,
+            Self::Create(_) | Self::Change { .. } => LEVEL_MIRRORS,
+        }
+    }
 }
 
 /// One change of a mirror.
@@ -85,4 +99,9 @@ pub enum MirrorStep {
         /// Deletes its standby disks too.
         with_disks: bool,
     },
+    /// Adds members, which the next point is the first to include. A secondary's disks are unused.
+    AddMembers(Vec<(VirtualDiskId, MemberIdentity)>),
+    /// Removes members from the mirror and its points. A standby is reverted to its point and kept,
+    /// or deleted if it is in no point.
+    RemoveMembers(Vec<VirtualDiskId>),
 }

@@ -8,11 +8,15 @@ use hedgerow_env::mutants::{Mutant, active};
 
 use crate::{MirrorHandover, MirrorPoint, MirrorRecord, MirrorRole};
 
+/// Follows the advice to delete a mirror with its disks, which a protected standby refuses.
+pub const UNPROTECT_FIRST: &str =
+    "after `hedgerow disk set NAME --protect false` for each protected standby";
+
 /// What a mirror is doing. Its [faults](crate::MirrorObservation) are reported beside this.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MirrorState {
-    /// The secondary has no finished point yet, or is replacing all of its data.
+    /// The secondary has no finished point yet, is replacing all of its data, or lacks a new member.
     FullCopy,
     /// Points are taken and copied.
     Mirroring,
@@ -72,6 +76,7 @@ impl MirrorRecord {
                 MirrorState::ReadyToPromote
             }
             (Demoted(_), _) | (_, Demoted(_)) => MirrorState::Demoting,
+            _ if !self.uncopied_members().is_empty() => MirrorState::FullCopy,
             _ => MirrorState::Mirroring,
         }
     }
@@ -85,7 +90,7 @@ impl MirrorRecord {
         match self.role {
             _ if self.is_serving() => format!("{delete}, which keeps the disks"),
             MirrorRole::Secondary(_) if self.points.is_empty() => {
-                format!("`hedgerow mirror delete {name} --with-disks`")
+                format!("`hedgerow mirror delete {name} --with-disks` ({UNPROTECT_FIRST})")
             }
             _ => format!(
                 "`hedgerow mirror promote {name} --force` here and then {delete}, which keep the \
@@ -98,11 +103,25 @@ impl MirrorRecord {
     #[must_use]
     pub fn member_refusal(&self, disk: &str) -> String {
         let (name, deletion) = (&self.name, self.deletion_advice());
-        let text = format!("{disk} belongs to mirror {name}; to end the mirror, run {deletion}");
+        let member = self.members.iter().find(|member| member.name == disk);
+        if self.is_serving() && member.is_some_and(|it| self.removal_refusal(&[it.disk]).is_none())
+        {
+            return format!(
+                "{disk} belongs to mirror {name}; to take it out, run `hedgerow mirror remove \
+                 {name} {disk}`"
+            );
+        }
+        let text = match self.role {
+            MirrorRole::Secondary(_) if self.members.len() > 1 => format!(
+                "{disk} belongs to mirror {name} until it is removed from the mirror at the \
+                 primary; to end the mirror instead, run {deletion}"
+            ),
+            _ => format!("{disk} belongs to mirror {name}; to end the mirror, run {deletion}"),
+        };
         match self.role {
             MirrorRole::Secondary(_) if !self.points.is_empty() => format!(
-                "{text}, or `hedgerow mirror delete {name} --with-disks`, which deletes all of its \
-                 standby copies"
+                "{text}, or `hedgerow mirror delete {name} --with-disks` ({UNPROTECT_FIRST}), which \
+                 deletes all of its standby copies"
             ),
             _ => text,
         }

@@ -40,7 +40,7 @@ pub struct MirrorSummary {
     pub last_round: Option<RoundTotals>,
     /// What keeps failing there.
     pub error: Option<String>,
-    /// Later fields; none is defined.
+    /// Later fields: [`crate::TAG_FOLLOWS_MEMBERS`].
     pub extensions: Extensions,
 }
 
@@ -72,7 +72,7 @@ pub struct PointMember {
     pub mirror: MirrorId,
     /// The point.
     pub point: PointId,
-    /// The member's position.
+    /// The member's number.
     pub member: u16,
 }
 
@@ -114,7 +114,7 @@ pub struct PointDescription {
     pub mirror: String,
     /// An upper bound on the point's age.
     pub age_ms: u64,
-    /// The members, in their order.
+    /// The members in the point, in ascending order of their numbers.
     pub members: Vec<MemberShape>,
 }
 

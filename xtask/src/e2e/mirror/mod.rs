@@ -197,7 +197,13 @@ impl Story {
             &self.ams.run("", "probe")?,
             &json!({ "owner": 200, "anybody": 200 }),
         )?;
-        ams.ask("mirror create db files photos --to fra --name shop --every 1h --wait")?;
+        ams.ask("disk create scratch 1MiB --class local")?;
+        ams.ask("mirror create db scratch files --to fra --name shop --every 1h --wait")?;
+        ams.ask("mirror remove shop scratch --wait")?;
+        fra.ask("disk delete scratch --yes")?;
+        let added = ams.ask("mirror add shop photos --wait")?;
+        let copied = added["mirror"]["last_round"]["copied_bytes"].as_u64();
+        ensure!(copied < Some(2 * BALLAST_BYTES), "{added}");
         let standby = fra.ask("disk show db")?;
         ensure!(
             text(&standby, "/disk/policy/encryption")? != "none",

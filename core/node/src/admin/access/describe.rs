@@ -241,6 +241,8 @@ fn describe_mirrors(request: &MirrorRequest) -> Option<Description> {
             .with("peer", peer)
             .with("every_ms", every_ms)
             .with("disks", disks.join(",")),
+        R::AddMembers(it) => on("mirror.add", &it.name).with("disks", it.disks.join(",")),
+        R::RemoveMembers(it) => on("mirror.remove", &it.name).with("disks", it.disks.join(",")),
         R::Change { name, action, .. } => match *action {
             A::SetInterval(every_ms) => on("mirror.set", name).with("every_ms", every_ms),
             A::Sync => on("mirror.sync", name),

@@ -156,7 +156,9 @@ fn allowed_mirrors(request: &MirrorRequest) -> Allowed {
         // It reads all of the data in both clusters, and a difference may name a file or an object.
         MirrorRequest::Verify { .. } => Allowed::Operators,
         // It sends data to another cluster.
-        MirrorRequest::Create { .. } => Allowed::Admins,
+        MirrorRequest::Create { .. }
+        | MirrorRequest::AddMembers(_)
+        | MirrorRequest::RemoveMembers(_) => Allowed::Admins,
         MirrorRequest::Change { action, .. } => match action {
             A::SetInterval(_) | A::Sync | A::Demote | A::Promote { force: false } => {
                 Allowed::Operators
@@ -423,7 +425,10 @@ mod tests {
         use MirrorRequest as M;
         let (name, id) = (String::new, hedgerow_protocol::MirrorId(1));
         let change = |action| M::Change { name: name(), id, revision: 1, nonce: 1, action };
+        let members = || hedgerow_protocol::MemberChange::new(&Default::default(), 1, Vec::new());
         let rows = [
+            ("a   ", M::AddMembers(members())),
+            ("a   ", M::RemoveMembers(members())),
             ("aov ", M::List(None)),
             ("ao  ", M::Verify { name: name(), from: Default::default() }),
             ("ao  ", change(MirrorAction::Demote)),

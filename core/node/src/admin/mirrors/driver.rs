@@ -13,16 +13,16 @@ use hedgerow_admin::MIRROR_WARNING_PREFIX;
 use hedgerow_env::{Backoff, BoxFuture, Env, Instant, WallTime, event};
 use hedgerow_mirror::{Duty, PeerAnswer, duty, round_to_resume};
 use hedgerow_protocol::{
-    Digest, Extensions, GROUP_DISKS_MAX, LEVEL_MIRRORS, Liveness, MIRROR_ERROR_BYTES_MAX,
-    MIRROR_POINTS_MAX, MIRRORS_MAX, MirrorCommand, MirrorFault, MirrorId, MirrorObservation,
-    MirrorPull, MirrorPulled, MirrorRecord, MirrorStep, MirrorSummary, NewMirror, NodeRecord,
-    NodeReply, NodeRequest, PointId, RefusalKind, Roles, digest, encode,
+    Digest, LEVEL_MIRRORS, Liveness, MIRROR_ERROR_BYTES_MAX, MIRROR_POINTS_MAX, MIRRORS_MAX,
+    MirrorCommand, MirrorFault, MirrorId, MirrorObservation, MirrorPull, MirrorPulled,
+    MirrorRecord, MirrorStep, MirrorSummary, NewMirror, NodeRecord, NodeReply, NodeRequest,
+    PointId, RefusalKind, Roles, TAG_FOLLOWS_MEMBERS, digest, encode,
 };
 use tokio::sync::{Notify, oneshot};
 
 use super::link::{Link, POLL_TIMEOUT};
 use super::missing_keys::KeyChecks;
-use super::{failed, malformed_reply, round};
+use super::{malformed_reply, membership, round};
 use crate::admin::endpoint::AdminState;
 use crate::admin::{AdminError, AdminService};
 
@@ -242,7 +242,10 @@ impl Driver {
             MirrorPulled::List(list) if list.len() <= MIRRORS_MAX && list.iter().all(fits) => {
                 let entries = list.into_iter().map(|mut summary| {
                     summary.error = summary.error.as_deref().map(printable);
-                    summary.extensions = Extensions::default();
+                    let sent = std::mem::take(&mut summary.extensions);
+                    if sent.get(TAG_FOLLOWS_MEMBERS).is_some() {
+                        summary.extensions.set(TAG_FOLLOWS_MEMBERS, Vec::new());
+                    }
                     (summary.id, summary)
                 });
                 (self.listed, self.known) = (entries.collect(), Some(known));
@@ -305,8 +308,8 @@ impl Driver {
         });
         for (mirror, duty) in duties {
             let queue = match duty {
-                Duty::Copy(_, None) => Queue::FullCopies,
-                Duty::Copy(_, Some(_)) => Queue::Rounds,
+                Duty::Copy(_, Some(_)) if mirror.uncopied_members().is_empty() => Queue::Rounds,
+                Duty::Copy(..) => Queue::FullCopies,
                 Duty::TakePoint | Duty::CreateDisks(_) | Duty::Propose(_) => Queue::Commands,
             };
             let work = Box::pin(perform(Arc::clone(&link), mirror.clone(), duty));
@@ -396,49 +399,8 @@ async fn perform(link: Arc<Link>, mirror: MirrorRecord, duty: Duty) -> Result<()
             let id = PointId(admin.env.random("mirror-point").bits());
             admin.take_new_point(&mirror, id).await
         }
-        Duty::CreateDisks(point) => Box::pin(create_disks(&link, &mirror, point)).await,
+        Duty::CreateDisks(point) => Box::pin(membership::create_disks(&link, &mirror, point)).await,
         Duty::Copy(point, base) => Box::pin(round::copy(&link, &mirror, (point, base))).await,
         Duty::Propose(step) => admin.mirror_step(&mirror, None, *step).await,
     }
-}
-
-async fn create_disks(
-    link: &Link,
-    mirror: &MirrorRecord,
-    point: PointId,
-) -> Result<(), AdminError> {
-    let (admin, peer) = (&link.admin, link.peer());
-    let description = link.describe(mirror.id, point).await?;
-    let (name, shapes) = (description.mirror, description.members);
-    // Under two names, a command that is copied to the other cluster would hit the wrong mirror.
-    if (admin.mirrors().await?.iter()).any(|it| it.name == name && it.id != mirror.id) {
-        return Err(failed(format!(
-            "another mirror is called {name}: delete that one, or create this one again with \
-             another --name"
-        )));
-    }
-    if shapes.len() > GROUP_DISKS_MAX {
-        return Err(malformed_reply());
-    }
-    // Those that are likely to be refused go first, so that a refusal leaves no empty disks behind.
-    let mut order = Vec::new();
-    for (position, shape) in shapes.iter().enumerate() {
-        let name = format!("{}{}", peer.prefix, shape.name);
-        let is_free = admin.find_for(None, &name).await.is_err();
-        let seed = format!("{} {} {name}", mirror.id.0, mirror.created.0);
-        let nonce = (digest(seed.as_bytes()).0 >> 64) as u64;
-        order.push((is_free, !shape.is_encrypted, position, nonce));
-    }
-    order.sort_unstable();
-    let mut disks = BTreeMap::new();
-    for (_, _, position, nonce) in order {
-        disks.insert(
-            position,
-            admin
-                .create_standby(&peer, &shapes[position], nonce)
-                .await?,
-        );
-    }
-    let adopt = MirrorStep::Adopt(disks.into_values().collect());
-    admin.mirror_step(mirror, None, adopt).await
 }

@@ -109,7 +109,7 @@ impl Link {
         point: PointId,
     ) -> Result<PointDescription, AdminError> {
         match self.pull(MirrorPull::Describe(mirror, point), 0).await?.0 {
-            MirrorPulled::Point(description) => Ok(description),
+            MirrorPulled::Point(description) if !description.members.is_empty() => Ok(description),
             _ => Err(malformed_reply()),
         }
     }

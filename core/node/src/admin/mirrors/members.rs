@@ -9,8 +9,8 @@ use hedgerow_admin::INCOMPLETE_PREFIX;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     BucketShape, CHUNK_BYTES, DiskEdit, DiskEntry, Edit, Encryption, Extensions, MemberKind,
-    MemberShape, NewDisk, NodeState, PeerRecord, Policy, ReadSource, ShareShape, ShareTotals,
-    TAG_BUCKET_TOTALS, TAG_MEMBER_CONTAINER, TAG_MEMBER_DEDUPLICATES, TAG_SHARE_EPOCH,
+    MemberShape, NewDisk, NodeState, PeerRecord, Policy, ReadSource, RefusalKind, ShareShape,
+    ShareTotals, TAG_BUCKET_TOTALS, TAG_MEMBER_CONTAINER, TAG_MEMBER_DEDUPLICATES, TAG_SHARE_EPOCH,
     TAG_SHARE_TOTALS, TAG_STAMP_BOUND, decode,
 };
 
@@ -94,6 +94,11 @@ impl AdminService {
         // The flags that a refusal names are those of `disk create`. A standby has a class instead.
         let remedy = match cause.contains(" --") {
             true => Box::pin(self.class_advice(peer)).await?,
+            false if kind == RefusalKind::EXISTS => format!(
+                "delete or rename that one at the secondary, or choose a --prefix there with \
+                 `hedgerow peer set {}`",
+                peer.name
+            ),
             false => format!(
                 "`hedgerow peer set {}` at the secondary chooses its --prefix, --class and --tenant",
                 peer.name

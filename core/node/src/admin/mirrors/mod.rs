@@ -6,6 +6,7 @@
 mod driver;
 mod link;
 mod members;
+mod membership;
 mod missing_keys;
 mod points;
 mod report;

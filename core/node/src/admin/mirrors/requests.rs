@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use hedgerow_env::VirtualDiskId;
 use hedgerow_mirror::{Obstacle, check_deletion, promotion, resync};
 use hedgerow_protocol::{
     GROUP_DISKS_MAX, LEVEL_MIRRORS, MemberKind, MirrorAction, MirrorCommand, MirrorId,
@@ -25,11 +26,13 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(7);
 const RELEASE_PAUSE: Duration = Duration::from_millis(200);
 
 /// Which settings a reply names as left behind.
-#[derive(Clone, Copy)]
 enum Warnings {
     None,
     OfCreation,
-    OfPromotion,
+    /// Of these new members.
+    OfAddition(Vec<VirtualDiskId>),
+    /// With the standbys that had no finished copy.
+    OfPromotion(Vec<MirrorMember>),
 }
 
 impl From<Obstacle> for AdminError {
@@ -44,6 +47,14 @@ impl From<Obstacle> for AdminError {
 fn no_such_mirror(name: &str) -> AdminError {
     let text = format!("there is no mirror {name:?}; `hedgerow mirror list` shows them");
     AdminError::Refused(RefusalKind::NOT_FOUND, text)
+}
+
+pub(super) fn not_primary(mirror: &MirrorRecord) -> AdminError {
+    let name = &mirror.name;
+    AdminError::invalid(format!(
+        "this cluster is not the primary of mirror {name}: run the command at the primary; \
+         `hedgerow mirror show {name}` says which cluster that is, if any"
+    ))
 }
 
 impl AdminService {
@@ -75,24 +86,34 @@ impl AdminService {
             },
             R::Change { name, id, revision, nonce, action } => {
                 let mut warnings = Warnings::None;
-                match self.mirror(id).await?.filter(|mirror| mirror.name == name) {
-                    Some(mirror) if mirror.revision == revision => {
+                match self.mirror_to_change(&name, id, (revision, nonce)).await {
+                    Ok(Some(mirror)) => {
                         self.change_mirror(&mirror, nonce, action).await?;
                         if let (MirrorRole::Secondary(_), MirrorAction::Promote { .. }) =
                             (mirror.role, action)
                         {
-                            warnings = Warnings::OfPromotion;
+                            warnings = Warnings::OfPromotion(mirror.uncopied_members());
                         }
                     }
-                    Some(mirror) if mirror.nonce == nonce => {}
-                    Some(_) => {
-                        let text = format!("mirror {name} was changed meanwhile: look at it again");
-                        return Err(AdminError::Refused(RefusalKind::CHANGED, text));
-                    }
-                    None if matches!(action, MirrorAction::Delete { .. }) => {}
-                    None => return Err(no_such_mirror(&name)),
+                    Err(AdminError::Refused(RefusalKind::NOT_FOUND, _))
+                        if matches!(action, MirrorAction::Delete { .. }) => {}
+                    unchanged => drop(unchanged?),
                 }
                 self.reply_on_mirror(id, warnings).await
+            },
+            R::AddMembers(change) => {
+                let (seen, mut added) = ((change.revision, change.nonce), Vec::new());
+                if let Some(mirror) = self.mirror_to_change(&change.name, change.id, seen).await? {
+                    added = self.add_members(&mirror, &change).await?;
+                }
+                self.reply_on_mirror(change.id, Warnings::OfAddition(added)).await
+            },
+            R::RemoveMembers(change) => {
+                let seen = (change.revision, change.nonce);
+                if let Some(mirror) = self.mirror_to_change(&change.name, change.id, seen).await? {
+                    self.remove_members(&mirror, &change).await?;
+                }
+                self.reply_on_mirror(change.id, Warnings::None).await
             },
             R::Verify { name, from } => {
                 let mirror = self.mirror_named(&name).await?;
@@ -100,6 +121,24 @@ impl AdminService {
             },
         });
         handler.await
+    }
+
+    /// The mirror, if it still has `revision`. `None` if the request with `nonce` has changed it.
+    async fn mirror_to_change(
+        &self,
+        name: &str,
+        id: MirrorId,
+        (revision, nonce): (u64, u64),
+    ) -> Result<Option<MirrorRecord>, AdminError> {
+        match self.mirror(id).await?.filter(|mirror| mirror.name == name) {
+            Some(mirror) if mirror.revision == revision => Ok(Some(mirror)),
+            Some(mirror) if mirror.nonce == nonce => Ok(None),
+            Some(_) => {
+                let text = format!("mirror {name} was changed meanwhile: look at it again");
+                Err(AdminError::Refused(RefusalKind::CHANGED, text))
+            }
+            None => Err(no_such_mirror(name)),
+        }
     }
 
     async fn mirror_named(&self, name: &str) -> Result<MirrorRecord, AdminError> {
@@ -117,10 +156,24 @@ impl AdminService {
         let mirrors = mirrors.map_err(|error| AdminError::Unknown(error.text().into()))?;
         let mut reports = Box::pin(self.report_mirrors(mirrors)).await;
         for report in &mut reports {
-            let texts = match warnings {
+            let (mirror, mut members) = (&report.record, report.record.members.clone());
+            let texts = match &warnings {
                 Warnings::None => continue,
-                Warnings::OfCreation => Box::pin(self.creation_warnings(&report.record)).await,
-                Warnings::OfPromotion => Box::pin(self.promotion_warnings(&report.record)).await,
+                Warnings::OfCreation => {
+                    Box::pin(self.creation_warnings(&mirror.peer, &members)).await
+                }
+                Warnings::OfAddition(added) => {
+                    members.retain(|member| added.contains(&member.disk));
+                    Box::pin(self.creation_warnings(&mirror.peer, &members)).await
+                }
+                Warnings::OfPromotion(uncopied) => {
+                    let gone = uncopied.iter().filter(|it| !members.contains(it));
+                    let mut texts = Vec::from_iter(gone.map(|MirrorMember { name, .. }| {
+                        format!("{name} had no finished copy, and was deleted in this cluster")
+                    }));
+                    texts.extend(Box::pin(self.promotion_warnings(mirror)).await);
+                    texts
+                }
             };
             report.set_warnings(&texts);
         }
@@ -183,13 +236,7 @@ impl AdminService {
             A::Sync if mirror.is_serving() => {
                 return self.sync_mirror(mirror, PointId(nonce)).await;
             }
-            A::Demote | A::SetInterval(_) | A::Sync => {
-                let name = &mirror.name;
-                return Err(AdminError::invalid(format!(
-                    "this cluster is not the primary of mirror {name}: run the command at the \
-                     primary; `hedgerow mirror show {name}` says which cluster that is, if any"
-                )));
-            }
+            A::Demote | A::SetInterval(_) | A::Sync => return Err(not_primary(mirror)),
             A::Promote { .. } if mirror.is_serving() => None,
             A::Promote { force: true } => Some(MirrorStep::Promote),
             A::Promote { force: false } | A::Resync { .. } => {

@@ -6,7 +6,6 @@
 //! that node's writes.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::join_all;
@@ -14,7 +13,7 @@ use hedgerow_env::StoreId;
 use hedgerow_mirror::{PoolGauge, RoundBalance, limits_rounds};
 use hedgerow_protocol::{
     MirrorPull, MirrorPulled, MirrorRecord, NodeRecord, NodeReply, NodeRequest, PointId,
-    PointMember, PoolReport, Residence,
+    PointMember, PoolReport, Residence, Roles,
 };
 
 use super::link::Link;
@@ -44,14 +43,26 @@ impl Drop for Admission<'_> {
 }
 
 impl AdminService {
-    /// Admits a write of `ranges` to `stores`, for a standby with this residence.
+    /// Admits rows of `bytes` to the system pools, which hold the metadata.
+    pub(super) async fn admit_rows(
+        &self,
+        bytes: u64,
+        balance: RoundBalance,
+    ) -> Result<Admission<'_>, AdminError> {
+        let view = self.groups.directory().view();
+        let nodes = (view.topology.nodes.iter()).filter(|node| node.roles.contains(Roles::PAGES));
+        let pools = (nodes.flat_map(|node| &node.stores)).filter(|pool| pool.system && bytes > 0);
+        let stores = pools.map(|pool| pool.store).collect();
+        (self.admit_to_standby((stores, Residence::Auto), bytes, balance)).await
+    }
+
+    /// Admits a write of `bytes` to `stores`, for a standby with this residence.
     pub(super) async fn admit_to_standby(
         &self,
         (mut stores, residence): (Vec<StoreId>, Residence),
-        ranges: &[Range<u64>],
+        bytes: u64,
         balance: RoundBalance,
     ) -> Result<Admission<'_>, AdminError> {
-        let bytes: u64 = ranges.iter().map(|range| range.end - range.start).sum();
         let (room, view) = (&self.mirror_room, self.groups.directory().view());
         stores.retain(|store| limits_rounds(&view, residence, *store));
         let mut gauges = room.gauges.lock().await;
@@ -100,16 +111,20 @@ pub(super) async fn balance_of(
     mirror: &MirrorRecord,
     (point, base): (PointId, PointId),
 ) -> Result<RoundBalance, AdminError> {
-    let (mut balance, mirror) = (RoundBalance::default(), mirror.id);
-    for (shape, member) in (link.describe(mirror, point).await?.members.iter()).zip(0..=u16::MAX) {
+    let (mut balance, entries) = (RoundBalance::default(), mirror.entries());
+    let (base, description) = (mirror.point(base), link.describe(mirror.id, point).await?);
+    for (at, shape) in description.members.iter().enumerate() {
+        let identity = shape.identity(at);
         let source = PointMember {
-            mirror,
+            mirror: mirror.id,
             point,
-            member,
+            member: identity.number,
         };
+        let entry = entries.iter().find(|entry| entry.identity == identity);
+        let base = base.filter(|base| entry.is_some_and(|it| it.is_in(base)));
         let mut offset = first_data_byte(shape.kind, shape.container_bytes);
         while offset < shape.size_bytes {
-            let request = MirrorPull::Changes(source, Some(base), offset);
+            let request = MirrorPull::Changes(source, base.map(|it| it.id), offset);
             let MirrorPulled::Changes(ranges, next) = link.pull(request, 0).await?.0 else {
                 return Err(malformed_reply());
             };

@@ -14,11 +14,13 @@ use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, Instant, WallTime, event};
-use hedgerow_mirror::{Batch, BlockCopy, NO_ROOM, advice_on_room, round_to_resume, unpack};
+use hedgerow_mirror::{
+    Batch, BlockCopy, NO_ROOM, advice_on_room, member_difference, round_to_resume, unpack,
+};
 use hedgerow_protocol::{
-    MIRROR_RANGES_MAX, MemberKind, MemberPosition, MirrorCursor, MirrorMember, MirrorPull,
-    MirrorPulled, MirrorRecord, MirrorRound, MirrorStep, PARTITIONS_MAX, PointId, PointMember,
-    ROW_KEY_BYTES_MAX, RefusalKind, RowChanges, decode,
+    MIRROR_RANGES_MAX, MemberKind, MemberPosition, MirrorCursor, MirrorMember, MirrorPoint,
+    MirrorPull, MirrorPulled, MirrorRecord, MirrorRound, MirrorStep, PARTITIONS_MAX, PointId,
+    PointMember, ROW_KEY_BYTES_MAX, RefusalKind, RowChanges, decode,
 };
 use hedgerow_proxy::{IoError, StandbyWriter};
 
@@ -26,7 +28,7 @@ use super::link::Link;
 use super::points::Occasion;
 use super::room::{Admission, balance_of};
 use super::source::snapshot_of;
-use super::{around, failed, malformed_reply, unreadable_in};
+use super::{around, failed, malformed_reply, membership, rows, unreadable_in};
 use crate::admin::{AdminError, AdminService};
 
 /// At most this much work is repeated after a crash.
@@ -56,6 +58,17 @@ pub(super) async fn copy(
     let admin = &link.admin;
     let (began, asked) = (admin.env.now(), admin.env.cluster_time().earliest);
     let description = link.describe(mirror.id, point).await?;
+    if let Some(difference) = member_difference(mirror, &description.members) {
+        let following = membership::follow(link, mirror, &description.members, difference);
+        return match following.boxed().await {
+            // The revert of a resync is still running.
+            Err(AdminError::Refused(RefusalKind::IN_USE, text)) if text.contains("reverted") => {
+                admin.env.sleep(WATCH_EVERY).await;
+                Ok(())
+            }
+            followed => followed,
+        };
+    }
     let open = round_to_resume(mirror, point).filter(|open| open.point == point);
     let round = open.cloned().unwrap_or_else(|| MirrorRound {
         point,
@@ -155,6 +168,12 @@ impl Run<'_> {
         }
     }
 
+    /// The point whose differences are copied to `member`. A member that joined later has none.
+    fn base_of(&self, member: &MirrorMember) -> Option<&MirrorPoint> {
+        let base = self.mirror.point(self.round.base?);
+        base.filter(|base| self.mirror.members_in(base).contains(member))
+    }
+
     async fn checkpoint(&mut self) -> Result<(), AdminError> {
         let (admin, round) = (&self.link.admin, &mut self.round);
         let now = admin.env.now();
@@ -204,18 +223,25 @@ impl Run<'_> {
     }
 
     async fn copy_members(&mut self) -> Result<(), AdminError> {
-        let members = &self.mirror.members;
+        let contents = self.mirror.contents;
         let is_starting = self.round.cursor == MirrorCursor::default();
-        if is_starting && self.round.base.is_none() && self.mirror.contents.is_partial {
-            // The first member may need the room that an earlier round has taken in the others.
-            for member in members.iter().skip(1) {
+        // A member may need the room that an earlier round has taken in the members after it.
+        for member in self.mirror.members.iter().skip(1) {
+            let may_be_used = contents.is_partial || self.round.base.is_some();
+            if is_starting && may_be_used && self.base_of(member).is_none() {
                 let writer = self.writer(member).await?;
                 let first = first_data_byte(member.kind, writer.disk().record().container_bytes);
                 self.clear_unlisted(member, &writer, first).boxed().await?;
             }
         }
-        while let Some(member) = members.get(usize::from(self.round.cursor.member)) {
-            let writer = self.writer(member).await?;
+        while let Some(entry) = self.mirror.entry_from(self.round.cursor.member) {
+            if entry.identity.number != self.round.cursor.member {
+                self.round.cursor = MirrorCursor {
+                    member: entry.identity.number,
+                    position: MemberPosition::Start,
+                };
+            }
+            let (member, writer) = (&entry.member, self.writer(&entry.member).await?);
             if let Err(error) = self.copy_member(member, &writer).boxed().await {
                 // A link that breaks every second still lets the round advance.
                 self.checkpoint().await.ok();
@@ -236,6 +262,7 @@ impl Run<'_> {
     ) -> Result<(), AdminError> {
         let record = writer.disk().record();
         let first = first_data_byte(member.kind, record.container_bytes);
+        let base = self.base_of(member).map(|point| point.id);
         loop {
             let next = match self.round.cursor.position.clone() {
                 MemberPosition::Start => {
@@ -244,11 +271,12 @@ impl Run<'_> {
                     MemberPosition::Blocks(first)
                 }
                 MemberPosition::Blocks(offset) => {
-                    self.copy_blocks(writer, offset..record.size_bytes).await?;
+                    self.copy_blocks(writer, base, offset..record.size_bytes)
+                        .await?;
                     MemberPosition::Rows(0, Vec::new())
                 }
                 MemberPosition::Rows(partition, from) if partition < member.kind.partitions() => {
-                    self.copy_rows(member.kind, writer, partition, from.into())
+                    self.copy_rows(member.kind, writer, base, (partition, from.into()))
                         .await?
                 }
                 MemberPosition::Rows(..) => return Ok(()),
@@ -266,7 +294,7 @@ impl Run<'_> {
         first: u64,
     ) -> Result<(), AdminError> {
         let admin = &self.link.admin;
-        let stale = if let Some(base) = self.round.base.and_then(|id| self.mirror.point(id)) {
+        let stale = if let Some(base) = self.base_of(member) {
             let base = admin
                 .snapshot_source(None, &snapshot_of(member, base))
                 .await?;
@@ -290,7 +318,7 @@ impl Run<'_> {
         writer: &StandbyWriter,
     ) -> Result<(), AdminError> {
         let (link, source) = (self.link, self.source());
-        let Some(base) = self.round.base.and_then(|id| self.mirror.point(id)) else {
+        let Some(base) = self.base_of(member) else {
             return Ok(());
         };
         let base = (link.admin.snapshot_source(None, &snapshot_of(member, base))).await?;
@@ -314,9 +342,10 @@ impl Run<'_> {
     async fn copy_blocks(
         &mut self,
         writer: &StandbyWriter,
+        base: Option<PointId>,
         bytes: Range<u64>,
     ) -> Result<(), AdminError> {
-        let (link, source, base) = (self.link, self.source(), self.round.base);
+        let (link, source) = (self.link, self.source());
         let mut copy = BlockCopy::new(bytes);
         let mut running = FuturesUnordered::<BoxFuture<'_, Result<_, AdminError>>>::new();
         loop {
@@ -359,14 +388,14 @@ impl Run<'_> {
         &mut self,
         kind: MemberKind,
         writer: &StandbyWriter,
-        partition: u16,
-        from: Bytes,
+        base: Option<PointId>,
+        (partition, from): (u16, Bytes),
     ) -> Result<MemberPosition, AdminError> {
         let admin = &self.link.admin;
         let _memory = admin.mirror_memory.receiving.acquire().await;
         let request = MirrorPull::Rows {
             source: self.source(),
-            base: self.round.base,
+            base,
             partition,
             from,
             page_bytes: ROW_PAGE_BYTES,
@@ -377,6 +406,10 @@ impl Run<'_> {
             .iter()
             .map(|(key, it)| key.len() + it.as_ref().map_or(0, Bytes::len));
         let copied_bytes = sizes.sum::<usize>() as u64;
+        let balance = self.link.balance(self.mirror.id, self.round.point);
+        let admitting =
+            admin.admit_rows(rows::growth_bytes(kind, &rows), balance.unwrap_or_default());
+        let _admission = admitting.boxed().await?;
         let applying = Box::pin(admin.apply_rows(kind, writer.disk(), partition, rows));
         (admin.env.timeout(WRITE_TIMEOUT, applying).await).map_err(|_| stuck(writer))??;
         self.round.totals.copied_bytes += copied_bytes;
@@ -459,7 +492,8 @@ async fn admit<'a>(
     let balance = link
         .balance(source.mirror, source.point)
         .unwrap_or_default();
-    (admin.admit_to_standby((stores, residence), data, balance)).await
+    let bytes = data.iter().map(|range| range.end - range.start).sum();
+    (admin.admit_to_standby((stores, residence), bytes, balance)).await
 }
 
 /// Why ranges were not copied.

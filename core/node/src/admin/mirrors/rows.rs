@@ -44,6 +44,23 @@ fn is_copied(kind: MemberKind, key: &[u8]) -> bool {
     !mirrored::is_local(kind, key) && !mirrored::is_config(kind, key)
 }
 
+/// What a page of changes adds to the secondary's metadata. 0 if it deletes at least half as many
+/// rows as it writes, since a deletion also updates a directory or a counter.
+pub(super) fn growth_bytes(kind: MemberKind, rows: &[(Bytes, Option<Bytes>)]) -> u64 {
+    let (mut written, mut deleted, mut bytes) = (0, 0, 0);
+    for (key, value) in rows.iter().filter(|(key, _)| is_copied(kind, key)) {
+        match value {
+            Some(value) => (written, bytes) = (written + 1, bytes + key.len() + value.len()),
+            None => deleted += 1,
+        }
+    }
+    if 2 * deleted >= written {
+        0
+    } else {
+        bytes as u64
+    }
+}
+
 fn io_failure(disk: &VirtualDisk, error: &IoError) -> AdminError {
     let text = format!("the rows of {}: {error}", disk.record().name);
     match error {

@@ -167,13 +167,16 @@ impl AdminService {
         Ok(left.join(", "))
     }
 
-    /// For each disk of a new mirror, the settings that do not travel.
-    pub(super) async fn creation_warnings(&self, mirror: &MirrorRecord) -> Vec<String> {
+    /// For each of these new members, the settings that do not travel.
+    pub(super) async fn creation_warnings(
+        &self,
+        peer: &str,
+        members: &[MirrorMember],
+    ) -> Vec<String> {
         let mut asking = Vec::new();
-        for member in &mirror.members {
+        for member in members {
             asking.push(self.unmirrored_settings(member).boxed());
         }
-        let peer = &mirror.peer;
         let warning = |(member, left): (&MirrorMember, Result<String, AdminError>)| {
             let name = &member.name;
             let Ok(left) = left else {
@@ -182,7 +185,7 @@ impl AdminService {
             (!left.is_empty())
                 .then(|| format!("these settings of {name} do not travel to {peer}: {left}"))
         };
-        let answers = mirror.members.iter().zip(join_all(asking).await);
+        let answers = members.iter().zip(join_all(asking).await);
         answers.filter_map(warning).collect()
     }
 

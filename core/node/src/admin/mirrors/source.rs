@@ -11,9 +11,9 @@ use futures_util::future::try_join_all;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use hedgerow_mirror::pack;
 use hedgerow_protocol::{
-    MIRROR_RANGES_MAX, MIRROR_READ_BYTES_MAX, MirrorId, MirrorMember, MirrorPoint, MirrorPull,
-    MirrorPulled, MirrorRecord, PointDescription, PointId, PointMember, RefusalKind, SnapshotRef,
-    SnapshotReply, digest, encode,
+    LEVEL_MIRROR_MEMBERS, MIRROR_RANGES_MAX, MIRROR_READ_BYTES_MAX, MirrorId, MirrorMember,
+    MirrorPoint, MirrorPull, MirrorPulled, MirrorRecord, MirrorSummary, PointDescription, PointId,
+    PointMember, RefusalKind, SnapshotRef, SnapshotReply, TAG_FOLLOWS_MEMBERS, digest, encode,
 };
 use hedgerow_proxy::{SnapshotReadError, SnapshotReader};
 
@@ -65,7 +65,7 @@ impl AdminService {
             MirrorPull::List(known) => {
                 let all = self.mirrors().await?;
                 let shared = all.iter().filter(|mirror| mirror.peer == peer);
-                let list = MirrorPulled::List(shared.map(MirrorRecord::summary).collect());
+                let list = MirrorPulled::List(shared.map(|it| self.summary_of(it)).collect());
                 let is_known = known == Some(digest(&encode(&list)));
                 Ok(if is_known { MirrorPulled::Unchanged } else { list })
             },
@@ -100,6 +100,14 @@ impl AdminService {
         (self.env.timeout(ANSWER_TIMEOUT, handler).await).map_err(overdue)?
     }
 
+    fn summary_of(&self, mirror: &MirrorRecord) -> MirrorSummary {
+        let mut summary = mirror.summary();
+        if self.groups.directory().view().state.feature_level >= LEVEL_MIRROR_MEMBERS {
+            summary.extensions.set(TAG_FOLLOWS_MEMBERS, Vec::new());
+        }
+        summary
+    }
+
     async fn mirror_for(&self, peer: &str, id: MirrorId) -> Result<MirrorRecord, AdminError> {
         let mirror = self.mirror(id).await?.filter(|mirror| mirror.peer == peer);
         mirror.ok_or_else(not_found)
@@ -112,11 +120,15 @@ impl AdminService {
         (source, base): (PointMember, Option<PointId>),
     ) -> Result<(MirrorMember, SnapshotRef, Option<SnapshotRef>), AdminError> {
         let mirror = self.mirror_for(peer, source.mirror).await?;
-        let member = (mirror.members.get(usize::from(source.member))).ok_or_else(not_found)?;
-        let snapshot =
-            |id| (mirror.point(id).map(|it| snapshot_of(member, it))).ok_or_else(not_found);
+        let entry = mirror.entry_from(source.member);
+        let entry =
+            (entry.filter(|it| it.identity.number == source.member)).ok_or_else(not_found)?;
+        let snapshot = |id| {
+            let point = mirror.point(id).filter(|point| entry.is_in(point));
+            (point.map(|it| snapshot_of(&entry.member, it))).ok_or_else(not_found)
+        };
         let base = base.map(snapshot).transpose()?;
-        Ok((member.clone(), snapshot(source.point)?, base))
+        Ok((entry.member.clone(), snapshot(source.point)?, base))
     }
 
     async fn describe_point(
@@ -127,12 +139,15 @@ impl AdminService {
     ) -> Result<MirrorPulled, AdminError> {
         let mirror = self.mirror_for(peer, mirror).await?;
         let point = mirror.point(point).ok_or_else(not_found)?;
-        let record = &mirror;
-        let shapes = mirror.members.iter().map(|member| async move {
+        let (record, mut entries) = (&mirror, mirror.entries());
+        entries.retain(|entry| entry.is_in(point));
+        let shapes = entries.iter().enumerate().map(|(at, entry)| async move {
+            let member = &entry.member;
             let source = self
                 .snapshot_source(None, &snapshot_of(member, point))
                 .await?;
             let mut shape = self.member_shape(&source).await?;
+            shape.set_identity(at, entry.identity);
             (self.send_settings(record, member, &mut shape).boxed()).await?;
             Ok::<_, AdminError>(shape)
         });

@@ -12,7 +12,7 @@ use hedgerow_env::Instant;
 use hedgerow_mirror::{BlockCopy, differing_rows, union_of};
 use hedgerow_protocol::{
     MIRROR_RANGES_MAX, MemberPosition, MirrorComparison, MirrorCursor, MirrorMember, MirrorPull,
-    MirrorPulled, MirrorRecord, PeerRecord, PointId, PointMember, RefusalKind,
+    MirrorPulled, MirrorRecord, PeerRecord, PointDescription, PointId, PointMember, RefusalKind,
 };
 
 use super::round::{ROW_PAGE_BYTES, rows_in};
@@ -57,7 +57,7 @@ impl AdminService {
             Err(AdminError::Refused(RefusalKind::NOT_FOUND, _)) => return Err(moved_on()),
             done => done?,
         }
-        let has_more = usize::from(part.cursor.member) < mirror.members.len();
+        let has_more = mirror.entry_from(part.cursor.member).is_some();
         part.found.next = has_more.then_some(part.cursor);
         Ok(part.found)
     }
@@ -101,11 +101,21 @@ impl Part<'_> {
         let [MirrorPulled::Point(own), MirrorPulled::Point(other)] = described else {
             return Err(malformed_reply());
         };
-        while let Some(member) = mirror.members.get(usize::from(self.cursor.member)) {
-            let at = usize::from(self.cursor.member);
-            let shapes = own.members.get(at).zip(other.members.get(at));
-            let sizes = shapes.map(|(own, other)| (own.size_bytes, other.size_bytes));
-            let (here, there) = sizes.ok_or_else(malformed_reply)?;
+        while let Some(entry) = mirror.entry_from(self.cursor.member) {
+            let (member, number) = (&entry.member, entry.identity.number);
+            if number != self.cursor.member {
+                (self.cursor.member, self.cursor.position) = (number, MemberPosition::Start);
+            }
+            let size_in = |point: &PointDescription| {
+                let mut shapes = point.members.iter().enumerate();
+                let found = shapes.find(|(at, it)| it.identity(*at) == entry.identity);
+                found.map(|(_, shape)| shape.size_bytes)
+            };
+            // It was added after the point, or the primary has removed it.
+            let Some((here, there)) = size_in(&own).zip(size_in(&other)) else {
+                (self.cursor.member, self.cursor.position) = (number + 1, MemberPosition::Start);
+                continue;
+            };
             match self.cursor.position.clone() {
                 MemberPosition::Start => {
                     let name = &member.name;

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 
 use hedgerow_env::{Generation, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskRecord, GROUP_DISKS_MAX, MIRRORED_DISKS_MAX, MemberKind, MirrorMember, MirrorRecord,
-    Mirrored, RefusalKind, SnapshotRecord, TAG_MIRRORED, encode,
+    DiskRecord, GROUP_DISKS_MAX, MIRRORED_DISKS_MAX, MemberKind, MemberSettings, MirrorId,
+    MirrorMember, MirrorPoint, MirrorRecord, MirrorRole, Mirrored, RecordTable, RefusalKind,
+    SnapshotRecord, TAG_MIRRORED, encode,
 };
 
 use super::{list, read, require, waiting_suffix};
@@ -38,46 +39,70 @@ pub(super) fn add(
     mirror: &mut MirrorRecord,
     wanted: &[VirtualDiskId],
 ) -> Result<(), Stop> {
+    mirror.members = candidates(state, mirror, wanted)?;
+    Ok(mark(state, mirror)?)
+}
+
+/// The `wanted` disks as members, if `mirror` can take them.
+pub(super) fn candidates(
+    view: &dyn Update,
+    mirror: &MirrorRecord,
+    wanted: &[VirtualDiskId],
+) -> Result<Vec<MirrorMember>, Stop> {
     let distinct = BTreeSet::from_iter(wanted).len();
-    if distinct < wanted.len() || !(1..=GROUP_DISKS_MAX).contains(&distinct) {
+    let room = GROUP_DISKS_MAX.saturating_sub(mirror.members.len());
+    if distinct < wanted.len() || !(1..=room).contains(&distinct) {
         let reason = format!("a mirror has 1 to {GROUP_DISKS_MAX} disks, each named once");
         return Err(invalid(reason).into());
     }
-    let mirrored: usize = list(state, None)?.iter().map(|it| it.members.len()).sum();
+    let mirrored: usize = list(view, None)?.iter().map(|it| it.members.len()).sum();
     if mirrored + distinct > MIRRORED_DISKS_MAX {
         let message = format!("a cluster mirrors at most {MIRRORED_DISKS_MAX} disks");
         return Err(refusal(RefusalKind::QUOTA_EXCEEDED, message));
     }
+    let mut members = Vec::new();
     for &disk in wanted {
-        let record = disks::ready(state, disk)?;
-        check_not_member(state, &record)?;
-        let kind = MemberKind::of(&options::read(state, disk)?.options);
+        let record = disks::ready(view, disk)?;
+        check_not_member(view, &record)?;
+        let kind = MemberKind::of(&options::read(view, disk)?.options);
         let name = record.name;
-        mirror.members.push(MirrorMember { disk, name, kind });
+        members.push(MirrorMember { disk, name, kind });
     }
-    Ok(mark(state, mirror)?)
+    Ok(members)
 }
 
-/// `Adopt`. The first round would overwrite whatever somebody has written since their creation.
+/// `Adopt`.
 pub(super) fn adopt(
     state: &mut dyn Update,
     mirror: &mut MirrorRecord,
     wanted: &[VirtualDiskId],
 ) -> Result<(), Stop> {
     require(mirror, mirror.members.is_empty())?;
+    prepare_adoption(state, mirror, wanted)?;
+    add(state, mirror, wanted)
+}
+
+/// Gives a waiting secondary its name, and refuses used disks: the first round would overwrite
+/// whatever somebody has written since their creation.
+pub(super) fn prepare_adoption(
+    view: &dyn Update,
+    mirror: &mut MirrorRecord,
+    wanted: &[VirtualDiskId],
+) -> Result<(), Stop> {
     if let Some(name) = mirror.name.strip_suffix(&waiting_suffix(mirror.id)) {
-        require(mirror, list(state, None)?.iter().all(|it| it.name != name))?;
+        require(mirror, list(view, None)?.iter().all(|it| it.name != name))?;
         mirror.name = name.to_owned();
     }
     for &disk in wanted {
-        let record = disks::ready(state, disk)?;
+        let record = disks::ready(view, disk)?;
         if record.generation != Generation(1) {
             let name = record.name;
-            let message = format!("{name} was used before it became a standby copy: delete it");
+            let message =
+                format!("{name} was used before it became a standby copy: delete or rename it");
             return Err(refusal(RefusalKind::IN_USE, message));
         }
     }
-    add(state, mirror, wanted)
+    Ok(())
 }
 
 fn mark_of(mirror: &MirrorRecord) -> Mirrored {
@@ -99,12 +124,17 @@ pub(super) fn mark(state: &mut dyn Update, mirror: &MirrorRecord) -> Result<(), 
     Ok(())
 }
 
-pub(super) fn unmark(state: &mut dyn Update, mirror: &MirrorRecord) -> Result<(), StateError> {
-    for member in &mirror.members {
-        let mut row = options::read(state, member.disk)?;
-        row.options.extensions.remove(TAG_MIRRORED);
-        state.put(&keys::options(member.disk), &encode(&row))?;
-    }
+/// Deletes what the root keeps of `disk` as a member of `mirror`.
+pub(super) fn unmark(
+    state: &mut dyn Update,
+    mirror: MirrorId,
+    disk: VirtualDiskId,
+) -> Result<(), Stop> {
+    let mut row = options::read(state, disk)?;
+    row.options.extensions.remove(TAG_MIRRORED);
+    state.put(&keys::options(disk), &encode(&row))?;
+    let key = MemberSettings::key(mirror, disk);
+    crate::root::records::remove(state, RecordTable::MEMBER_SETTINGS, key)?;
     Ok(())
 }
 
@@ -165,13 +195,25 @@ pub(in crate::root) fn check_not_standby(view: &dyn View, disk: &DiskRecord) -> 
 
 /// Refuses to snapshot a standby disk that equals no point.
 pub(in crate::root) fn check_not_partial(view: &dyn View, disk: &DiskRecord) -> Result<(), Stop> {
-    let is_partial =
-        |it: &MirrorRecord| it.contents.is_partial || it.points.is_empty() && !it.is_serving();
-    let Some(mirror) = mirror_of(view, disk.disk)?.filter(is_partial) else {
+    let Some(mirror) = mirror_of(view, disk.disk)? else {
         return Ok(());
     };
+    let has_disk = |point: &&MirrorPoint| {
+        mirror
+            .members_in(point)
+            .iter()
+            .any(|it| it.disk == disk.disk)
+    };
+    let point = mirror.points.last().filter(has_disk);
+    let is_uncopied = match mirror.role {
+        MirrorRole::Secondary(_) => point.is_none(),
+        _ => mirror.points.is_empty() && !mirror.is_serving(),
+    };
+    if !mirror.contents.is_partial && !is_uncopied {
+        return Ok(());
+    }
     let (disk, name) = (&disk.name, &mirror.name);
-    let advice = match mirror.points.last() {
+    let advice = match point {
         Some(point) => format!("try again, or use its snapshot {disk}@{}", point.name),
         None => "wait for the first copy to finish".into(),
     };

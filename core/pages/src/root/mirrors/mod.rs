@@ -1,21 +1,21 @@
 //! Mirrors: their records, and what they forbid. Feature level 20; docs/protocol/mirroring.md.
 //!
-//! `roles` and `rounds` hold the steps, `members` marks and fences the disks, and `shapes` has what
-//! only shares and buckets need.
+//! `roles`, `rounds` and `membership` hold the steps, `members` marks and fences the disks, and
+//! `shapes` has what only shares and buckets need.
 //!
 //! Invariants: a mirror's disks and points exist for as long as its record names them; a deleted
 //! mirror never comes back.
 //! Does not: know the peer. The proposer has asked it, after reading the revision that it names.
 
 mod members;
+mod membership;
 mod roles;
 mod rounds;
 mod shapes;
 
 use hedgerow_protocol::{
-    MIRROR_EVERY_MS, MIRRORS_MAX, MemberSettings, MirrorCommand, MirrorId, MirrorRecord,
-    MirrorRole, MirrorStep, NewMirror, RecordQuery, RecordTable, RefusalKind, RootOutcome,
-    check_snapshot_name, encode,
+    MIRROR_EVERY_MS, MIRRORS_MAX, MirrorCommand, MirrorId, MirrorRecord, MirrorRole, MirrorStep,
+    NewMirror, RecordQuery, RecordTable, RefusalKind, RootOutcome, check_snapshot_name, encode,
 };
 
 pub(super) use self::members::{
@@ -103,6 +103,8 @@ pub(super) fn apply(
         S::SetHandover(handover) => roles::hand_over(state, index, mirror, *handover)?,
         S::Promote => roles::promote(state, index, mirror)?,
         S::Resync { common } => roles::resync(state, index, mirror, *common)?,
+        S::AddMembers(added) => membership::add(state, mirror, added)?,
+        S::RemoveMembers(removed) => membership::remove(state, index, mirror, removed)?,
         S::Delete { with_disks } => {
             return delete(state, index, mirror, *with_disks).map(|()| outcome);
         }
@@ -220,10 +222,8 @@ fn delete(
 
 fn remove(state: &mut dyn Update, index: u64, mirror: &mut MirrorRecord) -> Result<(), Stop> {
     points::retain(state, index, mirror, |_| false)?;
-    members::unmark(state, mirror)?;
     for member in &mirror.members {
-        let key = MemberSettings::key(mirror.id, member.disk);
-        records::remove(state, RecordTable::MEMBER_SETTINGS, key)?;
+        members::unmark(state, mirror.id, member.disk)?;
     }
     state.delete(&key(MIRROR, mirror.id))?;
     Ok(state.put(&key(DELETED, mirror.id), &[])?)

@@ -7,16 +7,16 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{VirtualDiskId, WallTime};
 use hedgerow_protocol::MirrorRole::{Demoted, Primary, Promoting, Secondary};
 use hedgerow_protocol::{
-    MemberKind, MirrorContents, MirrorHandover, MirrorRecord, MirrorRole, PointId, RefusalKind,
-    RootRefusal,
+    MemberKind, MirrorContents, MirrorHandover, MirrorMember, MirrorPoint, MirrorRecord,
+    MirrorRole, PointId, RefusalKind, RootRefusal,
 };
 
-use super::{list, members, remove, require, shapes, write};
+use super::{list, members, membership, remove, require, shapes, write};
 use crate::Update;
 use crate::root::snapshots::{points, revert};
 use crate::root::tables::{Stop, invalid, refusal};
 use crate::root::tenancy::quota;
-use crate::root::{clients, guards, keys};
+use crate::root::{clients, disks, guards, keys};
 
 fn set_role(
     state: &mut dyn Update,
@@ -90,6 +90,9 @@ pub(super) fn promote(
     }
     let peer_epoch = mirror.observed.peer.as_ref().map_or(0, |peer| peer.epoch);
     mirror.epoch = mirror.epoch.max(peer_epoch).saturating_add(1);
+    if matches!(mirror.role, Secondary(_)) {
+        membership::delete_uncopied(state, index, mirror)?;
+    }
     set_role(state, mirror, Promoting)?;
     if mirror.contents.is_partial && !active(Mutant::PromotionKeepsPartialRound) {
         revert_to_newest(state, mirror)?;
@@ -127,24 +130,32 @@ pub(in crate::root) fn note_reverted(
     Ok(())
 }
 
-/// Begins to revert the fenced disks, whatever protects them and whatever their quota.
+/// Begins to revert the fenced disks that the newest point includes.
 fn revert_to_newest(state: &mut dyn Update, mirror: &MirrorRecord) -> Result<(), Stop> {
     let Some(point) = mirror.points.last() else {
         return Ok(());
     };
-    for (record, member) in members::records(state, mirror)?
-        .into_iter()
-        .zip(&mirror.members)
-    {
-        let snapshot = points::snapshot(state, point, record.disk)?;
-        if member.kind == MemberKind::Disk {
-            quota::recount(state, record.tenant, record.size_bytes, snapshot.size_bytes)?;
-        } else {
-            shapes::revert(state, &record, &snapshot)?;
-        }
-        revert::start(state, record, &snapshot, mirror.id.0)?;
+    for member in mirror.members_in(point) {
+        revert_member(state, mirror, &member, point)?;
     }
     Ok(())
+}
+
+/// Begins to revert a fenced disk, whatever protects it and whatever its quota.
+pub(super) fn revert_member(
+    state: &mut dyn Update,
+    mirror: &MirrorRecord,
+    member: &MirrorMember,
+    point: &MirrorPoint,
+) -> Result<(), Stop> {
+    let record = disks::ready(state, member.disk)?;
+    let snapshot = points::snapshot(state, point, record.disk)?;
+    if member.kind == MemberKind::Disk {
+        quota::recount(state, record.tenant, record.size_bytes, snapshot.size_bytes)?;
+    } else {
+        shapes::revert(state, &record, &snapshot)?;
+    }
+    revert::start(state, record, &snapshot, mirror.id.0).map(drop)
 }
 
 /// `Resync`.
@@ -168,6 +179,11 @@ pub(super) fn resync(
     if let (Demoted(_), None, Some(own)) = (mirror.role, common, mirror.points.last_mut()) {
         // This cluster's own point is no copy of the peer at any time, so it must give no lag.
         own.as_of = WallTime(u64::MAX);
+    }
+    if let (Demoted(_), Some(common)) =
+        (mirror.role, common.and_then(|id| mirror.point(id)).cloned())
+    {
+        membership::release_added(state, index, mirror, &common)?;
     }
     let kept = common.or(mirror.newest());
     points::retain(state, index, mirror, |point| Some(point.id) == kept)?;
@@ -193,7 +209,8 @@ fn check_guards(
     let Some(point) = common.and_then(|id| mirror.point(id)) else {
         return Ok(());
     };
-    for record in members::records(state, mirror)? {
+    for member in mirror.members_in(point) {
+        let record = disks::ready(state, member.disk)?;
         let snapshot = points::snapshot(state, point, record.disk)?;
         let size = (snapshot.size_bytes, &snapshot.extensions);
         if let Some(shrink) = guards::forbidden_shrink(state, &record, size)? {
@@ -213,7 +230,7 @@ pub(in crate::root) fn note_recovery(
 ) -> Result<(), Stop> {
     for mut mirror in list(state, None)? {
         if let Err(Stop::Refused(_)) = members::records(state, &mirror) {
-            // A shard knows that a member was deleted, so the mirror was deleted before that.
+            // A shard knows that a member was deleted, so the mirror had ended or changed before that.
             remove(state, index, &mut mirror)?;
             continue;
         }

@@ -99,8 +99,12 @@ pub(super) fn begin(
         run == mirror.run + 1 && round.base == base && (resumes || starts),
     )?;
     let records = members::records(state, mirror)?;
-    if wanted.len() != records.len() {
-        return Err(invalid("the peer's mirror has another number of disks").into());
+    let sent = wanted
+        .iter()
+        .enumerate()
+        .map(|(at, it)| it.identity(at).number);
+    if !sent.eq(mirror.entries().iter().map(|it| it.identity.number)) {
+        return Err(invalid("the peer's mirror has other disks").into());
     }
     for ((record, member), shape) in records.iter().zip(&mirror.members).zip(wanted) {
         revert::check_not_reverting(state, record)?;
@@ -125,7 +129,9 @@ pub(super) fn begin(
 /// Refuses a point that would shrink a guarded standby. Both clusters show the message.
 fn check_guards(view: &dyn View, record: &DiskRecord, shape: &MemberShape) -> Result<(), Stop> {
     let size = (shape.size_bytes, &shape.extensions);
-    let Some(ForbiddenShrink { cause, remedy }) = guards::forbidden_shrink(view, record, size)?
+    let shrink = guards::forbidden_shrink(view, record, size)?;
+    let Some(ForbiddenShrink { cause, remedy }) =
+        shrink.filter(|_| !active(Mutant::RoundIgnoresGuard))
     else {
         return Ok(());
     };
@@ -173,7 +179,7 @@ pub(super) fn finish(
     new: &NewSnapshots,
 ) -> Result<RootOutcome, Stop> {
     let round = mirror.round.clone().unwrap_or_default();
-    let is_complete = usize::from(round.cursor.member) == mirror.members.len();
+    let is_complete = mirror.entry_from(round.cursor.member).is_none();
     require(
         mirror,
         run == mirror.run && mirror.round.is_some() && is_complete,

@@ -49,30 +49,41 @@ pub(in crate::root) fn take(
     Ok((outcome, point))
 }
 
-/// Deletes the points that are not `wanted`. A snapshot that somebody still uses expires instead.
+/// Deletes the points that are not `wanted`.
 pub(in crate::root) fn retain(
     state: &mut dyn Update,
     index: u64,
     mirror: &mut MirrorRecord,
     wanted: impl Fn(&MirrorPoint) -> bool,
 ) -> Result<(), Stop> {
-    let unwanted = mirror.points.iter().filter(|point| !wanted(point));
-    for point in unwanted.filter(|point| !point.name.starts_with(DIVERGED_PREFIX)) {
+    for point in mirror.points.iter().filter(|point| !wanted(point)) {
         for member in &mirror.members {
-            let id = point.snapshot_of(member.disk);
-            let Some((disk, mut snapshot)) = live_snapshot(state, id)? else {
-                continue;
-            };
-            if snapshot.holds.is_empty() && !rows::is_revert_source(state, id)? {
-                delete::remove(state, &disk, snapshot)?;
-                reclaim::advance(state, index, disk.disk)?;
-            } else {
-                snapshot.expires = Some(snapshot.created);
-                rows::write_snapshot(state, &snapshot)?;
-            }
+            delete_snapshot(state, index, point, member.disk)?;
         }
     }
     mirror.points.retain(wanted);
+    Ok(())
+}
+
+/// Deletes the snapshot of `disk` in `point`, if any. One that somebody still uses expires instead.
+pub(in crate::root) fn delete_snapshot(
+    state: &mut dyn Update,
+    index: u64,
+    point: &MirrorPoint,
+    disk: VirtualDiskId,
+) -> Result<(), Stop> {
+    let id = point.snapshot_of(disk);
+    let live = live_snapshot(state, id)?.filter(|_| !point.name.starts_with(DIVERGED_PREFIX));
+    let Some((disk, mut snapshot)) = live else {
+        return Ok(());
+    };
+    if snapshot.holds.is_empty() && !rows::is_revert_source(state, id)? {
+        delete::remove(state, &disk, snapshot)?;
+        reclaim::advance(state, index, disk.disk)?;
+    } else {
+        snapshot.expires = Some(snapshot.created);
+        rows::write_snapshot(state, &snapshot)?;
+    }
     Ok(())
 }
 
@@ -81,18 +92,19 @@ pub(in crate::root) fn keep_as_diverged(
     state: &mut dyn Update,
     mirror: &mut MirrorRecord,
 ) -> Result<Option<String>, Stop> {
+    let members = (mirror.points.last()).map_or(Vec::new(), |point| mirror.members_in(point));
     let Some(point) = mirror.points.last_mut() else {
         return Ok(None);
     };
     let suffix = point.name.split_once('-').map_or(&*point.name, |it| it.1);
     let name = format!("{DIVERGED_PREFIX}{suffix}");
-    for member in mirror.members.iter().filter(|_| name != point.name) {
+    for member in members.iter().filter(|_| name != point.name) {
         if state.get(&keys::name(member.disk, &name))?.is_some() {
             let message = format!("snapshot {}@{name} exists: delete it", member.name);
             return Err(refusal(RefusalKind::EXISTS, message));
         }
     }
-    for member in &mirror.members {
+    for member in &members {
         let mut snapshot = snapshot(state, point, member.disk)?;
         state.delete(&keys::name(member.disk, &snapshot.name))?;
         tables::write_number(state, &keys::name(member.disk, &name), point.watermark.0)?;

@@ -1,0 +1,80 @@
+//! `hedgerow mirror add` and `hedgerow mirror remove`.
+
+use clap::Args;
+use hedgerow_admin::MirrorGoal;
+use serde_json::json;
+
+use super::{ask, find, follow, print, take_warnings, text};
+use crate::client::Session;
+use crate::failure;
+use crate::render::printable;
+
+/// `hedgerow mirror add`
+#[derive(Args, Debug)]
+pub(crate) struct AddMembers {
+    /// The mirror's name
+    name: String,
+    /// The disks, shares or buckets to add
+    #[arg(required = true, value_name = "DISK")]
+    disks: Vec<String>,
+    /// Wait until the peer has copied them
+    #[arg(long)]
+    wait: bool,
+}
+
+/// `hedgerow mirror remove`
+#[derive(Args, Debug)]
+pub(crate) struct RemoveMembers {
+    /// The mirror's name
+    name: String,
+    /// The disks, shares or buckets to remove
+    #[arg(required = true, value_name = "DISK")]
+    disks: Vec<String>,
+    /// Wait until the peer has released its copies
+    #[arg(long)]
+    wait: bool,
+    /// Do not ask for confirmation (only a terminal is asked)
+    #[arg(long, short)]
+    yes: bool,
+}
+
+pub(super) async fn add(session: &Session, options: AddMembers) -> anyhow::Result<()> {
+    let seen = find(session, &options.name).await?;
+    let adding = session.client.add_to_mirror(&seen, options.disks);
+    let mut mirror = session.wait("adding the disks", adding).await?;
+    let warnings = take_warnings(session, &mut mirror);
+    let goal = match options.wait {
+        true => MirrorGoal::MembersCopied,
+        false => MirrorGoal::MembersAccepted,
+    };
+    let followed = follow(session, mirror, goal).await;
+    let mirror = followed.map_err(|error| failure::with_note(error, "the disks were added"))?;
+    let document = json!({ "mirror": mirror, "warnings": warnings });
+    print(session, &document, &text::details(&mirror));
+    Ok(())
+}
+
+pub(super) async fn remove(session: &Session, options: RemoveMembers) -> anyhow::Result<()> {
+    let seen = find(session, &options.name).await?;
+    let (name, peer, disks) = (&seen.name, &seen.peer, options.disks.join(", "));
+    let consequence =
+        format!("This ends the mirroring of {disks}. Adding a disk again copies all of it.");
+    ask(
+        options.yes,
+        &consequence,
+        &format!("Remove from mirror {name}?"),
+    )?;
+    let removing = session.client.remove_from_mirror(&seen, options.disks);
+    let mut mirror = session.wait("removing the disks", removing).await?;
+    if options.wait {
+        let followed = follow(session, mirror, MirrorGoal::MembersCopied).await;
+        mirror = followed.map_err(|error| failure::with_note(error, "the disks were removed"))?;
+    }
+    let note = printable(&format!(
+        "Removed {disks}. Each finished copy stays at {peer} as an ordinary disk until you delete it \
+         there."
+    ));
+    let text = format!("{}\n\n{note}", text::details(&mirror));
+    print(session, &json!({ "mirror": mirror }), &text);
+    Ok(())
+}

@@ -1,0 +1,190 @@
+//! Adding and removing members: by an operator at the primary, and by the driver at the secondary.
+//!
+//! Invariants: a disk that leaves a mirror holds this cluster's own writes, or exactly one point; a
+//! standby that has neither is deleted.
+
+use std::collections::BTreeSet;
+
+use hedgerow_env::VirtualDiskId;
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_protocol::MirrorRole::Secondary;
+use hedgerow_protocol::{
+    MemberIdentity, MemberKind, MirrorMember, MirrorPoint, MirrorRecord, RefusalKind,
+};
+
+use super::{members, require, roles, shapes};
+use crate::Update;
+use crate::root::snapshots::{points, revert};
+use crate::root::tables::{Stop, invalid, refusal};
+use crate::root::{disks, options};
+
+fn require_follower(mirror: &MirrorRecord) -> Result<(), Stop> {
+    let is_following = mirror.role == Secondary(None) && !mirror.is_recovered;
+    require(mirror, is_following)
+}
+
+fn refuse(reason: Option<String>) -> Result<(), Stop> {
+    reason.map_or(Ok(()), |reason| Err(invalid(reason).into()))
+}
+
+/// `AddMembers`.
+pub(super) fn add(
+    state: &mut dyn Update,
+    mirror: &mut MirrorRecord,
+    added: &[(VirtualDiskId, MemberIdentity)],
+) -> Result<(), Stop> {
+    let (wanted, identities): (Vec<_>, Vec<_>) = added.iter().copied().unzip();
+    if mirror.is_serving() {
+        refuse(mirror.change_refusal())?;
+    } else {
+        require_follower(mirror)?;
+        // Only a round without a base can be replaced without a revert.
+        require(mirror, mirror.round.iter().all(|it| it.base.is_none()))?;
+        members::prepare_adoption(state, mirror, &wanted)?;
+    }
+    let joining = members::candidates(state, mirror, &wanted)?;
+    mirror.add_members(joining.into_iter().zip(identities));
+    let numbers = BTreeSet::from_iter(mirror.entries().iter().map(|it| it.identity.number));
+    if numbers.len() < mirror.members.len() || numbers.contains(&u16::MAX) {
+        return Err(invalid("each disk of a mirror needs a number of its own").into());
+    }
+    mirror.round = None;
+    mirror.revision += 1;
+    Ok(members::mark(state, mirror)?)
+}
+
+/// `RemoveMembers`.
+pub(super) fn remove(
+    state: &mut dyn Update,
+    index: u64,
+    mirror: &mut MirrorRecord,
+    removed: &[VirtualDiskId],
+) -> Result<(), Stop> {
+    let mut leaving = mirror.members.clone();
+    leaving.retain(|member| removed.contains(&member.disk));
+    require(mirror, leaving.len() == removed.len())?;
+    if mirror.is_serving() {
+        refuse(mirror.removal_refusal(removed))?;
+        for member in &leaving {
+            leave(state, index, mirror, member.disk)?;
+        }
+    } else {
+        require_follower(mirror)?;
+        remove_standbys(state, index, mirror, &leaving)?;
+    }
+    mirror.revision += 1;
+    Ok(())
+}
+
+fn remove_standbys(
+    state: &mut dyn Update,
+    index: u64,
+    mirror: &mut MirrorRecord,
+    leaving: &[MirrorMember],
+) -> Result<(), Stop> {
+    let point = mirror.points.last().cloned();
+    let copied = (point.as_ref()).map_or(Vec::new(), |point| mirror.members_in(point));
+    for member in leaving {
+        check_removable(state, member, copied.contains(member))?;
+    }
+    members::fence(state, mirror)?;
+    for member in leaving {
+        let Some(point) = point.as_ref().filter(|_| copied.contains(member)) else {
+            delete_standby(state, index, mirror, member.disk)?;
+            continue;
+        };
+        if mirror.contents.is_partial && !active(Mutant::RemovalKeepsPartialRound) {
+            roles::revert_member(state, mirror, member, point)?;
+        }
+        release_standby(state, index, mirror, member)?;
+    }
+    if point.is_none_or(|point| mirror.members_in(&point).is_empty()) {
+        // A point without a snapshot is no base, and nothing to promote.
+        mirror.points.clear();
+        let is_possible = !mirror.members.is_empty();
+        (mirror.round).take_if(|round| round.base.is_some() || !is_possible);
+    }
+    Ok(())
+}
+
+/// Both clusters show the message.
+fn check_removable(view: &dyn Update, member: &MirrorMember, is_copied: bool) -> Result<(), Stop> {
+    let (record, name) = (disks::ready(view, member.disk)?, &member.name);
+    revert::check_not_reverting(view, &record)?;
+    if is_copied || !options::read(view, member.disk)?.options.protected {
+        return Ok(());
+    }
+    let message = format!(
+        "{name} was removed from the mirror before its first copy had finished, and that copy is \
+         protected. To delete it and go on, run `hedgerow disk set {name} --protect false` at the \
+         secondary"
+    );
+    Err(refusal(RefusalKind::PROTECTED, message))
+}
+
+/// Before a secondary is promoted: deletes the standbys whose first copy has not finished.
+pub(super) fn delete_uncopied(
+    state: &mut dyn Update,
+    index: u64,
+    mirror: &mut MirrorRecord,
+) -> Result<(), Stop> {
+    for member in mirror.uncopied_members() {
+        delete_standby(state, index, mirror, member.disk)?;
+    }
+    Ok(())
+}
+
+/// Before a former primary reverts to `common`: releases the disks that it has added since.
+pub(super) fn release_added(
+    state: &mut dyn Update,
+    index: u64,
+    mirror: &mut MirrorRecord,
+    common: &MirrorPoint,
+) -> Result<(), Stop> {
+    for member in mirror.members_after(common) {
+        members::fence(state, mirror)?;
+        release_standby(state, index, mirror, &member)?;
+    }
+    Ok(())
+}
+
+/// Makes a fenced standby an ordinary disk.
+fn release_standby(
+    state: &mut dyn Update,
+    index: u64,
+    mirror: &mut MirrorRecord,
+    member: &MirrorMember,
+) -> Result<(), Stop> {
+    leave(state, index, mirror, member.disk)?;
+    if member.kind != MemberKind::Disk {
+        let record = disks::ready(state, member.disk)?;
+        shapes::serve(state, &record)?;
+    }
+    Ok(())
+}
+
+fn delete_standby(
+    state: &mut dyn Update,
+    index: u64,
+    mirror: &mut MirrorRecord,
+    disk: VirtualDiskId,
+) -> Result<(), Stop> {
+    leave(state, index, mirror, disk)?;
+    let record = disks::ready(state, disk)?;
+    disks::discard(state, index, record).map(drop)
+}
+
+/// Takes `disk` out of the mirror and out of all of its points.
+fn leave(
+    state: &mut dyn Update,
+    index: u64,
+    mirror: &mut MirrorRecord,
+    disk: VirtualDiskId,
+) -> Result<(), Stop> {
+    for point in &mirror.points {
+        points::delete_snapshot(state, index, point, disk)?;
+    }
+    members::unmark(state, mirror.id, disk)?;
+    mirror.remove_member(disk);
+    Ok(())
+}

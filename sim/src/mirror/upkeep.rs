@@ -1,0 +1,236 @@
+//! The operator's episodes that keep the roles: changes of members, guards, and a full secondary.
+
+use hedgerow_admin::{DiskChange, ErrorCode};
+use hedgerow_env::VirtualDiskId;
+use hedgerow_protocol::{
+    AdminRequest, MemberChange, MirrorAction, MirrorRecord, MirrorRequest, MirrorState,
+};
+
+use super::model::{END, Member};
+use super::mount::BLOCKS;
+use super::operator::Operator;
+use super::oracle::judge;
+use super::{ADDED_MEMBER, GUARDED_ROUND, ROUND_WITHOUT_ROOM, SECOND, SIDES, Sites, text};
+use crate::scenario::Failure;
+use crate::world::{DiskFaults, FaultAction};
+
+/// What a nearly full drive has left: from less than a batch to more than a pool's reserve.
+const SLACK_BYTES: [u64; 4] = [64 << 10, 2 << 20, 8 << 20, 24 << 20];
+
+fn has(record: &MirrorRecord, member: Member) -> bool {
+    record.members.iter().any(|it| it.name == member.name())
+}
+
+fn fault_of(record: &MirrorRecord) -> &str {
+    (record.observed.fault.as_ref()).map_or("", |fault| &fault.message)
+}
+
+impl Operator<'_> {
+    /// Removes a member, checks and deletes the secondary's copy, and adds the member again.
+    pub(super) async fn change_members(&mut self) -> Result<(), Failure> {
+        let (sites, primary, secondary) = (self.sites, self.primary, 1 - self.primary);
+        let members = sites.plan.members();
+        let member = members[self.random.index(members.len())];
+        let before = sites.catch_up(primary).await?.members;
+        let standby = before.iter().find(|it| it.name == member.name());
+        let standby = standby.expect("the secondary has caught up").disk;
+        sites.set_absent(secondary, Some(member)).await;
+        if self.random.chance(3, 4) {
+            self.await_partial_round(secondary).await;
+        }
+        (sites.change_members(primary, MirrorRequest::RemoveMembers, member)).await?;
+        // The secondary then meets a new member with the old one's number and name.
+        let is_added_at_once = self.random.chance(1, 3);
+        if is_added_at_once {
+            (sites.change_members(primary, MirrorRequest::AddMembers, member)).await?;
+        }
+        let is_released = |it: &MirrorRecord| it.members.iter().all(|it| it.disk != standby);
+        sites.wait(secondary, "the removal", is_released).await?;
+        sites.check_released(secondary, member).await?;
+        sites.delete_copy(secondary, member, standby).await?;
+        if !is_added_at_once {
+            (sites.change_members(primary, MirrorRequest::AddMembers, member)).await?;
+        }
+        if self.random.chance(1, 3) {
+            let give_up = sites.env.now() + 15 * SECOND;
+            let has_joined = || sites.with(|state| has(&state.sides[secondary].record, member));
+            while sites.env.now() < give_up && !has_joined() {
+                sites.sleep_ms(10).await;
+            }
+            Box::pin(self.force()).await?;
+        }
+        let is_copied = |it: &MirrorRecord| has(it, member) && it.uncopied_members().is_empty();
+        sites
+            .wait(1 - self.primary, "the new member", is_copied)
+            .await?;
+        sites.set_absent(1 - self.primary, None).await;
+        sites.mark(ADDED_MEMBER);
+        Ok(())
+    }
+
+    /// Protection must reach the standby, and a protected standby must stop a round that shrinks it.
+    pub(super) async fn guard(&mut self) -> Result<(), Failure> {
+        let (sites, primary, secondary) = (self.sites, self.primary, 1 - self.primary);
+        let disk = self.any_disk();
+        for is_protected in [true, false] {
+            sites.protect(primary, disk, is_protected).await?;
+            sites.catch_up(primary).await?;
+            if sites.standing(secondary, disk).await?.1 != is_protected {
+                let text = format!(
+                    "a round has not set the protection of {} to {is_protected}",
+                    disk.name()
+                );
+                return Err(Failure::correctness("mirror-guard", text));
+            }
+        }
+        sites.protect(secondary, disk, true).await?;
+        let size_bytes = sites.standing(secondary, disk).await?.0;
+        self.resize(disk, BLOCKS / 2).await?;
+        let resized_ns = sites.world.now_ns();
+        let stopped_or_passed = || async move {
+            let (report, horizon_ns) = sites.show_horizon(secondary).await?;
+            let is_stopped = fault_of(&report.record).contains("--protect false");
+            (is_stopped || horizon_ns > resized_ns)
+                .then_some(())
+                .ok_or_else(|| text("not yet"))
+        };
+        sites.until("meeting the guard", stopped_or_passed).await?;
+        if sites.standing(secondary, disk).await?.0 < size_bytes {
+            let text = format!("a round has shrunk the protected standby {}", disk.name());
+            return Err(Failure::correctness("mirror-guard", text));
+        }
+        sites.mark(GUARDED_ROUND);
+        sites.protect(secondary, disk, false).await?;
+        self.resize(disk, BLOCKS).await
+    }
+
+    /// The secondary's drives have almost no room for a while. Its point must stay whole.
+    pub(super) async fn fill_secondary(&mut self) -> Result<(), Failure> {
+        let (sites, secondary, mut ends) = (self.sites, 1 - self.primary, Vec::new());
+        let slack_bytes = SLACK_BYTES[self.random.index(SLACK_BYTES.len())];
+        for index in sites.clusters[secondary].indexes() {
+            let full = DiskFaults {
+                capacity_bytes: Some(sites.world.bytes_below(index, "pool-0") + slack_bytes),
+                ..DiskFaults::default()
+            };
+            let (begin, end) = sites.with_end(FaultAction::Disk(index, full));
+            sites.world.apply(&begin);
+            ends.push(end);
+        }
+        sites.sleep_ms(4000 + 2 * sites.plan.every_ms).await;
+        if sites.with(|state| fault_of(&state.sides[secondary].record).contains("no room")) {
+            sites.mark(ROUND_WITHOUT_ROOM);
+        }
+        // A newer point makes the secondary give its round up.
+        sites.change(self.primary, MirrorAction::Sync).await?;
+        self.pause(4000).await;
+        for end in ends {
+            sites.world.apply(&end);
+        }
+        sites.catch_up(self.primary).await.map(drop)
+    }
+}
+
+impl Sites {
+    /// Waits until the secondary has a point from after now, and returns its record.
+    async fn catch_up(&self, primary: usize) -> Result<MirrorRecord, Failure> {
+        let began_ns = self.world.now_ns();
+        let caught_up = || async move {
+            let (report, horizon_ns) = self.show_horizon(1 - primary).await?;
+            let is_steady = report.record.state() == MirrorState::Mirroring;
+            let is_current = is_steady && horizon_ns > began_ns;
+            is_current
+                .then_some(report.record)
+                .ok_or_else(|| text("the lag keeps growing"))
+        };
+        self.until("catching up", caught_up).await
+    }
+
+    async fn set_absent(&self, side: usize, member: Option<Member>) {
+        let _turn = self.turns[side].lock().await;
+        self.with(|state| {
+            (state.sides[side].absent, state.sides[side].released_in) = (member, None)
+        });
+    }
+
+    /// Repeats the addition or removal of `member` until it has taken effect.
+    async fn change_members(
+        &self,
+        side: usize,
+        request: fn(MemberChange) -> MirrorRequest,
+        member: Member,
+    ) -> Result<(), Failure> {
+        let (what, nonce) = (
+            format!("changing the member {} in {}", member.name(), SIDES[side]),
+            self.number(),
+        );
+        self.note(&what);
+        let attempt = || async move {
+            let seen = self.show(side).await?.record;
+            if seen.nonce == nonce {
+                return Ok(());
+            }
+            let change = MemberChange::new(&seen, nonce, vec![member.name()]);
+            self.ask_mirrors(side, request(change)).await.map(drop)
+        };
+        self.until(&what, attempt).await
+    }
+
+    /// A released standby must equal the point that its cluster had then.
+    async fn check_released(&self, side: usize, member: Member) -> Result<(), Failure> {
+        let image = self.read_members(side, vec![member], "").await?;
+        let point = self.with(|state| state.sides[side].released_in);
+        let history = point.and_then(|point| self.history_of(point));
+        let (mut source, seen_ns) = history.unwrap_or_else(|| (self.tenure(1 - side), END));
+        source.writes.extend(self.tenure(side).successor().writes);
+        let what = format!("{} in {} after its removal", member.name(), SIDES[side]);
+        judge(("mirror-members", &what), &image, &source, &(0..=seen_ns))
+    }
+
+    async fn delete_copy(
+        &self,
+        side: usize,
+        member: Member,
+        disk: VirtualDiskId,
+    ) -> Result<(), Failure> {
+        if member != Member::Bucket {
+            return (self
+                .insist(side, AdminRequest::DeleteDiskById { disk })
+                .await)
+                .map(drop);
+        }
+        let (client, name) = (&self.client(side), &member.name());
+        let find = || async move { client.find_bucket(name).await.map_err(text) };
+        let bucket = &self.until("finding the released bucket", find).await?;
+        let delete = || async move {
+            match client.delete_bucket(bucket, true).await {
+                Err(error) if error.code != ErrorCode::NotFound => Err(text(error)),
+                _ => Ok(()),
+            }
+        };
+        self.until("deleting the released bucket", delete).await
+    }
+
+    async fn protect(&self, side: usize, disk: Member, is_protected: bool) -> Result<(), Failure> {
+        let (client, name) = (&self.client(side), &disk.name());
+        let attempt = || async move {
+            let seen = client.show_disk(name).await.map_err(text)?;
+            let change = DiskChange {
+                protected: Some(is_protected),
+                ..DiskChange::default()
+            };
+            client.change_disk(&seen, change).await.map_err(text)
+        };
+        self.until("changing the protection", attempt)
+            .await
+            .map(drop)
+    }
+
+    /// The size of `disk`, and whether it is protected.
+    async fn standing(&self, side: usize, disk: Member) -> Result<(u64, bool), Failure> {
+        let (client, name) = (&self.client(side), &disk.name());
+        let show = || async move { client.show_disk(name).await.map_err(text) };
+        let shown = self.until("showing a disk", show).await?;
+        Ok((shown.disk.size_bytes, shown.protected))
+    }
+}
