@@ -14,8 +14,8 @@ use super::{ADDED_MEMBER, GUARDED_ROUND, ROUND_WITHOUT_ROOM, SECOND, SIDES, Site
 use crate::scenario::Failure;
 use crate::world::{DiskFaults, FaultAction};
 
-/// What a nearly full drive has left: from less than a batch to more than a pool's reserve.
-const SLACK_BYTES: [u64; 4] = [64 << 10, 2 << 20, 8 << 20, 24 << 20];
+/// What a nearly full drive has left. It is less than a pool's reserve.
+const SLACK_BYTES: [u64; 3] = [64 << 10, 2 << 20, 8 << 20];
 
 fn has(record: &MirrorRecord, member: Member) -> bool {
     record.members.iter().any(|it| it.name == member.name())
@@ -117,8 +117,14 @@ impl Operator<'_> {
             sites.world.apply(&begin);
             ends.push(end);
         }
-        sites.sleep_ms(4000 + 2 * sites.plan.every_ms).await;
-        if sites.with(|state| fault_of(&state.sides[secondary].record).contains("no room")) {
+        // A pool sees its file system's free space at its next flush.
+        let give_up = sites.env.now() + 40 * SECOND;
+        let is_stopped =
+            || sites.with(|it| fault_of(&it.sides[secondary].record).contains("no room"));
+        while sites.env.now() < give_up && !is_stopped() {
+            sites.sleep_ms(250).await;
+        }
+        if is_stopped() {
             sites.mark(ROUND_WITHOUT_ROOM);
         }
         // A newer point makes the secondary give its round up.

@@ -198,13 +198,17 @@ async fn split_during_an_addition() -> (Cluster, Machine, Machine) {
     (world, ams, fra)
 }
 
-async fn resync(loser: &Machine) {
+async fn follow_peer(loser: &Machine) {
     change(loser, MirrorAction::Demote).await;
     mirror(loser, |it| {
         it.role == hedgerow_protocol::MirrorRole::Demoted(it.newest())
     })
     .await;
     change(loser, MirrorAction::Resync { full: false }).await;
+}
+
+async fn resync(loser: &Machine) {
+    follow_peer(loser).await;
     mirror(loser, |it| !it.contents.is_resyncing).await;
 }
 
@@ -221,4 +225,18 @@ async fn a_resync_copies_a_disk_that_only_the_peer_has_added() {
     let (_world, ams, fra) = split_during_an_addition().await;
     resync(&fra).await;
     assert_eq!(await_members(&ams).await.disks, ["db", "log", "new"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_primary_names_a_disk_that_the_resynced_cluster_had_removed() {
+    let (_world, ams, fra) = paired().await;
+    change(&fra, MirrorAction::Promote { force: true }).await;
+    leave(&ams, "log").await.unwrap();
+    write(&ams, "log", 2).await;
+    follow_peer(&ams).await;
+    await_error(&ams, "delete or rename").await;
+    mirror(&fra, |it| it.state() == MirrorState::FullCopy).await;
+    let shown = fra.admin().show_mirror("db").await.unwrap();
+    assert_eq!(shown.uncopied_disks, ["log"]);
+    assert!(holds(&ams, "log", 2).await);
 }

@@ -1,8 +1,8 @@
 //! What keeps a disk or a share from getting smaller: its protection, and the mark for raw device
 //! mapping.
 //!
-//! Invariant: every command that lowers a size asks here first, except a forced promotion, which
-//! only undoes an unfinished round.
+//! Invariant: every command that lowers a size asks here first, except a forced promotion and the
+//! removal of a standby from its mirror, which only undo an unfinished round.
 
 use hedgerow_env::ByteCount;
 use hedgerow_protocol::{

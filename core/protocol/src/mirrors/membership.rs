@@ -7,14 +7,16 @@ use hedgerow_env::{VirtualDiskId, WriterId};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
-use crate::{MemberShape, MirrorId, MirrorMember, MirrorPoint, MirrorRecord, decode, encode};
+use crate::{
+    MemberShape, MirrorId, MirrorMember, MirrorPoint, MirrorRecord, MirrorRole, decode, encode,
+};
 
 /// The field of a [`MirrorRecord`] that holds the envelope [`Membership`].
 pub const TAG_MEMBERSHIP: u16 = 273;
 /// The field of a [`MemberShape`] that holds the envelope [`MemberIdentity`].
 pub const TAG_MEMBER_IDENTITY: u16 = 274;
-/// The field of a [`crate::MirrorSummary`], without a value, of a cluster that can follow a change
-/// of members.
+/// The field of a [`crate::MirrorSummary`] of a cluster that can follow a change of members. It
+/// holds [`MirrorRecord::numbers_in_newest`].
 pub const TAG_FOLLOWS_MEMBERS: u16 = 275;
 
 /// Names a member in both clusters.
@@ -141,10 +143,35 @@ impl MirrorRecord {
         later.map(|entry| entry.member).collect()
     }
 
-    /// The members that joined after [`MirrorRecord::safe_point`], so a forced failover lacks them.
+    /// The numbers of the members in the newest point, as two little-endian bytes each.
+    #[must_use]
+    pub fn numbers_in_newest(&self) -> Vec<u8> {
+        let mut entries = self.entries();
+        entries.retain(|entry| self.points.last().is_some_and(|point| entry.is_in(point)));
+        (entries
+            .iter()
+            .flat_map(|it| it.identity.number.to_le_bytes()))
+        .collect()
+    }
+
+    /// The members that the secondary lacks in [`MirrorRecord::safe_point`], and so after a forced
+    /// failover.
     #[must_use]
     pub fn uncopied_members(&self) -> Vec<MirrorMember> {
-        (self.safe_point()).map_or(Vec::new(), |point| self.members_after(point))
+        let Some(point) = self.safe_point() else {
+            return Vec::new();
+        };
+        // A secondary that has been a primary may have removed a member from the common point.
+        let is_source = matches!(self.role, MirrorRole::Primary | MirrorRole::Demoted(_));
+        let secondary = (self.observed.peer.as_ref())
+            .filter(|peer| is_source && peer.points.last() == Some(&point.id));
+        let numbers = secondary.and_then(|peer| peer.extensions.get(TAG_FOLLOWS_MEMBERS));
+        let is_copied = |entry: &MemberEntry| {
+            let number = entry.identity.number.to_le_bytes();
+            entry.is_in(point) && numbers.is_none_or(|all| all.chunks(2).any(|it| it == number))
+        };
+        let uncopied = self.entries().into_iter().filter(|it| !is_copied(it));
+        uncopied.map(|entry| entry.member).collect()
     }
 
     /// Whether members were added or removed after `point` was taken.

@@ -13,8 +13,8 @@ use hedgerow_admin::MIRROR_WARNING_PREFIX;
 use hedgerow_env::{Backoff, BoxFuture, Env, Instant, WallTime, event};
 use hedgerow_mirror::{Duty, PeerAnswer, duty, round_to_resume};
 use hedgerow_protocol::{
-    Digest, LEVEL_MIRRORS, Liveness, MIRROR_ERROR_BYTES_MAX, MIRROR_POINTS_MAX, MIRRORS_MAX,
-    MirrorCommand, MirrorFault, MirrorId, MirrorObservation, MirrorPull, MirrorPulled,
+    Digest, GROUP_DISKS_MAX, LEVEL_MIRRORS, Liveness, MIRROR_ERROR_BYTES_MAX, MIRROR_POINTS_MAX,
+    MIRRORS_MAX, MirrorCommand, MirrorFault, MirrorId, MirrorObservation, MirrorPull, MirrorPulled,
     MirrorRecord, MirrorStep, MirrorSummary, NewMirror, NodeRecord, NodeReply, NodeRequest,
     PointId, RefusalKind, Roles, TAG_FOLLOWS_MEMBERS, digest, encode,
 };
@@ -41,6 +41,8 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_s
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Queue {
     FullCopies,
+    /// Rounds with the first copy of an added member.
+    Additions,
     Rounds,
     Commands,
 }
@@ -48,7 +50,7 @@ enum Queue {
 impl Queue {
     const fn jobs_max(self) -> usize {
         match self {
-            Self::FullCopies => 4,
+            Self::FullCopies | Self::Additions => 4,
             Self::Rounds | Self::Commands => 8,
         }
     }
@@ -243,8 +245,9 @@ impl Driver {
                 let entries = list.into_iter().map(|mut summary| {
                     summary.error = summary.error.as_deref().map(printable);
                     let sent = std::mem::take(&mut summary.extensions);
-                    if sent.get(TAG_FOLLOWS_MEMBERS).is_some() {
-                        summary.extensions.set(TAG_FOLLOWS_MEMBERS, Vec::new());
+                    let numbers = sent.get(TAG_FOLLOWS_MEMBERS);
+                    if let Some(numbers) = numbers.filter(|it| it.len() <= 2 * GROUP_DISKS_MAX) {
+                        (summary.extensions).set(TAG_FOLLOWS_MEMBERS, numbers.to_vec());
                     }
                     (summary.id, summary)
                 });
@@ -309,7 +312,8 @@ impl Driver {
         for (mirror, duty) in duties {
             let queue = match duty {
                 Duty::Copy(_, Some(_)) if mirror.uncopied_members().is_empty() => Queue::Rounds,
-                Duty::Copy(..) => Queue::FullCopies,
+                Duty::Copy(_, Some(_)) => Queue::Additions,
+                Duty::Copy(_, None) => Queue::FullCopies,
                 Duty::TakePoint | Duty::CreateDisks(_) | Duty::Propose(_) => Queue::Commands,
             };
             let work = Box::pin(perform(Arc::clone(&link), mirror.clone(), duty));

@@ -103,7 +103,9 @@ impl AdminService {
     fn summary_of(&self, mirror: &MirrorRecord) -> MirrorSummary {
         let mut summary = mirror.summary();
         if self.groups.directory().view().state.feature_level >= LEVEL_MIRROR_MEMBERS {
-            summary.extensions.set(TAG_FOLLOWS_MEMBERS, Vec::new());
+            summary
+                .extensions
+                .set(TAG_FOLLOWS_MEMBERS, mirror.numbers_in_newest());
         }
         summary
     }

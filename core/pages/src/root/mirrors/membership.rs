@@ -148,6 +148,25 @@ pub(super) fn release_added(
     Ok(())
 }
 
+/// After a recovery: removes the members whose deletion a shard knows of. The mirror itself may
+/// still exist, so it stays until an operator or the peer confirms its role.
+pub(super) fn forget_deleted(
+    state: &mut dyn Update,
+    index: u64,
+    mirror: &mut MirrorRecord,
+) -> Result<(), Stop> {
+    for member in mirror.members.clone() {
+        match disks::ready(state, member.disk) {
+            Err(Stop::Refused(_)) => leave(state, index, mirror, member.disk)?,
+            ready => drop(ready?),
+        }
+    }
+    let mut points = mirror.points.clone();
+    points.retain(|point| !mirror.members_in(point).is_empty());
+    mirror.points = points;
+    Ok(())
+}
+
 /// Makes a fenced standby an ordinary disk.
 fn release_standby(
     state: &mut dyn Update,

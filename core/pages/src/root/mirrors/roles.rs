@@ -229,8 +229,9 @@ pub(in crate::root) fn note_recovery(
     is_complete: bool,
 ) -> Result<(), Stop> {
     for mut mirror in list(state, None)? {
-        if let Err(Stop::Refused(_)) = members::records(state, &mirror) {
-            // A shard knows that a member was deleted, so the mirror had ended or changed before that.
+        let had_members = !mirror.members.is_empty();
+        membership::forget_deleted(state, index, &mut mirror)?;
+        if had_members && mirror.members.is_empty() {
             remove(state, index, &mut mirror)?;
             continue;
         }

@@ -221,6 +221,19 @@ fn a_recovery_stops_a_primary_and_disowns_its_points() {
 }
 
 #[test]
+fn a_recovery_keeps_a_mirror_that_has_lost_only_some_members() {
+    let (mut root, [kept, deleted]) = mirrored(true);
+    crate::root::disks::discard(&mut root.state, root.index, deleted).unwrap();
+    crate::root::mirrors::note_recovery(&mut root.state, root.index, false).unwrap();
+    assert!(root.is_standby("a") && root.mirror().is_recovered);
+    assert_eq!(root.mirror().members.len(), 1);
+
+    crate::root::disks::discard(&mut root.state, root.index, kept).unwrap();
+    crate::root::mirrors::note_recovery(&mut root.state, root.index, false).unwrap();
+    assert_eq!(crate::root::mirrors::list(&root.state, None).unwrap(), []);
+}
+
+#[test]
 fn an_outdated_root_neither_reverts_to_its_point_nor_reports_a_lag() {
     let (mut root, disks) = mirrored(false);
     root.begin_round(5, 10 * GIB);
