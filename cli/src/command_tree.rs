@@ -12,7 +12,8 @@ use clap::{Arg, ArgAction, Command, CommandFactory as _, FromArgMatches as _};
 pub(crate) use self::examples::examples_of;
 use crate::CommandLine;
 
-/// Each name, and the alias that every command of that name gets.
+/// Each name, and the alias that every command of that name gets. Of two siblings with the same
+/// alias, the earlier one here has it.
 pub(crate) const SHORT_NAMES: [(&str, &str); 3] =
     [("list", "ls"), ("delete", "rm"), ("remove", "rm")];
 
@@ -33,14 +34,16 @@ pub(crate) fn parse(
     CommandLine::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut root))
 }
 
-/// Adds the alias, `--yes` and the examples to `command`, which `path` names, and to its subcommands.
-fn completed(mut command: Command, path: &str) -> Command {
-    for (name, short) in SHORT_NAMES {
-        if command.get_name() == name {
-            command = command.visible_alias(short);
+/// Adds `--yes` and the examples to `command`, which `path` names, and to its subcommands. Those
+/// also get their aliases.
+fn completed(command: Command, path: &str) -> Command {
+    let mut aliases = SHORT_NAMES.to_vec();
+    aliases.retain(|(name, _)| command.find_subcommand(name).is_some());
+    aliases.dedup_by_key(|(_, short)| *short);
+    examples::add(with_yes(command), path).mut_subcommands(|mut subcommand| {
+        if let Some((_, short)) = aliases.iter().find(|it| it.0 == subcommand.get_name()) {
+            subcommand = subcommand.visible_alias(*short);
         }
-    }
-    examples::add(with_yes(command), path).mut_subcommands(|subcommand| {
         let path = format!("{path} {}", subcommand.get_name());
         completed(subcommand, &path)
     })

@@ -18,7 +18,10 @@ fn reference() -> String {
          applies to its subcommands.\n"
     );
     let short = SHORT_NAMES.map(|(name, short)| format!("`{short}` for `{name}`"));
-    page.push_str(&format!("\nShort spellings: {}.\n", short.join(", ")));
+    page.push_str(&format!(
+        "\nShort spellings: {}. `mirror rm` is `mirror delete`.\n",
+        short.join(", ")
+    ));
     describe(&root, "hedgerow", &[], &mut page);
     page
 }

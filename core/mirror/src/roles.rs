@@ -154,7 +154,9 @@ pub fn promotion(own: &MirrorRecord, peer: PeerAnswer<'_>) -> Result<Option<Mirr
             match last.filter(|last| has(last) || active(Mutant::HandoverBeforeFinalPoint)) {
                 Some(last) => Ok(Some(MirrorStep::SetHandover(Some(Requested(last))))),
                 None => Err(Obstacle::Wait(format!(
-                    "the final point of mirror {name} has not arrived from {other} yet"
+                    "the final point of mirror {name} has not arrived from {other} yet{}",
+                    (own.observed.fault.as_ref())
+                        .map_or(String::new(), |it| format!(": {}", it.message))
                 ))),
             }
         }

@@ -141,9 +141,20 @@ pub(super) fn advice(record: &MirrorRecord) -> Option<String> {
         (MirrorState::Orphaned, _) => return Some(orphaned(&own, name, &deletion)),
         (MirrorState::NeedsResync, Some(peer)) => needs_resync(&own, &peer, &run),
         (MirrorState::Demoting | MirrorState::ReadyToPromote, Some(peer)) => {
-            let secondary = if own.is_secondary() { &own } else { &peer };
+            let (secondary, demoted) = if own.is_secondary() {
+                (&own, &peer)
+            } else {
+                (&peer, &own)
+            };
             let promote = secondary.at_place("promote", "");
-            format!("the primary is demoted: {run} {promote} to finish the failover")
+            let text = format!("the primary is demoted: {run} {promote} to finish the failover");
+            match super::mirror::failure(record) {
+                Some(_) => format!(
+                    "{text} once the error is fixed, or {} to call it off",
+                    demoted.at_place("promote", "")
+                ),
+                None => text,
+            }
         }
         (MirrorState::NoPrimary, Some(peer)) => no_primary(&own, &peer, &run, &deletion),
         (MirrorState::Unconfirmed, peer) => {

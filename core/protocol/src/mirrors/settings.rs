@@ -14,6 +14,9 @@ pub const TAG_MEMBER_SETTINGS: u16 = 270;
 /// The field of a [`MirrorReport`] with the warnings of the request that it answers: UTF-8, one
 /// warning in each line.
 pub const TAG_MIRROR_WARNINGS: u16 = 271;
+/// The field of [`MemberSettings`] that names the kinds of a bucket's configuration that do not
+/// travel, such as its grants: UTF-8, one in each line.
+pub const TAG_UNMIRRORED_GRANTS: u16 = 276;
 
 impl RecordTable {
     /// The [`MemberSettings`] that each standby has last received, by [`MemberSettings::key`].
@@ -40,7 +43,7 @@ pub struct MemberSettings {
     pub values: BTreeMap<String, String>,
     /// What the cluster that sends or stores this has last taken as a standby.
     pub applied: AppliedSettings,
-    /// Later fields; none is defined.
+    /// Later fields: [`TAG_UNMIRRORED_GRANTS`].
     pub extensions: Extensions,
 }
 

@@ -283,6 +283,8 @@ impl Story {
             printed.contains(&format!("{point}, whose age is ")),
             "{printed}"
         );
+        let names_grants = printed.contains("photos does not have these settings");
+        ensure!(names_grants, "{printed}");
         let statuses = wait_for(
             || self.fra.run("", "probe"),
             |statuses| (statuses["owner"] == 200).then(|| statuses.clone()),

@@ -95,8 +95,12 @@ impl AdminService {
         let remedy = match cause.contains(" --") {
             true => Box::pin(self.class_advice(peer)).await?,
             false if kind == RefusalKind::EXISTS => format!(
-                "delete or rename that one at the secondary, or choose a --prefix there with \
-                 `hedgerow peer set {}`",
+                "{} that one at the secondary, or choose a --prefix there with `hedgerow peer set \
+                 {}`",
+                match shape.kind {
+                    MemberKind::Bucket(_) => "delete",
+                    MemberKind::Disk | MemberKind::Share => "delete or rename",
+                },
                 peer.name
             ),
             false => format!(

@@ -8,7 +8,7 @@ use hedgerow_env::{Generation, VirtualDiskId};
 use hedgerow_mirror::{MemberDifference, new_identities};
 use hedgerow_protocol::{
     GROUP_DISKS_MAX, LEVEL_MIRROR_MEMBERS, MemberChange, MemberIdentity, MemberShape, MirrorMember,
-    MirrorRecord, MirrorStep, PointId, RefusalKind, digest,
+    MirrorRecord, MirrorStep, PeerRecord, PointId, RefusalKind, digest,
 };
 
 use super::link::Link;
@@ -76,6 +76,11 @@ impl AdminService {
         if !mirror.is_serving() {
             return Err(not_primary(mirror));
         }
+        if !mirror.is_accepted && mirror.observed.link_fault.is_none() {
+            let (name, peer) = (&mirror.name, &mirror.peer);
+            let text = format!("peer {peer} has not created mirror {name} yet");
+            return Err(AdminError::TryAgain(text));
+        }
         self.check_level(LEVEL_MIRROR_MEMBERS).await
     }
 }
@@ -130,7 +135,8 @@ async fn create_standbys(
     shapes: &[MemberShape],
     positions: Vec<usize>,
 ) -> Result<Vec<(VirtualDiskId, MemberIdentity)>, AdminError> {
-    let (admin, peer) = (&link.admin, link.peer());
+    // The link's copy may be older than a `peer set` that has just chosen their class or tenant.
+    let (admin, peer) = (&link.admin, link.admin.paired_peer(&mirror.peer).await?);
     if shapes.len() > GROUP_DISKS_MAX {
         return Err(malformed_reply());
     }
@@ -149,7 +155,7 @@ async fn create_standbys(
     let mut created = BTreeMap::new();
     for (_, _, position, nonce) in order {
         let shape = &shapes[position];
-        let disk = create_unused(link, mirror, shape, nonce).await?;
+        let disk = create_unused(link, (mirror, &peer), shape, nonce).await?;
         created.insert(position, (disk, shape.identity(position)));
     }
     Ok(created.into_values().collect())
@@ -159,13 +165,13 @@ async fn create_standbys(
 /// or deleted. Such nonces are passed over.
 async fn create_unused(
     link: &Link,
-    mirror: &MirrorRecord,
+    (mirror, peer): (&MirrorRecord, &PeerRecord),
     shape: &MemberShape,
     first_nonce: u64,
 ) -> Result<VirtualDiskId, AdminError> {
-    let (admin, peer) = (&link.admin, link.peer());
+    let admin = &link.admin;
     for attempt in 0..EARLIER_STANDBYS_MAX {
-        let disk = (admin.create_standby(&peer, shape, first_nonce ^ attempt)).await?;
+        let disk = (admin.create_standby(peer, shape, first_nonce ^ attempt)).await?;
         let entry = match admin.entry(disk).await {
             Err(AdminError::Refused(..)) => continue,
             entry => entry?,

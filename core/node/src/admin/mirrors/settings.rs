@@ -11,7 +11,7 @@ use hedgerow_env::event;
 use hedgerow_protocol::{
     DiskEdit, DiskSetting, LEVEL_CORRUPTION, MemberSettings, MemberShape, MirrorMember,
     MirrorRecord, MirrorRound, MirrorStep, RecordTable, RefusalKind, SettingOperation,
-    TAG_MEMBER_SETTINGS,
+    TAG_MEMBER_SETTINGS, TAG_UNMIRRORED_GRANTS,
 };
 
 use crate::admin::{AdminError, AdminService};
@@ -53,6 +53,11 @@ impl AdminService {
             applied: stored.unwrap_or_default().applied,
             ..MemberSettings::default()
         };
+        let entry = self.entry(member.disk).await?;
+        let grants = self.unmirrored_grants(&entry).await?.join("\n");
+        if !grants.is_empty() {
+            (sent.extensions).set(TAG_UNMIRRORED_GRANTS, grants.into_bytes());
+        }
         if !shape.set_settings(&sent) {
             sent.values = own.kept_by(SettingOperation::Mirror).member_values();
             shape.set_settings(&sent);
@@ -198,6 +203,22 @@ impl AdminService {
         join_all(asking).await.into_iter().flatten().collect()
     }
 
+    /// The kinds of a bucket's settings that the former primary has, and its standby has none of.
+    async fn lacking_grants(&self, member: &MirrorMember, sent: &MemberSettings) -> Vec<String> {
+        let Some(theirs) = sent.extensions.get(TAG_UNMIRRORED_GRANTS) else {
+            return Vec::new();
+        };
+        let reading = async {
+            self.unmirrored_grants(&self.entry(member.disk).await?)
+                .await
+        };
+        // During a promotion's revert the rows may be unreadable. All are named then.
+        let own = reading.boxed().await.unwrap_or_default();
+        let theirs = String::from_utf8_lossy(theirs);
+        let lacking = theirs.lines().filter(|kind| !own.contains(kind));
+        lacking.map(str::to_owned).collect()
+    }
+
     async fn promotion_warning(
         &self,
         mirror: &MirrorRecord,
@@ -207,7 +228,9 @@ impl AdminService {
         let stored = self.stored_settings(mirror, member).await;
         match (stored, self.member_settings(member).await) {
             (Ok(Some(stored)), Ok(own)) => {
-                let list = DiskSettings::from(&stored).lacking_in(&own).join(", ");
+                let mut lacking = DiskSettings::from(&stored).lacking_in(&own);
+                lacking.extend(self.lacking_grants(member, &stored).await);
+                let list = lacking.join(", ");
                 (!list.is_empty()).then(|| {
                     format!("{name} does not have these settings that it has at {peer}: {list}")
                 })
