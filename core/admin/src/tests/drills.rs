@@ -37,7 +37,7 @@ impl World {
         let point = MirrorPoint {
             id: PointId(self.point),
             name: format!("p{}", self.point),
-            watermark: WriterId(self.point),
+            watermark: WriterId(self.point + 1),
             as_of: WallTime(0),
         };
         MirrorReport {
@@ -58,7 +58,8 @@ impl World {
             SnapshotRequest::Hold {
                 snapshot, is_held, ..
             } => {
-                if !self.holds.remove(&snapshot.label) && snapshot.id.watermark.0 != self.point {
+                if !self.holds.remove(&snapshot.label) && snapshot.id.watermark.0 != self.point + 1
+                {
                     return refused(RefusalKind::NOT_FOUND);
                 }
                 self.holds.extend(is_held.then_some(snapshot.label));
