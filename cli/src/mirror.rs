@@ -243,10 +243,10 @@ fn print(session: &Session, document: &Value, text: &str) {
     }
 }
 
-fn ask(yes: bool, consequence: &str, question: &str) -> anyhow::Result<()> {
+fn ask(yes: bool, warnings: &[String], consequence: &str, question: &str) -> anyhow::Result<()> {
     match yes || !confirm::is_interactive() {
         true => Ok(()),
-        false => confirm::ask(consequence, question),
+        false => confirm::ask_warned(warnings, consequence, question),
     }
 }
 
@@ -331,8 +331,8 @@ async fn force(session: &Session, name: &str, yes: bool) -> anyhow::Result<()> {
     let consequence = format!("{} {risk}", text::starting_point(&seen));
     let doomed = text::uncopied_warning(&seen);
     let warnings = Vec::from_iter(seen.warning.iter().cloned().chain(doomed));
-    let consequence = consequence + &render::warnings(&warnings);
-    ask(yes, &consequence, &format!("Promote {name} by force?"))?;
+    let question = format!("Promote {name} by force?");
+    ask(yes, &warnings, &consequence, &question)?;
     // A round may have finished while the question was open. The change still names `seen`.
     let asked = session.env.now();
     let mut start = find(session, name).await?;
@@ -371,9 +371,9 @@ async fn resync(session: &Session, options: ResyncMirror) -> anyhow::Result<Mirr
     let (disks, peer) = (seen.disks.join(", "), &seen.peer);
     let consequence = format!(
         "The data of {peer} replaces that of {disks}. What only this cluster has is kept as \
-         snapshots."
+         snapshots, and a disk that the mirror lacks at {peer} leaves it."
     );
-    ask(yes, &consequence, &format!("Resync {name}?"))?;
+    ask(yes, &[], &consequence, &format!("Resync {name}?"))?;
     let mirror = change(session, &seen, MirrorAction::Resync { full }).await?;
     match wait {
         true => follow(session, mirror, MirrorGoal::Resynced).await,
@@ -425,15 +425,14 @@ async fn delete(session: &Session, name: &str, with_disks: bool, yes: bool) -> a
             format!("This ends the mirroring of {disks}. A new mirror starts with a full copy.")
         }
     };
-    // These disks may have the only key of objects that the peer cannot read.
-    let consequence = consequence + &render::warnings(seen.warning.as_slice());
     let mut warnings = Vec::new();
     if with_disks {
         let looking = session.client.mirror_deletion_warnings(&seen);
         warnings = session.wait("looking for holds and locks", looking).await;
     }
-    let consequence = consequence + &render::warnings(&warnings);
-    ask(yes, &consequence, &format!("Delete mirror {name}?"))?;
+    // These disks may have the only key of objects that the peer cannot read.
+    let shown = Vec::from_iter(seen.warning.iter().chain(&warnings).cloned());
+    ask(yes, &shown, &consequence, &format!("Delete mirror {name}?"))?;
     change(session, &seen, MirrorAction::Delete { with_disks }).await?;
     let text = format!("deleted mirror {name} in this cluster; nothing was deleted at {peer}");
     let document = json!({ "deleted": name, "warnings": warnings });

@@ -70,7 +70,7 @@ export function AddMirrorDisk({ mirror: { name, peer } }) {
   };
   return html`<${FormDialog} title="Add a disk to ${name}" action="Add disk" onSubmit=${add}>
     <${NameChoice} label="Disk, share or bucket" required list=${disks} none="Choose one"
-      hint="${peer} copies it in full. The lag of the others grows until then." ...${bind("disk")} />
+      hint="${peer} copies it in full. The lag grows until then." ...${bind("disk")} />
   <//>`;
 }
 

@@ -102,10 +102,9 @@ function transfer({ copied_bytes: copied, received_bytes: received, duration_ms:
 /** @param {Api.Mirror} mirror */
 function details(mirror) {
   const { advice, error, diverged, peer_role: seen, peer_silent_since: silent } = mirror;
-  const disks = (query = "", suffix = "") =>
-    mirror.disks.map((one) => html`<div>
-      <a href=${link("disks", one) + query}>${one}${suffix}</a>
-    </div>`);
+  const disks = mirror.disks.map((one) => html`<div>
+    <a href=${link("disks", one)}>${one}</a>
+  </div>`);
   return html`
     ${error && html`<${Notice} tone="bad">${printable(error)}<//>`}
     ${mirror.warning && html`<${Notice} tone="warn">Warning ${printable(mirror.warning)}.<//>`}
@@ -116,12 +115,12 @@ function details(mirror) {
       !!silent && ["Peer fell silent", html`<${Ago} time=${silent} />`],
       ["Lag", twoLines(lag(mirror), mirror.point)],
       ["Every", period(mirror.every_seconds)],
-      ["Disks", disks()],
+      ["Disks", disks],
       mirror.uncopied_disks.length > 0 && ["Not copied yet", mirror.uncopied_disks.join(", ")],
       !!mirror.round && ["Round under way", transfer(mirror.round)],
       !!mirror.last_round && ["Last round", transfer(mirror.last_round)],
       mirror.held_bytes != null && ["Space held", bytes(mirror.held_bytes)],
-      !!diverged && ["Diverged data", disks("?tab=snapshots", `@${diverged}`)],
+      !!diverged && ["Diverged data", twoLines(diverged, "Snapshots of the disks at that time")],
     ]} /><//>
   `;
 }

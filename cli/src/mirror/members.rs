@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{ask, find, follow, print, take_warnings, text};
 use crate::client::Session;
 use crate::failure;
-use crate::render::printable;
+use crate::render::{self, printable};
 
 /// `hedgerow mirror add`
 #[derive(Args, Debug)]
@@ -61,9 +61,13 @@ pub(super) async fn remove(session: &Session, options: RemoveMembers) -> anyhow:
         format!("This ends the mirroring of {disks}. Adding a disk again copies all of it.");
     ask(
         options.yes,
+        &[],
         &consequence,
         &format!("Remove from mirror {name}?"),
     )?;
+    let is_absent = |disk: &&String| !seen.disks.contains(disk);
+    let absent = options.disks.iter().filter(is_absent);
+    let warnings = Vec::from_iter(absent.map(|disk| format!("{disk} was not in mirror {name}")));
     let removing = session.client.remove_from_mirror(&seen, options.disks);
     let mut mirror = session.wait("removing the disks", removing).await?;
     if options.wait {
@@ -71,10 +75,10 @@ pub(super) async fn remove(session: &Session, options: RemoveMembers) -> anyhow:
         mirror = followed.map_err(|error| failure::with_note(error, "the disks were removed"))?;
     }
     let note = printable(&format!(
-        "Removed {disks}. Each finished copy stays at {peer} as an ordinary disk until you delete it \
-         there."
-    ));
+        "The finished copy of a removed disk stays at {peer} until you delete it there."
+    )) + &render::warnings(&warnings);
     let text = format!("{}\n\n{note}", text::details(&mirror));
-    print(session, &json!({ "mirror": mirror }), &text);
+    let document = json!({ "mirror": mirror, "warnings": warnings });
+    print(session, &document, &text);
     Ok(())
 }

@@ -70,10 +70,8 @@ fn details_with(
 ) -> String {
     let seen = mirror.peer_role.zip(mirror.peer_epoch);
     let seen = seen.map(|(role, epoch)| format!(", last seen as {role} (epoch {epoch})"));
-    let diverged = mirror.diverged.as_ref().map(|snapshot| {
-        let names = mirror.disks.iter().map(|disk| format!("{disk}@{snapshot}"));
-        Vec::from_iter(names).join(", ")
-    });
+    let diverged = (mirror.diverged.as_ref())
+        .map(|snapshot| format!("DISK@{snapshot} of each disk that the mirror had then"));
     let always = [
         ("mirror", mirror.name.clone()),
         ("role", format!("{} (epoch {})", mirror.role, mirror.epoch)),

@@ -96,7 +96,8 @@ async fn await_error(at: &Machine, part: &str) {
 async fn only_an_added_disk_is_copied_and_a_removed_one_stays_in_both_clusters() {
     let (_world, ams, fra) = paired().await;
     assert_eq!(code(join(&fra, "db").await), ErrorCode::Invalid);
-    assert_eq!(code(leave(&ams, "new").await), ErrorCode::NotFound);
+    assert_eq!(code(leave(&ams, "typo").await), ErrorCode::NotFound);
+    assert_eq!(leave(&ams, "new").await.unwrap().disks, ["db", "log"]);
     let added = join(&ams, "new").await.unwrap();
     assert_eq!(
         (added.state, &added.uncopied_disks[..]),

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use hedgerow_env::{Generation, VirtualDiskId};
 use hedgerow_mirror::{MemberDifference, new_identities};
 use hedgerow_protocol::{
-    GROUP_DISKS_MAX, LEVEL_MIRROR_MEMBERS, MemberChange, MemberIdentity, MemberShape, MirrorMember,
-    MirrorRecord, MirrorStep, PeerRecord, PointId, RefusalKind, digest,
+    GROUP_DISKS_MAX, LEVEL_MIRROR_MEMBERS, MemberChange, MemberIdentity, MemberShape, MirrorRecord,
+    MirrorStep, PeerRecord, PointId, digest,
 };
 
 use super::link::Link;
@@ -44,23 +44,24 @@ impl AdminService {
         Ok(disks)
     }
 
+    /// Disks that are no members are passed over, so that the command can be repeated.
     pub(super) async fn remove_members(
         &self,
         mirror: &MirrorRecord,
         change: &MemberChange,
     ) -> Result<(), AdminError> {
         self.check_member_change(mirror, change).await?;
-        let is_member = |name: &String| mirror.members.iter().any(|it| it.name == *name);
-        if let Some(disk) = change.disks.iter().find(|name| !is_member(name)) {
-            let name = &mirror.name;
-            let text = format!(
-                "{disk:?} is not in mirror {name}; `hedgerow mirror show {name}` lists its disks"
-            );
-            return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text));
+        let mut removed = Vec::new();
+        for name in &change.disks {
+            let disk = self.find_for(None, name).await?.disk;
+            if mirror.members.iter().any(|it| it.disk == disk) && !removed.contains(&disk) {
+                removed.push(disk);
+            }
         }
-        let is_named = |member: &&MirrorMember| change.disks.contains(&member.name);
-        let removed = mirror.members.iter().filter(is_named);
-        let step = MirrorStep::RemoveMembers(removed.map(|member| member.disk).collect());
+        if removed.is_empty() {
+            return Ok(());
+        }
+        let step = MirrorStep::RemoveMembers(removed);
         self.mirror_step(mirror, Some(change.nonce), step).await
     }
 
