@@ -13,8 +13,8 @@ use tokio::sync::Notify;
 
 use super::pdu::Codec;
 use super::queue::{Queue, Transport};
-use super::request::{ANY_CONTROLLER, NAMESPACE, Request};
-use super::{Command, HostConfig, HostError, Namespace, require};
+use super::request::{ANY_CONTROLLER, Request};
+use super::{Command, HostConfig, HostError, Namespace, ana, require};
 
 const DISCOVERY_NQN: &str = "nqn.2014-08.org.nvmexpress.discovery";
 /// The sizes of queues in Linux.
@@ -42,8 +42,8 @@ const NOTICES: u32 = (1 << 8) | (1 << 11);
 const CHANGED_NAMESPACES_LOG: u8 = 0x04;
 const ANA_LOG: u8 = 0x0c;
 const DISCOVERY_LOG: u8 = 0x70;
-/// A header, one group and one namespace.
-const ANA_LOG_BYTES: usize = 16 + 32 + 4;
+/// The host's own limit of a transfer, as a power of two of the smallest page, 4 KiB.
+const TRANSFER_SHIFT_MAX: u8 = 8;
 const DISCOVERY_ENTRY_BYTES: usize = 1024;
 /// The statuses that say that a path has another ANA state.
 const ANA_ERRORS: std::ops::RangeInclusive<u16> = 0x301..=0x303;
@@ -54,12 +54,25 @@ pub struct Controller {
     admin: Arc<Admin>,
     queues: Vec<Queue>,
     turn: AtomicUsize,
+}
+
+/// What Identify Controller has reported.
+struct Identity {
+    /// The data that the host may put into an I/O capsule.
     capsule_bytes: usize,
+    transfer_bytes_max: usize,
+    /// Those of [`NOTICES`] that the controller can send.
+    notices: u32,
+    /// `None` if the controller does not report ANA.
+    ana_log_bytes: Option<usize>,
 }
 
 /// The admin queue, and what it has told.
 struct Admin {
     queue: Queue,
+    identity: Identity,
+    namespace_id: u32,
+    is_strict: bool,
     namespace: Mutex<Namespace>,
     changed: Notify,
     path_is_stale: Notify,
@@ -73,20 +86,24 @@ impl Controller {
     /// No connection, or the target refused a step.
     pub async fn connect(env: &Env, address: &str, config: &HostConfig) -> Result<Self, HostError> {
         let (transport, queue, id) = enable(env, address, config).await?;
+        let identity = queue.call(Request::identify_controller()).await?.data;
         let admin = Arc::new(Admin {
             queue,
+            identity: check_identity(&identity, id, config)?,
+            namespace_id: config.namespace,
+            is_strict: config.is_strict,
             namespace: Mutex::default(),
             changed: Notify::new(),
             path_is_stale: Notify::new(),
             size_is_stale: Notify::new(),
         });
-        let identity = admin.queue.call(Request::identify_controller()).await?.data;
-        let capsule_bytes = check_identity(&identity, id, config)?;
         admin.read_path().await?;
         let queues = open_io_queues(&transport, &admin.queue, id, config).await?;
-        let notices = Request::set_feature(EVENT_CONFIGURATION, NOTICES);
-        admin.queue.call(notices).await?;
-        transport.spawn("nvme-host-events", Arc::clone(&admin).watch_events());
+        if admin.identity.notices != 0 {
+            let notices = Request::set_feature(EVENT_CONFIGURATION, admin.identity.notices);
+            admin.queue.call(notices).await?;
+            transport.spawn("nvme-host-events", Arc::clone(&admin).watch_events());
+        }
         transport.spawn("nvme-host-path", Arc::clone(&admin).watch_path());
         admin.read_size().await?;
         transport.spawn("nvme-host-size", Arc::clone(&admin).watch_size(env.clone()));
@@ -95,8 +112,13 @@ impl Controller {
             admin,
             queues,
             turn: AtomicUsize::new(0),
-            capsule_bytes: usize::from(config.in_capsule_data) * capsule_bytes,
         })
+    }
+
+    /// The most bytes that one Read or Write may move: the target's MDTS, and at most 1 MiB.
+    #[must_use]
+    pub fn transfer_bytes_max(&self) -> usize {
+        self.admin.identity.transfer_bytes_max
     }
 
     /// What the controller last reported.
@@ -129,12 +151,12 @@ impl Controller {
     /// The target's status, or why the controller has ended.
     pub async fn perform(&self, command: Command) -> Result<Bytes, HostError> {
         let queue = &self.queues[self.turn.fetch_add(1, Ordering::Relaxed) % self.queues.len()];
-        let request = Request::io(command, self.namespace().block_bytes);
-        let answer = queue.submit(request, self.capsule_bytes).await;
+        let (admin, block_bytes) = (&self.admin, self.namespace().block_bytes);
+        let request = Request::io(command, admin.namespace_id, block_bytes);
+        let answer = queue.submit(request, admin.identity.capsule_bytes).await;
         if matches!(&answer, Err(HostError::Status { code, .. }) if ANA_ERRORS.contains(code)) {
-            self.admin
-                .update(|namespace| namespace.is_optimized = false);
-            self.admin.path_is_stale.notify_one();
+            admin.set_path(None);
+            admin.path_is_stale.notify_one();
         }
         answer.map(|completion| completion.data)
     }
@@ -167,19 +189,33 @@ impl Admin {
         self.changed.notify_waiters();
     }
 
+    fn set_path(&self, state: Option<u8>) {
+        self.update(|namespace| {
+            namespace.is_optimized = state == Some(ana::OPTIMIZED);
+            namespace.is_accessible = matches!(state, Some(ana::OPTIMIZED | ana::NON_OPTIMIZED));
+        });
+    }
+
     async fn read_path(&self) -> Result<(), HostError> {
-        const OPTIMIZED: u8 = 1;
-        let request = Request::get_log(ANA_LOG, 0, ANA_LOG_BYTES);
+        let Some(bytes) = self.identity.ana_log_bytes else {
+            self.set_path(Some(ana::OPTIMIZED));
+            return Ok(());
+        };
+        let request = Request::get_log(ANA_LOG, 0, bytes);
         let log = self.queue.call(request).await?.data;
-        require(log[8..10] == [1, 0], "the ANA log has not one group")?;
-        let is_listed = dword(&log, 20) == 1 && dword(&log, 48) == NAMESPACE;
-        self.update(|namespace| namespace.is_optimized = is_listed && log[32] & 0xf == OPTIMIZED);
+        let is_expected = log[8..10] == [1, 0] || !self.is_strict;
+        require(is_expected, "the ANA log has not one group")?;
+        self.set_path(ana::state(&log, self.namespace_id));
         Ok(())
     }
 
     async fn read_size(&self) -> Result<(), HostError> {
-        let identity = self.queue.call(Request::identify_namespace()).await?.data;
-        let format = 128 + 4 * usize::from(identity[26] & 0xf);
+        let request = Request::identify_namespace(self.namespace_id);
+        let identity = self.queue.call(request).await?.data;
+        // FLBAS has the low four bits of the format's index, and the high two in bits 5 and 6.
+        let format = 128 + 4 * usize::from((identity[26] & 0xf) | ((identity[26] >> 1) & 0x30));
+        let is_plain = identity[format..format + 2] == [0, 0];
+        require(is_plain, "this host cannot use a format with metadata")?;
         let block_bytes = 1_u32.checked_shl(identity[format + 2].into());
         let block_bytes = block_bytes.ok_or(HostError::Protocol("LBADS is too large".into()))?;
         let block_count = (&identity[..]).get_u64_le();
@@ -194,6 +230,7 @@ impl Admin {
             match result.to_le_bytes() {
                 [NOTICE, 0, CHANGED_NAMESPACES_LOG, ..] => self.size_is_stale.notify_one(),
                 [NOTICE, 3, ANA_LOG, ..] => self.path_is_stale.notify_one(),
+                _ if !self.is_strict => {}
                 _ => return Err(HostError::Protocol(format!("unknown event {result:#x}"))),
             }
         }
@@ -259,6 +296,7 @@ async fn enable(
         codec: Codec {
             has_digests: config.digests,
         },
+        is_strict: config.is_strict,
         closed: Latch::new(),
     };
     let admin = transport.open(0, ADMIN_ENTRIES).await?;
@@ -302,21 +340,41 @@ async fn configure(
     Ok(())
 }
 
-/// Checks what Linux demands of a multipath controller. Returns the data that an I/O capsule takes.
-fn check_identity(identity: &[u8], id: u16, config: &HostConfig) -> Result<usize, HostError> {
+/// Checks what Linux demands of a controller, or of a multipath one if the host is strict.
+fn check_identity(identity: &[u8], id: u16, config: &HostConfig) -> Result<Identity, HostError> {
     let is_own = identity[78..80] == id.to_le_bytes();
     require(is_own, "CNTLID differs from that of Connect")?;
     let is_named = name_at(identity, 768) == config.subsystem_nqn;
     require(is_named, "SUBNQN differs from that of Connect")?;
-    require(identity[76] & 0b1010 == 0b1010, "CMIC lacks multipath")?;
-    let has_notices = dword(identity, 92) & NOTICES == NOTICES;
-    require(has_notices, "OAES lacks a notice")?;
+    let notices = dword(identity, 92) & NOTICES;
+    if config.is_strict {
+        require(identity[76] & 0b1010 == 0b1010, "CMIC lacks multipath")?;
+        require(notices == NOTICES, "OAES lacks a notice")?;
+    }
     require(identity[320..322] != [0, 0], "KAS is zero")?;
     require(identity[514..516] != [0, 0], "MAXCMD is zero")?;
     require(dword(identity, 536) & 3 != 0, "SGLs are not supported")?;
     let capsule_units = dword(identity, 1792) as usize;
     require(capsule_units >= 4, "IOCCSZ is less than a command")?;
-    Ok((capsule_units - 4) * 16)
+    // The host puts data directly behind the command, so ICDOFF must be 0.
+    let fills_capsules = config.in_capsule_data && identity[1800..1802] == [0, 0];
+    // An MDTS of 0 means no limit.
+    let transfer_bytes_max = match identity[77] {
+        0 => 4096_usize << TRANSFER_SHIFT_MAX,
+        shift => 4096_usize << shift.min(TRANSFER_SHIFT_MAX),
+    };
+    // MNAN, or else NN.
+    let namespaces = match dword(identity, 540) {
+        0 => dword(identity, 516),
+        allowed => allowed,
+    };
+    let ana_log_bytes = ana::log_bytes(dword(identity, 348), namespaces).min(transfer_bytes_max);
+    Ok(Identity {
+        capsule_bytes: usize::from(fills_capsules) * (capsule_units - 4) * 16,
+        transfer_bytes_max,
+        notices,
+        ana_log_bytes: (identity[76] & 0b1000 != 0).then_some(ana_log_bytes),
+    })
 }
 
 async fn open_io_queues(

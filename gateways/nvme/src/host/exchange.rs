@@ -40,6 +40,7 @@ struct Pending<T> {
 pub(super) struct Exchange<T> {
     codec: Codec,
     queue: u16,
+    is_strict: bool,
     /// The target's MAXH2CDATA.
     data_bytes_max: usize,
     last_id: u16,
@@ -47,10 +48,11 @@ pub(super) struct Exchange<T> {
 }
 
 impl<T> Exchange<T> {
-    pub(super) fn new(codec: Codec, queue: u16, data_bytes_max: usize) -> Self {
+    pub(super) fn new(codec: Codec, queue: u16, is_strict: bool, data_bytes_max: usize) -> Self {
         Self {
             codec,
             queue,
+            is_strict,
             data_bytes_max,
             last_id: 0,
             pending: BTreeMap::new(),
@@ -94,7 +96,7 @@ impl<T> Exchange<T> {
                 status,
             } => {
                 require(
-                    status != 0 || queue == self.queue,
+                    status != 0 || queue == self.queue || !self.is_strict,
                     "a response names another queue",
                 )?;
                 let pending = self.pending.remove(&id).ok_or_else(|| unknown(id))?;
@@ -105,14 +107,25 @@ impl<T> Exchange<T> {
                 offset,
                 data,
                 is_last,
+                is_success,
             } => {
+                // The flag is allowed only if Connect has turned submission queue flow control off,
+                // but Linux takes it always.
+                require(
+                    !(is_success && self.is_strict),
+                    "C2HData stands in for a response",
+                )?;
                 let pending = self.pending.get_mut(&id).ok_or_else(|| unknown(id))?;
                 let (end, expected) = (offset + data.len(), pending.request.data_in_bytes);
                 let is_next = offset == pending.received.len() && end <= expected;
                 require(is_next, "C2HData is out of order, or too long")?;
                 require(is_last == (end == expected), "C2HData has a wrong LAST_PDU")?;
                 pending.received.extend_from_slice(&data);
-                Ok(Step::Nothing)
+                if !is_success {
+                    return Ok(Step::Nothing);
+                }
+                let pending = self.pending.remove(&id).ok_or_else(|| unknown(id))?;
+                pending.complete(0, 0)
             }
             Pdu::ReadyToTransfer {
                 id,
@@ -149,5 +162,28 @@ impl<T> Pending<T> {
         require(is_whole, "a command succeeded without all of its data")?;
         let data = self.received.freeze();
         Ok(Step::Complete(self.waiter, Ok(Completion { result, data })))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_completes_a_command_only_at_a_lenient_host_and_when_it_is_whole() {
+        for (is_strict, bytes, completes) in [(false, 8, true), (false, 4, false), (true, 8, false)]
+        {
+            let mut exchange = Exchange::new(Codec { has_digests: false }, 0, is_strict, 4096);
+            exchange.submit(Request::get_log(2, 0, 8), 0, ());
+            let step = exchange.receive(Pdu::Data {
+                id: 1,
+                offset: 0,
+                data: vec![7; bytes].into(),
+                is_last: bytes == 8,
+                is_success: true,
+            });
+            assert_eq!(step.is_ok(), completes);
+            assert_eq!(matches!(step, Ok(Step::Complete((), Ok(_)))), completes);
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! An NVMe/TCP host for the simulator and the benchmark: one [`Controller`] at a time, over [`Env`].
+//! An NVMe/TCP host for tests and the benchmark: one [`Controller`] at a time, over [`Env`].
 //!
 //! Invariant: it shares no encoding with the target, so a misreading of the protocol on one side
 //! shows as an error.
@@ -6,6 +6,7 @@
 //!
 //! [`Env`]: hedgerow_env::Env
 
+mod ana;
 mod controller;
 mod exchange;
 mod pdu;
@@ -35,10 +36,16 @@ pub struct HostConfig {
     pub in_capsule_data: bool,
     /// The keep-alive time-out of both sides. Zero turns keep-alives off.
     pub keep_alive: Duration,
+    /// The NSID of the namespace that commands go to.
+    pub namespace: u32,
+    /// Whether to demand what Hedgerow's target does beyond what Linux needs: multipath with one
+    /// ANA group, both notices and no other event, and a response with its SQID for each command.
+    pub is_strict: bool,
 }
 
 impl HostConfig {
-    /// One I/O queue, in-capsule data, no digests, and Linux's keep-alive time-out.
+    /// A strict host of namespace 1, with one I/O queue, in-capsule data, no digests, and Linux's
+    /// keep-alive time-out.
     #[must_use]
     pub fn new(host_nqn: &str, subsystem_nqn: &str) -> Self {
         Self {
@@ -48,11 +55,13 @@ impl HostConfig {
             io_queues: 1,
             in_capsule_data: true,
             keep_alive: Duration::from_secs(5),
+            namespace: 1,
+            is_strict: true,
         }
     }
 }
 
-/// What a controller last reported of namespace 1.
+/// What a controller last reported of its namespace.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Namespace {
@@ -62,9 +71,11 @@ pub struct Namespace {
     pub block_bytes: u32,
     /// Whether the ANA log calls this path optimized.
     pub is_optimized: bool,
+    /// Whether this path takes I/O: it is optimized or non-optimized, or the target has no ANA.
+    pub is_accessible: bool,
 }
 
-/// A command to namespace 1. A count is 1 to 65,536 logical blocks.
+/// A command to the namespace. A count is 1 to 65,536 logical blocks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Command {

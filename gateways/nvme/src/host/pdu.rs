@@ -47,6 +47,8 @@ pub(super) enum Pdu {
         offset: usize,
         data: Bytes,
         is_last: bool,
+        /// The command has succeeded, and no response follows.
+        is_success: bool,
     },
     ReadyToTransfer {
         id: u16,
@@ -209,13 +211,12 @@ fn decode_fields(kind: u8, flags: u8, mut fields: &[u8], data: Bytes) -> Result<
         });
     }
     require(length == data.len(), "DATAL differs from the PDU's data")?;
-    // The flag is allowed only if Connect has turned submission queue flow control off.
-    require(flags & SUCCESS == 0, "C2HData stands in for a response")?;
     Ok(Pdu::Data {
         id,
         offset,
         data,
         is_last: flags & LAST != 0,
+        is_success: flags & SUCCESS != 0,
     })
 }
 
@@ -246,6 +247,7 @@ mod tests {
             offset: 4,
             data,
             is_last: true,
+            is_success: false,
         };
         assert_eq!(decode(&pdu), Ok(Some(expected)));
         for at in 0..pdu.len() {

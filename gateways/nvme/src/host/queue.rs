@@ -38,6 +38,7 @@ pub(super) struct Transport {
     pub(super) env: Env,
     pub(super) address: String,
     pub(super) codec: Codec,
+    pub(super) is_strict: bool,
     /// Why the controller has ended.
     pub(super) closed: Latch<HostError>,
 }
@@ -65,7 +66,7 @@ impl Transport {
             "other digests were granted",
         )?;
         let (outbound, pdus) = mpsc::unbounded_channel();
-        let exchange = Exchange::new(self.codec, number, data_bytes_max);
+        let exchange = Exchange::new(self.codec, number, self.is_strict, data_bytes_max);
         let queue = Queue {
             exchange: Arc::new(Mutex::new(exchange)),
             outbound,

@@ -5,8 +5,6 @@ use bytes::{BufMut as _, Bytes};
 use super::pdu::narrow;
 use super::{Command, HostConfig};
 
-/// The only namespace of a subsystem.
-pub(super) const NAMESPACE: u32 = 1;
 /// In Connect, it asks the target to choose the controller.
 pub(super) const ANY_CONTROLLER: u16 = 0xffff;
 const IDENTIFY_BYTES: usize = 4096;
@@ -76,8 +74,8 @@ impl Request {
         Self::new(0x06, 0, [1, 0, 0]).receiving(IDENTIFY_BYTES)
     }
 
-    pub(super) fn identify_namespace() -> Self {
-        Self::new(0x06, NAMESPACE, [0; 3]).receiving(IDENTIFY_BYTES)
+    pub(super) fn identify_namespace(namespace: u32) -> Self {
+        Self::new(0x06, namespace, [0; 3]).receiving(IDENTIFY_BYTES)
     }
 
     pub(super) fn set_feature(feature: u32, value: u32) -> Self {
@@ -103,15 +101,15 @@ impl Request {
         Self::new(0x18, 0, [0; 3])
     }
 
-    pub(super) fn io(command: Command, block_bytes: u32) -> Self {
+    pub(super) fn io(command: Command, namespace: u32, block_bytes: u32) -> Self {
         let blocks = |opcode, first_block: u64, block_count: u32| {
             assert!((1..=1 << 16).contains(&block_count), "{block_count} blocks");
             let half = |value: u64| u32::try_from(value & 0xffff_ffff).expect("masked");
             let dwords = [half(first_block), half(first_block >> 32), block_count - 1];
-            Self::new(opcode, NAMESPACE, dwords)
+            Self::new(opcode, namespace, dwords)
         };
         match command {
-            Command::Flush => Self::new(0x00, NAMESPACE, [0; 3]),
+            Command::Flush => Self::new(0x00, namespace, [0; 3]),
             Command::Write { first_block, data } => {
                 blocks(0x01, first_block, narrow(data.len()) / block_bytes).sending(data)
             }
@@ -131,7 +129,7 @@ impl Request {
                 let mut range = vec![0; 4];
                 range.put_u32_le(block_count);
                 range.put_u64_le(first_block);
-                Self::new(0x09, NAMESPACE, [0, 1 << 2, 0]).sending(range.into())
+                Self::new(0x09, namespace, [0, 1 << 2, 0]).sending(range.into())
             }
         }
     }
