@@ -1,7 +1,7 @@
-//! Clients of the workload `block` for a device that is given by its URL: any iSCSI or NBD server.
+//! Clients of the workload `block` for any iSCSI, NVMe/TCP or NBD device, given by its URL.
 //!
-//! Invariant: of another vendor's device they ask only what SBC and the NBD protocol promise. They
-//! zero by writing zeros, flush after each write, and never overlap a write with another request.
+//! Invariant: of another vendor's device they ask only what its protocol promises. They zero by
+//! writing zeros, flush after each write, and never overlap a write with another request.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -16,7 +16,9 @@ use hedgerow_jepsen::run::{Client, Completion, Operation};
 use hedgerow_nbd::client::{self as nbd, Answer};
 
 use crate::DeviceUrl;
+use crate::device_url::Protocol;
 use crate::iscsi::{PATIENCE, Portals, command, ending};
+use crate::nvme::{HOST_NQN_STEM, NvmeHosts, NvmeSession};
 
 /// The name under which all clients log in to another vendor's target, for its access list.
 pub const INITIATOR_NAME: &str = "iqn.2026-11.io.hedgerow.jepsen:client";
@@ -29,6 +31,8 @@ const NBD_BLOCK_BYTES: u32 = 4096;
 /// The sense key ILLEGAL REQUEST, and NBD's EINVAL and ENOTSUP.
 const ILLEGAL_REQUEST: u8 = 0x5;
 const UNSUPPORTED: [u32; 2] = [22, 95];
+/// The most clients that `jepsen run` takes.
+const CLIENTS_MAX: u32 = 256;
 /// Of one request that zeroes.
 const ZEROS_BYTES_MAX: u32 = 256 << 10;
 
@@ -46,6 +50,7 @@ pub struct DeviceAccess {
 pub struct Device {
     env: Env,
     access: DeviceAccess,
+    hosts: NvmeHosts,
     portals: Arc<Portals>,
     /// The size of its logical blocks.
     pub sector_bytes: u32,
@@ -58,10 +63,16 @@ pub struct Device {
 
 enum Session {
     Iscsi(InitiatorSession),
+    Nvme(Box<NvmeSession>),
     Nbd(Box<nbd::Client>),
 }
 
 impl Session {
+    /// Whether a request may be sent, as far as the client knows.
+    fn is_usable(&self) -> bool {
+        !matches!(self, Self::Nvme(session) if !session.is_usable())
+    }
+
     /// Returns whether the device has the command.
     async fn flush(&mut self) -> Result<bool, String> {
         match self {
@@ -69,6 +80,7 @@ impl Session {
                 Err(CommandError::Sense { key, .. }) if key == ILLEGAL_REQUEST => Ok(false),
                 flushed => flushed.map(|_| true).map_err(|error| error.to_string()),
             },
+            Self::Nvme(session) => session.flush().await.map(|()| true),
             Self::Nbd(client) => match client.perform(nbd::Command::Flush).await {
                 Ok(Answer::Failed(errno)) if UNSUPPORTED.contains(&errno.0) => Ok(false),
                 flushed => nbd_result(flushed).map(|_| true),
@@ -94,11 +106,24 @@ impl Device {
     /// # Errors
     /// Why the last path does not work.
     pub async fn open(env: &Env, access: DeviceAccess) -> Result<Self, String> {
+        Self::open_as(env, access, NvmeHosts::new(HOST_NQN_STEM, CLIENTS_MAX)).await
+    }
+
+    /// As [`Device::open`], with the names that clients have over NVMe/TCP.
+    ///
+    /// # Errors
+    /// Why the last path does not work.
+    pub async fn open_as(
+        env: &Env,
+        access: DeviceAccess,
+        hosts: NvmeHosts,
+    ) -> Result<Self, String> {
         let addresses = access.paths.iter().map(|path| path.address.clone());
         let mut device = Self {
             env: env.clone(),
             portals: Portals::new(addresses.collect()),
             access,
+            hosts,
             sector_bytes: 0,
             size_bytes: 0,
             flushes: false,
@@ -127,13 +152,24 @@ impl Device {
     /// A session, and the sizes of a logical block and of the device.
     async fn connect(&self, at: usize, process: u64) -> Result<(Session, (u32, u64)), String> {
         let path = &self.access.paths[at];
-        let Some(unit) = path.unit else {
-            let client = nbd::Client::connect(&self.env, &path.address, &path.name, false).await;
-            let client = client.map_err(|error| error.to_string())?;
-            let sizes = (NBD_BLOCK_BYTES, client.size_bytes());
-            return Ok((Session::Nbd(Box::new(client)), sizes));
+        let (env, is_hedgerow) = (&self.env, self.access.is_hedgerow);
+        let unit = match path.protocol {
+            Protocol::Iscsi { unit } => unit,
+            Protocol::Nvme { namespace } => {
+                let path = (path, namespace);
+                let session = NvmeSession::connect(env, path, &self.hosts, is_hedgerow, process);
+                let session = Box::pin(session).await?;
+                let sizes = (session.sector_bytes, session.size_bytes);
+                return Ok((Session::Nvme(Box::new(session)), sizes));
+            }
+            Protocol::Nbd => {
+                let client = nbd::Client::connect(env, &path.address, &path.name, false).await;
+                let client = client.map_err(|error| error.to_string())?;
+                let sizes = (NBD_BLOCK_BYTES, client.size_bytes());
+                return Ok((Session::Nbd(Box::new(client)), sizes));
+            }
         };
-        let name = match self.access.is_hedgerow {
+        let name = match is_hedgerow {
             true => format!("{INITIATOR_NAME}-{process}"),
             false => INITIATOR_NAME.to_owned(),
         };
@@ -256,7 +292,8 @@ impl DeviceClient {
         let device = Arc::clone(&self.device);
         let at = self.own_path.unwrap_or_else(|| device.portals.chosen());
         self.waiting_at = Some(at);
-        let mut session = match self.session.take().filter(|(path, _)| *path == at) {
+        let kept = self.session.take();
+        let mut session = match kept.filter(|(path, open)| *path == at && open.is_usable()) {
             Some((_, session)) => session,
             None => match device.connect(at, self.process).await {
                 Ok((session, _)) => session,
@@ -312,24 +349,37 @@ impl DeviceClient {
             Request::Read(_) => Completion::Ok(answer(span, &bytes, size)),
             Request::Write(..) | Request::Zero(_) => Completion::Ok(Value::Nil),
         };
+        // Neither NVMe nor NBD promises that a write which failed has changed nothing.
+        let failed = |why| match request {
+            Request::Read(_) => Completion::Fail(why),
+            Request::Write(..) | Request::Zero(_) => Completion::Unknown(why),
+        };
+        let is_hedgerow = self.device.access.is_hedgerow;
         let session = match session {
             Session::Iscsi(session) => session,
+            Session::Nvme(session) => {
+                let moved = session.transfer(request, (offset, length), data).await;
+                return moved.map_or_else(failed, done);
+            }
             Session::Nbd(client) => {
-                let reads = data.is_none();
-                let write = |data| nbd::Command::Write(offset, data);
-                let asked = data.map_or(nbd::Command::Read(offset, length), write);
-                return match nbd_result(client.perform(asked).await) {
-                    Ok(bytes) => done(bytes),
-                    Err(why) if reads => Completion::Fail(why),
-                    Err(why) => Completion::Unknown(why),
+                let zeroes = is_hedgerow && matches!(request, Request::Zero(_));
+                let asked = match data {
+                    // Both ways of zeroing, in turn.
+                    _ if zeroes && span.first.is_multiple_of(2) => {
+                        nbd::Command::WriteZeroes(offset, length)
+                    }
+                    _ if zeroes => nbd::Command::Trim(offset, length),
+                    Some(data) => nbd::Command::Write(offset, data),
+                    None => nbd::Command::Read(offset, length),
                 };
+                return nbd_result(client.perform(asked).await).map_or_else(failed, done);
             }
         };
         let block_size_bytes = self.device.sector_bytes;
         let first_block = offset / u64::from(block_size_bytes);
         let block_count = length / block_size_bytes;
         let asked = match data {
-            _ if self.device.access.is_hedgerow => command(request, size),
+            _ if is_hedgerow => command(request, size),
             Some(data) => Command::Write {
                 first_block,
                 block_count,

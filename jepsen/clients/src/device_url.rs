@@ -1,4 +1,5 @@
-//! [`DeviceUrl`]: `iscsi://HOST[:PORT]/TARGET/LUN` and `nbd://HOST[:PORT][/EXPORT]`, as in qemu.
+//! [`DeviceUrl`]: `iscsi://HOST[:PORT]/TARGET/LUN` and `nbd://HOST[:PORT][/EXPORT]`, as in qemu,
+//! and `nvme://HOST[:PORT]/SUBSYSTEM-NQN[/NSID]`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,6 +8,9 @@ use percent_encoding::percent_decode_str;
 
 const ISCSI_PORT: u16 = 3260;
 const NBD_PORT: u16 = 10809;
+const NVME_PORT: u16 = 4420;
+/// A longer NQN would be cut short in Connect, and might then name another subsystem.
+const NQN_BYTES_MAX: usize = 223;
 /// The highest LUN of flat space addressing (SAM-5 4.7.7.3).
 const UNIT_MAX: u16 = 0x3fff;
 
@@ -15,28 +19,55 @@ const UNIT_MAX: u16 = 0x3fff;
 pub struct DeviceUrl {
     /// `HOST:PORT`.
     pub(crate) address: String,
-    /// The iSCSI target, or the NBD export.
+    /// The iSCSI target, the NVMe subsystem, or the NBD export.
     pub(crate) name: String,
-    /// The LUN; `None` for NBD.
-    pub(crate) unit: Option<u16>,
+    pub(crate) protocol: Protocol,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    Iscsi { unit: u16 },
+    Nvme { namespace: u32 },
+    Nbd,
+}
+
+impl DeviceUrl {
+    /// `HOST:PORT`.
+    #[must_use]
+    pub fn address(&self) -> &str {
+        &self.address
+    }
 }
 
 impl FromStr for DeviceUrl {
     type Err = &'static str;
 
     fn from_str(url: &str) -> Result<Self, Self::Err> {
-        const FORMS: &str = "write iscsi://HOST[:PORT]/TARGET/LUN or nbd://HOST[:PORT][/EXPORT]";
+        const FORMS: &str = "write iscsi://HOST[:PORT]/TARGET/LUN, \
+            nvme://HOST[:PORT]/SUBSYSTEM-NQN[/NSID] or nbd://HOST[:PORT][/EXPORT]";
         let (scheme, rest) = url.split_once("://").ok_or(FORMS)?;
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        if authority.contains('@') && scheme == "nvme" {
+            return Err("authentication is not supported over NVMe/TCP");
+        }
         if authority.contains('@') {
             return Err("put a CHAP login in LIBISCSI_CHAP_USERNAME and LIBISCSI_CHAP_PASSWORD");
         }
-        let (port, name, unit) = match (scheme, path.split_once('/')) {
+        let (port, name, protocol) = match (scheme, path.split_once('/')) {
             _ if path.contains(['?', '#']) => return Err(FORMS),
-            ("nbd", _) => (NBD_PORT, path, None),
+            ("nbd", _) => (NBD_PORT, path, Protocol::Nbd),
+            ("nvme", parts) => {
+                let (subsystem, namespace) = parts.unwrap_or((path, "1"));
+                // 0 names no namespace, and the highest NSID names all.
+                let namespace = namespace.parse().ok();
+                let namespace = namespace.filter(|id| (1..u32::MAX).contains(id));
+                let namespace = namespace.ok_or(FORMS)?;
+                (NVME_PORT, subsystem, Protocol::Nvme { namespace })
+            }
             ("iscsi", Some((target, unit))) if !target.is_empty() => {
                 let unit = unit.parse().ok().filter(|unit| *unit <= UNIT_MAX);
-                (ISCSI_PORT, target, Some(unit.ok_or(FORMS)?))
+                let unit = unit.ok_or(FORMS)?;
+                (ISCSI_PORT, target, Protocol::Iscsi { unit })
             }
             _ => return Err(FORMS),
         };
@@ -50,19 +81,24 @@ impl FromStr for DeviceUrl {
         if host.is_empty() || name.contains(char::is_control) {
             return Err(FORMS);
         }
+        if scheme == "nvme" && !(1..=NQN_BYTES_MAX).contains(&name.len()) {
+            return Err("write nvme://HOST[:PORT]/SUBSYSTEM-NQN[/NSID]; an NQN has 1 to 223 bytes");
+        }
         Ok(Self {
             address: format!("{host}:{port}"),
             name: name.into_owned(),
-            unit,
+            protocol,
         })
     }
 }
 
 impl fmt::Display for DeviceUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.unit {
-            Some(unit) => write!(f, "iscsi://{}/{}/{unit}", self.address, self.name),
-            None => write!(f, "nbd://{}/{}", self.address, self.name),
+        let (address, name) = (&self.address, &self.name);
+        match self.protocol {
+            Protocol::Iscsi { unit } => write!(f, "iscsi://{address}/{name}/{unit}"),
+            Protocol::Nvme { namespace } => write!(f, "nvme://{address}/{name}/{namespace}"),
+            Protocol::Nbd => write!(f, "nbd://{address}/{name}"),
         }
     }
 }
@@ -78,6 +114,8 @@ mod tests {
             ("iscsi://[::1]:1/t/0", "iscsi://[::1]:1/t/0"),
             ("nbd://[::1]", "nbd://[::1]:10809/"),
             ("nbd://h:5/a/b", "nbd://h:5/a/b"),
+            ("nvme://h/nqn.a:b", "nvme://h:4420/nqn.a:b/1"),
+            ("nvme://[::1]:5/nqn.a/7", "nvme://[::1]:5/nqn.a/7"),
         ] {
             assert_eq!(url.parse::<DeviceUrl>().unwrap().to_string(), whole);
         }
@@ -89,6 +127,13 @@ mod tests {
             "nbd://",
             "nbd://h:x",
             "nbd://h/a?tls=on",
+            "nvme://h",
+            "nvme://h//1",
+            "nvme://h/nqn.a/",
+            "nvme://h/nqn.a/0",
+            "nvme://h/nqn.a/4294967295",
+            "nvme://u@h/nqn.a",
+            &format!("nvme://h/{}", "n".repeat(224)),
         ] {
             url.parse::<DeviceUrl>().unwrap_err();
         }
