@@ -182,7 +182,7 @@ const EXAMPLES: &[&str] = &[
     "hedgerow shard list",
     "hedgerow shard split 2",
     "hedgerow completions bash > /etc/bash_completion.d/hedgerow",
-    "hedgerow jepsen run --workload block --nemesis kill,partition --time 60",
+    "hedgerow jepsen run --workload block --nemesis kill,partition --time 120",
     "hedgerow jepsen check --model cas-register history.edn",
     "hedgerow jepsen page --model cas-register history.edn --out history.html",
     "hedgerow jepsen serve",

@@ -81,7 +81,8 @@ fn workload(options: &Options, random: &mut Random) -> WorkloadPlan {
     };
     match options.workload() {
         WorkloadName::Block | WorkloadName::Snapshot => {
-            let mut block = BlockPlan::draw(random, options.block_size, skew);
+            let block_size = options.block_size.or(options.remote.block_size());
+            let mut block = BlockPlan::draw(random, block_size, skew);
             if let (Some(blocks), Some(last)) = (options.blocks, block.hot.last_mut()) {
                 last.count = blocks;
             }
@@ -140,5 +141,82 @@ fn check_workload(options: &Options) -> anyhow::Result<()> {
             bail!("{option} means nothing for --workload {workload}: leave it out")
         }
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use clap::{Args as _, Command, FromArgMatches as _};
+    use hedgerow_env::{BoxFuture, Env, WallTime};
+
+    use super::*;
+
+    /// `cli.md` has the examples of the help.
+    const PAGES: [&str; 3] = [
+        include_str!("../../../docs/cli.md"),
+        include_str!("../../../docs/jepsen.md"),
+        include_str!("../../../docs/jepsen-targets.md"),
+    ];
+    /// As many as `docs/examples/faults.toml` has.
+    const FAULT_FILE_NODES: u16 = 3;
+
+    /// Drawing a plan from a given seed needs nothing of the machine.
+    struct NoHost;
+
+    impl Host for NoHost {
+        fn env(&self, _: &Path) -> anyhow::Result<Env> {
+            unreachable!()
+        }
+        fn wall(&self) -> WallTime {
+            unreachable!()
+        }
+        fn random(&self) -> Random {
+            unreachable!()
+        }
+        fn interrupted(&self) -> BoxFuture<'static, ()> {
+            unreachable!()
+        }
+        fn has_test_seams(&self) -> bool {
+            unreachable!()
+        }
+    }
+
+    /// The arguments of each example of `jepsen run` on a page.
+    fn examples(page: &str) -> Vec<String> {
+        let page = page.replace("\\\n", " ");
+        let commands = page.lines().filter_map(|line| {
+            let line = line.trim_start_matches(['$', ' ']);
+            let rest = line.strip_prefix("hedgerow jepsen run --")?;
+            Some(format!("run --{}", rest.split(" #").next()?))
+        });
+        commands.collect()
+    }
+
+    #[test]
+    fn every_example_of_the_help_and_the_manual_has_a_plan_for_every_seed() {
+        for page in PAGES {
+            let examples = examples(page);
+            assert!(!examples.is_empty());
+            for example in examples {
+                let command = Options::augment_args(Command::new("run"));
+                let words = example.split_whitespace();
+                let unquoted = words.map(|word| word.trim_matches(['\'', '"']));
+                let matches = command.try_get_matches_from(unquoted);
+                let matches = matches.unwrap_or_else(|error| panic!("{example}: {error}"));
+                let mut options = Options::from_arg_matches(&matches).unwrap();
+                let nodes = match example.contains("--faults") {
+                    true => FAULT_FILE_NODES,
+                    false => options.nodes.unwrap_or(NODES),
+                };
+                for seed in 0..1_000 {
+                    options.seed = Some(seed);
+                    if let Err(error) = plan_for(&NoHost, &options, nodes) {
+                        panic!("{example}, seed {seed}: {error}");
+                    }
+                }
+            }
+        }
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! Faults of one lane never overlap; processes, disks and clocks share a lane, links have their
 //! own, so a node may die while the network is split, but nobody pauses a dead node. Every kind
-//! that was asked for has its turn, or the draw is refused.
+//! that was asked for has its turn: a lane that overruns the test is drawn again, with shorter faults
+//! and gaps. A test that is too short even so is refused, with a duration that fits every seed.
 
 use hedgerow_env::Random;
 
@@ -260,6 +261,12 @@ const ALL_PAUSE_MS: u64 = 6_000;
 const JOIN_MS: u64 = 8_000;
 /// The data of a test's disk is elsewhere by then, where nothing else strikes.
 const DRAIN_MS: u64 = 15_000;
+/// The last fault ends this long before the test.
+const COOL_DOWN_MS: u64 = 500;
+/// A lane that overruns the test loses this many percent of its [`Draw::slack_percent`].
+const SLACK_STEP_PERCENT: u64 = 10;
+/// Enough to take all slack from both lanes, and to get past an unlucky overlap of the two.
+const DRAWS_MAX: u32 = 32;
 
 /// Draws the faults of a test of `duration_ms`.
 pub(super) fn draw(
@@ -277,23 +284,57 @@ pub(super) fn draw(
             )));
         }
     }
-    let sick = u16::try_from(random.below(u64::from(nodes))).expect("few nodes");
-    let mut draw = Draw {
-        random,
-        nodes,
-        racks,
-        sick,
-        joined: 0,
-        least_cut_ms,
-        faults: Vec::new(),
+    let fitted = |random: &mut Random, duration_ms| {
+        draw_fitted(random, (kinds, least_cut_ms), (nodes, racks), duration_ms)
     };
-    for of_links in [false, true] {
-        let lane = kinds.iter().filter(|kind| kind.strikes_links() == of_links);
-        draw.lane(&lane.copied().collect::<Vec<_>>(), duration_ms)?;
+    // The last resort ignores the seed, so a duration that it fits is long enough for every seed.
+    let for_any_seed = |duration_ms| fitted(&mut Random::from_seed(0), duration_ms);
+    if let Some(faults) = fitted(random, duration_ms).or_else(|| for_any_seed(duration_ms)) {
+        return Ok(faults);
     }
-    let mut faults = draw.faults;
-    faults.sort_by_key(|fault| fault.at_ms);
-    Ok(faults)
+    let mut seconds = duration_ms / 1000;
+    while for_any_seed(seconds * 1000).is_none() {
+        seconds += (seconds / 10).max(5);
+    }
+    Err(PlanError(format!(
+        "{} s are too short for every nemesis to strike: give --time {seconds} or more, or ask \
+         for fewer",
+        duration_ms / 1000
+    )))
+}
+
+/// Draws until every kind has its turn within `duration_ms`; `None` if no draw does.
+fn draw_fitted(
+    random: &mut Random,
+    (kinds, least_cut_ms): (&[Kind], u64),
+    (nodes, racks): (u16, u16),
+    duration_ms: u64,
+) -> Option<Vec<TimedFault>> {
+    let mut slacks_percent = [100_u64; 2];
+    'draws: for _ in 0..DRAWS_MAX {
+        let sick = u16::try_from(random.below(u64::from(nodes))).expect("few nodes");
+        let mut draw = Draw {
+            random: &mut *random,
+            nodes,
+            racks,
+            sick,
+            joined: 0,
+            least_cut_ms,
+            slack_percent: 100,
+            faults: Vec::new(),
+        };
+        for (of_links, slack_percent) in [false, true].into_iter().zip(&mut slacks_percent) {
+            let lane = kinds.iter().filter(|kind| kind.strikes_links() == of_links);
+            draw.slack_percent = *slack_percent;
+            if !draw.lane(&lane.copied().collect::<Vec<_>>(), duration_ms) {
+                *slack_percent = slack_percent.saturating_sub(SLACK_STEP_PERCENT);
+                continue 'draws;
+            }
+        }
+        draw.faults.sort_by_key(|fault| fault.at_ms);
+        return Some(draw.faults);
+    }
+    None
 }
 
 /// The one node that a fault is about: the one it strikes, the one it spares, or the one whose links
@@ -349,40 +390,38 @@ struct Draw<'a> {
     /// Spare nodes that have joined.
     joined: u16,
     least_cut_ms: u64,
+    /// Scales the random part of every length and gap; at 0 each is as short as it may be.
+    slack_percent: u64,
     faults: Vec<TimedFault>,
 }
 
 impl Draw<'_> {
-    /// Each kind in turn, in a drawn order, as often as the time allows.
-    fn lane(&mut self, kinds: &[Kind], duration_ms: u64) -> Result<(), PlanError> {
+    /// Each kind in turn, in a drawn order, as often as the time allows. Returns whether every kind
+    /// had its turn.
+    fn lane(&mut self, kinds: &[Kind], duration_ms: u64) -> bool {
         if kinds.is_empty() {
-            return Ok(());
+            return true;
         }
         let mut order = kinds.to_vec();
         for place in (1..order.len()).rev() {
             order.swap(place, self.random.index(place + 1));
         }
-        let mut at = WARM_UP_MS + self.random.below(1_000);
-        for round in 0_usize.. {
-            let kind = order[round % order.len()];
+        let (mut at, mut round) = (WARM_UP_MS + self.slack(1_000), 0);
+        loop {
             let before = self.faults.len();
-            let until = self.strike(kind, at);
-            if until + 500 > duration_ms {
+            let until = self.strike(order[round % order.len()], at);
+            if until + COOL_DOWN_MS > duration_ms {
                 self.faults.truncate(before);
-                if round < order.len() {
-                    let all = (until + 1_000) / 1000 * (order.len() as u64) / (round as u64 + 1);
-                    return Err(PlanError(format!(
-                        "{} s are too short for every nemesis to strike: give about {} s, or ask \
-                         for fewer",
-                        duration_ms / 1000,
-                        all + 10
-                    )));
-                }
-                return Ok(());
+                return round >= order.len();
             }
-            at = until + 2_000 + self.random.below(5_000);
+            at = until + 2_000 + self.slack(5_000);
+            round += 1;
         }
-        Ok(())
+    }
+
+    /// The random part of a length or a gap, below `range_ms`.
+    fn slack(&mut self, range_ms: u64) -> u64 {
+        self.random.below(range_ms) * self.slack_percent / 100
     }
 
     fn some_node(&mut self) -> u16 {
@@ -445,7 +484,7 @@ impl Draw<'_> {
 
     /// Between `least` and three times as long.
     fn length(&mut self, least: u64) -> u64 {
-        least + self.random.below(2 * least)
+        least + self.slack(2 * least)
     }
 
     /// Draws one fault (or a sequence of them) from `at` on; returns its end.
@@ -535,7 +574,7 @@ impl Draw<'_> {
 
     fn strike_links(&mut self, kind: Kind, at: u64) -> u64 {
         let length = if kind.cuts_links() {
-            self.least_cut_ms + self.random.below(CUT_RANGE_MS)
+            self.least_cut_ms + self.slack(CUT_RANGE_MS)
         } else {
             self.length(3_000)
         };

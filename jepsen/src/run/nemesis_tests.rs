@@ -64,6 +64,23 @@ fn what_cannot_strike_is_refused_with_a_remedy() {
 }
 
 #[test]
+fn the_duration_that_a_refusal_names_fits_every_seed() {
+    for list in ["all", "kill,partition", "strand,power,links", "rolling"] {
+        let kinds = kinds_named(list, 5).unwrap();
+        let mut random = Random::from_seed(1);
+        let refused = draw(&mut random, (&kinds, LEAST_CUT_MS), (5, 3), 5_000).unwrap_err();
+        let (_, advice) = refused.0.split_once("--time ").unwrap();
+        let seconds: u64 = advice.split(' ').next().unwrap().parse().unwrap();
+        for seed in 0..200 {
+            let faults = drawn(seed, list, 5, seconds);
+            let strikes = |kind: &Kind| faults.iter().any(|timed| timed.kind == kind.name());
+            assert!(kinds.iter().all(strikes), "{list}, seed {seed}");
+            assert!(faults.iter().all(|timed| timed.until_ms < seconds * 1000));
+        }
+    }
+}
+
+#[test]
 fn a_pair_loses_each_other_alone_and_the_stranded_one_is_spared() {
     for seed in 0..20 {
         for timed in drawn(seed, "pair,strand", 5, 60) {
