@@ -26,6 +26,12 @@ pub(super) enum Action {
     Cut,
     Dropped,
     Heal,
+    Slow,
+    Delayed,
+    Unslow,
+    Skew,
+    Unskew,
+    Logs,
 }
 
 impl Action {
@@ -34,12 +40,28 @@ impl Action {
     }
 }
 
-/// An action on a node; for `Cut`, `Dropped` and `Heal`, on what it receives from `peer`.
+/// An action on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Step {
     pub(super) node: u16,
-    pub(super) peer: Option<u16>,
+    argument: Argument,
     action: Action,
+}
+
+/// What a command is told beside its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Argument {
+    None,
+    /// The node drops what it receives from this peer.
+    Peer(u16),
+    /// The node delays what it sends to the nodes whose bits are set in `peers`.
+    Delay {
+        peers: u16,
+        delay_ms: u64,
+        jitter_ms: u64,
+    },
+    /// The node's wall clock is off by so many milliseconds.
+    Offset(i64),
 }
 
 impl Step {
@@ -49,15 +71,51 @@ impl Step {
             Action::Kill | Action::Stop | Action::Start => Action::Start,
             Action::Pause | Action::Resume => Action::Resume,
             Action::Cut | Action::Dropped | Action::Heal => Action::Heal,
+            Action::Slow | Action::Delayed | Action::Unslow => Action::Unslow,
+            Action::Skew | Action::Unskew => Action::Unskew,
+            Action::Logs => unreachable!("reading a log is no step of a fault"),
         };
         Self { action, ..self }
     }
 
-    /// The step that asks whether this cut has dropped a packet; `None` if it is no cut.
+    /// The step that asks whether this one has met a packet; `None` if it changes no link.
     fn probe(self) -> Option<Self> {
-        let action = Action::Dropped;
-        (self.action == Action::Cut).then_some(Self { action, ..self })
+        let action = match self.action {
+            Action::Cut => Action::Dropped,
+            Action::Slow => Action::Delayed,
+            _ => return None,
+        };
+        Some(Self { action, ..self })
     }
+
+    /// Whether it asks about slow links, and not about a cut.
+    pub(super) fn is_delay_probe(self) -> bool {
+        self.action == Action::Delayed
+    }
+}
+
+/// One step for each node that sends on `links`; `None` if `rules` do more than delay.
+fn delays(links: &[Link], rules: &LinkRules) -> Option<Vec<Step>> {
+    let (delay_ms, jitter_ms) = (rules.delay_ms, rules.jitter_ms);
+    let only_delays = LinkRules {
+        delay_ms,
+        jitter_ms,
+        ..LinkRules::default()
+    };
+    let mut senders = BTreeMap::<u16, u16>::new();
+    for link in links {
+        *senders.entry(link.from).or_default() |= 1 << link.to;
+    }
+    let step = |(node, peers)| Step {
+        node,
+        argument: Argument::Delay {
+            peers,
+            delay_ms,
+            jitter_ms,
+        },
+        action: Action::Slow,
+    };
+    (*rules == only_delays).then(|| senders.into_iter().map(step).collect())
 }
 
 /// The file.
@@ -82,13 +140,19 @@ struct Node {
     commands: BTreeMap<Action, String>,
 }
 
+impl Node {
+    fn host(&self) -> &str {
+        self.host.as_deref().unwrap_or(&self.name)
+    }
+}
+
 impl FaultFile {
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         let text = super::options::read_text(path)?;
         Self::parse(&text).with_context(|| path.display().to_string())
     }
 
-    fn parse(text: &str) -> anyhow::Result<Self> {
+    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
         let file: Self = toml::from_str(text)?;
         let count = file.nodes.len();
         ensure!(
@@ -118,14 +182,14 @@ impl FaultFile {
         let on = |action| {
             let step = |node| Step {
                 node,
-                peer: None,
+                argument: Argument::None,
                 action,
             };
             fault.nodes().into_iter().map(step).collect()
         };
         let cut = |link: &Link| Step {
             node: link.to,
-            peer: Some(link.from),
+            argument: Argument::Peer(link.from),
             action: Action::Cut,
         };
         Some(match fault {
@@ -139,11 +203,33 @@ impl FaultFile {
             Fault::Links { links, rules, .. } if *rules == LinkRules::cut() => {
                 links.iter().map(cut).collect()
             }
+            Fault::Links { links, rules, .. } => delays(links, rules)?,
+            Fault::Clock {
+                node,
+                wall_offset_ms,
+                strobe_ms: 0,
+                ..
+            } => vec![Step {
+                node: *node,
+                argument: Argument::Offset(*wall_offset_ms),
+                action: Action::Skew,
+            }],
             _ => return None,
         })
     }
 
-    /// The steps that show whether `fault` has dropped a packet; `None` if it cuts no link.
+    /// The steps that print a log, for the nodes that have such a command.
+    pub(super) fn log_steps(&self) -> Vec<Step> {
+        let step = |node| Step {
+            node,
+            argument: Argument::None,
+            action: Action::Logs,
+        };
+        let steps = (0..).take(self.nodes.len()).map(step);
+        steps.filter(|step| self.command(*step).is_ok()).collect()
+    }
+
+    /// The steps that show whether `fault` has met a packet; `None` if it changes no link.
     pub(super) fn probes(&self, fault: &Fault) -> Option<Vec<Step>> {
         self.steps(fault)?.into_iter().map(Step::probe).collect()
     }
@@ -162,23 +248,42 @@ impl FaultFile {
     }
 
     /// The variables that the command of `step` gets.
-    pub(super) fn variables(&self, step: Step) -> Vec<(&'static str, &str)> {
+    pub(super) fn variables(&self, step: Step) -> Vec<(&'static str, String)> {
         let of = |node: u16, [name, host]: [&'static str; 2]| {
             let node = &self.nodes[usize::from(node)];
-            let address = node.host.as_deref().unwrap_or(&node.name);
-            [(name, node.name.as_str()), (host, address)]
+            [(name, node.name.clone()), (host, node.host().to_owned())]
         };
-        let peer = step.peer.map(|peer| of(peer, ["PEER", "PEER_HOST"]));
-        let own = of(step.node, ["NODE", "HOST"]);
-        own.into_iter().chain(peer.into_iter().flatten()).collect()
+        let mut variables = Vec::from(of(step.node, ["NODE", "HOST"]));
+        match step.argument {
+            Argument::None => {}
+            Argument::Peer(peer) => variables.extend(of(peer, ["PEER", "PEER_HOST"])),
+            Argument::Delay {
+                peers,
+                delay_ms,
+                jitter_ms,
+            } => {
+                let nodes = self.nodes.iter().enumerate();
+                let nodes = nodes.filter(|(number, _)| peers & (1 << number) != 0);
+                let hosts = Vec::from_iter(nodes.map(|(_, node)| node.host()));
+                variables.extend([
+                    ("PEER_HOSTS", hosts.join(" ")),
+                    ("DELAY_MS", delay_ms.to_string()),
+                    ("JITTER_MS", jitter_ms.to_string()),
+                ]);
+            }
+            Argument::Offset(offset_ms) => variables.push(("OFFSET_MS", offset_ms.to_string())),
+        }
+        variables
     }
 
     /// Such as `heal on a, from b`.
     pub(super) fn describe(&self, step: Step) -> String {
         let name = |node: u16| &self.nodes[usize::from(node)].name;
-        let peer = step.peer.map(|peer| format!(", from {}", name(peer)));
-        let (key, peer) = (step.action.key(), peer.unwrap_or_default());
-        format!("{key} on {}{peer}", name(step.node))
+        let peer = match step.argument {
+            Argument::Peer(peer) => format!(", from {}", name(peer)),
+            _ => String::new(),
+        };
+        format!("{} on {}{peer}", step.action.key(), name(step.node))
     }
 
     /// Every fault of `plan`, and every command that it runs.
@@ -196,7 +301,7 @@ impl FaultFile {
             let Some(steps) = self.steps(&timed.fault) else {
                 bail!(
                     "commands cannot inject the nemesis {}; they can kill, restart, rolling, \
-                     pause, strand and partition",
+                     pause, strand, partition, slow and clock",
                     timed.kind
                 );
             };
@@ -204,7 +309,7 @@ impl FaultFile {
                 used.insert((step.node, step.action), self.command(step)?);
             }
             for probe in self.probes(&timed.fault).into_iter().flatten() {
-                let missing = "(none, so no partition will count as a fault)";
+                let missing = "(none, so this fault of links will not count)";
                 used.insert(
                     (probe.node, probe.action),
                     self.command(probe).unwrap_or(missing),
@@ -213,10 +318,14 @@ impl FaultFile {
             let [from, to] = [timed.at_ms, timed.until_ms].map(|ms| ms as f64 / 1000.0);
             writeln!(text, "  {from:6.1} to {to:6.1} s  {}", timed.fault.text())?;
         }
+        for step in self.log_steps() {
+            used.insert((step.node, step.action), self.command(step)?);
+        }
         for (node, number) in self.nodes.iter().zip(0..) {
-            let (name, host) = (&node.name, node.host.as_ref().unwrap_or(&node.name));
+            let (name, host) = (&node.name, node.host());
             writeln!(text, "{} (NODE={name} HOST={host}):", node_name(number))?;
             for ((_, action), command) in used.iter().filter(|(key, _)| key.0 == number) {
+                let command = command.replace('\n', "\n         ");
                 writeln!(text, "  {:<6} {command}", action.key())?;
             }
         }
@@ -253,7 +362,10 @@ mod tests {
 
     #[test]
     fn the_example_has_every_fault_that_commands_can_inject() {
-        let listed = listing(EXAMPLE, "kill,restart,rolling,pause,strand,partition").unwrap();
+        let nemeses = "kill,restart,rolling,pause,strand,partition,slow,clock";
+        let listed = listing(EXAMPLE, nemeses).unwrap();
+        assert!(!listed.contains("(none"), "{listed}");
+        assert_eq!(listed.matches("  logs   ssh").count(), 3, "{listed}");
         assert_eq!(listed.matches("  heal   ssh").count(), 3, "{listed}");
         assert!(listed.contains("node-3 (NODE=node-3 HOST=10.0.0.3):"));
         let own = format!("{EXAMPLE}commands.kill = 'power off'");
@@ -261,6 +373,40 @@ mod tests {
             listing(&own, "kill").unwrap().matches("power off").count(),
             1
         );
+    }
+
+    #[test]
+    fn a_command_is_told_the_peers_the_delay_and_the_offset() {
+        let file = FaultFile::parse(EXAMPLE).unwrap();
+        let told = |fault: &Fault| {
+            let line = |step: Step| {
+                let values = file.variables(step).into_iter().skip(2);
+                let values = Vec::from_iter(values.map(|(name, value)| format!("{name}={value}")));
+                format!("{}: {}", file.describe(step.undoing()), values.join(" "))
+            };
+            Vec::from_iter(file.steps(fault).unwrap().into_iter().map(line))
+        };
+        let slow = Fault::Links {
+            shape: "slow".to_owned(),
+            links: Vec::from([(1, 0), (1, 2), (2, 1)].map(|(from, to)| Link { from, to })),
+            rules: LinkRules {
+                delay_ms: 40,
+                jitter_ms: 7,
+                ..LinkRules::default()
+            },
+        };
+        let expected = [
+            "unslow on node-2: PEER_HOSTS=10.0.0.1 10.0.0.3 DELAY_MS=40 JITTER_MS=7",
+            "unslow on node-3: PEER_HOSTS=10.0.0.2 DELAY_MS=40 JITTER_MS=7",
+        ];
+        assert_eq!(told(&slow), expected);
+        let clock = Fault::Clock {
+            node: 0,
+            wall_offset_ms: -1_500,
+            rate_ppm: 0,
+            strobe_ms: 0,
+        };
+        assert_eq!(told(&clock), ["unskew on node-1: OFFSET_MS=-1500"]);
     }
 
     #[test]
@@ -282,7 +428,13 @@ mod tests {
                 "kill",
                 "no name or host",
             ),
-            (EXAMPLE.to_owned(), "slow", "cannot inject the nemesis slow"),
+            (EXAMPLE.to_owned(), "lossy", "inject the nemesis lossy"),
+            (EXAMPLE.to_owned(), "strobe", "inject the nemesis strobe"),
+            (
+                EXAMPLE.replace("\nunslow =", "\n#"),
+                "slow",
+                "no command `unslow`",
+            ),
             (
                 "[[node]]\nname = 'a'".to_owned(),
                 "kill",

@@ -1,23 +1,25 @@
 //! Runs the commands of a fault file, and remembers which faults have not been undone.
 //!
 //! Invariants: a step is owed its undoing before its command starts, and until the undoing has
-//! succeeded; a command is never abandoned, so its undoing never overtakes it.
+//! succeeded; a command that changes something is never abandoned, so its undoing never overtakes
+//! it; a command that only reads is killed if it is abandoned.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use hedgerow_env::{Env, event};
 use hedgerow_jepsen::run::{Fault, Struck};
 use tokio::sync::Mutex;
 
 use super::fault_file::{FaultFile, Step};
+use super::logs::Logs;
 use crate::os;
 
 /// Longer than systemd waits for a service to stop.
@@ -29,9 +31,21 @@ const UNDO_PAUSE: Duration = Duration::from_secs(2);
 /// In the run's folder, where the report finds it.
 const LOG: &str = "logs/commands.log";
 
+/// A command's process. Dropping it kills its process group, unless the command has ended.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if matches!(self.0.try_wait(), Ok(None)) && os::kill_group(self.0.id()).is_ok() {
+            drop(self.0.wait());
+        }
+    }
+}
+
 pub(super) struct Nemesis {
     env: Env,
-    file: FaultFile,
+    pub(super) file: FaultFile,
+    pub(super) logs: Logs,
     log: PathBuf,
     /// The undoings that are owed, of processes and of links. A lock is held while commands run.
     owed: [Arc<Mutex<BTreeSet<Step>>>; 2],
@@ -42,6 +56,7 @@ impl Nemesis {
         Arc::new(Self {
             env: env.clone(),
             file,
+            logs: Logs::new(folder),
             log: folder.join(LOG),
             owed: Default::default(),
         })
@@ -82,7 +97,7 @@ impl Nemesis {
         }
     }
 
-    async fn evidence(self: &Arc<Self>, fault: &Fault) -> Struck {
+    async fn evidence(&self, fault: &Fault) -> Struck {
         let Some(probes) = self.file.probes(fault) else {
             let steps = self.file.steps(fault).into_iter().flatten();
             let nodes = BTreeSet::from_iter(steps.map(|step| usize::from(step.node)));
@@ -91,17 +106,28 @@ impl Nemesis {
             let names = Vec::from_iter(names).join(", ");
             return Struck::Yes(format!("its commands succeeded on {names}"));
         };
+        let is_delay = probes.iter().any(|probe| probe.is_delay_probe());
+        let (noun, places, verb) = match is_delay {
+            true => ("delay", "nodes", "delayed"),
+            false => ("drop", "links", "dropped"),
+        };
         if let Some(error) = (probes.iter()).find_map(|probe| self.file.command(*probe).err()) {
-            return Struck::No(format!("no drop was seen, since {error}"));
+            return Struck::No(format!("no {noun} was seen, since {error}"));
         }
+        let outcomes = self.run_all(&probes).await;
+        let seen = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
+        match (seen.count(), outcomes.len()) {
+            (0, all) => Struck::No(format!("none of its {all} {places} {verb} a packet")),
+            (count, all) => Struck::Yes(format!("{count} of its {all} {places} {verb} packets")),
+        }
+    }
+
+    /// Starts to undo every fault, in the background. [`Nemesis::heal`] waits for it, and retries.
+    pub(super) fn begin_healing(self: &Arc<Self>) {
         let this = Arc::clone(self);
-        let probing = async move { this.run_all(&probes).await };
-        let outcomes = self.env.to_the_end("fault", probing).await;
-        let dropping = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
-        match (dropping.count(), outcomes.len()) {
-            (0, links) => Struck::No(format!("none of its {links} links dropped a packet")),
-            (count, links) => Struck::Yes(format!("{count} of its {links} links dropped packets")),
-        }
+        self.env.spawn("heal", async move {
+            drop(join(this.end_lane(1), this.end_lane(0)).await);
+        });
     }
 
     async fn end_lane(self: &Arc<Self>, lane: usize) -> anyhow::Result<()> {
@@ -150,8 +176,7 @@ impl Nemesis {
             let mut outcomes = Vec::new();
             for &step in steps {
                 if step.node == node {
-                    let named = || format!("`{}` (see {LOG})", self.file.describe(step));
-                    let outcome = self.run(step).await.with_context(named);
+                    let outcome = self.run(step, None).await;
                     if let Err(error) = &outcome {
                         event!(self.env, Warn, "nemesis", "{error:#}");
                     }
@@ -174,29 +199,34 @@ impl Nemesis {
         Ok((log.try_clone()?.into(), log.into()))
     }
 
-    async fn run(&self, step: Step) -> anyhow::Result<()> {
+    /// Runs the command of `step`. Its standard output goes to `output`, by default to the log.
+    pub(super) async fn run(&self, step: Step, output: Option<Stdio>) -> anyhow::Result<()> {
+        let named = || format!("`{}` (see {LOG})", self.file.describe(step));
+        self.execute(step, output).await.with_context(named)
+    }
+
+    async fn execute(&self, step: Step, output: Option<Stdio>) -> anyhow::Result<()> {
         // A full disk must not keep a fault from being undone.
         let unlogged = |_| (Stdio::null(), Stdio::null());
         let (stdout, stderr) = self.open_log(step).unwrap_or_else(unlogged);
-        let mut child = Command::new("sh")
+        let child = Command::new("sh")
             .args(["-c", self.file.command(step)?])
             .envs(self.file.variables(step))
             .stdin(Stdio::null())
-            .stdout(stdout)
+            .stdout(output.unwrap_or(stdout))
             .stderr(stderr)
             // Ctrl-C goes to the terminal's process group, and must not cut a command short.
             .process_group(0)
             .spawn()?;
+        let mut running = Running(child);
         let give_up = self.env.now() + COMMAND_TIMEOUT;
         while self.env.now() < give_up {
-            if let Some(status) = child.try_wait()? {
+            if let Some(status) = running.0.try_wait()? {
                 ensure!(status.success(), "{status}");
                 return Ok(());
             }
             self.env.sleep(COMMAND_POLL).await;
         }
-        os::kill_group(child.id())?;
-        child.wait()?;
         bail!("no end within {} s", COMMAND_TIMEOUT.as_secs())
     }
 }
