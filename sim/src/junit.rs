@@ -1,7 +1,8 @@
-//! JUnit's XML, which CI systems read: one suite, one case for each run.
+//! The simulator's runs as cases of a JUnit report.
 
-use std::fmt::Write;
 use std::path::Path;
+
+use hedgerow_jepsen::report::junit;
 
 /// One run.
 #[derive(Debug, Clone, PartialEq)]
@@ -57,69 +58,15 @@ impl Failed {
 
 /// The document.
 pub(crate) fn document(suite: &str, cases: &[Case]) -> String {
-    let crashes = |case: &&Case| case.failure.as_ref().is_some_and(|failed| failed.crash);
-    let errors = cases.iter().filter(crashes).count();
-    let failed = cases.iter().filter(|case| case.failure.is_some()).count();
-    let seconds: f64 = cases.iter().map(|case| case.seconds).sum();
-    let suite = escaped(suite);
-    let counts = format!(
-        "tests=\"{}\" failures=\"{}\" errors=\"{errors}\" time=\"{seconds:.3}\"",
-        cases.len(),
-        failed - errors
-    );
-    let mut text = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
-    push(&mut text, &format!("<testsuites {counts}>"));
-    push(
-        &mut text,
-        &format!("  <testsuite name=\"{suite}\" {counts}>"),
-    );
-    for case in cases {
-        push(&mut text, &element(&suite, case));
-    }
-    text.push_str("  </testsuite>\n</testsuites>\n");
-    text
-}
-
-fn push(text: &mut String, line: &str) {
-    writeln!(text, "{line}").expect("text takes every line");
-}
-
-fn element(suite: &str, case: &Case) -> String {
-    let head = format!(
-        "    <testcase classname=\"{suite}\" name=\"{}\" time=\"{:.3}\"",
-        escaped(&case.name),
-        case.seconds
-    );
-    match &case.failure {
-        None => format!("{head}/>"),
-        Some(failed) => {
-            let tag = if failed.crash { "error" } else { "failure" };
-            format!(
-                "{head}>\n      <{tag} message=\"{}\" type=\"{}\">{}</{tag}>\n    </testcase>",
-                escaped(&failed.message),
-                escaped(&failed.oracle),
-                escaped(failed.output.trim_end())
-            )
+    let reported = |case: &Case| {
+        let run = junit::Case::new(&case.name, case.seconds);
+        match &case.failure {
+            None => run,
+            Some(it) if it.crash => run.with_error(&it.oracle, &it.message, &it.output),
+            Some(it) => run.with_failure(&it.oracle, &it.message, &it.output),
         }
-    }
-}
-
-/// Text as XML has it; characters that XML 1.0 cannot hold become U+FFFD.
-fn escaped(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            '\n' | '\t' => out.push(letter),
-            '\u{fffe}' | '\u{ffff}' => out.push('\u{fffd}'),
-            control if control < ' ' => out.push('\u{fffd}'),
-            other => out.push(other),
-        }
-    }
-    out
+    };
+    junit::document(suite, &Vec::from_iter(cases.iter().map(reported)))
 }
 
 #[cfg(test)]

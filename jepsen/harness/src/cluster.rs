@@ -338,7 +338,7 @@ impl Cluster {
     pub(crate) async fn note_ends(&self, is_defect: &IsDefect) {
         for node in self.nodes.lock().await.iter_mut() {
             for ended in node.take_ended() {
-                let text = format!("ended by itself: {}; {}", ended.status, ended.last_words);
+                let text = ended.text();
                 event!(self.env, Warn, "jepsen", "{}: {text}", node.name());
                 self.note(node.name(), text, is_defect(&ended));
             }
@@ -356,6 +356,19 @@ impl Cluster {
         let node = node.to_owned();
         let mut incidents = self.incidents.lock().expect("no panic under this lock");
         incidents.push(Incident { node, text, defect });
+    }
+
+    /// Kills every process, since a clean stop can take longer than a CI runner waits.
+    pub(crate) async fn abort(&self, is_defect: &IsDefect) -> Vec<Incident> {
+        for node in self.nodes.lock().await.iter_mut() {
+            // A service manager sends its SIGTERM to the nodes too.
+            for ended in node.take_ended().iter().filter(|ended| !ended.is_clean()) {
+                self.note(node.name(), ended.text(), is_defect(ended));
+            }
+            // Fails only for a node that is down.
+            drop(node.kill());
+        }
+        std::mem::take(&mut *self.incidents.lock().expect("no panic under this lock"))
     }
 
     /// Stops every process; what happened that nobody asked for.

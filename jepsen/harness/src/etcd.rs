@@ -208,6 +208,10 @@ impl Target for Etcd {
         })
     }
 
+    fn abort(&self) -> BoxFuture<'_, Vec<Incident>> {
+        Box::pin(self.cluster.abort(&self.is_defect))
+    }
+
     fn tear_down(&self) -> BoxFuture<'_, Vec<Incident>> {
         Box::pin(async move { self.cluster.tear_down(&self.is_defect).await })
     }

@@ -12,6 +12,7 @@ mod cluster;
 mod control;
 mod damage;
 mod etcd;
+mod junit;
 mod namespaces;
 mod node_process;
 mod options;
@@ -42,7 +43,7 @@ pub trait Host {
     fn wall(&self) -> WallTime;
     /// Random numbers that differ from run to run.
     fn random(&self) -> Random;
-    /// Completes when the user interrupts the program.
+    /// Completes when the user interrupts the program, and at once if that has happened already.
     fn interrupted(&self) -> BoxFuture<'static, ()>;
     /// Whether nodes of this build have a clock and a disk that obey [`orders`].
     fn has_test_seams(&self) -> bool;

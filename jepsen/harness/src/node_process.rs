@@ -1,6 +1,6 @@
 //! One process of a cluster under test: started, hurt, and watched for ends that nobody asked for.
 
-use std::os::unix::process::ExitStatusExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
@@ -43,6 +43,18 @@ pub(crate) struct NodeProcess {
 pub(crate) struct Ended {
     pub(crate) status: ExitStatus,
     pub(crate) last_words: String,
+}
+
+impl Ended {
+    /// Whether it ended as after SIGTERM. A process that has just begun dies of the signal.
+    pub(crate) fn is_clean(&self) -> bool {
+        self.status.success() || self.status.signal() == Some(libc::SIGTERM)
+    }
+
+    /// The text of its incident.
+    pub(crate) fn text(&self) -> String {
+        format!("ended by itself: {}; {}", self.status, self.last_words)
+    }
 }
 
 impl NodeProcess {
@@ -96,7 +108,9 @@ impl NodeProcess {
             .envs(self.start.variables.iter().cloned())
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
-            .stderr(log);
+            .stderr(log)
+            // A signal to the tester's process group must not look like a node that gave up.
+            .process_group(0);
         let child = crate::os::spawn_tied(command);
         self.child = Some(child.with_context(|| self.start.program.display().to_string())?);
         (self.stopping, self.stopped) = (false, None);
@@ -153,8 +167,7 @@ impl NodeProcess {
             return None;
         }
         let ended = self.stopped.take()?;
-        // A process that has just begun dies of the signal; nothing was promised yet.
-        if ended.status.success() || ended.status.signal() == Some(libc::SIGTERM) {
+        if ended.is_clean() {
             return Some(Ok(()));
         }
         let name = self.name();

@@ -1,9 +1,10 @@
 //! The command line of `hedgerow jepsen run`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use hedgerow_jepsen::run::LEAST_CUT_MS;
+use hedgerow_jepsen::run::{LEAST_CUT_MS, SCAN_TIME_DEFAULT};
 use hedgerow_jepsen_clients::Services;
 
 use crate::remote::{Address, RemoteOptions};
@@ -35,7 +36,7 @@ const DRAWN_BY: [&str; 20] = [
 /// `hedgerow jepsen run`
 #[derive(Args, Debug)]
 pub struct Options {
-    /// The workload that clients run [default: block; s3 if the target is a bucket]
+    /// The workload that clients run [default: block; s3 for a bucket, share for an nfs:// target]
     #[arg(long, value_enum)]
     workload: Option<WorkloadName>,
     /// Faults to inject: a list such as kill,partition, or all, or none. `help` lists them
@@ -48,7 +49,8 @@ pub struct Options {
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(5..=86_400))]
     pub(crate) time: u64,
     /// The system under test. Started by the test: `processes`, `sim` or `etcd`. Already running:
-    /// `cluster`, `iscsi://HOST/TARGET/LUN`, `nbd://HOST/EXPORT`, `s3://BUCKET` or
+    /// `cluster`, `iscsi://HOST/TARGET/LUN`, `nvme://HOST/SUBSYSTEM-NQN[/NSID]`,
+    /// `nbd://HOST/EXPORT`, `nfs://HOST/EXPORT`, `s3://BUCKET` or
     /// `https://HOST/BUCKET`
     #[arg(long, default_value = "processes", value_parser = TargetName::parse)]
     pub(crate) target: TargetName,
@@ -107,6 +109,10 @@ pub struct Options {
     /// Use small stores and run background work every few seconds, so that it happens within a test
     #[arg(long)]
     pub(crate) small_stores: bool,
+    /// Time for reading the unused blocks of a disk, to find misdirected writes; 0 for none. A device
+    /// that the test did not create is read before and after the test [default: 10]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(..=86_400))]
+    pub(crate) scan: Option<u64>,
     /// Block size in bytes: 512, 4096 or 65536 [default: random]
     #[arg(long)]
     pub(crate) block_size: Option<u32>,
@@ -140,6 +146,9 @@ pub struct Options {
     /// feature `mutants`)
     #[arg(long, value_name = "NAME")]
     pub(crate) mutant: Option<String>,
+    /// Write a JUnit XML report to this file, also if the test cannot be set up or is interrupted
+    #[arg(long, value_name = "FILE")]
+    pub(crate) junit: Option<PathBuf>,
     /// Print results.json
     #[arg(long)]
     pub json: bool,
@@ -149,8 +158,13 @@ impl Options {
     pub(crate) fn workload(&self) -> WorkloadName {
         self.workload.unwrap_or(match self.target {
             TargetName::Remote(Address::Bucket { .. }) => WorkloadName::S3,
+            TargetName::Remote(Address::Export(_)) => WorkloadName::Share,
             _ => WorkloadName::Block,
         })
+    }
+
+    pub(crate) fn scan_time(&self) -> Duration {
+        self.scan.map_or(SCAN_TIME_DEFAULT, Duration::from_secs)
     }
 
     pub(crate) fn services(&self) -> Services {
@@ -194,8 +208,7 @@ pub(crate) enum TargetName {
 
 impl TargetName {
     fn parse(text: &str) -> Result<Self, &'static str> {
-        let known =
-            "there are processes, sim, etcd, cluster, and URLs of iscsi, nbd, s3 and http(s)";
+        let known = "there are processes, sim, etcd, cluster, and URLs of iscsi, nvme, nbd, nfs, s3 and http(s)";
         match text {
             "processes" => Ok(Self::Processes),
             "sim" => Ok(Self::Sim),

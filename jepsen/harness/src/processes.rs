@@ -15,7 +15,8 @@ use anyhow::{Context as _, bail};
 use hedgerow_env::{BoxFuture, Env};
 use hedgerow_jepsen::run::workload::WorkloadPlan;
 use hedgerow_jepsen::run::{
-    Client, Fault, Incident, Struck, Target, TargetError, TestPlan, data_centre_of, node_name,
+    Client, Fault, Incident, ScanSettings, Struck, Target, TargetError, TestPlan, data_centre_of,
+    node_name,
 };
 use hedgerow_jepsen_clients::{Clients, Ends, Operator, Services, ShareClients, await_cluster};
 use hedgerow_net::{Rpc, admin};
@@ -45,6 +46,8 @@ pub(crate) struct Place {
     pub(crate) mutant: Option<String>,
     /// What the test's disks have.
     pub(crate) services: Services,
+    /// For the scan for misdirected writes.
+    pub(crate) scan_time: Duration,
     /// Whether the program takes the section `[test]` in a node's configuration.
     pub(crate) test_seams: bool,
 }
@@ -529,6 +532,12 @@ impl Target for Processes {
         }
     }
 
+    fn scan_settings(&self) -> ScanSettings {
+        let mut settings = ScanSettings::default();
+        (settings.time, settings.is_blank) = (self.place.scan_time, true);
+        settings
+    }
+
     fn used_node(&self) -> Option<u16> {
         self.ready().disk_clients()?.used_node()
     }
@@ -561,6 +570,17 @@ impl Target for Processes {
 
     fn heal(&self) -> BoxFuture<'_, Result<(), TargetError>> {
         Box::pin(async move { self.heal_all().await.map_err(|error| failed(&error)) })
+    }
+
+    fn abort(&self) -> BoxFuture<'_, Vec<Incident>> {
+        Box::pin(async move {
+            let always: IsDefect = Box::new(|_| true);
+            let ready = self.ready.get();
+            let is_defect = ready.map_or(&always, |ready| &ready.is_defect);
+            let mut incidents = self.cluster.abort(is_defect).await;
+            incidents.extend(ready.iter().flat_map(|ready| ready.wrong_answers()));
+            incidents
+        })
     }
 
     fn tear_down(&self) -> BoxFuture<'_, Vec<Incident>> {

@@ -2,23 +2,24 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::pin::pin;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
+use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
-use futures_util::future::{Either, select};
 use hedgerow_env::{Env, event};
 use hedgerow_jepsen::report;
 use hedgerow_jepsen::run::workload::WorkloadPlan;
-use hedgerow_jepsen::run::{Fault, Results, Target, TestPlan, TimedFault, VerdictName};
+use hedgerow_jepsen::run::{
+    Fault, RESULTS_FILE, Results, Target, TestPlan, TimedFault, VerdictName, run_until,
+};
 
 use crate::etcd::{self, Etcd};
 use crate::namespaces::Namespaces;
 use crate::options::{NetworkName, Options, TargetName};
 use crate::plan::plan;
 use crate::processes::{self, Place, Processes};
-use crate::{Host, remote, sim};
+use crate::{Host, junit, remote, sim};
 
 /// Runs that begin within one second; more is somebody's mistake.
 const RUNS_A_SECOND_MAX: u32 = 1_000;
@@ -27,9 +28,13 @@ const RUNS_A_SECOND_MAX: u32 = 1_000;
 /// of the last run and its folder.
 ///
 /// # Errors
-/// The options contradict each other, the target cannot be set up, or the run was interrupted.
+/// The options contradict each other, or the set-up of the target failed or was interrupted.
 pub async fn run(host: &dyn Host, options: &Options) -> anyhow::Result<(Results, PathBuf)> {
-    run_boxed(host, options).await
+    junit::begin(options)?;
+    let outcome = run_boxed(host, options).await;
+    let reported = (outcome.as_ref()).map(|(results, folder)| (results, folder.as_path()));
+    junit::end(options, reported);
+    outcome
 }
 
 #[inline(never)]
@@ -46,7 +51,8 @@ fn run_boxed<'a>(
         check_possible(host, options, &plan)?;
         for left in (0..options.tries.max(1)).rev() {
             let tested = test(host, options, plan.clone()).await?;
-            if left == 0 || tested.0.verdict == VerdictName::Invalid {
+            let is_interrupted = host.interrupted().now_or_never().is_some();
+            if left == 0 || is_interrupted || tested.0.verdict == VerdictName::Invalid {
                 return Ok(tested);
             }
             plan.seed = plan.seed.wrapping_add(1);
@@ -83,6 +89,9 @@ fn check_possible(host: &dyn Host, options: &Options, plan: &TestPlan) -> anyhow
                      leave it out"
                 );
             }
+            if options.scan.is_some() {
+                bail!("--scan means nothing for --target sim, which scans 16 MiB: leave it out");
+            }
             if matches!(plan.workload, WorkloadPlan::S3(_)) {
                 bail!("HTTP is not simulated: use --target processes for --workload s3");
             }
@@ -105,18 +114,29 @@ async fn test(
     let folder = folder(host, &options.store, &plan)?;
     let results = if options.target == TargetName::Sim {
         let mutant = options.mutant.as_deref();
-        sim::run(&plan, &folder, options.program.as_deref(), mutant)?
+        sim::run(host, &plan, &folder, options.program.as_deref(), mutant).await?
     } else {
         on_processes(host, options, &plan, &folder).await?
     };
-    if let Err(error) = report::write_page(&folder) {
-        eprintln!("hedgerow: the page of the run: {error}");
-    }
+    write_page(&folder);
     let data = folder.join("data");
     if results.verdict == VerdictName::Valid && !options.keep_data && data.exists() {
         std::fs::remove_dir_all(data)?;
     }
     Ok((results, folder))
+}
+
+/// Writes the run's page. The verdict stands without one.
+pub(crate) fn write_page(folder: &Path) {
+    if let Err(error) = report::write_page(folder) {
+        eprintln!("hedgerow: the page of the run: {error}");
+    }
+}
+
+/// Replaces the run's `results.json`.
+pub(crate) fn write_results(folder: &Path, results: &Results) -> anyhow::Result<()> {
+    let text = serde_json::to_string_pretty(results)? + "\n";
+    Ok(report::files::write(&folder.join(RESULTS_FILE), &text)?)
 }
 
 /// Runs the plan on processes of this machine, Hedgerow's or others'.
@@ -128,15 +148,7 @@ async fn on_processes(
 ) -> anyhow::Result<Results> {
     let env = host.env(folder)?;
     let target = target(host, options, &env, plan, folder)?;
-    // The test is dropped before the teardown, since it may hold the lock on the nodes.
-    {
-        let testing = pin!(hedgerow_jepsen::run::run(&env, plan, Arc::clone(&target)));
-        if let Either::Left((results, _)) = select(testing, host.interrupted()).await {
-            return Ok(results?);
-        }
-    }
-    target.tear_down().await;
-    bail!("interrupted; the history so far is in {}", folder.display());
+    Ok(run_until(&env, plan, target, host.interrupted()).await?)
 }
 
 /// The network of namespaces, if it is to be used.
@@ -185,6 +197,7 @@ fn target(
                 folder,
                 mutant: options.mutant.clone(),
                 services: options.services(),
+                scan_time: options.scan_time(),
                 test_seams: host.has_test_seams(),
             };
             Arc::new(Processes::new(env, network, place)?)

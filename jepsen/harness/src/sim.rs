@@ -4,23 +4,36 @@
 //! ARCHITECTURE.md); what it is given is a folder with a plan, what it leaves there is what a test
 //! of processes leaves.
 
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use hedgerow_jepsen::run::{PLAN_FILE, RESULTS_FILE, Results, TestPlan};
+use futures_util::future::{Either, select};
+use hedgerow_jepsen::history::History;
+use hedgerow_jepsen::run::{
+    FAULTS_FILE, HISTORY_FILE, INTERRUPTED, Incident, PLAN_FILE, RESULTS_FILE, Results, TestPlan,
+    VerdictName, cut_short,
+};
+
+use crate::{Host, os};
 
 /// The program's name.
 const PROGRAM: &str = "hedgerow-sim";
 /// Its exit codes after which there are results.
 const WITH_RESULTS: [i32; 3] = [0, 1, 3];
+/// Its standard error, in the run's folder while it runs.
+const ERRORS_FILE: &str = "simulator.stderr";
+const EXIT_POLL: Duration = Duration::from_millis(20);
 
 /// Runs `plan` in `folder`.
 #[expect(
     clippy::disallowed_methods,
     reason = "a test's folder belongs to no node"
 )]
-pub(crate) fn run(
+pub(crate) async fn run(
+    host: &dyn Host,
     plan: &TestPlan,
     folder: &Path,
     program: Option<&Path>,
@@ -35,13 +48,18 @@ pub(crate) fn run(
     if let Some(mutant) = mutant {
         command.args(["--mutant", mutant]);
     }
-    let ended = command
-        .output()
-        .with_context(|| program.display().to_string())?;
+    let errors = folder.join(ERRORS_FILE);
+    command.stderr(std::fs::File::create(&errors)?);
+    let status = wait(host, folder, command).await;
+    let said = std::fs::read(&errors)?;
+    std::fs::remove_file(&errors)?;
+    let Some(status) = status.with_context(|| program.display().to_string())? else {
+        return interrupted(host, plan, folder);
+    };
     let has_results = |code: i32| WITH_RESULTS.contains(&code);
-    if !ended.status.code().is_some_and(has_results) {
-        let said = String::from_utf8_lossy(&ended.stderr);
-        bail!("{}: {}: {}", program.display(), ended.status, said.trim());
+    if !status.code().is_some_and(has_results) {
+        let said = String::from_utf8_lossy(&said);
+        bail!("{}: {status}: {}", program.display(), said.trim());
     }
     let path = folder.join(RESULTS_FILE);
     if !path.exists() {
@@ -53,6 +71,46 @@ pub(crate) fn run(
     }
     let text = std::fs::read(&path).with_context(|| path.display().to_string())?;
     serde_json::from_slice(&text).with_context(|| path.display().to_string())
+}
+
+/// Runs `command` to its end. Returns `None`, and kills it, if the test is interrupted first.
+async fn wait(
+    host: &dyn Host,
+    folder: &Path,
+    mut command: Command,
+) -> anyhow::Result<Option<ExitStatus>> {
+    let env = host.env(folder)?;
+    command.stdin(Stdio::null()).stdout(Stdio::null());
+    command.process_group(0);
+    let (mut child, mut signal) = (os::spawn_tied(command)?, host.interrupted());
+    loop {
+        if let Either::Left(_) = select(&mut signal, Box::pin(env.sleep(EXIT_POLL))).await {
+            os::kill_group(child.id())?;
+            child.wait()?;
+            return Ok(None);
+        }
+        if let Some(status) = child.try_wait()? {
+            return Ok(Some(status));
+        }
+    }
+}
+
+/// The simulator keeps its history in memory until its end, so an interrupted run has an empty one.
+#[expect(clippy::disallowed_methods, reason = "a test's folder is no node's")]
+fn interrupted(host: &dyn Host, plan: &TestPlan, folder: &Path) -> anyhow::Result<Results> {
+    let history = History::default().to_binary();
+    std::fs::write(folder.join(HISTORY_FILE), &history)?;
+    std::fs::write(folder.join(FAULTS_FILE), "[]\n")?;
+    let why = Incident {
+        node: PROGRAM.to_owned(),
+        text: "killed before it wrote its history".to_owned(),
+        defect: false,
+    };
+    let mut results = cut_short(plan, "sim", why, &history);
+    (results.verdict, results.reason) = (VerdictName::Unknown, INTERRUPTED.to_owned());
+    results.started = host.wall().to_string();
+    crate::run::write_results(folder, &results)?;
+    Ok(results)
 }
 
 /// Whether the program holds the bug.

@@ -6,6 +6,7 @@
 //! Invariants: only [`files`] touches files; a page is whole by itself and loads nothing.
 
 pub mod files;
+pub mod junit;
 pub mod operations;
 pub mod pack;
 pub mod page;

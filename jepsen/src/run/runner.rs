@@ -1,6 +1,6 @@
 //! One test from its beginning to its verdict.
 //!
-//! Phases: set-up, preparation, faults under load, healing, final reads, judgement. Whatever fails,
+//! Phases: set-up, preparation, faults under load, healing, the finale, judgement. Whatever fails,
 //! the target is torn down and what is known is written.
 
 use std::collections::BTreeMap;
@@ -11,13 +11,16 @@ use std::time::Duration;
 use futures_util::future::{Either, join, join_all, select};
 use hedgerow_env::{BoxFuture, DiskError, Env, event};
 
-use super::clients::{Shared, Slot, each_once, with};
+use super::clients::{Shared, Slot, with};
 use super::coverage;
 use super::faults::FaultRecord;
+use super::finale::{self, NotRecovered};
+use super::interruption::{INTERRUPTED, Interruption};
 use super::plan::{PlanError, TestPlan};
-use super::recorder::Recorder;
+use super::recorder::{Phase, Recorder};
 use super::results::{Ended, OperationCounts, PLAN_FILE, RESULTS_FILE, Results};
-use super::results::{write_faults, write_json};
+use super::results::{VerdictName, write_faults, write_json};
+use super::scan::Scan;
 use super::strikes::Strikes;
 use super::target::{Incident, Target, TargetError};
 use super::watch::until_decided;
@@ -64,7 +67,21 @@ impl From<DiskError> for RunError {
 /// # Errors
 /// See [`RunError`]; the target is torn down then, too.
 pub async fn run(env: &Env, plan: &TestPlan, target: Arc<dyn Target>) -> Result<Results, RunError> {
-    run_boxed(env, plan, target).await
+    run_until(env, plan, target, Box::pin(std::future::pending())).await
+}
+
+/// As [`run`], but when `signal` completes, [aborts](Target::abort) the target and judges the
+/// history so far. The verdict is then *invalid* or *unknown*.
+///
+/// # Errors
+/// As [`run`]; also if the signal comes before the target is set up.
+pub async fn run_until(
+    env: &Env,
+    plan: &TestPlan,
+    target: Arc<dyn Target>,
+    signal: BoxFuture<'static, ()>,
+) -> Result<Results, RunError> {
+    run_boxed(env, plan, target, Interruption::new(signal)).await
 }
 
 #[inline(never)]
@@ -72,16 +89,14 @@ fn run_boxed<'a>(
     env: &'a Env,
     plan: &'a TestPlan,
     target: Arc<dyn Target>,
+    interruption: Interruption,
 ) -> BoxFuture<'a, Result<Results, RunError>> {
     Box::pin(async move {
         plan.check()?;
         let started = env.wall();
         let began = env.now();
         write_json(env, PLAN_FILE, plan).await?;
-        if let Err(error) = target.set_up(plan).await {
-            target.tear_down().await;
-            return Err(error.into());
-        }
+        set_up(&*target, plan, &interruption).await?;
         let recorder = Recorder::begin(env).await?;
         let history_began = env.wall();
         let shared = Shared {
@@ -94,19 +109,14 @@ fn run_boxed<'a>(
             stopped: AtomicBool::new(false),
             script: Shared::script_of(plan),
         };
-        let (records, end) = phases(&shared, plan).await;
-        let mut incidents = target.tear_down().await;
-        if let End::NotRecovered(Some(incident)) = &end {
-            incidents.push(incident.clone());
+        let (records, end) = phases(&shared, plan, &interruption).await;
+        let (mut incidents, is_interrupted) = tear_down(&*target, &interruption).await;
+        if let End::NotRecovered(failure) = &end {
+            incidents.extend(failure.defect.clone());
         }
         let history = recorder.finish().await?;
         write_faults(env, &records).await?;
         let counts = recorder.counts();
-        let succeeded = counts
-            .iter()
-            .map(|(name, count)| ((*name).to_owned(), count.ok))
-            .collect();
-        let times = recorder.succeeded_ns();
         let functions: BTreeMap<String, OperationCounts> = counts
             .into_iter()
             .map(|(name, count)| {
@@ -114,9 +124,16 @@ fn run_boxed<'a>(
                 (name.to_owned(), OperationCounts { ok, fail, info })
             })
             .collect();
-        let recovered = matches!(end, End::Recovered);
-        let mut coverage = coverage::weigh(plan, &records, succeeded, &times, recovered);
-        if matches!(end, End::CutShort) {
+        let recovered = matches!(end, End::Recovered(_));
+        let mut coverage = coverage::weigh(plan, &records, &recorder, recovered);
+        if let End::NotRecovered(NotRecovered { why, .. }) = &end {
+            coverage
+                .missing
+                .push(format!("{why}: the cluster did not recover"));
+        }
+        if is_interrupted {
+            coverage.missing = vec![INTERRUPTED.to_owned()];
+        } else if matches!(end, End::CutShort) {
             coverage.missing = vec!["the test was cut short once its verdict was known".to_owned()];
         }
         let ended = Ended {
@@ -129,59 +146,106 @@ fn run_boxed<'a>(
             history_began,
             duration_s: env.now().since(began).as_secs_f64(),
         };
-        let results = ended.judge(&history);
+        let mut results = ended.judge(&history);
+        if let (VerdictName::Valid, End::Recovered(Some(scanned))) = (results.verdict, end) {
+            results.reason.push_str(&format!("; {scanned}"));
+        }
         write_json(env, RESULTS_FILE, &results).await?;
         Ok(results)
     })
 }
 
-/// Preparation, faults under load, healing and final reads; what became of the faults, and whether
+/// Sets the target up, and tears it down if that fails or is interrupted.
+async fn set_up(
+    target: &dyn Target,
+    plan: &TestPlan,
+    interruption: &Interruption,
+) -> Result<(), TargetError> {
+    let interrupted = || Err(TargetError("interrupted during its set-up".to_owned()));
+    let outcome = (interruption.or(target.set_up(plan)).await).unwrap_or_else(interrupted);
+    if outcome.is_err() {
+        tear_down(target, interruption).await;
+    }
+    outcome
+}
+
+/// Returns the target's incidents, and whether the test has been interrupted.
+async fn tear_down(target: &dyn Target, interruption: &Interruption) -> (Vec<Incident>, bool) {
+    match interruption.or(target.tear_down()).await {
+        Some(incidents) => (incidents, false),
+        None => (target.abort().await, true),
+    }
+}
+
+/// Preparation, faults under load, healing and the finale; what became of the faults, and whether
 /// the cluster served again. A test whose verdict is known before its end is cut short.
-async fn phases(shared: &Shared, plan: &TestPlan) -> (Vec<FaultRecord>, End) {
+async fn phases(
+    shared: &Shared,
+    plan: &TestPlan,
+    interruption: &Interruption,
+) -> (Vec<FaultRecord>, End) {
     let env = &shared.env;
     let prepare = with(&shared.generator, |generator| generator.prepare());
     let mut first = Slot::new(shared, plan, plan.clients.concurrency);
-    if !first.all(prepare, PREPARE_TIMEOUT).await {
-        event!(env, Error, "jepsen", "the preparation did not succeed");
-        return (Vec::new(), End::NotRecovered(None));
+    let mut scan = Scan::new(plan, shared.target.scan_settings());
+    let preparing = async {
+        if let Some(scan) = &mut scan {
+            finale::take_baseline(shared, &mut first, scan).await;
+        }
+        first.all(prepare, PREPARE_TIMEOUT).await
+    };
+    let Some(is_prepared) = interruption.or(preparing).await else {
+        return (Vec::new(), End::CutShort);
+    };
+    if !is_prepared {
+        let (why, defect) = ("the preparation did not succeed".to_owned(), None);
+        event!(env, Error, "jepsen", "{why}");
+        return (Vec::new(), End::NotRecovered(NotRecovered { why, defect }));
     }
     // Its session would keep the disk where nobody uses it.
     drop(first);
     event!(env, Info, "jepsen", "clients begin");
+    shared.recorder.enter(Phase::Load);
     let strikes = Strikes::new(shared, &plan.faults);
-    let whole = Box::pin(to_the_end(shared, plan, &strikes));
+    let whole = Box::pin(to_the_end(shared, plan, &strikes, scan));
     let decided = Box::pin(until_decided(shared, plan));
-    let end = match select(whole, decided).await {
-        Either::Left((not_recovered, _)) => not_recovered.map_or(End::Recovered, End::NotRecovered),
-        Either::Right((why, whole)) => {
-            event!(env, Warn, "jepsen", "cut short: {why}");
-            // Clients end, and whatever faults wait for is waited for no more.
-            drop(whole);
-            strikes.cut_short().await;
-            heal(shared).await;
-            End::CutShort
+    let testing = async {
+        match select(whole, decided).await {
+            Either::Left((ended, _)) => ended.map_or_else(End::NotRecovered, End::Recovered),
+            Either::Right((why, whole)) => {
+                event!(env, Warn, "jepsen", "cut short: {why}");
+                // Clients end, and whatever faults wait for is waited for no more.
+                drop(whole);
+                strikes.cut_short().await;
+                heal(shared).await;
+                End::CutShort
+            }
         }
     };
+    let end = interruption.or(testing).await.unwrap_or_else(|| {
+        event!(env, Warn, "jepsen", "interrupted");
+        strikes.abandon();
+        End::CutShort
+    });
     (strikes.records(), end)
 }
 
 /// How a test has ended.
 enum End {
-    Recovered,
+    /// With what the scan for misdirected writes has covered.
+    Recovered(Option<String>),
     NotRecovered(NotRecovered),
-    /// The verdict was known before the final reads.
+    /// The verdict was known before the final reads, or the test was interrupted.
     CutShort,
 }
 
-/// The final reads did not succeed; what that shows of the cluster beyond that it does not serve.
-type NotRecovered = Option<Incident>;
-
-/// Faults under load, healing and final reads; whether these succeeded.
+/// Faults under load, healing and the finale.
 async fn to_the_end(
     shared: &Shared,
     plan: &TestPlan,
     strikes: &Strikes<'_>,
-) -> Option<NotRecovered> {
+    scan: Option<Scan>,
+) -> Result<Option<String>, NotRecovered> {
     let env = &shared.env;
     let working =
         join_all((0..plan.clients.concurrency).map(|slot| Slot::new(shared, plan, slot).work()));
@@ -194,37 +258,7 @@ async fn to_the_end(
     join(working, striking).await;
     event!(env, Info, "jepsen", "all faults have ended");
     heal(shared).await;
-    let finale = with(&shared.generator, |generator| generator.finale());
-    let mut last = Slot::new(shared, plan, plan.clients.concurrency + 1);
-    let limit = Duration::from_millis(plan.recovery_ms);
-    if last.all(finale.clone(), limit).await {
-        return None;
-    }
-    // Each once more: is it the cluster that does not serve, or some of its data?
-    let (failing, succeeded) = each_once(shared, plan, finale).await;
-    let Some(first) = failing.first() else {
-        return Some(None);
-    };
-    let why = if succeeded >= failing.len() {
-        "lost"
-    } else if shared.target.says_it_is_whole().await {
-        "and the cluster says that nothing is amiss"
-    } else {
-        return Some(None);
-    };
-    Some(Some(Incident {
-        node: "the final reads".to_owned(),
-        text: format!(
-            "{} of {} are not answered though all faults ended more than {} s ago, such as {} {}: \
-             {why}",
-            failing.len(),
-            failing.len() + succeeded,
-            limit.as_secs(),
-            first.function,
-            first.argument,
-        ),
-        defect: true,
-    }))
+    finale::run(shared, plan, scan).await
 }
 
 async fn heal(shared: &Shared) {

@@ -70,6 +70,16 @@ impl<'a> Strikes<'a> {
         }
     }
 
+    /// The test is interrupted: the faults that are on are left for the target's abort to undo.
+    pub(super) fn abandon(&self) {
+        for (number, _) in self.stop() {
+            self.note(number, Stage::Over, |record, now_ns| {
+                record.until_ns = Some(now_ns);
+                record.text.push_str("; interrupted, so not verified");
+            });
+        }
+    }
+
     /// Closes every record, and returns the faults that are on.
     fn stop(&self) -> Vec<(usize, Fault)> {
         let now_ns = self.shared.recorder.now_ns();

@@ -4,6 +4,7 @@ use hedgerow_env::BoxFuture;
 
 use super::faults::Fault;
 use super::plan::TestPlan;
+use super::scan::ScanSettings;
 use crate::history::Value;
 
 /// One call of a workload.
@@ -76,6 +77,11 @@ pub trait Target: Send + Sync {
         None
     }
 
+    /// What the scan for misdirected writes covers; asked after the set-up.
+    fn scan_settings(&self) -> ScanSettings {
+        ScanSettings::default()
+    }
+
     /// The node that most clients use at present, if they do not use all alike.
     fn used_node(&self) -> Option<u16> {
         None
@@ -102,4 +108,10 @@ pub trait Target: Send + Sync {
 
     /// Stops everything; tells what happened that nobody asked for.
     fn tear_down(&self) -> BoxFuture<'_, Vec<Incident>>;
+
+    /// Replaces [`Target::tear_down`] when the test is interrupted, perhaps in the middle of any
+    /// other call. It should return within a second or two, since the verdict waits for it.
+    fn abort(&self) -> BoxFuture<'_, Vec<Incident>> {
+        self.tear_down()
+    }
 }

@@ -1,19 +1,24 @@
 //! [`Remote`]: storage that already runs, and an operator's commands, as the runner's target.
 
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use hedgerow_env::{BoxFuture, Env, event};
 use hedgerow_jepsen::run::workload::WorkloadPlan;
 use hedgerow_jepsen::run::{
-    Client, Fault, Incident, Operation, Struck, Target, TargetError, TestPlan,
+    Client, Fault, Incident, Operation, ScanSettings, Struck, Target, TargetError, TestPlan,
 };
-use hedgerow_jepsen_clients::{Device, DeviceAccess, DeviceUrl};
+use hedgerow_jepsen_clients::{
+    Device, DeviceAccess, DeviceUrl, HOST_NQN_STEM, NfsExport, NvmeHosts, ShareClients,
+    SnapshotClients,
+};
 
 use super::fault_file::FaultFile;
 use super::nemesis::Nemesis;
 use super::scratch::{Scratch, new_name};
-use super::{Address, layout, options};
+use super::snapshots::RestSnapshots;
+use super::{Address, layout, options, share};
 use crate::options::Options;
 use crate::s3::{Features, S3Clients};
 
@@ -25,6 +30,7 @@ const RACKS_MAX: u16 = 3;
 pub(super) enum Storage {
     Cluster(Box<Scratch>),
     Device(Arc<Device>),
+    Export(Box<NfsExport>),
     Bucket(Arc<S3Clients>),
 }
 
@@ -53,6 +59,7 @@ impl Storage {
                 Self::Cluster(Box::new(scratch))
             }
             Address::Device(url) => Self::Device(Arc::new(device(env, options, url, plan).await?)),
+            Address::Export(url) => Self::Export(Box::new(share::export(env, url, plan).await?)),
             Address::Bucket { path, endpoint } => {
                 let (endpoints, access) =
                     (remote.endpoints(endpoint.as_ref())?, remote.s3_access()?);
@@ -84,7 +91,8 @@ async fn device(
         chap: options::chap(),
         is_hedgerow: false,
     };
-    let device = Device::open(env, access)
+    let hosts = NvmeHosts::new(HOST_NQN_STEM, plan.clients.concurrency);
+    let device = Device::open_as(env, access, hosts)
         .await
         .map_err(|why| anyhow!(why))?;
     let WorkloadPlan::Block(block) = &mut plan.workload else {
@@ -107,6 +115,8 @@ async fn device(
 
 enum Clients {
     Blocks(Arc<Device>),
+    Snapshots(Arc<Device>, SnapshotClients<RestSnapshots>),
+    Share(ShareClients),
     Objects(Arc<S3Clients>, Features),
 }
 
@@ -115,6 +125,9 @@ pub(super) struct Remote {
     storage: Storage,
     nemesis: Arc<Nemesis>,
     workload: WorkloadPlan,
+    concurrency: u32,
+    /// For the scan for misdirected writes.
+    pub(super) scan_time: Duration,
     clients: OnceLock<Clients>,
     /// What the teardown could not undo or remove; `None` before it.
     left: Mutex<Option<Vec<String>>>,
@@ -127,9 +140,15 @@ impl Remote {
             storage,
             nemesis,
             workload: plan.workload.clone(),
+            concurrency: plan.clients.concurrency,
+            scan_time: Duration::ZERO,
             clients: OnceLock::new(),
             left: Mutex::default(),
         }
+    }
+
+    pub(super) fn is_torn_down(&self) -> bool {
+        (self.left.lock().expect("no panic under this lock")).is_some()
     }
 
     /// What the teardown left, each after a semicolon.
@@ -142,7 +161,15 @@ impl Remote {
     async fn prepare(&self) -> anyhow::Result<Clients> {
         Ok(match (&self.storage, &self.workload) {
             (Storage::Cluster(scratch), WorkloadPlan::Block(plan)) => {
-                Clients::Blocks(Arc::new(scratch.disk(plan).await?))
+                Clients::Blocks(Arc::new(scratch.disk(plan, self.concurrency).await?))
+            }
+            (Storage::Cluster(scratch), WorkloadPlan::Snapshot(plan)) => {
+                let device = Arc::new(scratch.disk(plan, self.concurrency).await?);
+                let clients = SnapshotClients::new(&self.env, scratch.snapshots(), plan.block_size);
+                Clients::Snapshots(device, clients)
+            }
+            (Storage::Cluster(scratch), WorkloadPlan::Share(plan)) => {
+                Clients::Share(scratch.share(self.concurrency, plan.keys).await?)
             }
             (Storage::Cluster(scratch), _) => {
                 Clients::Objects(Arc::new(scratch.bucket().await?), Features::ALL)
@@ -152,17 +179,39 @@ impl Remote {
                 cleared.context("writing zeros to the test's blocks")?;
                 Clients::Blocks(Arc::clone(device))
             }
-            (Storage::Device(_), _) => unreachable!("the workload was checked"),
+            (Storage::Export(export), WorkloadPlan::Share(plan)) => {
+                let prepared = export.prepare(self.concurrency, plan.keys).await;
+                Clients::Share(prepared.map_err(|why| anyhow!(why))?)
+            }
+            (Storage::Device(_) | Storage::Export(_), _) => {
+                unreachable!("the workload was checked")
+            }
             (Storage::Bucket(clients), _) => {
                 Clients::Objects(Arc::clone(clients), clients.probe().await?)
             }
         })
     }
 
+    fn share_clients(&self) -> Option<&ShareClients> {
+        match self.clients.get()? {
+            Clients::Share(clients) => Some(clients),
+            _ => None,
+        }
+    }
+
+    /// Answers that no server may give, whatever strikes.
+    fn defects(&self) -> Vec<Incident> {
+        (self.share_clients()).map_or_else(Vec::new, ShareClients::wrong_answers)
+    }
+
     async fn clean_up(&self) -> Vec<String> {
         let mut left = self.nemesis.heal().await;
+        left.extend(self.nemesis.logs.collect(&self.nemesis).await);
         match (&self.storage, &self.workload) {
             (Storage::Cluster(scratch), _) => left.extend(scratch.remove().await),
+            (Storage::Export(export), WorkloadPlan::Share(plan)) => {
+                left.extend(export.remove(self.share_clients(), plan.keys).await.err());
+            }
             (Storage::Bucket(clients), WorkloadPlan::S3(plan)) => {
                 let removed = clients.remove(plan.keys).await;
                 left.extend(removed.err().map(|error| format!("{error:#}")));
@@ -185,12 +234,14 @@ impl Target for Remote {
         match self.storage {
             Storage::Cluster(_) => "cluster",
             Storage::Device(_) => "device",
+            Storage::Export(_) => "export",
             Storage::Bucket(_) => "bucket",
         }
     }
 
     fn set_up<'a>(&'a self, _plan: &'a TestPlan) -> BoxFuture<'a, Result<(), TargetError>> {
         Box::pin(async move {
+            (self.nemesis.logs.mark(&self.nemesis).await).map_err(failed)?;
             let clients = self.prepare().await.map_err(failed)?;
             assert!(self.clients.set(clients).is_ok(), "a target is set up once");
             Ok(())
@@ -202,15 +253,29 @@ impl Target for Remote {
             (Some(Clients::Blocks(device)), WorkloadPlan::Block(plan)) => {
                 Box::new(device.client(plan, process))
             }
+            (Some(Clients::Snapshots(device, clients)), WorkloadPlan::Snapshot(plan)) => {
+                clients.client(Box::new(device.client(plan, process)), process)
+            }
+            (Some(Clients::Share(clients)), _) => clients.client(process),
             (Some(Clients::Objects(clients, _)), _) => clients.client(process),
             _ => unreachable!("clients are made after the set-up"),
         }
     }
 
+    fn scan_settings(&self) -> ScanSettings {
+        let mut settings = ScanSettings::default();
+        settings.time = self.scan_time;
+        match &self.storage {
+            Storage::Device(device) => settings.device_bytes = Some(device.size_bytes),
+            _ => settings.is_blank = true,
+        }
+        settings
+    }
+
     fn substitute(&self, operation: &Operation) -> Option<Operation> {
         match self.clients.get()? {
             Clients::Objects(_, features) => features.substitute(operation),
-            Clients::Blocks(_) => None,
+            Clients::Blocks(_) | Clients::Snapshots(..) | Clients::Share(_) => None,
         }
     }
 
@@ -223,7 +288,7 @@ impl Target for Remote {
     }
 
     fn has_defect(&self) -> BoxFuture<'_, bool> {
-        Box::pin(std::future::ready(false))
+        Box::pin(std::future::ready(!self.defects().is_empty()))
     }
 
     fn heal(&self) -> BoxFuture<'_, Result<(), TargetError>> {
@@ -231,6 +296,12 @@ impl Target for Remote {
             let left = self.nemesis.heal().await;
             (left.is_empty().then_some(())).ok_or_else(|| TargetError(left.join("; ")))
         })
+    }
+
+    /// Only starts to undo the faults: the caller tears down once the verdict is written.
+    fn abort(&self) -> BoxFuture<'_, Vec<Incident>> {
+        self.nemesis.begin_healing();
+        Box::pin(std::future::ready(Vec::new()))
     }
 
     fn tear_down(&self) -> BoxFuture<'_, Vec<Incident>> {
@@ -241,12 +312,18 @@ impl Target for Remote {
                 None => self.clean_up().await,
             };
             *self.left.lock().expect("no panic under this lock") = Some(left.clone());
+            // Another program's log may have the same words for something that it survives.
+            let is_hedgerow = matches!(self.storage, Storage::Cluster(_));
+            let crashes = (self.nemesis.logs.crashes().into_iter()).filter(|_| is_hedgerow);
             let incident = |text| Incident {
                 node: "teardown".to_owned(),
                 text,
                 defect: false,
             };
-            left.into_iter().map(incident).collect()
+            (self.defects().into_iter())
+                .chain(crashes)
+                .chain(left.into_iter().map(incident))
+                .collect()
         })
     }
 }

@@ -1,6 +1,7 @@
 //! `hedgerow jepsen` on what it did not start: histories, devices, buckets and running clusters.
 
 pub(super) mod cluster;
+mod job;
 pub(super) mod servers;
 pub(super) mod share;
 
@@ -51,6 +52,11 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
             ends(run(folder, &target).arg("--destroy-data"), 0, "valid: ")
         },
     )?;
+    step("SIGTERM leaves a verdict, and no process or fault", || {
+        job::started_cluster(folder)?;
+        let (_server, target) = export("driver=file,filename=disk.img")?;
+        job::device(folder, target.trim_start_matches("--time 5 "))
+    })?;
     step("a server that drops acknowledged writes is invalid", || {
         let (_server, target) = export("driver=null-co,size=16M,read-zeroes=on")?;
         ends(
@@ -67,7 +73,8 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
             let before = disks()?;
             let mut command = run(folder, &format!("--time 5 --target cluster --api {url}"));
             ends(command.env("HEDGEROW_TOKEN", "wrong"), 2, "status 401")?;
-            ends(command.env("HEDGEROW_TOKEN", token), 0, "valid: ")?;
+            ends(command.env("HEDGEROW_TOKEN", &token), 0, "valid: ")?;
+            job::panic_in_log(folder, &format!("--target cluster --api {url}"), &token)?;
             let after = disks()?;
             ensure!(
                 after == before && !before.is_empty(),
@@ -96,7 +103,7 @@ fn histories(folder: &Path) -> anyhow::Result<()> {
         ),
         (
             "--json empty.edn > /dev/null",
-            0,
+            3,
             "warning: empty.edn: the history is empty",
         ),
     ] {
@@ -111,7 +118,7 @@ fn histories(folder: &Path) -> anyhow::Result<()> {
 /// `hedgerow jepsen run ARGUMENTS` in `folder`, without the user's keys and addresses.
 fn run(folder: &Path, arguments: &str) -> Command {
     let mut command = Command::new(program());
-    command.args(["jepsen", "run", "--rate", RATE]);
+    command.args(["jepsen", "run", "--rate", RATE, "--scan", "1"]);
     command.args(arguments.split(' ')).current_dir(folder);
     command
         .env_clear()
