@@ -14,7 +14,7 @@ pub const EXIT_VALID: i32 = 0;
 pub const EXIT_INVALID: i32 = 1;
 /// The model, the initial value or the history could not be read.
 pub const EXIT_UNUSABLE: i32 = 2;
-/// The checker reached a limit.
+/// The checker reached a limit, or too few operations succeeded.
 pub const EXIT_UNKNOWN: i32 = 3;
 
 /// Judges a history given as text (any form [`History::parse`] reads) against a model by name,
@@ -84,7 +84,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Reads and judges a history; `initial` is the state before it, as EDN.
+    /// Reads and judges a history; `initial` is the state before it, as EDN. A history in which no
+    /// operation succeeded proves nothing, and is *unknown*.
     ///
     /// # Errors
     /// Why the initial value or the history is unusable.
@@ -96,8 +97,12 @@ impl Report {
         let history = History::parse(text).map_err(|error| error.to_string())?;
         let calls = history.calls().map_err(|error| error.to_string())?;
         let verdict = checker.check(initial.as_ref(), &calls);
+        let mut verdict = verdict.map_err(|error| error.to_string())?;
+        if verdict == Verdict::Valid && calls.iter().all(|call| call.ending != Ending::Ok) {
+            verdict = Verdict::Unknown("no operation succeeded".to_owned());
+        }
         Ok(Self {
-            verdict: verdict.map_err(|error| error.to_string())?,
+            verdict,
             checker,
             calls,
             history,

@@ -62,8 +62,12 @@ pub fn fuzz_texts(seed: u64, count: u64) -> Result<TextReport, Box<Disagreement>
         let (code, output) = command::check(model, initial.as_deref(), text.as_bytes(), false);
         let start = drawn.initial.clone().unwrap_or_else(|| usual(model));
         let expected = meaning::is_explained(model, &start, &drawn.requests);
+        let mut endings = drawn.requests.iter().map(|request| &request.ended);
+        let has_success =
+            endings.any(|ended| matches!(ended, Some((_, meaning::End::Answered(_)))));
         match (code, expected) {
-            (command::EXIT_VALID, true) => report.valid += 1,
+            (command::EXIT_VALID, true) if has_success => report.valid += 1,
+            (command::EXIT_UNKNOWN, true) if !has_success => report.valid += 1,
             (command::EXIT_INVALID, false) => report.invalid += 1,
             _ => {
                 return Err(Box::new(Disagreement {

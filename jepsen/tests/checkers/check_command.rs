@@ -303,21 +303,25 @@ fn all_models_are_listed_and_unknown_ones_refused() {
 }
 
 #[test]
-fn a_history_of_nothing_says_so_and_is_no_pass_where_more_is_asked_for() {
+fn a_history_of_nothing_says_so_and_is_no_pass() {
     for text in ["", "[]", ":nemesis\t:info\t:start\tnil\n"] {
         for name in Model::names() {
             let (code, output) = check(name, None, text.as_bytes(), false);
-            assert_eq!(code, 0, "{name}: {output}");
-            assert!(output.contains("nothing was judged: no process with a number calls"));
-            let asked = Asked {
-                at_least: 1,
-                ..Asked::default()
-            };
-            let (code, output) = check_as(asked, name, None, text.as_bytes(), false);
             assert_eq!(code, 3, "{name}: {output}");
-            assert!(output.starts_with("unknown: 0 operations succeeded, 1 were asked for"));
+            assert!(output.contains("nothing was judged: no process with a number calls"));
         }
     }
+}
+
+#[test]
+fn fewer_successes_than_were_asked_for_are_no_pass() {
+    let asked = Asked {
+        at_least: 100,
+        ..Asked::default()
+    };
+    let (code, output) = check_as(asked, "cas-register", None, ETCD_VALID, false);
+    assert_eq!(code, 3, "{output}");
+    assert!(output.contains(" operations succeeded, 100 were asked for"));
 }
 
 #[test]
@@ -502,7 +506,7 @@ fn unusable_histories_are_refused_with_their_line() {
 fn a_writer_that_died_within_its_header_left_nothing() {
     for bytes in [&b"H"[..], b"HGHI", b"HGHIST\x01"] {
         let (code, output) = check("register", None, bytes, false);
-        assert_eq!(code, 0, "{output}");
+        assert_eq!(code, 3, "{output}");
         let dropped = format!("dropped {} bytes of a torn last record", bytes.len());
         assert!(output.contains(&dropped), "{output}");
     }

@@ -99,7 +99,9 @@ fn what_clojure_prints_matters_only_where_it_is_judged() {
         let judged = format!("{text}{{:type :ok, :process 1, :f :read, :value {form}}}");
         assert!(refusal(judged.as_bytes()).starts_with("line 5: "), "{form}");
         let log = format!("0\t:invoke\t:write\t1\n0\t:fail\t:write\t{form}\t{form}\n");
-        assert_eq!(check("register", None, log.as_bytes(), false).0, 0);
+        let (_, output) = check("register", None, log.as_bytes(), false);
+        let said = "unknown: no operation succeeded (1 operations";
+        assert!(output.starts_with(said), "{form}: {output}");
     }
 }
 
