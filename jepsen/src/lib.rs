@@ -17,6 +17,7 @@
 
 pub mod check;
 pub mod command;
+pub mod corruption;
 pub mod fuzz;
 mod hash;
 pub mod history;

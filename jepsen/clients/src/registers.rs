@@ -4,8 +4,11 @@
 //! Invariants: no command is repeated; a block is a function of its value, so a torn one reads as
 //! something that nobody wrote; a miscompare counts as "did not happen".
 
+use std::collections::BTreeSet;
+
 use hedgerow_env::BoxFuture;
 use hedgerow_iscsi::initiator::{Command, CommandError, InitiatorSession};
+use hedgerow_jepsen::corruption::{Corruption, Source};
 use hedgerow_jepsen::history::Value;
 use hedgerow_jepsen::run::workload::RegisterPlan;
 use hedgerow_jepsen::run::workload::block::{BlockPlan, Span};
@@ -43,12 +46,27 @@ fn block(value: i64) -> Vec<u8> {
     pattern.repeat(BLOCK_BYTES as usize / pattern.len())
 }
 
-fn value(bytes: &[u8]) -> Value {
+/// What the block `key` reads as.
+fn value(key: u64, bytes: &[u8]) -> Value {
     match bytes.first_chunk().map(|first| i64::from_be_bytes(*first)) {
         Some(value) if block(value) == bytes => Value::Int(value),
         _ if bytes == [0; BLOCK_BYTES as usize] => Value::Nil,
-        _ => Value::String("a torn block".to_owned()),
+        _ => {
+            Corruption::describe(bytes, key * u64::from(BLOCK_BYTES), &sources(bytes)).into_value()
+        }
     }
+}
+
+/// The writes whose patterns are in corrupt `bytes`, and zeros.
+fn sources(bytes: &[u8]) -> Vec<Source> {
+    let value = |pattern: &[u8]| {
+        let value = i64::from_be_bytes(*pattern.first_chunk()?);
+        (i64::from_be_bytes(*pattern.last_chunk()?) == !value).then_some(value)
+    };
+    let values = BTreeSet::from_iter(bytes.chunks(2 * size_of::<i64>()).filter_map(value));
+    let write = |value| Source::write(value, block(value).into());
+    let zeros = Source::zeros(BLOCK_BYTES as usize);
+    values.into_iter().map(write).chain([zeros]).collect()
 }
 
 async fn call(
@@ -65,7 +83,8 @@ async fn call(
                 block_count: 1,
                 block_size_bytes: BLOCK_BYTES,
             };
-            return Ok(Completion::Ok(value(&session.perform(read).await?)));
+            let bytes = session.perform(read).await?;
+            return Ok(Completion::Ok(value(first_block, &bytes)));
         }
         ("write", Some(to), _) => {
             let write = Command::Write {
@@ -113,10 +132,17 @@ mod tests {
     #[test]
     fn a_block_reads_as_its_value_as_nil_or_as_torn() {
         for number in [0, 1, -1, i64::MAX] {
-            assert_eq!(value(&block(number)), Value::Int(number));
+            assert_eq!(value(0, &block(number)), Value::Int(number));
         }
-        assert_eq!(value(&[0; 512]), Value::Nil);
+        assert_eq!(value(0, &[0; 512]), Value::Nil);
         let torn = [&block(1)[..256], &block(2)[256..]].concat();
-        assert!(matches!(value(&torn), Value::String(_)));
+        let corruption = Corruption::of(&value(2, &torn)).unwrap();
+        assert_eq!(corruption.writes, [1, 2]);
+        assert!(
+            corruption
+                .text
+                .unwrap()
+                .contains("from offset 1287 to 1535")
+        );
     }
 }

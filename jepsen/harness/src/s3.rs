@@ -5,7 +5,7 @@
 
 mod existing;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use hedgerow_backup::{S3_REGION_DEFAULT, S3Client, S3ClientError, Target};
 use hedgerow_env::{BoxFuture, Env};
+use hedgerow_jepsen::corruption::{Corruption, Source};
 use hedgerow_jepsen::history::Value;
 use hedgerow_jepsen::run::{Client, Completion, Operation};
 use hedgerow_net::{Rpc, admin};
@@ -32,6 +33,8 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 const ASK_PAUSE: Duration = Duration::from_millis(250);
 /// One value in so many has a body that is staged in pieces.
 const STAGED_ONE_IN: u64 = 100;
+/// A corrupt body is compared with at most so many writes.
+const SOURCES_MAX: usize = 8;
 
 /// What the clients of a test have in common.
 pub(crate) struct S3Clients {
@@ -138,15 +141,42 @@ fn etag(body: &[u8]) -> String {
     format!("{:032x}", u128::from_be_bytes(Md5::digest(body).into()))
 }
 
+/// Describes a body that no write has, by the `offered` values that its lines spell.
+fn corruption(found: &[u8], offered: &BTreeSet<i64>) -> Corruption {
+    let mut lines = BTreeMap::<i64, usize>::new();
+    for line in found.split(|byte| *byte == b'\n') {
+        let value = str::from_utf8(line).ok().and_then(|line| line.parse().ok());
+        if let Some(value) = value.filter(|value| offered.contains(value)) {
+            *lines.entry(value).or_default() += 1;
+        }
+    }
+    let mut values = Vec::from_iter(lines);
+    values.sort_by_key(|(_, lines)| std::cmp::Reverse(*lines));
+    let write = |(value, _): (i64, usize)| Source::write(value, body(value));
+    let writes = values.into_iter().take(SOURCES_MAX).map(write);
+    let sources = Vec::from_iter(writes.chain([Source::zeros(found.len())]));
+    Corruption::describe(found, 0, &sources)
+}
+
 impl Registers {
     fn values(&self) -> MutexGuard<'_, BTreeMap<String, i64>> {
         self.values.lock().expect("no panic under this lock")
     }
 
-    /// The value whose body has this ETag. Anything else is an answer that no model explains.
-    fn value(&self, etag: String) -> Value {
-        let known = self.values().get(&etag).copied();
-        known.map_or(Value::String(etag), Value::Int)
+    /// The value whose body has this ETag in a listing.
+    fn listed(&self, etag: &str) -> Value {
+        let text = || format!("the listing has the ETag {etag:?}, which no written body has");
+        let known = self.values().get(etag).copied();
+        known.map_or_else(|| Corruption::unseen(text()).into_value(), Value::Int)
+    }
+
+    /// The value that has this body.
+    fn value(&self, found: &[u8]) -> Value {
+        let (etag, values) = (etag(found), self.values());
+        match values.get(&etag) {
+            Some(value) => Value::Int(*value),
+            None => corruption(found, &values.values().copied().collect()).into_value(),
+        }
     }
 
     async fn put(&self, key: &str, from: Option<i64>, to: i64) -> Result<(), S3ClientError> {
@@ -166,13 +196,13 @@ impl Registers {
                     Err(S3ClientError::Answered { code, .. }) if code == "NoSuchKey" => {
                         Ok(Value::Nil)
                     }
-                    read => read.map(|contents| self.value(etag(&contents))),
+                    read => read.map(|contents| self.value(&contents)),
                 };
             }
             ("list", ..) => {
                 let entry = |(key, etag): (String, String)| {
                     let key = key.parse().map_or(Value::String(key), Value::Int);
-                    (key, self.value(etag))
+                    (key, self.listed(&etag))
                 };
                 let listed = self.client.list().await?;
                 return Ok(Value::Map(listed.into_iter().map(entry).collect()));
@@ -203,5 +233,19 @@ impl Client for Registers {
                 false => Completion::Unknown(error.to_string()),
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_corrupt_body_is_described_by_its_write() {
+        let mut found = body(12).to_vec();
+        found[301] ^= 1;
+        let text = corruption(&found, &BTreeSet::from([12, 13])).text.unwrap();
+        let said = "the write of 12, except for the byte at offset 301: read 33 instead of 32";
+        assert!(text.ends_with(said), "{text}");
     }
 }

@@ -8,6 +8,7 @@ mod bank;
 mod block;
 pub mod brute;
 mod checker;
+mod corrupt_reads;
 mod graph;
 mod isolation;
 pub(crate) mod judge;

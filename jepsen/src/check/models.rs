@@ -12,7 +12,7 @@ use super::objects::{
 };
 use super::translate::{Interner, counter_op, elements, kv_op, mutex_op, queue_op, register_op};
 use super::translate::{set_op, text_op};
-use super::{Verdict, append, registers, share, snapshot};
+use super::{Verdict, append, corrupt_reads, registers, share, snapshot};
 use crate::history::{self, HistoryError, Value};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -160,7 +160,8 @@ impl Model {
         };
         let initial = initial.map(Value::canonical);
         let has_listings = self == Self::CasRegister;
-        self.judge(initial.as_ref(), &objects(calls, is_keyed, has_listings)?)
+        let verdict = self.judge(initial.as_ref(), &objects(calls, is_keyed, has_listings)?)?;
+        Ok(corrupt_reads::explain(self, verdict, calls))
     }
 
     fn judge(self, initial: Option<&Value>, objects: &[Object<'_>]) -> Result<Verdict, ModelError> {

@@ -1,7 +1,7 @@
 //! The model `share`: each key is a record in a file, with a shared or exclusive lock of its own.
 //!
 //! The calls are `:lock [owner :shared]`, `:lock [owner :exclusive]`, `:unlock owner`,
-//! `:write [owner value]` and `:read owner`; a read without a lock has the owner nil. An owner
+//! `:write [owner value]` and `:read owner`; a call without a lock has the owner nil. An owner
 //! locks once. A history is valid if each record is a linearizable register, and no two owners held
 //! conflicting locks on a record at the same time.
 //!

@@ -14,6 +14,7 @@ use super::objects::{Step, Stop};
 use super::spec::Call;
 use super::specs::{MultiRegister, Txn};
 use super::{Verdict, Witness, minimise};
+use crate::corruption::Corruption;
 use crate::history::{HistoryError, Value};
 use std::collections::BTreeMap;
 
@@ -21,6 +22,8 @@ use std::collections::BTreeMap;
 const BLOCKS_MAX: u64 = 1 << 20;
 /// The most blocks of all requests together: a gigabyte or two.
 const ACCESSES_MAX: u64 = 1 << 25;
+/// Stands for a corrupt block. No write has this tag, since a history's integers are signed.
+const CORRUPT: u64 = u64::MAX;
 
 /// The block accesses of a history, without snapshots.
 pub(super) fn accesses(steps: &[Step<'_>]) -> Result<ByBlock, Stop> {
@@ -115,8 +118,8 @@ fn tags(step: &Step<'_>, asked: &[Value], count: u64) -> Result<Vec<u64>, Histor
         Some((tags, repeated)) if repeated == asked => tags.sequence(),
         _ => None,
     };
-    let found: Option<Vec<u64>> =
-        found.and_then(|tags| tags.iter().map(natural).collect::<Option<_>>());
+    let tag = |tag: &Value| natural(tag).or_else(|| Corruption::of(tag).map(|_| CORRUPT));
+    let found: Option<Vec<u64>> = found.and_then(|tags| tags.iter().map(tag).collect());
     let found = found.filter(|tags| tags.len() as u64 == count);
     found.ok_or_else(|| {
         let asked: Vec<String> = asked.iter().map(Value::to_string).collect();

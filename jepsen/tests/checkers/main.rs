@@ -2,6 +2,7 @@
 
 mod block_history;
 mod check_command;
+mod corrupt_reads;
 mod foreign_histories;
 mod history_forms;
 mod share;

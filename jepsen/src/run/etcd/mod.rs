@@ -12,6 +12,7 @@ use serde_json::{Value as Json, json};
 
 use self::http::{Connection, HttpError};
 use super::target::{Client, Completion, Operation};
+use crate::corruption::Corruption;
 use crate::history::Value;
 
 /// How etcd is asked.
@@ -111,12 +112,14 @@ fn read_value(answer: &Json) -> Completion {
     let Some(encoded) = answer["kvs"][0]["value"].as_str() else {
         return Completion::Ok(Value::Nil);
     };
-    let bytes = BASE64_STANDARD.decode(encoded).ok();
-    let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
-    match text.and_then(|text| text.parse().ok()) {
+    let bytes = BASE64_STANDARD.decode(encoded);
+    let bytes = bytes.unwrap_or_else(|_| encoded.as_bytes().to_vec());
+    match str::from_utf8(&bytes)
+        .ok()
+        .and_then(|text| text.parse().ok())
+    {
         Some(number) => Completion::Ok(Value::Int(number)),
-        // A value that nobody wrote is an answer, and no model explains it.
-        None => Completion::Ok(Value::String(encoded.to_owned())),
+        None => Completion::Ok(Corruption::describe(&bytes, 0, &[]).into_value()),
     }
 }
 

@@ -4,18 +4,31 @@
 //! Each block's bytes follow from its tag and its number, so a block that is torn, misplaced
 //! or of another disk is told from every block that was written.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use hedgerow_env::Random;
 use serde::{Deserialize, Serialize};
 
-use super::{Generator, skewed, strange};
+use super::{FINAL_WRITES_MAX, Generator, skewed, strange};
+use crate::corruption::{Corruption, Source};
 use crate::history::Value;
 use crate::run::bounds::{self, within};
 use crate::run::plan::{PlanError, is_default};
 use crate::run::target::{Completion, Operation};
 
-/// What a block reads as when its bytes are no content that was ever written there.
+/// What [`tag_of`] returns for bytes that were never written there. A history has a
+/// [`Corruption`] instead.
 pub const GARBAGE: u64 = i64::MAX.unsigned_abs();
+/// Each sector of a block begins and ends with a header: the tag and the block's number.
+const SECTOR_BYTES: usize = 512;
+const HEADER_BYTES: usize = 16;
+/// Tags and block numbers are counted, so a header with a larger number is none.
+const COUNTED_MAX: u64 = 1 << 40;
+/// A corrupt block is compared with at most so many writes.
+const SOURCES_MAX: usize = 8;
+/// A final write has at most so many blocks: enough to cross the border between two containers.
+const FINAL_WRITE_BLOCKS: u64 = 16;
 
 /// A span of blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,7 +169,7 @@ impl BlockPlan {
     }
 
     /// The blocks of `span` in a history that has several volumes of this size, one after the other.
-    pub(super) fn in_volume(&self, volume: u64, span: Span) -> Span {
+    pub(crate) fn in_volume(&self, volume: u64, span: Span) -> Span {
         let first = volume * (self.disk_bytes / u64::from(self.block_size)) + span.first;
         Span { first, ..span }
     }
@@ -194,9 +207,14 @@ impl BlockPlan {
         unreachable!("the place was drawn from the sum of the spans")
     }
 
+    /// The blocks of the largest request that the device takes.
+    pub(crate) fn piece_blocks(&self) -> u64 {
+        ((1 << 20) / u64::from(self.block_size)).clamp(1, *bounds::REQUEST_BLOCKS.end())
+    }
+
     /// A span in requests that the device takes.
     pub(super) fn pieces(&self, span: Span) -> Vec<Span> {
-        let most = ((1 << 20) / u64::from(self.block_size)).clamp(1, *bounds::REQUEST_BLOCKS.end());
+        let most = self.piece_blocks();
         let starts = (0..span.count).step_by(usize::try_from(most).expect("at most 256"));
         starts
             .map(|offset| Span {
@@ -224,14 +242,27 @@ impl BlockGenerator {
     }
 }
 
-pub(super) fn operation(function: &'static str, span: Span, tag: Option<u64>) -> Operation {
+fn int(number: u64) -> Value {
+    Value::Int(i64::try_from(number).expect("blocks and tags are counted"))
+}
+
+pub(crate) fn operation(function: &'static str, span: Span, tag: Option<u64>) -> Operation {
     let numbers = [Some(span.first), Some(span.count), tag];
-    let int = |number: u64| Value::Int(i64::try_from(number).expect("blocks and tags are counted"));
     Operation {
         function,
         key: None,
         argument: Value::Vector(numbers.into_iter().flatten().map(int).collect()),
     }
+}
+
+/// A final write to the first blocks of `span`, and its read.
+pub(super) fn write_and_read(span: Span, tag: u64) -> [Operation; 2] {
+    let count = span.count.min(FINAL_WRITE_BLOCKS);
+    let span = Span { count, ..span };
+    [
+        operation("write", span, Some(tag)),
+        operation("read", span, None),
+    ]
 }
 
 impl Generator for BlockGenerator {
@@ -256,12 +287,26 @@ impl Generator for BlockGenerator {
         }
     }
 
-    fn learn(&mut self, _operation: &Operation, _completion: &Completion) {}
+    fn learn(&mut self, operation: &Operation, _completion: &Completion) {
+        // A script writes tags that were not handed out here.
+        if let Some(Request::Write(_, tag @ ..COUNTED_MAX)) = Request::of(operation) {
+            self.next_tag = self.next_tag.max(tag);
+        }
+    }
 
     fn finale(&mut self) -> Vec<Operation> {
         let spans = self.plan.hot.iter().chain([&self.plan.image]);
         let pieces = spans.flat_map(|span| self.plan.pieces(*span));
         pieces.map(|span| operation("read", span, None)).collect()
+    }
+
+    fn final_writes(&mut self) -> Vec<Operation> {
+        let mut operations = Vec::new();
+        for span in self.plan.hot.iter().take(FINAL_WRITES_MAX) {
+            self.next_tag += 1;
+            operations.extend(write_and_read(*span, self.next_tag));
+        }
+        operations
     }
 }
 
@@ -308,36 +353,81 @@ pub fn content(span: Span, tag: u64, block_size: u32) -> Bytes {
     bytes.into()
 }
 
-/// A block's bytes: its tag and its number, and then the same over and over, which takes next to no
-/// room when it is compressed; under an odd tag noise instead, which takes all the room there is.
+/// A block's bytes: its header over and over, which takes next to no room when it is compressed.
+/// Under an odd tag there is noise between the two headers of each sector, which does not compress.
 fn words(tag: u64, block: u64) -> impl Iterator<Item = u64> {
     let mut noise = Random::from_seed(tag ^ block.rotate_left(32));
     let is_noise = tag % 2 == 1;
-    (0_usize..).map(move |place| match place {
-        2.. if is_noise => noise.bits(),
-        even if even % 2 == 0 => tag,
+    let between_headers = HEADER_BYTES..SECTOR_BYTES - HEADER_BYTES;
+    (0_usize..).map(move |place| match place * 8 % SECTOR_BYTES {
+        offset if is_noise && between_headers.contains(&offset) => noise.bits(),
+        offset if offset % HEADER_BYTES == 0 => tag,
         _ => block,
     })
 }
 
-/// The answer of a read: `[first count [tag ..]]`.
+/// The answer of a read: `[first count [tag ..]]`, with a [`Corruption`] for each block that has no
+/// tag.
 #[must_use]
 pub fn answer(span: Span, bytes: &[u8], block_size: u32) -> Value {
     let size = usize::try_from(block_size).expect("a small size");
-    let blocks = bytes.chunks(size).zip(span.first..);
-    let int = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
-    let tags = blocks.map(|(bytes, block)| int(tag_of(bytes, block)));
-    Value::Vector(vec![
-        int(span.first),
-        int(span.count),
-        Value::Vector(tags.collect()),
-    ])
+    let (mut rest, mut tags, mut is_described) = (bytes, Vec::new(), false);
+    let end = span.first + span.count;
+    for block in span.first..end {
+        // A reply of the wrong length is corrupt too.
+        let length = if block + 1 == end { usize::MAX } else { size };
+        let found;
+        (found, rest) = rest.split_at(length.min(rest.len()));
+        tags.push(match tag_of(found, block) {
+            tag if tag != GARBAGE && found.len() == size => int(tag),
+            _ if is_described => Corruption::undescribed(found).into_value(),
+            _ => {
+                is_described = true;
+                let (offset, sources) = (
+                    block * u64::from(block_size),
+                    sources(found, block, block_size),
+                );
+                Corruption::describe(found, offset, &sources).into_value()
+            }
+        });
+    }
+    answer_of(span, tags)
+}
+
+pub(crate) fn answer_of(span: Span, tags: Vec<Value>) -> Value {
+    Value::Vector(vec![int(span.first), int(span.count), Value::Vector(tags)])
+}
+
+/// The writes whose headers are in the corrupt bytes of `block`, and zeros.
+fn sources(found: &[u8], block: u64, block_size: u32) -> Vec<Source> {
+    let header = |bytes: &[u8; HEADER_BYTES]| {
+        let word = |half: Option<&[u8; 8]>| half.map(|half| u64::from_le_bytes(*half));
+        let (tag, first) = word(bytes.first_chunk()).zip(word(bytes.last_chunk()))?;
+        ((1..COUNTED_MAX).contains(&tag) && first < COUNTED_MAX).then_some((tag, first))
+    };
+    let sectors = found.chunks(SECTOR_BYTES);
+    let ends = sectors.flat_map(|sector| [sector.first_chunk(), sector.last_chunk()]);
+    let mut headers = Vec::from_iter(ends.flatten().filter_map(header));
+    let mut seen = BTreeSet::new();
+    headers.retain(|header| seen.insert(*header));
+    let source = |(tag, first): (u64, u64)| {
+        let mut name = format!("the data of the write with tag {tag}");
+        if first != block {
+            name.push_str(&format!(" to block {first}"));
+        }
+        let bytes = content(Span { first, count: 1 }, tag, block_size);
+        Source::named(name, tag.cast_signed(), bytes)
+    };
+    let writes = headers.into_iter().take(SOURCES_MAX).map(source);
+    writes.chain([Source::zeros(block_size as usize)]).collect()
 }
 
 /// The tag of one block's bytes: 0 for zeros, [`GARBAGE`] for what was never written there.
 #[must_use]
 pub fn tag_of(bytes: &[u8], block: u64) -> u64 {
-    if bytes.iter().all(|byte| *byte == 0) {
+    // By sectors, since a scan compares gigabytes.
+    let is_zeros = |sector: &[u8]| *sector == [0; SECTOR_BYTES][..sector.len()];
+    if bytes.chunks(SECTOR_BYTES).all(is_zeros) {
         return 0;
     }
     let Some((first, _)) = bytes.split_first_chunk::<8>() else {
@@ -379,6 +469,44 @@ mod tests {
     }
 
     #[test]
+    fn a_corrupt_block_is_described_by_the_writes_that_its_bytes_came_from() {
+        let span = Span { first: 9, count: 1 };
+        let described = |bytes: &[u8]| {
+            let answer = answer(span, bytes, 4096);
+            let tags = answer.sequence().unwrap()[2].sequence().unwrap();
+            let corruption = Corruption::of(&tags[0]).unwrap();
+            (corruption.text.unwrap(), corruption.writes)
+        };
+        for (tag, older) in [(77, 75), (78, 76), (77, 76)] {
+            let own = content(span, tag, 4096);
+            let (write, both) = (vec![tag.cast_signed()], [tag, older].map(u64::cast_signed));
+            for at in [0, 8, 100, 4095] {
+                let mut flipped = own.to_vec();
+                flipped[at] ^= 4;
+                let (text, writes) = described(&flipped);
+                let place = format!("except for the byte at offset {}: read", 9 * 4096 + at);
+                assert!(text.contains(&place) && writes == write, "{text}");
+            }
+            let torn = [&own[..3584], &content(span, older, 4096)[3584..]].concat();
+            assert_eq!(described(&torn).1, both);
+            let others = content(Span { first: 3, count: 2 }, tag, 4096);
+            let (text, _) = described(&others[..4096]);
+            assert!(
+                text.contains(&format!("tag {tag} to block 3: read")),
+                "{text}"
+            );
+            assert_eq!(described(&others[512..4608]).1[0], write[0]);
+            assert!(described(&own[..512]).0.contains("there should be 4096"));
+        }
+        assert!(
+            described(&[0x22; 4096])
+                .0
+                .contains("belong to no write: read 22 22")
+        );
+        assert!(described(&[]).0.starts_with("no bytes"));
+    }
+
+    #[test]
     fn drawn_requests_stay_within_the_disk_and_are_read_back_as_they_were_meant() {
         for seed in 0..20 {
             let mut random = Random::from_seed(seed);
@@ -389,7 +517,7 @@ mod tests {
             let mut operations = generator.prepare();
             operations.extend((0..500).map(|_| generator.next(&mut random, 0)));
             operations.extend(generator.finale());
-            let mut tags = std::collections::BTreeSet::new();
+            let mut tags = BTreeSet::new();
             for operation in operations {
                 let span = match Request::of(&operation).expect("its own operations") {
                     Request::Write(span, tag) => {
