@@ -15,11 +15,12 @@ use super::recorder::Recorder;
 use super::script::{NO_ANSWER, ScriptedOperation};
 use super::target::{Client, Completion, Operation, Target};
 use super::workload::Generator;
+use crate::history::Value;
 
 /// A client that failed at once waits this long: a refused connection costs no time by itself.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
-/// A part of the final reads is tried again after this.
-const FINALE_PAUSE: Duration = Duration::from_millis(250);
+/// A final read or write is tried again after this.
+pub(super) const FINALE_PAUSE: Duration = Duration::from_millis(250);
 
 /// Clients that try each of the final reads once more.
 const FINALE_SLOTS: usize = 32;
@@ -130,27 +131,50 @@ impl<'a> Slot<'a> {
     }
 
     /// Performs one operation; the outcome is unknown after `limit`.
-    async fn perform(&mut self, operation: &Operation, limit: Duration) -> Completion {
+    pub(super) async fn perform(&mut self, operation: &Operation, limit: Duration) -> Completion {
         let shared = self.shared;
         let substitute = shared.target.substitute(operation);
         let operation = substitute.as_ref().unwrap_or(operation);
         shared.recorder.invoke(self.process, operation);
-        let performing = self.client.perform(operation);
-        let completion = match shared.env.timeout(limit, performing).await {
-            Ok(completion) => completion,
-            Err(_) => Completion::Unknown(format!("{NO_ANSWER}{} ms", limit.as_millis())),
-        };
+        let completion = self.call(operation, limit).await;
         shared
             .recorder
             .complete(self.process, operation, &completion);
         with(&shared.generator, |generator| {
             generator.learn(operation, &completion);
         });
-        if matches!(completion, Completion::Unknown(_)) {
-            self.process += u64::from(shared.plan.concurrency);
-            self.client = shared.target.client(self.process);
-        }
+        self.replace_if_unknown(&completion);
         completion
+    }
+
+    /// Performs one read that neither the history nor the generator learns of.
+    pub(super) async fn perform_unrecorded(&mut self, operation: &Operation) -> Completion {
+        let limit = Duration::from_millis(self.shared.plan.timeout_ms);
+        let completion = self.call(operation, limit).await;
+        self.replace_if_unknown(&completion);
+        completion
+    }
+
+    /// Adds such a read to the history after all, with its `answer`.
+    pub(super) fn record(&self, operation: &Operation, answer: Value) {
+        let recorder = &self.shared.recorder;
+        recorder.invoke(self.process, operation);
+        recorder.complete(self.process, operation, &Completion::Ok(answer));
+    }
+
+    async fn call(&mut self, operation: &Operation, limit: Duration) -> Completion {
+        let performing = self.client.perform(operation);
+        match self.shared.env.timeout(limit, performing).await {
+            Ok(completion) => completion,
+            Err(_) => Completion::Unknown(format!("{NO_ANSWER}{} ms", limit.as_millis())),
+        }
+    }
+
+    fn replace_if_unknown(&mut self, completion: &Completion) {
+        if matches!(completion, Completion::Unknown(_)) {
+            self.process += u64::from(self.shared.plan.concurrency);
+            self.client = self.shared.target.client(self.process);
+        }
     }
 
     /// Performs `operations` in order, each again until it succeeds; false when `limit` passed

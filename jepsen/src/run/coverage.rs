@@ -1,5 +1,5 @@
 //! Whether a test tested anything: did every fault kind that was asked for strike, and did enough
-//! succeed? Pure.
+//! succeed?
 //!
 //! A history in which nothing happened has no contradictions; without these demands it would pass.
 
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::faults::FaultRecord;
 use super::plan::TestPlan;
+use super::recorder::{Phase, Recorder};
 
 /// Of the operations that the rate allows, so many percent have to succeed. Faults cost time: a
 /// cluster that is half the time without a leader still clears it.
@@ -30,13 +31,13 @@ pub struct Tally {
 pub struct Coverage {
     /// By nemesis.
     pub faults: BTreeMap<String, Tally>,
-    /// Successes by function.
+    /// Successes by function, without those of the final writes.
     pub succeeded: BTreeMap<String, u64>,
     /// Successes that were needed in all.
     pub needed: u64,
     /// Successes while at least one fault was on.
     pub succeeded_under_faults: u64,
-    /// Whether the final reads all succeeded.
+    /// Whether the final reads and writes all succeeded.
     pub recovered: bool,
     /// What is missing; empty when the test may pass.
     pub missing: Vec<String>,
@@ -46,10 +47,15 @@ pub struct Coverage {
 pub(super) fn weigh(
     plan: &TestPlan,
     records: &[FaultRecord],
-    succeeded: BTreeMap<String, u64>,
-    succeeded_ns: &[u64],
+    recorder: &Recorder,
     recovered: bool,
 ) -> Coverage {
+    let counts = recorder.counts_in(|phase| phase != Phase::FinalWrites);
+    let succeeded = (counts
+        .iter()
+        .map(|(name, count)| ((*name).to_owned(), count.ok)))
+    .collect();
+    let succeeded_ns = recorder.succeeded_ns();
     let mut faults: BTreeMap<String, Tally> = BTreeMap::new();
     for name in &plan.nemesis {
         faults.insert(name.clone(), Tally::default());
@@ -81,6 +87,14 @@ pub(super) fn weigh(
             coverage.missing.push(text);
         }
     }
+    // The preparation writes and the final reads read, whatever the target does in between.
+    for (function, count) in recorder.counts_in(|phase| phase == Phase::Load) {
+        let has_others = counts.get(function).is_some_and(|all| all.ok > 0);
+        if matches!(function, "read" | "write") && count.ok == 0 && has_others {
+            let text = format!("no {function} succeeded under load");
+            coverage.missing.push(text);
+        }
+    }
     coverage
 }
 
@@ -100,9 +114,6 @@ fn missing(coverage: &Coverage) -> Vec<String> {
         if *count == 0 {
             missing.push(format!("no {function} succeeded"));
         }
-    }
-    if !coverage.recovered {
-        missing.push("the final reads did not succeed: the cluster did not recover".to_owned());
     }
     missing
 }

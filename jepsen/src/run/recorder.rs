@@ -24,11 +24,22 @@ pub(super) struct Count {
     pub(super) info: u64,
 }
 
+/// The part of a test in which an operation ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    #[default]
+    Preparation,
+    Load,
+    FinalReads,
+    FinalWrites,
+}
+
 #[derive(Default)]
 struct State {
     pending: Vec<u8>,
     events: u64,
-    counts: BTreeMap<&'static str, Count>,
+    phase: Phase,
+    counts: BTreeMap<(Phase, &'static str), Count>,
     /// When operations succeeded, on the history's clock.
     succeeded_ns: Vec<u64>,
     closed: bool,
@@ -127,7 +138,8 @@ impl Recorder {
             event.time_ns = i64::try_from(now).ok();
             state.events += 1;
             binary::append_record(&mut state.pending, &event);
-            let count = state.counts.entry(operation.function).or_default();
+            let key = (state.phase, operation.function);
+            let count = state.counts.entry(key).or_default();
             match kind {
                 EventKind::Invoke => {}
                 EventKind::Ok => {
@@ -143,7 +155,26 @@ impl Recorder {
 
     /// How many operations of each function ended how.
     pub(super) fn counts(&self) -> BTreeMap<&'static str, Count> {
-        self.with(|state| state.counts.clone())
+        self.counts_in(|_| true)
+    }
+
+    /// The same of the `wanted` phases.
+    pub(super) fn counts_in(&self, wanted: fn(Phase) -> bool) -> BTreeMap<&'static str, Count> {
+        let mut sums = BTreeMap::<_, Count>::new();
+        for ((phase, function), count) in self.with(|state| state.counts.clone()) {
+            if wanted(phase) {
+                let sum = sums.entry(function).or_default();
+                sum.ok += count.ok;
+                sum.fail += count.fail;
+                sum.info += count.info;
+            }
+        }
+        sums
+    }
+
+    /// Counts operations under `phase` from now on.
+    pub(super) fn enter(&self, phase: Phase) {
+        self.with(|state| state.phase = phase);
     }
 
     /// When operations succeeded, in order.

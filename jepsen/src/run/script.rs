@@ -121,7 +121,7 @@ pub fn again(
     }
     if strangers > 0 {
         left_out.push(format!(
-            "{strangers} events of the preparation and the final reads"
+            "{strangers} events of the preparation and the final reads and writes"
         ));
     }
     let mut again = plan.clone();

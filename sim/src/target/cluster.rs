@@ -8,7 +8,7 @@ use std::time::Duration;
 use hedgerow_env::{AbortOnDrop, BoxFuture, Env, HaltReason, event};
 use hedgerow_jepsen::run::workload::WorkloadPlan;
 use hedgerow_jepsen::run::{
-    Client, Fault, Incident, Struck, Target, TargetError, TestPlan, node_name,
+    Client, Fault, Incident, ScanSettings, Struck, Target, TargetError, TestPlan, node_name,
 };
 use hedgerow_jepsen_clients::{Clients, DISK, Ends, Operator};
 use hedgerow_net::{Rpc, admin};
@@ -27,6 +27,8 @@ const SHARDS: u32 = 2;
 /// How much slower than an SSD a disk is where power is lost: like a hard disk, so that what is
 /// promised too soon is promised for long enough to be lost.
 const SLOW_DISKS: u32 = 20;
+/// The scan for misdirected writes is limited by its size, since virtual time does not limit its cost.
+const SCAN_BYTES: u64 = 16 << 20;
 
 /// A fault of links that is on: which links, and what they had done when it began.
 pub(super) struct OnLinks {
@@ -281,6 +283,12 @@ impl Target for SimCluster {
 
     fn client(&self, process: u64) -> Box<dyn Client> {
         self.ready().clients.client(process)
+    }
+
+    fn scan_settings(&self) -> ScanSettings {
+        let mut settings = ScanSettings::default();
+        (settings.bytes_max, settings.is_blank) = (SCAN_BYTES, true);
+        settings
     }
 
     fn used_node(&self) -> Option<u16> {

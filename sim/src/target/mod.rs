@@ -49,7 +49,8 @@ pub struct TestRun {
 #[must_use]
 pub fn run_test(plan: &TestPlan, print: bool) -> TestRun {
     let mut config = WorldConfig::new(plan.seed);
-    let recovery = Duration::from_millis(plan.recovery_ms);
+    // The final reads, the final writes and the scan may each wait for the cluster.
+    let recovery = Duration::from_millis(plan.recovery_ms).saturating_mul(3);
     config.time_limit = Duration::from_millis(plan.duration_ms) + recovery + BESIDE;
     config.recording = Recording::Logs;
     config.level = Level::Info;
@@ -141,5 +142,7 @@ pub fn exit_code(verdict: VerdictName) -> u8 {
     }
 }
 
+#[cfg(test)]
+mod defect_tests;
 #[cfg(test)]
 mod tests;

@@ -293,6 +293,7 @@ fn hedgerow(program: &Path, test: &Test, store: &Path) -> Command {
         .arg(store)
         .args(["--time", &test.seconds.to_string()])
         .args(["--nodes", &test.nodes.to_string()])
+        .args(test.quick.then_some("--scan=1"))
         .args(test.arguments);
     command
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use hedgerow_env::Random;
 
 use super::Generator;
-use super::block::{BlockPlan, Span, operation};
+use super::block::{BlockPlan, Span, operation, write_and_read};
 use super::disk_change::{DiskChange, DrawnPolicy};
 use crate::run::plan::PlanError;
 use crate::run::target::{Completion, Operation};
@@ -232,6 +232,22 @@ impl Generator for CloneGenerator {
     fn finale(&mut self) -> Vec<Operation> {
         let spans = (self.volumes.keys()).flat_map(|volume| self.plan.pieces(self.hot(*volume)));
         spans.map(|span| operation("read", span, None)).collect()
+    }
+
+    fn final_writes(&mut self) -> Vec<Operation> {
+        let mut operations = Vec::new();
+        let mut volumes = Vec::from_iter(self.volumes.keys().copied());
+        // Changes of unknown outcome may have left no volume.
+        if volumes.is_empty() {
+            let new = self.number();
+            operations.push(DiskChange::Create(new, DrawnPolicy::default()).operation());
+            volumes.push(new);
+        }
+        for volume in volumes {
+            let tag = self.number();
+            operations.extend(write_and_read(self.hot(volume), tag));
+        }
+        operations
     }
 }
 

@@ -149,6 +149,16 @@ impl Generator for Lifecycle {
             .map(|key| operation("read", key, Value::Nil))
             .collect()
     }
+
+    /// Under a new name, because the name of a deleted disk stays taken until its data is gone.
+    fn final_writes(&mut self) -> Vec<Operation> {
+        let create = Value::Vector(vec![Value::Nil, self.size()]);
+        let key = i64::from(self.plan.names) + self.next_size;
+        vec![
+            operation("cas", key, create),
+            operation("read", key, Value::Nil),
+        ]
+    }
 }
 
 #[cfg(test)]

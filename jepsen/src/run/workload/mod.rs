@@ -25,6 +25,9 @@ pub use lifecycle::{DiskRequest, LifecyclePlan};
 pub use registers::RegisterPlan;
 pub use snapshot::{SNAPSHOT_REQUEST_BLOCKS, SNAPSHOTS_KEPT, SnapshotOperation};
 
+/// The final writes go to at most so many keys or spans: a write to each of 100,000 would take minutes.
+const FINAL_WRITES_MAX: usize = 16;
+
 /// What clients do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "workload", rename_all = "kebab-case")]
@@ -55,6 +58,11 @@ pub trait Generator: Send {
     fn learn(&mut self, operation: &Operation, completion: &Completion);
     /// What has to succeed when all faults have ended: reads of everything.
     fn finale(&mut self) -> Vec<Operation>;
+    /// What has to succeed after that: some writes, and reads of them. It is asked again after a
+    /// failure, and then has new values.
+    fn final_writes(&mut self) -> Vec<Operation> {
+        Vec::new()
+    }
 }
 
 impl WorkloadPlan {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use hedgerow_env::Random;
 use serde::{Deserialize, Serialize};
 
-use super::{Generator, key_below, skewed, strange};
+use super::{FINAL_WRITES_MAX, Generator, key_below, skewed, strange};
 use crate::history::Value;
 use crate::run::bounds::{self, within};
 use crate::run::plan::PlanError;
@@ -91,7 +91,7 @@ impl Registers {
     }
 
     fn value(&mut self) -> i64 {
-        self.next_value += 1;
+        self.next_value = self.next_value.wrapping_add(1);
         self.next_value
     }
 }
@@ -128,6 +128,10 @@ impl Generator for Registers {
     }
 
     fn learn(&mut self, operation: &Operation, completion: &Completion) {
+        // A script writes values that were not handed out here.
+        let argument = &operation.argument;
+        let written = argument.pair().map_or(argument, |(_, new)| new).int();
+        self.next_value = self.next_value.max(written.unwrap_or(0));
         let (Some(key), Completion::Ok(answer)) = (operation.key, completion) else {
             return;
         };
@@ -145,6 +149,15 @@ impl Generator for Registers {
         let keys = 0..i64::from(self.plan.keys);
         let reads = keys.map(|key| operation("read", key, Value::Nil));
         reads.chain(self.has_listings.then_some(LIST)).collect()
+    }
+
+    fn final_writes(&mut self) -> Vec<Operation> {
+        let keys = (0..i64::from(self.plan.keys)).take(FINAL_WRITES_MAX);
+        let write_and_read = |key| {
+            let write = operation("write", key, Value::Int(self.value()));
+            [write, operation("read", key, Value::Nil)]
+        };
+        keys.flat_map(write_and_read).collect()
     }
 }
 

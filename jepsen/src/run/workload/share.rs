@@ -1,13 +1,13 @@
 //! The workload `share`: clients lock a record of a file, read and write it, and unlock it.
 //!
-//! Invariants: every lock has a new owner, and every write a new value; only the holder of an
-//! exclusive lock writes, because NFS may execute a retransmitted write twice.
+//! Invariants: every lock has a new owner, and every write a new value; under load only the holder
+//! of an exclusive lock writes, because NFS may execute a retransmitted write twice.
 
 use std::collections::BTreeMap;
 
 use hedgerow_env::Random;
 
-use super::{Generator, RegisterPlan, skewed};
+use super::{FINAL_WRITES_MAX, Generator, RegisterPlan, skewed};
 use crate::history::Value;
 use crate::run::target::{Completion, Operation};
 
@@ -122,5 +122,18 @@ impl Generator for ShareGenerator {
     fn finale(&mut self) -> Vec<Operation> {
         let keys = 0..i64::from(self.plan.keys);
         keys.map(|key| operation("read", key, Value::Nil)).collect()
+    }
+
+    /// Without locks, because the clients that have stopped may still hold theirs.
+    fn final_writes(&mut self) -> Vec<Operation> {
+        let keys = (0..i64::from(self.plan.keys)).take(FINAL_WRITES_MAX);
+        let write_and_read = |key| {
+            let argument = Value::Vector(vec![Value::Nil, Value::Int(self.number())]);
+            [
+                operation("write", key, argument),
+                operation("read", key, Value::Nil),
+            ]
+        };
+        keys.flat_map(write_and_read).collect()
     }
 }

@@ -137,6 +137,7 @@ impl Generator for SnapshotGenerator {
     }
 
     fn learn(&mut self, operation: &Operation, completion: &Completion) {
+        self.blocks.learn(operation, completion);
         if let Some(SnapshotOperation::Take(number)) = SnapshotOperation::of(operation) {
             // A script takes snapshots that were not handed out here.
             self.newest = self.newest.max(number);
@@ -152,6 +153,16 @@ impl Generator for SnapshotGenerator {
             .range(self.newest.saturating_sub(SNAPSHOTS_KEPT) + 1..);
         let reads: Vec<_> = kept.map(|number| self.read(*number)).collect();
         [self.blocks.finale(), reads].concat()
+    }
+
+    fn final_writes(&mut self) -> Vec<Operation> {
+        self.newest += 1;
+        let take = SnapshotOperation::Take(self.newest).operation();
+        [
+            self.blocks.final_writes(),
+            vec![take, self.read(self.newest)],
+        ]
+        .concat()
     }
 }
 
