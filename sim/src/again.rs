@@ -20,6 +20,15 @@ pub(crate) enum Again<'a> {
         /// The mutant.
         mutant: Option<&'a str>,
     },
+    /// A seed of a scenario file.
+    Scenario {
+        /// The file.
+        path: &'a Path,
+        /// The seed.
+        seed: u64,
+        /// The mutant.
+        mutant: Option<&'a str>,
+    },
     /// A seed that gives another trace each time.
     Twice {
         /// Which.
@@ -50,7 +59,9 @@ pub(crate) enum Again<'a> {
 impl Again<'_> {
     pub(crate) fn name(&self) -> String {
         match self {
-            Self::Seed { seed, .. } | Self::Twice { seed, .. } => format!("seed {seed}"),
+            Self::Seed { seed, .. } | Self::Twice { seed, .. } | Self::Scenario { seed, .. } => {
+                format!("seed {seed}")
+            }
             Self::Test { path, .. } => format!("test {}", path.display()),
             Self::Tape { path, .. } => format!("tape {}", path.display()),
         }
@@ -60,7 +71,9 @@ impl Again<'_> {
     fn extras(&self) -> (&[Class], Option<&str>) {
         match self {
             Self::Seed { with, mutant, .. } | Self::Twice { with, mutant, .. } => (with, *mutant),
-            Self::Test { mutant, .. } | Self::Tape { mutant, .. } => (&[], *mutant),
+            Self::Test { mutant, .. }
+            | Self::Tape { mutant, .. }
+            | Self::Scenario { mutant, .. } => (&[], *mutant),
         }
     }
 
@@ -74,6 +87,9 @@ impl Again<'_> {
         let classes = with.iter().map(|class| class.name());
         let parts = classes.chain(mutant.filter(|name| *name != "none"));
         let mut name = self.name();
+        if let Self::Scenario { path, .. } = self {
+            name = format!("{}-{name}", path.file_stem().unwrap_or_default().display());
+        }
         for part in parts.chain(self.has_production_tuning().then_some("production-tuning")) {
             name.push('-');
             name.push_str(part);
@@ -85,7 +101,9 @@ impl Again<'_> {
     /// What `hedgerow-sim` is to be given.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let (what, subject) = match self {
-            Self::Seed { seed, .. } => (vec!["run", "--seed"], seed.to_string()),
+            Self::Seed { seed, .. } | Self::Scenario { seed, .. } => {
+                (vec!["run", "--seed"], seed.to_string())
+            }
             Self::Twice { seed, .. } => {
                 let seeds = format!("{seed}..{}", seed + 1);
                 (vec!["determinism", "--seeds"], seeds)
@@ -95,6 +113,9 @@ impl Again<'_> {
         };
         let mut arguments: Vec<String> = what.into_iter().map(str::to_owned).collect();
         arguments.push(subject);
+        if let Self::Scenario { path, .. } = self {
+            arguments.extend(["--scenario".to_owned(), path.display().to_string()]);
+        }
         let (with, mutant) = self.extras();
         for class in with {
             arguments.extend(["--with".to_owned(), class.name().to_owned()]);
@@ -160,6 +181,13 @@ mod tests {
         let twice = |with, mutant| Again::Twice { seed, with, mutant };
         check(twice(&[], None), "determinism --seeds 7..8");
         check(twice(&with, None), "determinism --seeds 7..8 --with outage");
+        let path = Path::new("a/b c.toml");
+        let scenario = Again::Scenario { path, seed, mutant };
+        assert_eq!(scenario.file_name(), "b-c-seed-7-sense-lost");
+        check(
+            scenario,
+            "run --seed 7 --scenario 'a/b c.toml' --mutant sense-lost",
+        );
         let mutant = Some("none");
         let tape = |path| Again::Tape {
             path: Path::new(path),

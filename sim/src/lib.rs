@@ -7,7 +7,7 @@
 //! processes over, `target` runs them as they are; `coverage` shows which faults struck during what;
 //! `measures` times rebuilds and stalls; `disaster` destroys nodes for good, and recovers the
 //! cluster; `mirror` runs two clusters; `rot` corrupts drives beneath their page caches;
-//! `sent` records which requests a run sends.
+//! `sent` records which requests a run sends; `scenario_file` reads a user's cluster and faults.
 //! Invariant: the same plan gives the same trace.
 
 // Whether a client's future is `Send` depends on a node's whole path of an admin request.
@@ -29,10 +29,12 @@ pub mod mirror;
 pub mod oracles;
 pub mod rot;
 pub mod scenario;
+pub mod scenario_file;
 pub mod sent;
 pub mod shrink;
 pub mod story;
 pub mod tape;
 pub mod target;
 pub mod timeline;
+mod words;
 pub mod world;

@@ -15,6 +15,7 @@ mod panics;
 mod regressions;
 mod replay;
 mod result_file;
+mod scenario_argument;
 mod shrink_command;
 mod signals;
 mod stopwatch;
@@ -38,6 +39,7 @@ use hedgerow_sim::world::Recording;
 use crate::again::Again;
 use crate::out::say;
 use crate::result_file::ResultFile;
+use crate::scenario_argument::ScenarioArgument;
 use crate::stopwatch::{Stopwatch, Taken, cpu_time};
 
 /// A run allocates with nearly every event; with the C library's allocator that took a sixth of
@@ -64,7 +66,7 @@ struct CommandLine {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Run one seed: exit 0 pass, 10 correctness, 11 liveness, 12 crash
+    /// Run one seed, or a scenario file: exit 0 pass, 10 correctness, 11 liveness, 12 crash
     Run(Run),
     /// Run a test of `hedgerow jepsen run` in its folder: exit 0 valid, 1 invalid, 2 not run,
     /// 3 unknown
@@ -97,9 +99,13 @@ enum Command {
 /// `hedgerow-sim run`
 #[derive(Args, Debug)]
 struct Run {
-    /// The seed
-    #[arg(long, required_unless_present_any = ["test", "serve"])]
+    /// The seed [default with --scenario: 0]
+    #[arg(long, required_unless_present_any = ["test", "serve", "scenario"])]
     seed: Option<u64>,
+    /// Take the cluster, workload and faults from this TOML file (docs/simulation/scenarios.md)
+    #[arg(long, value_name = "FILE", value_parser = ScenarioArgument::parse)]
+    #[arg(conflicts_with_all = ["test", "with"])]
+    scenario: Option<ScenarioArgument>,
     /// Run the seeds that standard input names, for the sweep
     #[arg(long, hide = true, conflicts_with_all = ["seed", "test", "tape", "plan"])]
     serve: bool,
@@ -243,7 +249,10 @@ impl Run {
             }
         };
         if self.plan {
-            say!("{plan:#?}");
+            match &self.scenario {
+                Some(scenario) => say!("{}", scenario.file.describe()),
+                None => say!("{plan:#?}"),
+            }
             return ExitCode::SUCCESS;
         }
         let tape = ResultFile::open(self.tape.as_deref());
@@ -262,9 +271,10 @@ impl Run {
     /// What repeats this run.
     fn again(&self, seed: u64) -> Again<'_> {
         let mutant = self.mutant.as_deref();
-        match &self.test {
-            Some(path) => Again::Test { path, mutant },
-            None => Again::Seed {
+        match (&self.test, &self.scenario) {
+            (Some(path), _) => Again::Test { path, mutant },
+            (None, Some(scenario)) => scenario.again(seed, mutant),
+            (None, None) => Again::Seed {
                 seed,
                 with: &self.with,
                 mutant,
@@ -274,7 +284,14 @@ impl Run {
 
     /// Runs a seed as if it had been asked for by itself.
     fn run_seed(&self, seed: u64, tape: Option<&Path>) -> ExitCode {
-        self.run_plan(Plan::draw_with(seed, &self.with), tape)
+        self.run_plan(self.plan_of_seed(seed), tape)
+    }
+
+    fn plan_of_seed(&self, seed: u64) -> Plan {
+        match &self.scenario {
+            Some(scenario) => scenario.plan(seed),
+            None => Plan::draw_with(seed, &self.with),
+        }
     }
 
     fn run_plan(&self, plan: Plan, tape: Option<&Path>) -> ExitCode {
@@ -288,7 +305,7 @@ impl Run {
         let report = run_fast(&script, self.verbose);
         let taken = watch.taken();
         let reached = mutants::take_reached();
-        let mut notes = Vec::new();
+        let mut notes = Vec::from_iter(self.scenario.iter().flat_map(|it| it.notes(&report)));
         if let Some(path) = tape
             && (self.tape_always || report.verdict.is_err())
         {
@@ -321,7 +338,7 @@ impl Run {
     /// The plan of the seed, or of the test.
     fn planned(&self) -> anyhow::Result<Plan> {
         let Some(path) = &self.test else {
-            return Ok(Plan::draw_with(self.seed.unwrap_or_default(), &self.with));
+            return Ok(self.plan_of_seed(self.seed.unwrap_or_default()));
         };
         let (plan, left_out) = plan_of(&test::read(path)?);
         for what in left_out {

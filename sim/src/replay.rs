@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use hedgerow_sim::scenario::Failure;
+use hedgerow_sim::scenario::{Failure, Report, UNSTRUCK};
 use hedgerow_sim::shrink::Outcome;
 use hedgerow_sim::tape::{Tape, TapeError, Verdict, describe};
 
@@ -73,7 +73,7 @@ impl Replay {
             limit_cpu(seconds);
         }
         let watch = Stopwatch::start();
-        let report = run_fast(&tape.script, self.verbose);
+        let (report, unstruck) = self.run_tape(&tape);
         let taken = watch.taken();
         if self.json {
             let code = report.verdict.as_ref().err().map(|failure| failure.kind);
@@ -101,7 +101,24 @@ impl Replay {
                 "the recorded failure did not appear: {oracle}: {text}"
             ));
         }
+        notes.extend(unstruck);
         finish(&again, &report, taken, notes, Some(&story))
+    }
+
+    /// Also returns a note on the faults that never struck, if the tape does not fail for them.
+    fn run_tape(&self, tape: &Tape) -> (Report, Option<String>) {
+        let mut script = tape.script.clone();
+        let may_miss = !std::mem::replace(&mut script.plan.must_strike, true);
+        let mut report = run_fast(&script, self.verbose);
+        let note = match &report.verdict {
+            Err(failure) if may_miss && failure.oracle == UNSTRUCK => console::cut(&format!(
+                "with `plan.must_strike` this run would fail: {}",
+                failure.text.lines().next().unwrap_or_default()
+            )),
+            _ => return (report, None),
+        };
+        report.verdict = Ok(());
+        (report, Some(note))
     }
 
     /// Reads the tape, and applies `--production-tuning` to its plan.

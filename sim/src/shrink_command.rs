@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use clap::Args;
-use hedgerow_sim::scenario::Script;
+use hedgerow_sim::scenario::{Script, UNSTRUCK};
 use hedgerow_sim::shrink::{Attempts, Outcome, Search, Size};
 use hedgerow_sim::tape::{Tape, describe};
 use serde_json::{Value, json};
@@ -121,6 +121,8 @@ impl Shrink {
             Some("none") => tape.mutant = None,
             Some(name) => tape.mutant = Some(name.to_owned()),
         }
+        // Smaller tapes end sooner, and the fix of their bug may keep an event from coming.
+        tape.script.plan.must_strike = false;
         if let Err(code) = crate::known(tape.mutant.as_deref()) {
             return code;
         }
@@ -289,7 +291,13 @@ impl Runner<'_> {
         let outcome = self.replay(&self.tape.script);
         let outcome = outcome.ok_or("it could not be replayed within the budget")?;
         let Some(failure) = &outcome.failure else {
-            return Err("it passes: there is no failure to shrink".to_owned());
+            return Err(match &self.tape.failure {
+                Some(recorded) if recorded.oracle == UNSTRUCK => {
+                    "a fault never struck, and nothing else failed: there is no bug to shrink"
+                }
+                _ => "it passes: there is no failure to shrink",
+            }
+            .to_owned());
         };
         match &self.tape.failure {
             Some(recorded) if !recorded.is_like(failure) => Err(format!(

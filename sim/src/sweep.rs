@@ -25,6 +25,7 @@ use self::steering::Steering;
 use crate::again::Again;
 use crate::out::say;
 use crate::result_file::ResultFile;
+use crate::scenario_argument::ScenarioArgument;
 use crate::stopwatch::Stopwatch;
 use crate::worker::Worker;
 use crate::{html, jobs, signals};
@@ -42,6 +43,10 @@ pub(crate) struct Sweep {
     /// The seeds: FIRST..END (END is not run), or several such and single ones, as 3,7,20..40
     #[arg(long, value_name = "A..B", value_parser = parse_seeds)]
     seeds: Seeds,
+    /// Take the cluster, workload and faults from this TOML file (docs/simulation/scenarios.md)
+    #[arg(long, value_name = "FILE", value_parser = ScenarioArgument::parse)]
+    #[arg(conflicts_with_all = ["with", "steer", "twice"])]
+    scenario: Option<ScenarioArgument>,
     /// Processes at once [default: the machine's cores]
     #[arg(long, value_parser = crate::jobs::parse)]
     jobs: Option<usize>,
@@ -264,6 +269,9 @@ impl Sweep {
 
     /// What repeats a seed by itself.
     fn again(&self, seed: u64) -> Again<'_> {
+        if let Some(scenario) = &self.scenario {
+            return scenario.again(seed, self.mutant.as_deref());
+        }
         Again::Seed {
             seed,
             with: &self.with,
@@ -292,6 +300,7 @@ impl Sweep {
             code,
             output,
             is_shown: false,
+            story: Vec::new(),
             page: None,
         }
     }
@@ -308,6 +317,7 @@ impl Sweep {
         outcome.is_shown = true;
         let (page, output) = html::run_apart(&self.again(outcome.seed), self.tapes.as_deref())?;
         outcome.page = Some(page);
+        outcome.story = crate::console::story_in(&output);
         Some(output)
     }
 
@@ -331,6 +341,9 @@ impl Sweep {
         let mut options = Vec::new();
         if let Some(mutant) = &self.mutant {
             options.extend(["--mutant".to_owned(), mutant.clone()]);
+        }
+        if let Some(scenario) = &self.scenario {
+            options.extend(["--scenario".to_owned(), scenario.path.display().to_string()]);
         }
         for class in &self.with {
             options.extend(["--with".to_owned(), class.name().to_owned()]);
@@ -375,7 +388,10 @@ impl Sweep {
         for outcome in outcomes {
             let figures = (outcome.figure("virtual_s"), outcome.figure("cpu_s"));
             if let (Some(virtual_s), Some(cpu_s)) = figures {
-                let nodes = Plan::draw_with(outcome.seed, &self.with).nodes;
+                let nodes = match &self.scenario {
+                    Some(scenario) => scenario.plan(outcome.seed).nodes,
+                    None => Plan::draw_with(outcome.seed, &self.with).nodes,
+                };
                 let total = totals.entry(nodes).or_default();
                 *total = (total.0 + 1, total.1 + virtual_s, total.2 + cpu_s);
             }
@@ -393,6 +409,9 @@ impl Sweep {
         let by_nodes = self.by_nodes(outcomes);
         if !by_nodes.is_empty() {
             say!("virtual s/s by nodes: {by_nodes}");
+        }
+        if let Some(warning) = self.scenario.as_ref().and_then(|it| it.file.warning()) {
+            say!("{warning}");
         }
         let excused = outcomes.iter().filter(|one| one.field("excused").is_some());
         let excused = excused.count();

@@ -376,7 +376,7 @@ async fn read_shard(
 }
 
 /// What `look` finds in a replica's state.
-pub(super) async fn read_replica<T: Send + 'static>(
+pub(crate) async fn read_replica<T: Send + 'static>(
     cluster: &Cluster,
     replica: &dyn GroupReplica,
     look: fn(&dyn View) -> Option<T>,

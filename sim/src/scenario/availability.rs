@@ -25,7 +25,7 @@ use crate::oracles::{staging, stripes};
 use crate::world::{NodeIndex, World};
 
 use super::clients::DISK;
-use super::cluster::{Cluster, data_centre_name};
+use super::cluster::Cluster;
 use super::plan::Plan;
 
 /// So many answers in a row.
@@ -125,14 +125,13 @@ pub(super) fn lacks_nodes(
     sites: &Sites,
     present: impl Iterator<Item = NodeIndex>,
 ) -> Option<String> {
-    let ground = plan.ground();
     let domain = |index: NodeIndex| match policy.placement {
         PlacementRule::Agnostic => 0,
-        PlacementRule::RackAware => ground.rack(index),
-        PlacementRule::DataCentreAware => ground.data_centre(index),
+        PlacementRule::RackAware => plan.rack_number(index),
+        PlacementRule::DataCentreAware => plan.site_number(index),
     };
     let keeps = |index: &NodeIndex| {
-        let site = data_centre_name(ground.data_centre(*index));
+        let site = plan.place(*index).site;
         plan.roles(*index).contains(Roles::HBLOCK) && sites.admit(&site)
     };
     let present: Vec<NodeIndex> = present.filter(keeps).collect();

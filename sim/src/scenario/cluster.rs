@@ -215,21 +215,20 @@ impl Cluster {
         agents: Option<&Arc<Agents>>,
     ) -> (Vec<NodeIndex>, NodeIndex) {
         plan.knobs.apply();
+        let spec_at = |name: &str, number| {
+            let place = plan.place(NodeIndex(number));
+            NodeSpec::new(name, &place.rack, &place.site)
+        };
         let mut indexes = Vec::new();
         for number in 0..plan.nodes {
-            let rack = number % plan.racks;
-            let spec = NodeSpec::new(
-                &format!("node-{}", number + manner.first_number),
-                &format!("rack-{rack}"),
-                &data_centre_name(rack % plan.data_centres),
-            );
+            let spec = spec_at(&format!("node-{}", number + manner.first_number), number);
             let mounts = plan.disks().skip(1).map(pool_directory);
             let mounts = mounts.chain(plan.has_caches().then(|| caches::MOUNT.to_owned()));
             let index = world.add_node(spec.with_disks_at(mounts.collect()));
             world.set_drift(index, plan.drift(index));
             indexes.push(index);
         }
-        let machine = world.add_node(NodeSpec::new("initiators", "rack-0", "dc-0"));
+        let machine = world.add_node(spec_at("initiators", 0));
         match agents {
             Some(agents) => {
                 let agents = Arc::clone(agents);

@@ -23,6 +23,8 @@ pub(super) struct Gone {
     pub(super) removed: BTreeSet<NodeIndex>,
     /// Nodes that are drained in order to be removed.
     pub(super) leaving: BTreeSet<NodeId>,
+    /// How many of the plan's permanent losses have struck.
+    pub(super) losses: usize,
 }
 
 impl Cluster {

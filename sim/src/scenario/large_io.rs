@@ -48,7 +48,7 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
 }
 
 /// The same figures, but with journals that take blobs of 1 MiB.
-pub(super) fn with_large_blobs(usual: Option<Tunables>) -> Tunables {
+pub(crate) fn with_large_blobs(usual: Option<Tunables>) -> Tunables {
     let mut tunables = usual.unwrap_or(Tunables::USUAL);
     tunables.paces.journal_segment_pages = JOURNAL_SEGMENT_PAGES;
     // With segments this large, more of them would never be recycled within a run.

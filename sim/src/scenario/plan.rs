@@ -121,6 +121,9 @@ pub struct Plan {
     pub racks: u16,
     /// How many data centres.
     pub data_centres: u16,
+    /// Where each node stands. `None`: nodes take turns over the racks, and racks over the data centres.
+    #[serde(default)]
+    pub layout: Option<super::Layout>,
     /// Storage pools of each node, each on a disk of its own.
     #[serde(default = "one")]
     pub pools: u16,
@@ -165,6 +168,9 @@ pub struct Plan {
     pub formation: Vec<TimedFault>,
     /// What strikes when, counted from the beginning of the safety phase.
     pub faults: Vec<TimedFault>,
+    /// Whether a fault that never strikes fails the run. Seeds draw many such faults, and a person means each one.
+    #[serde(default)]
+    pub must_strike: bool,
     /// What operators do, counted from the beginning of the safety phase.
     #[serde(default)]
     pub operators: Vec<OperatorAction>,
@@ -301,6 +307,7 @@ impl Plan {
             nodes: 1,
             racks: 1,
             data_centres: 1,
+            layout: None,
             pools: 1,
             shards: 1,
             policy: Policy::default(),
@@ -319,6 +326,7 @@ impl Plan {
             tunables: None,
             formation: Vec::new(),
             faults: Vec::new(),
+            must_strike: false,
             operators: Vec::new(),
             abandonment: None,
             restoration: None,

@@ -175,6 +175,7 @@ impl Repairs {
         if let Some(env) = self.world().env(self.cluster.machine()) {
             event!(env, Info, "sim", "{}: {victims:?}", loss.text());
         }
+        self.cluster.gone().losses += 1;
         let removes = match loss.repair {
             Repair::Rebuild { rebuild_after_ms } => {
                 self.lose(victims, loss.choice);

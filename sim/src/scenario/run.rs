@@ -12,8 +12,8 @@ use hedgerow_protocol::{RootCommand, RootOutcome};
 use crate::oracles;
 use crate::oracles::copies::PATIENCE;
 use crate::world::{
-    CallLog, Chronicle, Coverage, DiskFaults, FaultAction, NodeIndex, Recording, Strike,
-    TimedFault, TraceEvent, World, WorldConfig, run_in_world,
+    CallLog, Chronicle, Coverage, DiskFaults, FaultAction, Ledger, NodeIndex, Recording, Strike,
+    TimedFault, TraceEvent, TraceSummary, World, WorldConfig, run_in_world,
 };
 
 use super::abandonment;
@@ -49,6 +49,7 @@ use super::service_watch::ServiceWatch;
 use super::snapshots::Snapshots;
 use super::splits::Splitter;
 use super::survival;
+use super::unstruck::{self, Evidence};
 
 /// After the last fault is healed the cluster serves again within this time: an election, the wait
 /// for a lease, back-offs, and the recovery of stores.
@@ -151,9 +152,26 @@ struct Told {
     excused: Option<Failure>,
     strikes: Vec<Strike>,
     coverage: Coverage,
+    ledger: Ledger,
+    /// How many permanent losses struck.
+    losses: usize,
 }
 
 impl Told {
+    /// Of a run that panicked.
+    fn of_panic(failure: Failure) -> Self {
+        Self {
+            // Its world was not ended, and its last words matter.
+            ended_ns: u64::MAX,
+            verdict: Err(failure),
+            excused: None,
+            strikes: Vec::new(),
+            coverage: Coverage::new(),
+            ledger: Ledger::new(),
+            losses: 0,
+        }
+    }
+
     fn new(world: &World, verdict: Result<(), Failure>, excused: Option<Failure>) -> Self {
         Self {
             ended_ns: world.now_ns(),
@@ -161,6 +179,8 @@ impl Told {
             excused,
             strikes: world.take_strikes(),
             coverage: world.coverage(),
+            ledger: world.ledger(),
+            losses: 0,
         }
     }
 }
@@ -209,17 +229,13 @@ fn run_keeping(
                 true => Failure::liveness("time", failure.message),
                 false => Failure::crash("panic", failure.message),
             };
-            let told = Told {
-                // Its world was not ended, and its last words matter.
-                ended_ns: u64::MAX,
-                verdict: Err(verdict),
-                excused: None,
-                strikes: Vec::new(),
-                coverage: Coverage::new(),
-            };
-            (told, *failure.trace)
+            (Told::of_panic(verdict), *failure.trace)
         }
     };
+    report(script, &journal, told, trace)
+}
+
+fn report(script: &Script, journal: &Journal, told: Told, trace: TraceSummary) -> Report {
     // A panic may have come while these were held; what they note is whole all the same.
     let stages = journal.stages.lock();
     let stages = stages.unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -234,8 +250,20 @@ fn run_keeping(
     let unserved = unserved.unwrap_or_else(std::sync::PoisonError::into_inner);
     let unserved = unserved.clone();
     let all = u64::try_from(history.len()).expect("usize fits 64 bits");
+    let applied = journal.chronicle.actions();
+    let evidence = Evidence {
+        ledger: told.ledger,
+        applied: &applied,
+        strikes: &told.strikes,
+        stages: &stages,
+        losses: told.losses,
+    };
+    let unstruck = match told.verdict {
+        Ok(()) => evidence.unstruck(script),
+        Err(_) => Vec::new(),
+    };
     Report {
-        verdict: told.verdict,
+        verdict: told.verdict.and(unstruck::check(&script.plan, &unstruck)),
         excused: told.excused,
         unserved,
         trace_hash: trace.hash,
@@ -247,7 +275,7 @@ fn run_keeping(
         abandoned: journal.abandoned.load(Ordering::Relaxed),
         safety_began_ns: began.map(|(at_ns, _)| *at_ns),
         stages,
-        applied: journal.chronicle.actions(),
+        applied,
         strikes: told.strikes,
         coverage: told.coverage,
         checkpoints: trace.checkpoints,
@@ -289,6 +317,7 @@ async fn live(world: &World, script: &Script, journal: &Journal) -> Told {
     {
         world.set_segment_bytes(bytes);
     }
+    world.set_site_latencies(plan.site_latencies());
     for strike in &script.strikes {
         world.script(strike.clone());
     }
@@ -321,11 +350,17 @@ async fn live(world: &World, script: &Script, journal: &Journal) -> Told {
         }
         // That it told a client something wrong weighs more than that it stopped.
         Err(failure) if failure.kind == FailureKind::Liveness => {
-            (judge_answers(&agents).and(Err(failure)), None)
+            let answers = judge_answers(&agents);
+            let failure = Box::pin(oracles::stuck::with_job(&cluster, failure)).await;
+            (answers.and(Err(failure)), None)
         }
         outcome => (outcome, None),
     };
-    Told::new(world, verdict, excused)
+    let losses = cluster.gone().losses;
+    Told {
+        losses,
+        ..Told::new(world, verdict, excused)
+    }
 }
 
 /// No client was told anything wrong so far.
@@ -363,7 +398,8 @@ async fn phases(
 ) -> Result<(), Failure> {
     let (plan, service) = (&script.plan, script.service);
     journal.begins(world, "formation");
-    world.schedule(shifted(&plan.formation, world.now_ns(), cluster));
+    let faults = shifted(&plan.formation, world.now_ns(), cluster);
+    world.schedule_at(unstruck::FORMATION, faults);
     form(world, plan, cluster).await?;
     agents.begin_safety();
     let operators = Operators::start(world, plan, cluster, agents);
@@ -605,7 +641,8 @@ async fn strike(
     let mut image = None;
     let images = Images::new(cluster.clone());
     world.guard_images(Some(Arc::new(move |action| images.permits(action))));
-    world.schedule(shifted(&plan.faults, began, cluster));
+    world.schedule_at(unstruck::SAFETY, shifted(&plan.faults, began, cluster));
+    super::rebuilds::watch(cluster);
     let end = began + nanoseconds(plan.safety);
     let mut moves = plan.moves.iter().peekable();
     let mut attendance = Attendance::default();

@@ -308,7 +308,7 @@ impl Survival {
 /// they were members of goes on without them. One that is lost again is named again.
 #[must_use]
 pub fn lost_disks(plan: &Plan) -> Vec<(NodeIndex, DiskIndex)> {
-    let wiped = plan.faults.iter().filter_map(|fault| {
+    let wiped = with_nested(&plan.faults).into_iter().filter_map(|fault| {
         let only = fault.action.disk();
         match fault.action.innermost() {
             FaultAction::WipeDisk(node) => Some((*node, only)),
@@ -322,6 +322,18 @@ pub fn lost_disks(plan: &Plan) -> Vec<(NodeIndex, DiskIndex)> {
         all.map(move |disk| (node, disk))
     };
     wiped.flat_map(disks).collect()
+}
+
+/// The faults, each followed by those that it arms for an event.
+pub(super) fn with_nested(faults: &[TimedFault]) -> Vec<&TimedFault> {
+    let mut all = Vec::new();
+    for fault in faults {
+        all.push(fault);
+        if let FaultAction::AtPhase(_, _, nested) = fault.action.innermost() {
+            all.extend(with_nested(nested));
+        }
+    }
+    all
 }
 
 /// Whether anything strikes a disk after which copies may have to be repaired: by damage, or by a

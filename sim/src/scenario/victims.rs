@@ -18,7 +18,7 @@ use crate::oracles::stripes;
 use crate::world::{DiskIndex, NodeIndex};
 
 use super::availability::lacks_nodes;
-use super::cluster::{Cluster, data_centre_name, pool_directory};
+use super::cluster::{Cluster, pool_directory};
 use super::losses::{Loss, Repair, Scope};
 use super::operators::OperatorOp;
 
@@ -85,7 +85,7 @@ impl Choice<'_> {
 
     /// The nodes that have joined, by domain.
     fn domains(&self, scope: Scope) -> Vec<Victims> {
-        let (ground, lost) = (self.cluster.plan().ground(), self.cluster.lost_stores());
+        let (plan, lost) = (self.cluster.plan(), self.cluster.lost_stores());
         let mut domains = BTreeMap::<u16, Victims>::new();
         for record in &self.census.view.topology.nodes {
             let stores = record.stores.iter().map(|store| store.store);
@@ -96,8 +96,8 @@ impl Choice<'_> {
             };
             let domain = match scope {
                 Scope::Disk | Scope::Node => index.0,
-                Scope::Rack => ground.rack(index),
-                Scope::DataCentre => ground.data_centre(index),
+                Scope::Rack => plan.rack_number(index),
+                Scope::DataCentre => plan.site_number(index),
             };
             let victims = domains.entry(domain).or_default();
             victims.nodes.insert(index, record.node);
@@ -168,7 +168,7 @@ impl Choice<'_> {
         };
         staying(Roles::PAGES).count() >= PAGES_NODES_MIN
             && self.policies().iter().all(|(policy, sites)| {
-                let site = |index| data_centre_name(plan.ground().data_centre(index));
+                let site = |index| plan.place(index).site;
                 let admitted = staying(Roles::HBLOCK).filter(|index| sites.admit(&site(*index)));
                 admitted.count() >= usize::from(policy.replication_factor)
             })

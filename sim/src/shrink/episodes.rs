@@ -5,7 +5,7 @@
 //! crash with its restart, a partition with its healing, all links that change at one moment, and what
 //! befalls several nodes alike at one moment (power that fails in a rack, disks that fill together).
 
-use crate::world::{DiskFaults, FaultAction, LinkRules, LinkState, TimedFault};
+use crate::world::{FaultAction, LinkState, TimedFault};
 
 /// The faults, by their places in the list, of one episode.
 pub type Episode = Vec<usize>;
@@ -15,7 +15,7 @@ pub type Episode = Vec<usize>;
 pub fn episodes(faults: &[TimedFault]) -> Vec<Episode> {
     let mut found: Vec<Episode> = Vec::new();
     for (at, fault) in faults.iter().enumerate() {
-        let home = if is_end(&fault.action) {
+        let home = if fault.action.is_end() {
             ended_by(faults, &found, &fault.action)
         } else {
             same_moment(faults, &found, fault)
@@ -37,7 +37,7 @@ pub(super) fn gather(faults: &mut [TimedFault], early: usize, late: usize) {
     let (at_ns, begun_ns) = (faults[early[0]].at_ns, faults[late[0]].at_ns);
     for at in late {
         let fault = &mut faults[*at];
-        if fault.at_ns == begun_ns && !is_end(&fault.action) {
+        if fault.at_ns == begun_ns && !fault.action.is_end() {
             fault.at_ns = at_ns;
         }
     }
@@ -48,7 +48,7 @@ pub(super) fn gather(faults: &mut [TimedFault], early: usize, late: usize) {
 pub(super) fn delete_orphans(faults: &mut Vec<TimedFault>) {
     let mut orphans: Vec<usize> = episodes(faults)
         .into_iter()
-        .filter(|episode| episode.iter().all(|at| is_end(&faults[*at].action)))
+        .filter(|episode| episode.iter().all(|at| faults[*at].action.is_end()))
         .flatten()
         .collect();
     orphans.sort_unstable();
@@ -57,23 +57,11 @@ pub(super) fn delete_orphans(faults: &mut Vec<TimedFault>) {
     }
 }
 
-fn is_end(action: &FaultAction) -> bool {
-    match action {
-        FaultAction::Restart(_)
-        | FaultAction::Resume(_)
-        | FaultAction::HealLinks
-        | FaultAction::End(_) => true,
-        FaultAction::Link(_, _, rules) => *rules == LinkRules::default(),
-        FaultAction::Disk(_, faults) => *faults == DiskFaults::default(),
-        _ => false,
-    }
-}
-
 /// The latest episode that holds something which `end` ends.
 fn ended_by(faults: &[TimedFault], found: &[Episode], end: &FaultAction) -> Option<usize> {
     let begun = |at: &usize| {
         let action = &faults[*at].action;
-        !is_end(action) && ends(end, action)
+        !action.is_end() && ends(end, action)
     };
     found.iter().rposition(|episode| episode.iter().any(begun))
 }
@@ -113,7 +101,7 @@ fn same_moment(faults: &[TimedFault], found: &[Episode], fault: &TimedFault) -> 
     let alike = |episode: &Episode| {
         let first = &faults[episode[0]];
         first.at_ns == fault.at_ns
-            && !is_end(&first.action)
+            && !first.action.is_end()
             && is_one_event(first.action.innermost(), fault.action.innermost())
     };
     found.iter().rposition(alike)
@@ -125,7 +113,8 @@ pub(super) fn is_one_event(one: &FaultAction, other: &FaultAction) -> bool {
         (FaultAction::Link(..), FaultAction::Link(..))
         | (FaultAction::Pause(_), FaultAction::Pause(_))
         | (FaultAction::Drift(..), FaultAction::Drift(..)) => true,
-        (FaultAction::Crash(_, one), FaultAction::Crash(_, other)) => one == other,
+        (FaultAction::Crash(_, one), FaultAction::Crash(_, other))
+        | (FaultAction::Down(_, one), FaultAction::Down(_, other)) => one == other,
         (FaultAction::Disk(_, one), FaultAction::Disk(_, other)) => one == other,
         _ => false,
     }
@@ -134,7 +123,7 @@ pub(super) fn is_one_event(one: &FaultAction, other: &FaultAction) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::world::{Crash, FaultNumber, NodeIndex};
+    use crate::world::{Crash, DiskFaults, FaultNumber, LinkRules, NodeIndex};
 
     const A: NodeIndex = NodeIndex(0);
     const B: NodeIndex = NodeIndex(1);

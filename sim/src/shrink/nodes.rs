@@ -59,6 +59,7 @@ pub(super) fn put(
         .retain_mut(|one| renumber(&mut one.node, home) && there.insert(one.node));
     plan.drift_ppm = drift_ppm;
     plan.nodes = count;
+    plan.renumber_layout(home);
     let most = u8::try_from(count).unwrap_or(u8::MAX);
     for policy in plan.policies_mut() {
         policy.replication_factor = policy.replication_factor.min(most);

@@ -3,14 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use hedgerow_env::Phase;
 use hedgerow_protocol::{FEATURE_LEVEL, LEVEL_CLUSTERED};
 
 use crate::scenario::{
     ClientId, ClientOperation, HALVES_MAX, JOURNAL_SEGMENT_PAGES, OTHER_DISKS_MAX, OperatorOp,
     Plan, Release, Repair, Script,
 };
-use crate::world::{FaultAction, NodeIndex, Strike};
+use crate::world::{FaultAction, NodeIndex, Strike, event_named};
 
 use super::TapeError;
 
@@ -20,7 +19,7 @@ pub const NODES_MAX: u16 = 128;
 #[deprecated(note = "renamed to `NODES_MAX`")]
 pub const NODES_MAXIMUM: u16 = NODES_MAX;
 /// Storage pools of a node at most.
-const POOLS_MAX: u16 = 4;
+pub(crate) const POOLS_MAX: u16 = 4;
 /// Clients of a node at most; their tags have eight bits for it.
 pub const CLIENTS_MAX: u32 = ClientId::FIRST_INITIATOR - 1;
 /// The former name of `CLIENTS_MAX`.
@@ -52,7 +51,7 @@ const SPLITS_MAX: u32 = 64;
 /// Most permanent losses: each takes up to a minute of the run.
 const LOSSES_MAX: u32 = 8;
 /// Faults strike for so long at most: the run as a whole has 1,200 s.
-const SAFETY_S_MAX: u64 = 600;
+pub(crate) const SAFETY_S_MAX: u64 = 600;
 /// Nothing is scheduled later than the whole run may last.
 const TIME_NS_MAX: u64 = 1_200_000_000_000;
 /// Clocks may be this wrong at most, either way: a node's clock still runs forward.
@@ -61,6 +60,7 @@ const DRIFT_PPM_MAX: i32 = 900_000;
 /// Checks every limit and every reference of a script.
 pub(crate) fn check(script: &Script) -> Result<(), TapeError> {
     check_shape(script)?;
+    check_layout(&script.plan)?;
     let nodes = script.plan.nodes;
     for (at, one) in script.plan.moves.iter().enumerate() {
         let place = format!("plan.moves[{at}]");
@@ -89,6 +89,23 @@ pub(crate) fn check(script: &Script) -> Result<(), TapeError> {
         }
     }
     check_operations(script)
+}
+
+fn check_layout(plan: &Plan) -> Result<(), TapeError> {
+    let Some(layout) = &plan.layout else {
+        return Ok(());
+    };
+    let (places, nodes) = (layout.places.len(), plan.nodes);
+    if places != usize::from(nodes) {
+        let reason = format!("there are {places} places for {nodes} nodes");
+        return Err(TapeError::field("plan.layout.places", reason));
+    }
+    for (at, one) in layout.latencies.iter().enumerate() {
+        let place = format!("plan.layout.latencies[{at}].latency");
+        within(&place, one.latency.minimum_ns, 0, TIME_NS_MAX)?;
+        within(&place, one.latency.jitter_ns, 0, TIME_NS_MAX)?;
+    }
+    Ok(())
 }
 
 /// What befalls nodes when the faults have ended.
@@ -162,7 +179,7 @@ fn check_faults(plan: &Plan) -> Result<(), TapeError> {
             let mut action = fault.action.clone();
             if let FaultAction::AtPhase(_, phase, faults) = &action {
                 let place = format!("plan.{list}[{at}].action");
-                if Phase::ALL.iter().all(|one| one.name() != phase) {
+                if event_named(phase).is_none() {
                     let reason = format!("{phase:?} is no phase");
                     return Err(TapeError::field(place, reason));
                 }

@@ -88,6 +88,8 @@ impl Tape {
         if fields.remove("format") != Some(json!(FORMAT)) {
             return Err(TapeError::NotATape);
         }
+        // The simulator writes both, and drawn faults need not strike.
+        let is_hand_written = !fields.contains_key("commit") && !fields.contains_key("trace");
         let commit: String = take(&mut fields, "commit")?.unwrap_or_default();
         let version = fields.remove("version").unwrap_or_default();
         if version != json!(VERSION) {
@@ -105,7 +107,7 @@ impl Tape {
             failure,
             trace,
             script: Script {
-                plan: read_plan(plan, &commit)?,
+                plan: read_plan(plan, &commit, is_hand_written)?,
                 operations: list(fields.remove("operations"), "operations")?,
                 strikes: list(fields.remove("strikes"), "strikes")?.unwrap_or_default(),
                 service: take(&mut fields, "service")?.unwrap_or(SERVICE_SUCCESSES),
@@ -191,13 +193,16 @@ fn list<T: DeserializeOwned>(
     }
 }
 
-/// A plan: what it leaves out is as in the plain plan.
-fn read_plan(mut value: Value, commit: &str) -> Result<Plan, TapeError> {
+/// A plan: what it leaves out is as in the plain plan, except that `must_strike` has the given default.
+fn read_plan(mut value: Value, commit: &str, must_strike: bool) -> Result<Plan, TapeError> {
     let faults: Vec<TimedFault> = match value.as_object_mut() {
         Some(fields) => list(fields.remove("faults"), "plan.faults")?.unwrap_or_default(),
         None => return Err(TapeError::field("plan", "it must be an object")),
     };
-    let mut whole = to_value(&Plan::plain());
+    let mut whole = to_value(&Plan {
+        must_strike,
+        ..Plan::plain()
+    });
     overlay(&mut whole, value, "plan", commit)?;
     let plan: Plan = from_value(whole, "plan")?;
     Ok(Plan { faults, ..plan })

@@ -7,7 +7,7 @@ use std::fmt::Write;
 use serde_json::Value;
 
 use crate::scenario::{
-    Aged, ClientId, ClientOperation, Move, Op, OperatorAction, OperatorOp, Plan, Release,
+    Aged, ClientId, ClientOperation, Move, Op, OperatorAction, OperatorOp, Plan, Release, Report,
     Specialist, Tunables,
 };
 use crate::world::{
@@ -42,6 +42,33 @@ pub fn describe(tape: &Tape) -> String {
         push(&mut text, &format!("{kind}, {oracle}: {}", failure.text));
     }
     text
+}
+
+/// What was done to the nodes of a run since its faults began: one line for each kind of action and moment.
+#[must_use]
+pub fn describe_struck(report: &Report) -> Vec<String> {
+    let began_ns = report.safety_began_ns.unwrap_or(u64::MAX);
+    let is_shown = |fault: &&TimedFault| {
+        fault.at_ns >= began_ns
+            && !matches!(fault.action, FaultAction::End(_) | FaultAction::AtPhase(..))
+    };
+    let shown = report.applied.iter().filter(is_shown).map(|fault| {
+        let (place, what) = match fault.action.innermost() {
+            FaultAction::Restart(node) => (node.to_string(), "starts".into()),
+            FaultAction::Link(from, _, rules) => {
+                (from.to_string(), format!("links: {}", rules_words(rules)))
+            }
+            other => action_words(other),
+        };
+        (fault.at_ns - began_ns, what, place)
+    });
+    let shown = Vec::from_iter(shown);
+    let moments = shown.chunk_by(|one, other| (one.0, &one.1) == (other.0, &other.1));
+    let lines = moments.map(|moment| {
+        let places = std::collections::BTreeSet::from_iter(moment.iter().map(|it| it.2.as_str()));
+        line(moment[0].0, &Vec::from_iter(places).join(" "), &moment[0].1)
+    });
+    lines.collect()
 }
 
 fn describe_events(tape: &Tape, text: &mut String) {
@@ -201,7 +228,8 @@ fn shape(plan: &Plan) -> String {
         services(policy),
         plural(plan.hot_blocks, "block"),
         plural(drifting, "drifting clock"),
-    ) + &tunables(plan)
+    ) + &layout(plan)
+        + &tunables(plan)
         + &release(plan)
         + if plan.large_io {
             "operations of up to 2 MiB, partly incompressible\n"
@@ -241,6 +269,30 @@ fn shape(plan: &Plan) -> String {
             .iter()
             .map(Specialist::text)
             .collect::<String>()
+}
+
+/// The nodes of each named rack, and the latencies between sites.
+fn layout(plan: &Plan) -> String {
+    let mut text = String::new();
+    let places = plan.layout.iter().flat_map(|layout| &layout.places);
+    let nodes = Vec::from_iter((0..).map(NodeIndex).zip(places));
+    for rack in nodes.chunk_by(|(_, one), (_, other)| one == other) {
+        let (members, place) = (Vec::from_iter(rack.iter().map(|it| it.0)), rack[0].1);
+        let (site, rack) = (&place.site, &place.rack);
+        push(
+            &mut text,
+            &format!("site {site}, rack {rack}: {}", named(&members)),
+        );
+    }
+    for pair in plan.site_latencies() {
+        let [one, other] = &pair.between;
+        let time = std::time::Duration::from_nanos(2 * pair.latency.minimum_ns);
+        push(
+            &mut text,
+            &format!("a round trip between {one} and {other} takes {time:?}"),
+        );
+    }
+    text
 }
 
 fn release(plan: &Plan) -> String {
@@ -409,7 +461,7 @@ fn milliseconds(nanoseconds: u64) -> String {
     format!("{} ms", nanoseconds / 1_000_000)
 }
 
-fn strike_words(strike: &Strike) -> String {
+pub(crate) fn strike_words(strike: &Strike) -> String {
     match strike {
         Strike::Message(id, fault) => {
             format!(
@@ -436,9 +488,11 @@ fn named(nodes: &[NodeIndex]) -> String {
 }
 
 /// Where an action strikes, and what it does. Whatever has no words here shows its fields.
-fn action_words(action: &FaultAction) -> (String, String) {
+pub(crate) fn action_words(action: &FaultAction) -> (String, String) {
     match action {
-        FaultAction::Crash(node, crash) => (node.to_string(), crash_words(*crash).into()),
+        FaultAction::Crash(node, crash) | FaultAction::Down(node, crash) => {
+            (node.to_string(), crash_words(*crash).into())
+        }
         FaultAction::CrashAfterCalls(node, calls, crash) => {
             awaited(*node, &format!("disk call {calls}"), *crash)
         }

@@ -18,10 +18,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::scenario::{Failure, FailureKind, Report, Script};
 
-pub(crate) use check::check;
 pub use check::{BLOCKS_MAX, CLIENTS_MAX, NODES_MAX, OPERATIONS_MAX, PIECE_BYTES_MAX};
+pub(crate) use check::{POOLS_MAX, SAFETY_S_MAX, check};
 pub use format::TapeError;
-pub use listing::describe;
+pub(crate) use listing::{action_words, strike_words};
+pub use listing::{describe, describe_struck};
 
 #[expect(deprecated, reason = "former names stay exported")]
 pub use check::{

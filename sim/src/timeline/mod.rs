@@ -218,11 +218,11 @@ fn plain(report: &Report, subject: &Subject<'_>, story: &Story) -> String {
 /// Names and places as the scenario gives them; behind the cluster's nodes the initiators' machine.
 fn nodes(plan: &Plan) -> Vec<Value> {
     let node = |number: u16| {
-        let rack = number % plan.racks.max(1);
+        let place = plan.place(crate::world::NodeIndex(number));
         json!({
             "name": format!("node-{number}"),
-            "rack": format!("rack-{rack}"),
-            "dc": format!("dc-{}", rack % plan.data_centres.max(1)),
+            "rack": place.rack,
+            "dc": place.site,
         })
     };
     let machine = json!({"name": "initiators", "rack": "clients", "dc": ""});

@@ -151,7 +151,7 @@ impl World {
                 self.0.coverage.add(*kind, phase);
             }
         }
-        self.phase_began(node.index, phase);
+        self.event_began(node.index, phase.name());
     }
 
     /// A fault strikes a node now.

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use hedgerow_env::Phase;
 use serde::{Deserialize, Serialize};
 
 use super::World;
@@ -134,9 +133,6 @@ pub(super) struct Faults {
     noted: Mutex<Vec<Strike>>,
     /// What stands under a number.
     standing: Mutex<BTreeMap<FaultNumber, FaultAction>>,
-    /// What waits for a phase; the flag spares every other phase the look.
-    armed: Mutex<Vec<(NodeIndex, Phase, Vec<TimedFault>)>>,
-    is_armed: AtomicBool,
     /// What was done to disks, in its order.
     done_to_disks: Mutex<Vec<FaultAction>>,
     images: Mutex<BTreeMap<NodeIndex, DiskImage>>,
@@ -173,22 +169,6 @@ impl Faults {
     fn done_to_disks(&self) -> std::sync::MutexGuard<'_, Vec<FaultAction>> {
         let done = self.done_to_disks.lock();
         done.expect("no panic while this is noted")
-    }
-
-    fn arm(&self, node: NodeIndex, phase: Phase, faults: Vec<TimedFault>) {
-        let mut armed = self.armed.lock().expect("no panic while faults are armed");
-        armed.push((node, phase, faults));
-        self.is_armed.store(true, Ordering::Relaxed);
-    }
-
-    /// What has waited for a node to begin a phase.
-    fn due(&self, node: NodeIndex, phase: Phase) -> Vec<TimedFault> {
-        let mut armed = self.armed.lock().expect("no panic while faults are armed");
-        let is_due =
-            |one: &mut (NodeIndex, Phase, Vec<TimedFault>)| (one.0, one.1) == (node, phase);
-        let due: Vec<_> = armed.extract_if(.., is_due).collect();
-        self.is_armed.store(!armed.is_empty(), Ordering::Relaxed);
-        due.into_iter().flat_map(|(.., faults)| faults).collect()
     }
 
     fn is_scripted(&self) -> bool {
@@ -298,12 +278,14 @@ pub enum FaultAction {
     /// What began under the number ends.
     End(FaultNumber),
     /// When the node next begins a phase of this name: all of these, each so long after that. Each
-    /// strikes once.
+    /// strikes once. The name `rebuild` waits until the node's lost copies are made again.
     AtPhase(NodeIndex, String, Vec<TimedFault>),
     /// [`World::set_drift`], in parts per million.
     Drift(NodeIndex, i32),
     /// [`World::step_wall`], in milliseconds.
     StepWall(NodeIndex, i64),
+    /// Under a number alone: the node crashes, and nothing restarts it until the last such fault has ended.
+    Down(NodeIndex, Crash),
 }
 
 impl FaultAction {
@@ -318,6 +300,7 @@ impl FaultAction {
     pub fn machines_mut(&mut self) -> Vec<&mut NodeIndex> {
         match self {
             Self::Crash(node, _)
+            | Self::Down(node, _)
             | Self::CrashAfterCalls(node, ..)
             | Self::CrashAtSync(node, ..)
             | Self::CrashLoop(node, _)
@@ -392,6 +375,16 @@ impl FaultAction {
         )
     }
 
+    /// Whether it ends a fault, and breaks nothing.
+    pub(crate) fn is_end(&self) -> bool {
+        match self {
+            Self::Restart(_) | Self::Resume(_) | Self::HealLinks | Self::End(_) => true,
+            Self::Link(_, _, rules) => *rules == LinkRules::default(),
+            Self::Disk(_, faults) => *faults == DiskFaults::default(),
+            _ => false,
+        }
+    }
+
     /// Whether it is done to a disk, and so may leave something behind.
     fn is_done_to_disk(&self) -> bool {
         matches!(
@@ -461,22 +454,18 @@ impl World {
         done.get(known..).unwrap_or_default().to_vec()
     }
 
-    /// Has timed faults strike at their times.
-    pub fn schedule(&self, faults: impl IntoIterator<Item = TimedFault>) {
-        for TimedFault { at_ns, action } in faults {
-            self.call_at(at_ns, move |world| {
-                world.apply(&action);
-            });
-        }
-    }
-
     /// Does `action` now. False when the world's state leaves it nothing to do: a crash of a node
     /// that is down, a restart of one that is up. Tapes that were shrunk rely on this.
     pub fn apply(&self, action: &FaultAction) -> bool {
+        self.apply_at(action, &[])
+    }
+
+    /// As [`World::apply`], for the fault at `path` of a plan: faults that it arms are noted beneath that path.
+    pub(super) fn apply_at(&self, action: &FaultAction, path: &[usize]) -> bool {
         let text = format!("{action:?}");
         let checksum = xxhash_rust::xxh3::xxh3_64(text.as_bytes());
         self.record_text(EventKind::Fault, None, [0, 0, checksum], text);
-        let is_done = self.act(action);
+        let is_done = self.act(action, path);
         if is_done && action.is_done_to_disk() {
             self.0.faults.done_to_disks().push(action.clone());
         }
@@ -487,14 +476,14 @@ impl World {
                 | FaultAction::Restart(_)
                 | FaultAction::Resume(_)
                 | FaultAction::End(_)
-        );
+        ) || matches!(action.innermost(), FaultAction::Down(..));
         if is_done && !is_noted {
             self.chronicle(action);
         }
         is_done
     }
 
-    fn act(&self, action: &FaultAction) -> bool {
+    fn act(&self, action: &FaultAction, path: &[usize]) -> bool {
         match action {
             FaultAction::Crash(node, crash) => return self.crash(*node, *crash),
             FaultAction::CrashAfterCalls(node, calls, crash) => {
@@ -504,7 +493,7 @@ impl World {
                 self.crash_at_sync(*node, *area, *syncs, *crash);
             }
             // Nothing would ever end it.
-            FaultAction::CrashLoop(..) => return false,
+            FaultAction::CrashLoop(..) | FaultAction::Down(..) => return false,
             FaultAction::RotCopies(_) => return false,
             FaultAction::Restart(node) => return self.restart_if_down(*node),
             FaultAction::Pause(node) => return self.pause(*node),
@@ -540,14 +529,9 @@ impl World {
                 return image.is_some_and(|image| self.restore_files(*node, &image, *area));
             }
             FaultAction::SwapDisks(one, other) => return self.swap_disks(*one, *other, None),
-            FaultAction::Begin(number, begun) => return self.begin(*number, begun),
+            FaultAction::Begin(number, begun) => return self.begin(*number, begun, path),
             FaultAction::End(number) => return self.end(*number),
-            FaultAction::AtPhase(node, phase, faults) => {
-                let Some(phase) = Phase::ALL.iter().find(|one| one.name() == phase) else {
-                    return false;
-                };
-                self.0.faults.arm(*node, *phase, faults.clone());
-            }
+            FaultAction::AtPhase(node, name, faults) => return self.arm(*node, name, faults, path),
             FaultAction::RotAt(node, path, offset) => return self.rot_at(*node, path, *offset),
             FaultAction::Drift(node, drift_ppm) => self.set_drift(*node, *drift_ppm),
             FaultAction::StepWall(node, step_ms) => self.step_wall(*node, *step_ms),
@@ -579,7 +563,7 @@ impl World {
     }
 
     /// Has a fault stand beside all others. One that has the number already ends before.
-    fn begin(&self, number: FaultNumber, begun: &FaultAction) -> bool {
+    fn begin(&self, number: FaultNumber, begun: &FaultAction, path: &[usize]) -> bool {
         self.end(number);
         match begun {
             FaultAction::Disk(node, faults) => self.begin_disk_faults(*node, number, *faults),
@@ -595,7 +579,13 @@ impl World {
                 self.pause(*node);
             }
             FaultAction::CrashLoop(node, rule) => self.begin_crash_loop(*node, number, *rule),
-            other => return self.apply(other),
+            FaultAction::Down(node, crash) => {
+                // Killing a dead process must not give its machine power again.
+                if crash.power_loss || self.env(*node).is_some() {
+                    self.crash(*node, *crash);
+                }
+            }
+            other => return self.apply_at(other, path),
         }
         let standing = &self.0.faults.standing;
         let mut standing = standing.lock().expect("no panic while faults are counted");
@@ -608,6 +598,13 @@ impl World {
         let standing = &self.0.faults.standing;
         let standing = standing.lock().expect("no panic while faults are counted");
         standing.contains_key(&number)
+    }
+
+    /// Whether a [`FaultAction::Down`] of the node stands.
+    pub(super) fn is_held_down(&self, node: NodeIndex) -> bool {
+        let standing = &self.0.faults.standing;
+        let standing = standing.lock().expect("no panic while faults are counted");
+        (standing.values()).any(|one| matches!(one, FaultAction::Down(held, _) if *held == node))
     }
 
     fn end(&self, number: FaultNumber) -> bool {
@@ -630,6 +627,9 @@ impl World {
             Some(FaultAction::Partition(_)) => self.end_partition(number),
             Some(FaultAction::Pause(node)) if !paused => {
                 self.resume(*node);
+            }
+            Some(FaultAction::Down(node, _)) => {
+                self.restart_if_down(*node);
             }
             Some(_) => {}
             None => return false,
@@ -654,37 +654,10 @@ impl World {
         guard.is_none_or(|guard| guard(action))
     }
 
-    /// A node begins a phase: whatever waited for that comes, at a step of its own. A crash that is to await a
-    /// sync of this very phase awaits it from now on: a blocking job ends before the next step.
-    pub(super) fn phase_began(&self, node: NodeIndex, phase: Phase) {
-        if !self.0.faults.is_armed.load(Ordering::Relaxed) {
-            return;
-        }
-        let now_ns = self.now_ns();
-        let due = self.0.faults.due(node, phase).into_iter();
-        let (at_once, due): (Vec<_>, Vec<_>) = due.partition(|fault| {
-            fault.at_ns == 0 && matches!(fault.action, FaultAction::CrashAtSync(..))
-        });
-        for fault in at_once {
-            self.apply(&fault.action);
-        }
-        self.schedule(due.into_iter().map(|fault| TimedFault {
-            at_ns: now_ns + fault.at_ns,
-            action: fault.action,
-        }));
-    }
-
     /// Ends everything that stands under a number, at links, disks and nodes, and waits for no phase
     /// any more.
     pub fn end_all_standing(&self) {
-        {
-            let armed = &self.0.faults.armed;
-            armed
-                .lock()
-                .expect("no panic while faults are armed")
-                .clear();
-            self.0.faults.is_armed.store(false, Ordering::Relaxed);
-        }
+        self.disarm_events();
         let numbers: Vec<FaultNumber> = {
             let standing = &self.0.faults.standing;
             let standing = standing.lock().expect("no panic while faults are counted");

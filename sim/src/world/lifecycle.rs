@@ -143,7 +143,7 @@ impl World {
 
     /// Restarts a node that is down, had a program and is not kept down; false otherwise.
     pub fn restart_if_down(&self, node: NodeIndex) -> bool {
-        let ready = {
+        let ready = !self.is_held_down(node) && {
             let node = self.node(node);
             let state = node.lock();
             state.incarnation.is_none() && state.main.is_some() && !state.is_kept_down

@@ -27,6 +27,7 @@ mod node;
 mod page_cache;
 mod rot;
 mod run;
+mod schedule;
 mod secrets;
 mod seeds;
 mod tasks;
@@ -61,10 +62,11 @@ pub use link::{LinkRules, LinkState, LinkTally};
 pub use network::{NBD_PORT, NetworkSpec};
 pub use node::NodeStatus;
 pub use run::{Run, RunFailure, WorldConfig, run_in_world};
+pub(crate) use schedule::{Ledger, REBUILD, event_named};
 pub use secrets::SECRET_BYTES;
 pub use seeds::PPM;
 pub use tasks::TaskLabel;
-pub use topology::{Latency, LatencyMatrix, NodeIndex, NodeSpec};
+pub use topology::{Latency, LatencyMatrix, NodeIndex, NodeSpec, SiteLatency};
 pub use trace::{CHECKPOINT_EVENTS, EventKind, Left, Recording, TraceEvent, TraceSummary};
 
 use node::Node;
@@ -89,6 +91,7 @@ struct Inner {
     nodes: Mutex<Vec<Arc<Node>>>,
     network: network::NetworkState,
     faults: faults::Faults,
+    schedule: schedule::Schedule,
     coverage: coverage::CoverageState,
     secrets: secrets::Secrets,
     polls: AtomicU64,
@@ -108,6 +111,7 @@ impl World {
             trace,
             nodes: Mutex::new(Vec::new()),
             faults: faults::Faults::default(),
+            schedule: schedule::Schedule::default(),
             coverage: coverage::CoverageState::default(),
             secrets: secrets::Secrets::default(),
             polls: AtomicU64::new(0),
@@ -178,7 +182,7 @@ impl World {
         let specs: Vec<&NodeSpec> = nodes.iter().map(|node| &node.spec).collect();
         self.0
             .network
-            .grow(&specs, &self.0.config.latency, self.rng("link"));
+            .grow(&specs, &self.0.config, self.rng("link"));
         index
     }
 

@@ -22,7 +22,7 @@ use super::link::{Link, LinkState};
 use super::node::{Incarnation, NodeEnv};
 use super::seeds::Rng;
 use super::timers::TrueSleep;
-use super::topology::{LatencyMatrix, NodeIndex, NodeSpec};
+use super::topology::{NodeIndex, NodeSpec, SiteLatency};
 use super::trace::EventKind;
 
 /// Where nodes serve NBD. Only these connections have TCP keepalive: iSCSI has pings of its own,
@@ -69,6 +69,8 @@ impl Default for NetworkSpec {
 pub(super) struct NetworkState {
     spec: NetworkSpec,
     segment_bytes: OnceLock<u32>,
+    /// Pairs of data centres that have a latency of their own.
+    site_latencies: OnceLock<Vec<SiteLatency>>,
     /// `links[from][to]`.
     links: Mutex<Vec<Vec<Link>>>,
     listeners: Mutex<BTreeMap<(NodeIndex, u16), Arc<Listening>>>,
@@ -109,6 +111,7 @@ impl NetworkState {
         Self {
             spec,
             segment_bytes: OnceLock::new(),
+            site_latencies: OnceLock::new(),
             links: Mutex::default(),
             listeners: Mutex::default(),
             connections: Mutex::default(),
@@ -116,13 +119,16 @@ impl NetworkState {
     }
 
     /// Makes the links of the nodes that are new.
-    pub(super) fn grow(&self, specs: &[&NodeSpec], latency: &LatencyMatrix, rng: Rng) {
+    pub(super) fn grow(&self, specs: &[&NodeSpec], config: &super::WorldConfig, rng: Rng) {
         let mut links = self.links.lock().expect("no panic while links are held");
         links.resize_with(specs.len(), Vec::new);
         for (from, row) in links.iter_mut().enumerate() {
             for to in row.len()..specs.len() {
                 let ids = [from, to].map(|id| u64::try_from(id).expect("an index fits 64 bits"));
-                let between = latency.between(specs[from], specs[to]);
+                let (one, other) = (specs[from], specs[to]);
+                let mut sites = self.site_latencies.get().into_iter().flatten();
+                let own = sites.find(|it| it.connects(&one.dc, &other.dc));
+                let between = own.map_or(config.latency.between(one, other), |it| it.latency);
                 row.push(Link::new(between, rng.of(ids[0]).of(ids[1])));
             }
         }
@@ -155,6 +161,11 @@ impl World {
     /// Gives RPC streams a full packet's payload, once. Nodes probe their paths only if they have one.
     pub(crate) fn set_segment_bytes(&self, bytes: u32) {
         self.0.network.segment_bytes.get_or_init(|| bytes);
+    }
+
+    /// Gives pairs of data centres a latency of their own. Call it once, before any node is added.
+    pub(crate) fn set_site_latencies(&self, latencies: &[SiteLatency]) {
+        (self.0.network.site_latencies).get_or_init(|| latencies.to_vec());
     }
 
     pub(super) fn with_link<T>(

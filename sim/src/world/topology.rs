@@ -127,6 +127,24 @@ impl LatencyMatrix {
     }
 }
 
+/// The latency between two named data centres, in both directions. It overrides the [`LatencyMatrix`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SiteLatency {
+    /// The names of the data centres.
+    pub between: [String; 2],
+    /// One way.
+    pub latency: Latency,
+}
+
+impl SiteLatency {
+    /// Whether it is the latency between these data centres, in either order.
+    pub(crate) fn connects(&self, one: &str, other: &str) -> bool {
+        self.between == [one, other] || self.between == [other, one]
+    }
+}
+
 /// Chance decides by the names of two data centres, whichever of them comes first.
 fn are_far(one: &str, other: &str) -> bool {
     let hash = |name: &str| xxh3_64(name.as_bytes());

@@ -26,6 +26,9 @@ pub(crate) const SEEDS: Range<u64> = 0..100;
 /// The seeds that run twice: enough to see a leak of chance, which shows in most seeds.
 const REPEATED: Range<u64> = 0..5;
 
+/// The manual's scenario files. Each costs a few seconds of a core.
+const SCENARIOS: &str = "docs/examples/scenarios";
+
 /// So many failures get their pages: each takes two more runs of its seed, and 5 MB.
 const PAGES: &str = "5";
 
@@ -149,13 +152,29 @@ pub(super) fn sweep() -> anyhow::Result<Tally> {
     let mirror = all_pass("ci-mirror", MIRROR_SEEDS, &["--with", "mirror", "--sent"])?;
     let rot = all_pass("ci-rot", ROT_SEEDS, &["--with", "rot", "--sent"])?;
     let sweeps = [usual, aged, mirror, rot];
-    let tally = Tally {
+    let mut tally = Tally {
         passed: sweeps.iter().map(|it| it.passed).sum(),
         failed: sweeps.iter().map(|it| it.failures.len()).sum(),
     };
     // A seed that fails ends early.
     if tally.failed == 0 {
         sent::check(&sweeps.into_iter().flat_map(|it| it.sent).collect())?;
+    }
+    tally += scenarios()?;
+    Ok(tally)
+}
+
+/// One seed of each scenario file that the manual has as an example.
+fn scenarios() -> anyhow::Result<Tally> {
+    let mut tally = Tally::default();
+    for entry in std::fs::read_dir(repository::root().join(SCENARIOS)).context(SCENARIOS)? {
+        let path = entry?.path();
+        let name = format!("ci-{}", path.file_stem().unwrap_or_default().display());
+        let path = path.to_str().context("a scenario's path is no text")?;
+        tally += all_pass(&name, 0..1, &["--scenario", path])?.tally();
+    }
+    if tally.passed + tally.failed == 0 {
+        bail!("{SCENARIOS} has no scenario");
     }
     Ok(tally)
 }
@@ -165,10 +184,11 @@ pub(super) fn sweep_long() -> anyhow::Result<Tally> {
     let usual = all_pass("ci-seeds", SEEDS, &[])?;
     let mirror = all_pass("ci-mirror", SEEDS, &["--with", "mirror"])?;
     let nvme = all_pass("ci-nvme", SEEDS, &["--with", "nvme"])?;
-    Ok(Tally {
-        passed: usual.passed + mirror.passed + nvme.passed,
-        failed: usual.failures.len() + mirror.failures.len() + nvme.failures.len(),
-    })
+    let mut tally = scenarios()?;
+    for sweep in [usual, mirror, nvme] {
+        tally += sweep.tally();
+    }
+    Ok(tally)
 }
 
 /// A few seeds have the same trace in two processes. The sweep counts as the first, if it has run.

@@ -90,11 +90,30 @@ fn what_a_tape_leaves_out_is_plain() {
         tape.script.plan,
         Plan {
             nodes: 3,
+            must_strike: true,
             ..Plan::plain()
         }
     );
     assert_eq!(tape.script.operations, None);
     assert_eq!(tape.script.plan.pause, Duration::from_millis(10));
+}
+
+#[test]
+fn the_faults_of_a_recorded_tape_need_not_strike_unless_it_says_so() {
+    for (head, plan, expected) in [
+        (r#""commit": "0123","#, "", false),
+        (r#""trace": "0abc","#, "", false),
+        (r#""commit": "0123","#, r#""must_strike": true"#, true),
+        ("", r#""must_strike": false"#, false),
+    ] {
+        let text =
+            format!(r#"{{"format": "hedgerow tape", "version": 1, {head} "plan": {{{plan}}}}}"#);
+        assert_eq!(
+            Tape::parse(&text).unwrap().script.plan.must_strike,
+            expected,
+            "{text}"
+        );
+    }
 }
 
 #[test]
