@@ -11,6 +11,7 @@ mod device_url;
 mod disks;
 mod formation;
 mod iscsi;
+mod nvme;
 mod operator;
 mod registers;
 mod services;
@@ -30,13 +31,15 @@ pub use device::{Device, DeviceAccess, DeviceClient, INITIATOR_NAME};
 pub use device_url::DeviceUrl;
 use disks::{DiskClient, DiskClients};
 use formation::Formation;
+pub use nvme::{HOST_NQN_STEM, NvmeHosts};
 pub use operator::Operator;
 pub use services::Services;
-pub use shares::ShareClients;
+pub use shares::{NfsExport, NfsUrl, ShareClients};
 
 use iscsi::{BlockClient, BlockClients, Portals, WrongAnswers};
 use registers::RegisterClient;
-use snapshots::{SnapshotClient, SnapshotClients};
+use snapshots::AdminSnapshots;
+pub use snapshots::{SnapshotClients, SnapshotService};
 
 /// The disk of the workloads `block`, `snapshot` and `cas-register`, and the share of `share`.
 pub const DISK: &str = "jepsen";
@@ -85,7 +88,7 @@ pub enum Clients {
     /// Of the workload `disk-lifecycle`.
     Disks(DiskClients),
     /// Of the workload `snapshot`.
-    Snapshots(BlockClients, SnapshotClients),
+    Snapshots(BlockClients, SnapshotClients<AdminSnapshots>),
     /// Of the workload `clones`.
     Clones(CloneClients),
 }
@@ -141,7 +144,8 @@ impl Clients {
                 Ok(Self::Block(blocks(registers::disk_of(*plan), true).await?))
             }
             WorkloadPlan::Snapshot(block) => {
-                let snapshots = SnapshotClients::new(env, rpc, ends, block.block_size);
+                let service = AdminSnapshots::new(env, rpc, ends);
+                let snapshots = SnapshotClients::new(env, service, block.block_size);
                 Ok(Self::Snapshots(
                     blocks(block.clone(), false).await?,
                     snapshots,
@@ -207,7 +211,7 @@ impl Clients {
             Self::Disks(shared) => Box::new(DiskClient::new(shared.clone(), process)),
             Self::Snapshots(blocks, shared) => {
                 let blocks = BlockClient::new(blocks.clone(), process);
-                Box::new(SnapshotClient::new(shared.clone(), blocks, process))
+                shared.client(Box::new(blocks), process)
             }
         }
     }

@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 
 use super::RemoteOptions;
 
-const BASE: &str = "/api/v1";
+pub(super) const BASE: &str = "/api/v1";
 /// A cluster whose last fault has just ended elects leaders and waits for leases to expire.
 pub(super) const RECOVERY_TIME: Duration = Duration::from_secs(90);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -59,6 +59,12 @@ impl Api {
             clients,
             turn: Arc::default(),
         })
+    }
+
+    /// A client for each address, for requests that need no order and no retry.
+    pub(super) fn clients(&self) -> Vec<Arc<BearerClient>> {
+        let clients = self.clients.iter();
+        clients.map(|(_, client)| Arc::clone(client)).collect()
     }
 
     /// Tries every address, again and again for `patience`. A `body` makes it a creation.

@@ -10,9 +10,10 @@ use clap::Args;
 use hedgerow_backup::S3_REGION_DEFAULT;
 use hedgerow_jepsen::run::TestPlan;
 use hedgerow_jepsen::run::workload::WorkloadPlan;
-use hedgerow_jepsen_clients::DeviceUrl;
+use hedgerow_jepsen_clients::{DeviceUrl, NfsUrl};
 use hedgerow_protocol::{S3Access, S3Secret};
 
+use super::block_protocol::BlockProtocol;
 use super::fault_file::FaultFile;
 use crate::options::Options;
 
@@ -24,6 +25,7 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 pub(crate) enum Address {
     Cluster,
     Device(DeviceUrl),
+    Export(NfsUrl),
     Bucket {
         /// `BUCKET[/PREFIX]`.
         path: String,
@@ -44,7 +46,8 @@ impl Address {
         };
         Some(match text.split_once("://") {
             None if text == "cluster" => Ok(Self::Cluster),
-            Some(("iscsi" | "nbd", _)) => text.parse().map(Self::Device),
+            Some(("iscsi" | "nvme" | "nbd", _)) => text.parse().map(Self::Device),
+            Some(("nfs", _)) => text.parse().map(Self::Export),
             Some(("s3", path)) => bucket(path, None),
             Some((scheme @ ("http" | "https"), rest)) => {
                 let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -63,6 +66,9 @@ pub(crate) struct RemoteOptions {
     /// For --target cluster: the file with the API token [default: HEDGEROW_TOKEN has the token]
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    /// For --target cluster: the protocol of the workloads block and snapshot [default: iscsi]
+    #[arg(long, value_enum)]
+    pub(super) protocol: Option<BlockProtocol>,
     /// The S3 endpoints of a running cluster or an s3:// target; clients are spread over them
     /// [default for s3://: AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL]
     #[arg(long, value_name = "URL", value_delimiter = ',')]
@@ -70,7 +76,7 @@ pub(crate) struct RemoteOptions {
     /// Trust the certificates in this PEM file for the API and for S3 [default: the system's]
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
-    /// Allow the test to overwrite the iscsi:// or nbd:// device. Its contents are lost
+    /// Allow the test to overwrite the iscsi://, nvme:// or nbd:// device. Its contents are lost
     #[arg(long)]
     destroy_data: bool,
     /// For a target that already runs: a TOML file with the commands that inject and undo faults
@@ -119,9 +125,11 @@ impl RemoteOptions {
     pub(crate) fn check(&self, address: Option<&Address>) -> anyhow::Result<()> {
         let is_cluster = address == Some(&Address::Cluster);
         let is_device = matches!(address, Some(Address::Device(_)));
+        let is_export = matches!(address, Some(Address::Export(_)));
         let is_s3_url = matches!(address, Some(Address::Bucket { endpoint: None, .. }));
         refuse(&[
             ("--api", !self.api.is_empty() && !is_cluster),
+            ("--protocol", self.protocol.is_some() && !is_cluster),
             ("--token-file", self.token_file.is_some() && !is_cluster),
             (
                 "--s3-endpoint",
@@ -129,11 +137,16 @@ impl RemoteOptions {
             ),
             (
                 "--ca-file",
-                self.ca_file.is_some() && (is_device || address.is_none()),
+                self.ca_file.is_some() && (is_device || is_export || address.is_none()),
             ),
             ("--destroy-data", self.destroy_data && !is_device),
             ("--faults", self.faults.is_some() && address.is_none()),
         ])
+    }
+
+    /// The block size that --protocol needs, if it does not serve every size.
+    pub(crate) fn block_size(&self) -> Option<u32> {
+        self.protocol.and_then(BlockProtocol::block_size)
     }
 
     pub(super) fn token(&self) -> anyhow::Result<String> {
@@ -230,8 +243,11 @@ pub(super) fn nodes(options: &Options, file: &FaultFile) -> anyhow::Result<u16> 
 pub(super) fn check_workload(address: &Address, plan: &TestPlan) -> anyhow::Result<()> {
     let possible = match (address, &plan.workload) {
         (Address::Cluster | Address::Device(_), WorkloadPlan::Block(_))
+        | (Address::Cluster, WorkloadPlan::Snapshot(_))
+        | (Address::Cluster | Address::Export(_), WorkloadPlan::Share(_))
         | (Address::Cluster | Address::Bucket { .. }, WorkloadPlan::S3(_)) => return Ok(()),
-        (Address::Cluster, _) => "block or s3",
+        (Address::Cluster, _) => "block, snapshot, share or s3",
+        (Address::Export(_), _) => "share",
         (Address::Device(_), _) => "block",
         (Address::Bucket { .. }, _) => "s3",
     };

@@ -1,20 +1,24 @@
-//! What a test creates in a running cluster: one disk, or one bucket and an access key.
+//! What a test creates in a running cluster: one disk or share, or one bucket and an access key.
 //!
 //! Invariants: all of it has one random name, and nothing of another name is changed; a creation is
 //! noted for removal before it is sent.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use hedgerow_env::{Env, event};
 use hedgerow_jepsen::run::workload::BlockPlan;
-use hedgerow_jepsen_clients::{Device, DeviceAccess, Services};
+use hedgerow_jepsen_clients::{Device, DeviceAccess, DeviceUrl, NvmeHosts, Services};
 use hedgerow_protocol::{S3Access, S3Secret};
 use serde_json::{Value as Json, json};
 
 use super::api::{Api, RECOVERY_TIME};
+use super::block_protocol::{BlockProtocol, source_addresses};
 use super::fault_file::FaultFile;
+use super::snapshots::RestSnapshots;
 use crate::options::Options;
 use crate::s3::S3Clients;
 
@@ -23,16 +27,19 @@ const REPLICATION_FACTOR: usize = 3;
 /// Gateways learn of a new disk or key within seconds.
 const EXPORT_TIME: Duration = Duration::from_secs(15);
 const EXPORT_POLL: Duration = Duration::from_millis(500);
+/// No connection comes from this address. An empty list of addresses would admit every host.
+pub(super) const NO_HOST: &str = "0.0.0.0/32";
 
 pub(super) struct Scratch {
-    env: Env,
-    api: Api,
-    name: String,
+    pub(super) env: Env,
+    pub(super) api: Api,
+    pub(super) name: String,
     /// The number of nodes, if the token may list them.
     pub(super) nodes: Option<usize>,
     /// Only for a cluster that is too small for the default.
     replication_factor: Option<usize>,
     services: Services,
+    protocol: BlockProtocol,
     s3: (Vec<String>, S3Access),
     /// `disk`, `bucket` or `key`, for each that may exist.
     created: Mutex<Vec<&'static str>>,
@@ -83,6 +90,7 @@ impl Scratch {
             nodes: nodes.map(|nodes| nodes.len()),
             replication_factor: (stores < REPLICATION_FACTOR).then_some(stores),
             services: options.services(),
+            protocol: options.remote.protocol.unwrap_or_default(),
             s3: (
                 options.remote.s3_endpoint.clone(),
                 options.remote.s3_settings()?,
@@ -91,7 +99,7 @@ impl Scratch {
         })
     }
 
-    async fn create(&self, kind: &'static str, mut body: Json) -> anyhow::Result<Json> {
+    pub(super) async fn create(&self, kind: &'static str, mut body: Json) -> anyhow::Result<Json> {
         body["name"] = json!(self.name);
         if kind != "key" {
             body["description"] = json!("scratch space of `hedgerow jepsen run`");
@@ -116,37 +124,75 @@ impl Scratch {
         (answer.and_then(|answer| answer.body())).with_context(|| format!("creating a {kind}"))
     }
 
-    /// Creates the disk. Its own CHAP login keeps other hosts out, and overrides the nodes'.
-    pub(super) async fn disk(&self, plan: &BlockPlan) -> anyhow::Result<Device> {
+    /// Creates the disk for that many `clients`. Other hosts are kept out by a CHAP login, which
+    /// overrides the nodes', by random host NQNs, or over NBD by their addresses.
+    pub(super) async fn disk(&self, plan: &BlockPlan, clients: u32) -> anyhow::Result<Device> {
         let (user, secret) = (self.name.clone(), random_hex(&self.env, 8));
+        let hosts = NvmeHosts::new(&format!("nqn.2026-11.io.hedgerow:{secret}"), clients);
+        let access = match self.protocol {
+            BlockProtocol::Iscsi => json!({ "chap": { "user": user, "secret": secret } }),
+            BlockProtocol::Nvme => json!({ "initiators": hosts.unused() }),
+            BlockProtocol::Nbd => json!({ "ip_ranges": [NO_HOST] }),
+        };
         let spec = json!({
             "size_bytes": plan.disk_bytes,
             "block_size": plan.block_size,
             "compression": plan.compression,
-            "access": { "chap": { "user": user, "secret": secret } },
+            "access": access,
         });
         let mut disk = self.create("disk", spec).await?;
-        let (give_up, path) = (
-            self.env.now() + EXPORT_TIME,
-            format!("/disks/{}", self.name),
-        );
+        let (give_up, scheme) = (self.env.now() + EXPORT_TIME, self.protocol.scheme());
+        let (path, mut admitted) = (format!("/disks/{}", self.name), BTreeSet::new());
         loop {
-            let urls = disk["urls"].as_array().into_iter().flatten();
-            let urls = urls.filter_map(|url| url.as_str().filter(|url| url.starts_with("iscsi:")));
-            let access = DeviceAccess {
-                paths: urls.filter_map(|url| url.parse().ok()).collect(),
-                chap: Some((user.clone(), secret.clone())),
-                is_hedgerow: true,
+            let opening = async {
+                let paths = self.protocol.paths(&disk);
+                ensure!(
+                    !paths.is_empty(),
+                    "no node exports it; check [{scheme}] in the nodes' configuration"
+                );
+                if self.protocol == BlockProtocol::Nbd {
+                    self.admit(&paths, &mut admitted).await?;
+                }
+                let access = DeviceAccess {
+                    paths,
+                    chap: Some((user.clone(), secret.clone())),
+                    is_hedgerow: true,
+                };
+                let opened = Device::open_as(&self.env, access, hosts.clone()).await;
+                opened.map_err(|why| anyhow!(why))
             };
-            match Device::open(&self.env, access).await {
+            match opening.await {
                 Ok(device) => return Ok(device),
                 Err(why) if self.env.now() >= give_up => {
-                    bail!("the scratch disk cannot be reached over iSCSI: {why}")
+                    bail!("the scratch disk cannot be reached over {scheme}://: {why:#}")
                 }
                 Err(_) => self.env.sleep(EXPORT_POLL).await,
             }
             disk = (self.api.ask(("GET", &path), None, EXPORT_TIME).await?).body()?;
         }
+    }
+
+    /// Opens the disk to this machine's addresses, which are known only once its `paths` are.
+    async fn admit(
+        &self,
+        paths: &[DeviceUrl],
+        admitted: &mut BTreeSet<IpAddr>,
+    ) -> anyhow::Result<()> {
+        let sources = source_addresses(&self.env, paths).await?;
+        if sources != *admitted {
+            let ranges = Vec::from_iter(sources.iter().map(IpAddr::to_string));
+            let change = json!({ "access": { "ip_ranges": ranges } });
+            let path = format!("/disks/{}", self.name);
+            let answer = self.api.ask(("PATCH", &path), Some(&change), EXPORT_TIME);
+            answer.await?.body()?;
+            *admitted = sources;
+        }
+        Ok(())
+    }
+
+    /// The snapshots of the disk.
+    pub(super) fn snapshots(&self) -> RestSnapshots {
+        RestSnapshots::new(&self.api, &self.name)
     }
 
     /// Creates the bucket and a key.
