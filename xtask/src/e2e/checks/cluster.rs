@@ -122,7 +122,8 @@ fn shares(site: &Site<'_>) -> anyhow::Result<()> {
         let disks = names(&site.cluster.ask("disk list")?);
         let mut disks = disks.iter().filter_map(|name| name.as_str());
         let name = disks.find(|name| *name != "precious").context("no share")?;
-        let exports = &site.cluster.ask(&format!("disk show {name}"))?["access"]["exports"];
+        let shown = site.cluster.ask(&format!("disk show {name}"))?;
+        let exports = &shown["disk"]["access"]["exports"];
         let first = exports[0]["clients"].as_str().unwrap_or_default();
         let is_own = first.trim_end_matches("/32") == "127.0.0.1";
         ensure!(is_own && exports[1].is_null(), "{exports}");
@@ -141,7 +142,7 @@ fn shares(site: &Site<'_>) -> anyhow::Result<()> {
         let mut test = run(site.folder, &format!("--time 600 --target {url}"));
         let mut test = Background::start("jepsen run", &mut test)?;
         logs(&test, "testing NFSv3 with NLM, and NFSv4.1")?;
-        site.cluster.ask("disk delete files --force")?;
+        site.cluster.ask("disk delete files --yes")?;
         test.wait_line("that nobody removed is stale", CONVERGE_TIMEOUT)?;
         let status = test.wait(CONVERGE_TIMEOUT)?;
         ensure!(status.code() == Some(1), "{status}{}", test.tail());
