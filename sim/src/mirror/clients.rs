@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use hedgerow_env::{Env, Random};
+use hedgerow_env::{Env, Random, event};
 use hedgerow_node::Node;
 
 use super::model::{Cell, Cells, END, Member, NOTHING, Write};
 use super::mount::{Mount, Opened, PROBE};
-use super::{SECOND, SIDES, Sites, text};
+use super::{OPERATION_LOG, SECOND, SIDES, Sites, text};
 use crate::scenario::Failure;
 
 /// The most writes between mounting and unmounting.
@@ -128,6 +128,7 @@ impl Sites {
             began_ns: self.world.now_ns(),
             acknowledged_ns: END,
         };
+        self.log(&write, SIDES[side], "began");
         self.with(|state| {
             let tenure = state.sides[side].tenure;
             let writes = &mut state.tenures[tenure].writes;
@@ -140,8 +141,22 @@ impl Sites {
     pub(super) fn acknowledge(&self, side: usize, (tenure, write): (usize, usize)) {
         self.with(|state| {
             if state.sides[side].tenure == tenure {
-                state.tenures[tenure].writes[write].acknowledged_ns = self.world.now_ns();
+                let write = &mut state.tenures[tenure].writes[write];
+                write.acknowledged_ns = self.world.now_ns();
+                self.log(write, SIDES[side], "acknowledged");
             }
         });
+    }
+
+    /// A step for the story of a failure that names `write`.
+    fn log(&self, write: &Write, cluster: &str, verb: &str) {
+        event!(
+            self.env,
+            Debug,
+            OPERATION_LOG,
+            "{}: {cluster} {verb} {}",
+            write.key(),
+            write.name()
+        );
     }
 }

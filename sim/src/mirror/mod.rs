@@ -18,6 +18,7 @@ mod setup;
 #[cfg(test)]
 mod tests;
 mod upkeep;
+mod wording;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -28,6 +29,7 @@ use hedgerow_protocol::{MirrorRecord, PointId};
 
 use self::model::{Member, Tenure};
 pub use self::plan::Mirroring;
+pub(crate) use self::wording::{OPERATION_LOG, RECORD_LOG, blocks_at};
 use crate::scenario::{Cluster, Failure, Plan, Report, check_invariants};
 use crate::world::{LinkRules, World};
 

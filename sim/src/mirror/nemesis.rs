@@ -2,12 +2,14 @@
 //!
 //! Invariant: every fault ends by itself, and none damages a drive.
 
-use hedgerow_env::Random;
+use hedgerow_env::{Level, Random, event};
 use hedgerow_node::Node;
 use hedgerow_pages::root::query;
 use hedgerow_protocol::{MirrorRecord, MirrorRole, ROOT_GROUP, RootAnswer, RootQuery};
 
-use super::{MILLISECOND_NS, Origin, RESUMED_ROUND, ROUND, Sites, text};
+use super::{
+    MILLISECOND_NS, Origin, RECORD_LOG, RESUMED_ROUND, ROUND, SIDES, Sites, text, wording,
+};
 use crate::scenario::Failure;
 use crate::world::{Crash, FaultAction, FaultNumber, LinkRules, LinkState, NodeIndex, TimedFault};
 
@@ -72,6 +74,7 @@ impl Sites {
                     .or_insert(Origin { tenure, seen_ns });
             }
         });
+        self.log_changes(side, &before, &record);
         self.observe_members(side, &before, &record);
         let [was_open, open] = [&before, &record].map(|it| it.round.as_ref().map(|it| it.point));
         if record.run > before.run && open.is_some() && open == was_open {
@@ -91,6 +94,16 @@ impl Sites {
         };
         if self.with(|state| state.faults_left > 0) && random.chance(1, one_of) {
             self.strike(if random.chance(2, 3) { side } else { 1 - side }, random);
+        }
+    }
+
+    /// Steps for the story of a failure.
+    fn log_changes(&self, side: usize, before: &MirrorRecord, record: &MirrorRecord) {
+        if self.env.events().enabled(Level::Debug) {
+            let peer = self.with(|state| state.sides[1 - side].record.clone());
+            for change in wording::changes(before, record, &peer) {
+                event!(self.env, Debug, RECORD_LOG, "{} {change}", SIDES[side]);
+            }
         }
     }
 

@@ -43,7 +43,7 @@ pub(super) async fn run(sites: &Sites) -> Result<(), Failure> {
     for episode in sites.plan.episodes.clone() {
         operator.pause(2 * sites.plan.every_ms).await;
         sites.note(&format!(
-            "{episode:?}, with {} as the primary",
+            "the operator begins the episode [{episode:?}], with {} as the primary",
             SIDES[operator.primary]
         ));
         sites.with(|state| state.faults_left = sites.plan.faults);
@@ -215,7 +215,7 @@ impl Operator<'_> {
     async fn resume(&self) -> Result<(), Failure> {
         let (sites, side) = (self.sites, self.primary);
         let image = sites.read_all(side, "").await?;
-        let subject = ("mirror-promotion", "after a cancelled demotion");
+        let subject = ("mirror-promotion", "the primary after a cancelled demotion");
         judge(subject, &image, &sites.tenure(side), &COMPLETE)?;
         sites.with(|state| state.sides[side].is_writing = true);
         Ok(())
@@ -346,7 +346,7 @@ impl Operator<'_> {
         let name = record.diverged.unwrap_or_default();
         let image = sites.read_clones(loser, &name).await?;
         judge(
-            ("mirror-diverged", &name),
+            ("mirror-diverged", &format!("the snapshot {name}")),
             &image,
             &sites.tenure(loser),
             &COMPLETE,

@@ -13,8 +13,10 @@ use hedgerow_protocol::{
 
 use super::model::{END, Image, Member, Tenure};
 use super::mount::{Mount, disk_cells, offset};
-use super::requests::{brief, unexpected};
+use super::requests::unexpected;
+use super::wording::brief;
 use super::{CHECKED_POINT, MILLISECOND_NS, MIRROR, SIDES, Sites, text};
+use crate::oracles::anomaly::seconds;
 use crate::scenario::Failure;
 
 /// Each of the two clusters rounds its times to milliseconds.
@@ -37,7 +39,7 @@ pub(super) fn judge(
     window: &RangeInclusive<u64>,
 ) -> Result<(), Failure> {
     let checked = tenure.check_cut(image, window);
-    checked.map_err(|why| Failure::correctness(oracle, format!("{what}: {why}")))
+    checked.map_err(|why| Failure::correctness(oracle, format!("{what} {why}")))
 }
 
 /// Keeps checking the secondary's point, and the lag that both clusters report.
@@ -81,7 +83,7 @@ impl Sites {
         let what = format!("point {} in {}", point.name, SIDES[side]);
         if !own.contents.may_replace && peer.point(point.id).is_none() {
             let text = format!(
-                "{what} is its only one, and the peer lacks it: {}",
+                "{what} is its only one, and the peer lacks it: the peer {}",
                 brief(&peer)
             );
             return Some(Err(Failure::correctness("mirror-common", text)));
@@ -93,10 +95,8 @@ impl Sites {
         }
         let ((_, image), (tenure, seen_ns)) = (known.as_ref()?, self.history_of(point.id)?);
         let is_cut = judge(("mirror-point", &what), image, &tenure, &(0..=seen_ns));
-        let what = format!(
-            "{what} is older than its own lag says ({own_horizon_ns} ns), or the peer's \
-             ({peer_horizon_ns} ns)"
-        );
+        let [own_s, peer_s] = [own_horizon_ns, peer_horizon_ns].map(|at_ns| seconds(at_ns, 4));
+        let what = format!("{what}, whose lag dates it at {own_s} (the peer's at {peer_s}),");
         let window = own_horizon_ns.max(peer_horizon_ns)..=END;
         Some(is_cut.and_then(|()| judge(("mirror-lag", &what), image, &tenure, &window)))
     }
@@ -212,8 +212,13 @@ impl Sites {
                 .await?
             {
                 MirrorReply::Compared(part) if part.differences.is_empty() => next = part.next,
-                other => {
-                    let text = format!("`verify` in {} answers {other:?}", SIDES[side]);
+                MirrorReply::Compared(part) => {
+                    let (cluster, differences) = (SIDES[side], part.differences.join("\n  "));
+                    let text = format!("`verify` in {cluster} finds differences: {differences}");
+                    return Err(Failure::correctness("mirror-verify", text));
+                }
+                MirrorReply::Mirrors(_) => {
+                    let text = format!("`verify` in {} answers with a list", SIDES[side]);
                     return Err(Failure::correctness("mirror-verify", text));
                 }
             }

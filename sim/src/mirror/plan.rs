@@ -140,9 +140,10 @@ impl Mirroring {
     pub(crate) fn text(&self) -> String {
         let names = Vec::from_iter(self.members().into_iter().map(Member::name)).join(", ");
         let ([first, second], faults, episodes) = (self.nodes, self.faults, &self.episodes);
+        let episodes = crate::words::plain(&format!("{episodes:?}"));
         format!(
             "clusters of {first} and {second} nodes mirror {names}\n\
-             episodes, with up to {faults} faults each: {episodes:?}\n"
+             episodes, with up to {faults} faults each: {episodes}\n"
         )
     }
 }

@@ -10,7 +10,8 @@ use hedgerow_protocol::{
     SnapshotReply, SnapshotRequest,
 };
 
-use super::{MIRROR, SIDES, Sites, text};
+use super::{MIRROR, SIDES, Sites, text, wording};
+use crate::oracles::stuck::Job;
 use crate::scenario::Failure;
 use crate::world::NodeIndex;
 
@@ -72,10 +73,9 @@ impl Sites {
                 Err(error) => error,
             };
             if self.env.now() >= give_up {
-                let [one, other] =
-                    self.with(|state| state.sides.each_ref().map(|it| brief(&it.record)));
-                let [first, second] = SIDES;
-                let text = format!("{what}: {error}; {first}: {one}; {second}: {other}");
+                let records = self.with(|state| state.sides.each_ref().map(|it| it.record.clone()));
+                let standing = standing(&records);
+                let text = format!("{what} has not ended in {PATIENCE:?}: {error}{standing}");
                 return Err(Failure::liveness("mirror-progress", text));
             }
             self.sleep_ms(RETRY_MS).await;
@@ -185,7 +185,10 @@ impl Sites {
 
     /// Repeats `action` until it has taken effect.
     pub(super) async fn change(&self, side: usize, action: MirrorAction) -> Result<(), Failure> {
-        let (what, nonce) = (format!("{action:?} in {}", SIDES[side]), self.number());
+        let (what, nonce) = (
+            format!("the command [{action:?}] in {}", SIDES[side]),
+            self.number(),
+        );
         self.note(&what);
         let attempt = || async move {
             match self.find(side).await? {
@@ -204,14 +207,23 @@ impl Sites {
     }
 }
 
-/// A record in the text of a failure.
-pub(super) fn brief(record: &MirrorRecord) -> String {
-    let summary = record.summary();
-    format!(
-        "{:?}, {:?}, points {:?}, error {:?}",
-        record.role,
-        record.state(),
-        summary.points,
-        summary.error
-    )
+/// Both clusters' records, and each driver that has an open round or an error.
+fn standing(records: &[MirrorRecord; 2]) -> String {
+    let mut lines = Vec::new();
+    for (side, record) in records.iter().enumerate() {
+        let (name, error) = (SIDES[side], wording::error(record));
+        lines.insert(side, format!("\n  {name} {}", wording::brief(record)));
+        if record.round.is_some() || error.is_some() {
+            let round = record.round.as_ref();
+            let round = round.map(|it| wording::round(record, it, &records[1 - side]));
+            let round = round.unwrap_or_else(|| "no round".to_owned());
+            let error = error.unwrap_or("none");
+            lines
+                .push(Job::Mirror.line(&format!("in {name}, at {round}; its last error: {error}")));
+        }
+    }
+    if lines.len() == SIDES.len() {
+        lines.push(Job::Mirror.line("has no open round and no error in either cluster"));
+    }
+    lines.concat()
 }

@@ -11,6 +11,14 @@ use crate::world::Recording;
 
 /// Whether two disks of one block can have `values`. A write is its disk, value, start and end.
 fn fits(writes: &[(u8, u64, u64, u64)], values: [u64; 2], window: RangeInclusive<u64>) -> bool {
+    check_cut(writes, values, window).is_ok()
+}
+
+fn check_cut(
+    writes: &[(u8, u64, u64, u64)],
+    values: [u64; 2],
+    window: RangeInclusive<u64>,
+) -> Result<(), String> {
     let cells = |value: u64| Cells::from([(Cell::Slot(1), value)]);
     let image =
         |values: [u64; 2]| Image::from_iter((0..2).map(Member::Disk).zip(values.map(cells)));
@@ -26,7 +34,35 @@ fn fits(writes: &[(u8, u64, u64, u64)], values: [u64; 2], window: RangeInclusive
         base: image([0, 0]),
         writes: writes.collect(),
     };
-    tenure.check_cut(&image(values), &window).is_ok()
+    tenure.check_cut(&image(values), &window)
+}
+
+#[test]
+fn a_wrong_cut_names_the_operation_that_is_lost_or_wrong() {
+    let writes = [(0, 1, 1, 2), (0, 0, 3, 4), (1, 2, 5, 6)].map(|(disk, value, began, ended)| {
+        (disk, value, began * 1_000_000_000, ended * 1_000_000_000)
+    });
+    let told = |values, window| check_cut(&writes, values, window).unwrap_err();
+    let lack = "lacks the zeroing of block 1 of db-0 (begun at 3.0000 s, acknowledged at \
+                4.0000 s)\n  block 1 of db-0 is as the write of block 1 of db-0 (begun at \
+                1.0000 s, acknowledged at 2.0000 s) left it\n  ";
+    let later = "the write of block 1 of db-1 (begun at 5.0000 s, acknowledged at 6.0000 s)";
+    assert_eq!(
+        told([1, 2], 0..=END),
+        format!("{lack}yet it has a later one: {later}")
+    );
+    assert_eq!(
+        told([1, 2], END..=END),
+        format!("{lack}it must have every acknowledged operation")
+    );
+    assert_eq!(
+        told([0, 2], 0..=4_500_000_000),
+        format!("has {later}\n  it must have no operation that began after 4.5000 s")
+    );
+    assert_eq!(
+        told([9, 2], 0..=END),
+        "has data in block 1 of db-0 that no client of the primary wrote there"
+    );
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub(super) async fn check_blob(
     losses: &Losses,
 ) -> Result<Blob, Failure> {
     let wrong = |text: &str| {
-        let members = place::all_placed(cluster, placement.writable().map(|it| it.store));
+        let members = place::members(placement, |store| place::placed(cluster, store));
         let text = format!("blob {blob} is coded, but {text}\n  members: {members}");
         Failure::correctness(ORACLE, text)
     };
@@ -43,7 +43,10 @@ pub(super) async fn check_blob(
         let (id, position) = (member.store, placement.layout.position(index));
         let store = stores.iter().find(|store| store.id() == id);
         let store = store.ok_or_else(|| wrong(&format!("no running node has {id}")))?;
-        let unread = |text| wrong(&format!("fragment {position} is not in {id}: {text}"));
+        let unread = |text| {
+            let holder = place::placed(cluster, id);
+            wrong(&format!("fragment {position} is not in {holder}: {text}"))
+        };
         fragments.push((position, read_copy(store, blob).await.map_err(unread)?));
     }
     let whole = decode_every_way(blob, &fragments).map_err(|text| wrong(&text))?;
@@ -98,9 +101,9 @@ pub(crate) async fn watch(cluster: &Cluster) -> Result<(), Failure> {
         }) = claims.intersection(&suspects).next()
         {
             let store = place::placed(cluster, *store);
+            let counted = position.map_or("none".to_owned(), |it| format!("fragment {it}"));
             let text = format!(
-                "blob {name} has another fragment in {store} than the {position:?} that its \
-                 shard counts"
+                "blob {name} has another fragment in {store} than its shard counts there: {counted}"
             );
             return Err(Failure::correctness(ORACLE, text));
         }

@@ -2,8 +2,10 @@
 
 use hedgerow_env::StoreId;
 use hedgerow_pages::shard::inspect::Held;
+use hedgerow_protocol::{Layout, MemberState, Placement};
 
 use crate::scenario::Cluster;
+use crate::words::listed;
 
 /// A store and its node. One that is gone is looked up where the nodes list it.
 pub(super) fn placed(cluster: &Cluster, store: StoreId) -> String {
@@ -30,6 +32,38 @@ pub(super) fn placed(cluster: &Cluster, store: StoreId) -> String {
 pub(super) fn all_placed(cluster: &Cluster, stores: impl IntoIterator<Item = StoreId>) -> String {
     let stores = stores.into_iter().map(|store| placed(cluster, store));
     stores.collect::<Vec<_>>().join("; ")
+}
+
+/// What follows the name of a member that is in this state.
+fn state(state: MemberState) -> &'static str {
+    match state {
+        MemberState::Active => "",
+        MemberState::Filling => " (filling)",
+        MemberState::Resting => " (being replaced)",
+    }
+}
+
+/// The members of a placement, each with its fragment if it has one.
+pub(crate) fn members(placement: &Placement, name: impl Fn(StoreId) -> String) -> String {
+    listed(placement.members.iter().enumerate().map(|(at, member)| {
+        let (name, state) = (name(member.store), state(member.state));
+        match placement.layout {
+            Layout::Coded(_) => {
+                let position = placement.layout.position(at);
+                format!("{name} with fragment {position}{state}")
+            }
+            Layout::Replicated { .. } => format!("{name}{state}"),
+        }
+    }))
+}
+
+/// A placement's epoch and members.
+pub(super) fn placement(placement: &Placement) -> String {
+    let members = members(placement, |store| store.to_string());
+    format!(
+        "placement epoch {} has the members {members}",
+        placement.epoch.0
+    )
 }
 
 /// Who holds a blob according to its shard, of which members.

@@ -253,8 +253,8 @@ fn judge_all(
         if let Err(wrong) = judge(policy, hosts, placement, before) {
             let rule = (policy.placement, policy.residence);
             let text = format!(
-                "container {container} is placed against its policy {rule:?}: {wrong}\n  \
-                 {placement:?}"
+                "container {container} is placed against its policy {rule:?}: {wrong}\n  {}",
+                super::place::placement(placement)
             );
             return Err(Failure::correctness(ORACLE, text));
         }

@@ -19,16 +19,16 @@ pub(crate) fn judge_all(census: &Census) -> Result<(), String> {
     census.containers.iter().try_for_each(|placed| {
         let wanted = &census.wanted(placed);
         judge(&census.hosts, wanted, placed).map_err(|wrong| {
-            let policy = &wanted.policy;
+            let (policy, container) = (&wanted.policy, placed.container);
+            let members = super::place::members(&placed.placement, |store| {
+                let node = host_of(&census.hosts, store).and_then(|it| census.view.record(it.node));
+                let node = node.map_or("no running node", |record| &record.name);
+                format!("{store} on {node}")
+            });
             format!(
-                "container {} does not meet its policy: {wrong}\n  policy: {} copies, {:?}, \
-                 {:?}, data centres {:?}\n  {:?}",
-                placed.container,
-                policy.replication_factor,
-                policy.placement,
-                policy.residence,
-                wanted.sites.0,
-                placed.placement
+                "container {container} does not meet its policy: {wrong}\n  policy: {} copies, \
+                 [{:?}], [{:?}], named data centres: {:?}\n  members: {members}",
+                policy.replication_factor, policy.placement, policy.residence, wanted.sites.0,
             )
         })
     })
@@ -112,7 +112,8 @@ fn judge(hosts: &[Host], wanted: &Wanted, placed: &Placed) -> Result<(), String>
                 (other.stores.values()).map(|kind| rank(wanted, &other.place, *kind, &others));
             if ranks.any(|rank @ (is_over_limit, ..)| rank < own && !is_over_limit) {
                 return Err(format!(
-                    "a copy should move to {other:?}, which fits better than {host:?}"
+                    "a copy should move from node {} ({:?}) to node {} ({:?}), which fits better",
+                    host.node, host.place, other.node, other.place
                 ));
             }
         }

@@ -118,8 +118,9 @@ fn check_fragments(before: &Companion, now: &Companion, stores: &Stores) -> Resu
         {
             let text = format!(
                 "a live store gave up fragment {position} of blob {name} before another had it\n  \
-                 before: {:?}\n  after: {:?}\n  held by: {holders:?}",
-                before.placement, now.placement
+                 before: {}\n  after: {}\n  held by: {holders:?}",
+                super::place::placement(&before.placement),
+                super::place::placement(&now.placement)
             );
             return Err(Failure::correctness(ORACLE, text));
         }

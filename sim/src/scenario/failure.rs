@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::words::plain;
+
 /// What kind of failure a run ended with; each has its exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -36,7 +38,7 @@ impl FailureKind {
     }
 }
 
-/// A failed run.
+/// A failed run. Its constructors put any `Debug` output in the text into words.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     /// The kind.
@@ -54,7 +56,7 @@ impl Failure {
         Self {
             kind: FailureKind::Correctness,
             oracle,
-            text: text.into(),
+            text: plain(&text.into()),
         }
     }
 
@@ -64,7 +66,7 @@ impl Failure {
         Self {
             kind: FailureKind::Liveness,
             oracle,
-            text: text.into(),
+            text: plain(&text.into()),
         }
     }
 
@@ -74,7 +76,7 @@ impl Failure {
         Self {
             kind: FailureKind::Crash,
             oracle,
-            text: text.into(),
+            text: plain(&text.into()),
         }
     }
 }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use hedgerow_env::{BlobName, ContainerId, GroupId, StoreId};
 use hedgerow_protocol::{
     BlobHeader, Change, Envelope, GroupBody, GroupReply, GroupRequest, HBlockReply, HBlockRequest,
-    MapView, NameState, SERVICE_HBLOCK, Seal, SealPage, ShardCommand, ShardOutcome, ShardReply,
-    ShardRequest, UnitRecord, decode,
+    MapView, NameState, SERVICE_GROUP, SERVICE_HBLOCK, Seal, SealPage, ShardCommand, ShardOutcome,
+    ShardReply, ShardRequest, UnitRecord, decode,
 };
 
 use crate::world::{Call, NodeIndex};
@@ -51,15 +51,16 @@ pub(super) enum What {
 }
 
 /// The exchanges of `calls`, in the order of their ends.
-pub(super) fn decode_all(calls: Vec<Call>) -> Vec<Exchange> {
+pub(super) fn decode_all(calls: &[Call]) -> Vec<Exchange> {
     let mut all = Vec::new();
     for call in calls {
         let Some(peer) = node_at(&call.peer) else {
             continue;
         };
         let found = match call.service.0 {
-            SERVICE_HBLOCK => of_member(&call),
-            _ => of_shard(&call),
+            SERVICE_HBLOCK => of_member(call),
+            SERVICE_GROUP => of_shard(call),
+            _ => None,
         };
         let has_failed = matches!(call.end, Some((_, Err(_))));
         let is_taken = |what: &What| match what {
@@ -123,6 +124,9 @@ fn of_member(call: &Call) -> Option<Vec<What>> {
     Some(match decode(&call.request.head).ok()? {
         HBlockRequest::Store { store, header, .. } => {
             vec![What::Store(store, blob(header), nth(0))]
+        }
+        HBlockRequest::StoreInReserve { store, blob: one } => {
+            vec![What::Store(store, blob(one.header), nth(0))]
         }
         HBlockRequest::StoreMany { store, blobs } => (blobs.into_iter().enumerate())
             .map(|(at, one)| What::Store(store, blob(one.header), nth(at)))

@@ -15,7 +15,7 @@ type Deed = (Weight, String);
 
 pub(super) fn tell(trail: &Trail<'_>, recorded: &[TraceEvent], steps: &mut Steps) {
     let with_block = blobs_with_block(trail);
-    let is_followed = |blob: &Blob| trail.blobs.contains(&blob.header.name);
+    let is_followed = |blob: &Blob| trail.follows(blob.header.name);
     let mut holders = BTreeSet::new();
     for exchange in trail.exchanges_during() {
         let (request, deed) = match &exchange.what {
@@ -23,7 +23,10 @@ pub(super) fn tell(trail: &Trail<'_>, recorded: &[TraceEvent], steps: &mut Steps
                 let is_new = answer.is_ok() && holders.insert((*store, blob.header.name));
                 let received_ns = first_received_ns(trail, exchange, blob.header.name);
                 let is_synced = !is_new || has_synced(exchange, received_ns, recorded);
-                let name = trail.blob(blob.header.name);
+                let name = match (blob.header.position(), trail.blob(blob.header.name)) {
+                    (Some(position), name) => format!("fragment {position} of {name}"),
+                    (None, name) => name,
+                };
                 let deed = answer.clone().map(|()| stored(&name, is_new, is_synced));
                 (format!("store {name}"), deed)
             }
@@ -37,19 +40,19 @@ pub(super) fn tell(trail: &Trail<'_>, recorded: &[TraceEvent], steps: &mut Steps
                 });
                 (format!("replicate {name}"), deed)
             }
-            What::Read(_, name, answer) if with_block.contains(name) => {
+            What::Read(store, name, answer) if with_block.contains(name) => {
                 let is_reading = trail.is_reading(exchange.at_ns);
-                if !is_reading && !trail.blobs.contains(name) {
+                if !is_reading && !trail.follows(*name) {
                     continue;
                 }
-                let name = trail.blob(*name);
+                let name = trail.copy(*store, *name);
                 let deed = answer
                     .clone()
                     .map(|intact| read(exchange, &name, intact, is_reading));
                 (format!("read {name}"), deed)
             }
-            What::Fetch(_, name, answer) if trail.blobs.contains(name) => {
-                let (name, to) = (trail.blob(*name), exchange.caller);
+            What::Fetch(store, name, answer) if trail.follows(*name) => {
+                let (name, to) = (trail.copy(*store, *name), exchange.caller);
                 let deed = (Weight::Notable, format!("sent a copy of {name} to {to}"));
                 (
                     format!("send a copy of {name}"),
@@ -156,14 +159,15 @@ fn read(exchange: &Exchange, name: &str, is_intact: Option<bool>, is_reading: bo
     }
 }
 
-/// `None` if the seal is not about a blob that still waits for its commit.
+/// `None` if the seal is about neither the write's log blob nor a blob that still waits for its commit.
 fn sealed(
     trail: &Trail<'_>,
     seal: &Seal,
     answer: &Answer<SealPage>,
     at_ns: u64,
 ) -> Option<Answer<Deed>> {
-    let blob = super::shard::uncommitted(trail, at_ns)?;
+    let logged = trail.logged.filter(|it| it.container == seal.container);
+    let blob = logged.or_else(|| super::shard::uncommitted(trail, at_ns))?;
     let is_on_page = |page: &SealPage| page.next.is_none_or(|next| blob.sequence < next);
     let is_about_it = (seal.container, seal.writer) == (blob.container, blob.writer)
         && seal.from <= blob.sequence
@@ -176,14 +180,15 @@ fn sealed(
             false => "did not list",
         };
         let (writer, name) = (seal.writer, trail.blob(blob));
-        let text = format!("sealed writer {writer} for recovery and {listed} {name}");
+        let purpose = logged.map_or("recovery", |_| "the replay of its log");
+        let text = format!("sealed writer {writer} for {purpose} and {listed} {name}");
         Ok((Weight::Essential, text))
     })
 }
 
 /// The followed blobs, and all others that have the wrongly read block or to which it was mapped.
 fn blobs_with_block(trail: &Trail<'_>) -> BTreeSet<BlobName> {
-    let mut names = BTreeSet::from_iter(trail.blobs.iter().copied());
+    let mut names = BTreeSet::from_iter(trail.blobs.iter().copied().chain(trail.logged));
     let Some((location, _)) = &trail.wrong_read else {
         return names;
     };

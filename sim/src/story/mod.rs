@@ -2,28 +2,32 @@
 //! commit and its recovery, with the faults that touched it.
 //!
 //! The run is repeated with every call to a store or a shard recorded. `exchanges` decodes the calls,
-//! `trail` picks the blobs to follow, and `members`, `shard` and `surroundings` put events into words.
+//! `trail` picks the blobs to follow, and `members`, `shard`, `write_log` and `surroundings` put events
+//! into words. `mirror` tells of points and rounds, and `stuck` of a job that does not finish.
 //!
 //! Invariant: a story states what was recorded, or that something was not. It judges nothing.
 
 mod exchanges;
 mod members;
+mod mirror;
 mod shard;
 mod steps;
+mod stuck;
 mod surroundings;
 #[cfg(test)]
 mod tests;
 mod trail;
+mod write_log;
 
 use hedgerow_jepsen::check::Verdict;
-use hedgerow_protocol::{SERVICE_GROUP, SERVICE_HBLOCK};
+use hedgerow_protocol::{SERVICE_GROUP, SERVICE_HBLOCK, SERVICE_PEERS};
 
 use crate::oracles::anomaly::{Anomaly, seconds};
 use crate::oracles::linearizability;
+use crate::oracles::stuck::Job;
 use crate::scenario::{Plan, Report, Script, run_recorded};
-use crate::world::CallLog;
+use crate::world::{Call, CallLog};
 
-use exchanges::Exchange;
 use steps::{Step, Steps};
 use trail::Trail;
 
@@ -42,17 +46,18 @@ pub struct Story {
 /// Runs `script` with everything recorded, and tells the story of its failure.
 #[must_use]
 pub fn record(script: &Script) -> (Report, Story) {
-    let calls = CallLog::of(&[SERVICE_GROUP, SERVICE_HBLOCK]);
+    let calls = CallLog::of(&[SERVICE_GROUP, SERVICE_HBLOCK, SERVICE_PEERS]);
     let report = run_recorded(script, calls.clone());
-    let story = Story::of(&script.plan, &report, &exchanges::decode_all(calls.take()));
+    let story = Story::of(&script.plan, &report, &calls.take());
     (report, story)
 }
 
 impl Story {
-    fn of(plan: &Plan, report: &Report, exchanges: &[Exchange]) -> Self {
+    fn of(plan: &Plan, report: &Report, calls: &[Call]) -> Self {
         let Err(failure) = &report.verdict else {
             return Self::default();
         };
+        let exchanges = &exchanges::decode_all(calls);
         let verdict = (failure.oracle == linearizability::ORACLE).then(|| report.history.check());
         let anomaly = match &verdict {
             Some(Verdict::Invalid(witness)) => Anomaly::of(&report.history, witness),
@@ -62,23 +67,38 @@ impl Story {
             Some(anomaly) => Trail::of_read(plan, anomaly, exchanges),
             None => Trail::of_named_blob(plan, report, &failure.text, exchanges),
         };
-        let Some(trail) = trail else {
-            let steps = surroundings::before_the_end(report);
-            return Self {
-                title: "The last faults and errors before the failure:".to_owned(),
-                steps: steps.ranked(&[u64::MAX], STEPS_MAX),
-                is_complete: false,
-            };
+        let is_complete = trail.is_some() && anomaly.is_some_and(|anomaly| anomaly.is_simple());
+        let mut steps = match trail {
+            Some(_) => Steps::default(),
+            None => surroundings::before_the_end(report),
         };
-        let mut steps = Steps::default();
-        trail.tell_clients(&mut steps);
-        members::tell(&trail, &report.recorded, &mut steps);
-        shard::tell(&trail, &mut steps);
-        surroundings::around(&trail, report, &mut steps);
+        let job = Job::named_in(&failure.text);
+        if let Some(job) = job {
+            stuck::tell(job, report, &mut steps);
+        }
+        let (title, moments_ns) = if let Some(trail) = trail {
+            trail.tell_clients(&mut steps);
+            write_log::tell(&trail, &mut steps);
+            members::tell(&trail, &report.recorded, &mut steps);
+            shard::tell(&trail, &mut steps);
+            surroundings::around(&trail, report, &mut steps);
+            (trail.title(), trail.moments_ns())
+        } else if let Some(from_ns) = mirror::tell(report, &failure.text, calls, &mut steps) {
+            steps.focus(from_ns);
+            let end_ns = u64::try_from(report.virtual_time.as_nanos()).unwrap_or(u64::MAX);
+            let title = "What happened to that operation, and to the mirror since:";
+            (title.to_owned(), [from_ns, end_ns])
+        } else {
+            let title = job.map_or_else(
+                || "The last faults and errors before the failure:".to_owned(),
+                |job| format!("The last reports of {}, and the last faults:", job.name()),
+            );
+            (title, [u64::MAX; 2])
+        };
         Self {
-            title: trail.title(),
-            steps: steps.ranked(&trail.moments_ns(), STEPS_MAX),
-            is_complete: anomaly.is_some_and(|anomaly| anomaly.is_simple()),
+            title,
+            steps: steps.ranked(&moments_ns, STEPS_MAX),
+            is_complete,
         }
     }
 

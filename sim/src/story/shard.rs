@@ -1,19 +1,22 @@
 //! What the shard did with the blobs and the block of a story: commits, recoveries, moves, look-ups, and
 //! what it told the members.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use hedgerow_env::{BlobName, ContainerId, GroupId, Sequence, WriterId};
 use hedgerow_protocol::{
-    AttemptEnd, Change, Commit, CommitTarget, DedupCommand, MapTarget, MemberState, Placement,
-    Reference, Relocate, ShardCommand, ShardOutcome, StagingCommand,
+    AttemptEnd, Change, Commit, CommitTarget, DedupCommand, HistoryCommand, MapTarget, Reference,
+    Relocate, ShardCommand, ShardOutcome, StagingCommand,
 };
 
 use super::exchanges::{Answer, Exchange, What};
-use super::steps::{Kind, Steps, Weight, listed};
+use super::steps::{Kind, Steps, Weight};
 use super::trail::Trail;
 use crate::oracles::anomaly::seconds;
+use crate::oracles::place;
 use crate::scenario::{BlockLocation, SECTOR_BYTES};
+use crate::words::listed;
 
 /// A command in words, and what it does if it is applied.
 struct Told {
@@ -35,7 +38,7 @@ pub(super) fn tell(trail: &Trail<'_>, steps: &mut Steps) {
     let mut teller = Teller {
         trail,
         entry: 0..0,
-        epoch: 0,
+        epochs: BTreeMap::new(),
         committed_ns: committed_ns(trail),
     };
     for exchange in trail.exchanges_during() {
@@ -87,8 +90,8 @@ struct Teller<'a> {
     trail: &'a Trail<'a>,
     /// The sectors of the map entry that has the block, as the commits so far have left it.
     entry: Range<u32>,
-    /// The newest placement epoch that was told.
-    epoch: u64,
+    /// The newest placement epoch that was told of each container.
+    epochs: BTreeMap<ContainerId, u64>,
     committed_ns: Option<u64>,
 }
 
@@ -101,12 +104,18 @@ impl Teller<'_> {
         }
     }
 
-    /// The first followed blob among `sequences`.
-    fn followed(&self, writer: WriterId, sequences: &[Sequence]) -> Option<BlobName> {
-        let mut names = sequences
-            .iter()
-            .map(|sequence| self.name(writer, *sequence));
-        names.find(|name| self.trail.blobs.contains(name))
+    /// The first followed blob of `container` among `sequences`.
+    fn followed(
+        &self,
+        container: ContainerId,
+        writer: WriterId,
+        sequences: &[Sequence],
+    ) -> Option<BlobName> {
+        let mut names = self.trail.blobs.iter().copied();
+        names.find(|name| {
+            (name.container, name.writer) == (container, writer)
+                && sequences.contains(&name.sequence)
+        })
     }
 
     fn command(
@@ -132,6 +141,10 @@ impl Teller<'_> {
             let is_own = commit.container == trail.container && !is_void;
             return is_own.then(|| self.commit(word, commit, is_applied))?;
         }
+        if let Some(relocate) = relocation_of(command) {
+            let is_own = relocate.container.home() == trail.container.home();
+            return is_own.then(|| self.relocation(relocate))?;
+        }
         self.other_than_commit(exchange, command, answer)
     }
 
@@ -146,18 +159,13 @@ impl Teller<'_> {
             !trail.blobs.is_empty() && self.committed_ns.is_none_or(|at| exchange.at_ns < at);
         let weight = [Weight::Detail, Weight::Essential][usize::from(is_waiting)];
         match command {
-            ShardCommand::Relocate(one) | ShardCommand::Merge(one)
-                if one.container.home() == trail.container.home() =>
-            {
-                self.relocation(one)
-            }
             ShardCommand::Void {
                 container,
                 writer,
                 sequences,
                 ..
-            } if *container == trail.container => {
-                let blob = self.followed(*writer, sequences)?;
+            } => {
+                let blob = self.followed(*container, *writer, sequences)?;
                 let applied = (blob.sequence, AttemptEnd::Applied);
                 let effect = match answer {
                     Ok(ShardOutcome::Ended(ends)) if ends.contains(&applied) => {
@@ -173,7 +181,7 @@ impl Teller<'_> {
             }
             ShardCommand::Confirm { store, names } => {
                 let (name, _) = names.iter().find(|(name, _)| trail.blobs.contains(name))?;
-                let (member, name) = (trail.stores(&[*store]), trail.blob(*name));
+                let (member, name) = (trail.stores(&[*store]), trail.copy(*store, *name));
                 let effect = format!("{member} says that it holds {name}");
                 told(Weight::Notable, "a CONFIRM".to_owned(), effect)
             }
@@ -271,15 +279,25 @@ impl Teller<'_> {
     }
 
     fn relocation(&mut self, relocate: &Relocate) -> Option<Told> {
-        let (trail, name) = (self.trail, self.name(relocate.writer, relocate.sequence));
+        let (trail, mut name) = (self.trail, self.name(relocate.writer, relocate.sequence));
+        name.container = relocate.container;
+        let job = match relocate.container.scheme() {
+            Some(scheme) => format!("the RELOCATE of {scheme} coding"),
+            None => "compaction's RELOCATE".to_owned(),
+        };
         let (to, holders) = (trail.blob(name), trail.stores(&relocate.acknowledged));
         let Some((location, _)) = &trail.wrong_read else {
             let is_source = relocate
                 .moves
                 .iter()
                 .any(|moved| trail.blobs.contains(&moved.from));
-            let command = format!("compaction's RELOCATE to {to}");
-            let told = told(Weight::Essential, command, format!("held by {holders}"));
+            let sources = BTreeSet::from_iter(relocate.moves.iter().map(|moved| moved.from));
+            let effect = match (sources.first(), sources.len()) {
+                (Some(only), 1) => format!("it has data of {}, and is", trail.blob(*only)),
+                (_, count) => format!("it has data of {count} blobs, and is"),
+            };
+            let effect = format!("{effect} held by {holders}");
+            let told = told(Weight::Essential, format!("{job} to {to}"), effect);
             return told.filter(|_| is_source || trail.blobs.contains(&name));
         };
         let mut moves = relocate.moves.iter();
@@ -290,12 +308,21 @@ impl Teller<'_> {
             trail.blob(moved.from),
             place(moved.unit, moved.unit_offset_blocks, offset),
         );
-        let effect = format!("the block is to move from {from} to {to}, {place}");
-        told(
-            Weight::Essential,
-            "compaction's RELOCATE".to_owned(),
-            effect,
-        )
+        let fragment = relocate.container.scheme().map(|scheme| {
+            let (position, _) = hedgerow_erasure::locate(scheme, moved.unit);
+            format!(", in fragment {position}")
+        });
+        let fragment = fragment.unwrap_or_default();
+        let effect = format!("the block is to move from {from} to {to}, {place}{fragment}");
+        told(Weight::Essential, job, effect)
+    }
+
+    /// Whether this epoch of the container is yet to be told. From now on it is not.
+    fn is_new(&mut self, container: ContainerId, epoch: u64) -> bool {
+        let told = self.epochs.entry(container).or_default();
+        let is_new = *told < epoch;
+        *told = epoch.max(*told);
+        is_new
     }
 
     fn feed(&mut self, exchange: &Exchange, change: &Change, steps: &mut Steps) {
@@ -304,12 +331,11 @@ impl Teller<'_> {
             Change::Placed {
                 container,
                 placement,
-            } if *container == trail.container && placement.epoch.0 > self.epoch => {
-                self.epoch = placement.epoch.0;
+            } if trail.has_container(*container) && self.is_new(*container, placement.epoch.0) => {
+                let members = place::members(placement, |store| trail.stores(&[store]));
                 let text = format!(
-                    "placement epoch {} has the members {}",
-                    self.epoch,
-                    members(trail, placement)
+                    "placement epoch {} has the members {members}",
+                    placement.epoch.0
                 );
                 return steps.add(exchange.at_ns, (Kind::Shard, Weight::Detail), None, text);
             }
@@ -321,16 +347,19 @@ impl Teller<'_> {
                 container,
                 writer,
                 sequences,
-            } if *container == trail.container => {
-                let Some(blob) = self.followed(*writer, sequences) else {
+            } => {
+                let Some(blob) = self.followed(*container, *writer, sequences) else {
                     return;
                 };
-                (
-                    Weight::Essential,
-                    format!("{} is garbage and must be deleted", trail.blob(blob)),
-                )
+                // A blob that the block has moved out of is expected to go.
+                let weight = match trail.blobs.last() == Some(&blob) {
+                    true => Weight::Essential,
+                    false => Weight::Detail,
+                };
+                let text = format!("{} is garbage and must be deleted", trail.blob(blob));
+                (weight, text)
             }
-            Change::Retire { container, .. } if *container == trail.container => (
+            Change::Retire { container, .. } if trail.has_container(*container) => (
                 Weight::Notable,
                 "it has left the container and must delete its copies".to_owned(),
             ),
@@ -368,6 +397,15 @@ pub(super) fn commit_of(command: &ShardCommand) -> Option<(&'static str, &Commit
     })
 }
 
+/// The moves of compaction, of a merge, or of a conversion to or from fragments.
+pub(super) fn relocation_of(command: &ShardCommand) -> Option<&Relocate> {
+    match command {
+        ShardCommand::Relocate(one) | ShardCommand::Merge(one) => Some(one),
+        ShardCommand::History(HistoryCommand::Relocate(rows)) => Some(&rows.relocate),
+        _ => None,
+    }
+}
+
 /// The blob of another write to which a deduplicated commit makes the block refer.
 pub(super) fn referred(
     command: &ShardCommand,
@@ -396,11 +434,9 @@ fn committed_ns(trail: &Trail<'_>) -> Option<u64> {
         if let Some(blob) = referred {
             return trail.blobs.contains(&blob);
         }
-        let named = match &**command {
-            ShardCommand::Relocate(one) | ShardCommand::Merge(one) => {
-                Some((one.container, one.writer, one.sequence))
-            }
-            other => commit_of(other).map(|(_, one)| (one.container, one.writer, one.sequence)),
+        let named = match relocation_of(command) {
+            Some(one) => Some((one.container, one.writer, one.sequence)),
+            None => commit_of(command).map(|(_, one)| (one.container, one.writer, one.sequence)),
         };
         (trail.blobs.iter()).any(|blob| Some((blob.container, blob.writer, blob.sequence)) == named)
     };
@@ -538,15 +574,4 @@ fn blocks(location: &BlockLocation, sectors: &Range<u32>) -> String {
         (first, last) if first == last => format!("block {first}"),
         (first, last) => format!("blocks {first} to {last}"),
     }
-}
-
-fn members(trail: &Trail<'_>, placement: &Placement) -> String {
-    listed(placement.members.iter().map(|member| {
-        let state = match member.state {
-            MemberState::Active => "",
-            MemberState::Filling => " (filling)",
-            MemberState::Resting => " (being replaced)",
-        };
-        trail.stores(&[member.store]) + state
-    }))
 }

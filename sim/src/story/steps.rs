@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::oracles::anomaly::seconds;
+use crate::words::{listed, plain};
 use crate::world::NodeIndex;
 
 /// How much a step tells.
@@ -13,6 +14,8 @@ pub(super) enum Weight {
     Detail,
     Notable,
     Essential,
+    /// Shown whatever else is left out.
+    Decisive,
 }
 
 /// Whose step it is.
@@ -56,7 +59,7 @@ pub(super) struct Step {
 impl Step {
     pub(super) fn sentence(&self) -> String {
         let nodes = listed(self.nodes.iter().map(ToString::to_string));
-        let sentence = format!("{nodes} {}", self.text).trim_start().to_owned();
+        let sentence = plain(format!("{nodes} {}", self.text).trim_start());
         match self.repeats {
             (0, _) => sentence,
             (again, last_ns) => {
@@ -64,15 +67,6 @@ impl Step {
                 format!("{sentence} ({times} times, until {last})")
             }
         }
-    }
-}
-
-/// `a`, `a and b`, or `a, b and c`.
-pub(super) fn listed(words: impl IntoIterator<Item = String>) -> String {
-    match &Vec::from_iter(words)[..] {
-        [] => String::new(),
-        [only] => only.clone(),
-        [others @ .., last] => format!("{} and {last}", others.join(", ")),
     }
 }
 
@@ -105,6 +99,17 @@ impl Steps {
     pub(super) fn add_start(&mut self, at_ns: u64, weight: Weight, text: String) {
         self.add(at_ns, (Kind::Client, weight), None, text);
         self.0.last_mut().expect("just added").is_start = true;
+    }
+
+    /// Makes background of all but clients' steps before `from_ns`, and lowers later faults.
+    pub(super) fn focus(&mut self, from_ns: u64) {
+        for step in self.0.iter_mut().filter(|step| step.kind != Kind::Client) {
+            if step.at_ns < from_ns {
+                step.weight = Weight::Background;
+            } else if step.kind == Kind::Fault {
+                step.weight = step.weight.min(Weight::Notable);
+            }
+        }
     }
 
     /// At most `count` steps, the weightiest first, and among equals the nearest to one of `moments_ns`.

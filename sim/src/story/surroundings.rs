@@ -26,7 +26,7 @@ const INDIRECT: [&str; 3] = ["waits", "crash armed", "clock"];
 /// How the errors end that a process gets between its crash and its end. No real one logs them.
 const AFTER_CRASH: &str = "the process has crashed";
 /// So many faults rank with the steps of the write itself, and as many log lines one rank below.
-const PROMINENT_MAX: usize = 3;
+pub(super) const PROMINENT_MAX: usize = 3;
 
 /// Adds what struck the nodes of `trail` during its time, and what they logged about it.
 pub(super) fn around(trail: &Trail<'_>, report: &Report, steps: &mut Steps) {
@@ -88,6 +88,8 @@ pub(super) fn before_the_end(report: &Report) -> Steps {
     for span in faults_of(report) {
         let weight = match INDIRECT.contains(&span.kind) {
             true => Weight::Background,
+            // The distance between two clusters is a fault from the start.
+            false if span.from_ns == 0 => Weight::Background,
             false => Weight::Notable,
         };
         add_fault(report, &span, weight, &mut steps);
@@ -121,7 +123,7 @@ fn add_fault(report: &Report, span: &Span, weight: Weight, steps: &mut Steps) {
 }
 
 /// The lines of the log, each with its level and the rest of its text.
-fn log(report: &Report) -> impl Iterator<Item = (&TraceEvent, &str, &str)> {
+pub(super) fn log(report: &Report) -> impl Iterator<Item = (&TraceEvent, &str, &str)> {
     let lines = report
         .recorded
         .iter()
@@ -138,9 +140,9 @@ fn nodes_of(trail: &Trail<'_>) -> BTreeSet<NodeIndex> {
     for exchange in trail.exchanges_during() {
         let is_involved = match &exchange.what {
             What::Store(_, blob, _) | What::Coordinate(_, blob, ..) => {
-                trail.blobs.contains(&blob.header.name)
+                trail.follows(blob.header.name)
             }
-            What::Read(_, name, _) | What::Fetch(_, name, _) => trail.blobs.contains(name),
+            What::Read(_, name, _) | What::Fetch(_, name, _) => trail.follows(*name),
             What::Command(_, command, _) => super::shard::commit_of(command)
                 .is_some_and(|(_, commit)| commit.container == trail.container),
             What::Lookup(container, _) => *container == trail.container,

@@ -2,21 +2,20 @@
 
 use std::time::Duration;
 
+use hedgerow_env::{Scheme, Tuning};
 use hedgerow_jepsen::check::{BlockOp, Outcome};
 
 use super::*;
-use crate::scenario::{Failure, run_script};
-use crate::world::{Crash, FaultAction, NodeIndex, Recording, TimedFault};
+use crate::scenario::{ClientOperation, Failure, Op, run_script};
+use crate::world::{Crash, EventKind, FaultAction, NodeIndex, Recording, TaskLabel, TimedFault};
 
 /// A passing run of three nodes, each of which is a member.
-fn recorded() -> (Script, Report, Vec<Exchange>) {
-    let mut plan = Plan::plain();
-    (plan.nodes, plan.safety) = (3, Duration::from_secs(3));
-    let script = Script::from(plan);
+fn recorded(mut script: Script) -> (Script, Report, Vec<Call>) {
+    (script.plan.nodes, script.plan.safety) = (3, Duration::from_secs(3));
     let calls = CallLog::of(&[SERVICE_GROUP, SERVICE_HBLOCK]);
     let report = run_recorded(&script, calls.clone());
     assert_eq!(report.verdict, Ok(()));
-    (script, report, exchanges::decode_all(calls.take()))
+    (script, report, calls.take())
 }
 
 /// Each of `parts` is in a later line than the one before it.
@@ -53,8 +52,9 @@ fn lose_the_last_write(report: &mut Report) {
 
 #[test]
 fn a_failure_is_followed_from_the_write_through_members_commit_and_faults() {
-    let (script, mut report, exchanges) = recorded();
-    let story = |report: &Report| Story::of(&script.plan, report, &exchanges);
+    let (script, mut report, calls) = recorded(Plan::plain().into());
+    let exchanges = exchanges::decode_all(&calls);
+    let story = |report: &Report| Story::of(&script.plan, report, &calls);
     let unrecorded = run_script(&script, Recording::HashOnly, false);
     assert_eq!(
         report.trace_hash, unrecorded.trace_hash,
@@ -100,6 +100,73 @@ fn a_failure_is_followed_from_the_write_through_members_commit_and_faults() {
     report.verdict = Err(Failure::liveness("service", "clients wait"));
     let of_faults = ["The last faults", "FAULT: power loss", "FAULT: power loss"];
     assert_in_order(&story(&report).lines(usize::MAX), &of_faults);
+}
+
+/// Writes that are frequent enough to open the log. The disk ends as 2+1.
+fn logged_and_coded() -> Script {
+    let write = |number| ClientOperation {
+        at_ns: 900_000_000 + number * 50_000_000,
+        node: NodeIndex(0),
+        client: 1,
+        number,
+        block: 0,
+        count: 1,
+        deed: Op::Write,
+    };
+    let plan = Plan {
+        tuning: Some(Tuning::default()),
+        erasure: vec![Scheme::TwoPlusOne],
+        ..Plan::plain()
+    };
+    Script {
+        operations: Some((0..20).map(write).collect()),
+        service: 0,
+        ..plan.into()
+    }
+}
+
+#[test]
+fn a_logged_write_is_followed_into_the_log_and_a_coded_blob_to_its_fragments() {
+    let (script, mut report, calls) = recorded(logged_and_coded());
+    let story = |report: &Report| Story::of(&script.plan, report, &calls).lines(usize::MAX);
+    let exchanges = exchanges::decode_all(&calls);
+    let mut names = trail::sent(&exchanges).map(|(_, blob)| blob.header.name);
+    let coded = names
+        .find(|name| name.container.scheme().is_some())
+        .unwrap();
+    let text = format!("blob {coded} does not decode");
+    report.verdict = Err(Failure::correctness("fragments", text));
+    let lines = story(&report);
+    for fragment in ["fragment 0", "fragment 1", "fragment 2"] {
+        let stored = format!("stored and acknowledged {fragment} of blob");
+        assert_in_order(&lines, &[&stored, "applied the RELOCATE of 2+1 coding"]);
+    }
+
+    let stuck = Job::Prune.line("on #1, which leads the root");
+    report.verdict = Err(Failure::liveness("history", format!("too late{stuck}")));
+    let silent = [
+        "The last reports of the prune",
+        "no node had logged an error",
+    ];
+    assert_in_order(&story(&report), &silent);
+    let mut line = report.recorded[0].clone();
+    (line.kind, line.node) = (EventKind::Log, Some(NodeIndex(1)));
+    line.text = "Info pages: g1: prune of d1: Refused(WrongShard)".to_owned();
+    let name = Job::Prune.tasks()[0].to_owned();
+    line.task = Some(TaskLabel { name, number: 1 });
+    report.recorded.insert(0, line);
+    let last = "#1 last reported of the prune or revert of snapshots: g1: prune of d1: refused \
+                wrong shard";
+    assert_in_order(&story(&report), &[last]);
+
+    lose_the_last_write(&mut report);
+    let logged = [
+        "#0 appended the write to the disk's write log, in log blob",
+        "stored and acknowledged log blob",
+        "the write was acknowledged",
+        "no drain or replay had committed the write",
+    ];
+    assert_in_order(&story(&report), &logged);
 }
 
 #[test]

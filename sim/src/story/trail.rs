@@ -8,12 +8,13 @@ use std::ops::RangeInclusive;
 
 use hedgerow_env::{BlobName, ContainerId, FamilyId, StoreId, VirtualDiskId};
 use hedgerow_jepsen::check::{BlockOp, ZEROS};
-use hedgerow_protocol::ShardCommand;
+use hedgerow_protocol::{Change, LOG_INDEX};
 
 use super::exchanges::{Blob, Exchange, What};
-use super::steps::{Kind, Steps, Weight, listed};
+use super::steps::{Kind, Steps, Weight};
 use crate::oracles::anomaly::{Access, Anomaly};
 use crate::scenario::{BlockLocation, ClientId, GARBAGE, Plan, Report, SECTOR_BYTES, block_name};
+use crate::words::listed;
 use crate::world::NodeIndex;
 
 const FIRST_DISK: (FamilyId, VirtualDiskId) = (FamilyId(1), VirtualDiskId(1));
@@ -26,12 +27,17 @@ pub(super) struct Trail<'a> {
     pub(super) blobs: Vec<BlobName>,
     /// The blobs of the write whose data the wrong read returned.
     pub(super) other_blobs: Vec<BlobName>,
+    /// The blobs of the write log that have the write, and the other write.
+    pub(super) logged: Option<BlobName>,
+    pub(super) other_logged: Option<BlobName>,
     /// The block that was read wrongly, and how; none if the failure names a blob.
     pub(super) wrong_read: Option<(BlockLocation, Anomaly<'a>)>,
     pub(super) write: Option<Access<'a>>,
     pub(super) during: RangeInclusive<u64>,
     /// The node of each store.
     nodes: BTreeMap<StoreId, NodeIndex>,
+    /// The fragment that each member of a companion holds.
+    positions: BTreeMap<(ContainerId, StoreId), u8>,
 }
 
 impl<'a> Trail<'a> {
@@ -66,16 +72,22 @@ impl<'a> Trail<'a> {
             with_moves(names, &location, exchanges)
         };
         let (write, read) = (anomaly.expected, anomaly.read);
+        let logged = |write: Option<Access<'_>>| {
+            super::write_log::blob_of(container, &location, &write?, exchanges)
+        };
         let from_ns = write.or(anomaly.source).map_or(0, |one| one.record.began);
         Some(Self {
             exchanges,
             container,
             blobs: blobs_of(write),
             other_blobs: blobs_of(anomaly.source),
+            logged: logged(write),
+            other_logged: logged(anomaly.source),
             wrong_read: Some((location, anomaly)),
             write,
             during: from_ns.min(read.record.began)..=read.last_ns(),
             nodes: nodes_of_stores(exchanges),
+            positions: positions(exchanges),
         })
     }
 
@@ -92,27 +104,23 @@ impl<'a> Trail<'a> {
         });
         let (_, first, blob) = named.min_by_key(|(at, exchange, _)| (*at, exchange.began_ns))?;
         let name = blob.header.name;
-        let is_of_first_disk = name.container.disk == FIRST_DISK.1;
-        let blocks = (0..plan.hot_blocks).filter_map(|block| BlockLocation::of(plan, block));
-        let mut blocks =
-            blocks.filter(|one| is_of_first_disk && one.container == name.container.index);
-        let write = blocks
-            .find(|one| offset_in(blob, one).is_some())
-            .and_then(|location| {
-                let accesses = report.history.records();
-                let mut accesses = accesses.filter_map(|one| Access::of(one, location.block));
-                accesses.find(|one| !one.is_read() && carries(first, blob, &location, one))
-            });
-        let from_ns = write.map_or(first.began_ns, |write| write.record.began);
+        let written = origin(name, exchanges);
+        let write = (sent(exchanges).find(|(_, blob)| blob.header.name == written))
+            .and_then(|first| first_write_in(plan, report, first));
+        let own_write = write.filter(|_| written == name);
+        let from_ns = own_write.map_or(first.began_ns, |write| write.record.began);
         Some(Self {
             exchanges,
             container: name.container,
             blobs: vec![name],
             other_blobs: Vec::new(),
+            logged: None,
+            other_logged: None,
             wrong_read: None,
             write,
             during: from_ns..=u64::try_from(report.virtual_time.as_nanos()).unwrap_or(u64::MAX),
             nodes: nodes_of_stores(exchanges),
+            positions: positions(exchanges),
         })
     }
 
@@ -134,7 +142,7 @@ impl<'a> Trail<'a> {
     pub(super) fn moments_ns(&self) -> [u64; 2] {
         let written_ns = self.write.map(|write| write.last_ns());
         [
-            written_ns.unwrap_or(*self.during.start()),
+            written_ns.unwrap_or(0).max(*self.during.start()),
             *self.during.end(),
         ]
     }
@@ -153,11 +161,30 @@ impl<'a> Trail<'a> {
     pub(super) fn blob(&self, name: BlobName) -> String {
         let short = format!("blob {}:{}", name.writer, name.sequence);
         match self.wrong_read {
+            _ if name.container.index == LOG_INDEX => format!("log {short}"),
             _ if name.container != self.container => format!("blob {name}"),
             _ if self.blobs.contains(&name) => short,
             _ if self.other_blobs.contains(&name) => format!("the other write's {short}"),
             _ => format!("another {short}"),
         }
+    }
+
+    /// What `store` holds of a blob: the blob, or one of its fragments.
+    pub(super) fn copy(&self, store: StoreId, name: BlobName) -> String {
+        match self.positions.get(&(name.container, store)) {
+            Some(position) => format!("fragment {position} of {}", self.blob(name)),
+            None => self.blob(name),
+        }
+    }
+
+    /// Whether the blob has the write, in the map or in the log.
+    pub(super) fn follows(&self, name: BlobName) -> bool {
+        self.blobs.contains(&name) || self.logged == Some(name)
+    }
+
+    /// Whether this is its container, or a companion in which a followed blob lies.
+    pub(super) fn has_container(&self, container: ContainerId) -> bool {
+        container == self.container || self.blobs.iter().any(|blob| blob.container == container)
     }
 
     pub(super) fn node_of(&self, store: StoreId) -> Option<NodeIndex> {
@@ -226,6 +253,38 @@ fn tell_change(change: &Access<'_>, which: &str, steps: &mut Steps) {
     );
 }
 
+/// The client's write of the first block in use that a blob of the first disk has.
+fn first_write_in<'a>(
+    plan: &Plan,
+    report: &'a Report,
+    (first, blob): (&Exchange, &Blob),
+) -> Option<Access<'a>> {
+    let container = blob.header.name.container;
+    let mut blocks = (0..plan.hot_blocks).filter_map(|block| BlockLocation::of(plan, block));
+    let location = blocks.find(|one| {
+        (container.disk, container.index) == (FIRST_DISK.1, one.container)
+            && offset_in(blob, one).is_some()
+    })?;
+    let accesses = report.history.records();
+    let mut accesses = accesses.filter_map(|one| Access::of(one, location.block));
+    accesses.find(|one| !one.is_read() && carries(first, blob, &location, one))
+}
+
+/// The blob in which the first data of `name` was written, before any compaction or coding.
+fn origin(mut name: BlobName, exchanges: &[Exchange]) -> BlobName {
+    for exchange in exchanges.iter().rev() {
+        if let What::Command(_, command, _) = &exchange.what
+            && let Some(one) = super::shard::relocation_of(command)
+            && (one.container, one.writer, one.sequence)
+                == (name.container, name.writer, name.sequence)
+            && let Some(moved) = one.moves.first()
+        {
+            name = moved.from;
+        }
+    }
+    name
+}
+
 /// The node whose proxy a write went to.
 pub(super) fn writer_of(write: &Access<'_>) -> Option<NodeIndex> {
     (write.tag != ZEROS).then(|| ClientId::node_of_tag(write.tag))?
@@ -275,7 +334,8 @@ pub(super) fn offset_in(blob: &Blob, location: &BlockLocation) -> Option<(u16, u
 
 /// The tag of the bytes that `blob` has for the block, if they can be read.
 pub(super) fn tag_in(blob: &Blob, location: &BlockLocation) -> Option<u64> {
-    let (unit, sector) = offset_in(blob, location).filter(|_| blob.header.key == 0)?;
+    let is_readable = blob.header.key == 0 && blob.header.position().is_none();
+    let (unit, sector) = offset_in(blob, location).filter(|_| is_readable)?;
     let (record, (at, length)) = (
         blob.header.units.get(usize::from(unit))?,
         blob.header.unit_range(unit)?,
@@ -288,14 +348,16 @@ pub(super) fn tag_in(blob: &Blob, location: &BlockLocation) -> Option<u64> {
     Some(location.tag_of(plain.ok()?.get(first..end)?))
 }
 
+/// Whether `blob` has new writes. Compaction keeps the versions of the writes that it moves.
+pub(super) fn is_first_copy(blob: &Blob) -> bool {
+    let (name, version) = (blob.header.name, blob.header.version);
+    let mut versions = blob.header.ranges().into_iter().map(|range| range.version);
+    version.sequence == name.sequence && versions.all(|one| one == version)
+}
+
 /// Whether `blob` is one of `write`; see the file's head.
 fn carries(exchange: &Exchange, blob: &Blob, location: &BlockLocation, write: &Access<'_>) -> bool {
-    let (name, version) = (blob.header.name, blob.header.version);
-    let ranges = blob.header.ranges().into_iter();
-    let mut versions = ranges.map(|range| range.version);
-    // Compaction keeps the versions of the writes that it moves.
-    let is_first_copy = version.sequence == name.sequence && versions.all(|one| one == version);
-    if !is_first_copy || write.tag == ZEROS || offset_in(blob, location).is_none() {
+    if !is_first_copy(blob) || write.tag == ZEROS || offset_in(blob, location).is_none() {
         return false;
     }
     match tag_in(blob, location) {
@@ -305,7 +367,7 @@ fn carries(exchange: &Exchange, blob: &Blob, location: &BlockLocation, write: &A
 }
 
 /// Whether the node of `write` made the call while that write was under way.
-fn is_during(exchange: &Exchange, write: &Access<'_>) -> bool {
+pub(super) fn is_during(exchange: &Exchange, write: &Access<'_>) -> bool {
     let end_ns = write.record.end.map_or(u64::MAX, |(at_ns, _)| at_ns);
     (write.record.began..=end_ns).contains(&exchange.began_ns)
         && writer_of(write) == Some(exchange.caller)
@@ -319,7 +381,7 @@ fn with_moves(
 ) -> Vec<BlobName> {
     for exchange in exchanges {
         if let What::Command(_, command, _) = &exchange.what
-            && let ShardCommand::Relocate(one) | ShardCommand::Merge(one) = &**command
+            && let Some(one) = super::shard::relocation_of(command)
         {
             let name = BlobName {
                 container: one.container,
@@ -333,6 +395,25 @@ fn with_moves(
         }
     }
     names
+}
+
+/// A member keeps its position for as long as it is one.
+fn positions(exchanges: &[Exchange]) -> BTreeMap<(ContainerId, StoreId), u8> {
+    let mut positions = BTreeMap::new();
+    for exchange in exchanges {
+        if let What::Feed(
+            store,
+            Change::Placed {
+                container,
+                placement,
+            },
+        ) = &exchange.what
+            && let Some(position) = container.scheme().and(placement.position_of(*store))
+        {
+            positions.insert((*container, *store), position);
+        }
+    }
+    positions
 }
 
 fn nodes_of_stores(exchanges: &[Exchange]) -> BTreeMap<StoreId, NodeIndex> {

@@ -19,6 +19,8 @@ pub(super) struct Outcome {
     pub(super) is_shown: bool,
     /// Where its timeline is, if it could be written.
     pub(super) page: Option<PathBuf>,
+    /// The title and steps of its story, as the console has shown them.
+    pub(super) story: Vec<String>,
 }
 
 impl Outcome {
@@ -96,6 +98,7 @@ impl Outcome {
         if self.code != 0 {
             let mut set = |name: &str, value: Value| row[name] = value;
             set("text", json!(self.text()));
+            set("story", json!(self.story));
             set("again", json!(self.line(AGAIN)));
             set("tape", json!(self.line(TAPE)));
             set(
@@ -146,6 +149,7 @@ mod tests {
             code,
             output: output.to_owned(),
             is_shown: false,
+            story: Vec::new(),
             page: None,
         }
     }

@@ -154,6 +154,7 @@ mod tests {
             code: 0,
             output: "seed 7: pass trace=00 virtual_s=30.000 wall_s=2.250\n".into(),
             is_shown: false,
+            story: Vec::new(),
             page: None,
         }];
         let read = || -> Value {
