@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use hedgerow_env::{BoxFuture, Env, Level, Random, Seeds as _, WallTime};
 use hedgerow_jepsen::report;
-use hedgerow_jepsen::run::{FaultRecord, NEMESES, Results, VerdictName};
+use hedgerow_jepsen::run::{FaultRecord, INTERRUPTED, NEMESES, Results, VerdictName};
 use hedgerow_jepsen_harness::{Host, Options};
 
 use crate::out::say;
@@ -36,6 +36,9 @@ pub(super) fn run(options: Options) -> ExitCode {
             match results.verdict {
                 VerdictName::Valid => ExitCode::SUCCESS,
                 VerdictName::Invalid => ExitCode::from(EXIT_INVALID),
+                VerdictName::Unknown if results.reason.contains(INTERRUPTED) => {
+                    ExitCode::from(EXIT_NOT_RUN)
+                }
                 VerdictName::Unknown => ExitCode::from(EXIT_UNKNOWN),
             }
         }

@@ -247,7 +247,7 @@ impl<'a> Site<'a> {
         )?;
         await_that(|| self.has("paused") && self.has("cut")).with_context(|| test.tail())?;
         let status = test.stop(signal, CONVERGE_TIMEOUT)?;
-        ensure!(status.code() == Some(3), "{status}{}", test.tail());
+        ensure!(status.code() == Some(2), "{status}{}", test.tail());
         self.is_as_before().with_context(|| test.tail())
     }
 }

@@ -60,7 +60,7 @@ pub(super) fn started_cluster(folder: &Path) -> anyhow::Result<()> {
     ends(&mut run(folder, &unusable), 2, "no nemesis is called")?;
     reports(folder, "error not run not run: no nemesis is called \"<&")?;
     let test = start(folder, &mut run(folder, "--nodes 1"), "started")?;
-    let data = terminate(test, 3)?.join("data");
+    let data = terminate(test, 2)?.join("data");
     let left = collected(Command::new("pgrep").arg("-af").arg(data))?;
     ensure!(left.text.is_empty(), "a node is left: {}", left.text);
     reports(folder, "error unknown the test was interrupted")
@@ -75,7 +75,7 @@ pub(super) fn device(folder: &Path, target: &str) -> anyhow::Result<()> {
     let test = start(folder, &mut command, "device")?;
     let on = || ["skewed", "a.slow", "b.slow"].map(|name| folder.join(name).exists());
     await_that(|| on() == [true; 3]).with_context(|| test.tail())?;
-    let log = std::fs::read_to_string(terminate(test, 3)?.join("logs/node-2.log"))?;
+    let log = std::fs::read_to_string(terminate(test, 2)?.join("logs/node-2.log"))?;
     ensure!(on() == [false; 3], "a fault is still on: {:?}", on());
     ensure!(log.starts_with("skewed by "), "the log has {log:?}");
     reports(folder, "error unknown the test was interrupted")
