@@ -42,6 +42,7 @@ impl Disaster {
     pub(crate) fn plan(self, usual: &Plan) -> Plan {
         Plan {
             seed: usual.seed,
+            wide_draws: usual.wide_draws,
             nodes: self.nodes + SPARES,
             racks: self.nodes + SPARES,
             pools: usual.pools.min(2),

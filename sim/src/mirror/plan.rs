@@ -94,6 +94,7 @@ impl Mirroring {
     pub(crate) fn plan(&self, usual: &Plan) -> Plan {
         Plan {
             seed: usual.seed,
+            wide_draws: usual.wide_draws,
             nodes: self.nodes[0] + self.nodes[1],
             shards: usual.shards.min(2),
             // For journals that take a round's large writes.

@@ -87,9 +87,10 @@ fn only_an_unacknowledged_write_may_be_missing_or_late() {
 }
 
 #[test]
-fn a_mirror_is_drawn_only_on_request_and_its_tape_is_checked() {
+fn one_seed_in_sixteen_draws_a_mirror_and_its_tape_is_checked() {
+    let drawn = (0..320).filter(|seed| Plan::draw(*seed).mirror.is_some());
+    assert_eq!(drawn.count(), 20);
     for seed in 0..32 {
-        assert_eq!(Plan::draw(seed).mirror, None);
         let mut script = Script::from(Plan::draw_with(seed, &[Class::Mirror]));
         check(&script).unwrap();
         script.plan.mirror.as_mut().unwrap().nodes[1] = 0;

@@ -95,6 +95,7 @@ impl Rotting {
         }
         Plan {
             seed: usual.seed,
+            wide_draws: usual.wide_draws,
             nodes: self.nodes(),
             racks: self.nodes(),
             shards: usual.shards.min(2),

@@ -29,6 +29,7 @@ mod crash_loops;
 mod damage_scenarios;
 mod deep_damage;
 mod disk_nemesis;
+mod drawing;
 mod encryption;
 mod erasure;
 mod failure;

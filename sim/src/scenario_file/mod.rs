@@ -164,6 +164,7 @@ fn compile(text: &str) -> Result<Plan, Mistake> {
     let document = Document::parse(text)?;
     let mut plan = Plan {
         must_strike: true,
+        wide_draws: true,
         ..Plan::plain()
     };
     plan.set_layout(sites::layout(&document)?);

@@ -16,7 +16,7 @@ use crate::repository;
 const USUAL_SEEDS: Range<u64> = 0..20;
 /// Those that run with the class `aged` too, which none of them draws. The second has an upgrade.
 const AGED_SEEDS: Range<u64> = 1..3;
-/// Those that run with the class `mirror`, which no seed draws by itself.
+/// Those that run with the class `mirror`, which none of the usual ones draws.
 const MIRROR_SEEDS: Range<u64> = 0..3;
 /// Those that run with the class `rot`, which none of the usual ones draws.
 const ROT_SEEDS: Range<u64> = 0..3;
