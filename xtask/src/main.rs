@@ -9,6 +9,7 @@ mod charts;
 mod ci;
 mod cluster;
 mod conformance;
+mod coverage;
 mod dist;
 mod e2e;
 mod index_scale;
@@ -61,6 +62,8 @@ enum Task {
     Index(index_scale::Options),
     /// Measure how many seeds the simulator needs to kill each mutant
     Mutants(mutants::Options),
+    /// List the lines of the simulated crates that 200 seeds never run
+    Coverage(coverage::Options),
     /// Measure how small the tapes of mutants shrink
     Shrinking(shrinking::Options),
     /// Build target/trained/hedgerow-sim with profile-guided optimisation, for long sweeps
@@ -90,6 +93,7 @@ fn main() -> ExitCode {
         Task::Bench(options) => bench::command(&options),
         Task::Index(options) => index_scale::command(&options),
         Task::Mutants(options) => mutants::command(&options),
+        Task::Coverage(options) => coverage::command(&options),
         Task::Shrinking(options) => shrinking::command(&options),
         Task::Trained => trained::command(),
     };

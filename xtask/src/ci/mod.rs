@@ -355,7 +355,7 @@ pub(crate) fn build_programs(names: &[&str]) -> anyhow::Result<()> {
     )
 }
 
-fn build_command() -> Command {
+pub(crate) fn build_command() -> Command {
     let mut command = repository::cargo();
     command.args(["build", "--profile", PROFILE]);
     command.args(["--workspace", "--features", FEATURES]);
