@@ -18,9 +18,9 @@ use hedgerow_mirror::{
     Batch, BlockCopy, NO_ROOM, advice_on_room, member_difference, round_to_resume, unpack,
 };
 use hedgerow_protocol::{
-    MIRROR_RANGES_MAX, MemberKind, MemberPosition, MirrorCursor, MirrorMember, MirrorPoint,
-    MirrorPull, MirrorPulled, MirrorRecord, MirrorRound, MirrorStep, PARTITIONS_MAX, PointId,
-    PointMember, ROW_KEY_BYTES_MAX, RefusalKind, RowChanges, decode,
+    DamagedBytes, MIRROR_RANGES_MAX, MemberKind, MemberPosition, MirrorCursor, MirrorMember,
+    MirrorPoint, MirrorPull, MirrorPulled, MirrorRecord, MirrorRound, MirrorStep, PARTITIONS_MAX,
+    PointId, PointMember, ROW_KEY_BYTES_MAX, RefusalKind, RowChanges, decode,
 };
 use hedgerow_proxy::{IoError, StandbyWriter};
 
@@ -143,6 +143,23 @@ fn stuck(writer: &StandbyWriter) -> AdminError {
     failed(format!(
         "a write to the standby copy {name} has waited for {seconds} s; `hedgerow status` says why"
     ))
+}
+
+fn block_bytes(writer: &StandbyWriter) -> u64 {
+    writer.disk().record().policy.block_size.into()
+}
+
+/// The blocks that `damage` touches. With deduplication a part of a block can be damaged by itself,
+/// but a standby is written in whole blocks.
+fn whole_blocks(mut damage: Vec<DamagedBytes>, block_bytes: u64) -> Vec<DamagedBytes> {
+    for range in &mut damage {
+        let end = (range.offset + range.length).next_multiple_of(block_bytes);
+        range.offset -= range.offset % block_bytes;
+        // One kind, so that two ranges in one block are joined.
+        (range.length, range.is_lost) = (end - range.offset, true);
+    }
+    DamagedBytes::coalesce(&mut damage);
+    damage
 }
 
 /// What has completed during the copy of a member's blocks.
@@ -271,6 +288,8 @@ impl Run<'_> {
                     MemberPosition::Blocks(first)
                 }
                 MemberPosition::Blocks(offset) => {
+                    // A run that an earlier release began may have stopped within a block.
+                    let offset = offset - offset % block_bytes(writer);
                     self.copy_blocks(writer, base, offset..record.size_bytes)
                         .await?;
                     MemberPosition::Rows(0, Vec::new())
@@ -323,7 +342,7 @@ impl Run<'_> {
         };
         let base = (link.admin.snapshot_source(None, &snapshot_of(member, base))).await?;
         let mut pieces = Vec::new();
-        for range in link.admin.lost_in(&base).await? {
+        for range in whole_blocks(link.admin.lost_in(&base).await?, block_bytes(writer)) {
             let end = (range.offset + range.length).min(writer.disk().size_bytes());
             let starts = (range.offset..end).step_by(LOST_PIECE_BYTES as usize);
             let all = starts.map(|start| start..end.min(start + u64::from(LOST_PIECE_BYTES)));
@@ -455,7 +474,7 @@ async fn apply_data(
     // An older peer does not know the question.
     let question = MirrorPull::Unreadable(source, data.to_vec());
     let (reply, mut received_bytes) = link.pull(question, 0).await.map_err(|_| refusal)?;
-    let unreadable = unreadable_in(reply, data)?;
+    let unreadable = whole_blocks(unreadable_in(reply, data)?, block_bytes(writer));
     for range in &unreadable {
         let (name, range) = (
             &writer.disk().record().name,
@@ -535,5 +554,22 @@ async fn copy_data(
         Ok(Ok(())) => Ok(received_bytes),
         Ok(Err(error)) => Err(Uncopied::Failed(unwritable(writer, &error))),
         Err(_) => Err(Uncopied::Failed(stuck(writer))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damaged_parts_of_blocks_cost_those_blocks_once() {
+        let range = |(offset, length, is_lost)| DamagedBytes {
+            offset,
+            length,
+            is_lost,
+        };
+        let parts = [(2, 2, false), (8, 10, true), (48, 16, false)].map(range);
+        let blocks = [(0, 32, true), (48, 16, true)].map(range);
+        assert_eq!(whole_blocks(parts.to_vec(), 16), blocks);
     }
 }

@@ -1,7 +1,8 @@
 //! Lists what differs between two snapshots of a disk, one page at a time.
 //!
 //! Invariants: a page is complete up to its `next`; it is returned only if both snapshots still exist
-//! after the shards have answered, since a pruned snapshot would look like a change or hide one.
+//! after the shards have answered, since a pruned snapshot would look like a change or hide one; from
+//! an offset at a block's start on, ranges and pages are whole blocks, so another disk can take them.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -49,30 +50,73 @@ fn parts(
     parts.into_iter().filter(|part| !part.is_empty())
 }
 
-/// Ascending ranges, with neighbours of one kind joined.
+/// Ascending ranges of whole blocks, with neighbours of one kind joined.
 #[derive(Debug)]
 struct Page {
     ranges: Vec<ChangedRange>,
     limit: usize,
+    block_bytes: u64,
+    /// The end of the last range, or the start of an empty page.
+    end: u64,
 }
 
 impl Page {
-    /// Adds ranges until the page is full, and then returns where the next one begins.
+    fn new(start: u64, limit: usize, block_bytes: u64) -> Self {
+        Self {
+            ranges: Vec::new(),
+            limit,
+            block_bytes,
+            end: start,
+        }
+    }
+
+    /// Adds ranges until the page is full, and then returns where the next one begins. A block that
+    /// differs in part is listed as data: deduplication maps chunks, which may be smaller than blocks.
     fn extend(&mut self, ranges: Vec<ChangedRange>) -> Option<u64> {
         for range in ranges {
-            let is_full = self.ranges.len() >= self.limit;
-            match self.ranges.last_mut() {
-                Some(last)
-                    if last.offset + last.length == range.offset
-                        && last.is_zero == range.is_zero =>
-                {
-                    last.length += range.length;
-                }
-                _ if is_full => return Some(range.offset),
-                _ => self.ranges.push(range),
+            let (start, end) = (range.offset, range.offset + range.length);
+            let first = self.block_start(start);
+            let last = end.next_multiple_of(self.block_bytes);
+            let zeros = match range.is_zero {
+                true => start.next_multiple_of(self.block_bytes)..self.block_start(end),
+                false => last..last,
+            };
+            let parts = [
+                (first..zeros.start, false),
+                (zeros.clone(), true),
+                (zeros.end..last, false),
+            ];
+            if let Some(next) = parts.into_iter().find_map(|(it, zero)| self.add(it, zero)) {
+                return Some(next);
             }
         }
         None
+    }
+
+    /// Adds what the page lacks of `bytes`. If it is full, returns where that begins.
+    fn add(&mut self, bytes: Range<u64>, is_zero: bool) -> Option<u64> {
+        let (offset, is_full) = (bytes.start.max(self.end), self.ranges.len() >= self.limit);
+        let length = bytes.end.checked_sub(offset).filter(|length| *length > 0)?;
+        match self.ranges.last_mut() {
+            Some(last) if self.end == offset && last.is_zero == is_zero => last.length += length,
+            _ if is_full => return Some(offset),
+            _ => self.ranges.push(ChangedRange {
+                offset,
+                length,
+                is_zero,
+            }),
+        }
+        self.end = bytes.end;
+        None
+    }
+
+    fn block_start(&self, offset: u64) -> u64 {
+        offset - offset % self.block_bytes
+    }
+
+    /// Where the next page begins if the comparison ends at `offset`.
+    fn next_after(&self, offset: u64) -> u64 {
+        self.block_start(offset).max(self.end)
     }
 }
 
@@ -110,10 +154,8 @@ impl AdminService {
                  {size_bytes} bytes"
             )));
         }
-        let mut page = Page {
-            ranges: Vec::new(),
-            limit: limit as usize,
-        };
+        let block_bytes = compared.source.disk.policy.block_size.into();
+        let mut page = Page::new(offset, limit as usize, block_bytes);
         let next = self.fill_page(&compared, offset..size_bytes, &mut page);
         let next = next.await;
         // Whatever the revisions in the answers: a list of container indices carries none.
@@ -169,8 +211,9 @@ impl AdminService {
                 if let Some(next) = page.extend(ranges) {
                     return Ok(Some(next));
                 }
-                if self.env.now() >= end_at {
-                    return Ok(Some(rest.start));
+                let next = page.next_after(rest.start);
+                if self.env.now() >= end_at && next > within.start {
+                    return Ok(Some(next));
                 }
                 if rest.is_empty() {
                     break;
@@ -229,13 +272,29 @@ mod tests {
 
     #[test]
     fn a_full_page_still_joins_its_last_range() {
-        let (ranges, limit) = (Vec::new(), 2);
-        let mut page = Page { ranges, limit };
+        let mut page = Page::new(0, 2, 1);
         let first = vec![range(0, 1, false), range(1, 1, true)];
         assert_eq!(page.extend(first), None);
         let second = vec![range(2, 3, true), range(6, 1, true)];
         assert_eq!(page.extend(second), Some(6));
         assert_eq!(page.ranges, [range(0, 1, false), range(1, 4, true)]);
+    }
+
+    #[test]
+    fn a_block_that_differs_in_part_is_listed_whole_and_as_data() {
+        let mut page = Page::new(0, 4, 16);
+        let chunks = vec![range(0, 2, false), range(8, 10, false), range(50, 2, true)];
+        assert_eq!(page.extend(chunks), None);
+        assert_eq!((page.next_after(52), page.next_after(70)), (64, 64));
+        let rest = vec![range(60, 40, true), range(130, 1, false)];
+        assert_eq!(page.extend(rest), Some(128));
+        let blocks = [
+            (0, 32, false),
+            (48, 16, false),
+            (64, 32, true),
+            (96, 16, false),
+        ];
+        assert_eq!(page.ranges, blocks.map(|it| range(it.0, it.1, it.2)));
     }
 
     #[test]
