@@ -23,6 +23,7 @@ compile_error!(
 pub mod compare;
 pub mod coverage;
 pub mod disaster;
+mod form;
 pub mod from_test;
 pub mod measures;
 pub mod mirror;

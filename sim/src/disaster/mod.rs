@@ -11,6 +11,8 @@ mod plan;
 mod share;
 #[cfg(test)]
 mod tests;
+mod variety;
+mod volume;
 mod workload;
 
 use std::time::Duration;
@@ -23,7 +25,7 @@ use hedgerow_protocol::{DumpPage, RecoveryReport};
 use self::oracle::{Claims, Differences, Proof};
 pub use self::plan::Disaster;
 use self::workload::History;
-use crate::oracles::invariants;
+use crate::oracles::{invariants, stuck};
 use crate::scenario::{Class, Cluster, Failure, Plan};
 use crate::world::{Crash, FaultAction, NodeIndex, World, WorldConfig, run_in_world};
 
@@ -180,6 +182,9 @@ impl Site {
         self.settle().await?;
         let dump = self.until("dumping", || self.dump()).await?;
         self.note("the metadata is backed up, and clients go on writing");
+        if self.disaster.variety.is_some() {
+            history.write_runs(self, random).await;
+        }
         history.work(self, &self.members, random).await;
         self.catch_up().await?;
         let (victims, loses_root) = self.choose_victims(random);
@@ -187,6 +192,9 @@ impl Site {
             self.isolate(&victims);
             self.note("the survivors are cut off, and clients go on writing to the others");
             history.work(self, &victims, random).await;
+        }
+        if self.disaster.variety.is_some_and(|it| it.has_busy_disk) {
+            history.keep_busy(self, victims[0], random).await;
         }
         self.destroy(&victims);
         Ok((
@@ -319,13 +327,14 @@ impl Disaster {
             members: (0..self.nodes).map(NodeIndex).collect(),
             env: env.clone(),
             world: world.clone(),
-            cluster,
+            cluster: cluster.clone(),
             disaster: self,
         };
         let (answer, result) = tokio::sync::oneshot::channel();
         env.spawn("operator", async move {
             drop(answer.send(Box::pin(scenario(site)).await));
         });
-        result.await.expect("nothing ends the operator")
+        let verdict = result.await.expect("nothing ends the operator");
+        stuck::explained(&cluster, verdict).await
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariants: no read shows what was never written to its place; a disk's block is lost if and only if
 //! the report says so; an older value needs the verdict *possibly stale*; survivors that had caught up
-//! lose nothing that they have a copy of.
+//! lose nothing that they have a copy or enough fragments of.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use hedgerow_admin::ErrorCode;
 use hedgerow_protocol::{DamagedBytes, RecoveryReport};
 
 use super::Site;
-use super::workload::{History, LOST, NOTHING, Volume};
+use super::volume::{LOST, NOTHING, Volume};
+use super::workload::History;
 use crate::scenario::Failure;
 
 /// What the simulator knows to have survived, whatever the report can prove.
@@ -80,9 +81,8 @@ impl Claims {
         let is_told = (self.by_label.get(&volume.name)).is_some_and(|it| it.is_possibly_stale);
         is_told
             && match self.proof {
-                Proof::Nothing => true,
-                Proof::Data => true,
-                Proof::Everything => false,
+                Proof::Nothing | Proof::Data => true,
+                Proof::Everything => volume.is_busy,
             }
     }
 
@@ -92,11 +92,17 @@ impl Claims {
         self.proof == Proof::Data && volume.is_everywhere && volume.snapshot.is_none() && is_data
     }
 
-    /// Why `cell` of `volume` must not show `tag`.
-    fn objection(&self, volume: &Volume, cell: usize, tag: u64) -> Option<&'static str> {
-        let (offset, claim) = (volume.offset(cell), self.by_label.get(&volume.label()));
+    /// Why `cell` of `volume` must not show `tag`, after so many `victims` were lost.
+    fn objection(
+        &self,
+        volume: &Volume,
+        cell: usize,
+        tag: u64,
+        victims: usize,
+    ) -> Option<&'static str> {
+        let (span, claim) = (volume.span(cell), self.by_label.get(&volume.label()));
         let lost = claim.map_or(&[][..], |claim| &claim.lost);
-        let is_listed = DamagedBytes::around(lost, offset..offset + 1).is_empty();
+        let is_listed = DamagedBytes::around(lost, span.clone()).first() != Some(&span);
         let is_possible = volume.cells[cell].possible.contains(&tag);
         let is_told = match (&volume.snapshot, claim) {
             // Its rows may name bytes that its map no longer has.
@@ -113,8 +119,8 @@ impl Claims {
                 Some("a survivor has the blob of its last write")
             }
             LOST if !is_told => Some("its loss was not reported"),
-            LOST if volume.is_everywhere && self.proof == Proof::Everything => {
-                Some("a survivor had a copy")
+            LOST if victims <= volume.tolerated_losses && self.proof == Proof::Everything => {
+                Some("the survivors had a copy, or enough fragments")
             }
             LOST => None,
             _ if self.may_be_stale(volume) => None,
@@ -126,9 +132,9 @@ impl Claims {
 /// How the contents after a disaster differ from the acknowledged history.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Differences {
-    /// Blocks and objects that read as lost.
+    /// Cells that read as lost.
     pub(super) lost: u32,
-    /// Blocks and objects that show an older value.
+    /// Cells that show an older value.
     pub(super) stale: u32,
     /// Snapshots that no longer exist.
     gone: u32,
@@ -177,20 +183,21 @@ pub(super) async fn judge(
             let what = format!("reading {}", volume.place(cell));
             let found = site.until(&what, || volume.read(site, node, cell)).await?;
             let known = &volume.cells[cell];
-            let wrong = |cause| {
+            let wrong = |found, cause| {
                 let (place, expected) = (volume.place(cell), &known.possible);
                 let expected = Vec::from_iter(expected.iter().map(|tag| words(Some(*tag))));
                 let (found, expected) = (words(found), expected.join(" or "));
                 let text = format!("{place} read {found}, and should hold {expected}: {cause}");
                 Failure::correctness("report", text)
             };
-            let tag = found.ok_or_else(|| wrong("that was never written there"))?;
-            claims
-                .objection(&volume, cell, tag)
-                .map_or(Ok(()), |cause| Err(wrong(cause)))?;
-            lost += u32::from(tag == LOST);
-            stale += u32::from(tag != LOST && !known.possible.contains(&tag));
-            volume.cells[cell].possible = [tag].into();
+            let tags = found.ok_or_else(|| wrong(None, "that was never written there"))?;
+            for tag in tags.iter().copied() {
+                let objection = claims.objection(&volume, cell, tag, site.disaster.victims);
+                objection.map_or(Ok(()), |cause| Err(wrong(Some(tag), cause)))?;
+            }
+            lost += u32::from(tags.contains(&LOST));
+            stale += u32::from(!tags.contains(&LOST) && !tags.is_subset(&known.possible));
+            volume.cells[cell].possible = tags;
         }
         history.volumes.push(volume);
     }

@@ -4,6 +4,7 @@ use hedgerow_env::Random;
 use serde::{Deserialize, Serialize};
 
 use super::SPARES;
+use super::variety::Variety;
 use crate::scenario::{Plan, Tunables};
 
 /// Which nodes are destroyed, and what the operator has at hand. The seed draws the operations.
@@ -22,19 +23,24 @@ pub struct Disaster {
     pub(super) victims_return: bool,
     /// The workload may split a shard. Only tests turn this off.
     pub(super) may_split: bool,
+    /// Without it no disk is compressed, coded or clustered, and only one has large writes.
+    #[serde(default)]
+    pub(super) variety: Option<Variety>,
 }
 
 impl Disaster {
     pub(crate) fn draw(random: &mut Random) -> Self {
         let victims = [1, 2, 2, 2, 3, 3][random.index(6)];
         let nodes = [3, 4, 5][random.index(3)];
+        let nodes = if victims == 2 { nodes } else { nodes.max(4) };
         Self {
-            nodes: if victims == 2 { nodes } else { nodes.max(4) },
+            nodes,
             victims,
             is_isolated: victims > 1 && random.chance(1, 2),
             has_dump: random.chance(1, 2),
             victims_return: victims > 1 && random.chance(1, 2),
             may_split: true,
+            variety: Some(Variety::draw(nodes, random)),
         }
     }
 
@@ -68,13 +74,21 @@ impl Disaster {
         if self.victims == 1 && (self.is_isolated || self.victims_return) {
             return Some("`is_isolated` and `victims_return` need 2 or 3 victims");
         }
+        if self.variety.is_some_and(|it| !it.is_valid(self.nodes)) {
+            return Some(
+                "each `block_size` must be 512, 4096 or 65536, each `cell_bytes` a multiple of it \
+                 up to 1 MiB, and a `scheme` needs enough nodes and no deduplication",
+            );
+        }
         let text =
             "beside it only `seed`, `pools` (1 or 2), `shards`, `knobs` and `tuning` may be edited";
         (*plan != self.plan(plan)).then_some(text)
     }
 
     pub(super) fn summary(self) -> String {
+        let is_busy = self.variety.is_some_and(|it| it.has_busy_disk);
         let circumstances = [
+            (is_busy, ", one of them while it writes"),
             (self.is_isolated, ", after the others were cut off"),
             (self.has_dump, ", with a metadata backup"),
             (self.victims_return, ", and come back later"),

@@ -1,9 +1,9 @@
-//! The share of a disaster's workload. Each cell is a file of one block, which is overwritten in place
+//! The share of a disaster's workload. Each cell is a file, which is overwritten in place
 //! or removed; a file that is not there reads as zeros.
 
 use std::sync::Arc;
 
-use hedgerow_admin::DiskSpec;
+use hedgerow_admin::{DiskSpec, HasPolicy as _};
 use hedgerow_env::Random;
 use hedgerow_namespace::files::{
     Caller, CreateMode, FileError, FileHandle, FileSystem, NewFile, Removal, SetAttributes,
@@ -11,7 +11,7 @@ use hedgerow_namespace::files::{
 };
 use hedgerow_node::Node;
 
-use super::workload::{BLOCK_BYTES, text};
+use super::volume::{RUN, Volume, text};
 use super::{SECOND, Site};
 use crate::scenario::Failure;
 
@@ -19,12 +19,18 @@ pub(super) const NAME: &str = "home";
 /// Covers the addresses that the workload's files take between a dump and the disaster.
 const PREALLOCATED_BYTES: u32 = 1 << 20;
 
-pub(super) async fn create(site: &Site, random: &mut Random) -> Result<(), Failure> {
+pub(super) async fn create(site: &Site, random: &mut Random) -> Result<Volume, Failure> {
     let spec = serde_json::json!({ "name": NAME, "type": "nfs", "size_bytes": 1 << 30 });
-    let spec: DiskSpec = serde_json::from_value(spec).expect("a valid specification");
+    let mut spec: DiskSpec = serde_json::from_value(spec).expect("a valid specification");
+    let mut volume = Volume::new(site, NAME, RUN);
+    if let Some(variety) = site.disaster.variety {
+        spec = spec.or(variety.share.policy());
+        volume.cell_bytes = variety.share.cell_bytes as usize;
+    }
     let (client, nonce) = (site.client(&site.members), Some(random.bits()));
     let creating = || client.provision_disk(spec.clone(), nonce);
-    site.until("creating the share", creating).await.map(drop)
+    site.until("creating the share", creating).await?;
+    Ok(volume)
 }
 
 /// Runs `work` on the share's root directory, and releases the share for the next node.
@@ -59,13 +65,10 @@ async fn create_file(
     Ok(created.await?.file.handle)
 }
 
-/// The block in the file of `cell`; `None` if it is lost.
-pub(super) async fn read(node: &Node, cell: usize) -> Result<Option<Vec<u8>>, String> {
+/// The first `length` bytes of the file of `cell`; `None` if any is lost.
+pub(super) async fn read(node: &Node, cell: usize, length: u32) -> Result<Option<Vec<u8>>, String> {
     let read = mounted(node, async move |files: FileSystem, root| {
-        let (caller, length) = (
-            Caller::default(),
-            u32::try_from(BLOCK_BYTES).expect("small"),
-        );
+        let caller = Caller::default();
         let mut block = match files
             .lookup(&caller, root, cell.to_string().as_bytes())
             .await

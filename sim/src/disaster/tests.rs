@@ -5,7 +5,8 @@ use hedgerow_admin::{FlatteningState, NewSnapshot};
 use hedgerow_env::Tuning;
 use hedgerow_protocol::{GroupSource, PolicyChange, RecoveredDisk};
 
-use super::workload::{LOG, NOTHING};
+use super::volume::NOTHING;
+use super::workload::LOG;
 use super::*;
 
 /// Two of three nodes are destroyed.
@@ -16,6 +17,7 @@ const MAJORITY_LOST: Disaster = Disaster {
     has_dump: true,
     victims_return: true,
     may_split: true,
+    variety: None,
 };
 
 /// A write may fail while the nodes elect leaders or wait for a lease.

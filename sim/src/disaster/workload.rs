@@ -1,271 +1,107 @@
 //! Clients that write to disks, to a bucket and to a share, one operation at a time, and the history of that.
 //!
-//! Invariant: contents are a function of a tag, so a read tells which write it shows.
+//! Invariant: disks and clones are created before the dump, so every recovery knows them.
 
-use std::collections::BTreeSet;
-
-use bytes::Bytes;
-use hedgerow_admin::{CloneSpec, DiskSpec, NewSnapshot};
+use hedgerow_admin::{AdminClient, CloneSpec, DiskSpec, HasPolicy as _, NewSnapshot};
 use hedgerow_env::Random;
-use hedgerow_node::{Node, OperationTag};
-use hedgerow_protocol::{
-    Attributes, DeleteObject, Encryption, NewBucket, ObjectError, ObjectRange, PlacementRule,
-    Precondition, Principal, VersionChoice,
-};
-use hedgerow_proxy::IoError;
+use hedgerow_node::Node;
+use hedgerow_protocol::{Encryption, NewBucket, PlacementRule, Principal};
 
+use super::variety::Layout;
+use super::volume::{BUCKET, LOST, NOTHING, RUN, Volume, text};
 use super::{SECOND, Site, share};
 use crate::scenario::Failure;
 use crate::world::NodeIndex;
 
-pub(super) const BLOCK_BYTES: u64 = 4096;
-/// Neighbours within a container.
-const RUN: usize = 8;
-/// The tag of zeros, and of an object that is not there.
-pub(super) const NOTHING: u64 = 0;
-/// What a read makes of a range that is lost.
-pub(super) const LOST: u64 = u64::MAX;
-/// The bucket's name.
-const BUCKET: &str = "photos";
 /// On every node, and no block of it is written twice: its blobs alone tell its contents.
 pub(super) const LOG: &str = "log";
-
-/// Its cells are far apart, and a write fills all the space between them: up to 1 MiB.
+/// On every node, with writes of about 1 MiB.
 const LARGE: &str = "large";
-const LARGE_CELL_BLOCKS: u64 = 32;
+/// Of that disk in a plan without layouts.
+const LARGE_CELL_BYTES: usize = 128 << 10;
+/// Of the busy disk: those of three seconds.
+const BUSY_WRITES: usize = 30;
 
-/// A block, an object or a file.
-#[derive(Debug, Clone)]
-pub(super) struct Cell {
-    /// The last acknowledged tag, and the later ones of unknown outcome.
-    pub(super) possible: BTreeSet<u64>,
-    /// Every tag that it may ever have had.
-    pub(super) ever: BTreeSet<u64>,
+/// A disk's name, copies, containers and layout.
+type NewDisk = (&'static str, u8, usize, Option<Layout>);
+
+fn disks(site: &Site) -> Vec<NewDisk> {
+    let nodes = u8::try_from(site.members.len()).expect("a few");
+    let variety = site.disaster.variety;
+    let mut disks = vec![
+        ("plain", 3, 3, variety.map(|it| it.plain)),
+        ("single", 1, 3, variety.map(|it| it.single)),
+        ("small", nodes, 1, None),
+        (LOG, nodes, 3, None),
+        ("shared", 2, 2, variety.map(|it| it.shared)),
+        ("secret", 3, 2, variety.map(|it| it.secret)),
+        (LARGE, nodes, 2, variety.map(|it| it.large)),
+    ];
+    if let Some(variety) = variety {
+        disks.push(("shared-too", 2, 1, Some(variety.shared)));
+        disks.extend(variety.coded.map(|it| ("coded", 3, 2, Some(it))));
+    }
+    disks
 }
 
-impl Cell {
-    fn note(&mut self, tag: u64, is_acknowledged: bool) {
-        if is_acknowledged {
-            self.possible.clear();
-        }
-        self.possible.insert(tag);
-        self.ever.insert(tag);
+async fn create_disk(
+    (site, client): (&Site, &AdminClient),
+    (name, copies, containers, layout): NewDisk,
+    random: &mut Random,
+) -> Result<Volume, Failure> {
+    let mut spec = DiskSpec {
+        name: name.into(),
+        size_bytes: if name == "small" { 1 << 20 } else { 1 << 40 },
+        replication_factor: Some(copies),
+        placement: Some(PlacementRule::Agnostic),
+        clustered: name == "secret" && site.disaster.variety.is_some_and(|it| it.is_clustered),
+        ..DiskSpec::default()
     }
-}
-
-/// A disk, a snapshot, the bucket or the share.
-#[derive(Debug, Clone)]
-pub(super) struct Volume {
-    pub(super) name: String,
-    pub(super) snapshot: Option<String>,
-    /// Whether each node that the cluster began with has a copy.
-    pub(super) is_everywhere: bool,
-    /// Its creation or its deletion has an unknown outcome.
-    pub(super) is_in_doubt: bool,
-    container_bytes: u64,
-    pub(super) cells: Vec<Cell>,
-}
-
-impl Volume {
-    pub(super) fn label(&self) -> String {
-        (self.snapshot.iter()).fold(self.name.clone(), |disk, name| format!("{disk}@{name}"))
-    }
-
-    pub(super) fn is_bucket(&self) -> bool {
-        self.name == BUCKET
-    }
-
-    fn is_share(&self) -> bool {
-        self.name == share::NAME
-    }
-
-    /// Whether its cells are objects or files, whose place only rows tell.
-    pub(super) fn has_names(&self) -> bool {
-        self.is_bucket() || self.is_share()
-    }
-
-    /// `cell` as a user would name it.
-    pub(super) fn place(&self, cell: usize) -> String {
-        let label = self.label();
-        match (self.is_bucket(), self.is_share()) {
-            (true, _) => format!("object {cell} of bucket {label}"),
-            (_, true) => format!("file {cell} of share {label}"),
-            _ => format!("block {} of disk {label}", self.offset(cell) / BLOCK_BYTES),
-        }
-    }
-
-    fn cell_blocks(&self) -> u64 {
-        if self.name == LARGE {
-            LARGE_CELL_BLOCKS
-        } else {
-            1
-        }
-    }
-
-    /// Where a write to `cell` begins.
-    fn start(&self, cell: usize) -> u64 {
-        let within = (cell % RUN) as u64 * self.cell_blocks() * BLOCK_BYTES;
-        (cell / RUN) as u64 * self.container_bytes + within
-    }
-
-    /// The block of `cell` that is read.
-    pub(super) fn offset(&self, cell: usize) -> u64 {
-        self.start(cell) + (cell as u64 * 13 % self.cell_blocks()) * BLOCK_BYTES
-    }
-
-    /// The tag that `cell` shows through `node`: `Ok(None)` for contents that were never written there.
-    pub(super) async fn read(
-        &self,
-        site: &Site,
-        node: NodeIndex,
-        cell: usize,
-    ) -> Result<Option<u64>, String> {
-        let (name, offset, is_bucket) = (self.name.clone(), self.offset(cell), self.is_bucket());
-        let data = if let Some(snapshot) = &self.snapshot {
-            let client = site.client(&[node]);
-            let found = client.find_snapshot(&name, snapshot).await.map_err(text)?;
-            match client.read_snapshot(&found, offset, 4096).await {
-                Err(error) if error.message.contains("it is lost") => None,
-                read => Some(read.map_err(text)?.to_vec()),
-            }
-        } else {
-            let read = move |node| async move {
-                match is_bucket {
-                    true => get(&node, cell).await,
-                    false if name == share::NAME => share::read(&node, cell).await,
-                    false => read(&node, &name, offset).await,
-                }
-            };
-            site.on((node, 60 * SECOND), read)
-                .await
-                .ok_or("no answer")??
-        };
-        let Some(data) = data else {
-            return Ok(Some(LOST));
-        };
-        let is_written = |tag: &u64| *tag != LOST && contents(*tag, is_bucket) == data;
-        Ok(self.cells[cell].ever.iter().copied().find(is_written))
-    }
-
-    /// Gives the cells from `first` on these tags, in one operation.
-    pub(super) async fn write(
-        &mut self,
-        site: &Site,
-        node: NodeIndex,
-        first: usize,
-        tags: Vec<u64>,
-    ) -> Result<(), String> {
-        let (name, offset, is_bucket) = (self.name.clone(), self.start(first), self.is_bucket());
-        let blocks = usize::try_from(self.cell_blocks()).expect("few");
-        let own = Vec::from_iter(tags.iter().flat_map(|tag| [*tag].repeat(blocks)));
-        let work = move |node| async move {
-            match is_bucket {
-                true => put(&node, first, own[0]).await.map_err(text),
-                false if name == share::NAME => {
-                    let data = (own[0] != NOTHING).then(|| contents(own[0], false));
-                    share::write(&node, first, data).await
-                }
-                false => write(&node, &name, offset, &own).await,
-            }
-        };
-        let outcome = site.on((node, 60 * SECOND), work).await;
-        let outcome = outcome.unwrap_or_else(|| Err("no answer".into()));
-        for (cell, tag) in self.cells[first..].iter_mut().zip(tags) {
-            cell.note(tag, outcome.is_ok());
-        }
-        outcome
-    }
-}
-
-pub(super) fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
-}
-
-/// An object has from one to twelve blocks.
-fn contents(tag: u64, is_object: bool) -> Vec<u8> {
-    let blocks = match (is_object, tag) {
-        (true, NOTHING) => 0,
-        (true, _) => 1 + tag % 12,
-        (false, _) => 1,
+    .or(layout.map(Layout::policy).unwrap_or_default());
+    spec.deduplication.get_or_insert(name == "shared");
+    spec.encryption = (spec.encryption).or((name == "secret").then_some(Encryption::Aes256Gcm));
+    let (nonce, node) = (Some(random.bits()), site.members[0]);
+    let create = || client.provision_disk(spec.clone(), nonce);
+    site.until("creating a disk", create).await?;
+    let size = |node: Node| async move {
+        let listed = node.groups().disk_entries(Some(name), 5 * SECOND).await;
+        Some(listed.ok()?.entries.pop()?.record.container_bytes)
     };
-    let mut bytes = vec![0; usize::try_from(blocks * BLOCK_BYTES).expect("small")];
-    if tag != NOTHING {
-        Random::from_seed(tag).fill(&mut bytes);
-    }
-    bytes
-}
-
-/// `None` if the block is lost.
-async fn read(node: &Node, name: &str, offset: u64) -> Result<Option<Vec<u8>>, String> {
-    let proxy = node.proxy().ok_or("no proxy runs")?;
-    let disk = proxy.attach(name).await.map_err(text)?;
-    let read = disk.read(offset, BLOCK_BYTES).await;
-    drop(proxy.detach(&disk).await);
-    match read {
-        Err(IoError::Damaged(cause)) if cause.contains("it is lost") => Ok(None),
-        read => Ok(Some(read.map_err(text)?.to_vec())),
-    }
-}
-
-async fn write(node: &Node, name: &str, offset: u64, tags: &[u64]) -> Result<(), String> {
-    let proxy = node.proxy().ok_or("no proxy runs")?;
-    let disk = proxy.attach(name).await.map_err(text)?;
-    let data = Bytes::from_iter(tags.iter().flat_map(|tag| contents(*tag, false)));
-    let written = match tags[0] {
-        NOTHING => disk.zero(offset, data.len() as u64, OperationTag(1)).await,
-        tag => disk.write(offset, data, OperationTag(tag)).await,
+    let look = async || {
+        let found = site.on((node, 10 * SECOND), size).await;
+        found.flatten().ok_or("no answer")
     };
-    drop(proxy.detach(&disk).await);
-    written.map_err(text)
-}
-
-/// Empty if there is no such object, and `None` if it is damaged.
-async fn get(node: &Node, cell: usize) -> Result<Option<Vec<u8>>, String> {
-    let get = async {
-        let (bucket, key) = (node.objects().bucket(BUCKET).await?, cell.to_string());
-        let mut download = bucket
-            .get(&key, VersionChoice::Current, ObjectRange::All)
-            .await?;
-        let mut data = Vec::new();
-        while let Some(piece) = download.next().await? {
-            data.extend_from_slice(&piece);
-        }
-        Ok(data)
-    };
-    match get.await {
-        Err(ObjectError::NoSuchKey) => Ok(Some(Vec::new())),
-        Err(ObjectError::Damaged(_)) => Ok(None),
-        got => got.map(Some).map_err(text),
+    let mut volume = Volume::new(site, name, containers * RUN);
+    volume.container_bytes = site.until("finding a disk", look).await?;
+    let scheme = layout.and_then(|it| it.form.scheme);
+    volume.is_everywhere = usize::from(copies) == site.members.len() && scheme.is_none();
+    volume.tolerated_losses = scheme
+        .map_or(copies - 1, hedgerow_env::Scheme::parity)
+        .into();
+    match layout {
+        Some(layout) => volume.cell_bytes = layout.cell_bytes as usize,
+        None if name == LARGE => volume.cell_bytes = LARGE_CELL_BYTES,
+        None => {}
     }
-}
-
-async fn put(node: &Node, cell: usize, tag: u64) -> Result<(), ObjectError> {
-    let (bucket, key) = (node.objects().bucket(BUCKET).await?, cell.to_string());
-    if tag == NOTHING {
-        let deletion = DeleteObject {
-            key,
-            ..DeleteObject::default()
-        };
-        return bucket.delete(deletion).await.map(drop);
-    }
-    let data = contents(tag, true);
-    let mut staging = bucket.stage(Some(data.len() as u64))?;
-    staging.write(&data).await?;
-    let (body, attributes) = (staging.finish().await?, Attributes::default());
-    (bucket
-        .put(&key, body, attributes, Precondition::default())
-        .await)
-        .map(drop)
+    Ok(volume)
 }
 
 async fn create_bucket(site: &Site, random: &mut Random) -> Result<(), Failure> {
     let node = site.members[0];
-    let bucket = NewBucket {
+    let mut bucket = NewBucket {
         nonce: random.bits(),
         name: BUCKET.into(),
         partitions: Some(2),
         ..NewBucket::default()
     };
+    if let Some(variety) = site.disaster.variety {
+        let (fields, settings) = (variety.bucket.policy(), &mut bucket.settings);
+        let (policy, services) = fields.edits();
+        settings.policy = policy;
+        settings.set_services(&services);
+        settings.set_codec(fields.codec);
+        settings.set_erasure(fields.erasure_edit());
+    }
     let create = async || {
         let bucket = bucket.clone();
         let work = |node: Node| async move {
@@ -294,75 +130,40 @@ impl History {
         self.volumes.iter().map(Volume::label).collect()
     }
 
-    fn add(&mut self, name: &str, (container_bytes, cells): (u64, usize), is_everywhere: bool) {
-        let blank = Cell {
-            possible: [NOTHING].into(),
-            ever: [NOTHING].into(),
-        };
-        self.volumes.push(Volume {
-            name: name.into(),
-            snapshot: None,
-            is_everywhere,
-            is_in_doubt: false,
-            container_bytes,
-            cells: vec![blank; cells],
-        });
-    }
-
-    /// Creates the disks and the bucket, and a clone of the first disk once that has data.
+    /// Creates the disks, the bucket and the share, and clones of disks that have data.
     pub(super) async fn create(&mut self, site: &Site, random: &mut Random) -> Result<(), Failure> {
         let (client, node) = (site.client(&site.members), site.members[0]);
-        let nodes = u8::try_from(site.members.len()).expect("a few");
-        // The name, the copies, and the containers.
-        let disks = [
-            ("plain", 3, 3),
-            ("single", 1, 3),
-            ("small", nodes, 1),
-            (LOG, nodes, 3),
-            ("shared", 2, 2),
-            ("secret", 3, 2),
-            (LARGE, nodes, 2),
-        ];
-        for (name, copies, containers) in disks {
-            let spec = DiskSpec {
-                name: name.into(),
-                size_bytes: if containers == 1 { 1 << 20 } else { 1 << 40 },
-                replication_factor: Some(copies),
-                placement: Some(PlacementRule::Agnostic),
-                deduplication: Some(name == "shared"),
-                encryption: (name == "secret").then_some(Encryption::Aes256Gcm),
-                ..DiskSpec::default()
-            };
-            let nonce = Some(random.bits());
-            site.until("creating a disk", || {
-                client.provision_disk(spec.clone(), nonce)
-            })
-            .await?;
-            let size = |node: Node| async move {
-                let mut listed = node
-                    .groups()
-                    .disk_entries(Some(name), 5 * SECOND)
-                    .await
-                    .ok()?;
-                Some(listed.entries.pop()?.record.container_bytes)
-            };
-            let look = async || {
-                site.on((node, 10 * SECOND), size)
-                    .await
-                    .flatten()
-                    .ok_or("no answer")
-            };
-            let container_bytes = site.until("finding a disk", look).await?;
-            self.add(name, (container_bytes, containers * RUN), copies == nodes);
+        for disk in disks(site) {
+            let volume = create_disk((site, &client), disk, random).await?;
+            self.volumes.push(volume);
         }
         create_bucket(site, random).await?;
-        self.add(BUCKET, (0, RUN), false);
-        share::create(site, random).await?;
-        self.add(share::NAME, (0, RUN), false);
+        self.volumes.push(Volume::new(site, BUCKET, RUN));
+        self.volumes.push(share::create(site, random).await?);
         for _ in 0..12 {
             drop(self.change(site, node, 0, random).await);
         }
-        self.add_clone(site, 0, "clone", random).await
+        self.add_clone(site, 0, "clone", random).await?;
+        if site.disaster.variety.is_some() {
+            // Any disk, or the first clone, which makes a chain.
+            let parents = self.changing_disks();
+            let parent = parents[random.index(parents.len())];
+            for _ in 0..3 {
+                drop(self.change(site, node, parent, random).await);
+            }
+            self.add_clone(site, parent, "clone-too", random).await?;
+        }
+        Ok(())
+    }
+
+    /// The positions of the disks that are snapshotted and cloned.
+    fn changing_disks(&self) -> Vec<usize> {
+        let is_changing = |at: &usize| {
+            let volume = &self.volumes[*at];
+            volume.snapshot.is_none()
+                && !["small", LOG, BUCKET, share::NAME].contains(&&*volume.name)
+        };
+        (0..self.volumes.len()).filter(is_changing).collect()
     }
 
     /// Clones the volume at index `parent`.
@@ -374,24 +175,22 @@ impl History {
         random: &mut Random,
     ) -> Result<(), Failure> {
         let (client, nonce) = (site.client(&site.members), Some(random.bits()));
-        let parent = self.volumes[parent].clone();
+        let mut parent = self.volumes[parent].clone();
         let spec = CloneSpec {
             name: name.into(),
             ..CloneSpec::default()
         };
         let clone = || client.clone_disk(&parent.name, spec.clone(), nonce);
         site.until("cloning", clone).await?;
-        self.volumes.push(Volume {
-            name: name.into(),
-            ..parent
-        });
+        parent.name = name.into();
+        self.volumes.push(parent);
         Ok(())
     }
 
-    /// A new tag; for the deduplicating disk often one that it has elsewhere.
+    /// A new tag; for a deduplicating disk often one that is stored elsewhere.
     pub(super) fn tag(&mut self, at: usize, random: &mut Random) -> u64 {
         self.last_tag += 1;
-        match self.volumes[at].name == "shared" && random.chance(1, 2) {
+        match self.volumes[at].name.starts_with("shared") && random.chance(1, 2) {
             true => (1 << 32) + random.below(4),
             false => self.last_tag,
         }
@@ -421,6 +220,51 @@ impl History {
         self.volumes[at].write(site, node, first, tags).await
     }
 
+    /// Writes four to eight cells of each disk at once, so that a replay has blobs of every layout.
+    pub(super) async fn write_runs(&mut self, site: &Site, random: &mut Random) {
+        for at in self.changing_disks() {
+            let run = random.index(self.volumes[at].cells.len() / RUN);
+            let count = RUN - random.index(RUN / 2 + 1);
+            let first = run * RUN + random.index(RUN - count + 1);
+            let tags = Vec::from_iter((0..count).map(|_| self.tag(at, random)));
+            let node = site.members[random.index(site.members.len())];
+            drop(self.volumes[at].write(site, node, first, tags).await);
+        }
+    }
+
+    /// Has `node` write to some disk with small cells, and go on holding it.
+    pub(super) async fn keep_busy(&mut self, site: &Site, node: NodeIndex, random: &mut Random) {
+        let mut disks = self.changing_disks();
+        let smallest = disks.iter().map(|at| self.volumes[*at].cell_bytes).min();
+        let bytes_max = smallest.unwrap_or_default().max(20 << 10);
+        disks.retain(|at| self.volumes[*at].cell_bytes <= bytes_max);
+        let (at, mut writes) = (disks[random.index(disks.len())], Vec::new());
+        for _ in 0..BUSY_WRITES {
+            self.last_tag += 1;
+            writes.push((random.index(self.volumes[at].cells.len()), self.last_tag));
+        }
+        let name = &self.volumes[at].name;
+        site.note(&format!("node {node} keeps writing to disk {name}"));
+        self.volumes[at].keep_busy(site, node, &writes).await;
+    }
+
+    /// Snapshots the disks at these positions at one instant.
+    async fn snapshot(&mut self, client: &AdminClient, disks: &[usize], random: &mut Random) {
+        let name = format!("s{}", random.bits());
+        let new = NewSnapshot {
+            name: name.clone(),
+            description: String::new(),
+            keep_seconds: None,
+        };
+        let names = Vec::from_iter(disks.iter().map(|at| self.volumes[*at].name.clone()));
+        let is_in_doubt = client.create_snapshots(names, new, None).await.is_err();
+        for at in disks {
+            let mut snapshot = self.volumes[*at].clone();
+            (snapshot.snapshot, snapshot.is_in_doubt) = (Some(name.clone()), is_in_doubt);
+            self.volumes.push(snapshot);
+        }
+    }
+
     /// Some dozens of operations through `nodes`.
     pub(super) async fn work(&mut self, site: &Site, nodes: &[NodeIndex], random: &mut Random) {
         let (client, give_up) = (site.client(nodes), site.env.now() + 90 * SECOND);
@@ -429,25 +273,22 @@ impl History {
             .iter()
             .filter(|it| it.snapshot.is_none())
             .count();
+        let is_varied = site.disaster.variety.is_some();
         for _ in 0..10 + random.below(50) {
             let (node, at) = (nodes[random.index(nodes.len())], random.index(live));
-            let (disk, last) = (self.volumes[at].name.clone(), self.volumes.len() - 1);
+            let (changing, mut last) = (self.changing_disks(), self.volumes.len() - 1);
+            if is_varied && last > live {
+                last -= random.index(last - live + 1);
+            }
             match random.below(40) {
                 _ if site.env.now() >= give_up => return,
-                0..3 if !["small", LOG, BUCKET, share::NAME].contains(&&*disk) => {
-                    let name = format!("s{}", random.bits());
-                    let new = NewSnapshot {
-                        name: name.clone(),
-                        description: String::new(),
-                        keep_seconds: None,
-                    };
-                    let is_in_doubt = client.create_snapshot(&disk, new, None).await.is_err();
-                    let snapshot = Some(name);
-                    self.volumes.push(Volume {
-                        snapshot,
-                        is_in_doubt,
-                        ..self.volumes[at].clone()
-                    });
+                0..3 if changing.contains(&at) => {
+                    let mut disks = vec![at];
+                    if is_varied && random.chance(1, 4) {
+                        disks.push(changing[random.index(changing.len())]);
+                        disks.dedup();
+                    }
+                    self.snapshot(&client, &disks, random).await;
                 }
                 3 if let Some(name) = self.volumes[last].snapshot.clone() => {
                     self.volumes[last].is_in_doubt = true;
@@ -457,7 +298,9 @@ impl History {
                 }
                 4 if site.disaster.may_split => drop(client.start_split(1).await),
                 5 if random.chance(1, 3) => {
-                    if let Ok(clone) = client.find_disk("clone").await {
+                    let is_second = is_varied && random.chance(1, 2);
+                    let name = if is_second { "clone-too" } else { "clone" };
+                    if let Ok(clone) = client.find_disk(name).await {
                         drop(client.flatten_disk(&clone).await);
                     }
                 }

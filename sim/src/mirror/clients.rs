@@ -9,7 +9,7 @@ use hedgerow_env::{Env, Random, event};
 use hedgerow_node::Node;
 
 use super::model::{Cell, Cells, END, Member, NOTHING, Write};
-use super::mount::{Mount, Opened, PROBE};
+use super::mount::{BLOCKS, Mount, Opened, PROBE, with_any_length};
 use super::{OPERATION_LOG, SECOND, SIDES, Sites, text};
 use crate::scenario::Failure;
 
@@ -17,6 +17,8 @@ use crate::scenario::Failure;
 const SESSION_WRITES: u64 = 16;
 /// The longest pause between two writes. Most points then differ in every member.
 const PAUSE_MS: u64 = 250;
+/// The large disk gets one of so many writes that are drawn for it. Their cost is mostly their bytes.
+const LARGE_ONE_IN: u64 = 12;
 
 /// Writes until the run ends. After an error it turns to the next node.
 pub(super) async fn run(sites: Sites, side: usize) {
@@ -42,6 +44,9 @@ async fn session(sites: Sites, side: usize, node: Node, seed: u64) -> Result<(),
     let writing = async {
         for _ in 0..=random.below(SESSION_WRITES) {
             let member = members[random.index(members.len())];
+            if member == Member::LARGE_DISK && !random.chance(1, LARGE_ONE_IN) {
+                continue;
+            }
             let opened = mount.open(member).await?;
             let target = Target {
                 sites: &sites,
@@ -79,12 +84,19 @@ impl Target<'_> {
         let (sites, slots) = (self.sites, self.opened.slots());
         let first = PROBE + 1 + random.below(slots - 1);
         let count: u64 = match self.member {
+            Member::LARGE_DISK => [1, 3, 20, BLOCKS][random.index(4)],
             Member::Disk(_) => [1, 1, 2, 4, 6, 20][random.index(6)],
             Member::Share | Member::Bucket => 1,
         };
         let (is_zero, mut tags, mut cells) = (random.chance(1, 4), Vec::new(), Cells::new());
         for slot in first..slots.min(first + count) {
-            let tag = if is_zero { NOTHING } else { sites.number() };
+            let tag = match self.member {
+                _ if is_zero => NOTHING,
+                Member::Bucket if sites.plan.variety.has_large_data => {
+                    with_any_length(sites.number(), random)
+                }
+                _ => sites.number(),
+            };
             tags.push(tag);
             cells.insert(Cell::Slot(slot), tag);
             if self.member == Member::Bucket && !is_zero {

@@ -22,6 +22,9 @@ pub(super) enum Member {
 }
 
 impl Member {
+    /// Its blocks have 64 KiB. It is seldom written, and is read only when all members are.
+    pub(super) const LARGE_DISK: Self = Self::Disk(3);
+
     pub(super) fn name(self) -> String {
         match self {
             Self::Disk(number) => format!("db-{number}"),
@@ -108,7 +111,9 @@ impl Tenure {
                 let Some((first_ns, last_ns)) = extremes(&times) else {
                     let first_ns = before.map_or(*window.start(), |(first_ns, _)| first_ns);
                     let unwritten = || unwritten(*member, *cell, value);
-                    return Err(bounds.conflict(&spans, first_ns).unwrap_or_else(unwritten));
+                    return Err(bounds
+                        .conflict(&spans, first_ns, found)
+                        .unwrap_or_else(unwritten));
                 };
                 let at = |time: u64| spans.iter().copied().find(|span| span.contains(time));
                 if before.is_some_and(|(before_ns, _)| before_ns < first_ns) {
@@ -173,7 +178,8 @@ struct Bounds<'a> {
 
 impl Bounds<'_> {
     /// Why a cell with `spans` fits no cut from `first_ns` on. `None` if it has no span.
-    fn conflict(&self, spans: &[Span<'_>], first_ns: u64) -> Option<String> {
+    /// `found` has the cells of its member.
+    fn conflict(&self, spans: &[Span<'_>], first_ns: u64, found: &Cells) -> Option<String> {
         let has_later = |write: &Write| format!("yet it has a later one: {}", write.sentence());
         let past = spans.iter().filter(|span| span.last_ns() < first_ns);
         if let Some(stale) = past.max_by_key(|span| (span.last_ns(), span.first_ns())) {
@@ -188,6 +194,15 @@ impl Bounds<'_> {
             // Zeros do not show which operation they come from.
             let early = spans.iter().find(|span| span.first_ns() > first_ns);
             let early = early.and_then(|span| span.source).map(Write::sentence);
+            let is_found =
+                |(cell, value): (&Cell, &u64)| *value != NOTHING && found.get(cell) == Some(value);
+            let copied = stale.overwriter.filter(|it| it.cells.iter().any(is_found));
+            if let (Some(early), Some(copied)) = (&early, copied) {
+                let (cell, copied) = (stale.cell.1.name(stale.cell.0), copied.sentence());
+                return Some(format!(
+                    "has, too early, {early}\n  or else it lacks only a part, {cell}, of {copied}\n  {why}"
+                ));
+            }
             let early = early.map(|it| format!("\n  or else it has, too early, {it}"));
             return stale.lack(&(why + &early.unwrap_or_default()));
         }

@@ -22,7 +22,11 @@ use hedgerow_proxy::VirtualDisk;
 use super::model::{Cell, Cells, Image, Member, NOTHING};
 use super::{SECOND, text};
 
-pub(super) const BLOCK_BYTES: u32 = 4096;
+const BLOCK_BYTES: u32 = 4096;
+/// The lengths of objects: a block, less than a sector, two units, and two pieces.
+const OBJECT_BYTES: [usize; 4] = [4096, 100, 70_000, (1 << 20) + 4097];
+/// From this bit on, an object's tag has its position in [`OBJECT_BYTES`].
+const LENGTH_SHIFT: u32 = 48;
 /// The slots of a disk at its full size: more than a round's first batch.
 pub(super) const BLOCKS: u64 = 40;
 /// The slots of the share and of the bucket.
@@ -34,37 +38,64 @@ const GARBAGE: u64 = u64::MAX;
 /// At a second apart, they outlast an episode's faults.
 const RELEASE_ATTEMPTS: u32 = 30;
 
+/// The bytes of a slot of a disk or share.
+pub(super) fn block_bytes(member: Member) -> u32 {
+    match member {
+        Member::LARGE_DISK => 65_536,
+        _ => BLOCK_BYTES,
+    }
+}
+
+/// `tag`, changed to stand for an object of any length. Large ones are rare: each version is read often.
+pub(super) fn with_any_length(tag: u64, random: &mut Random) -> u64 {
+    let position = match random.below(80) {
+        0 => 3,
+        1..6 => 2,
+        6..30 => 1,
+        _ => 0,
+    };
+    tag | (position << LENGTH_SHIFT)
+}
+
 /// Where a disk's slot begins. The last slots of the second disk lie in another container.
 pub(super) fn offset(member: Member, slot: u64) -> u64 {
-    let block_bytes = u64::from(BLOCK_BYTES);
+    let block_bytes = u64::from(block_bytes(member));
     match member {
         Member::Disk(1) => DEFAULT_CONTAINER_BYTES + slot * block_bytes - 32 * block_bytes,
         _ => slot * block_bytes,
     }
 }
 
-/// Half of it is compressible.
-fn contents(tag: u64) -> Vec<u8> {
-    let mut bytes = vec![0; BLOCK_BYTES as usize];
+/// Half of a small block is compressible. In larger contents, many writes share most of that half.
+fn contents(member: Member, tag: u64) -> Vec<u8> {
+    let length = match member {
+        Member::Bucket => OBJECT_BYTES[(tag >> LENGTH_SHIFT) as usize % OBJECT_BYTES.len()],
+        Member::Disk(_) | Member::Share => block_bytes(member) as usize,
+    };
+    let mut bytes = vec![0; length];
     if tag != NOTHING {
         bytes[..8].copy_from_slice(&tag.to_le_bytes());
-        Random::from_seed(tag).fill(&mut bytes[BLOCK_BYTES as usize / 2..]);
+        Random::from_seed(tag).fill(&mut bytes[length / 2..]);
+        if let Some(common) = bytes.get_mut(2 * BLOCK_BYTES as usize..length / 2) {
+            Random::from_seed(tag % 4).fill(common);
+        }
     }
     bytes
 }
 
 /// A file is empty between its creation and its first write.
-fn tag_of(bytes: &[u8]) -> u64 {
+fn tag_of(member: Member, bytes: &[u8]) -> u64 {
     match bytes.first_chunk().map(|tag| u64::from_le_bytes(*tag)) {
-        Some(tag) if contents(tag) == bytes => tag,
+        Some(tag) if contents(member, tag) == bytes => tag,
         _ if bytes.is_empty() => NOTHING,
         _ => GARBAGE,
     }
 }
 
 /// The cells of a disk that has `bytes` from its first slot to its end.
-pub(super) fn disk_cells(size_bytes: u64, bytes: &[u8]) -> Cells {
-    let tags = bytes.chunks(BLOCK_BYTES as usize).map(tag_of);
+pub(super) fn disk_cells(member: Member, size_bytes: u64, bytes: &[u8]) -> Cells {
+    let blocks = bytes.chunks(block_bytes(member) as usize);
+    let tags = blocks.map(|block| tag_of(member, block));
     let mut cells = Cells::from_iter((0..).map(Cell::Slot).zip(tags));
     cells.remove(&Cell::Slot(PROBE));
     cells.insert(Cell::Size, size_bytes);
@@ -129,7 +160,11 @@ impl Mount {
             let cells = match self.open(member).await? {
                 Opened::Disk(_, disk) => {
                     let (start, end) = (offset(member, 0), disk.size_bytes());
-                    disk_cells(end, &disk.read(start, end - start).await.map_err(text)?)
+                    disk_cells(
+                        member,
+                        end,
+                        &disk.read(start, end - start).await.map_err(text)?,
+                    )
                 }
                 Opened::Share(files, root) => read_files(files, *root).await.map_err(text)?,
                 Opened::Bucket(bucket) => read_objects(bucket).await.map_err(text)?,
@@ -162,7 +197,7 @@ impl Opened {
     pub(super) fn slots(&self) -> u64 {
         match self {
             Self::Disk(member, disk) => {
-                (disk.size_bytes() - offset(*member, 0)) / u64::from(BLOCK_BYTES)
+                (disk.size_bytes() - offset(*member, 0)) / u64::from(block_bytes(*member))
             }
             Self::Share(..) | Self::Bucket(_) => NAMES,
         }
@@ -172,7 +207,7 @@ impl Opened {
     pub(super) async fn write(&self, first: u64, tags: &[u64]) -> Result<(), String> {
         let name = first.to_string();
         match self {
-            Self::Disk(member, disk) => write_blocks(disk, offset(*member, first), tags).await,
+            Self::Disk(member, disk) => write_blocks(disk, (*member, first), tags).await,
             Self::Share(files, root) => write_file(files, *root, name.as_bytes(), tags[0])
                 .await
                 .map_err(text),
@@ -181,9 +216,14 @@ impl Opened {
     }
 }
 
-async fn write_blocks(disk: &VirtualDisk, mut start: u64, tags: &[u64]) -> Result<(), String> {
+async fn write_blocks(
+    disk: &VirtualDisk,
+    (member, first): (Member, u64),
+    tags: &[u64],
+) -> Result<(), String> {
+    let mut start = offset(member, first);
     if tags[0] == NOTHING {
-        let length = tags.len() as u64 * u64::from(BLOCK_BYTES);
+        let length = tags.len() as u64 * u64::from(block_bytes(member));
         return disk
             .zero(start, length, OperationTag(u64::MAX))
             .await
@@ -192,7 +232,8 @@ async fn write_blocks(disk: &VirtualDisk, mut start: u64, tags: &[u64]) -> Resul
     // Concurrent small writes make the disk busy, so that it opens a write log.
     let mut writes = Vec::new();
     for part in tags.chunks(if tags.len() <= 4 { 1 } else { tags.len() }) {
-        let data = Bytes::from(Vec::from_iter(part.iter().copied().map(contents)).concat());
+        let blocks = Vec::from_iter(part.iter().map(|tag| contents(member, *tag)));
+        let data = Bytes::from(blocks.concat());
         let length = data.len() as u64;
         writes.push(disk.write(start, data, OperationTag(part[0])));
         start += length;
@@ -218,7 +259,8 @@ async fn write_file(
     }
     let created = files.create(&caller, root, name, new, SetAttributes::default());
     let file = created.await?.file.handle;
-    let written = files.write(&caller, file, 0, contents(tag).into(), Stability::Stable);
+    let data = contents(Member::Share, tag);
+    let written = files.write(&caller, file, 0, data.into(), Stability::Stable);
     written.await.map(drop)
 }
 
@@ -231,7 +273,7 @@ async fn read_files(files: &FileSystem, root: FileHandle) -> Result<Cells, FileE
             found => found?.file.handle,
         };
         let read = files.read(&caller, file, 0, BLOCK_BYTES).await?;
-        cells.insert(Cell::Slot(slot), tag_of(&read.bytes));
+        cells.insert(Cell::Slot(slot), tag_of(Member::Share, &read.bytes));
     }
     Ok(cells)
 }
@@ -244,8 +286,9 @@ async fn write_object(bucket: &Bucket, key: String, tag: u64) -> Result<(), Obje
         };
         return bucket.delete(deletion).await.map(drop);
     }
-    let mut staging = bucket.stage(Some(BLOCK_BYTES.into()))?;
-    staging.write(&contents(tag)).await?;
+    let data = contents(Member::Bucket, tag);
+    let mut staging = bucket.stage(Some(data.len() as u64))?;
+    staging.write(&data).await?;
     let body = staging.finish().await?;
     let put = bucket.put(&key, body, Attributes::default(), Precondition::default());
     put.await.map(drop)
@@ -269,7 +312,7 @@ async fn read_objects(bucket: &Bucket) -> Result<Cells, ObjectError> {
         while let Some(piece) = download.next().await? {
             data.extend_from_slice(&piece);
         }
-        let tag = tag_of(&data);
+        let tag = tag_of(Member::Bucket, &data);
         cells.insert(Cell::Version(tag), tag);
         if head.is_current {
             cells.insert(Cell::Slot(slot), tag);

@@ -115,7 +115,7 @@ impl Sites {
         self.with(|state| state.tenures[state.sides[side].tenure].clone())
     }
 
-    /// The block disks in a point. The snapshots of other members can be read only through clones.
+    /// The small block disks in a point. The snapshots of other members can be read only through clones.
     async fn read_point(
         &self,
         side: usize,
@@ -147,7 +147,7 @@ impl Sites {
             };
             match self.ask_snapshots(side, request).await? {
                 SnapshotReply::Data(bytes) => {
-                    image.insert(member, disk_cells(record.size_bytes, &bytes))
+                    image.insert(member, disk_cells(member, record.size_bytes, &bytes))
                 }
                 other => return unexpected(&other),
             };

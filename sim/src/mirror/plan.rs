@@ -1,9 +1,10 @@
 //! [`Mirroring`]: what a seed of the class `mirror` draws, and what its tape says.
 
-use hedgerow_env::Random;
+use hedgerow_env::{Random, Scheme};
 use serde::{Deserialize, Serialize};
 
 use super::model::Member;
+use crate::form::Form;
 use crate::scenario::{Plan, Tunables};
 
 /// More would not end within a run's time limit.
@@ -54,6 +55,38 @@ pub struct Mirroring {
     /// The most faults in each episode, and during the first copy.
     pub(super) faults: u8,
     pub(super) episodes: Vec<Episode>,
+    #[serde(default)]
+    pub(super) variety: Variety,
+}
+
+/// Larger data, and clusters whose policies differ. The default has neither.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Variety {
+    /// [`Member::LARGE_DISK`] is a member, and objects have from 100 bytes to over 1 MiB.
+    pub(super) has_large_data: bool,
+    /// Each node has two pools.
+    pub(super) has_second_pool: bool,
+    /// What each cluster's class adds. A codec counts only where the cluster compresses.
+    pub(super) forms: [Form; 2],
+}
+
+impl Variety {
+    fn draw(nodes: [u16; 2], random: &mut Random) -> Self {
+        Self {
+            has_large_data: random.chance(1, 3),
+            has_second_pool: random.chance(1, 5),
+            forms: nodes.map(|nodes| {
+                let is_deduplicated = random.chance(1, 3);
+                let is_coded = nodes == 3 && random.chance(1, 3);
+                Form {
+                    is_deduplicated: is_deduplicated && !is_coded,
+                    scheme: is_coded.then_some(Scheme::TwoPlusOne),
+                    ..Form::draw(random)
+                }
+            }),
+        }
+    }
 }
 
 impl Mirroring {
@@ -75,8 +108,9 @@ impl Mirroring {
         for episode in [Episode::ChangeMembers, upkeep] {
             episodes.insert(random.index(episodes.len() + 1), episode);
         }
+        let nodes = [(); 2].map(|()| [1, 1, 2, 3, 3][random.index(5)]);
         Self {
-            nodes: [(); 2].map(|()| [1, 1, 2, 3, 3][random.index(5)]),
+            nodes,
             disks: [2, 3][random.index(2)],
             has_share: random.chance(1, 2),
             has_bucket: random.chance(1, 2),
@@ -87,6 +121,7 @@ impl Mirroring {
             clock_offset_ms: [0, 3_600_000, -3_600_000][random.index(3)],
             faults: [0, 1, 1, 2, 2, 3][random.index(6)],
             episodes,
+            variety: Variety::draw(nodes, random),
         }
     }
 
@@ -96,6 +131,7 @@ impl Mirroring {
             seed: usual.seed,
             wide_draws: usual.wide_draws,
             nodes: self.nodes[0] + self.nodes[1],
+            pools: 1 + u16::from(self.variety.has_second_pool),
             shards: usual.shards.min(2),
             // For journals that take a round's large writes.
             objects: true,
@@ -122,6 +158,11 @@ impl Mirroring {
         if self.clock_offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX {
             return Some("`clock_offset_ms` must be within a day");
         }
+        if !(0..2).all(|side| self.variety.forms[side].fits(self.nodes[side])) {
+            return Some(
+                "a `scheme` needs enough nodes in its cluster, and excludes deduplication",
+            );
+        }
         if self.episodes.len() > EPISODES_MAX || self.faults > 3 {
             return Some("it can have 16 episodes with 3 faults each");
         }
@@ -132,6 +173,7 @@ impl Mirroring {
 
     pub(super) fn members(&self) -> Vec<Member> {
         let mut members = Vec::from_iter((0..self.disks).map(Member::Disk));
+        members.extend(self.variety.has_large_data.then_some(Member::LARGE_DISK));
         members.extend(self.has_share.then_some(Member::Share));
         members.extend(self.has_bucket.then_some(Member::Bucket));
         members

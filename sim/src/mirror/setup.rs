@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hedgerow_admin::{AdminClient, DiskSpec, DiskType, NewClass};
+use hedgerow_admin::{AdminClient, DiskSpec, DiskType, HasPolicy as _, NewClass};
 use hedgerow_env::Env;
 use hedgerow_node::{Node, PeerDialer};
 use hedgerow_protocol::{
@@ -12,7 +12,7 @@ use hedgerow_protocol::{
 };
 
 use super::model::Member;
-use super::mount::{BLOCKS, offset};
+use super::mount::{BLOCKS, block_bytes, offset};
 use super::requests::unexpected;
 use super::{Mirroring, SIDES, Sites, text};
 use crate::scenario::Failure;
@@ -157,6 +157,8 @@ impl Sites {
 
     async fn create_class(&self, side: usize) -> Result<(), Failure> {
         let cipher = [Encryption::Aes256Gcm, Encryption::XChaCha20Poly1305][side];
+        let mut form = self.plan.variety.forms[side];
+        form.codec.take_if(|_| !self.plan.is_compressed[side]);
         let class = &NewClass {
             name: CLASS.into(),
             replication_factor: u8::try_from(self.plan.nodes[side]).ok(),
@@ -164,7 +166,8 @@ impl Sites {
             compression: Some(self.plan.is_compressed[side]),
             encryption: self.plan.is_encrypted.then_some(cipher),
             ..NewClass::default()
-        };
+        }
+        .or(form.policy());
         let (client, nonce) = (&self.client(side), Some(self.number()));
         let create = || async move {
             client
@@ -184,6 +187,7 @@ impl Sites {
             name: member.name(),
             disk_type,
             size_bytes,
+            block_size: (member == Member::LARGE_DISK).then_some(block_bytes(member)),
             class: Some(CLASS.into()),
             ..DiskSpec::default()
         };

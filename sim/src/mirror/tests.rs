@@ -1,9 +1,10 @@
 //! Tests of the model, of tapes, and of one whole run.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use super::model::{Cell, Cells, END, Image, Member, Tenure, Write};
-use super::plan::Episode;
+use super::plan::{Episode, Variety};
 use super::{Mirroring, counts};
 use crate::scenario::{Class, Plan, Script, run_script};
 use crate::tape::{Tape, check};
@@ -35,6 +36,26 @@ fn check_cut(
         writes: writes.collect(),
     };
     tenure.check_cut(&image(values), &window)
+}
+
+#[test]
+fn zeros_in_a_write_that_was_copied_are_blamed_on_a_later_zeroing() {
+    let cells =
+        |values: &[u64]| Cells::from_iter((0..).map(Cell::Slot).zip(values.iter().copied()));
+    let image = |values: &[u64]| Image::from([(Member::Disk(0), cells(values))]);
+    let write = |values: &[u64], began_ns| Write {
+        member: Member::Disk(0),
+        cells: cells(values),
+        began_ns,
+        acknowledged_ns: began_ns + 1,
+    };
+    let tenure = Tenure {
+        base: image(&[0, 0]),
+        writes: vec![write(&[7, 7], 1), write(&[0], 9)],
+    };
+    let told = |values: &[u64]| tenure.check_cut(&image(values), &(5..=6)).unwrap_err();
+    assert!(told(&[0, 7]).starts_with("has, too early, the zeroing of block 0"));
+    assert!(told(&[0, 0]).starts_with("lacks the write of blocks 0 to 1"));
 }
 
 #[test]
@@ -100,6 +121,27 @@ fn one_seed_in_sixteen_draws_a_mirror_and_its_tape_is_checked() {
 }
 
 #[test]
+fn large_data_is_mirrored_between_clusters_that_differ_in_each_service() {
+    let (mut pairs, mut pools) = ([(); 3].map(|()| BTreeSet::new()), BTreeSet::new());
+    for seed in 0..600 {
+        let plan = Plan::draw_with(seed, &[Class::Mirror]);
+        let mirror = plan.mirror.as_ref().unwrap();
+        assert_eq!(mirror.problem(&plan), None);
+        if mirror.members().contains(&Member::LARGE_DISK) && !mirror.is_encrypted {
+            let forms = mirror.variety.forms;
+            pairs[0].insert(forms.map(|it| it.cipher.is_some()));
+            pairs[1].insert(forms.map(|it| it.is_deduplicated));
+            pairs[2].insert(forms.map(|it| it.scheme.is_some()));
+            pools.insert(plan.pools);
+        }
+    }
+    for drawn in pairs {
+        assert!(drawn.contains(&[true, false]) && drawn.contains(&[false, true]));
+    }
+    assert_eq!(pools, BTreeSet::from([1, 2]));
+}
+
+#[test]
 fn two_failovers_are_counted_and_their_tape_gives_the_same_trace() {
     let drawn = Plan::draw_with(0, &[Class::Mirror]);
     let mirroring = Mirroring {
@@ -107,6 +149,7 @@ fn two_failovers_are_counted_and_their_tape_gives_the_same_trace() {
         has_share: true,
         has_bucket: true,
         faults: 1,
+        variety: Variety::default(),
         episodes: vec![Episode::ForcedFailover, Episode::Failover],
         ..drawn.mirror.clone().unwrap()
     };

@@ -109,8 +109,9 @@ impl Operator<'_> {
         let (sites, secondary, mut ends) = (self.sites, 1 - self.primary, Vec::new());
         let slack_bytes = SLACK_BYTES[self.random.index(SLACK_BYTES.len())];
         for index in sites.clusters[secondary].indexes() {
+            let used = ["pool-0", "pool-1"].map(|pool| sites.world.bytes_below(index, pool));
             let full = DiskFaults {
-                capacity_bytes: Some(sites.world.bytes_below(index, "pool-0") + slack_bytes),
+                capacity_bytes: Some(used[0].max(used[1]) + slack_bytes),
                 ..DiskFaults::default()
             };
             let (begin, end) = sites.with_end(FaultAction::Disk(index, full));

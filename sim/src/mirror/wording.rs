@@ -3,7 +3,7 @@
 use hedgerow_protocol::{MemberPosition, MirrorRecord, MirrorRole, MirrorRound, PointId};
 
 use super::model::{Cell, END, Member, NOTHING, Write};
-use super::mount::{BLOCK_BYTES, offset};
+use super::mount::{block_bytes, offset};
 use crate::oracles::anomaly::seconds;
 use crate::words::{listed, plain};
 
@@ -22,14 +22,15 @@ fn blocks(first: u64, last: u64) -> String {
 /// Bytes of the member `name`, as the blocks that failures speak of if it is a disk.
 pub(crate) fn blocks_at(name: &str, first_byte: u64, length: u64) -> String {
     let disk = name.strip_prefix("db-").and_then(|it| it.parse().ok());
-    let start = disk.and_then(|disk| first_byte.checked_sub(offset(Member::Disk(disk), 0)));
-    match start {
-        Some(start) => {
-            let last = start + length.saturating_sub(1);
-            blocks(
-                start / u64::from(BLOCK_BYTES),
-                last / u64::from(BLOCK_BYTES),
-            )
+    let disk = disk.map(Member::Disk);
+    let start = disk.and_then(|disk| first_byte.checked_sub(offset(disk, 0)));
+    match disk.zip(start) {
+        Some((disk, start)) => {
+            let (last, block_bytes) = (
+                start + length.saturating_sub(1),
+                u64::from(block_bytes(disk)),
+            );
+            blocks(start / block_bytes, last / block_bytes)
         }
         None => format!("{length} bytes at {first_byte}"),
     }

@@ -8,7 +8,7 @@ use hedgerow_protocol::{NodeState, ROOT_GROUP};
 
 use super::census::Census;
 use super::place;
-use crate::scenario::{Cluster, Failure};
+use crate::scenario::{Cluster, Failure, FailureKind};
 use crate::words::{listed, plain};
 
 /// What the line that names the job begins with.
@@ -112,6 +112,10 @@ impl Job {
             _ if says("pruning or reverting") || says("was not pruned") => Self::Prune,
             _ if says("still being flattened") => Self::Flattening,
             _ if says("split has not finished") => Self::Split,
+            _ if says("is not coded") => Self::Coding,
+            _ if says("blobs still move") => Self::Compaction,
+            _ if says("whose log lacks a record") => Self::Replay,
+            _ if failure.text.starts_with("settling: ") => Self::Healing,
             "replication" | "rest" => Self::Healing,
             "voters" => Self::Voters,
             "coding" => Self::Coding,
@@ -120,6 +124,19 @@ impl Job {
             "removal" | "operators" | "incidents" => Self::Drain,
             _ => return None,
         })
+    }
+}
+
+/// `verdict`, which names the job if it is a stall.
+pub(crate) async fn explained<T>(
+    cluster: &Cluster,
+    verdict: Result<T, Failure>,
+) -> Result<T, Failure> {
+    match verdict {
+        Err(failure) if failure.kind == FailureKind::Liveness => {
+            Err(Box::pin(with_job(cluster, failure)).await)
+        }
+        other => other,
     }
 }
 
@@ -259,6 +276,9 @@ mod tests {
         let lack = "its member s1 still lacks blobs";
         assert_eq!(job("replication", lack), Some(Job::CatchUp));
         assert_eq!(job("service", "clients wait"), None);
+        let uncoded = "coming to rest: container f2/d3/i0 of disk coded is not coded";
+        assert_eq!(job("rest", uncoded), Some(Job::Coding));
+        assert_eq!(job("operator", "settling: no spare"), Some(Job::Healing));
         for (job, ..) in JOBS {
             let text = format!("too late{}", job.line("on #1"));
             assert_eq!(Job::named_in(&text), Some(job));

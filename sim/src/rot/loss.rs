@@ -6,7 +6,7 @@ use hedgerow_env::{BlobName, Random};
 use hedgerow_protocol::DamagedBytes;
 
 use super::site::{Site, text};
-use super::volume::{Image, Volume, offset_of};
+use super::volume::{CLONE, Image, Volume, offset_of};
 use super::{LOSS, strikes, survey};
 use crate::scenario::Failure;
 
@@ -26,40 +26,52 @@ fn unreadable(volume: &Volume) -> Vec<usize> {
         .collect()
 }
 
-/// Destroys one piece more than it tolerates in the row of some block. The cluster must be at rest.
-pub(super) async fn destroy_row(
+/// Destroys one piece more than it tolerates in the rows of some blocks. The cluster must be at rest.
+pub(super) async fn destroy_rows(
     site: &Site,
     volume: &mut Volume,
     random: &mut Random,
 ) -> Result<(), Failure> {
     let look_up = async || volume.units(site).await;
     let units = site.until((LOSS, "looking up the map"), look_up).await?;
-    let (key, position) = place_of(units[&random.index(units.len())]);
-    let row = survey::units(site)
-        .remove(&key)
-        .expect("every blob is in extents");
-    let spare = row.pieces.len() - row.needed;
-    let (mut victims, others): (Vec<_>, Vec<_>) = row
-        .pieces
-        .into_iter()
-        .partition(|it| it.position == position);
-    victims.extend(strikes::choose(others, spare, random));
-    for piece in &victims {
-        assert!(strikes::destroy(site, piece), "no page is dirty at rest");
+    let (mut rows, mut destroyed) = (survey::units(site), BTreeSet::new());
+    for _ in 0..site.rot.variety.destroyed_rows {
+        let (key, position) = place_of(units[&random.index(units.len())]);
+        // A second strike would flip the same bits back.
+        if destroyed.iter().any(|(earlier, _)| *earlier == key) {
+            continue;
+        }
+        let row = rows.remove(&key).expect("every blob is in extents");
+        let spare = row.pieces.len() - row.needed;
+        let (mut victims, others): (Vec<_>, Vec<_>) =
+            (row.pieces.into_iter()).partition(|it| it.position == position);
+        victims.extend(strikes::choose(others, spare, random));
+        for piece in &victims {
+            assert!(strikes::destroy(site, piece), "no page is dirty at rest");
+        }
+        // A cached page could still save the unit.
+        site.drop_all_caches();
+        destroyed.extend(victims.iter().map(|it| (key, it.position)));
+        for (block, unit) in &units {
+            if destroyed.contains(&place_of(*unit)) {
+                volume.image[*block] = None;
+            }
+        }
+        let ((blob, row), name, blocks) = (key, volume.name, unreadable(volume));
+        site.note(&format!(
+            "row {row} of blob {blob} rots beyond repair, with blocks {blocks:?} of disk {name}"
+        ));
     }
-    // A cached page could still save the unit.
-    site.drop_all_caches();
-    let destroyed = BTreeSet::from_iter(victims.iter().map(|it| (key, it.position)));
-    for (block, unit) in units {
-        if destroyed.contains(&place_of(unit)) {
-            volume.image[block] = None;
+    Ok(())
+}
+
+/// A clone loses the blocks that it shared with its parent's image `before`, and the parent has lost.
+pub(super) fn inherit(clone: &mut Volume, parent: &Volume, before: &Image) {
+    for block in unreadable(parent) {
+        if clone.image[block] == before[block] {
+            clone.image[block] = None;
         }
     }
-    let ((blob, row), name, blocks) = (key, volume.name, unreadable(volume));
-    site.note(&format!(
-        "row {row} of blob {blob} rots beyond repair, with blocks {blocks:?} of disk {name}"
-    ));
-    Ok(())
 }
 
 /// Waits until `disk damage` lists exactly the unreadable blocks, and health counts them.
@@ -69,7 +81,7 @@ pub(super) async fn await_listed(
     is_lost: bool,
 ) -> Result<(), Failure> {
     let mut expected = Vec::from_iter(unreadable(volume).into_iter().map(|block| DamagedBytes {
-        offset: offset_of(block),
+        offset: volume.start + offset_of(block),
         length: offset_of(1),
         is_lost,
     }));
@@ -86,7 +98,11 @@ pub(super) async fn await_listed(
         }
         let health = site.health_of(volume.name).await?;
         let is_counted = match is_lost {
-            true => health.unavailable_bytes == 0 && health.lost_bytes == bytes,
+            // What a clone inherits is counted once, for its parent.
+            true if volume.name == CLONE => health.unavailable_bytes == 0,
+            true => {
+                health.unavailable_bytes == 0 && health.lost_bytes == bytes + volume.kept_lost_bytes
+            }
             false => (health.unavailable_bytes > 0) == (bytes > 0) && health.lost_bytes == 0,
         };
         (is_counted.then_some(()))
@@ -116,10 +132,13 @@ pub(super) async fn accept(site: &Site) -> Result<(), Failure> {
 /// Overwrites the unreadable blocks, after which nothing may be listed.
 pub(super) async fn overwrite(
     site: &Site,
-    volume: &mut Volume,
+    (volume, has_clone): (&mut Volume, bool),
     random: &mut Random,
 ) -> Result<(), Failure> {
     let blocks = unreadable(volume);
+    if has_clone {
+        volume.kept_lost_bytes = offset_of(blocks.len());
+    }
     let runs = blocks.chunk_by(|one, next| one + 1 == *next);
     let ranges = Vec::from_iter(runs.map(|run| run[0]..run[0] + run.len()));
     volume.write(site, &ranges, random).await?;

@@ -27,8 +27,12 @@ pub use self::plan::Rotting;
 use self::plan::{Blackout, Finder};
 use self::site::{SECOND, Site, text};
 use self::volume::Volume;
+use crate::oracles::stuck;
 use crate::scenario::{Failure, Plan};
 use crate::world::{Crash, DiskArea, PPM, World};
+
+/// The cold disks that are no clones.
+const FILLED_DISKS: usize = 4;
 
 const READS: &str = "rot-reads";
 const SCRUB: &str = "scrub";
@@ -38,7 +42,14 @@ const LOSS: &str = "rot-loss";
 impl Rotting {
     /// Starts the nodes of `plan`, and takes them through all steps.
     pub(crate) async fn run(self, world: &World, plan: &Plan) -> Result<(), Failure> {
-        let mut run = Run::start(Site::start(world, plan, self), plan.seed).await?;
+        let site = Site::start(world, plan, self);
+        let cluster = site.cluster.clone();
+        let verdict = Box::pin(self.take_steps(site, plan.seed)).await;
+        stuck::explained(&cluster, verdict).await
+    }
+
+    async fn take_steps(self, site: Site, seed: u64) -> Result<(), Failure> {
+        let mut run = Run::start(site, seed).await?;
         run.scrub_sound_drives().await?;
         if let Some(blackout) = self.blackout {
             run.black_out(blackout).await?;
@@ -54,8 +65,10 @@ impl Rotting {
 struct Run {
     site: Site,
     random: Random,
-    /// Filled once: two disks in copies, and then two coded ones.
+    /// Filled once: two disks in copies, two coded ones, and perhaps a clone of one of them.
     cold: Vec<Volume>,
+    /// The position of that clone's parent.
+    parent: Option<usize>,
     /// Written in small pieces, through the write log.
     busy: Volume,
 }
@@ -88,22 +101,29 @@ impl Run {
         site.until(("formation", "turning rebalancing off"), hold_still)
             .await?;
         let (scheme, mut cold) = (Some(site.rot.scheme), Vec::new());
+        let variety = site.rot.variety;
         for (name, form) in [
-            ("copies", (None, false)),
-            ("packed-copies", (None, true)),
-            ("coded", (scheme, false)),
-            ("packed-coded", (scheme, true)),
+            ("copies", (variety.copies, None, false)),
+            ("packed-copies", (variety.copies, None, true)),
+            ("coded", (3, scheme, false)),
+            ("packed-coded", (3, scheme, true)),
         ] {
             let mut volume = Volume::create(&site, name, form, &mut random).await?;
             volume.fill(&site, &mut random).await?;
             cold.push(volume);
         }
-        let form = (None, random.chance(1, 2));
+        let parent = variety.has_clone.then(|| random.index(FILLED_DISKS));
+        if let Some(parent) = parent {
+            let clone = cold[parent].add_clone(&site, &mut random).await?;
+            cold.push(clone);
+        }
+        let form = (3, None, random.chance(1, 2));
         let busy = Volume::create(&site, "busy", form, &mut random).await?;
         Ok(Self {
             site,
             random,
             cold,
+            parent,
             busy,
         })
     }
@@ -112,13 +132,12 @@ impl Run {
     async fn come_to_rest(&self) -> Result<(), Failure> {
         let site = &self.site;
         let is_at_rest = async || {
-            for volume in &self.cold[2..] {
+            for volume in &self.cold[2..FILLED_DISKS] {
                 let units = volume.units(site).await?;
-                if units
-                    .values()
-                    .any(|(blob, _)| blob.container.scheme().is_none())
-                {
-                    return Err(format!("disk {} is not coded", volume.name));
+                let mut containers = units.values().map(|(blob, _)| blob.container);
+                if let Some(copied) = containers.find(|it| it.scheme().is_none()) {
+                    let name = volume.name;
+                    return Err(format!("container {copied} of disk {name} is not coded"));
                 }
             }
             let before = survey::units(site);
@@ -263,12 +282,21 @@ impl Run {
         })
     }
 
-    /// One row of some disks rots beyond repair, amid rot that is tolerated.
+    /// Rows of some disks rot beyond repair, amid rot that is tolerated.
     async fn lose_units(&mut self) -> Result<(), Failure> {
         self.come_to_rest().await?;
         let count = 1 + self.random.index(3);
-        for volume in strikes::choose(self.cold.iter_mut().collect(), count, &mut self.random) {
-            loss::destroy_row(&self.site, volume, &mut self.random).await?;
+        let (filled, clones) = self.cold.split_at_mut(FILLED_DISKS);
+        let shared = self.parent.map(|at| (at, filled[at].image.clone()));
+        let mut victims = strikes::choose((0..FILLED_DISKS).collect(), count, &mut self.random);
+        if let Some(parent) = self.parent.filter(|it| !victims.contains(it)) {
+            victims[0] = parent;
+        }
+        for at in victims {
+            loss::destroy_rows(&self.site, &mut filled[at], &mut self.random).await?;
+        }
+        if let Some((parent, before)) = shared {
+            loss::inherit(&mut clones[0], &filled[parent], &before);
         }
         strikes::strike_blobs(&self.site, &mut self.random);
         self.read_cold_disks().await?;
@@ -281,9 +309,10 @@ impl Run {
         }
         loss::accept(&self.site).await?;
         self.read_cold_disks().await?;
-        for volume in &mut self.cold {
+        for (at, volume) in self.cold.iter_mut().enumerate() {
             loss::await_listed(&self.site, volume, true).await?;
-            loss::overwrite(&self.site, volume, &mut self.random).await?;
+            let has_clone = self.parent == Some(at);
+            loss::overwrite(&self.site, (volume, has_clone), &mut self.random).await?;
         }
         let scrub = async || {
             let report = self.site.try_scrub().await?;

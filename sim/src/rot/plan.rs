@@ -44,6 +44,52 @@ pub struct Rotting {
     pub(super) strikes_pages: bool,
     /// After the first scrub, a few units rot beyond repair.
     pub(super) destroys_units: bool,
+    #[serde(default)]
+    pub(super) variety: Variety,
+}
+
+/// What users have several of. The default has one of each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Variety {
+    /// Of each node.
+    pub(super) pools: u16,
+    /// Of the two cold disks that are not coded.
+    pub(super) copies: u8,
+    /// Each disk's data lies on both sides of a container border.
+    pub(super) spans_containers: bool,
+    /// The packed disk in copies deduplicates, and repeats some of its blocks.
+    pub(super) has_duplicates: bool,
+    /// One cold disk has a clone.
+    pub(super) has_clone: bool,
+    /// Of each disk that rots beyond repair, at most.
+    pub(super) destroyed_rows: u8,
+}
+
+impl Default for Variety {
+    fn default() -> Self {
+        Self {
+            pools: 1,
+            copies: 3,
+            spans_containers: false,
+            has_duplicates: false,
+            has_clone: false,
+            destroyed_rows: 1,
+        }
+    }
+}
+
+impl Variety {
+    fn draw(scheme: Scheme, random: &mut Random) -> Self {
+        Self {
+            pools: [1, 1, 2][random.index(3)],
+            copies: [scheme.parity() + 1, 3, 4][random.index(3)],
+            spans_containers: random.chance(1, 2),
+            has_duplicates: random.chance(1, 2),
+            has_clone: random.chance(1, 3),
+            destroyed_rows: [1, 2, 3][random.index(3)],
+        }
+    }
 }
 
 impl Rotting {
@@ -51,13 +97,16 @@ impl Rotting {
         use Blackout::{AllCopies, SomeCopies};
         use Finder::{Operator, PeriodicScrub, Readers};
         use Scheme::{FourPlusTwo, TwoPlusOne, TwoPlusTwo};
+        let scheme =
+            [TwoPlusOne, TwoPlusOne, TwoPlusTwo, FourPlusTwo, FourPlusTwo][random.index(5)];
         Self {
-            scheme: [TwoPlusOne, TwoPlusOne, TwoPlusTwo, FourPlusTwo, FourPlusTwo][random.index(5)],
+            scheme,
             has_direct_journals: random.chance(1, 2),
             blackout: [None, None, Some(SomeCopies), Some(AllCopies)][random.index(4)],
             finder: [Operator, Operator, Readers, PeriodicScrub][random.index(4)],
             strikes_pages: random.chance(3, 4),
             destroys_units: random.chance(1, 2),
+            variety: Variety::draw(scheme, random),
         }
     }
 
@@ -98,6 +147,7 @@ impl Rotting {
             wide_draws: usual.wide_draws,
             nodes: self.nodes(),
             racks: self.nodes(),
+            pools: self.variety.pools,
             shards: usual.shards.min(2),
             tunables: Some(tunables),
             knobs: usual.knobs.clone(),
@@ -109,7 +159,14 @@ impl Rotting {
 
     /// Why a tape cannot have it with `plan`.
     pub(crate) fn problem(self, plan: &Plan) -> Option<&'static str> {
-        let text = "`nodes`, `racks`, `tunables` and the write log must fit it; beside it only \
+        let variety = self.variety;
+        if !(self.scheme.parity() + 1..=4).contains(&variety.copies) {
+            return Some("`copies` must be above the scheme's parity, and at most 4");
+        }
+        if !(1..=8).contains(&variety.destroyed_rows) {
+            return Some("`destroyed_rows` must be 1 to 8");
+        }
+        let text = "`nodes`, `racks`, `pools`, `tunables` and the write log must fit it; beside it only \
                     `seed`, `shards` (1 or 2), `knobs` and `tuning` may be edited";
         (*plan != self.plan(plan)).then_some(text)
     }
@@ -142,8 +199,26 @@ impl Rotting {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::scenario::Class;
+
+    #[test]
+    fn seeds_draw_several_pools_containers_readers_and_lost_rows() {
+        let plans = Vec::from_iter((0..200).map(|seed| Plan::draw_with(seed, &[Class::Rot])));
+        let (mut readers, mut counts) = (BTreeSet::new(), BTreeSet::new());
+        for plan in plans {
+            let rot = plan.rot.unwrap();
+            assert_eq!(rot.problem(&plan), None);
+            let it = rot.variety;
+            counts.insert((plan.pools, it.copies));
+            if rot.destroys_units && it.destroyed_rows > 1 {
+                readers.insert((it.spans_containers, it.has_duplicates, it.has_clone));
+            }
+        }
+        assert_eq!((counts.len(), readers.len()), (6, 8));
+    }
 
     #[test]
     fn default_seeds_draw_the_class_and_its_tapes_are_valid() {

@@ -46,6 +46,12 @@ pub struct Aged {
     pub live_percent: u8,
     /// Whether snapshots come and go.
     pub snapshots: bool,
+    /// How many more snapshots are taken between two rotations, which delete them all.
+    #[serde(default)]
+    pub extra_snapshots: u8,
+    /// Whether writers also discard blocks, and overwrite several units at once.
+    #[serde(default)]
+    pub mixed_changes: bool,
 }
 
 impl Aged {
@@ -81,6 +87,8 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan) {
         pool_bytes: journal_bytes + METADATA_BYTES + ((4 + random.below(5)) << 20),
         live_percent: [60, 70, 80, 80, 95][random.index(5)],
         snapshots: random.chance(1, 2),
+        extra_snapshots: [0, 1, 3][random.index(3)],
+        mixed_changes: random.chance(2, 3),
     });
     plan.faults.retain(|fault| !fills_a_disk(fault));
 }
@@ -134,4 +142,19 @@ async fn await_idle(workload: &Workload) -> Result<(), Failure> {
         workload.console.until(SERVICE, moves).await?;
     }
     workload.cluster.alarm().check()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn seeds_draw_several_snapshots_with_and_without_mixed_changes() {
+        let plans = (0..100).map(|seed| Plan::draw_with(seed, &[Class::Aged]));
+        let rotating = plans.filter_map(|it| it.aged).filter(|it| it.snapshots);
+        let drawn = rotating.map(|it| (it.extra_snapshots, it.mixed_changes));
+        assert_eq!(BTreeSet::from_iter(drawn).len(), 6);
+    }
 }

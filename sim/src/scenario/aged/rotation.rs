@@ -1,4 +1,4 @@
-//! Snapshots of the aged disk that rotate: each new one replaces the others.
+//! Snapshots of the aged disk that rotate: now and then a new one replaces all others.
 
 use hedgerow_protocol::{SnapshotRecord, SnapshotReply, SnapshotRequest};
 
@@ -11,6 +11,7 @@ const READ_BYTES: u32 = 256 << 10;
 
 /// Rotates while `goes_on`, if the plan asks for it.
 pub(super) async fn rotate(workload: &Workload, goes_on: impl Fn() -> bool) {
+    let (extras, mut taken) = (u64::from(workload.aged.extra_snapshots), 0);
     while workload.aged.snapshots && goes_on() {
         let (written, since) = workload.with(|state| (state.written_blocks, state.kept_since));
         let due = since.map_or(workload.blocks(), |since| {
@@ -22,7 +23,14 @@ pub(super) async fn rotate(workload: &Workload, goes_on: impl Fn() -> bool) {
                 && delete_others(workload, Some(&newest)).await.is_some()
             {
                 workload.with(|state| state.kept_since = Some(written));
+                taken = 0;
             }
+        } else if let Some(since) = since
+            && (written - since) * (extras + 1) >= (due - since) * (taken + 1)
+        {
+            // It keeps only blocks that were overwritten since the rotation, which count as live.
+            create(workload).await;
+            taken += 1;
         }
         workload.pause().await;
     }

@@ -26,6 +26,8 @@ const OVERWRITES_MIN: u64 = 3;
 const REFUSALS_MAX: u64 = 24;
 /// The lengths of overwrites, in blocks.
 const LENGTHS: [u64; 6] = [1, 1, 1, 2, 4, 12];
+/// Of so many mixed changes one is a discard, and one has up to [`RUN_BLOCKS`].
+const UNUSUAL_ONE_IN: u64 = 24;
 const PAUSE_MS_MAX: u64 = 100;
 /// For so long the gateways hold a refused write back, before its host gets an error.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -41,7 +43,7 @@ pub(super) async fn age(workload: Arc<Workload>) {
         while workload.has_faults() {
             let pause = Duration::from_millis(random.below(PAUSE_MS_MAX));
             workload.cluster.world().sleep(pause).await;
-            write(&workload, any_blocks(&part, &mut random)).await;
+            overwrite(&workload, &part, &mut random).await;
         }
     });
     join(
@@ -61,7 +63,7 @@ pub(super) async fn finish(workload: Arc<Workload>) {
     let writers = parts(&workload).map(async |part| {
         let mut random = workload.random();
         while goes_on() {
-            if !write(&workload, any_blocks(&part, &mut random)).await {
+            if !overwrite(&workload, &part, &mut random).await {
                 refusals.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -100,9 +102,16 @@ fn runs(blocks: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     firsts.map(move |first| first..blocks.end.min(first + RUN_BLOCKS))
 }
 
-fn any_blocks(part: &Range<u64>, random: &mut Random) -> Range<u64> {
+/// Changes some blocks of `part`. False if they did not fit.
+async fn overwrite(workload: &Workload, part: &Range<u64>, random: &mut Random) -> bool {
     let first = part.start + random.below(part.end - part.start);
-    first..part.end.min(first + LENGTHS[random.index(LENGTHS.len())])
+    let blocks = |count: u64| first..part.end.min(first + count);
+    let usual = blocks(LENGTHS[random.index(LENGTHS.len())]);
+    match (workload.aged.mixed_changes).then(|| random.below(UNUSUAL_ONE_IN)) {
+        Some(0) => change(workload, usual, 0).await,
+        Some(1) => write(workload, blocks(RUN_BLOCKS - random.below(RUN_BLOCKS / 2))).await,
+        _ => write(workload, usual).await,
+    }
 }
 
 /// Zeros if `tag` is 0. With compression, the last quarter is zeros. With deduplication, every eighth
