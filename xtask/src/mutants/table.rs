@@ -12,7 +12,7 @@ use crate::repository;
 
 const TABLE: &str = "sim/mutants.toml";
 /// The source file that declares every mutant.
-pub(crate) const CATALOGUE: &str = "core/env/src/mutants.rs";
+pub(crate) const CATALOGUE: &str = "core/env/src/mutants/catalogue.rs";
 
 /// `sim/mutants.toml`. Each map is keyed by the mutant's name.
 #[derive(Debug, Default, Deserialize)]

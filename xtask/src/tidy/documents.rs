@@ -143,7 +143,7 @@ mod tests {
         let files = [(CATALOGUE, "    One = \"one\",\n"), ("a.md", text)];
         assert_eq!(
             found(examples, &files),
-            ["a.md:2: core/env/src/mutants.rs has no mutant t-2"]
+            ["a.md:2: core/env/src/mutants/catalogue.rs has no mutant t-2"]
         );
     }
 

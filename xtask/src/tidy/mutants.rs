@@ -110,8 +110,9 @@ mod tests {
             assert_eq!(
                 findings(table, r#"{"mutant": null}"#),
                 [
-                    "core/env/src/mutants.rs:2: no check kills a: add a row to [tests] or [sample] \
-                  in sim/mutants.toml, or a tape to sim/regressions/ (see docs/mutants.md)"
+                    "core/env/src/mutants/catalogue.rs:2: no check kills a: add a row to [tests] \
+                     or [sample] in sim/mutants.toml, or a tape to sim/regressions/ (see \
+                     docs/mutants.md)"
                 ]
             );
         }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, KeyError, VirtualDiskId};
 use hedgerow_protocol::{
     CONDITIONS_MAX, CatchingUp, ClusterConditions, ClusterView, Condition, ConditionCause,
@@ -109,9 +110,13 @@ impl Surveyed {
             .map(|one| one.node.as_str())
     }
 
-    /// A node other than `name` that cannot stand in for another just now.
+    /// A node other than `name` that cannot stand in for another just now. A voter that is behind
+    /// cannot: a quorum that needs it commits nothing until it has caught up.
     pub(super) fn unready_beside(&self, name: &str) -> Option<&str> {
-        let mut unready = self.unready.iter().map(String::as_str);
+        let lagging = (self.of_nodes.iter()).filter(|one| one.cause == ConditionCause::REPLICA_LAG);
+        let behind = self.catching_up.iter().chain(lagging.map(|one| &one.node));
+        let behind = behind.filter(|_| !active(Mutant::LaggingVoterCounted));
+        let mut unready = self.unready.iter().chain(behind).map(String::as_str);
         unready.find(|other| *other != name)
     }
 
@@ -227,4 +232,34 @@ impl Surveyed {
 
 fn is_encrypted(record: &DiskRecord) -> bool {
     record.policy.encryption != Encryption::None
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::NodeId;
+    use hedgerow_protocol::{Location, NodeState};
+
+    use super::*;
+
+    #[test]
+    fn no_other_node_may_stop_while_a_voter_is_behind() {
+        let leader = NodeRecord {
+            node: NodeId(1),
+            name: "n1".into(),
+            address: String::new(),
+            roles: Roles::PAGES,
+            location: Location::default(),
+            stores: Vec::new(),
+            state: NodeState::Up,
+            reason: String::new(),
+        };
+        let (mut far_behind, mut long_behind) = <(NodeConditions, NodeConditions)>::default();
+        CatchingUp(vec!["n3".into()]).attach_to(&mut far_behind.extensions);
+        long_behind.conditions = vec![Condition::new(ConditionCause::REPLICA_LAG, "n3", 30, "")];
+        for report in [far_behind, long_behind] {
+            let surveyed = Surveyed::new(vec![(&leader, Some(report))]);
+            assert_eq!(surveyed.unready_beside("n2"), Some("n3"));
+            assert_eq!(surveyed.unready_beside("n3"), None);
+        }
+    }
 }

@@ -6,11 +6,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use hedgerow_env::NodeId;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_pages::root::absence::{self, stop_refusal};
 use hedgerow_pages::root::stop_check::{StopCheck, StopObstacle, is_redundant, is_spread};
 use hedgerow_protocol::{
-    ClusterView, DiskEntry, DiskRecord, DiskState, HealthReport, Liveness, NodeRecord,
+    ClusterView, DiskEntry, DiskRecord, DiskState, HealthReport, Liveness, NodeRecord, NodeRequest,
     PlacementRule, ReplicationReport, Topology,
 };
 
@@ -69,7 +71,7 @@ impl AdminService {
         check(&self.complete_reports(view, &table, split.as_ref()).await?)
     }
 
-    /// Checks that no other node has a condition for which health says to stop no node.
+    /// Checks that every other node answers, and has no condition for which health says to stop no node.
     async fn check_others_ready(
         &self,
         view: &ClusterView,
@@ -82,7 +84,11 @@ impl AdminService {
                 let reason = format!("large packets to {other} are lost. Correct its MTU");
                 return Err(AdminError::invalid(stop_refusal(record, &reason)));
             }
-            let Some(other) = conditions.unready_beside(&record.name) else {
+            let other = match conditions.unready_beside(&record.name) {
+                Some(unready) => Some(unready),
+                None => self.silent_beside(view, record.node).await,
+            };
+            let Some(other) = other else {
                 return Ok(());
             };
             if self.env.now() >= deadline {
@@ -91,6 +97,30 @@ impl AdminService {
             }
             self.env.sleep(READY_POLL).await;
         }
+    }
+
+    /// The name of another node that the check counts on, and that does not answer. The root takes
+    /// seconds to mark a dead node as down. Nodes of every release answer this request.
+    async fn silent_beside<'a>(&self, view: &'a ClusterView, node: NodeId) -> Option<&'a str> {
+        if active(Mutant::SilentNodeCounted) || active(Mutant::LostReplicaCalledReady) {
+            return None;
+        }
+        let (request, mut others, mut asked) = (NodeRequest::Health, Vec::new(), Vec::new());
+        for other in &view.topology.nodes {
+            let status = view.state.node(other.node);
+            if other.node != node
+                && view.liveness_of(other) == Liveness::Up
+                && status.is_none_or(|status| status.maintenance.is_none())
+            {
+                others.push(other.name.as_str());
+                asked.push(self.ask_node(other, &request));
+            }
+        }
+        let replies = join_all(asked).await;
+        replies
+            .iter()
+            .position(Option::is_none)
+            .map(|at| others[at])
     }
 
     /// Adds to `health` the nodes that [`Self::check_stop`] would refuse.

@@ -4,6 +4,7 @@
 //! them they cover the whole time from the loss of a replica until its successor votes.
 
 use hedgerow_env::NodeId;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_pages::GroupReplica;
 use hedgerow_protocol::{ClusterView, Liveness, NodeState, Roles, ShardTable};
 
@@ -48,7 +49,8 @@ pub(super) fn awaited_by(replica: &dyn GroupReplica, view: &ClusterView) -> Vec<
     hosts.retain(|node| match voter_on(node.node) {
         Some(voter) => followers.iter().any(|one| {
             let is_joining = is_short && leadership.changes_to.is_some();
-            one.member == voter.member && (one.matched == 0 || one.needs_snapshot || is_joining)
+            let needs_snapshot = one.needs_snapshot && !active(Mutant::LaggingVoterCounted);
+            one.member == voter.member && (one.matched == 0 || needs_snapshot || is_joining)
         }),
         None => is_short && node.state != NodeState::Draining,
     });

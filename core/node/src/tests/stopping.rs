@@ -185,3 +185,12 @@ async fn a_node_is_refused_while_another_has_just_stopped_answering() {
     let refusal = maintain(&admin, "n2").await.unwrap_err().message;
     assert!(refusal.contains("n3"), "{refusal}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_refused_right_after_another_has_died() {
+    let (cluster, mut machines) = start("a/1 a/1 a/1").await;
+    let admin = machines[0].admin();
+    cluster.kill(3, machines.pop().unwrap());
+    let refusal = maintain(&admin, "n2").await.unwrap_err().message;
+    assert!(refusal.contains("n3"), "{refusal}");
+}

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeSet;
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{GroupId, NodeId};
 use hedgerow_protocol::{GroupMember, MemberId, ShardTable};
 
@@ -63,12 +64,19 @@ impl Situation<'_> {
         self.in_sync.contains(&member.member)
     }
 
+    /// Whether the member's node is in maintenance.
+    fn may_stop(&self, member: &GroupMember) -> bool {
+        let status = self.plan.hosts.view().state.node(member.node);
+        status.is_some_and(|status| status.maintenance.is_some())
+    }
+
     /// A shard that a split is making is known only by its first members, so it keeps them.
     fn is_in_table(&self) -> bool {
         self.table.group(self.group).is_some()
     }
 
-    /// Promotes or drops a learner; nothing while it catches up.
+    /// Promotes or drops a learner; nothing while it catches up, or while its node is in
+    /// maintenance: that was granted for a group in which the node does not vote.
     fn settle(&self, learner: &GroupMember) -> Option<Step> {
         let hosts = &self.plan.hosts;
         let is_down = hosts.get(learner.node).is_some_and(|host| !host.is_up);
@@ -77,10 +85,12 @@ impl Situation<'_> {
         }
         let voters = self.leadership.voters.iter().copied();
         let promoted = voters.chain([learner.member]).collect();
-        self.is_in_sync(learner).then_some(Step::Promote(promoted))
+        let has_log = self.is_in_sync(learner) || active(Mutant::LaggingLearnerPromoted);
+        (has_log && !self.may_stop(learner)).then_some(Step::Promote(promoted))
     }
 
-    /// Removes a voter if there are too many: one that leaves, or else the one that crowds most.
+    /// Removes a voter if there are too many: one that leaves, lags or may stop, or else the one that
+    /// crowds most.
     fn remove(&self) -> Option<Step> {
         let (hosts, voters) = (&self.plan.hosts, self.voters());
         let wanted = hosts.wanted(voters.len());
@@ -101,7 +111,12 @@ impl Situation<'_> {
         };
         let gone = voters.iter().filter(may_go).max_by_key(|one| {
             let gain = removal_gain(hosts, (self.group, &staying), one.node, &self.plan.load);
-            (!hosts.stays(one), !self.is_in_sync(one), gain)
+            (
+                !hosts.stays(one),
+                !self.is_in_sync(one),
+                self.may_stop(one),
+                gain,
+            )
         })?;
         if Some(gone) == self.leadership.leader.as_ref() {
             return self.successor().map(|next| Step::Transfer(next.member));

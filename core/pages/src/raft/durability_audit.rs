@@ -110,6 +110,12 @@ impl Promises {
         self.given.lock().expect("no panic under this lock")
     }
 
+    /// The index of the last entry that is durable in the log; 0 if there is none.
+    #[must_use]
+    pub fn durable_index(&self) -> u64 {
+        self.given().last.map_or(0, |(_, index)| index)
+    }
+
     /// The vote is about to be called durable.
     pub(crate) fn vote(&self, vote: &Vote) {
         self.given().vote = Some(Voted::of(vote));

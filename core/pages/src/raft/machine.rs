@@ -275,6 +275,8 @@ impl RaftStateMachine<Types> for StateHandle {
                 "a view of a state is not installed anywhere",
             ));
         };
+        let index = meta.last_log_id.map_or(0, |id| id.index);
+        steps::SnapshotInstall::leave(&self.env, self.group, index);
         let (meta, machine) = (meta.clone(), self.machine());
         self.blocking(move |store| staged.install(store, &meta, &*machine))
             .await

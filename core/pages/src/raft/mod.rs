@@ -72,7 +72,7 @@ pub use reserve::RESERVE_NAME;
 pub use salvage::Salvage;
 pub use state_names::RUNS_SUFFIX;
 pub use state_repair::Voters;
-pub use steps::{SeenEntry, Steps};
+pub use steps::{Promotion, SeenEntry, SnapshotInstall, Steps};
 pub use supersede::{remove_former_states, supersede};
 pub use timing::RaftTiming;
 

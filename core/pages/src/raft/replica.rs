@@ -23,6 +23,7 @@ use super::log::Log;
 use super::machine::StateHandle;
 use super::network::Network;
 use super::quiesce::Quiescence;
+use super::steps::Promotion;
 use super::types::{Batch, LogId, Types, Vote};
 use crate::replica::ReadJob;
 use crate::{Follower, GroupReplica, Leadership, ProposeError, Proposed};
@@ -133,9 +134,21 @@ impl Replica {
             let added = self.raft.add_learner(member.member, member, true).await;
             added.map_err(write_error)?;
         }
+        self.leave_promotions(&voters);
         // Not retained: a member that votes no more leaves the group.
         let changed = self.raft.change_membership(voters, false).await;
         changed.map(drop).map_err(write_error)
+    }
+
+    /// Tells the simulator's oracles which learners are among the next `voters`.
+    fn leave_promotions(&self, voters: &BTreeSet<MemberId>) {
+        let metrics = self.raft.server_metrics();
+        let stored = metrics.borrow_watched().membership_config.clone();
+        let index = stored.log_id().as_ref().map_or(0, |id| id.index);
+        let learners = stored.membership().learner_ids();
+        for learner in learners.filter(|learner| voters.contains(learner)) {
+            Promotion::leave(&self.env, self.group, learner, index);
+        }
     }
 }
 

@@ -208,6 +208,9 @@ async fn end_snapshot(
         let vote = replica.raft.metrics().borrow_watched().vote;
         return Ok(RaftReply::SnapshotEnded(SnapshotResponse::new(vote)));
     }
+    if active(Mutant::SnapshotOnlyAcknowledged) {
+        return Ok(RaftReply::SnapshotEnded(SnapshotResponse::new(vote)));
+    }
     let staging = replica.state.staging.clone();
     let sealed = replica
         .state

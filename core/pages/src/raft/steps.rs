@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use hedgerow_env::{Env, GroupId};
+use hedgerow_protocol::MemberId;
 use openraft::EntryPayload;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -57,5 +58,47 @@ pub(super) fn leave(env: &Env, group: GroupId, are_applied: bool, entries: &[Ent
             are_applied,
             entries: entries.iter().map(SeenEntry::of).collect(),
         }));
+    }
+}
+
+/// A replica begins to install a snapshot, which takes the place of entries.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct SnapshotInstall {
+    /// The group.
+    pub group: GroupId,
+    /// The last entry that the snapshot covers.
+    pub index: u64,
+}
+
+impl SnapshotInstall {
+    pub(super) fn leave(env: &Env, group: GroupId, index: u64) {
+        if env.events().is_judged() {
+            env.events().leave(Arc::new(Self { group, index }));
+        }
+    }
+}
+
+/// A leader is about to make a learner a voter.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Promotion {
+    /// The group.
+    pub group: GroupId,
+    /// The learner.
+    pub learner: MemberId,
+    /// The entry of the membership in which it is a learner.
+    pub membership_index: u64,
+}
+
+impl Promotion {
+    pub(super) fn leave(env: &Env, group: GroupId, learner: MemberId, membership_index: u64) {
+        if env.events().is_judged() {
+            env.events().leave(Arc::new(Self {
+                group,
+                learner,
+                membership_index,
+            }));
+        }
     }
 }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerId, NodeId, StoreId};
 use hedgerow_protocol::{DomainId, LOG_INDEX, MemberState, Quorum};
 
@@ -213,6 +214,9 @@ impl Container {
     /// Whether `member` holds a blob that cannot be read from the `live` members on other nodes.
     pub(super) fn has_last_copy(&self, member: &Member, live: impl Fn(&Member) -> bool) -> bool {
         let is_elsewhere = |other: &Member| other.node != member.node && live(other);
+        if active(Mutant::MissingCopyCounted) {
+            return !self.is_readable(self.members.iter().filter(|it| is_elsewhere(it)));
+        }
         let is_last = |holders: Vec<&Member>| {
             holders.contains(&member)
                 && !self.is_readable(holders.into_iter().filter(|it| is_elsewhere(it)))

@@ -187,7 +187,9 @@ impl Walk {
     fn is_dependable(&self, member: &Member) -> bool {
         let store = self.cluster.stores.get(member.store);
         store.is_some_and(|store| {
-            store.is_up() && store.node == member.node && !store.in_maintenance
+            (store.is_up() || active(Mutant::DownNodeCounted))
+                && store.node == member.node
+                && !store.in_maintenance
         })
     }
 

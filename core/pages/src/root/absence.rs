@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{NodeId, StoreId};
 use hedgerow_protocol::{
     ClusterView, GroupRecord, Liveness, NodeRecord, NodeState, ROOT_GROUP, ReplicationReport,
@@ -88,7 +89,7 @@ pub fn listed(items: &[String]) -> String {
 /// Why `node` cannot be counted on, if it cannot.
 fn absence(view: &ClusterView, node: NodeId) -> Option<&'static str> {
     let status = view.state.node(node);
-    if view.node_liveness(node) != Liveness::Up {
+    if view.node_liveness(node) != Liveness::Up && !active(Mutant::DownNodeCounted) {
         Some("down")
     } else if status.is_some_and(|status| status.maintenance.is_some()) {
         Some("in maintenance")

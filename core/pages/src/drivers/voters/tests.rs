@@ -325,6 +325,32 @@ fn a_learner_is_promoted_only_in_sync_and_dropped_when_it_dies() {
 }
 
 #[test]
+fn a_learner_is_not_promoted_while_its_node_is_in_maintenance() {
+    // With node 3 dead, four voters would have no majority once node 4 stops.
+    let mut model = Model::new("aaaa", 1, 3);
+    model.fail(3);
+    model.status(4).maintenance = Some(Maintenance::default());
+    assert_eq!(model.settle(), "add 4");
+    model.status(4).maintenance = None;
+    assert_eq!(
+        model.settle(),
+        "voters [1, 2, 3, 4]; record; voters [1, 2, 4]; record"
+    );
+}
+
+#[test]
+fn a_group_that_shrinks_keeps_the_voters_that_are_not_in_maintenance() {
+    for stopping in 1..=4 {
+        let mut model = Model::new("aaaaa", 1, 5);
+        model.status(stopping).maintenance = Some(Maintenance::default());
+        model.node(5).state = NodeState::Draining;
+        model.settle();
+        let others = Vec::from_iter((1..=4).filter(|node| *node != stopping));
+        assert_eq!(model.voters(0), others);
+    }
+}
+
+#[test]
 fn a_live_draining_voter_stays_while_another_is_missing() {
     let mut model = Model::new("aaaa", 1, 3);
     model.node(2).state = NodeState::Draining;
