@@ -9,6 +9,7 @@ pub(crate) mod census;
 pub(crate) mod coding;
 pub mod commits;
 pub mod copies;
+pub(crate) mod counted;
 pub mod damage;
 pub(crate) mod drains;
 pub mod durability_audit;

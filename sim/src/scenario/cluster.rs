@@ -12,6 +12,7 @@ use hedgerow_node::{
 };
 use hedgerow_protocol::{Location, Residence};
 
+use crate::oracles::counted::Counted;
 use crate::oracles::durability_audit::Incarnations;
 use crate::oracles::electorates::Electorates;
 use crate::oracles::leaders::Leaders;
@@ -67,6 +68,7 @@ struct Inner {
     electorates: Electorates,
     leaders: Leaders,
     logs: Logs,
+    counted: Counted,
     staged: StagedWrites,
     references: References,
     /// The clients that sit on the nodes, if any do.
@@ -267,6 +269,7 @@ impl Cluster {
             electorates: Electorates::default(),
             leaders: Leaders::default(),
             logs: Logs::default(),
+            counted: Counted::default(),
             staged: StagedWrites::default(),
             references: References::default(),
             agents,
@@ -546,6 +549,11 @@ impl Cluster {
     /// The entries of groups that were seen.
     pub(crate) fn logs(&self) -> &Logs {
         &self.0.logs
+    }
+
+    /// How far the replicas were seen to get.
+    pub(crate) fn counted(&self) -> &Counted {
+        &self.0.counted
     }
 
     /// The references that were seen.

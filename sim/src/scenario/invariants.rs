@@ -51,6 +51,7 @@ pub(crate) fn check_invariants(
     oracles::replicas::check_losses(errors, cluster)?;
     oracles::leases::check(errors)?;
     oracles::plaintext::check_exposure(world)?;
+    cluster.counted().look(left, cluster)?;
     cluster.alarm().check()
 }
 

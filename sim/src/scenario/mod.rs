@@ -28,6 +28,7 @@ mod convergence;
 mod crash_loops;
 mod damage_scenarios;
 mod deep_damage;
+mod departures;
 mod disk_nemesis;
 mod drawing;
 mod encryption;
@@ -72,7 +73,10 @@ mod phase_nemesis;
 mod place_nemesis;
 mod plan;
 mod pool_changes;
+mod pool_retirement;
 mod power_scenarios;
+#[cfg(test)]
+mod reach_tests;
 mod rebuilds;
 mod recount;
 mod repairs;
@@ -136,6 +140,7 @@ pub use specialists::{Lack, Specialist};
 pub use splits::Split;
 pub use tiers::{Journals, Tiers};
 pub use unstruck::UNSTRUCK;
+pub(crate) use unstruck::names_of as unstruck_names_of;
 pub use upgrades::Release;
 
 #[expect(deprecated, reason = "former names stay exported")]

@@ -24,6 +24,7 @@ use super::availability;
 use super::clients::Agents;
 use super::cluster::Cluster;
 use super::convergence::converge;
+use super::departures;
 use super::erasure::{self, Coding};
 use super::failure::{Failure, FailureKind};
 use super::files::Files;
@@ -449,6 +450,7 @@ async fn phases(
     mistreat_disks(plan, cluster, agents, journal).await?;
     journal.begins(world, "judged");
     judge(world, script, cluster, agents, seen).await?;
+    super::pool_retirement::run(cluster).await?;
     files.judge().await?;
     objects.judge().await?;
     snapshots.judge().await?;
@@ -459,26 +461,30 @@ async fn phases(
         objects.read_all().await?;
         snapshots.read_all().await
     };
-    match &plan.incidents {
-        Some(incidents) => suffer(incidents, cluster, agents, journal, read_workloads).await,
-        None => restore(cluster, agents, journal, image).await,
-    }
+    take_away(cluster, agents, journal, image, read_workloads).await
 }
 
-async fn suffer(
-    incidents: &super::Incidents,
+/// The last phase, which may cost the cluster drives and nodes: incidents, an old image, or departures.
+async fn take_away(
     cluster: &Cluster,
     agents: &Arc<Agents>,
     journal: &Journal,
+    image: Option<Image>,
     read_workloads: impl AsyncFn() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let world = cluster.world();
-    journal.begins(world, "incidents");
     let read_others = async || {
         let disks = operating::disks(world, cluster).await?;
         other_disks::final_reads(world, cluster, agents, &disks).await?;
         read_workloads().await
     };
+    let Some(incidents) = &cluster.plan().incidents else {
+        return match image.filter(|image| cluster.can_do_without(image.node)) {
+            Some(image) => restore(cluster, agents, journal, &image).await,
+            None => Box::pin(departures::run(cluster, agents, journal, read_others)).await,
+        };
+    };
+    journal.begins(world, "incidents");
     if !incidents.run(cluster, agents, read_others).await? {
         journal.begins(world, super::NO_INCIDENTS);
     }
@@ -504,19 +510,16 @@ async fn mistreat_disks(
     Ok(())
 }
 
-/// Gives a node the old image of its disk, if the cluster can do without it.
+/// Gives a node that the cluster can do without the old image of its disk.
 async fn restore(
     cluster: &Cluster,
     agents: &Arc<Agents>,
     journal: &Journal,
-    image: Option<Image>,
+    image: &Image,
 ) -> Result<(), Failure> {
-    let Some(image) = image.filter(|image| cluster.can_do_without(image.node)) else {
-        return Ok(());
-    };
     let world = cluster.world();
     journal.begins(world, "old image");
-    restoration::restore(world, cluster, &image).await?;
+    restoration::restore(world, cluster, image).await?;
     final_reads(world, cluster, agents).await?;
     oracles::linearizability::check(&agents.history())
 }
