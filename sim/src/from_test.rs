@@ -56,7 +56,8 @@ pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     (plan.objects, plan.events) = (false, false);
     (plan.files, plan.late_writes, plan.imports) = (false, false, false);
     (plan.clustered, plan.pair, plan.nvme) = (false, false, false);
-    (plan.incidents, plan.disaster, plan.rot) = (None, None, None);
+    (plan.incidents, plan.disaster) = (None, None);
+    (plan.rot, plan.mirror) = (None, None);
     plan.release = Release::default();
     plan.tunables = None;
     (plan.knobs, plan.bursts, plan.aged) = Default::default();

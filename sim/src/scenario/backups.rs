@@ -13,6 +13,7 @@ use hedgerow_protocol::DiskRecord;
 use super::cluster::Cluster;
 use super::console::Console;
 use super::failure::Failure;
+use super::operations::identity_seed;
 use super::requests::any;
 
 const ORACLE: &str = "backups";
@@ -20,6 +21,8 @@ const ORACLE: &str = "backups";
 pub(super) const PAUSE_MS_MAX: u64 = 8_000;
 /// A round moves some megabytes, so a run has few: enough for an incremental backup and an expiry.
 const ROUNDS_MAX: u32 = 3;
+/// One of so many backups stores every chunk again, beside the backups that share them.
+const ONE_IS_FULL_OF: u64 = 5;
 
 /// A finished backup.
 #[derive(Clone)]
@@ -82,10 +85,12 @@ impl<T: Clone> Backups<T> {
     ) -> Option<&'static str> {
         self.rounds += 1;
         self.last_disk = Some(disk.to_owned());
+        let plan = self.console.cluster().plan();
+        let choice = identity_seed(plan.seed, "full backup", [self.rounds.into()]);
         let new = NewBackup {
             disk: disk.to_owned(),
             snapshot: Some(snapshot.to_owned()),
-            full: false,
+            full: plan.wide_draws && choice.is_multiple_of(ONE_IS_FULL_OF),
         };
         let progress = Progress::default();
         let created = self.repository.create(&self.client, &new, &progress).await;
@@ -99,14 +104,18 @@ impl<T: Clone> Backups<T> {
         Some(["backup", "backup-incremental"][usize::from(backup.base.is_some())])
     }
 
-    /// Restores some backup as `name`, in half of the cases after an expiry.
+    /// Restores some backup as `name`, mostly after an expiry or a deletion.
     pub(super) async fn restore(
         &mut self,
         name: String,
         random: &mut Random,
     ) -> Option<(DiskRecord, T)> {
+        let is_wide = self.console.cluster().plan().wide_draws;
         if random.chance(1, 2) {
-            self.expire().await?;
+            let keeps_two = is_wide && random.chance(1, 4);
+            self.expire(1 + u32::from(keeps_two)).await?;
+        } else if is_wide && self.kept.len() > 1 && random.chance(1, 2) {
+            self.delete(random.index(self.kept.len())).await?;
         }
         let known = self
             .kept
@@ -126,10 +135,10 @@ impl<T: Clone> Backups<T> {
         Some((report.await?.view.record, kept.contents?))
     }
 
-    /// Deletes all but the newest backup of each disk, and verifies the rest.
-    async fn expire(&mut self) -> Option<()> {
+    /// Deletes all but the `keep_last` newest backups of each disk, and verifies the rest.
+    async fn expire(&mut self, keep_last: u32) -> Option<()> {
         let rule = ExpiryRule {
-            keep_last: Some(1),
+            keep_last: Some(keep_last),
             ..ExpiryRule::default()
         };
         let progress = Progress::default();
@@ -142,9 +151,22 @@ impl<T: Clone> Backups<T> {
                 self.fail(format!("an expiry deleted {id}, the last backup of {disk}"));
             }
         }
-        let verified = self.repository.verify(None, &progress).await;
+        self.verify("the check after an expiry").await
+    }
+
+    /// Deletes one backup, which may be the base of others, and verifies the rest.
+    async fn delete(&mut self, index: usize) -> Option<()> {
+        let (id, progress) = (&self.kept[index].id, Progress::default());
+        let removal = self.repository.delete(id, &progress).await;
+        self.outcome(&format!("the deletion of {id}"), removal)?;
+        self.kept.remove(index);
+        self.verify("the check after a deletion").await
+    }
+
+    async fn verify(&self, what: &str) -> Option<()> {
+        let verified = self.repository.verify(None, &Progress::default()).await;
         let verdict = verified.and_then(|verified| verified.verdict());
-        self.outcome("the check after an expiry", verdict).map(drop)
+        self.outcome(what, verdict).map(drop)
     }
 
     fn outcome<R>(&self, what: &str, result: Result<R, BackupError>) -> Option<R> {

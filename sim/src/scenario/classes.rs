@@ -146,7 +146,7 @@ classes! {
     WriteLog = "write-log",
     /// An operator turns erasure coding on and off and changes its scheme, on disks, buckets and shares.
     Erasure = "erasure",
-    /// Two clusters mirror disks, a share and a bucket, and fail over. No seed has it unasked.
+    /// Two clusters mirror disks, a share and a bucket, and fail over.
     Mirror = "mirror",
     /// Hosts give up hundreds of writes, and successors use other nodes. Most other workloads are left out unless asked for.
     LateWrites = "late-writes",

@@ -32,7 +32,9 @@ pub(super) enum Contents {
 impl Contents {
     /// How the blocks of the plan's first disk are filled.
     pub(super) fn of(plan: &Plan) -> Self {
-        match plan.large_io {
+        // Garbage is easier to explain where blocks only repeat their headers, so some seeds keep those.
+        let has_noise = plan.wide_draws && !plan.seed.is_multiple_of(5);
+        match plan.large_io || has_noise {
             _ if plan.policy.deduplication => Self::Shared,
             true => Self::Mixed,
             false => Self::Compressible,

@@ -28,6 +28,8 @@ const ONE_MISPLACES_OF: u64 = 12;
 const ONE_RESTORES_STATE_OF: u64 = 16;
 /// Of so many seeds without that either one has syncs that fail and then lie.
 const ONE_LIES_OF: u64 = 24;
+/// Of so many of the rest one has each class that nothing else draws often enough.
+const ONE_HAS_RARE_DAMAGE_OF: u64 = 24;
 /// Writes that land in other files.
 const MISPLACED_PPM: [u32; 3] = [10_000, 60_000, 300_000];
 /// A node whose writes get lost goes on for so long afterwards: its journal marks what is durable.
@@ -90,7 +92,8 @@ pub(super) fn draw_apart(
     let one_of = match class {
         Class::OldState => ONE_RESTORES_STATE_OF,
         Class::LyingSyncs => ONE_LIES_OF,
-        _ => ONE_MISPLACES_OF,
+        Class::MisplacedWrites => ONE_MISPLACES_OF,
+        _ => ONE_HAS_RARE_DAMAGE_OF,
     };
     match victim.filter(|_| random.chance(1, one_of)) {
         Some(node) => strikes(random, ground, node, &[class]),

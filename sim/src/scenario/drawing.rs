@@ -29,8 +29,10 @@ const INCIDENT_DRAWS_MAX: u64 = 8;
 /// Of so many seeds, one has the class `recover`, and one asks for `incidents`.
 const EXCLUSIVE_ONE_IN: u64 = 16;
 /// Of so many seeds, one has the class `rot` and two have `mirror`. They displace none of the first 20,
-/// which CI needs for other classes.
+/// which CI needs for other classes, and not the one that has `aged`.
 const LATE_CLASS_PERIOD: u64 = 32;
+/// Of so many mixed seeds without large operations, one has a first disk of many containers.
+const ONE_HAS_MANY_CONTAINERS_OF: u64 = 5;
 /// The longest pauses of clients. Few seeds are in a hurry: such a one costs as much as three others and finds
 /// what two of them find.
 const PAUSES_MS: [u64; 6] = [10, 50, 50, 100, 100, 200];
@@ -52,7 +54,7 @@ impl Plan {
             ([], 1, _) => &[Class::Incidents],
             ([], 13, _) => &[Class::Recover],
             ([], _, 21) => &[Class::Rot],
-            ([], _, 23 | 27) => &[Class::Mirror],
+            ([], _, 23 | 31) => &[Class::Mirror],
             _ => wanted,
         };
         let mut plan = Self::draw_usual(seed, wanted);
@@ -199,13 +201,15 @@ impl Plan {
             objects::draw_events(&mut stream(seed, 359), self, wanted);
             super::hosts::imports::draw(&mut stream(seed, 371), self, wanted);
             super::bursts::draw(&mut stream(seed, 261), self, wanted);
-            super::pool_changes::draw(&mut stream(seed, 291), self);
             incidents::draw(&mut stream(seed, 301), self, wanted);
+            super::pool_changes::draw(&mut stream(seed, 291), self);
+            operators::draw_second_drain(&mut stream(seed, 416), self);
         }
         self.tuning = Some(tuning::draw(&mut stream(seed, 201), self, wanted));
         if is_mixed {
             small_limits::draw(&mut stream(seed, 271), self, wanted);
             super::erasure::draw(&mut stream(seed, 321), self, wanted);
+            super::erasure::draw_compression(&mut stream(seed, 417), self);
         }
         super::late_writes::draw(&mut stream(seed, 381), self, wanted);
     }
@@ -213,6 +217,7 @@ impl Plan {
     /// In a seed that tells no scenario operators, splits and additions change the cluster, too.
     fn change_too(&mut self, operators: Vec<OperatorAction>, splits: Vec<Split>, wanted: &[Class]) {
         large_io::draw(&mut stream(self.seed, 141), self, wanted);
+        self.draw_many_containers(&mut stream(self.seed, 411));
         nbd_clients::draw(&mut stream(self.seed, 151), self, wanted);
         self.latency = place_nemesis::draw_latency(&mut stream(self.seed, 102));
         self.outage = outage::draw(&mut stream(self.seed, 103), self.ground(), wanted);
@@ -226,6 +231,15 @@ impl Plan {
         lulls::draw(&mut stream(self.seed, 105), self, wanted);
         specialists::draw(&mut stream(self.seed, 125), self, wanted);
     }
+
+    /// Gives some first disks 5 to 12 containers, so that every shard has several. Each is in use.
+    fn draw_many_containers(&mut self, random: &mut Random) {
+        if !self.large_io && random.chance(1, ONE_HAS_MANY_CONTAINERS_OF) {
+            self.containers = 5 + u32::try_from(random.below(8)).expect("small");
+            let borders = u64::from(self.containers - 1);
+            self.hot_blocks = self.hot_blocks.div_ceil(borders).max(2) * borders;
+        }
+    }
 }
 
 fn draw_operators(plan: &Plan, wanted: &[Class]) -> Vec<OperatorAction> {
@@ -235,7 +249,9 @@ fn draw_operators(plan: &Plan, wanted: &[Class]) -> Vec<OperatorAction> {
         containers: plan.containers,
         replication_factor: plan.policy.replication_factor,
     };
-    operators::draw(&mut stream(plan.seed, 13), estate, wanted)
+    let mut actions = operators::draw(&mut stream(plan.seed, 13), estate, wanted);
+    operators::draw_more_disks(&mut stream(plan.seed, 412), estate, &mut actions);
+    actions
 }
 
 fn draw_formation(seed: u64, ground: nemesis::Ground) -> Vec<TimedFault> {

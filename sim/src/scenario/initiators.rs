@@ -9,12 +9,14 @@
 //! session that ended because the target broke the protocol.
 //!
 //! Some sessions send no data unasked. Some writes bring less data than their CDB says, others come as ordered
-//! tasks right behind an older write of the same blocks: which ones, their numbers say.
+//! tasks right behind an older write of the same blocks: which ones, their numbers say. Now and then a session has
+//! several commands outstanding.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use hedgerow_env::{Env, event};
 use hedgerow_iscsi::initiator::{
     Command, CommandError, InitiatorConfig, InitiatorSession, Manner, SessionError, Solicited,
@@ -175,12 +177,28 @@ async fn work(
     let may = || agents.holds(node) || agents.haunts(node);
     let process = fresh_process(agents);
     while let Some(operation) = turn(agents, id, may).await {
-        agents.operations().performs(&operation);
-        if !operate(agents, env, session, &operation, process).await {
+        let queue = begin_queue(agents, operation, process);
+        let all = (queue.iter()).map(|(it, process)| operate(agents, env, session, it, *process));
+        if join_all(all).await.contains(&false) {
             return false;
         }
     }
     true
+}
+
+/// `first` and the operations that are sent right behind it, each with its process in the history.
+pub(super) fn begin_queue(
+    agents: &Agents,
+    first: ClientOperation,
+    process: u64,
+) -> Vec<(ClientOperation, u64)> {
+    let queued = agents.operations().queued_behind(&first);
+    let mut queue = vec![(first, process)];
+    queue.extend(queued.into_iter().map(|it| (it, fresh_process(agents))));
+    for (operation, _) in &queue {
+        agents.operations().performs(operation);
+    }
+    queue
 }
 
 fn command(agents: &Agents, operation: &ClientOperation) -> Command {

@@ -6,6 +6,7 @@
 //!
 //! Invariant: a seed that does not draw this class starts no NBD server and keeps its trace.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use crate::world::{NBD_PORT, NodeIndex};
 
 use super::classes::Class;
 use super::clients::{Agents, DISK, fresh_process, turn};
+use super::initiators::begin_queue;
 use super::operations::{ClientId, ClientOperation, Op};
 use super::plan::Plan;
 
@@ -93,8 +95,9 @@ impl<'a> Session<'a> {
         let may = || agents.holds(node) || agents.haunts(node);
         let process = fresh_process(agents);
         while let Some(operation) = turn(agents, self.id, may).await {
-            agents.operations().performs(&operation);
+            let queue = begin_queue(agents, operation, process);
             match operation.deed {
+                _ if queue.len() > 1 => self.pipeline(&queue).await?,
                 Op::Read => self.read(&operation, process).await?,
                 Op::WriteThenCancel { .. } => self = self.abandon(&operation, process).await?,
                 Op::Write | Op::Zero => self.change(&operation, process).await?,
@@ -190,13 +193,58 @@ impl<'a> Session<'a> {
         answer.map(drop)
     }
 
-    async fn change(&mut self, operation: &ClientOperation, process: u64) -> Option<()> {
+    fn command(&self, operation: &ClientOperation) -> Command {
         let (offset, length) = self.range(operation);
-        let command = match (operation.deed, operation.number % 2) {
+        match (operation.deed, operation.number % 2) {
+            (Op::Read, _) => Command::Read(offset, length),
             (Op::Zero, 0) => Command::Trim(offset, length),
             (Op::Zero, _) => Command::WriteZeroes(offset, length),
             _ => Command::Write(offset, self.agents.contents(operation)),
+        }
+    }
+
+    /// Sends all requests before it reads a reply. Replies may come in any order.
+    async fn pipeline(&mut self, queue: &[(ClientOperation, u64)]) -> Option<()> {
+        let (agents, env, client) = (self.agents, self.env, self.id);
+        let begin = |(operation, process): &(ClientOperation, u64)| {
+            (agents.begin(*process, operation.recorded()), *operation)
         };
+        let begun = Vec::from_iter(queue.iter().map(begin));
+        let mut open = BTreeMap::from_iter(begun.iter().copied());
+        let exchange = async {
+            let mut cookies = BTreeMap::new();
+            for (id, operation) in &begun {
+                let command = self.command(operation);
+                cookies.insert(self.client.send(command).await?, *id);
+            }
+            while !open.is_empty() {
+                let (cookie, answer) = self.client.receive().await?;
+                let id = cookies[&cookie];
+                let operation = open.remove(&id).expect("a request has one reply");
+                self.check(&answer);
+                agents.finish(id, self.outcome_of(&operation, Some(&answer)));
+            }
+            Ok(())
+        };
+        let ended = env.timeout(ANSWER_TIMEOUT, exchange).await;
+        for (id, operation) in open {
+            agents.finish(id, self.outcome_of(&operation, None));
+        }
+        checked(agents, client, ended.ok()?)
+    }
+
+    fn outcome_of(&self, operation: &ClientOperation, answer: Option<&Answer>) -> Outcome {
+        match (operation.deed, answer) {
+            (Op::Read, Some(Answer::Data(data))) => {
+                Outcome::Ok(Some(self.agents.tags(self.env, operation, data)))
+            }
+            (Op::Read, _) => Outcome::Fail,
+            _ => outcome(answer),
+        }
+    }
+
+    async fn change(&mut self, operation: &ClientOperation, process: u64) -> Option<()> {
+        let ((offset, _), command) = (self.range(operation), self.command(operation));
         let id = self.agents.begin(process, operation.recorded());
         let answer = self.ask(command).await;
         self.agents.finish(id, outcome(answer.as_ref()));

@@ -33,6 +33,11 @@ const ONE_RESTS_OF: u64 = 40;
 /// happens to it and not in tens of thousands of operations that nothing happens to.
 const REST_MS_MAX: u64 = 2_000;
 
+/// Behind one of so many operations of an initiator, others are queued.
+const ONE_HAS_A_QUEUE_OF: u64 = 24;
+/// Operations that are queued behind one. More would mostly wait for one another's blocks.
+const QUEUED_MAX: u64 = 8;
+
 /// A client cancels its write at most so long after it began.
 const CANCEL_AFTER_US_MAX: u64 = 60_000;
 
@@ -161,6 +166,8 @@ pub struct Operations {
     pause_ms: u64,
     /// Operations begin at multiples of `pause_ms`.
     bursts: bool,
+    /// Initiators have several operations outstanding now and then.
+    queues: bool,
     /// Of so many changes one is no write but zeroes; in some seeds every other.
     one_zeroes_of: u64,
     /// Of so many writes one is cancelled; in some seeds every other.
@@ -198,6 +205,7 @@ impl Operations {
             large_blocks: plan.large_io.then(|| plan.most_blocks()),
             pause_ms: u64::try_from(plan.pause.as_millis()).expect("a pause is short"),
             bursts: plan.bursts,
+            queues: plan.wide_draws,
             listed,
             list: list.unwrap_or_default().to_vec(),
             generates: list.is_none(),
@@ -221,6 +229,33 @@ impl Operations {
         };
         self.drawn.push(operation);
         Some(operation)
+    }
+
+    /// The operations that an initiator sends behind `first` without waiting for an answer. They are due at the
+    /// same moment, which is how a list tells them.
+    pub(super) fn queued_behind(&mut self, first: &ClientOperation) -> Vec<ClientOperation> {
+        let (client, at_ns) = (first.id(), first.at_ns);
+        let listed = self.listed.get_mut(&client).filter(|it| !it.is_empty());
+        let queued: Vec<_> = match listed {
+            _ if !self.queues => Vec::new(),
+            Some(listed) => {
+                let count = listed.iter().take_while(|it| it.at_ns == at_ns).count();
+                listed.drain(..count).collect()
+            }
+            None => {
+                let seed = identity_seed(self.seed, "queue", [first.tag()]);
+                let mut random = Random::from_seed(seed);
+                let has_queue = self.generates && random.chance(1, ONE_HAS_A_QUEUE_OF);
+                let count = u64::from(has_queue) * (1 + random.below(QUEUED_MAX));
+                let generate = |_| ClientOperation {
+                    at_ns,
+                    ..self.generate(client, at_ns)
+                };
+                (0..count).map(generate).collect()
+            }
+        };
+        self.drawn.extend(&queued);
+        queued
     }
 
     /// From now on clients whose lists end go on with generated operations.
@@ -460,6 +495,26 @@ mod tests {
         let again = Operations::new(&plan, Some(first.drawn()));
         assert!(again.are_asked_for(CLIENT.node, false, times.clone()));
         assert!(!again.are_asked_for(CLIENT.node, true, times));
+    }
+
+    #[test]
+    fn a_list_gives_out_the_queues_that_were_drawn_and_an_old_tape_has_none() {
+        let queues = |operations: &mut Operations| {
+            let next = |at| {
+                let first = operations.next(CLIENT, at * APART_NS).unwrap();
+                operations.queued_behind(&first)
+            };
+            Vec::from_iter((0..500).map(next))
+        };
+        let mut plan = Plan::draw(7);
+        let mut first = Operations::new(&plan, None);
+        let drawn = queues(&mut first);
+        assert!(drawn.iter().any(|queue| queue.len() > 3));
+        let mut again = Operations::new(&plan, Some(first.drawn()));
+        assert_eq!(queues(&mut again), drawn);
+        plan.wide_draws = false;
+        let narrow = queues(&mut Operations::new(&plan, None));
+        assert!(narrow.iter().all(Vec::is_empty));
     }
 
     #[test]

@@ -16,6 +16,7 @@ use crate::world::{DiskIndex, NodeIndex};
 
 use super::changes::{PolicyEdit, SettingsEdit};
 use super::classes::Class;
+use super::plan::Plan;
 use super::upgrades::Release;
 
 /// Disks besides the first, at most.
@@ -30,6 +31,8 @@ pub const HALVES_MAX: u32 = 256;
 pub const HALVES_MAXIMUM: u32 = HALVES_MAX;
 /// Drawn: disks besides the first.
 const OTHER_DISKS: u64 = 2;
+/// Drawn: further disks in some of the seeds that have the most.
+const MORE_DISKS: u32 = 4;
 /// Drawn: halves of containers of one.
 const HALVES: u64 = 5;
 /// Drawn: the longest drain.
@@ -215,6 +218,42 @@ pub(super) fn draw(random: &mut Random, estate: Estate, wanted: &[Class]) -> Vec
     }
     actions.sort_by_key(|action| action.at_ns);
     actions
+}
+
+/// Gives most plans that have two other disks up to four more.
+pub(super) fn draw_more_disks(
+    random: &mut Random,
+    estate: Estate,
+    actions: &mut Vec<OperatorAction>,
+) {
+    let last = actions.iter().filter_map(OperatorAction::creates);
+    let last = last.map(|(disk, _)| disk).max().unwrap_or_default();
+    if u64::from(last) == OTHER_DISKS && random.chance(3, 4) {
+        let end_ns = super::run::nanoseconds(estate.safety);
+        for disk in last + 1..=last + 1 + small(random, MORE_DISKS.into()) {
+            draw_disk(random, estate, disk, end_ns, actions);
+        }
+    }
+}
+
+/// Has a second node drain during some drains. Call it once the plan has its losses.
+pub(super) fn draw_second_drain(random: &mut Random, plan: &mut Plan) {
+    let first = plan.operators.iter().find_map(|action| match action.deed {
+        OperatorOp::Drain { until_ns, .. } => Some((action.at_ns, until_ns)),
+        _ => None,
+    });
+    let Some((from_ns, until_ns)) = first.filter(|_| plan.losses.is_empty()) else {
+        return;
+    };
+    let node = node(random, plan.founders());
+    let is_drained = |action: &OperatorAction| action.subject() == Subject::Node(node);
+    if !plan.operators.iter().any(is_drained) && random.chance(1, 2) {
+        // Both end together, so nodes are short for no longer than with one.
+        let at_ns = from_ns + random.below(until_ns.saturating_sub(from_ns) / 2 + 1);
+        let deed = OperatorOp::Drain { node, until_ns };
+        plan.operators.push(OperatorAction { at_ns, deed });
+        plan.operators.sort_by_key(|action| action.at_ns);
+    }
 }
 
 fn grown(actions: &[OperatorAction]) -> impl Iterator<Item = &OperatorAction> {

@@ -1,4 +1,5 @@
-//! An operator drains a data pool beside the workload, removes it if it is empty by then, and adds it again.
+//! An operator drains one or two data pools beside the workload, removes each if it is empty by then, and adds
+//! it again. `pool_retirement` does so on the healed cluster, where it can judge the drain.
 //!
 //! Invariant: drawn only where no disk is damaged, since data that moves onto one would not be counted
 //! among what it may lose.
@@ -6,7 +7,7 @@
 use std::time::Duration;
 
 use hedgerow_env::Random;
-use hedgerow_protocol::{AdminReply, AdminRequest, PoolChange, PoolSettings};
+use hedgerow_protocol::{AdminReply, AdminRequest, PoolChange, PoolSettings, Roles};
 
 use super::cluster::pool_directory;
 use super::console::Console;
@@ -24,11 +25,8 @@ const ABSENCE: Duration = Duration::from_secs(3);
 
 /// Call it when all faults are drawn.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan) {
-    let is_quiet = plan.losses.is_empty()
-        && plan.mix_up.is_none()
-        && plan.restoration.is_none()
-        && plan.abandonment.is_none()
-        && plan.release == Release::Newest;
+    let is_quiet =
+        plan.losses.is_empty() && plan.restoration.is_none() && plan.release == Release::Newest;
     if plan.pools < 2 || !is_quiet {
         return;
     }
@@ -36,17 +34,20 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan) {
         return;
     }
     let end_ns = u64::try_from(plan.safety.as_nanos()).expect("a run is short");
-    let mut below = |count: u16| u16::try_from(random.below(count.into())).expect("fewer");
-    let node = NodeIndex(below(plan.founders()));
-    let disk = DiskIndex(1 + below(plan.pools - 1));
     let at_ns = random.below(end_ns / 2);
     let until_ns = end_ns.min(at_ns + 1_000_000 * (2_000 + random.below(DRAIN_MS_MAX)));
-    let deed = OperatorOp::DrainPool {
-        node,
-        disk,
-        until_ns,
-    };
-    plan.operators.push(OperatorAction { at_ns, deed });
+    let mut nodes = Vec::from_iter((0..plan.founders()).map(NodeIndex));
+    nodes.retain(|node| plan.roles(*node).contains(Roles::HBLOCK));
+    for _ in 0..nodes.len().min(1 + random.index(2)) {
+        let node = nodes.swap_remove(random.index(nodes.len()));
+        let disk = u16::try_from(random.below(u64::from(plan.pools - 1))).expect("fewer");
+        let deed = OperatorOp::DrainPool {
+            node,
+            disk: DiskIndex(1 + disk),
+            until_ns,
+        };
+        plan.operators.push(OperatorAction { at_ns, deed });
+    }
     plan.operators.sort_by_key(|action| action.at_ns);
 }
 

@@ -17,7 +17,7 @@ const ONE_UNUSUAL_OF: u64 = 8;
 /// Of so many seeds one has tunables at their extremes.
 const ONE_EXTREME_OF: u64 = 5;
 /// Of so many seeds one has work in the background at its most eager or its slowest.
-const ONE_PACED_OF: u64 = 128;
+const ONE_PACED_OF: u64 = 40;
 /// Of so many seeds one has stores that sweep as rarely as on servers.
 const ONE_RARELY_SWEPT_OF: u64 = 3;
 /// Of so many seeds one has groups whose states are too large to have every row in memory, or become so.

@@ -120,6 +120,9 @@ fn draw_deep(
             apart(26, Class::MisplacedWrites),
             apart(97, Class::OldState),
             apart(124, Class::LyingSyncs),
+            apart(413, Class::LostSuperblock),
+            apart(414, Class::RottenSuperblock),
+            apart(415, Class::LostPages),
         ];
         let first = drawn.into_iter().find(|faults| !faults.is_empty());
         return first.unwrap_or_default();

@@ -2,7 +2,7 @@
 //! changes them and turns them off, under load and faults.
 //!
 //! Invariants: no scheme makes the plan's faults more than is survivable; unless the class is asked for, it
-//! changes nothing that was drawn before, and only adds nodes and a knob.
+//! changes nothing that was drawn before, and only adds nodes, a knob and compression.
 
 mod operator;
 #[cfg(test)]
@@ -75,6 +75,15 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     if plan.has_erasure() && plan.objects && random.chance(3, 4) {
         let knob = Knob::CodedWriteBytes;
         plan.knobs.insert(knob, knob.least() << random.below(5));
+    }
+}
+
+/// Compresses the disks of most seeds that code, so that the units of a stripe differ in length.
+pub(super) fn draw_compression(random: &mut Random, plan: &mut Plan) {
+    if plan.has_erasure() {
+        for policy in plan.policies_mut() {
+            policy.compression |= random.chance(3, 5);
+        }
     }
 }
 

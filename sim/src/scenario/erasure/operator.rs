@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use hedgerow_env::{Random, Scheme};
 use hedgerow_protocol::{
-    AdminRequest, DiskEntry, DiskState, Erasure, LEVEL_ERASURE, PolicyChange, SetPolicy, Topology,
+    AdminRequest, Codec, DiskEntry, DiskState, Erasure, LEVEL_ERASURE, PolicyChange, SetPolicy,
+    Topology,
 };
 
 use crate::oracles::census::{ASK_TIMEOUT, Census, Host, Wanted, running_hosts};
@@ -72,7 +73,7 @@ impl Coding {
                 .into_iter()
                 .max();
             match census.view.state.feature_level >= LEVEL_ERASURE {
-                true => set(console, first, scheme.filter(|_| stays_coded), 1).await,
+                true => set(console, first, change_to(scheme.filter(|_| stays_coded), 1)).await,
                 false => Ok(()),
             }
         };
@@ -117,7 +118,11 @@ async fn round(console: &Console, random: &mut Random, ends_ns: u64) -> Option<(
         };
         if is_coded || scheme.is_some() {
             let after_seconds = AFTER_SECONDS[random.index(AFTER_SECONDS.len())];
-            let _faults_may_refuse_it = set(console, entry, scheme, after_seconds).await;
+            let mut change = change_to(scheme, after_seconds);
+            if cluster.plan().wide_draws && random.chance(1, 2) {
+                change.set_codec(Some([Codec::Snappy, Codec::Zstd][random.index(2)]));
+            }
+            let _faults_may_refuse_it = set(console, entry, change).await;
         }
     }
     Some(())
@@ -156,14 +161,13 @@ fn fitting(cluster: &Cluster, entry: &DiskEntry, topology: &Topology) -> Vec<Sch
         .collect()
 }
 
-async fn set(
-    console: &Console,
-    entry: &DiskEntry,
-    scheme: Option<Scheme>,
-    after_seconds: u32,
-) -> Result<(), String> {
+fn change_to(scheme: Option<Scheme>, after_seconds: u32) -> PolicyChange {
     let mut change = PolicyChange::default();
     change.set_erasure(scheme.map(|it| Erasure::new(it, after_seconds)).into());
+    change
+}
+
+async fn set(console: &Console, entry: &DiskEntry, change: PolicyChange) -> Result<(), String> {
     let request = AdminRequest::SetPolicy(SetPolicy {
         disk: entry.record.disk,
         revision: entry.revision,
@@ -173,7 +177,7 @@ async fn set(
     let name = &entry.record.name;
     reply
         .map(drop)
-        .ok_or_else(|| format!("disk {name} does not take the scheme {scheme:?}"))
+        .ok_or_else(|| format!("disk {name} does not accept a change of its scheme"))
 }
 
 /// Turns erasure coding off where the nodes that stay cannot hold the fragments. Returns the census before that.
@@ -182,7 +186,7 @@ pub(in crate::scenario) async fn give_way(console: &Console) -> Result<Census, S
     let cramped = census.cramped_families(&staying(console.cluster()));
     for entry in &census.entries {
         if entry.options.erasure().is_some() && cramped.contains(&entry.record.family) {
-            set(console, entry, None, 0).await?;
+            set(console, entry, change_to(None, 0)).await?;
         }
     }
     Ok(census)

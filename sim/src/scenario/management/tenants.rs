@@ -36,7 +36,7 @@ pub(super) struct Tenant {
     pub(super) kept: DiskRecord,
 }
 
-/// The only initiator that a tenant's disks allow.
+/// The initiator that logs in to a tenant's disks.
 pub(super) fn host_of(tenant: &str) -> String {
     format!("iqn.2026-11.io.hedgerow.sim:{tenant}")
 }
@@ -62,7 +62,13 @@ pub(super) async fn work(caller: &Caller, tenants: &[Tenant]) {
 fn creation(caller: &Caller, tenant: &str, suffix: &str, size_bytes: u64) -> TenancyRequest {
     let mut edit = Box::<DiskEdit>::default();
     edit.policy.replication_factor = Some(1);
-    edit.initiators = Some(vec![host_of(tenant)]);
+    let mut hosts = vec![host_of(tenant)];
+    if caller.cluster.plan().wide_draws {
+        // The tenant's own is neither the first nor the last, in this order or a sorted one.
+        hosts.insert(0, host_of("backup-server"));
+        hosts.push(host_of("web-server"));
+    }
+    edit.initiators = Some(hosts);
     TenancyRequest::CreateDisk {
         nonce: caller.nonce(),
         name: format!("{tenant}-{suffix}"),

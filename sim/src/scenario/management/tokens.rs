@@ -11,8 +11,11 @@ use hedgerow_protocol::{
 
 use super::caller::Caller;
 use super::records::DelayedCopy;
+use crate::scenario::requests::any;
 
 const ORACLE: &str = "tokens";
+/// Tokens that are never revoked, and must outlive the revocations of the others.
+const KEPT_MAX: usize = 3;
 
 fn hash(id: u64) -> Sha256Hash {
     Sha256Hash::of(&id.to_le_bytes())
@@ -21,6 +24,7 @@ fn hash(id: u64) -> Sha256Hash {
 /// Returns the ids of the revoked tokens.
 pub(super) async fn work(caller: &Caller) -> Vec<u64> {
     let (mut random, mut revoked) = (caller.random("tokens", 0), Vec::new());
+    let (is_wide, mut kept) = (caller.cluster.plan().wide_draws, Vec::new());
     while caller.next_step(&mut random).await {
         let id = caller.nonce();
         let name = format!("token-{id:x}");
@@ -48,6 +52,10 @@ pub(super) async fn work(caller: &Caller) -> Vec<u64> {
                 format!("the new token {id:x} does not authenticate"),
             );
         }
+        if is_wide && kept.len() < KEPT_MAX && random.chance(1, 3) {
+            kept.push(id);
+            continue;
+        }
         caller.next_step(&mut random).await;
         if let Err(refusal) = caller.access(AccessRequest::RevokeToken { name, id }).await {
             caller.fail(
@@ -61,6 +69,13 @@ pub(super) async fn work(caller: &Caller) -> Vec<u64> {
         }
         caller.call(Role::Admin, AdminRequest::Access(create)).await;
         check(caller, &[id, revoked[random.index(revoked.len())]]).await;
+        if let Some(id) = any(&mut random, kept.iter())
+            && !authenticates(caller, id).await
+        {
+            let text =
+                format!("the token {id:x} no longer authenticates, though it was not revoked");
+            caller.fail(ORACLE, text);
+        }
     }
     revoked
 }

@@ -2,8 +2,8 @@
 
 use hedgerow_env::Random;
 
+use super::clients;
 use super::workload::{PREFIX, Workload};
-use super::{clients, layout};
 use crate::oracles::images::{Content, ImageKey};
 use crate::scenario::backups::{Backups, PAUSE_MS_MAX};
 
@@ -36,7 +36,7 @@ async fn round(
         state.disks[&record.disk].clone()
     });
     workload.count("restore");
-    for window in layout::windows(disk.size_bytes) {
+    for window in workload.layout.windows(disk.size_bytes) {
         clients::read(workload, &disk, window).await;
     }
     Some(())

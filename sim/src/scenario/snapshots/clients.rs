@@ -13,7 +13,7 @@ use hedgerow_protocol::{AdminRequest, SnapshotRequest};
 use hedgerow_proxy::{AttachError, IoError, OperationTag, VirtualDisk};
 
 use super::workload::{Disk, Workload};
-use super::{ORACLE, duplicates, layout};
+use super::{ORACLE, duplicates};
 use crate::oracles::images::Content;
 
 const PAUSE_MS_MAX: u64 = 300;
@@ -23,17 +23,24 @@ const BLOCK_BYTES: usize = 4096;
 
 pub(super) async fn work(workload: &Workload, number: u64) {
     let mut random = workload.random("snapshot client", number);
-    while workload.next_step(&mut random, PAUSE_MS_MAX).await {
+    let is_wide = workload.cluster.plan().wide_draws;
+    let pause_ms = workload.layout.pause_ms(PAUSE_MS_MAX);
+    while workload.next_step(&mut random, pause_ms).await {
         let Some(disk) = workload.any_disk(&mut random) else {
             continue;
         };
-        let blocks = layout::any_range(&mut random, disk.size_bytes);
+        let blocks = workload.layout.any_range(&mut random, disk.size_bytes);
         match random.below(24) {
             0 | 1 => release(workload, &disk).await,
-            2 => import(workload, &disk, blocks.start).await,
+            2 if is_wide => import(workload, &disk, blocks).await,
+            2 => import(workload, &disk, blocks.start..blocks.start + 1).await,
+            3 if is_wide && random.chance(1, 2) => {
+                let blocks = workload.layout.any_long_range(&mut random, disk.size_bytes);
+                change(workload, &disk, blocks, 0).await;
+            }
             3..7 => change(workload, &disk, blocks, 0).await,
             7..13 => {
-                let window = layout::any_window(&mut random, disk.size_bytes);
+                let window = workload.layout.any_window(&mut random, disk.size_bytes);
                 read(workload, &disk, window).await;
             }
             _ => {
@@ -111,16 +118,19 @@ pub(super) async fn release(workload: &Workload, disk: &Disk) {
 
 /// Writes one block somewhere.
 pub(super) async fn write_one(workload: &Workload, disk: &Disk, random: &mut Random) {
-    let block = random.below(layout::blocks_within(disk.size_bytes));
+    let block = random.below(workload.layout.blocks_within(disk.size_bytes));
     change(workload, disk, block..block + 1, workload.number()).await;
 }
 
-/// Writes `blocks`, or unmaps them if `tag` is 0.
+/// Writes `blocks` of one window, or unmaps any blocks if `tag` is 0.
 pub(super) async fn change(workload: &Workload, disk: &Disk, blocks: Range<u64>, tag: u64) {
     let Some((node, attached)) = attach(workload, disk).await else {
         return;
     };
-    let ((offset, length), operation) = (layout::span(&blocks), OperationTag(workload.number()));
+    let ((offset, length), operation) = (
+        workload.layout.span(&blocks),
+        OperationTag(workload.number()),
+    );
     let content = Content::Tag(tag);
     let change = workload.with(|state| state.model.begin(disk.key, blocks.clone(), content));
     let what = format!("{}: blocks {blocks:?} become {tag}", disk.name);
@@ -144,13 +154,13 @@ pub(super) async fn change(workload: &Workload, disk: &Disk, blocks: Range<u64>,
     }
 }
 
-/// Writes a block as an import does. A copy of the request may arrive at any later time.
-async fn import(workload: &Workload, disk: &Disk, block: u64) {
-    let (blocks, tag) = (block..block + 1, workload.number());
+/// Writes `blocks` as an import does. A copy of the request may arrive at any later time.
+async fn import(workload: &Workload, disk: &Disk, blocks: Range<u64>) {
+    let tag = workload.number();
     let request = AdminRequest::Snapshots(SnapshotRequest::Write {
         name: disk.name.clone(),
         disk: disk.id,
-        offset: layout::offset(block),
+        offset: workload.layout.offset(blocks.start),
         data: contents(blocks.clone(), tag),
     });
     let begin = || {
@@ -172,7 +182,7 @@ pub(super) async fn read(workload: &Workload, disk: &Disk, blocks: Range<u64>) -
     let Some((node, attached)) = attach(workload, disk).await else {
         return false;
     };
-    let ((offset, length), asked) = (layout::span(&blocks), workload.tick());
+    let ((offset, length), asked) = (workload.layout.span(&blocks), workload.tick());
     let reading = async move { attached.read(offset, length).await };
     let bytes = match workload.console.run_on(&node, PATIENCE, reading).await {
         Some(Ok(bytes)) => bytes,

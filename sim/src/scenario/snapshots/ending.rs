@@ -9,7 +9,7 @@ use std::time::Duration;
 use hedgerow_protocol::{DiskRecord, DiskState, SnapshotRequest};
 
 use super::workload::{Disk, PREFIX, Workload, reference};
-use super::{clients, first_disk, layout, operator, readers};
+use super::{clients, first_disk, operator, readers};
 use crate::oracles::{blobs, history, linearizability, map};
 use crate::scenario::failure::Failure;
 use crate::scenario::operating::disks;
@@ -192,7 +192,7 @@ async fn read_all(workload: &Workload) -> Result<(), String> {
         demand(was_read, "a snapshot of the first disk cannot be read")?;
     }
     for disk in known_disks(workload) {
-        for window in layout::windows(disk.size_bytes) {
+        for window in workload.layout.windows(disk.size_bytes) {
             let was_read = clients::read(workload, &disk, window).await;
             demand(was_read, "a disk cannot be read")?;
         }

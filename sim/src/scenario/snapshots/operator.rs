@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::future::join;
 use hedgerow_env::{Random, WriterId};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskEdit, Encryption, Extensions, KeyedRequest, NewClone,
+    AdminReply, AdminRequest, Codec, DiskEdit, Encryption, Extensions, KeyedRequest, NewClone,
     PlacementRule, Policy, PolicyChange, RootCommand, RootOutcome, SNAPSHOT_PAGE_MAX, Schedule,
     SetPolicy, SnapshotReply, SnapshotRequest,
 };
@@ -83,7 +83,7 @@ pub(in crate::scenario) fn any_policy(plan: &Plan, random: &mut Random) -> Polic
         replication_factor: [fewest, most][usize::from(random.chance(3, 4))],
         placement: rules[random.index(rules.len())],
         block_size: [512, 4096][random.index(2)],
-        compression: random.chance(1, 3),
+        compression: random.chance(1 + u64::from(plan.wide_draws && plan.has_erasure()), 3),
         ..Policy::default()
     };
     if plan.policy.deduplication && random.chance(3, 4) {
@@ -98,7 +98,7 @@ pub(super) async fn create_disk(workload: &Workload, random: &mut Random) -> Opt
     let command = RootCommand::CreateDisk {
         nonce: workload.nonce(),
         name: format!("{PREFIX}{}", workload.number()),
-        size_bytes: layout::size_bytes(layout::FIRST_BLOCKS),
+        size_bytes: workload.layout.size_bytes(workload.layout.first_blocks()),
         container_bytes: layout::CONTAINER_BYTES,
         policy: any_policy(workload.cluster.plan(), random),
         description: String::new(),
@@ -113,7 +113,7 @@ pub(super) async fn create_disk(workload: &Workload, random: &mut Random) -> Opt
         state.add_disk(&record, key, false);
         state.disks[&record.disk].clone()
     });
-    let window = layout::any_window(random, disk.size_bytes);
+    let window = workload.layout.any_window(random, disk.size_bytes);
     let tag = clients::tag_for(workload, &window, random);
     clients::change(workload, &disk, window, tag).await;
     Some(())
@@ -162,7 +162,9 @@ async fn delete_snapshot(workload: &Workload, random: &mut Random) -> Option<()>
     let snapshot = workload.any_snapshot(random)?;
     let reading = async {
         for _ in 0..RACING_OPERATIONS {
-            let window = layout::any_window(random, snapshot.record.size_bytes);
+            let window = workload
+                .layout
+                .any_window(random, snapshot.record.size_bytes);
             readers::read(workload, &snapshot, window).await?;
         }
         Some(())
@@ -192,7 +194,8 @@ pub(super) async fn clone(workload: &Workload, random: &mut Random) -> Option<()
         disk: parent.name.clone(),
         snapshot: snapshot.as_ref().map(|one| one.record.name.clone()),
         name: format!("{PREFIX}{}", workload.number()),
-        size_bytes: (random.chance(1, 4)).then(|| layout::size_bytes(layout::BLOCKS_MAX)),
+        size_bytes: (random.chance(1, 4))
+            .then(|| workload.layout.size_bytes(workload.layout.blocks_max())),
         is_read_only: false,
         edit,
         extensions: Extensions::default(),
@@ -219,15 +222,20 @@ pub(super) async fn clone(workload: &Workload, random: &mut Random) -> Option<()
     Some(())
 }
 
-/// Raises or lowers a parent or a clone, so that the most demanding reader of its data changes.
+/// Raises or lowers a parent or a clone, so that the most demanding reader of its data changes. Some
+/// changes also leave a family with blobs of several encodings.
 async fn change_policy(workload: &Workload, random: &mut Random) -> Option<()> {
     let disk = workload.any_disk(random)?;
     let policy = any_policy(workload.cluster.plan(), random);
-    let change = PolicyChange {
+    let mut change = PolicyChange {
         replication_factor: Some(policy.replication_factor),
         placement: random.chance(1, 2).then_some(policy.placement),
         ..PolicyChange::default()
     };
+    if workload.cluster.plan().wide_draws && random.chance(1, 2) {
+        change.compression = Some(policy.compression);
+        change.set_codec(Some([Codec::Snappy, Codec::Zstd][random.index(2)]));
+    }
     (workload.cluster.asked_copies()).ask(disk.id, change.replication_factor);
     let request = AdminRequest::SetPolicy(SetPolicy {
         disk: disk.id,
@@ -301,8 +309,8 @@ async fn revert_to(workload: &Workload, disk: &Disk, snapshot: &Snapshot) -> Opt
 /// Goes on until it is done: a disk whose cut is pending cannot be snapshotted.
 async fn resize(workload: &Workload, random: &mut Random) -> Option<()> {
     let disk = workload.any_disk(random)?;
-    let blocks = layout::BLOCKS_MAX - random.below(layout::BLOCKS_MAX - 4);
-    let size_bytes = layout::size_bytes(blocks);
+    let blocks = workload.layout.blocks_max() - random.below(workload.layout.blocks_max() - 4);
+    let size_bytes = workload.layout.size_bytes(blocks);
     workload.update(disk.id, |disk| disk.is_busy = true);
     let cut = workload.with(|state| {
         state

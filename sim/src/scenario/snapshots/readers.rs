@@ -9,8 +9,9 @@ use bytes::Bytes;
 use hedgerow_env::Random;
 use hedgerow_protocol::{ChangedRange, RefusalKind, SnapshotRef, SnapshotReply, SnapshotRequest};
 
+use super::layout::{BLOCK_BYTES, Layout};
 use super::workload::{Snapshot, Workload};
-use super::{ORACLE, clients, layout};
+use super::{ORACLE, clients};
 use crate::scenario::requests::{Answer, any};
 
 const PAUSE_MS_MAX: u64 = 500;
@@ -19,14 +20,17 @@ const PAGE_RANGES_MAX: u64 = 6;
 
 pub(super) async fn work(workload: &Workload) {
     let mut random = workload.random("snapshot reader", 0);
-    while workload.next_step(&mut random, PAUSE_MS_MAX).await {
+    let pause_ms = workload.layout.pause_ms(PAUSE_MS_MAX);
+    while workload.next_step(&mut random, pause_ms).await {
         let Some(snapshot) = workload.any_snapshot(&mut random) else {
             continue;
         };
         if random.chance(1, 5) {
             diff(workload, &snapshot, &mut random).await;
         } else {
-            let window = layout::any_window(&mut random, snapshot.record.size_bytes);
+            let window = workload
+                .layout
+                .any_window(&mut random, snapshot.record.size_bytes);
             read(workload, &snapshot, window).await;
         }
     }
@@ -71,7 +75,12 @@ pub(super) async fn read(
     snapshot: &Snapshot,
     blocks: Range<u64>,
 ) -> Option<Vec<u64>> {
-    let bytes = bytes_of(workload, snapshot.reference(), layout::span(&blocks)).await?;
+    let bytes = bytes_of(
+        workload,
+        snapshot.reference(),
+        workload.layout.span(&blocks),
+    )
+    .await?;
     let found = clients::tags(blocks.start, &bytes);
     let judged = workload.with(|state| {
         (found.iter()).try_for_each(|block| state.model.read_image(snapshot.image, *block))
@@ -85,7 +94,7 @@ pub(super) async fn read(
 /// Reads and judges every block; returns their tags.
 pub(super) async fn read_all(workload: &Workload, snapshot: &Snapshot) -> Option<Vec<u64>> {
     let mut tags = Vec::new();
-    for window in layout::windows(snapshot.record.size_bytes) {
+    for window in workload.layout.windows(snapshot.record.size_bytes) {
         tags.extend(read(workload, snapshot, window).await?);
     }
     Some(tags)
@@ -120,7 +129,7 @@ async fn diff(workload: &Workload, snapshot: &Snapshot, random: &mut Random) -> 
         all.extend(ranges);
         next = on;
     }
-    if let Err(wrong) = judge_diff(&all, &before, &after) {
+    if let Err(wrong) = judge_diff(workload.layout, &all, &before, &after) {
         let (label, base) = (
             snapshot.reference().label,
             base.map(|base| base.record.name),
@@ -138,6 +147,7 @@ async fn diff(workload: &Workload, snapshot: &Snapshot, random: &mut Random) -> 
 
 /// `before` and `after` have a tag for each block; beyond its end `before` is zeros.
 pub(super) fn judge_diff(
+    layout: Layout,
     ranges: &[ChangedRange],
     before: &[u64],
     after: &[u64],
@@ -146,15 +156,14 @@ pub(super) fn judge_diff(
     if !ranges.is_sorted_by(|one, next| end(one) <= next.offset) {
         return Err("the ranges overlap or are out of order".into());
     }
-    if ranges.last().map(end) > Some(layout::size_bytes(after.len() as u64)) {
+    if ranges.last().map(end) > Some(layout.size_bytes(after.len() as u64)) {
         return Err("a range ends beyond the snapshot".into());
     }
     let before = before.iter().chain(std::iter::repeat(&0));
     for (block, (old, new)) in (0..).zip(before.zip(after)) {
-        let offset = layout::offset(block);
-        let covers = |range: &&ChangedRange| {
-            range.offset <= offset && offset + layout::BLOCK_BYTES <= end(range)
-        };
+        let offset = layout.offset(block);
+        let covers =
+            |range: &&ChangedRange| range.offset <= offset && offset + BLOCK_BYTES <= end(range);
         match ranges.iter().find(covers) {
             None if old != new => {
                 return Err(format!(

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use hedgerow_protocol::ChangedRange;
 
-use super::{layout, readers};
+use super::layout::{self, Layout};
+use super::readers;
 use crate::scenario::{Class, Plan, step_coverage};
 
 #[test]
@@ -32,14 +33,29 @@ fn without_faults_every_kind_of_step_succeeds() {
 }
 
 #[test]
+fn a_long_range_covers_a_whole_container_and_ends_within_its_disk() {
+    let mut random = hedgerow_env::Random::from_seed(1);
+    for layout in [Layout::SMALL, Layout::LARGE] {
+        for blocks in 5..=layout.blocks_max() {
+            let size_bytes = layout.size_bytes(blocks);
+            let (offset, length) = layout.span(&layout.any_long_range(&mut random, size_bytes));
+            assert!(length > 0 && offset + length <= size_bytes);
+            let covers = offset < layout::CONTAINER_BYTES && offset + length > 2 << 20;
+            assert!(covers || blocks < layout.first_blocks());
+        }
+    }
+}
+
+#[test]
 fn a_diff_may_list_too_much_but_not_too_little() {
     let range = |block, is_zero| ChangedRange {
-        offset: layout::offset(block),
+        offset: Layout::SMALL.offset(block),
         length: layout::BLOCK_BYTES,
         is_zero,
     };
-    let is_right =
-        |ranges: &[ChangedRange]| readers::judge_diff(ranges, &[1, 2], &[1, 0, 3]).is_ok();
+    let is_right = |ranges: &[ChangedRange]| {
+        readers::judge_diff(Layout::SMALL, ranges, &[1, 2], &[1, 0, 3]).is_ok()
+    };
     assert!(is_right(&[range(1, true), range(2, false)]));
     assert!(is_right(&[
         range(0, false),

@@ -13,6 +13,7 @@ use hedgerow_protocol::{
 
 use super::duplicates::Originals;
 use super::first_disk::FirstSnapshot;
+use super::layout::Layout;
 use crate::oracles::images::{DiskKey, ImageKey, Images};
 use crate::scenario::clients::Agents;
 use crate::scenario::cluster::Cluster;
@@ -115,6 +116,7 @@ pub(super) struct Workload {
     pub(super) cluster: Cluster,
     pub(super) agents: Arc<Agents>,
     pub(super) console: Console,
+    pub(super) layout: Layout,
     ends_ns: u64,
     state: Mutex<State>,
 }
@@ -125,6 +127,7 @@ impl Workload {
             cluster: cluster.clone(),
             agents: Arc::clone(agents),
             console: Console::new(cluster),
+            layout: Layout::of(cluster.plan()),
             ends_ns: cluster.world().now_ns() + nanoseconds(cluster.plan().safety),
             state: Mutex::default(),
         }
