@@ -1,16 +1,18 @@
 //! The network seam: listening, connecting and streams over the world's own message bus.
 //!
 //! Addresses are `host:port`; the host is a node's name, or one of the usual names of the node
-//! itself (`localhost`, `127.0.0.1`, `0.0.0.0`, `[::]`).
+//! itself (`localhost`, `127.0.0.1`, `0.0.0.0`, `[::]`). A server sees its client under that name
+//! too, unless the client has a [source address](World::env_at).
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use hedgerow_env::{
-    BoxFuture, Listener, Network, NetworkError, PeerProbe, PeerState, Stream, StreamKind,
+    BoxFuture, Env, Listener, Network, NetworkError, PeerProbe, PeerState, Stream, StreamKind,
     StreamReader, StreamWriter,
 };
 use serde::{Deserialize, Serialize};
@@ -168,6 +170,19 @@ impl World {
         (self.0.network.site_latencies).get_or_init(|| latencies.to_vec());
     }
 
+    /// The node's [`Env`], with connections that servers see coming from `source`. They share the
+    /// node's links. An IPv6 source reaches a server at a second local address.
+    pub(crate) fn env_at(&self, node: NodeIndex, source: IpAddr) -> Option<Env> {
+        let state = self.node(node);
+        let env = NodeEnv {
+            world: self.clone(),
+            incarnation: state.incarnation()?,
+            node: state,
+        };
+        let network = Arc::new(BoundNetwork { env, source });
+        Some(self.env(node)?.with_network(network))
+    }
+
     pub(super) fn with_link<T>(
         &self,
         from: NodeIndex,
@@ -322,7 +337,12 @@ impl NodeEnv {
         }))
     }
 
-    async fn connect_now(self, address: String, kind: StreamKind) -> Result<Stream, NetworkError> {
+    async fn connect_now(
+        self,
+        source: Option<IpAddr>,
+        address: String,
+        kind: StreamKind,
+    ) -> Result<Stream, NetworkError> {
         let (host, port) = parse(&address)?;
         let target = self.resolve(host, &address)?;
         let own = self.node.index;
@@ -334,7 +354,7 @@ impl NodeEnv {
             let reached = self.travel(own, target).await && self.world.node(target).is_powered();
             let mut refused = false;
             if reached && opened.is_none() {
-                match self.knock(target, port, kind, number) {
+                match self.knock(source, (target, port), kind, number) {
                     Knock::Opened(stream) => opened = Some(stream),
                     Knock::Refused => refused = true,
                     Knock::Full => {}
@@ -370,7 +390,13 @@ impl NodeEnv {
     }
 
     /// An opening reaches its target.
-    fn knock(&self, target: NodeIndex, port: u16, kind: StreamKind, number: u64) -> Knock {
+    fn knock(
+        &self,
+        source: Option<IpAddr>,
+        (target, port): (NodeIndex, u16),
+        kind: StreamKind,
+        number: u64,
+    ) -> Knock {
         let world = &self.world;
         let listening = world.0.network.listeners().get(&(target, port)).cloned();
         let Some(listening) = listening.filter(|listening| listening.kind == kind) else {
@@ -395,9 +421,13 @@ impl NodeEnv {
         let connection = Connection::new(kind, incarnations, rng, spec, port == NBD_PORT);
         world.0.network.enter(&connection);
         let ports = u64::from(u16::MAX - FIRST_CHOSEN_PORT);
-        let client_port = u64::from(FIRST_CHOSEN_PORT) + number % ports;
-        let client = format!("{}:{client_port}", self.node.spec.name);
-        let server = format!("{}:{port}", world.node(target).spec.name);
+        let client_port = FIRST_CHOSEN_PORT + u16::try_from(number % ports).expect("below a u16");
+        let client = match source {
+            Some(source) => SocketAddr::new(source, client_port).to_string(),
+            None => format!("{}:{client_port}", self.node.spec.name),
+        };
+        let family = ["", ".ipv6"][usize::from(source.is_some_and(|source| source.is_ipv6()))];
+        let server = format!("{}{family}:{port}", world.node(target).spec.name);
         let from = u64::from(self.node.index.0);
         world.record(
             EventKind::Connect,
@@ -460,7 +490,32 @@ impl Network for NodeEnv {
         address: &str,
         kind: StreamKind,
     ) -> BoxFuture<'static, Result<Stream, NetworkError>> {
-        Box::pin(self.clone().connect_now(address.to_owned(), kind))
+        Box::pin(self.clone().connect_now(None, address.to_owned(), kind))
+    }
+}
+
+/// A node's network, whose connections have a source address.
+struct BoundNetwork {
+    env: NodeEnv,
+    source: IpAddr,
+}
+
+impl Network for BoundNetwork {
+    fn listen(
+        &self,
+        address: &str,
+        kind: StreamKind,
+    ) -> BoxFuture<'static, Result<Box<dyn Listener>, NetworkError>> {
+        self.env.listen(address, kind)
+    }
+
+    fn connect(
+        &self,
+        address: &str,
+        kind: StreamKind,
+    ) -> BoxFuture<'static, Result<Stream, NetworkError>> {
+        let (env, source) = (self.env.clone(), Some(self.source));
+        Box::pin(env.connect_now(source, address.to_owned(), kind))
     }
 }
 

@@ -8,13 +8,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use hedgerow_env::Random;
 use hedgerow_iscsi::initiator::{Command, CommandError, InitiatorConfig, InitiatorSession};
 use hedgerow_iscsi::target_name;
 use tokio::sync::oneshot;
 
 use super::fencing;
-use super::workload::{BLOCKS, DISK, Workload};
+use super::workload::{BLOCKS, DISK, Workload, addresses_of, any_within};
 use crate::oracles::registers::{Access, RESERVATIONS};
 use crate::scenario::requests::any;
 use crate::world::NodeIndex;
@@ -30,6 +31,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Commands on a session that was left.
 const LATE_COMMANDS: u32 = 8;
+/// With wide draws, one of so many reads, writes and unmaps may have several blocks.
+const ONE_IS_LONG_OF: u64 = 3;
 
 /// A session of the host with this key.
 #[derive(Clone)]
@@ -66,8 +69,16 @@ pub(super) async fn log_in(
 ) -> Option<InitiatorSession> {
     let name = format!("iqn.2026-11.io.hedgerow.sim:host-{host}");
     let config = InitiatorConfig::new(&name, &target_name(disk).expect("a plain name"));
-    let (env, address) = (&workload.env, workload.cluster.portal(portal));
-    let connecting = InitiatorSession::connect(env, &address, config);
+    let (mut env, address) = (workload.env.clone(), workload.cluster.portal(portal));
+    if workload.has_wide_draws() {
+        // A new session replaces the host's old one, also from another of its addresses.
+        let (sources, mut random) = (
+            addresses_of(host),
+            workload.random("login", workload.tick()),
+        );
+        env = workload.env_at(sources[random.index(sources.len())]);
+    }
+    let connecting = InitiatorSession::connect(&env, &address, config);
     env.timeout(CONNECT_TIMEOUT, connecting).await.ok()?.ok()
 }
 
@@ -125,19 +136,26 @@ fn send(workload: &Arc<Workload>, link: &Link, random: &mut Random) -> oneshot::
         2 => Access::Write,
         _ => Access::Swap(workload.with(|state| state.history.last_seen(block))),
     };
+    let is_long = workload.has_wide_draws() && random.chance(1, ONE_IS_LONG_OF);
+    let blocks = match access {
+        Access::Read | Access::Write if is_long => any_within(&(0..BLOCKS), random).collect(),
+        // Each block is a range of its own, in any order.
+        Access::Unmap if is_long => vec![block, (block + 1 + random.index(BLOCKS - 1)) % BLOCKS],
+        _ => vec![block],
+    };
     let (answer, reply) = oneshot::channel();
     let (shared, link) = (Arc::clone(workload), link.clone());
-    workload.spawn(async move { answer.send(perform(&shared, &link, block, access).await) });
+    workload.spawn(async move { answer.send(perform(&shared, &link, &blocks, access).await) });
     reply
 }
 
-async fn perform(workload: &Workload, link: &Link, block: usize, access: Access) -> Reply {
-    let (number, value) = workload.with(|state| state.history.begin(link.key, block, access));
-    let command = command(workload, link, workload.address(block), access, value);
+async fn perform(workload: &Workload, link: &Link, blocks: &[usize], access: Access) -> Reply {
+    let recorded = workload.begin(link.key, blocks, access);
+    let command = command(workload, link, blocks, access, workload.data_of(&recorded));
     let answer = workload.env.timeout(ANSWER_TIMEOUT, command).await;
     let (reply, step) = match answer.unwrap_or(Err(CommandError::Unknown)) {
-        Ok(Some(value)) => {
-            workload.with(|state| state.history.succeed(number, value));
+        Ok(Some(data)) => {
+            workload.succeed(&recorded, &data);
             workload.count(match access {
                 Access::Read => "read",
                 Access::Write => "write",
@@ -154,7 +172,7 @@ async fn perform(workload: &Workload, link: &Link, block: usize, access: Access)
         }
         Err(_) => return Reply::Failed,
     };
-    workload.with(|state| state.history.fail(number));
+    workload.withdraw(&recorded);
     workload.count(step);
     if reply == Reply::Conflict && !workload.with(|state| state.preempted.contains(&link.key)) {
         let text = format!(
@@ -166,43 +184,37 @@ async fn perform(workload: &Workload, link: &Link, block: usize, access: Access)
     reply
 }
 
-/// Returns what the block held or now holds; nothing after a miscompare.
+/// Returns what a read has found; nothing after a miscompare.
 async fn command(
     workload: &Workload,
     Link { session, .. }: &Link,
-    first_block: u64,
+    blocks: &[usize],
     access: Access,
-    value: i64,
-) -> Result<Option<i64>, CommandError> {
-    let data = workload.contents(value);
-    match access {
-        Access::Read => {
-            let read = Command::Read {
-                first_block,
-                block_count: 1,
-                block_size_bytes: workload.policy.block_size,
-            };
-            Ok(Some(workload.value(&session.perform(read).await?)))
-        }
-        Access::Write => {
-            let write = Command::Write {
-                first_block,
-                block_count: 1,
-                data: data.into(),
-            };
-            session.perform(write).await.map(|_| Some(value))
-        }
-        Access::Unmap => {
-            let ranges = vec![(first_block, 1)];
-            let unmapped = session.perform(Command::Unmap { ranges }).await;
-            unmapped.map(|_| Some(value))
-        }
+    data: Vec<u8>,
+) -> Result<Option<Bytes>, CommandError> {
+    let first_block = workload.address(blocks[0]);
+    let block_count = u32::try_from(blocks.len()).expect("few blocks");
+    let command = match access {
+        Access::Read => Command::Read {
+            first_block,
+            block_count,
+            block_size_bytes: workload.policy.block_size,
+        },
+        Access::Write => Command::Write {
+            first_block,
+            block_count,
+            data: data.into(),
+        },
+        Access::Unmap => Command::Unmap {
+            ranges: Vec::from_iter(blocks.iter().map(|block| (workload.address(*block), 1))),
+        },
         Access::Swap(old) => {
             let old = workload.contents(old);
             let swapped = session.compare_and_write(first_block, 1, &old, &data);
-            Ok(swapped.await?.then_some(value))
+            return Ok(swapped.await?.then(Bytes::new));
         }
-    }
+    };
+    session.perform(command).await.map(Some)
 }
 
 /// Reads and swaps every block at each portal, or at the active member of the pair.
@@ -224,9 +236,9 @@ async fn visit(workload: &Workload, portal: NodeIndex) -> Option<()> {
     let link = connect(workload, fencing::KEY, portal).await?;
     fencing::register(workload, &link).await?;
     for block in 0..BLOCKS {
-        (perform(workload, &link, block, Access::Read).await == Reply::Done).then_some(())?;
+        (perform(workload, &link, &[block], Access::Read).await == Reply::Done).then_some(())?;
         let swap = Access::Swap(workload.with(|state| state.history.last_seen(block)));
-        (perform(workload, &link, block, swap).await == Reply::Done).then_some(())?;
+        (perform(workload, &link, &[block], swap).await == Reply::Done).then_some(())?;
     }
     Some(())
 }

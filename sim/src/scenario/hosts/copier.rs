@@ -1,5 +1,6 @@
 //! One more host writes, unmaps and copies (EXTENDED COPY) blocks of a disk and its clones, each
-//! command through another portal. Its operator snapshots, clones and reverts those disks.
+//! command through another portal. Its operator snapshots, clones and reverts those disks. With
+//! wide draws, unmaps and copies have several ranges, and half of the writes are `offloads`.
 //!
 //! Oracle `copier`: a block holds what was last acknowledged, also in a clone and after a revert.
 //!
@@ -10,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use hedgerow_env::{Random, VirtualDiskId};
-use hedgerow_iscsi::initiator::{BlockCopy, Command, InitiatorSession};
+use hedgerow_iscsi::initiator::{Command, InitiatorSession};
 use hedgerow_protocol::{
     AdminRequest, DiskEdit, DiskRecord, DiskState, Extensions, NewClone, RootCommand, RootOutcome,
     SnapshotRecord, SnapshotReply, SnapshotRequest,
@@ -18,6 +19,7 @@ use hedgerow_protocol::{
 
 use super::clients::{ANSWER_TIMEOUT, log_in};
 use super::fencing::insist;
+use super::offloads::{self, ORWRITE, WRITE_AND_VERIFY, WRITE_SAME};
 use super::workload::{CONTAINER_BYTES, Workload};
 use crate::scenario::operating::disks;
 use crate::scenario::requests::{Answer, any};
@@ -35,6 +37,8 @@ const SLOT_BYTES: u64 = 4096;
 /// Half of them lie on either side of a container's border.
 const SLOTS: u64 = 24;
 const RUN_SLOTS_MAX: u64 = 4;
+/// Of one unmap or copy. A command without an answer makes all of them doubtful, so few are drawn.
+const RUNS_MAX: u64 = 3;
 
 /// The value of each slot that is known.
 type Slots = BTreeMap<u64, i64>;
@@ -94,18 +98,35 @@ impl Copier {
         let Some(disk) = any(&mut self.random, self.disks.values()) else {
             return self.create().await;
         };
-        let count = 1 + self.random.below(RUN_SLOTS_MAX);
-        let first = self.random.below(SLOTS - count + 1);
-        let (slots, value) = (first..first + count, self.workload.tick().cast_signed());
+        let (slots, value) = (self.any_run(), self.workload.tick().cast_signed());
+        let is_wide = self.workload.has_wide_draws() && self.random.chance(1, 2);
         match self.random.below(20) {
-            0..5 => self.change(&disk, slots, value).await,
-            5..7 => self.change(&disk, slots, 0).await,
+            0..5 if is_wide => self.offload(&disk, slots, value).await,
+            0..5 => self.write(&disk, slots, value).await,
+            5..7 => self.unmap(&disk, slots).await,
             7..12 => self.copy(&disk, slots).await,
             12..16 => self.read(&disk, 0..SLOTS).await,
             16 | 17 => self.snapshot(&disk).await,
             18 if self.disks.len() < DISKS_MAX => self.clone_snapshot(&disk).await,
             _ => self.revert(&disk).await,
         }
+    }
+
+    fn any_run(&mut self) -> Range<u64> {
+        let count = 1 + self.random.below(RUN_SLOTS_MAX);
+        let first = self.random.below(SLOTS - count + 1);
+        first..first + count
+    }
+
+    /// `first`, and with wide draws a few more runs, which may overlap.
+    fn with_more_runs(&mut self, first: Range<u64>) -> Vec<Range<u64>> {
+        let mut runs = vec![first];
+        if self.workload.has_wide_draws() {
+            for _ in 0..self.random.below(RUNS_MAX) {
+                runs.push(self.any_run());
+            }
+        }
+        runs
     }
 
     fn add(&mut self, record: DiskRecord, slots: Slots) {
@@ -178,67 +199,98 @@ impl Copier {
         }
     }
 
-    /// Writes `value` and the following numbers, or unmaps if it is 0.
-    async fn change(&mut self, disk: &Disk, slots: Range<u64>, value: i64) -> Option<()> {
+    /// Writes other values to each slot, which are derived from `value`.
+    async fn write(&mut self, disk: &Disk, slots: Range<u64>, value: i64) -> Option<()> {
         let session = self.log_in(disk).await?;
         let (first_block, count) = self.blocks(&slots);
-        let values = (slots.clone()).map(|slot| value * (SLOTS + slot).cast_signed());
-        let command = match value {
-            0 => Command::Unmap {
-                ranges: vec![(first_block, count.into())],
-            },
-            _ => Command::Write {
-                first_block,
-                block_count: count.into(),
-                data: values.clone().flat_map(contents).collect(),
-            },
+        let values = (slots.clone()).map(|slot| value_of(slot, value));
+        let command = Command::Write {
+            first_block,
+            block_count: count.into(),
+            data: values.clone().flat_map(contents).collect(),
         };
         let done = insist(&self.workload, || session.perform(command.clone())).await;
-        self.settle(
-            disk,
-            slots,
-            done.as_ref().map(|_| values.map(Some).collect()),
-        );
+        let values = done.as_ref().map(|_| values.map(Some).collect());
+        self.settle(disk, slots, values);
         self.log_out(session).await;
-        done.map(|_| {
-            self.workload
-                .count(["copier-write", "copier-unmap"][usize::from(value == 0)])
-        })
+        done.map(|_| self.workload.count("copier-write"))
     }
 
-    /// Copies into `slots` of `to` from anywhere, also from a range that overlaps them.
+    /// Sends one of the writes that the target performs in several steps.
+    async fn offload(&mut self, disk: &Disk, slots: Range<u64>, value: i64) -> Option<()> {
+        let kinds = [
+            (WRITE_SAME, "write-same"),
+            (ORWRITE, "or-write"),
+            (WRITE_AND_VERIFY, "write-and-verify"),
+        ];
+        let (opcode, step) = kinds[self.random.index(kinds.len())];
+        let session = self.log_in(disk).await?;
+        let sent = |slot| value_of(if opcode == WRITE_SAME { 0 } else { slot }, value);
+        let mut data = Vec::from_iter(slots.clone().map(sent).flat_map(contents));
+        if opcode == WRITE_SAME {
+            data.truncate(self.workload.policy.block_size as usize);
+        }
+        let command = offloads::write(opcode, self.blocks(&slots), data);
+        let done = insist(&self.workload, || session.perform_raw(command.clone())).await;
+        let values = slots.clone().map(|slot| match opcode {
+            ORWRITE => Some(disk.slots.get(&slot)? | sent(slot)),
+            _ => Some(sent(slot)),
+        });
+        self.settle(disk, slots, done.as_ref().map(|_| values.collect()));
+        self.log_out(session).await;
+        done.map(|_| self.workload.count(step))
+    }
+
+    async fn unmap(&mut self, disk: &Disk, slots: Range<u64>) -> Option<()> {
+        let session = self.log_in(disk).await?;
+        let runs = self.with_more_runs(slots);
+        let ranges = runs.iter().map(|run| self.blocks(run));
+        let ranges = ranges.map(|(first, count)| (first, count.into())).collect();
+        let command = Command::Unmap { ranges };
+        let done = insist(&self.workload, || session.perform(command.clone())).await;
+        let step = ["copier-unmap", "unmap-ranges"][usize::from(runs.len() > 1)];
+        for run in runs {
+            let zeros = run.clone().map(|_| Some(0));
+            self.settle(disk, run, done.as_ref().map(|_| zeros.collect()));
+        }
+        self.log_out(session).await;
+        done.map(|_| self.workload.count(step))
+    }
+
+    /// Copies into `slots` of `to` from anywhere, also from a range that overlaps them. A later
+    /// segment reads what an earlier one has written.
     async fn copy(&mut self, to: &Disk, slots: Range<u64>) -> Option<()> {
-        let (from, count) = (
-            any(&mut self.random, self.disks.values())?,
-            slots.end - slots.start,
-        );
-        let first = self.random.below(SLOTS - count + 1);
+        let from = any(&mut self.random, self.disks.values())?.record;
+        let runs = self.with_more_runs(slots).into_iter();
+        let segments = Vec::from_iter(runs.map(|run| {
+            let count = run.end - run.start;
+            let first = self.random.below(SLOTS - count + 1);
+            (first..first + count, run)
+        }));
         let (portal, name, workload) = (self.any_portal()?, self.workload.tick(), &self.workload);
         let session = log_in(workload, name, portal, &to.record.name).await?;
-        let other = match from.record.disk == to.record.disk {
+        let other = match from.disk == to.record.disk {
             true => None,
-            false => Some(log_in(workload, name, portal, &from.record.name).await?),
+            false => Some(log_in(workload, name, portal, &from.name).await?),
         };
         let source = other.as_ref().unwrap_or(&session);
-        let (first_block, block_count) = self.blocks(&slots);
-        let copy = BlockCopy::new(
-            (
-                insist(workload, || source.designator()).await?,
-                self.blocks(&(first..first)).0,
-            ),
-            (
-                insist(workload, || session.designator()).await?,
-                first_block,
-            ),
-            block_count,
-        );
-        let done = insist(workload, || session.extended_copy(copy)).await;
-        let values = (first..first + count).map(|slot| from.slots.get(&slot).copied());
-        self.settle(to, slots, done.map(|()| values.collect()));
+        let designators = [
+            insist(workload, || source.designator()).await?,
+            insist(workload, || session.designator()).await?,
+        ];
+        let blocks = (segments.iter()).map(|(read, run)| (self.blocks(read).0, self.blocks(run)));
+        let command = offloads::copy(designators, &Vec::from_iter(blocks));
+        let done = insist(workload, || session.perform_raw(command.clone())).await;
+        let step = ["extended-copy", "copy-segments"][usize::from(segments.len() > 1)];
+        for (read, run) in segments {
+            let known = &self.disks[&from.disk].slots;
+            let values = read.map(|slot| known.get(&slot).copied()).collect();
+            self.settle(to, run, done.is_some().then_some(values));
+        }
         for session in other.into_iter().chain([session]) {
             self.log_out(session).await;
         }
-        done.map(|()| self.workload.count("extended-copy"))
+        done.map(|_| self.workload.count(step))
     }
 
     async fn read(&mut self, disk: &Disk, slots: Range<u64>) -> Option<()> {
@@ -332,6 +384,11 @@ impl Copier {
         self.disks.get_mut(&id)?.slots = slots;
         Some(())
     }
+}
+
+/// What the write with the number `write` puts into `slot`.
+fn value_of(slot: u64, write: i64) -> i64 {
+    write * (SLOTS + slot).cast_signed()
 }
 
 /// A slot that holds `value`.

@@ -34,8 +34,12 @@ const ORACLE: &str = "late-fills";
 const SERVICE: &str = "import-service";
 /// Of so many mixed seeds without older nodes, one has the class.
 const ONE_SEED_OF: u64 = 6;
-/// Each block is one fill. The most is beyond what a holder accepts at once.
-const BLOCKS: std::ops::Range<u64> = 8..100;
+/// The most is beyond what a holder accepts at once.
+const FILLS: std::ops::Range<usize> = 8..100;
+/// The blocks of one fill, with wide draws. Otherwise it has one.
+const FILL_BLOCKS: [usize; 4] = [1, 1, 2, 12];
+/// So many of the largest blocks fit the disk.
+const BLOCKS_MAX: usize = 240;
 /// No fault of a plan, of another workload or of a repair has this number.
 const PARTITION: FaultNumber = FaultNumber(u32::MAX - 100);
 /// Longer than a lease and an election together, and shorter than a request's time-out.
@@ -104,7 +108,8 @@ struct Round {
     is_cut_off: bool,
     is_paused: bool,
     is_clustered: bool,
-    blocks: u64,
+    fills: usize,
+    fill_blocks: usize,
 }
 
 impl Round {
@@ -121,6 +126,10 @@ impl Round {
         let holders = [Holder::Nobody, Holder::ImportNode, Holder::Host];
         let holder = holders[random.index(2 + usize::from(ending == Ending::Completed))];
         let is_paused = random.chance(2, 3) && !may_lose_writes(&cluster.plan().faults, first);
+        let fill_blocks = match workload.has_wide_draws() {
+            true => FILL_BLOCKS[random.index(FILL_BLOCKS.len())],
+            false => 1,
+        };
         Some(Self {
             workload: Arc::clone(workload),
             ending,
@@ -130,7 +139,8 @@ impl Round {
             is_cut_off: !is_paused || random.chance(1, 2),
             is_paused,
             is_clustered: random.chance(1, 3),
-            blocks: BLOCKS.start + random.below(BLOCKS.end - BLOCKS.start),
+            fills: (FILLS.start + random.index(FILLS.len())).min(BLOCKS_MAX / fill_blocks),
+            fill_blocks,
         })
     }
 
@@ -147,15 +157,15 @@ impl Round {
             self.read(true).await;
         }
         // From here on the node passes fills to the holder without asking the root.
-        self.insist(|| self.fill(&stuck, &new.disk, 0, image[0]))
+        self.insist(|| self.fill(&stuck, &new.disk, 0, &image[..self.fill_blocks]))
             .await;
         if self.holder == Holder::Nobody {
             workload.pause(RELEASE_MS).await;
         }
         self.send_away();
-        let fills = (0..).zip(&image);
+        let fills = image.chunks(self.fill_blocks).enumerate();
         let late =
-            join_all(fills.map(|(block, value)| self.fill(&stuck, &new.disk, block, *value)));
+            join_all(fills.map(|(number, values)| self.fill(&stuck, &new.disk, number, values)));
         let (_, (disk, expected)) = join(late, self.go_on_without_first(&new, &image)).await;
         workload.pause(LANDING_MS).await;
         self.judge(&expected, false, "after the first node had returned")
@@ -219,7 +229,7 @@ impl Round {
             Ending::Retried => {
                 // An old fill shows in a hole as well as over data.
                 let mut image = self.values();
-                image.iter_mut().step_by(2).for_each(|value| *value = 0);
+                (image.chunks_mut(self.fill_blocks).step_by(2)).for_each(|values| values.fill(0));
                 let new = self.create_incomplete().await;
                 return (self.import(&new, &image).await, image);
             }
@@ -239,13 +249,13 @@ impl Round {
     async fn import(&self, new: &IncompleteDisk, image: &[i64]) -> Disk {
         let backwards = Vec::from_iter(self.others.iter().rev().copied());
         let clients = [self.client(&self.others), self.client(&backwards)];
-        let data = (0..).zip(image).filter(|(_, value)| **value != 0);
-        let fills = data
-            .zip(clients.iter().cycle())
-            .map(|((block, value), client)| {
-                self.insist(move || self.fill(client, &new.disk, block, *value))
-            });
-        join_all(Vec::from_iter(fills)).await;
+        let mut data = Vec::from_iter(image.chunks(self.fill_blocks).enumerate());
+        data.retain(|(_, values)| values[0] != 0);
+        let mut fills = Vec::new();
+        for ((number, values), client) in data.into_iter().zip(clients.iter().cycle()) {
+            fills.push(self.insist(move || self.fill(client, &new.disk, number, values)));
+        }
+        join_all(fills).await;
         let completed = self.insist(|| clients[0].complete_disk(new)).await;
         self.judge(
             image,
@@ -270,7 +280,8 @@ impl Round {
     }
 
     async fn read(&self, stays: bool) -> Bytes {
-        let length = self.blocks * u64::from(self.workload.policy.block_size);
+        let length =
+            (self.fills * self.fill_blocks) as u64 * u64::from(self.workload.policy.block_size);
         self.on_host(stays, move |disk| {
             Box::pin(async move { disk.read(0, length).await })
         })
@@ -306,13 +317,12 @@ impl Round {
         &self,
         client: &AdminClient,
         disk: &Disk,
-        block: u64,
-        value: i64,
+        number: usize,
+        values: &[i64],
     ) -> Result<(), AdminError> {
-        let offset = block * u64::from(disk.block_size);
-        client
-            .fill_disk(disk, offset, self.workload.contents(value).into())
-            .await
+        let offset = (number * self.fill_blocks) as u64 * u64::from(disk.block_size);
+        let data = (values.iter().flat_map(|it| self.workload.contents(*it))).collect();
+        client.fill_disk(disk, offset, data).await
     }
 
     async fn create_incomplete(&self) -> IncompleteDisk {
@@ -368,7 +378,9 @@ impl Round {
 
     /// A value for each block that nobody has written before.
     fn values(&self) -> Vec<i64> {
-        Vec::from_iter((0..self.blocks).map(|_| 1 + self.workload.tick().cast_signed()))
+        Vec::from_iter(
+            (0..self.fills * self.fill_blocks).map(|_| 1 + self.workload.tick().cast_signed()),
+        )
     }
 
     fn client(&self, nodes: &[NodeIndex]) -> AdminClient {

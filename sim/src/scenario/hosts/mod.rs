@@ -18,6 +18,7 @@ mod copier;
 mod fencing;
 pub(super) mod imports;
 pub(super) mod nvme;
+mod offloads;
 mod operator;
 mod workload;
 

@@ -29,6 +29,7 @@ fn without_faults(plan: Plan) -> Plan {
         shards: 2,
         pause: Duration::from_millis(500),
         safety: Duration::from_secs(25),
+        wide_draws: true,
         ..plan
     }
 }
@@ -40,7 +41,8 @@ fn hosts_share_a_clustered_disk_through_every_portal() {
         ..Plan::plain()
     };
     let steps = "read write unmap swap miscompare preempt conflict snapshot copier-write \
-                 copier-unmap extended-copy clone revert";
+                 copier-unmap extended-copy clone revert several-blocks unmap-ranges \
+                 copy-segments write-same or-write write-and-verify";
     check(plan, steps);
 }
 
@@ -63,7 +65,7 @@ fn nvme_hosts_resend_writes_whose_first_attempts_arrive_late() {
         ..Plan::plain()
     };
     let steps = "read write write-zeroes deallocate flush resend reset stall takeover shutdown \
-                 snapshot resize";
+                 snapshot resize second-address several-blocks long-transfer mask";
     step_coverage::check(without_faults(plan), "NVMe workload", steps);
 }
 

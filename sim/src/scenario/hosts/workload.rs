@@ -1,6 +1,8 @@
 //! [`Workload`]: what the actors share.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -9,7 +11,7 @@ use hedgerow_protocol::Policy;
 
 use super::MEMBERS;
 use super::operator::Snapshot;
-use crate::oracles::registers::Registers;
+use crate::oracles::registers::{Access, Registers};
 use crate::scenario::cluster::Cluster;
 use crate::scenario::console::Console;
 use crate::scenario::failure::Failure;
@@ -24,6 +26,30 @@ pub(super) const BLOCKS: usize = 4;
 pub(super) const CONTAINER_BYTES: u64 = 1 << 20;
 /// Long enough for a snapshot or a preemption on a sound cluster.
 const HURRY: Duration = Duration::from_millis(120);
+
+/// The addresses of a host in three networks, of the ranges that are reserved for documentation.
+pub(super) fn addresses_of(host: u64) -> [IpAddr; 3] {
+    let last = 2 + u8::try_from(host % 250).expect("below 250");
+    [
+        Ipv4Addr::new(192, 0, 2, last).into(),
+        Ipv4Addr::new(198, 51, 100, last).into(),
+        Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, last.into()).into(),
+    ]
+}
+
+/// Some of `blocks` that are adjacent: at least one.
+pub(super) fn any_within(blocks: &Range<usize>, random: &mut Random) -> Range<usize> {
+    let count = 1 + random.index(blocks.len());
+    let first = blocks.start + random.index(blocks.len() - count + 1);
+    first..first + count
+}
+
+/// One command in the history, where it is one operation for each of its blocks.
+pub(super) struct Recorded {
+    access: Access,
+    /// The number of each operation, and the value that it writes.
+    operations: Vec<(usize, i64)>,
+}
 
 #[derive(Default)]
 pub(super) struct State {
@@ -84,6 +110,51 @@ impl Workload {
         let mut state = self.state.lock().expect("no panic under this lock");
         state.history.ticks.set_time(self.cluster.world().now_ns());
         act(&mut state)
+    }
+
+    pub(super) fn has_wide_draws(&self) -> bool {
+        self.cluster.plan().wide_draws
+    }
+
+    /// The hosts' machine, with connections from `address`.
+    pub(super) fn env_at(&self, address: IpAddr) -> Env {
+        let env = (self.cluster.world()).env_at(self.cluster.machine(), address);
+        env.expect("the machine of the initiators runs as long as the world")
+    }
+
+    /// Records that `host` is about to send one command for `blocks`.
+    pub(super) fn begin(&self, host: u64, blocks: &[usize], access: Access) -> Recorded {
+        let begin = |block: &usize| self.with(|state| state.history.begin(host, *block, access));
+        let operations = blocks.iter().map(begin).collect();
+        Recorded { access, operations }
+    }
+
+    /// What the command writes.
+    pub(super) fn data_of(&self, command: &Recorded) -> Vec<u8> {
+        let values = command.operations.iter().map(|(_, value)| *value);
+        values.flat_map(|value| self.contents(value)).collect()
+    }
+
+    /// Records that the command has succeeded. `data` is what a read has returned.
+    pub(super) fn succeed(&self, command: &Recorded, data: &[u8]) {
+        let mut blocks = data.chunks(self.policy.block_size as usize);
+        for (number, written) in &command.operations {
+            let value = match command.access {
+                Access::Read => self.value(blocks.next().unwrap_or_default()),
+                _ => *written,
+            };
+            self.with(|state| state.history.succeed(*number, value));
+        }
+        if command.operations.len() > 1 {
+            self.count("several-blocks");
+        }
+    }
+
+    /// Records that the command has had no effect, and will have none.
+    pub(super) fn withdraw(&self, command: &Recorded) {
+        for (number, _) in &command.operations {
+            self.with(|state| state.history.fail(*number));
+        }
     }
 
     /// The nodes that may serve the disk.

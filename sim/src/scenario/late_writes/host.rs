@@ -75,16 +75,17 @@ impl<'a> Host<'a> {
 
     /// Fills one block with `byte`.
     pub(super) async fn write(&mut self, block: u64, byte: u8) -> Reply {
-        self.write_all(&[block], byte).await
+        self.write_all(&[block], 1, byte).await
     }
 
-    /// Sends a write for each of `blocks` without waiting, and then waits for all replies.
-    pub(super) async fn write_all(&mut self, blocks: &[u64], byte: u8) -> Reply {
-        let (trial, data) = (self.trial, self.trial.contents(byte));
+    /// Sends a write of `block_count` blocks at each of `blocks` without waiting, and then waits
+    /// for all replies.
+    pub(super) async fn write_all(&mut self, blocks: &[u64], block_count: u32, byte: u8) -> Reply {
+        let (trial, data) = (self.trial, self.trial.contents(block_count, byte));
         let addresses = blocks.iter().map(|block| trial.address(*block));
         let replies = match &mut self.link {
             Link::Nbd(client) => {
-                let offsets = addresses.map(|address| address * data.len() as u64);
+                let offsets = addresses.map(|address| address * u64::from(trial.policy.block_size));
                 let writes = offsets.map(|offset| nbd::Command::Write(offset, data.clone()));
                 pipeline(client, writes.collect()).await
             }
@@ -92,7 +93,7 @@ impl<'a> Host<'a> {
                 let writes = addresses.map(|first_block| {
                     session.perform(initiator::Command::Write {
                         first_block,
-                        block_count: 1,
+                        block_count,
                         data: data.clone(),
                     })
                 });
@@ -118,11 +119,16 @@ impl<'a> Host<'a> {
         failure.unwrap_or(Reply::Done)
     }
 
-    /// Sends `count` writes, to each block in turn, and stops waiting for their replies.
-    pub(super) async fn flood(&mut self, count: u64, byte: u8) {
-        let blocks = Vec::from_iter((0..count).map(|number| number % BLOCKS));
-        let env = self.trial.env.clone();
-        let _answered_or_not = env.timeout(FLOOD_TIME, self.write_all(&blocks, byte)).await;
+    /// Sends `count` writes of `block_count` blocks, all over the blocks in use, and stops waiting
+    /// for their replies.
+    pub(super) async fn flood(&mut self, count: u64, block_count: u32, byte: u8) {
+        let step = u64::from(block_count);
+        let blocks = Vec::from_iter((0..count).map(|number| number * step % (BLOCKS - step + 1)));
+        let (env, writing) = (
+            self.trial.env.clone(),
+            self.write_all(&blocks, block_count, byte),
+        );
+        let _answered_or_not = env.timeout(FLOOD_TIME, writing).await;
     }
 
     /// The first byte of a block. Only an NBD host reads.

@@ -20,6 +20,9 @@ const OLD: u8 = 0x11;
 const NEW: u8 = 0x22;
 /// The most writes that are given up: more than a gateway reads ahead.
 const WRITES_MAX: u64 = 300;
+/// The blocks of one such write, with wide draws. The longer ones cross the container's border, and
+/// with 4 KiB blocks the target has to ask for their data.
+const WRITE_BLOCKS: [u32; 4] = [1, 1, 5, 20];
 /// A FIN behind more bytes than this may not fit the receive buffer, and then does not arrive.
 const RECEIVED_BYTES_MAX: u64 = 512 << 10;
 const IOPS_LIMIT: u64 = 20;
@@ -58,7 +61,9 @@ struct Case {
     protocol: Protocol,
     delay: Delay,
     departure: Departure,
-    writes: u64,
+    /// The blocks that it gives up, and how many of them one write has.
+    blocks: u64,
+    write_blocks: u32,
     has_written: bool,
 }
 
@@ -93,13 +98,17 @@ impl Case {
             protocol,
             delay: delays[random.index(delays.len())],
             departure: departures[random.index(departures.len())],
-            writes: [WRITES_MAX, 1 + random.below(WRITES_MAX)][random.index(2)],
+            blocks: [WRITES_MAX, 1 + random.below(WRITES_MAX)][random.index(2)],
             has_written: random.chance(1, 2),
+            write_blocks: match trial.cluster.plan().wide_draws {
+                true => WRITE_BLOCKS[random.index(WRITE_BLOCKS.len())],
+                false => 1,
+            },
         };
         match case.delay {
             EarlierHolder => Self {
                 departure: Closes,
-                writes: (case.writes).min(RECEIVED_BYTES_MAX / u64::from(trial.policy.block_size)),
+                blocks: (case.blocks).min(RECEIVED_BYTES_MAX / u64::from(trial.policy.block_size)),
                 has_written: false,
                 ..case
             },
@@ -162,7 +171,8 @@ async fn give_up(trial: &Trial, case: Case) -> Option<Host<'_>> {
         Delay::Throttled | Delay::EarlierHolder => {}
     }
     {
-        let flooding = std::pin::pin!(host.flood(case.writes, OLD));
+        let writes = (case.blocks / u64::from(case.write_blocks)).max(1);
+        let flooding = std::pin::pin!(host.flood(writes, case.write_blocks, OLD));
         let busy = std::pin::pin!(async {
             while let Some(other) = &mut other
                 && other.write(0, NEW).await == Reply::Done
@@ -208,7 +218,7 @@ async fn overwrite(trial: &Trial) {
     let blocks = Vec::from_iter(0..BLOCKS);
     loop {
         let mut successor = Host::connect(trial, Protocol::Nbd, trial.new).await;
-        if successor.write_all(&blocks, NEW).await == Reply::Done {
+        if successor.write_all(&blocks, 1, NEW).await == Reply::Done {
             return;
         }
     }

@@ -96,9 +96,9 @@ impl Trial {
         CONTAINER_BYTES / u64::from(self.policy.block_size) - BLOCKS / 2 + block
     }
 
-    /// A block that is filled with `byte`.
-    pub(super) fn contents(&self, byte: u8) -> Bytes {
-        vec![byte; self.policy.block_size as usize].into()
+    /// Blocks that are filled with `byte`.
+    pub(super) fn contents(&self, block_count: u32, byte: u8) -> Bytes {
+        vec![byte; (block_count * self.policy.block_size) as usize].into()
     }
 
     /// Cuts the old host's node off from the other nodes, but not from the hosts.

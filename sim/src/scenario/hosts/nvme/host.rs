@@ -3,8 +3,13 @@
 //! A command goes to a path that the ANA log calls optimized. After a time-out, a path error or a
 //! broken connection it is resent at once, and nothing is aborted. A spare controller waits at the node
 //! that was used last, so that the resent command can reach that node right behind the first.
+//!
+//! With wide draws most hosts have two addresses, and the spare mostly comes from the second. A
+//! target that told hosts apart by their address would serve both controllers, and let a late write
+//! land.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -17,13 +22,13 @@ use super::mishap::{Mishap, Schedule};
 use super::valve::Valve;
 use super::{ANSWERS, DISK, RETRY_PAUSE_MS, SERVICE};
 use crate::scenario::Failure;
-use crate::scenario::hosts::workload::Workload;
+use crate::scenario::hosts::workload::{Workload, addresses_of};
 use crate::scenario::requests::any;
 use crate::world::NodeIndex;
 
 /// Connect may wait for a disk's list and for its attachment.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(4);
 /// Under the faults each attempt draws its time-out: shorter than a lease, shorter than the target's
 /// own limit, or that of Linux.
@@ -54,7 +59,9 @@ impl Path {
 pub(super) struct Host {
     pub(super) workload: Arc<Workload>,
     pub(super) number: u64,
-    config: HostConfig,
+    pub(super) config: HostConfig,
+    /// The source of most controllers, and that of the spare. Without wide draws it has none.
+    pub(super) addresses: Option<[IpAddr; 2]>,
     state: Mutex<State>,
     paths_changed: Notify,
 }
@@ -87,7 +94,12 @@ impl Host {
                 None => workload.pause(RETRY_PAUSE_MS).await,
             };
         };
+        let addresses = workload.has_wide_draws().then(|| {
+            let all = addresses_of(number);
+            [all[0], all[[0, 1, 1, 2, 2][random.index(5)]]]
+        });
         let host = Arc::new(Self {
+            addresses,
             workload,
             number,
             config: HostConfig::new(&name, &subsystem),
@@ -210,8 +222,8 @@ impl Host {
         loop {
             let connecting = async {
                 self.workload.pause(pause_ms).await;
-                let node = node.or(self.state().last_used)?;
-                self.connect(node, &mut random).await
+                let target = node.or(self.state().last_used)?;
+                self.connect(target, node.is_none(), &mut random).await
             };
             let Ok(connected) = has_left.unless_set(connecting).await else {
                 return;
@@ -234,7 +246,12 @@ impl Host {
         }
     }
 
-    async fn connect(&self, node: NodeIndex, random: &mut Random) -> Option<Arc<Path>> {
+    async fn connect(
+        &self,
+        node: NodeIndex,
+        is_spare: bool,
+        random: &mut Random,
+    ) -> Option<Arc<Path>> {
         let workload = &self.workload;
         let is_reachable = || self.state().unreachable != Some(node);
         (workload.portals().contains(&node) && is_reachable()).then_some(())?;
@@ -243,7 +260,10 @@ impl Host {
         config.in_capsule_data = random.chance(2, 3);
         config.io_queues = [1, 1, 2][random.index(3)];
         config.keep_alive = KEEP_ALIVES[usize::from(!workload.has_faults() || random.chance(1, 2))];
-        let (valve, env) = Valve::before(&workload.env);
+        let source =
+            (self.addresses).map(|both| both[usize::from(is_spare != random.chance(1, 5))]);
+        let machine = source.map_or_else(|| workload.env.clone(), |it| workload.env_at(it));
+        let (valve, env) = Valve::before(&machine);
         let address = workload.cluster.nvme_address(node);
         let connecting = Controller::connect(&env, &address, &config);
         let connected = env.timeout(CONNECT_TIMEOUT, connecting).await.ok()?;
@@ -253,6 +273,9 @@ impl Host {
         if !is_reachable() {
             controller.abandon();
             return None;
+        }
+        if source != self.addresses.map(|both| both[0]) {
+            workload.count("second-address");
         }
         Some(Arc::new(Path {
             node,

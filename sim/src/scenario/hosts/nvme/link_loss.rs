@@ -107,9 +107,9 @@ pub(super) async fn drill(workload: Arc<Workload>) {
 }
 
 async fn use_all(host: &Arc<Host>, access: Access) {
-    let use_block = |block| async move {
+    let use_block = |block: usize| async move {
         let mut random = host.random("link", host.workload.tick());
-        while !perform(host, block, access, &mut random).await {
+        while !perform(host, block..block + 1, access, &mut random).await {
             host.workload.pause(RETRY_PAUSE_MS).await;
         }
     };

@@ -12,15 +12,17 @@
 //! command cannot get. Oracle `nvme-service`: no Connect is refused for good, and after the faults a
 //! path is optimized, serves every block, and reports a resize. A host that then loses its link
 //! to the holder is served by another node, although an idle host stays at the holder
-//! (`link_loss`).
+//! (`link_loss`). Oracle `nvme-masks`: see `masks`.
 //!
 //! Invariant: a plan without this class has no such disk and no NVMe gateway, and keeps its trace.
 
 mod host;
 mod link_loss;
+mod masks;
 mod mishap;
 pub(in crate::scenario) mod valve;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -31,7 +33,7 @@ use hedgerow_protocol::AdminRequest;
 use self::host::Host;
 use self::mishap::Schedule;
 use super::clients::pause_ms;
-use super::workload::{BLOCKS, CONTAINER_BYTES, Workload};
+use super::workload::{BLOCKS, CONTAINER_BYTES, Workload, any_within};
 use super::{await_idle, operator};
 use crate::oracles::registers::Access;
 use crate::scenario::{Class, Cluster, Failure, Plan};
@@ -47,6 +49,10 @@ const ONE_HAS_TWO_HOSTS_OF: u64 = 4;
 const RESIZES: u64 = 8;
 const RESIZE_PAUSE_MS_MAX: u64 = 12_000;
 const RETRY_PAUSE_MS: u64 = 500;
+/// Where the runs of blocks begin and end that one task uses. Only wide draws have the later ones.
+const BORDERS: [&[usize]; 4] = [&[0, 1, 2, 3, 4], &[0, 1, 3, 4], &[0, 1, 4], &[0, 3, 4]];
+/// A long transfer has more than a capsule holds, and up to several data PDUs.
+const TRANSFER_BYTES: Range<u64> = 20 << 10..320 << 10;
 
 const NO_SPACE: u16 = 0x81;
 const READ_ERROR: u16 = 0x281;
@@ -85,6 +91,10 @@ pub(super) async fn finish(workload: &Arc<Workload>) -> Result<(), Failure> {
     await_idle(workload, SERVICE).await?;
     workload.spawn(link_loss::drill(Arc::clone(workload)));
     await_idle(workload, SERVICE).await?;
+    if workload.has_wide_draws() {
+        workload.spawn(masks::drill(Arc::clone(workload)));
+        await_idle(workload, masks::ORACLE).await?;
+    }
     let counts = workload.with(|state| format!("NVMe workload: {:?}", state.counts));
     workload.console.note(counts);
     Ok(())
@@ -92,20 +102,29 @@ pub(super) async fn finish(workload: &Arc<Workload>) -> Result<(), Failure> {
 
 /// Works for as long as the host has mishaps. It changes its share of the blocks, and reads all.
 async fn use_blocks(host: &Arc<Host>, hosts: u64) {
-    let is_own = |block| block as u64 % hosts + 1 == host.number;
-    join_all((0..BLOCKS).map(|block| use_block(host, block, is_own(block)))).await;
+    // All hosts draw the same borders.
+    let borders = match host.workload.has_wide_draws() {
+        true => BORDERS[host.workload.random("borders", 0).index(BORDERS.len())],
+        false => BORDERS[0],
+    };
+    let mut tasks = Vec::new();
+    for (number, ends) in (0..).zip(borders.windows(2)) {
+        let is_own = number % hosts + 1 == host.number;
+        tasks.push(use_run(host, ends[0]..ends[1], is_own));
+    }
+    join_all(tasks).await;
 }
 
 /// Each change follows a read at once, so a late write is nearly always read before it is replaced.
-async fn use_block(host: &Arc<Host>, block: usize, is_own: bool) {
+async fn use_run(host: &Arc<Host>, run: Range<usize>, is_own: bool) {
     let workload = &host.workload;
-    let mut random = host.random("block", block as u64);
+    let mut random = host.random("block", run.start as u64);
     while !host.is_done() {
         workload.pause(pause_ms(workload)).await;
         if random.chance(1, 2) {
             continue;
         }
-        perform(host, block, Access::Read, &mut random).await;
+        perform(host, run.clone(), Access::Read, &mut random).await;
         if !is_own {
             continue;
         }
@@ -113,55 +132,71 @@ async fn use_block(host: &Arc<Host>, block: usize, is_own: bool) {
             true => Access::Unmap,
             false => Access::Write,
         };
-        perform(host, block, access, &mut random).await;
+        let blocks = match run.len() {
+            1 => run.clone(),
+            _ => any_within(&run, &mut random),
+        };
+        perform(host, blocks, access, &mut random).await;
         if random.chance(1, 20) && send(host, Command::Flush, &mut random).await.is_some() {
             workload.count("flush");
         }
     }
 }
 
-/// One operation of the history. Returns whether it has succeeded.
-async fn perform(host: &Arc<Host>, block: usize, access: Access, random: &mut Random) -> bool {
+/// One command of the history. Returns whether it has succeeded.
+async fn perform(
+    host: &Arc<Host>,
+    blocks: Range<usize>,
+    access: Access,
+    random: &mut Random,
+) -> bool {
     let workload = &host.workload;
-    let (number, value) = workload.with(|state| state.history.begin(host.number, block, access));
-    let (first_block, block_count) = (workload.address(block), 1);
+    let (first_block, count) = (workload.address(blocks.start), blocks.len());
+    let recorded = workload.begin(host.number, &Vec::from_iter(blocks), access);
     let (step, command) = match access {
-        Access::Read => ("read", read(first_block)),
+        Access::Read => ("read", read(first_block, count)),
         Access::Write => {
-            let data = workload.contents(value).into();
+            let data = workload.data_of(&recorded).into();
             ("write", Command::Write { first_block, data })
         }
-        Access::Unmap if random.chance(1, 2) => (
+        Access::Unmap => zero(first_block, count, random),
+        Access::Swap(_) => unreachable!("the target has no Compare"),
+    };
+    let answer = send(host, command, random).await;
+    match (&answer, access) {
+        (Some(data), _) => workload.succeed(&recorded, data),
+        (None, Access::Read) => workload.withdraw(&recorded),
+        // An earlier attempt may have taken effect.
+        (None, _) => {}
+    }
+    answer.inspect(|_| workload.count(step)).is_some()
+}
+
+fn read(first_block: u64, count: usize) -> Command {
+    Command::Read {
+        first_block,
+        block_count: u32::try_from(count).expect("few blocks"),
+    }
+}
+
+/// Write Zeroes or Deallocate, with the name of that step.
+fn zero(first_block: u64, count: usize, random: &mut Random) -> (&'static str, Command) {
+    let block_count = u32::try_from(count).expect("few blocks");
+    match random.chance(1, 2) {
+        true => (
             "write-zeroes",
             Command::WriteZeroes {
                 first_block,
                 block_count,
             },
         ),
-        Access::Unmap => (
+        false => (
             "deallocate",
             Command::Deallocate {
                 first_block,
                 block_count,
             },
         ),
-        Access::Swap(_) => unreachable!("the target has no Compare"),
-    };
-    let answer = send(host, command, random).await;
-    workload.with(|state| match (&answer, access) {
-        (Some(data), Access::Read) => state.history.succeed(number, workload.value(data)),
-        (Some(_), _) => state.history.succeed(number, value),
-        (None, Access::Read) => state.history.fail(number),
-        // An earlier attempt may have taken effect.
-        (None, _) => {}
-    });
-    answer.inspect(|_| workload.count(step)).is_some()
-}
-
-fn read(first_block: u64) -> Command {
-    Command::Read {
-        first_block,
-        block_count: 1,
     }
 }
 
@@ -209,7 +244,7 @@ async fn visit(workload: Arc<Workload>) {
     use_blocks(&host, 1).await;
     for block in 0..BLOCKS {
         for access in [Access::Read, Access::Write, Access::Read] {
-            while !perform(&host, block, access, &mut random).await {
+            while !perform(&host, block..block + 1, access, &mut random).await {
                 workload.pause(RETRY_PAUSE_MS).await;
             }
         }
@@ -224,11 +259,38 @@ async fn visit(workload: Arc<Workload>) {
     while host.optimized(&mut random).await.block_count() != block_count {
         workload.pause(RETRY_PAUSE_MS).await;
     }
-    let last = send(&host, read(block_count - 1), &mut random).await;
+    let last = send(&host, read(block_count - 1, 1), &mut random).await;
     if last.is_none_or(|data| workload.value(&data) != 0) {
         let text = "the new last block does not read as zeros";
         workload.fail(ANSWERS, text.to_owned());
     }
+    if workload.has_wide_draws() {
+        transfer(&host, block_count, &mut random).await;
+    }
     host.stop();
     operator::read_snapshots(&workload).await;
+}
+
+/// Writes many blocks at the disk's end with one command, zeroes some of them, and reads all.
+async fn transfer(host: &Arc<Host>, disk_blocks: u64, random: &mut Random) -> Option<()> {
+    let workload = &host.workload;
+    let bytes = TRANSFER_BYTES.start + random.below(TRANSFER_BYTES.end - TRANSFER_BYTES.start);
+    let count = bytes / u64::from(workload.policy.block_size);
+    let first_block = disk_blocks - count;
+    let mut values = Vec::from_iter(1..=count.cast_signed());
+    let data = (values.iter().flat_map(|value| workload.contents(*value))).collect();
+    send(host, Command::Write { first_block, data }, random).await?;
+    let zeroed = any_within(&(0..values.len()), random);
+    let (_, command) = zero(first_block + zeroed.start as u64, zeroed.len(), random);
+    send(host, command, random).await?;
+    values[zeroed].fill(0);
+    let data = send(host, read(first_block, values.len()), random).await?;
+    let blocks = data.chunks(workload.policy.block_size as usize);
+    let found = Vec::from_iter(blocks.map(|block| workload.value(block)));
+    if found != values {
+        let text = format!("the blocks from {first_block} on hold {found:?}, and not {values:?}");
+        workload.fail(ANSWERS, text);
+    }
+    workload.count("long-transfer");
+    Some(())
 }
