@@ -6,17 +6,27 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use hedgerow_namespace::files::{CreateMode, FileHandle, NewFile, SetAttributes, Stability};
-use hedgerow_nfs::client::{Client, ClientError, Stat, Wcc};
+use hedgerow_nfs::client::{self, Client, ClientError, Stat, Wcc};
 
 use crate::oracles::trees::Write;
 
 /// Of every new file.
 pub(super) const MODE: u32 = 0o777;
-/// A page of a listing then has a few entries.
-const PAGE_BYTES: u32 = 200;
+/// The one extended attribute that the files of the clients' trees have.
+pub(super) const XATTR: &str = "tag";
 
 /// A directory, and a name in it.
 pub(super) type Entry = (FileHandle, String);
+
+/// One page of a directory.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Listing {
+    /// It begins after this.
+    pub(super) cookie: u64,
+    pub(super) bytes_max: u32,
+    /// With handles and attributes.
+    pub(super) is_plus: bool,
+}
 
 #[derive(Debug, Clone)]
 pub(super) enum Call {
@@ -25,8 +35,7 @@ pub(super) enum Call {
     Lookup(Entry),
     ReadLink(FileHandle),
     Read(FileHandle, Range<u64>),
-    /// After this cookie.
-    List(FileHandle, u64),
+    List(FileHandle, Listing),
     Write(FileHandle, Write, Stability),
     Commit(FileHandle),
     SetMode(FileHandle, u32),
@@ -40,9 +49,9 @@ pub(super) enum Call {
     Allocate(FileHandle, Range<u64>),
     Deallocate(FileHandle, Range<u64>),
     SeekData(FileHandle, u64),
-    Xattr(FileHandle),
+    Xattr(FileHandle, &'static str),
     /// An empty value removes the attribute.
-    SetXattr(FileHandle, Bytes),
+    SetXattr(FileHandle, &'static str, Bytes),
 }
 
 pub(super) fn regular() -> NewFile {
@@ -65,7 +74,9 @@ impl fmt::Display for Call {
             Self::Lookup(entry) => write!(out, "LOOKUP {}", at(entry)),
             Self::ReadLink(file) => write!(out, "READLINK {}", file.inode),
             Self::Read(file, range) => write!(out, "READ {} {range:?}", file.inode),
-            Self::List(file, cookie) => write!(out, "READDIR {} after {cookie}", file.inode),
+            Self::List(file, Listing { cookie, .. }) => {
+                write!(out, "READDIR {} after {cookie}", file.inode)
+            }
             Self::Write(file, write, how) => {
                 let range = write.offset..write.end();
                 write!(out, "WRITE {} {range:?} {how:?}", file.inode)
@@ -81,8 +92,10 @@ impl fmt::Display for Call {
             Self::Allocate(file, range) => write!(out, "ALLOCATE {} {range:?}", file.inode),
             Self::Deallocate(file, range) => write!(out, "DEALLOCATE {} {range:?}", file.inode),
             Self::SeekData(file, offset) => write!(out, "SEEK {} from {offset}", file.inode),
-            Self::Xattr(file) => write!(out, "GETXATTR {}", file.inode),
-            Self::SetXattr(file, value) => write!(out, "SETXATTR {} {value:?}", file.inode),
+            Self::Xattr(file, name) => write!(out, "GETXATTR {} {name}", file.inode),
+            Self::SetXattr(file, name, value) => {
+                write!(out, "SETXATTR {} {name}, {} bytes", file.inode, value.len())
+            }
         }
     }
 }
@@ -94,8 +107,7 @@ pub(super) struct Reply {
     stat: Option<Stat>,
     changes: Vec<Wcc>,
     pub(super) data: Bytes,
-    /// Names and cookies.
-    pub(super) entries: Vec<(String, u64)>,
+    pub(super) entries: Vec<client::Entry>,
     pub(super) is_end: bool,
     pub(super) verifier: Option<[u8; 8]>,
     /// Where the next data is, if any follows.
@@ -141,13 +153,10 @@ pub(super) async fn perform(client: &mut Client, call: &Call) -> Result<Reply, C
             let read = client.read(*file, range.start, length).await?;
             (reply.data, reply.is_end, reply.stat) = (read.bytes, read.is_end, Some(read.file));
         }
-        Call::List(directory, cookie) => {
-            let page = client.list(*directory, *cookie, PAGE_BYTES, false).await?;
-            for entry in page.entries {
-                let name = String::from_utf8_lossy(&entry.name).into_owned();
-                reply.entries.push((name, entry.cookie));
-            }
-            reply.is_end = page.is_end;
+        Call::List(directory, page) => {
+            let listing = client.list(*directory, page.cookie, page.bytes_max, page.is_plus);
+            let page = listing.await?;
+            (reply.entries, reply.is_end) = (page.entries, page.is_end);
         }
         Call::Write(file, Write { offset, data }, how) => {
             let written = client.write(*file, *offset, data.clone(), *how).await?;

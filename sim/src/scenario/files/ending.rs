@@ -12,7 +12,7 @@ use hedgerow_protocol::DiskState;
 
 use super::session::Session;
 use super::workload::Workload;
-use super::{CLIENTS, clients, operator, reading};
+use super::{CLIENTS, clients, failovers, open_files, operator, reading};
 use crate::oracles::ranges::audit_share;
 use crate::oracles::{blobs, history};
 use crate::scenario::failure::Failure;
@@ -29,6 +29,12 @@ pub(super) async fn finish(workload: &Arc<Workload>) -> Result<(), Failure> {
     come_to_rest(workload).await?;
     workload.spawn(make_clone(Arc::clone(workload)));
     await_idle(workload).await?;
+    if workload.cluster.plan().wide_draws && workload.has_version_4() {
+        workload.spawn(failovers::after_faults(Arc::clone(workload)));
+        await_idle(workload).await?;
+        workload.spawn(open_files::after_faults(Arc::clone(workload)));
+        await_idle(workload).await?;
+    }
     read_all(workload).await?;
     come_to_rest(workload).await?;
     let counts = workload.with(|state| format!("file workload: {:?}", state.counts));

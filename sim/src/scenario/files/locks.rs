@@ -11,38 +11,33 @@ use futures_util::future::{join, join4};
 use hedgerow_env::{Env, Random};
 use hedgerow_namespace::files::FileHandle;
 use hedgerow_nfs::client::Transport;
-use hedgerow_nfs::rpc::program;
-use hedgerow_nfs::xdr::Encoder;
 
 use super::clients::SHARED;
-use super::mount::{DENIED, Failed, LOSSES, Lock, Mount, OPENMODE, OWNERS};
-use super::operator;
+use super::mount::{DENIED, Failed, LOSSES, Lock, Mount, OPENMODE};
 use super::session::Session;
 use super::workload::{View, Workload};
+use super::{failovers, nlm, operator};
 use crate::scenario::failure::Failure;
 use crate::scenario::requests::any;
 use crate::scenario::run::nanoseconds;
 
-const ORACLE: &str = "file-locks";
+pub(super) const ORACLE: &str = "file-locks";
 const PAUSE_MS_MAX: u64 = 8_000;
 /// No new lock is asked for after this, and no request is repeated after the next.
 const CONTEST_TIME: Duration = Duration::from_secs(6);
-const GIVE_UP_TIME: Duration = Duration::from_secs(40);
+pub(super) const GIVE_UP_TIME: Duration = Duration::from_secs(40);
 /// Less than a lease by any node's clock.
-const ASSURED_TIME: Duration = Duration::from_secs(45);
+pub(super) const ASSURED_TIME: Duration = Duration::from_secs(45);
 const HOLD_MS_MAX: u64 = 1_200;
 const TURN_MS_MAX: u64 = 500;
 /// The host that speaks NLM. Its locks have no lease.
-const NLM: usize = 2;
+pub(super) const NLM: usize = 2;
+/// The processes of one host that contend.
+const OWNERS: usize = 2;
+/// With wide draws, one of so many contests gives way to a trial of `failovers`.
+const ONE_IS_TRIAL_OF: u64 = 3;
 /// A contestant is a lock owner. They are numbered through all hosts.
 const CONTESTANTS: usize = 3 * OWNERS;
-const NLM_LOCK: u32 = 2;
-const NLM_CANCEL: u32 = 3;
-const NLM_UNLOCK: u32 = 4;
-const NLM_SHARE: u32 = 20;
-const NLM_UNSHARE: u32 = 21;
-const NLM_NM_LOCK: u32 = 22;
-const NLM_FREE_ALL: u32 = 23;
 
 /// A lock that a client believes to hold.
 #[derive(Debug, Clone, Copy)]
@@ -68,7 +63,11 @@ struct Contest<'a> {
 pub(super) async fn work(workload: std::sync::Arc<Workload>) {
     let mut random = workload.random("lock contests", 0);
     while workload.has_version_4() && workload.next_step(&mut random, PAUSE_MS_MAX).await {
-        Box::pin(contest(&workload, &mut random)).await;
+        if workload.cluster.plan().wide_draws && random.chance(1, ONE_IS_TRIAL_OF) {
+            Box::pin(failovers::under_faults(&workload, &mut random)).await;
+        } else {
+            Box::pin(contest(&workload, &mut random)).await;
+        }
     }
 }
 
@@ -114,6 +113,15 @@ impl Contest<'_> {
 
     fn random(&self, client: usize) -> Random {
         (self.workload).random("locker", self.number * 8 + client as u64)
+    }
+
+    fn byte(&self, is_write: bool) -> Lock {
+        Lock {
+            file: self.file,
+            offset: self.number,
+            length: 1,
+            is_write,
+        }
     }
 
     fn believe<T>(&self, change: impl FnOnce(&mut [Option<Belief>; CONTESTANTS]) -> T) -> T {
@@ -179,7 +187,7 @@ impl Contest<'_> {
         let (name, goes_on) = (format!("{}-{host}", self.number), || {
             self.is_within(GIVE_UP_TIME)
         });
-        let mut mount = Mount::new(&self.env, (&gateway, name), self.file, &goes_on);
+        let mut mount = Mount::new(&self.env, (&gateway, name), &goes_on);
         match self.take_turns(host, &mut mount).await {
             Err(Failed::Status(status)) if LOSSES.contains(&status) => {
                 for client in host * OWNERS..(host + 1) * OWNERS {
@@ -199,29 +207,29 @@ impl Contest<'_> {
 
     /// In each turn one of the host's owners asks for the lock, or releases it.
     async fn take_turns(&self, host: usize, mount: &mut Mount<'_>) -> Result<(), Failed> {
-        let (mut random, offset) = (self.random(host * OWNERS), self.number);
+        let mut random = self.random(host * OWNERS);
         while self.is_within(CONTEST_TIME) {
             self.workload.sleep_ms(random.below(TURN_MS_MAX)).await;
             let (owner, is_write) = (random.index(OWNERS), random.chance(1, 2));
             let (client, asked_ns) = (host * OWNERS + owner, self.now_ns());
-            if mount.holds(owner) {
+            if mount.holds(self.file, owner) {
                 self.unlock(client, mount).await?;
                 continue;
             }
-            match mount.lock(owner, Lock { offset, is_write }).await {
+            match mount.lock(owner, self.byte(is_write)).await {
                 Ok(()) => self.granted(client, is_write, asked_ns),
                 Err(Failed::Status(DENIED)) => self.workload.count("lock-denied"),
                 Err(failed) => return Err(failed),
             }
         }
         for owner in 0..OWNERS {
-            if mount.holds(owner) {
+            if mount.holds(self.file, owner) {
                 self.unlock(host * OWNERS + owner, mount).await?;
             }
         }
-        mount.downgrade().await?;
+        mount.downgrade(self.file).await?;
         let is_write = true;
-        match mount.lock(0, Lock { offset, is_write }).await {
+        match mount.lock(0, self.byte(is_write)).await {
             Ok(()) => self.fail(host * OWNERS, "got a write lock through a read-only open"),
             Err(Failed::Status(OPENMODE)) => self.workload.count("downgrade"),
             Err(failed) => return Err(failed),
@@ -231,7 +239,7 @@ impl Contest<'_> {
 
     async fn unlock(&self, client: usize, mount: &mut Mount<'_>) -> Result<(), Failed> {
         let belief = self.believe(|beliefs| beliefs[client]);
-        mount.read(client % OWNERS).await?;
+        mount.read(self.file, client % OWNERS).await?;
         if belief.is_some_and(|belief| belief.is_superseded) {
             self.fail(
                 client,
@@ -240,7 +248,9 @@ impl Contest<'_> {
         }
         self.believe(|beliefs| beliefs[client] = None);
         self.note(client, "unlocks");
-        mount.unlock(client % OWNERS).await
+        mount
+            .unlock((self.file, self.number), client % OWNERS)
+            .await
     }
 
     async fn contend_by_nlm(&self, client: usize, gateway: String) {
@@ -250,7 +260,10 @@ impl Contest<'_> {
         while self.is_within(CONTEST_TIME) {
             self.workload.sleep_ms(random.below(800)).await;
             let (is_write, asked_ns) = (random.chance(1, 2), self.now_ns());
-            match self.nlm(&mut transport, (client, NLM_LOCK), is_write).await {
+            match self
+                .nlm(&mut transport, (client, nlm::LOCK), is_write)
+                .await
+            {
                 Some(0) => {
                     self.granted(client, is_write, asked_ns);
                     self.ask_in_vain(&mut transport, client, &mut random).await;
@@ -261,27 +274,27 @@ impl Contest<'_> {
                 // It cancels and unlocks, as Linux does after a signal. The other owner's lock stays.
                 Some(_) => {
                     _ = self
-                        .nlm(&mut transport, (client, NLM_CANCEL), is_write)
+                        .nlm(&mut transport, (client, nlm::CANCEL), is_write)
                         .await
                 }
                 None => return,
             }
-            self.nlm(&mut transport, (client, NLM_UNLOCK), false).await;
+            self.nlm(&mut transport, (client, nlm::UNLOCK), false).await;
         }
     }
 
     /// Sends a procedure that must neither grant anything nor release the lock that `client` holds.
     async fn ask_in_vain(&self, transport: &mut Transport, client: usize, random: &mut Random) {
         let procedures = [
-            NLM_CANCEL,
-            NLM_SHARE,
-            NLM_UNSHARE,
-            NLM_NM_LOCK,
-            NLM_FREE_ALL,
+            nlm::CANCEL,
+            nlm::SHARE,
+            nlm::UNSHARE,
+            nlm::NM_LOCK,
+            nlm::FREE_ALL,
         ];
         let procedure = procedures[random.index(procedures.len())];
         let status = self.nlm(transport, (client, procedure), true).await;
-        if status == Some(0) && matches!(procedure, NLM_SHARE | NLM_NM_LOCK) {
+        if status == Some(0) && matches!(procedure, nlm::SHARE | nlm::NM_LOCK) {
             self.fail(
                 client,
                 "got a DOS share or an unmonitored lock, which nothing enforces",
@@ -296,20 +309,11 @@ impl Contest<'_> {
         (client, procedure): (usize, u32),
         is_write: bool,
     ) -> Option<u32> {
-        let mut arguments = Encoder::new();
-        arguments.opaque(b"");
-        if matches!(procedure, NLM_LOCK | NLM_CANCEL | NLM_NM_LOCK) {
-            arguments.bool(false).bool(is_write);
-        }
-        arguments.opaque(self.number.to_string().as_bytes());
-        arguments.opaque(&self.file.to_bytes()).opaque(b"");
-        let process = 1 + client % OWNERS;
-        arguments.count(process).u64(self.number).u64(1);
-        arguments.bool(false).u32(1);
+        let (host, lock) = (self.number.to_string(), self.byte(is_write));
         while self.is_within(GIVE_UP_TIME) {
-            let called = transport.call((program::NLM, 4, procedure), arguments.clone());
-            if let Ok(mut results) = called.await {
-                return results.opaque(0).and_then(|_| results.u32()).ok();
+            let calling = nlm::call(transport, procedure, (&host, client % OWNERS), lock);
+            if let Ok(status) = calling.await {
+                return status;
             }
             self.workload.sleep_ms(300).await;
         }

@@ -34,8 +34,6 @@ const ANONYMOUS: [u8; 16] = [0; 16];
 /// Of `stable_how4`.
 const UNSTABLE: u32 = 0;
 const FILE_SYNC: u32 = 2;
-/// The name of the one extended attribute that files have.
-const XATTR: &[u8] = b"tag";
 
 /// A client that outlives its steps, so that its session follows the share from node to node.
 pub(super) struct Client4 {
@@ -70,7 +68,7 @@ impl Client4 {
             }
         };
         let status = match (status, call) {
-            (NXIO, Call::SeekData(..)) | (NOXATTR, Call::Xattr(_)) => return Ok(Reply::default()),
+            (NXIO, Call::SeekData(..)) | (NOXATTR, Call::Xattr(..)) => return Ok(Reply::default()),
             (NOXATTR, _) => Status::NoEntry,
             (BADSESSION, _) => {
                 self.lost_session_at = Some(self.channel.transport.address.clone());
@@ -123,7 +121,7 @@ fn mode(output: &mut Encoder, mode: u32) -> &mut Encoder {
 }
 
 /// The same with the size, which is attribute 4.
-fn size(output: &mut Encoder, size: u64) -> &mut Encoder {
+pub(super) fn size(output: &mut Encoder, size: u64) -> &mut Encoder {
     output.count(1).u32(1 << 4).opaque(&size.to_be_bytes())
 }
 
@@ -185,11 +183,15 @@ fn encode(call: &Call) -> Vec<Operation> {
             file,
             operation(SEEK, |output| output.fixed(&ANONYMOUS).u64(*offset).u32(0)),
         ),
-        Call::Xattr(file) => on(file, named(GETXATTR, XATTR)),
-        Call::SetXattr(file, value) if value.is_empty() => on(file, named(REMOVEXATTR, XATTR)),
-        Call::SetXattr(file, value) => on(
+        Call::Xattr(file, name) => on(file, named(GETXATTR, name.as_bytes())),
+        Call::SetXattr(file, name, value) if value.is_empty() => {
+            on(file, named(REMOVEXATTR, name.as_bytes()))
+        }
+        Call::SetXattr(file, name, value) => on(
             file,
-            operation(SETXATTR, |output| output.u32(0).opaque(XATTR).opaque(value)),
+            operation(SETXATTR, |output| {
+                output.u32(0).opaque(name.as_bytes()).opaque(value)
+            }),
         ),
         _ => unreachable!("{call} is sent only in version 3"),
     }
@@ -204,7 +206,7 @@ fn decode(call: &Call, mut result: Decoder) -> Result<Reply, hedgerow_nfs::xdr::
         }
         Call::Commit(_) => reply.verifier = Some(result.fixed()?),
         Call::SeekData(..) => reply.offset = Some(result.bool().and_then(|_end| result.u64())?),
-        Call::Xattr(_) => reply.data = Bytes::copy_from_slice(&result.opaque(XATTR_BYTES_MAX)?),
+        Call::Xattr(..) => reply.data = Bytes::copy_from_slice(&result.opaque(XATTR_BYTES_MAX)?),
         _ => {}
     }
     Ok(reply)

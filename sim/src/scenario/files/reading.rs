@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hedgerow_namespace::files::{FileHandle, FileKind};
 use hedgerow_nfs::client::Stat;
 
-use super::calls::Call;
+use super::calls::{Call, Listing, XATTR};
 use super::clients::{SHARED, home};
 use super::session::Session;
 use super::writing::is_own;
@@ -13,6 +13,8 @@ use crate::oracles::trees::{File, Tree, WINDOWS, Write};
 
 /// No tree has so many names; a listing that does is going in circles.
 const NAMES_MAX: usize = 100;
+/// A page of a listing then has a few entries.
+const PAGE_BYTES: u32 = 200;
 
 pub(super) async fn check_file(session: &mut Session<'_>, tree: &Tree, path: &str) -> Option<()> {
     read_known(session, tree, path).await?;
@@ -47,7 +49,10 @@ async fn read_file(
         return Some(file);
     }
     if session.workload.has_version_4() {
-        file.xattr = (session.ask_in_version(&Call::Xattr(handle), true).await?).data;
+        file.xattr = (session
+            .ask_in_version(&Call::Xattr(handle, XATTR), true)
+            .await?)
+            .data;
     }
     // The shared file's size depends on the other clients.
     let size = if path == SHARED {
@@ -83,9 +88,16 @@ async fn read_file(
 async fn list(session: &mut Session<'_>, directory: FileHandle) -> Option<Vec<String>> {
     let (mut names, mut cookie) = (Vec::new(), 0);
     for _ in 0..NAMES_MAX {
-        let page = session.ask(&Call::List(directory, cookie)).await?;
-        cookie = page.entries.last().map_or(cookie, |(_, cookie)| *cookie);
-        names.extend(page.entries.into_iter().map(|(name, _)| name));
+        let listing = Listing {
+            cookie,
+            bytes_max: PAGE_BYTES,
+            is_plus: false,
+        };
+        let page = session.ask(&Call::List(directory, listing)).await?;
+        for entry in page.entries {
+            cookie = entry.cookie;
+            names.push(String::from_utf8_lossy(&entry.name).into_owned());
+        }
         if page.is_end {
             names.retain(|name| name != "." && name != "..");
             return Some(names);

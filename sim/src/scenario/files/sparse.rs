@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use hedgerow_env::Random;
 
-use super::calls::Call;
+use super::calls::{Call, XATTR};
 use super::session::Session;
 use super::{clients, reading, writing};
 use crate::oracles::trees::{Tree, WINDOWS, Write, zeros_within};
@@ -103,7 +103,7 @@ async fn set_xattr(
         true => Bytes::new(),
         false => format!("value {}", session.workload.number()).into(),
     };
-    let call = Call::SetXattr(file.handle?, file.xattr.clone());
+    let call = Call::SetXattr(file.handle?, XATTR, file.xattr.clone());
     clients::change(session, call, tree, random).await?;
     session.done(if removes { "remove-xattr" } else { "set-xattr" })
 }

@@ -20,11 +20,13 @@ fn without_faults_every_kind_of_step_succeeds() {
         pause: Duration::from_millis(500),
         safety: Duration::from_secs(60),
         files: true,
+        wide_draws: true,
         ..Plan::plain()
     };
     let steps = "create link remove rename replace chmod shrink grow write-stable commit read \
                  read-tree read-snapshot refused repeat move new-verifier snapshot clone write-v4 \
                  allocate deallocate seek set-xattr remove-xattr overtake-write lock nlm-lock \
-                 lock-denied downgrade backup restore";
+                 lock-denied downgrade backup restore locks-after-failover healed-lock-trial \
+                 unlock-shared long-directory several-xattrs read-removed";
     step_coverage::check(plan, "file workload", steps);
 }
