@@ -30,6 +30,8 @@ pub(super) struct Body {
 #[derive(Default)]
 pub(super) struct Bodies {
     by_tag: BTreeMap<u64, Body>,
+    /// The sizes of the parts of each completed upload.
+    parts: BTreeMap<u64, Vec<u64>>,
     staged: u32,
 }
 
@@ -53,7 +55,7 @@ pub(super) fn bytes(tag: u64, size: u64, has_duplicates: bool) -> Bytes {
     slice(&blocks.collect::<Vec<_>>().concat().into(), 0..size)
 }
 
-pub(super) fn slice(bytes: &Bytes, range: Range<u64>) -> Bytes {
+fn slice(bytes: &Bytes, range: Range<u64>) -> Bytes {
     let place = |offset| usize::try_from(offset).expect("a few megabytes");
     bytes.slice(place(range.start)..place(range.end))
 }
@@ -67,21 +69,47 @@ pub(super) fn small_size(random: &mut Random) -> u64 {
     }
 }
 
-/// The bytes that `range` means in an object of this size.
-pub(super) fn within(range: ObjectRange, size: u64) -> Range<u64> {
-    match range {
-        ObjectRange::Between(from, to) => from.min(size)..to.min(size),
-        ObjectRange::Suffix(length) => size.saturating_sub(length)..size,
-        ObjectRange::All => 0..size,
-        ObjectRange::Part(_) => unreachable!("no client asks for a part"),
-    }
-}
-
 impl Bodies {
-    /// The size of a body of two pieces, unless the run has had enough of those.
-    pub(super) fn staged_size(&mut self, random: &mut Random) -> Option<u64> {
+    /// The size of a body of two pieces, unless the run has had enough of those. If `is_wide`, it
+    /// may also be a part of a piece, exactly one, or more than are read ahead.
+    pub(super) fn staged_size(&mut self, is_wide: bool, random: &mut Random) -> Option<u64> {
+        const PIECE: u64 = OBJECT_PIECE_BYTES as u64;
         self.staged += 1;
-        (self.staged <= STAGED_MAX).then(|| OBJECT_PIECE_BYTES as u64 + 1 + random.below(100_000))
+        (self.staged <= STAGED_MAX).then_some(())?;
+        Some(match is_wide.then(|| random.below(8)) {
+            Some(0..3) => 100_000 + random.below(PIECE - 100_000),
+            Some(3) => PIECE,
+            Some(4) if self.staged < STAGED_MAX => {
+                self.staged = STAGED_MAX;
+                2 * PIECE + random.below(2 * PIECE + 100_000)
+            }
+            _ => PIECE + 1 + random.below(100_000),
+        })
+    }
+
+    /// The bytes of the body `tag` that `range` means.
+    pub(super) fn within(&self, tag: u64, range: ObjectRange) -> Bytes {
+        let bytes = &self.by_tag[&tag].bytes;
+        let size = bytes.len() as u64;
+        let range = match range {
+            ObjectRange::Between(from, to) => from.min(size)..to.min(size),
+            ObjectRange::Suffix(length) => size.saturating_sub(length)..size,
+            ObjectRange::All => 0..size,
+            ObjectRange::Part(nth) => {
+                let sizes = self.parts.get(&tag).cloned().unwrap_or_else(|| vec![size]);
+                let end_of = |count: u32| sizes.iter().take(count as usize).sum::<u64>();
+                end_of(nth - 1)..end_of(nth)
+            }
+        };
+        slice(bytes, range)
+    }
+
+    /// Adds the body that is made of `parts`.
+    pub(super) fn add_joined(&mut self, tag: u64, parts: &[Bytes], etag: String) {
+        let bytes = parts.concat().into();
+        self.add(tag, Body { bytes, etag });
+        let sizes = parts.iter().map(|part| part.len() as u64);
+        self.parts.insert(tag, sizes.collect());
     }
 
     pub(super) fn add(&mut self, tag: u64, body: Body) {

@@ -7,6 +7,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hedgerow_env::Random;
 use hedgerow_namespace::{Bucket, Download, ObjectStore, Staged};
 use hedgerow_protocol::{
     DeleteObject, ListRange, ObjectError, ObjectHead, ObjectRange, Precondition, Upload,
@@ -95,6 +96,15 @@ impl Session {
     pub(super) fn may_be_reverted(&self) -> bool {
         let reverts = self.workload.of(&self.known, |known| known.reverts);
         reverts != Some(self.known.reverts) || !self.known.reverts.is_multiple_of(2)
+    }
+
+    pub(super) fn has_wide_draws(&self) -> bool {
+        self.workload.cluster.plan().wide_draws
+    }
+
+    /// The size of a large body, unless the run has had enough of those.
+    pub(super) fn staged_size(&self, random: &mut Random) -> Option<u64> {
+        (self.workload).with(|state| state.bodies.staged_size(self.has_wide_draws(), random))
     }
 
     pub(super) fn done(&self, step: &'static str) -> Option<()> {
@@ -301,8 +311,7 @@ impl Session {
     /// Reads `range` of an open version to its end, and compares each byte with that version's.
     pub(super) async fn verify(&self, mut download: Download, range: ObjectRange) -> Option<u64> {
         let tag = self.identify(download.head())?;
-        let body = self.workload.with(|state| state.bodies.get(tag));
-        let mut rest = bodies::slice(&body.bytes, bodies::within(range, download.head().size));
+        let mut rest = self.workload.with(|state| state.bodies.within(tag, range));
         while let Some(data) = self.answer(("read", tag), download.next().await)? {
             if !rest.starts_with(&data) {
                 let left = rest.len();
@@ -327,7 +336,11 @@ impl Session {
             return Some(());
         };
         self.verify(download, range).await?;
-        self.done(["get-range", "get"][usize::from(range == ObjectRange::All)])
+        self.done(match range {
+            ObjectRange::All => "get",
+            ObjectRange::Part(_) => "get-part",
+            _ => "get-range",
+        })
     }
 
     /// Lists the shared keys. Each page is a read of every key that it spans.

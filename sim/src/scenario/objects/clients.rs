@@ -8,7 +8,7 @@ use hedgerow_protocol::{ObjectAction, ObjectRange, Precondition};
 
 use super::calls::Session;
 use super::workload::{Kind, Known, Workload};
-use super::{bodies, uploads, versions};
+use super::{bodies, folders, uploads, versions};
 use crate::oracles::keys::{ABSENT, Found, KEYS};
 use crate::world::wall_time;
 
@@ -55,6 +55,9 @@ async fn step(session: Session, mut random: Random) -> Option<()> {
         31..34 => uploads::upload(session, key, Found::Is(seen), random).await,
         34 => use_stage(session, key, random).await,
         35 | 36 if is_versioned => versions::stack(session, random).await,
+        37 if is_versioned && session.has_wide_draws() && random.chance(1, 2) => {
+            Box::pin(folders::step(session, random)).await
+        }
         _ if is_versioned => versions::read_any(session, random).await,
         35 | 36 => put_expiring(session, random).await,
         _ => session.get(key, ObjectRange::All).await,
@@ -71,7 +74,7 @@ fn any_range(random: &mut Random) -> ObjectRange {
 
 /// Discards a stage after a while, or publishes it and reads it slowly while it is overwritten.
 async fn use_stage(session: &Session, key: u64, random: &mut Random) -> Option<()> {
-    let size = (session.workload).with(|state| state.bodies.staged_size(random))?;
+    let size = session.staged_size(random)?;
     if random.chance(1, 3) {
         let staged = session.stage(size).await?;
         session.sleep_ms(random.below(STALL_MS_MAX)).await;
@@ -79,13 +82,18 @@ async fn use_stage(session: &Session, key: u64, random: &mut Random) -> Option<(
         return session.done("discard-stage");
     }
     session.put(key, Found::Anything, size).await?;
-    let download = session.open_key(key, ObjectRange::All).await??;
+    let range = match session.has_wide_draws() && random.chance(1, 2) {
+        // Mostly from within the first piece to within the last.
+        true => ObjectRange::Between(random.below(size / 3), size - random.below(size / 30)),
+        false => ObjectRange::All,
+    };
+    let download = session.open_key(key, range).await??;
     if random.chance(2, 3) {
         let size = bodies::small_size(random);
         session.put(key, Found::Anything, size).await;
     }
     session.sleep_ms(random.below(STALL_MS_MAX)).await;
-    session.verify(download, ObjectRange::All).await?;
+    session.verify(download, range).await?;
     session.done("slow-read")
 }
 

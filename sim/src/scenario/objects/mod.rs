@@ -1,9 +1,9 @@
 //! The object workload: buckets under the faults of a run, from `ObjectStore` down.
 //!
 //! `clients` run steps on any node: the `calls` on a few shared keys, which the model in
-//! [`keys`](crate::oracles::keys) judges, multipart `uploads`, and the use of `versions`. `operator`
-//! creates, snapshots, clones, reverts and deletes the buckets, and `backups` restores them. `locks`
-//! tries to remove locked versions. `events` adds notifications.
+//! [`keys`](crate::oracles::keys) judges, multipart `uploads`, and the use of `versions` and
+//! `folders`. `operator` creates, snapshots, clones, reverts and deletes the buckets, and `backups`
+//! restores them. `locks` tries to remove locked versions. `events` adds notifications.
 //! `ending` has the steps after the faults.
 //!
 //! Invariants: a plan without the flag has no bucket and keeps its trace; a change is never repeated;
@@ -17,6 +17,7 @@ mod clock_jump;
 mod encryption;
 mod ending;
 mod events;
+mod folders;
 mod locks;
 mod operator;
 mod overriding;

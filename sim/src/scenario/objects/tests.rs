@@ -23,13 +23,15 @@ fn without_faults_every_kind_of_step_succeeds() {
         pause: Duration::from_millis(500),
         safety: Duration::from_secs(60),
         objects: true,
+        wide_draws: true,
         ..Plan::plain()
     };
     let steps = "put put-if precondition-failed get get-range slow-read list delete put-expiring \
                  replace-part complete-upload abort-upload abandon-upload get-version \
                  remove-versions list-versions snapshot clone flatten revert delete-snapshot \
                  delete-bucket clock-jump lock-object delete-refused shortening-refused lift-lock \
-                 cover-locked retain-briefly bucket-deletion-refused backup restore";
+                 cover-locked retain-briefly bucket-deletion-refused backup restore many-parts \
+                 get-part many-versions list-folders";
     step_coverage::check(plan, "object workload", steps);
 }
 

@@ -17,6 +17,9 @@ use crate::scenario::requests::any;
 
 /// The keys that one step has for itself begin with this.
 pub(super) const OWN: &str = "own/";
+/// With wide draws, one of so many stacks has up to `TALL_MAX` more versions.
+const ONE_IS_TALL_OF: u64 = 4;
+const TALL_MAX: u64 = 8;
 
 /// Reads a version whole, and demands that it is the body `tag`.
 async fn expect(session: &Session, key: &str, version: VersionChoice, tag: u64) -> Option<()> {
@@ -59,7 +62,15 @@ pub(super) async fn stack(session: &Session, random: &mut Random) -> Option<()> 
         )
     };
     let mut stack: Vec<(Stamp, u64)> = Vec::new();
-    for _ in 0..2 + random.below(2) {
+    let is_tall = session.has_wide_draws() && random.chance(1, ONE_IS_TALL_OF);
+    for _ in 0..2
+        + random.below(2)
+        + if is_tall {
+            1 + random.below(TALL_MAX)
+        } else {
+            0
+        }
+    {
         if random.chance(1, 4) {
             let Some(marker) = delete(VersionChoice::Current).await?.marker else {
                 return session.fail(&format!(
@@ -78,6 +89,9 @@ pub(super) async fn stack(session: &Session, random: &mut Random) -> Option<()> 
             stack.push((session.answer(("put", &key, tag), put.await)?.stamp, tag));
         }
     }
+    if is_tall {
+        list_stack(session, &key, &stack, [1, 2, 3][random.index(3)]).await?;
+    }
     while !stack.is_empty() {
         let (stamp, _) = stack.remove(random.index(stack.len()));
         delete(VersionChoice::Exactly(stamp)).await?;
@@ -85,6 +99,47 @@ pub(super) async fn stack(session: &Session, random: &mut Random) -> Option<()> 
         expect(session, &key, VersionChoice::Current, newest).await?;
     }
     session.done("remove-versions")
+}
+
+/// Lists the versions of `key` in pages. They are those of `stack`, from its top.
+async fn list_stack(
+    session: &Session,
+    key: &str,
+    stack: &[(Stamp, u64)],
+    limit: u32,
+) -> Option<()> {
+    let mut found: Vec<(Stamp, u64)> = Vec::new();
+    for _ in 0..=stack.len() {
+        let last = found
+            .last()
+            .map(|(stamp, _)| VersionChoice::Exactly(*stamp));
+        let listing = session.bucket.versions(ListRange {
+            prefix: key.into(),
+            after: last.map(|_| key.into()).unwrap_or_default(),
+            after_version: last,
+            limit,
+            ..ListRange::default()
+        });
+        let page = session.answer(("list versions", key, last), listing.await)?;
+        // Longer keys with this prefix follow.
+        for head in page.entries.iter().filter(|head| head.key == key) {
+            found.push(match head.is_delete_marker {
+                true => (head.stamp, ABSENT),
+                false => (head.stamp, session.identify(head)?),
+            });
+        }
+        if !page.is_truncated || page.entries.iter().any(|head| head.key != key) {
+            break;
+        }
+    }
+    found.reverse();
+    match found == stack {
+        true => session.done("many-versions"),
+        false if session.may_be_reverted() => None,
+        false => session.fail(&format!(
+            "{key} lists the versions {found:?}, and not {stack:?}"
+        )),
+    }
 }
 
 /// Lists the versions of the shared keys: none is missing or undone, and no write has made two.
