@@ -31,7 +31,13 @@ pub(crate) fn parse(
 ) -> Result<CommandLine, clap::Error> {
     let mut root = build();
     let mut matches = root.try_get_matches_from_mut(arguments)?;
-    CommandLine::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut root))
+    let is_log_chosen = matches.value_source("log") > Some(clap::parser::ValueSource::DefaultValue);
+    let line = CommandLine::from_arg_matches_mut(&mut matches);
+    let line = line.map_err(|error| error.format(&mut root))?;
+    Ok(CommandLine {
+        is_log_chosen,
+        ..line
+    })
 }
 
 /// Adds `--yes` and the examples to `command`, which `path` names, and to its subcommands. Those

@@ -13,6 +13,7 @@ use hedgerow_jepsen::command::{self, Report};
 use hedgerow_jepsen::history::History;
 
 use crate::out::{self, say};
+use crate::production::Logging;
 
 /// Exit code for input that cannot be used.
 const EXIT_UNUSABLE: u8 = 2;
@@ -129,12 +130,12 @@ enum Form {
     Binary,
 }
 
-/// Runs the command.
-pub(crate) fn run(command: JepsenCommand) -> ExitCode {
+/// Runs the command, with the `logging` that the user chose.
+pub(crate) fn run(command: JepsenCommand, logging: Option<Logging>) -> ExitCode {
     match command {
         JepsenCommand::Check(check) => self::check(&check),
         JepsenCommand::Convert(convert) => self::convert(&convert),
-        JepsenCommand::Run(options) => run::run(*options),
+        JepsenCommand::Run(options) => run::run(*options, logging),
         JepsenCommand::Page(page) => pages::page(&page),
         JepsenCommand::Serve(serve) => pages::serve(&serve),
     }

@@ -102,6 +102,9 @@ struct CommandLine {
         env = "HEDGEROW_LOG"
     )]
     log: LogLevel,
+    /// Whether the user chose that level; `jepsen run` has a default of its own.
+    #[arg(skip)]
+    is_log_chosen: bool,
     /// The form of the log's lines
     #[arg(
         long,
@@ -422,10 +425,6 @@ fn main() -> ExitCode {
         eprintln!("hedgerow: {error}");
         return ExitCode::from(EXIT_USAGE);
     }
-    let command = match line.command {
-        Command::Jepsen { command } => return jepsen::run(command),
-        command => command,
-    };
     let logging = Logging {
         level: match line.log {
             LogLevel::Debug => Level::Debug,
@@ -433,6 +432,12 @@ fn main() -> ExitCode {
             LogLevel::Warn => Level::Warn,
             LogLevel::Error => Level::Error,
         },
+    };
+    let command = match line.command {
+        Command::Jepsen { command } => {
+            return jepsen::run(command, line.is_log_chosen.then_some(logging));
+        }
+        command => command,
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

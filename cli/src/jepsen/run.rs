@@ -5,8 +5,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use hedgerow_env::{BoxFuture, Env, Level, Random, Seeds as _, WallTime};
+use hedgerow_jepsen::history::{History, Value};
 use hedgerow_jepsen::report;
-use hedgerow_jepsen::run::{FaultRecord, INTERRUPTED, NEMESES, Results, VerdictName};
+use hedgerow_jepsen::run::{
+    FaultRecord, INTERRUPTED, NEMESES, Results, UNVERIFIED, VerdictName, WARNING,
+};
 use hedgerow_jepsen_harness::{Host, Options};
 
 use crate::out::say;
@@ -16,8 +19,8 @@ const EXIT_INVALID: u8 = 1;
 const EXIT_NOT_RUN: u8 = 2;
 const EXIT_UNKNOWN: u8 = 3;
 
-/// Runs the command.
-pub(super) fn run(options: Options) -> ExitCode {
+/// Runs the command. It logs its progress unless the user chose another level.
+pub(super) fn run(options: Options, logging: Option<Logging>) -> ExitCode {
     if options.nemesis == "help" {
         for (_, name, text) in NEMESES {
             say!("{name:<10} {text}");
@@ -28,7 +31,8 @@ pub(super) fn run(options: Options) -> ExitCode {
         .enable_all()
         .build()
         .expect("a runtime needs threads, and the machine refused them");
-    let outcome = runtime.block_on(hedgerow_jepsen_harness::run(&ThisProgram, &options));
+    let host = ThisProgram(logging.unwrap_or(Logging { level: Level::Info }));
+    let outcome = runtime.block_on(hedgerow_jepsen_harness::run(&host, &options));
     runtime.shutdown_background();
     match outcome {
         Ok((results, folder)) => {
@@ -49,16 +53,11 @@ pub(super) fn run(options: Options) -> ExitCode {
     }
 }
 
-struct ThisProgram;
+struct ThisProgram(Logging);
 
 impl Host for ThisProgram {
     fn env(&self, folder: &Path) -> anyhow::Result<Env> {
-        production_env(
-            "jepsen",
-            folder,
-            Logging { level: Level::Info },
-            Performance::for_command(),
-        )
+        production_env("jepsen", folder, self.0, Performance::for_command())
     }
 
     fn wall(&self) -> WallTime {
@@ -113,18 +112,25 @@ fn tell(options: &Options, results: &Results, folder: &Path) {
         counts.info,
         results.coverage.succeeded_under_faults
     );
+    for line in commonest_errors(&report::files::read_history_of(folder).unwrap_or_default()) {
+        say!("errors      {line}");
+    }
     // A simulated run that was cut short has no records of its faults.
     let faults = report::read_faults(folder).unwrap_or_default();
     for (name, tally) in &results.coverage.faults {
         say!(
-            "faults      {name}: {} of {} struck{}",
+            "faults      {name}: {} of {} struck{}{}",
             tally.struck,
             tally.asked,
-            victims(&faults, name)
+            victims(&faults, name),
+            undecided(&faults, name)
         );
     }
     for incident in &results.incidents {
-        say!("incident    {incident}");
+        match incident.strip_prefix(WARNING) {
+            Some(warning) => say!("warning     {warning}"),
+            None => say!("incident    {incident}"),
+        }
     }
     say!("seed        {}, {:.0} s", results.seed, results.duration_s);
     say!("folder      {}", folder.display());
@@ -145,5 +151,80 @@ fn victims(faults: &[FaultRecord], kind: &str) -> String {
     match names.is_empty() {
         true => String::new(),
         false => format!(": {}", names.join(", ")),
+    }
+}
+
+/// The faults of `kind` that had no chance to strike or to show it, such as `; 2 never began`.
+fn undecided(faults: &[FaultRecord], kind: &str) -> String {
+    let own = || faults.iter().filter(|fault| fault.kind == kind);
+    let unverified = own().filter(|fault| fault.text.ends_with(UNVERIFIED));
+    let unbegun = own().filter(|fault| fault.until_ns.is_none());
+    let counts = [
+        (
+            unverified.count(),
+            "in force at the interrupt, and not verified",
+        ),
+        (unbegun.count(), "never began"),
+    ];
+    let counts = counts.iter().filter(|(count, _)| *count > 0);
+    counts
+        .map(|(count, what)| format!("; {count} {what}"))
+        .collect()
+}
+
+/// For each function that failed, such as `write, 96 of 98: error 1`.
+fn commonest_errors(history: &History) -> Vec<String> {
+    let mut functions = BTreeMap::<&str, BTreeMap<&str, u64>>::new();
+    for event in &history.events {
+        if let Some(Value::String(error)) = &event.error {
+            let errors = functions.entry(&event.function).or_default();
+            *errors.entry(error).or_default() += 1;
+        }
+    }
+    let line = |(function, errors): (&str, BTreeMap<&str, u64>)| {
+        let all: u64 = errors.values().sum();
+        let (error, count) = errors.into_iter().max_by_key(|(_, count)| *count)?;
+        let error = error.replace(char::is_control, " ");
+        Some(format!("{function}, {count} of {all}: {error}"))
+    };
+    functions.into_iter().filter_map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_summary_names_the_commonest_error_of_each_function() {
+        let failed = |error: &str| {
+            format!(
+                "{{:process 0 :type :invoke :f :write :value 1}}\n\
+                 {{:process 0 :type :fail :f :write :value 1 :error \"{error}\"}}\n"
+            )
+        };
+        let text = ["EPERM", "reset", "EPERM"].map(failed).concat();
+        let history = History::parse(text.as_bytes()).unwrap();
+        assert_eq!(commonest_errors(&history), ["write, 2 of 3: EPERM"]);
+    }
+
+    #[test]
+    fn a_fault_that_an_interrupt_cut_short_is_told_from_one_that_missed() {
+        let record = |(until_ns, text): (Option<u64>, &str)| FaultRecord {
+            at_ns: 0,
+            until_ns,
+            kind: "ring".to_owned(),
+            nodes: Vec::new(),
+            text: text.to_owned(),
+            struck: false,
+        };
+        let faults = [(Some(1), ""), (Some(2), UNVERIFIED), (None, "")].map(record);
+        let said = "; 1 in force at the interrupt, and not verified; 1 never began";
+        assert_eq!(undecided(&faults, "ring"), said);
+    }
+
+    #[test]
+    fn a_level_after_the_subcommand_counts_as_chosen() {
+        let line = "hedgerow jepsen run --log warn".split(' ').map(Into::into);
+        assert!(crate::command_tree::parse(line).unwrap().is_log_chosen);
     }
 }

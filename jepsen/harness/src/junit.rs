@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use hedgerow_jepsen::report::files::PAGE_NAME;
 use hedgerow_jepsen::report::junit::{Case, document};
-use hedgerow_jepsen::run::{Results, VerdictName};
+use hedgerow_jepsen::run::{Results, VerdictName, WARNING};
 
 use crate::options::Options;
 
@@ -42,14 +42,20 @@ pub(crate) fn end(options: &Options, outcome: Result<(&Results, &Path), &anyhow:
 
 fn judged(results: &Results, folder: &Path) -> Case {
     let name = format!("{} on {}", results.test, results.target);
-    let case = Case::new(&name, results.duration_s);
+    let incidents = results.incidents.iter().map(String::as_str);
+    let (warnings, incidents): (Vec<_>, Vec<_>) = incidents.partition(|it| it.starts_with(WARNING));
+    let case = Case::new(&name, results.duration_s).with_output(&warnings.join("\n"));
     let mut lines = vec![results.reason.clone()];
     lines.extend(results.witness.iter().map(|call| {
         let (number, function, argument) = (call.operation, &call.function, &call.argument);
         let (ending, answer) = (&call.ending, &call.answer);
         format!("operation {number}: :{function} {argument} -> {ending} {answer}")
     }));
-    lines.extend((results.incidents.iter()).map(|incident| format!("incident: {incident}")));
+    lines.extend(
+        incidents
+            .iter()
+            .map(|incident| format!("incident: {incident}")),
+    );
     lines.push(format!("seed: {}", results.seed));
     lines.push(format!("page: {}", folder.join(PAGE_NAME).display()));
     let (message, details) = (first_line(&results.reason), lines.join("\n"));

@@ -195,7 +195,10 @@ fn read_whole<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<T, ReportEr
 }
 
 /// The history of the run in `dir`.
-fn read_history_of(dir: &Path) -> Result<History, ReportError> {
+///
+/// # Errors
+/// Its `history.bin` is missing or not what it should be.
+pub fn read_history_of(dir: &Path) -> Result<History, ReportError> {
     let path = dir.join(HISTORY_FILE);
     stays_in(dir, &path).map_err(|why| failed(&path, why))?;
     read_history(&path)

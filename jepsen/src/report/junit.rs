@@ -8,11 +8,12 @@ pub struct Case {
     name: String,
     seconds: f64,
     problem: Option<Problem>,
+    output: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Problem {
-    /// The element: `failure` or `error`.
+    /// The element: `failure`, `error` or `skipped`.
     tag: &'static str,
     kind: String,
     message: String,
@@ -27,6 +28,7 @@ impl Case {
             name: name.to_owned(),
             seconds,
             problem: None,
+            output: String::new(),
         }
     }
 
@@ -40,6 +42,19 @@ impl Case {
     #[must_use]
     pub fn with_error(self, kind: &str, message: &str, details: &str) -> Self {
         self.with("error", kind, message, details)
+    }
+
+    /// The same run as JUnit's *skipped*: it has not failed, and is no pass either.
+    #[must_use]
+    pub fn skipped(self, message: &str) -> Self {
+        self.with("skipped", "", message, "")
+    }
+
+    /// The same run with this text as its `system-out`.
+    #[must_use]
+    pub fn with_output(mut self, text: &str) -> Self {
+        text.clone_into(&mut self.output);
+        self
     }
 
     fn with(mut self, tag: &'static str, kind: &str, message: &str, details: &str) -> Self {
@@ -59,16 +74,29 @@ impl Case {
             escaped(&self.name),
             self.seconds
         );
-        let Some(problem) = &self.problem else {
+        let mut children = Vec::from_iter(self.problem.iter().map(Problem::element));
+        if !self.output.is_empty() {
+            let output = escaped(&self.output);
+            children.push(format!("<system-out>{output}</system-out>"));
+        }
+        if children.is_empty() {
             return format!("{head}/>\n");
-        };
-        let tag = problem.tag;
+        }
         format!(
-            "{head}>\n      <{tag} message=\"{}\" type=\"{}\">{}</{tag}>\n    </testcase>\n",
-            escaped(&problem.message),
-            escaped(&problem.kind),
-            escaped(&problem.details)
+            "{head}>\n      {}\n    </testcase>\n",
+            children.join("\n      ")
         )
+    }
+}
+
+impl Problem {
+    fn element(&self) -> String {
+        let (tag, message) = (self.tag, escaped(&self.message));
+        if tag == "skipped" {
+            return format!("<{tag} message=\"{message}\"/>");
+        }
+        let (kind, details) = (escaped(&self.kind), escaped(&self.details));
+        format!("<{tag} message=\"{message}\" type=\"{kind}\">{details}</{tag}>")
     }
 }
 
@@ -80,8 +108,12 @@ pub fn document(suite: &str, cases: &[Case]) -> String {
         problems.filter(|problem| problem.tag == tag).count()
     };
     let seconds: f64 = cases.iter().map(|case| case.seconds).sum();
+    let skipped = match count("skipped") {
+        0 => String::new(),
+        count => format!(" skipped=\"{count}\""),
+    };
     let counts = format!(
-        "tests=\"{}\" failures=\"{}\" errors=\"{}\" time=\"{seconds:.3}\"",
+        "tests=\"{}\" failures=\"{}\" errors=\"{}\"{skipped} time=\"{seconds:.3}\"",
         cases.len(),
         count("failure"),
         count("error")
@@ -110,4 +142,16 @@ fn escaped(text: &str) -> String {
         }
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_case_that_passes_can_carry_a_warning() {
+        let text = document("run", &[Case::new("a", 1.0).with_output("warning: 1 < 2")]);
+        assert!(text.contains("errors=\"0\" time"), "{text}");
+        assert!(text.contains("<system-out>warning: 1 &lt; 2</system-out>"));
+    }
 }

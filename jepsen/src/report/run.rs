@@ -9,6 +9,7 @@ use super::page::Page;
 use super::results::{FaultSpan, Results};
 use crate::check::{Verdict, Witness};
 use crate::history::{Call, Ending, History};
+use crate::run::WARNING;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -53,6 +54,10 @@ pub fn page(data: &RunData) -> String {
     } else {
         &results.test
     };
+    let incidents = results.more.get("incidents").and_then(Value::as_array);
+    let incidents = incidents.into_iter().flatten().filter_map(Value::as_str);
+    let warnings = incidents.filter(|text| text.starts_with(WARNING));
+    let problems = Vec::from_iter(data.problems.iter().map(String::as_str).chain(warnings));
     let head = json!({
         "title": title,
         "results": data.results,
@@ -60,7 +65,7 @@ pub fn page(data: &RunData) -> String {
         "verdict": results.verdict,
         "explanation": results.reason,
         "witness": results.witness,
-        "problems": data.problems,
+        "problems": problems,
     });
     let plain = format!(
         "{title}: {}\n{}\n",
@@ -358,5 +363,19 @@ mod tests {
         });
         assert!(html.contains("results.json: no such file"));
         assert!(html.contains("no verdict"));
+    }
+
+    #[test]
+    fn a_warning_stands_above_the_verdict() {
+        let incidents = json!(["node-1: left", "warning: idle"]);
+        let results = Results {
+            more: [("incidents".to_owned(), incidents)].into(),
+            ..Results::default()
+        };
+        let html = page(&RunData {
+            results: Some(results),
+            ..RunData::default()
+        });
+        assert!(html.contains(r#""problems":["warning: idle"]"#));
     }
 }

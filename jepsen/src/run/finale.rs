@@ -47,10 +47,7 @@ pub(super) async fn run(
     let Some(scan) = scan else {
         return Ok(None);
     };
-    match final_scan(shared, &mut slot, scan, limit).await {
-        Ok(summary) => Ok(summary),
-        Err(failure) => Err(not_recovered(shared, "the scan", limit, &failure).await),
-    }
+    final_scan(shared, &mut slot, scan, limit).await
 }
 
 /// Tries each of the final reads once more: is it the cluster that does not serve, or some of its data?
@@ -67,16 +64,57 @@ async fn lost_data(shared: &Shared, plan: &TestPlan, reads: Vec<Operation>) -> O
     Some(Incident {
         node: "the final reads".to_owned(),
         text: format!(
-            "{} of {} are not answered though all faults ended more than {} s ago, such as {} {}: \
-             {why}",
+            "{} of {} are not answered though all faults ended more than {} s ago, such as {}: {why}",
             failing.len(),
             failing.len() + succeeded,
             plan.recovery_ms / 1000,
-            first.function,
-            first.argument,
+            in_words(first),
         ),
         defect: true,
     })
+}
+
+/// Such as `the read of blocks 8 to 11`.
+fn in_words(operation: &Operation) -> String {
+    match (Request::of(operation), operation.key) {
+        (Some(Request::Read(Span { first, count })), _) => {
+            format!("the read of blocks {first} to {}", first + count - 1)
+        }
+        (_, Some(key)) => format!("{} of key {key}", operation.function),
+        _ => format!("{} {}", operation.function, operation.argument),
+    }
+}
+
+/// The scan could not read `span` for as long as `limit`. That is a defect if one of its blocks fails
+/// both before and after a read of `control`, which the final reads have read, succeeds.
+async fn unreadable(
+    shared: &Shared,
+    slot: &mut Slot<'_>,
+    (span, control): (Span, Option<Span>),
+    (limit, failure): (Duration, &str),
+) -> NotRecovered {
+    let mut outcome = not_recovered(shared, "the scan", limit, failure).await;
+    for first in span.first..span.first + span.count {
+        let block = Span { first, count: 1 };
+        if read_blocks(slot, block).await.is_ok() {
+            continue;
+        }
+        if let Some(control) = control
+            && read_blocks(slot, control).await.is_ok()
+            && let Err(failure) = read_blocks(slot, block).await
+        {
+            let seconds = limit.as_secs();
+            outcome.defect = Some(Incident {
+                node: format!("block {first}"),
+                text: format!(
+                    "unreadable for {seconds} s, while other blocks can be read ({failure})"
+                ),
+                defect: true,
+            });
+        }
+        break;
+    }
+    outcome
 }
 
 /// A `step` has failed for as long as `limit`: a defect if the cluster reports no problem.
@@ -164,24 +202,31 @@ pub(super) async fn take_baseline(shared: &Shared, slot: &mut Slot<'_>, scan: &m
 }
 
 /// Reads the unused blocks, and records the first that has changed as a corrupt read. Returns what it
-/// has covered if none has, and the failure of a read that did not succeed within `limit`.
+/// has covered if none has. It fails if a read does not succeed within `limit`.
 async fn final_scan(
     shared: &Shared,
     slot: &mut Slot<'_>,
     mut scan: Scan,
     limit: Duration,
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, NotRecovered> {
     let env = &shared.env;
     event!(env, Info, "jepsen", "scanning for misdirected writes");
     let reads = with(&shared.generator, |generator| generator.finale());
     let volumes = scan.volumes(reads.iter().filter_map(Request::of));
+    let control = reads.iter().find_map(|read| match Request::of(read)? {
+        Request::Read(span) => Some(span),
+        Request::Write(..) | Request::Zero(_) => None,
+    });
     let (end, mut covered) = (env.now() + scan.final_time(), 0);
     for chunk in scan.take_chunks(&volumes) {
         let give_up = env.now() + limit;
         let found = loop {
             match read_blocks(slot, chunk.span).await {
                 Ok(found) => break found,
-                Err(failure) if env.now() >= give_up => return Err(failure),
+                Err(failure) if env.now() >= give_up => {
+                    let spans = (chunk.span, control);
+                    return Err(unreadable(shared, slot, spans, (limit, &failure)).await);
+                }
                 Err(_) => env.sleep(FINALE_PAUSE).await,
             }
         };
@@ -201,7 +246,8 @@ async fn final_scan(
         }
     }
     if covered == 0 && scan.baseline_time().is_some() {
-        return Err("no unused block could be read before the test".to_owned());
+        let failure = "no unused block could be read before the test";
+        return Err(not_recovered(shared, "the scan", limit, failure).await);
     }
     Ok(Some(scan.summary(covered, volumes.len())))
 }

@@ -5,7 +5,7 @@
 //!
 //! Invariant: [`Recorder::finish`] returns only when every noted event is in the file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use hedgerow_env::{DiskError, Env, File, Instant, OpenMode};
 use tokio::sync::Notify;
 
 use super::results::HISTORY_FILE;
+use super::service::Attempt;
 use super::target::{Completion, Operation};
 use crate::history::{Event, EventKind, Process, Value, binary};
 
@@ -42,10 +43,38 @@ struct State {
     counts: BTreeMap<(Phase, &'static str), Count>,
     /// When operations succeeded, on the history's clock.
     succeeded_ns: Vec<u64>,
+    /// When each process began its open operation.
+    invoked_ns: BTreeMap<u64, u64>,
+    attempts: Vec<Attempt>,
+    /// The errors of the attempts, each stored once.
+    errors: BTreeSet<Arc<str>>,
     closed: bool,
     /// Bytes of the file that are whole records.
     written: u64,
     failed: Option<DiskError>,
+}
+
+impl State {
+    /// Keeps the operation of `process` that ends now, if the test is under load.
+    fn end_attempt(&mut self, process: u64, function: &'static str, error: Option<&str>, now: u64) {
+        let began_ns = self.invoked_ns.remove(&process).unwrap_or(now);
+        if self.phase != Phase::Load {
+            return;
+        }
+        let error = error.map(|text| {
+            self.errors
+                .get(text)
+                .cloned()
+                .unwrap_or_else(|| text.into())
+        });
+        self.errors.extend(error.clone());
+        self.attempts.push(Attempt {
+            function,
+            began_ns,
+            ended_ns: now,
+            error,
+        });
+    }
 }
 
 struct Inner {
@@ -105,11 +134,10 @@ impl Recorder {
     /// Notes how it ended.
     pub(super) fn complete(&self, process: u64, operation: &Operation, completion: &Completion) {
         let argument = || operation.argument.clone();
-        let error = |text: &String| Some(Value::String(text.clone()));
         let (kind, value, error) = match completion {
             Completion::Ok(value) => (EventKind::Ok, value.clone(), None),
-            Completion::Fail(text) => (EventKind::Fail, argument(), error(text)),
-            Completion::Unknown(text) => (EventKind::Info, argument(), error(text)),
+            Completion::Fail(text) => (EventKind::Fail, argument(), Some(text.as_str())),
+            Completion::Unknown(text) => (EventKind::Info, argument(), Some(text.as_str())),
         };
         self.note(kind, process, operation, value, error);
     }
@@ -120,7 +148,7 @@ impl Recorder {
         process: u64,
         operation: &Operation,
         value: Value,
-        error: Option<Value>,
+        error: Option<&str>,
     ) {
         let mut event = Event {
             line: 0,
@@ -130,7 +158,7 @@ impl Recorder {
             key: operation.key.map(Value::Int),
             value,
             time_ns: None,
-            error,
+            error: error.map(|text| Value::String(text.to_owned())),
         };
         self.with(|state| {
             // Under the lock: times must not contradict the order in the file.
@@ -138,6 +166,11 @@ impl Recorder {
             event.time_ns = i64::try_from(now).ok();
             state.events += 1;
             binary::append_record(&mut state.pending, &event);
+            if kind == EventKind::Invoke {
+                state.invoked_ns.insert(process, now);
+            } else {
+                state.end_attempt(process, operation.function, error, now);
+            }
             let key = (state.phase, operation.function);
             let count = state.counts.entry(key).or_default();
             match kind {
@@ -180,6 +213,11 @@ impl Recorder {
     /// When operations succeeded, in order.
     pub(super) fn succeeded_ns(&self) -> Vec<u64> {
         self.with(|state| state.succeeded_ns.clone())
+    }
+
+    /// Takes the operations that ended under load, in the order of their ends.
+    pub(super) fn take_attempts(&self) -> Vec<Attempt> {
+        self.with(|state| std::mem::take(&mut state.attempts))
     }
 
     /// The history up to some moment of now: whole records, with calls that are still open.

@@ -21,6 +21,8 @@ pub const HISTORY_FILE: &str = "history.bin";
 pub const FAULTS_FILE: &str = "faults.json";
 /// The verdict.
 pub const RESULTS_FILE: &str = "results.json";
+/// Begins those of [`Results::incidents`] that say why the test shows less than it seems to.
+pub const WARNING: &str = "warning: ";
 
 /// The verdict on a test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,7 +95,7 @@ pub struct Results {
     pub functions: BTreeMap<String, OperationCounts>,
     /// What was covered.
     pub coverage: Coverage,
-    /// What happened to nodes that nobody asked for.
+    /// What happened to nodes that nobody asked for, and each [`WARNING`].
     pub incidents: Vec<String>,
     /// The operations that cannot be explained together.
     pub witness: Vec<WitnessOperation>,

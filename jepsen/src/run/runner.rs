@@ -12,15 +12,16 @@ use futures_util::future::{Either, join, join_all, select};
 use hedgerow_env::{BoxFuture, DiskError, Env, event};
 
 use super::clients::{Shared, Slot, with};
-use super::coverage;
+use super::coverage::{self, Coverage};
 use super::faults::FaultRecord;
 use super::finale::{self, NotRecovered};
 use super::interruption::{INTERRUPTED, Interruption};
 use super::plan::{PlanError, TestPlan};
 use super::recorder::{Phase, Recorder};
 use super::results::{Ended, OperationCounts, PLAN_FILE, RESULTS_FILE, Results};
-use super::results::{VerdictName, write_faults, write_json};
+use super::results::{VerdictName, WARNING, write_faults, write_json};
 use super::scan::Scan;
+use super::service;
 use super::strikes::Strikes;
 use super::target::{Incident, Target, TargetError};
 use super::watch::until_decided;
@@ -124,18 +125,7 @@ fn run_boxed<'a>(
                 (name.to_owned(), OperationCounts { ok, fail, info })
             })
             .collect();
-        let recovered = matches!(end, End::Recovered(_));
-        let mut coverage = coverage::weigh(plan, &records, &recorder, recovered);
-        if let End::NotRecovered(NotRecovered { why, .. }) = &end {
-            coverage
-                .missing
-                .push(format!("{why}: the cluster did not recover"));
-        }
-        if is_interrupted {
-            coverage.missing = vec![INTERRUPTED.to_owned()];
-        } else if matches!(end, End::CutShort) {
-            coverage.missing = vec!["the test was cut short once its verdict was known".to_owned()];
-        }
+        let (coverage, warnings) = weigh(&shared, plan, &records, (&end, is_interrupted));
         let ended = Ended {
             plan,
             target: target.name(),
@@ -150,9 +140,38 @@ fn run_boxed<'a>(
         if let (VerdictName::Valid, End::Recovered(Some(scanned))) = (results.verdict, end) {
             results.reason.push_str(&format!("; {scanned}"));
         }
+        let warnings = warnings.iter().map(|text| format!("{WARNING}{text}"));
+        results.incidents.extend(warnings);
         write_json(env, RESULTS_FILE, &results).await?;
         Ok(results)
     })
+}
+
+/// What the test has covered, and the warnings of a test that ran to its end.
+fn weigh(
+    shared: &Shared,
+    plan: &TestPlan,
+    records: &[FaultRecord],
+    (end, is_interrupted): (&End, bool),
+) -> (Coverage, Vec<String>) {
+    let recovered = matches!(end, End::Recovered(_));
+    let mut coverage = coverage::weigh(plan, records, &shared.recorder, recovered);
+    if is_interrupted || matches!(end, End::CutShort) {
+        let why = match is_interrupted {
+            true => INTERRUPTED,
+            false => "the test was cut short once its verdict was known",
+        };
+        coverage.missing = vec![why.to_owned()];
+        return (coverage, Vec::new());
+    }
+    let attempts = shared.recorder.take_attempts();
+    let findings = service::judge(plan, records, &attempts, shared.target.verifies_faults());
+    coverage.missing.extend(findings.missing);
+    if let End::NotRecovered(NotRecovered { why, .. }) = end {
+        let text = format!("{why}: the cluster did not recover");
+        coverage.missing.push(text);
+    }
+    (coverage, findings.warnings)
 }
 
 /// Sets the target up, and tears it down if that fails or is interrupted.

@@ -10,7 +10,11 @@ use hedgerow_env::{Instant, event};
 
 use super::clients::Shared;
 use super::faults::{Fault, FaultRecord, TimedFault};
+use super::service::stops_processes;
 use super::target::Struck;
+
+/// Ends the text of a fault that was in force at an interrupt, and whose evidence was never gathered.
+pub const UNVERIFIED: &str = "; interrupted, so not verified";
 
 /// How far a fault has come.
 enum Stage {
@@ -75,7 +79,10 @@ impl<'a> Strikes<'a> {
         for (number, _) in self.stop() {
             self.note(number, Stage::Over, |record, now_ns| {
                 record.until_ns = Some(now_ns);
-                record.text.push_str("; interrupted, so not verified");
+                record.text.push_str(match record.struck {
+                    true => "; in force when the test was interrupted",
+                    false => UNVERIFIED,
+                });
             });
         }
     }
@@ -116,7 +123,10 @@ impl<'a> Strikes<'a> {
                 record.text.push_str(&format!("; not begun: {error}"));
             });
         }
-        self.note(number, Stage::Striking(fault.clone()), |_, _| {});
+        self.note(number, Stage::Striking(fault.clone()), |record, _| {
+            // This stands only if the test is interrupted before the fault's end.
+            record.struck = stops_processes(&fault);
+        });
         env.sleep_until(at(timed.until_ms)).await;
         self.note(number, Stage::Changing, |_, _| {});
         self.end(number, &fault).await;

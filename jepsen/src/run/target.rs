@@ -93,6 +93,11 @@ pub trait Target: Send + Sync {
     /// Ends a fault that began, and says whether it struck.
     fn end<'a>(&'a self, fault: &'a Fault) -> BoxFuture<'a, Struck>;
 
+    /// Whether it sees that a process has stopped, and does not just trust a command's exit code.
+    fn verifies_faults(&self) -> bool {
+        true
+    }
+
     /// Whether a node has shown a defect already: the verdict is known then, whatever the history
     /// says.
     fn has_defect(&self) -> BoxFuture<'_, bool>;

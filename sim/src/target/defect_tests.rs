@@ -34,6 +34,8 @@ enum Defect {
     Misdirects(u64),
     /// Zeros also land on this block.
     AlsoZeroes(u64),
+    /// Reads of this block fail from the healing on.
+    Unreadable(u64),
 }
 
 #[derive(Default)]
@@ -59,6 +61,11 @@ fn read(blocks: &BTreeMap<u64, Bytes>, span: Span) -> Value {
     let block = |number| blocks.get(&number).map_or(&zeros[..], |bytes| &bytes[..]);
     let bytes = Vec::from_iter((span.first..span.first + span.count).map(block)).concat();
     answer(span, &bytes, BLOCK_BYTES)
+}
+
+fn reads(operation: &Operation, block: u64) -> bool {
+    let has_block = |span: Span| (span.first..span.first + span.count).contains(&block);
+    matches!(Request::of(operation), Some(Request::Read(span)) if has_block(span))
 }
 
 impl State {
@@ -131,6 +138,7 @@ impl State {
                 None
             }
             (Defect::NoWriteUnderLoad, "write", _) if is_prepared && !self.is_healed => None,
+            (Defect::Unreadable(block), ..) if self.is_healed && reads(operation, block) => None,
             (_, "list", _) => {
                 let entry = |(key, value): (&i64, &Value)| (Value::Int(*key), value.clone());
                 Some(Value::Map(self.registers.iter().map(entry).collect()))
@@ -271,6 +279,7 @@ fn storage_that_stops_reading_or_writing_has_not_recovered_in_any_workload() {
         (WorkloadPlan::CasRegister(registers), "write"),
         (WorkloadPlan::S3(registers), "write"),
         (WorkloadPlan::Share(registers), "write"),
+        (WorkloadPlan::Share(registers), "lock"),
         (
             WorkloadPlan::DiskLifecycle(LifecyclePlan { names: 3 }),
             "cas",
@@ -345,4 +354,16 @@ fn the_scan_of_a_huge_device_ends_in_time_and_finds_a_wrong_address_bit() {
     assert!(sound.duration_s < 20.0, "{} s", sound.duration_s);
     let results = device(Defect::Misdirects(1 << 34));
     expect(&results, VerdictName::Invalid, "no write addressed it");
+}
+
+#[test]
+fn a_block_that_has_become_unreadable_is_a_violation_and_is_named() {
+    for (block, said) in [
+        (3_005, "block 3005: unreadable for 2 s, while other blocks"),
+        (33, "such as the read of blocks 32 to 39: lost"),
+    ] {
+        let workload = WorkloadPlan::Block(blocks());
+        let results = tested(workload, Defect::Unreadable(block), DISK_BLOCKS, &[]);
+        expect(&results, VerdictName::Invalid, said);
+    }
 }

@@ -38,8 +38,9 @@ impl Record {
     }
 }
 
+/// The last file has only the spare key `keys + 1`, which the test locks after the faults.
 pub(super) fn file_count(keys: u32) -> u32 {
-    keys.div_ceil(RECORDS_PER_FILE)
+    keys.div_ceil(RECORDS_PER_FILE) + 1
 }
 
 /// Judges the reply to a READ of a record. The protocols allow a short one, which shows no value.

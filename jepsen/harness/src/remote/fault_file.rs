@@ -78,6 +78,12 @@ impl Step {
         Self { action, ..self }
     }
 
+    /// Whether it begins a fault.
+    pub(super) fn injects(self) -> bool {
+        use Action::{Cut, Kill, Pause, Skew, Slow, Stop};
+        matches!(self.action, Kill | Stop | Pause | Cut | Slow | Skew)
+    }
+
     /// The step that asks whether this one has met a packet; `None` if it changes no link.
     fn probe(self) -> Option<Self> {
         let action = match self.action {

@@ -1,20 +1,20 @@
 //! Runs the commands of a fault file, and remembers which faults have not been undone.
 //!
 //! Invariants: a step is owed its undoing before its command starts, and until the undoing has
-//! succeeded; a command that changes something is never abandoned, so its undoing never overtakes
-//! it; a command that only reads is killed if it is abandoned.
+//! succeeded; a command that changes something has ended or been killed before its undoing starts; a
+//! command that only reads is killed if it is abandoned.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use futures_util::future::{join, join_all};
-use hedgerow_env::{Env, event};
+use hedgerow_env::{Env, Instant, event};
 use hedgerow_jepsen::run::{Fault, Struck};
 use tokio::sync::Mutex;
 
@@ -24,6 +24,8 @@ use crate::os;
 
 /// Longer than systemd waits for a service to stop.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+/// After an interrupt, a command that injects a fault has so long to end, since its undoing waits.
+const INTERRUPT_GRACE: Duration = Duration::from_secs(3);
 const COMMAND_POLL: Duration = Duration::from_millis(20);
 /// At the end, an undoing that fails is tried so often.
 const UNDO_ATTEMPTS: u32 = 3;
@@ -49,6 +51,9 @@ pub(super) struct Nemesis {
     log: PathBuf,
     /// The undoings that are owed, of processes and of links. A lock is held while commands run.
     owed: [Arc<Mutex<BTreeSet<Step>>>; 2],
+    interrupted: OnceLock<Instant>,
+    /// The steps whose commands were killed because of the interrupt.
+    killed: std::sync::Mutex<Vec<Step>>,
 }
 
 impl Nemesis {
@@ -59,6 +64,8 @@ impl Nemesis {
             logs: Logs::new(folder),
             log: folder.join(LOG),
             owed: Default::default(),
+            interrupted: OnceLock::new(),
+            killed: std::sync::Mutex::default(),
         })
     }
 
@@ -122,8 +129,20 @@ impl Nemesis {
         }
     }
 
-    /// Starts to undo every fault, in the background. [`Nemesis::heal`] waits for it, and retries.
+    /// A notice of each command that was killed: killing `ssh` does not stop its remote command.
+    pub(super) fn killed(&self) -> Vec<String> {
+        let notice = |step: &Step| {
+            let step = self.file.describe(*step);
+            format!("`{step}` was killed at the interrupt; check that it did not take effect later")
+        };
+        let killed = self.killed.lock().expect("no panic under this lock");
+        killed.iter().map(notice).collect()
+    }
+
+    /// Starts to undo every fault after an interrupt, in the background. [`Nemesis::heal`] waits for
+    /// it, and retries.
     pub(super) fn begin_healing(self: &Arc<Self>) {
+        self.interrupted.get_or_init(|| self.env.now());
         let this = Arc::clone(self);
         self.env.spawn("heal", async move {
             drop(join(this.end_lane(1), this.end_lane(0)).await);
@@ -206,6 +225,11 @@ impl Nemesis {
     }
 
     async fn execute(&self, step: Step, output: Option<Stdio>) -> anyhow::Result<()> {
+        let is_overdue = || {
+            let since = self.interrupted.get().map(|at| self.env.now().since(*at));
+            is_overdue(step, since)
+        };
+        ensure!(!is_overdue(), "not run, since the test was interrupted");
         // A full disk must not keep a fault from being undone.
         let unlogged = |_| (Stdio::null(), Stdio::null());
         let (stdout, stderr) = self.open_log(step).unwrap_or_else(unlogged);
@@ -225,8 +249,31 @@ impl Nemesis {
                 ensure!(status.success(), "{status}");
                 return Ok(());
             }
+            if is_overdue() {
+                (self.killed.lock().expect("no panic under this lock")).push(step);
+                bail!("killed, since the test was interrupted");
+            }
             self.env.sleep(COMMAND_POLL).await;
         }
         bail!("no end within {} s", COMMAND_TIMEOUT.as_secs())
+    }
+}
+
+/// Whether the command of `step` must give way to its undoing, so long after an interrupt.
+fn is_overdue(step: Step, since_interrupt: Option<Duration>) -> bool {
+    step.injects() && since_interrupt.is_some_and(|since| since >= INTERRUPT_GRACE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupt_ends_a_command_that_injects_and_never_one_that_undoes() {
+        let pause = Fault::Pause { nodes: vec![0] };
+        let step = FaultFile::default().steps(&pause).unwrap()[0];
+        assert!(!is_overdue(step, None) && !is_overdue(step, Some(Duration::ZERO)));
+        assert!(is_overdue(step, Some(INTERRUPT_GRACE)));
+        assert!(!is_overdue(step.undoing(), Some(COMMAND_TIMEOUT)));
     }
 }

@@ -41,13 +41,21 @@ pub(super) struct Scratch {
     services: Services,
     protocol: BlockProtocol,
     s3: (Vec<String>, S3Access),
-    /// `disk`, `bucket` or `key`, for each that may exist.
+    /// `disk`, `share`, `bucket` or `key`, for each that may exist.
     created: Mutex<Vec<&'static str>>,
 }
 
 /// A name that nothing has yet.
 pub(super) fn new_name(env: &Env) -> String {
     format!("jepsen-{}", random_hex(env, 8))
+}
+
+/// The API's path for things of this `kind`. A share is a disk there.
+fn collection(kind: &str) -> String {
+    match kind {
+        "share" => "/disks".to_owned(),
+        _ => format!("/{kind}s"),
+    }
 }
 
 fn random_hex(env: &Env, bytes: usize) -> String {
@@ -116,7 +124,7 @@ impl Scratch {
             self.name
         );
         (self.created.lock().expect("no panic under this lock")).push(kind);
-        let path = format!("/{kind}s");
+        let path = collection(kind);
         let answer = self
             .api
             .ask(("POST", &path), Some(&body), EXPORT_TIME)
@@ -240,7 +248,7 @@ impl Scratch {
     }
 
     async fn delete(&self, kind: &str) -> anyhow::Result<()> {
-        let mut path = format!("/{kind}s/{}?force=true", self.name);
+        let mut path = format!("{}/{}?force=true", collection(kind), self.name);
         if kind == "key" {
             let keys = self.api.list("/keys").await?;
             let own = keys.iter().find(|key| key["name"] == self.name.as_str());

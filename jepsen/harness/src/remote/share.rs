@@ -43,7 +43,7 @@ impl Scratch {
     pub(super) async fn share(&self, hosts: u32, keys: u32) -> anyhow::Result<ShareClients> {
         let spec =
             json!({ "type": "nfs", "size_bytes": SHARE_BYTES, "access": exports([NO_HOST]) });
-        let share = self.create("disk", spec).await?;
+        let share = self.create("share", spec).await?;
         let urls = share["urls"].as_array().into_iter().flatten();
         let urls: Vec<NfsUrl> = urls.filter_map(|url| url.as_str()?.parse().ok()).collect();
         ensure!(

@@ -287,6 +287,10 @@ impl Target for Remote {
         Box::pin(self.nemesis.end(fault))
     }
 
+    fn verifies_faults(&self) -> bool {
+        false
+    }
+
     fn has_defect(&self) -> BoxFuture<'_, bool> {
         Box::pin(std::future::ready(!self.defects().is_empty()))
     }
@@ -322,7 +326,7 @@ impl Target for Remote {
             };
             (self.defects().into_iter())
                 .chain(crashes)
-                .chain(left.into_iter().map(incident))
+                .chain(left.into_iter().chain(self.nemesis.killed()).map(incident))
                 .collect()
         })
     }

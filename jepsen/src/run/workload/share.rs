@@ -124,8 +124,16 @@ impl Generator for ShareGenerator {
         keys.map(|key| operation("read", key, Value::Nil)).collect()
     }
 
-    /// Without locks, because the clients that have stopped may still hold theirs.
+    /// The clients that have stopped may still hold their locks. So the writes take none, and the
+    /// one lock is on a spare key, whose file no client has used. It is shared, so that the lock of
+    /// an earlier attempt does not conflict with it.
     fn final_writes(&mut self) -> Vec<Operation> {
+        let (spare, owner) = (i64::from(self.plan.keys) + 1, Value::Int(self.number()));
+        let shared = Value::Vector(vec![owner.clone(), Value::keyword("shared")]);
+        let locking = [
+            operation("lock", spare, shared),
+            operation("unlock", spare, owner),
+        ];
         let keys = (0..i64::from(self.plan.keys)).take(FINAL_WRITES_MAX);
         let write_and_read = |key| {
             let argument = Value::Vector(vec![Value::Nil, Value::Int(self.number())]);
@@ -134,6 +142,9 @@ impl Generator for ShareGenerator {
                 operation("read", key, Value::Nil),
             ]
         };
-        keys.flat_map(write_and_read).collect()
+        locking
+            .into_iter()
+            .chain(keys.flat_map(write_and_read))
+            .collect()
     }
 }

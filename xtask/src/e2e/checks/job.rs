@@ -15,12 +15,12 @@ const READ_JUNIT: &str = "import xml.etree.ElementTree as E\n\
     for it in E.parse('reports/jepsen.xml').find('testsuite/testcase'):\n  \
     print(it.tag, it.get('type'), it.get('message'))";
 
-/// Each fault leaves a file while it is on, and the skew writes to the node's log.
+/// Each fault leaves a file while it is on, and the skew writes to the node's log, and then hangs.
 const FAULTS: &str = r#"[commands]
 slow = 'test "$DELAY_MS" -gt 0 && touch $NODE.slow'
 delayed = 'true'
 unslow = 'rm -f $NODE.slow'
-skew = 'echo "skewed by $OFFSET_MS" >> server.log && touch skewed'
+skew = 'echo "skewed by $OFFSET_MS" >> server.log && touch skewed && sleep 100'
 unskew = 'rm -f skewed'
 logs = 'cat server.log'
 [[node]]
@@ -77,6 +77,8 @@ pub(super) fn device(folder: &Path, target: &str) -> anyhow::Result<()> {
     await_that(|| on() == [true; 3]).with_context(|| test.tail())?;
     let log = std::fs::read_to_string(terminate(test, 2)?.join("logs/node-2.log"))?;
     ensure!(on() == [false; 3], "a fault is still on: {:?}", on());
+    let report = std::fs::read_to_string(folder.join("reports/jepsen.xml"))?;
+    ensure!(report.contains("was killed at the interrupt"), "{report}");
     ensure!(log.starts_with("skewed by "), "the log has {log:?}");
     reports(folder, "error unknown the test was interrupted")
 }
