@@ -56,17 +56,21 @@ impl Failed {
     }
 }
 
-/// The document.
-pub(crate) fn document(suite: &str, cases: &[Case]) -> String {
-    let reported = |case: &Case| {
-        let run = junit::Case::new(&case.name, case.seconds);
-        match &case.failure {
+impl Case {
+    /// As the report has it.
+    pub(crate) fn reported(&self) -> junit::Case {
+        let run = junit::Case::new(&self.name, self.seconds);
+        match &self.failure {
             None => run,
             Some(it) if it.crash => run.with_error(&it.oracle, &it.message, &it.output),
             Some(it) => run.with_failure(&it.oracle, &it.message, &it.output),
         }
-    };
-    junit::document(suite, &Vec::from_iter(cases.iter().map(reported)))
+    }
+}
+
+/// The document.
+pub(crate) fn document(suite: &str, cases: &[Case]) -> String {
+    junit::document(suite, &Vec::from_iter(cases.iter().map(Case::reported)))
 }
 
 #[cfg(test)]

@@ -302,8 +302,11 @@ impl Run {
             hedgerow_sim::sent::watch();
         }
         let watch = Stopwatch::start();
-        let report = run_fast(&script, self.verbose);
+        let mut report = run_fast(&script, self.verbose);
         let taken = watch.taken();
+        if let (Some(scenario), Err(failure)) = (&self.scenario, &mut report.verdict) {
+            scenario.file.explain(failure);
+        }
         let reached = mutants::take_reached();
         let mut notes = Vec::from_iter(self.scenario.iter().flat_map(|it| it.notes(&report)));
         if let Some(path) = tape

@@ -47,6 +47,9 @@ impl ScenarioArgument {
             let more = notes.drain(STRUCK_LINES_MAX..).count();
             notes.push(format!("({more} more are in the timeline: --html FILE)"));
         }
+        if report.verdict.is_ok() {
+            notes.extend(self.file.coding(&report.stages).map(str::to_owned));
+        }
         notes.extend(self.file.warning());
         notes
     }

@@ -5,6 +5,7 @@
 //! `commits` and `replication` at most m in a failure domain.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hedgerow_env::{BlobName, PlacementEpoch, StoreId};
@@ -88,10 +89,12 @@ struct Claim {
 }
 
 /// Compares each new claim with its store, until one is wrong or the faults are no longer survivable.
-pub(crate) async fn watch(cluster: &Cluster) -> Result<(), Failure> {
+/// Sets `has_coded` once there is a claim.
+pub(crate) async fn watch(cluster: &Cluster, has_coded: &AtomicBool) -> Result<(), Failure> {
     let (mut seen, mut suspects) = (BTreeSet::new(), BTreeSet::new());
     while cluster.survival().is_survivable() {
         let claims = claims(cluster).await;
+        has_coded.fetch_or(!claims.is_empty(), Ordering::Relaxed);
         // The same claim before and after the store was read held all the time between.
         if let Some(Claim {
             name,

@@ -418,6 +418,7 @@ async fn phases(
     let mut commits = oracles::commits::Commits::default();
     let image = strike(world, script, cluster, agents, &mut commits).await?;
     let seen = rarely.then(|| commits.names());
+    coding.note_if_coded(journal);
     heal(world, plan, cluster);
     if let Some(outage) = &plan.outage {
         journal.begins(world, "nodes away");

@@ -21,6 +21,9 @@ pub(super) const FORMATION: &[usize] = &[0];
 /// The path of the plan's faults during the safety phase.
 pub(super) const SAFETY: &[usize] = &[1];
 
+/// What the times of those faults count from.
+const INTO_THE_FAULTS: &str = "into the faults";
+
 /// What a run has recorded of its faults.
 #[derive(Debug, Default)]
 pub(super) struct Evidence<'a> {
@@ -49,7 +52,7 @@ impl Evidence<'_> {
     pub(super) fn unstruck(&self, script: &Script) -> Vec<String> {
         let plan = &script.plan;
         let mut found = self.of_list(FORMATION, &plan.formation, "into the formation");
-        found.extend(self.of_list(SAFETY, &plan.faults, "into the faults"));
+        found.extend(self.of_list(SAFETY, &plan.faults, INTO_THE_FAULTS));
         let missing = (script.strikes.iter()).filter(|one| !self.strikes.contains(one));
         found.extend(missing.map(|one| format!("{}: it never came to that", strike_words(one))));
         if let Some(left) = plan
@@ -116,12 +119,7 @@ impl Evidence<'_> {
                     }
                 }
             };
-            let ((node, what), at_s) = (action_words(action), fault.at_ns as f64 / 1e9);
-            let what = format!("{node} {what}");
-            found.push(format!(
-                "{at_s} s {origin}, {}: {reason}",
-                what.trim_start()
-            ));
+            found.push(format!("{}: {reason}", name(fault, origin)));
         }
         found
     }
@@ -147,6 +145,34 @@ impl Evidence<'_> {
     }
 }
 
+/// How the failure names `fault`, whose time counts from `origin`.
+fn name(fault: &TimedFault, origin: &str) -> String {
+    let action = fault.action.innermost();
+    let (node, what) = match action {
+        FaultAction::AtPhase(node, event, nested) if nested.len() > 1 => {
+            let first = FaultAction::AtPhase(*node, event.clone(), nested[..1].to_vec());
+            let (node, what) = action_words(&first);
+            (node, format!("{what}, and {} more", nested.len() - 1))
+        }
+        _ => action_words(action),
+    };
+    let (what, at_s) = (format!("{node} {what}"), fault.at_ns as f64 / 1e9);
+    format!("{at_s} s {origin}, {}", what.trim_start())
+}
+
+/// Every name by which the failure can call `fault` of the safety phase, or a fault that it arms.
+pub(crate) fn names_of(fault: &TimedFault) -> Vec<String> {
+    let mut names = vec![name(fault, INTO_THE_FAULTS)];
+    if let FaultAction::AtPhase(_, event, nested) = &fault.action {
+        names.extend(
+            nested
+                .iter()
+                .map(|it| name(it, &format!("into the {event}"))),
+        );
+    }
+    names
+}
+
 /// Whether two faults are parts of one: of the same kind, at the same moment.
 fn are_one(one: &TimedFault, other: &TimedFault) -> bool {
     let is_same_kind = match (one.action.innermost(), other.action.innermost()) {
@@ -169,7 +195,8 @@ fn never_began(event: &str) -> &'static str {
     match event {
         REBUILD => {
             "no rebuild began before the faults ended; one needs a node with copies that is down \
-             for `rebuild-after`, a quorum, and a node to copy to"
+             for `rebuild-after`, a quorum, and a node to copy to (a `rack-aware` disk has copies \
+             in only one site)"
         }
         _ => "that did not begin before the faults ended",
     }

@@ -16,7 +16,7 @@ const SINGLE_TABLES: [&str; 3] = ["cluster", "disk", "workload"];
 /// Those that it may repeat.
 const REPEATED_TABLES: [&str; 5] = ["site", "latency", "other_disk", "move", "fault"];
 /// The parser's words for what people often get wrong, and those of the manual.
-const WORDS: [(&str, &str); 8] = [
+const WORDS: [(&str, &str); 9] = [
     ("expected i64", "expected a whole number, without quotes"),
     ("expected f64", "expected a number, without quotes"),
     ("expected a string", "expected text in quotes"),
@@ -26,6 +26,11 @@ const WORDS: [(&str, &str); 8] = [
     ),
     ("sequence", "list"),
     ("unknown variant", "unknown value"),
+    (
+        "unknown field `duration`, expected one of `kind`",
+        "a fault's length is `for`, and the run's `duration` must stand before the first table; a \
+         fault has the keys `kind`",
+    ),
     (
         "unknown field `duration`",
         "`duration` must stand before the first table",

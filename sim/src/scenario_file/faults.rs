@@ -24,8 +24,8 @@ const DELAY_MAX: Duration = Duration::from_secs(5);
 /// A call that starts on a slower drive outlasts the fault (docs/limits.md).
 const SLOW_FACTOR_MAX: u32 = 200;
 
-/// The actions of all `faults`, in the order of their times.
-pub(super) fn compile(plan: &Plan, faults: &[Fault]) -> Result<Vec<TimedFault>, Mistake> {
+/// The actions of each of `faults`.
+pub(super) fn compile(plan: &Plan, faults: &[Fault]) -> Result<Vec<Vec<TimedFault>>, Mistake> {
     let (mut all, mut numbers, mut count) = (Vec::new(), 0, 0);
     for fault in faults {
         check_keys(fault)?;
@@ -51,10 +51,21 @@ pub(super) fn compile(plan: &Plan, faults: &[Fault]) -> Result<Vec<TimedFault>, 
             actions = vec![TimedFault { at_ns: 0, action }];
         }
         actions.iter_mut().for_each(|action| action.at_ns += at_ns);
-        all.extend(actions);
+        all.push(actions);
     }
-    all.sort_by_key(|action| action.at_ns);
     Ok(all)
+}
+
+/// The fault in the words of `text`, its file: `line 9, kill of rack r1 during rebuild of node 3`.
+pub(super) fn label(fault: &Fault, text: &str) -> String {
+    let (span, target) = (fault.kind.span(), fault.target.get_ref());
+    let line = super::line_at(text, span.start);
+    let kind = text[span].trim_matches(['"', '\'']);
+    let during = (fault.during.as_ref()).map(|event| format!(" during {}", event.get_ref()));
+    format!(
+        "line {line}, {kind} of {target}{}",
+        during.unwrap_or_default()
+    )
 }
 
 /// A moment, which must lie before the end of the faults.

@@ -15,8 +15,9 @@ use std::path::Path;
 use toml::Spanned;
 
 use crate::scenario::survival::Survival;
-use crate::scenario::{Plan, Script};
+use crate::scenario::{CODED, Failure, Plan, Script, UNSTRUCK, unstruck_names_of};
 use crate::tape::{self, Tape};
+use crate::world::TimedFault;
 
 use self::document::Document;
 
@@ -27,6 +28,8 @@ const BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScenarioFile {
     plan: Plan,
+    /// Each `[[fault]]` in the file's words, with its actions.
+    faults: Vec<(String, Vec<TimedFault>)>,
 }
 
 /// Why a scenario was refused.
@@ -69,10 +72,18 @@ impl Mistake {
         let Some(offset) = offset else {
             return ScenarioError::Whole(reason);
         };
-        let breaks = text.bytes().take(offset).filter(|byte| *byte == b'\n');
-        let line = 1 + breaks.count();
+        let line = line_at(text, offset);
         ScenarioError::Line { line, reason }
     }
+}
+
+/// The number of the line of `text` that has this byte, from 1.
+fn line_at(text: &str, offset: usize) -> usize {
+    1 + text
+        .bytes()
+        .take(offset)
+        .filter(|byte| *byte == b'\n')
+        .count()
 }
 
 /// The number that `key` gives, or its `default`.
@@ -116,10 +127,13 @@ impl ScenarioFile {
     /// It has a mistake.
     pub fn parse(bytes: &[u8]) -> Result<Self, ScenarioError> {
         let text = text::decode(bytes).map_err(|reason| ScenarioError::Whole(reason.into()))?;
-        let plan = compile(&text).map_err(|mistake| mistake.in_text(&text))?;
+        let Self { plan, faults } = compile(&text).map_err(|mistake| mistake.in_text(&text))?;
         let script = Script::from(plan);
         tape::check(&script).map_err(|error| ScenarioError::Whole(error.to_string()))?;
-        Ok(Self { plan: script.plan })
+        Ok(Self {
+            plan: script.plan,
+            faults,
+        })
     }
 
     /// Its plan. The seed chooses the clients' operations, the placements, and the order of all that is concurrent.
@@ -129,6 +143,30 @@ impl ScenarioFile {
             seed,
             ..self.plan.clone()
         }
+    }
+
+    /// Has a failure of one of its runs name each fault that never struck as the file does.
+    pub fn explain(&self, failure: &mut Failure) {
+        if failure.oracle != UNSTRUCK {
+            return;
+        }
+        for (label, actions) in &self.faults {
+            for name in actions.iter().flat_map(unstruck_names_of) {
+                // The spaces keep `1 s` from matching the end of `11 s`.
+                failure.text =
+                    (failure.text).replacen(&format!(" {name}: "), &format!(" {label}: "), 1);
+            }
+        }
+    }
+
+    /// Whether a run with these `stages` has coded data during its faults, if the file asks for that.
+    #[must_use]
+    pub fn coding(&self, stages: &[(u64, &str)]) -> Option<&'static str> {
+        let has_coded = stages.iter().any(|(_, stage)| *stage == CODED);
+        self.plan.has_erasure().then_some(match has_coded {
+            true => "erasure coding: data was coded before the faults ended",
+            false => "erasure coding: no coded data was seen before the faults ended",
+        })
     }
 
     /// The scenario in words, with the numbers of its nodes.
@@ -160,7 +198,7 @@ impl ScenarioFile {
     }
 }
 
-fn compile(text: &str) -> Result<Plan, Mistake> {
+fn compile(text: &str) -> Result<ScenarioFile, Mistake> {
     let document = Document::parse(text)?;
     let mut plan = Plan {
         must_strike: true,
@@ -169,8 +207,12 @@ fn compile(text: &str) -> Result<Plan, Mistake> {
     };
     plan.set_layout(sites::layout(&document)?);
     workload::add_to(&mut plan, &document)?;
-    plan.faults = faults::compile(&plan, &document.faults)?;
-    Ok(plan)
+    let actions = faults::compile(&plan, &document.faults)?;
+    plan.faults = actions.concat();
+    plan.faults.sort_by_key(|action| action.at_ns);
+    let labels = document.faults.iter().map(|it| faults::label(it, text));
+    let faults = labels.zip(actions).collect();
+    Ok(ScenarioFile { plan, faults })
 }
 
 #[cfg(test)]

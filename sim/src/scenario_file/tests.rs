@@ -127,7 +127,10 @@ fn a_file_reads_the_same_however_it_was_saved() {
         [b"# Z\xfcrich\n", EXAMPLE.as_bytes()].concat(),
     ] {
         let clean = ScenarioFile::parse(EXAMPLE.as_bytes());
-        assert_eq!(ScenarioFile::parse(&bytes).unwrap(), clean.unwrap());
+        assert_eq!(
+            ScenarioFile::parse(&bytes).unwrap().plan,
+            clean.unwrap().plan
+        );
     }
 }
 
@@ -249,4 +252,40 @@ fn damage_beyond_what_the_oracles_count_as_survivable_is_warned_of() {
             .unwrap()
             .contains("2 of the nodes")
     );
+}
+
+#[test]
+fn duration_in_a_fault_suggests_for() {
+    let error = parse("[[fault]]; kind = 'kill'; duration = '2s'").unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .starts_with("line 9: a fault's length is `for`"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_fault_that_never_struck_is_named_by_its_line_and_its_target() {
+    let keys = "[[fault]]; kind = 'partition'; target = 'rack z'; during = 'rebuild of node 3'";
+    let file = parse(keys).unwrap();
+    let name = &unstruck_names_of(&file.plan.faults[0])[0];
+    assert!(name.ends_with("(fault 1), and 11 more"), "{name}");
+    let mut failure = Failure::liveness(UNSTRUCK, format!("never struck: {name}: why"));
+    file.explain(&mut failure);
+    let said = "never struck: line 8, partition of rack z during rebuild of node 3: why";
+    assert_eq!(failure.text, said);
+}
+
+#[test]
+fn a_run_says_whether_it_coded_data_only_if_the_file_asks_for_coding() {
+    let coded = parse("[disk]; erasure = '2+1'").unwrap();
+    assert!(
+        coded
+            .coding(&[(0, CODED)])
+            .unwrap()
+            .contains("data was coded")
+    );
+    assert!(coded.coding(&[]).unwrap().contains("no coded data"));
+    assert_eq!(parse("").unwrap().coding(&[]), None);
 }

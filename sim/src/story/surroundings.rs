@@ -21,6 +21,8 @@ const DESTRUCTIVE: [&str; 8] = [
     "image",
     "swap",
 ];
+/// Those of them that end a process.
+const CRASHES: [&str; 3] = ["power loss", "machine reset", "kill"];
 /// Faults that only prepare another one, or change a clock.
 const INDIRECT: [&str; 3] = ["waits", "crash armed", "clock"];
 /// How the errors end that a process gets between its crash and its end. No real one logs them.
@@ -57,6 +59,7 @@ pub(super) fn around(trail: &Trail<'_>, report: &Report, steps: &mut Steps) {
         };
         add_fault(report, span, weight, steps);
     }
+    add_cause_of_replay(trail, report, steps);
     add_incidents(report, &trail.during, steps);
     let blobs = Vec::from_iter(trail.blobs.iter().map(ToString::to_string));
     let container = trail.container.to_string();
@@ -80,6 +83,20 @@ pub(super) fn around(trail: &Trail<'_>, report: &Report, steps: &mut Steps) {
             format!("logged {text}"),
         );
     }
+}
+
+/// If the wrong read returned an older write that was logged, adds the first crash of its writer
+/// before the trail's time: that crash leaves the log to a replay.
+fn add_cause_of_replay(trail: &Trail<'_>, report: &Report, steps: &mut Steps) -> Option<()> {
+    let source = trail
+        .other_logged
+        .and(trail.wrong_read.as_ref()?.1.source)?;
+    let (writer, since_ns) = (writer_of(&source)?, source.record.began);
+    let crash = faults_of(report).into_iter().find(|span| {
+        CRASHES.contains(&span.kind) && span.nodes.contains(&writer) && span.from_ns >= since_ns
+    })?;
+    (crash.to_ns < *trail.during.start())
+        .then(|| add_fault(report, &crash, Weight::Essential, steps))
 }
 
 /// For a failure that is about no one blob: the faults and errors of the whole run.

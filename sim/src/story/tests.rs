@@ -50,6 +50,45 @@ fn lose_the_last_write(report: &mut Report) {
     report.history = history;
 }
 
+/// Keeps the last two writes, with a power loss between them, and adds a read of the older write.
+fn read_the_write_before_the_last(report: &mut Report) {
+    let writes =
+        Vec::from_iter(
+            report
+                .history
+                .records()
+                .filter_map(|one| match (one.op, one.end) {
+                    (BlockOp::Write { tag, .. }, Some((at_ns, _))) => {
+                        Some((one.began, one.op.clone(), at_ns, *tag))
+                    }
+                    _ => None,
+                }),
+        );
+    let [older, newer] = writes.last_chunk().unwrap().clone();
+    let (first_block, count) = (0, 1);
+    let mut history = hedgerow_jepsen::check::BlockHistory::new();
+    for (began_ns, op, at_ns, tags) in [
+        (older.0, older.1, older.2, None),
+        (newer.0, newer.1, newer.2, None),
+        (
+            newer.2 + 1,
+            BlockOp::Read { first_block, count },
+            newer.2 + 2,
+            Some(vec![older.3]),
+        ),
+    ] {
+        let id = history.begin(1, began_ns, op);
+        history.finish(id, at_ns, Outcome::Ok(tags)).unwrap();
+    }
+    let at = |at_ns, action| TimedFault { at_ns, action };
+    report.applied = vec![
+        at(older.2 + 1, FaultAction::Crash(NodeIndex(0), Crash::POWER)),
+        at(older.2 + 2, FaultAction::Restart(NodeIndex(0))),
+    ];
+    report.verdict = linearizability::check(&history);
+    report.history = history;
+}
+
 #[test]
 fn a_failure_is_followed_from_the_write_through_members_commit_and_faults() {
     let (script, mut report, calls) = recorded(Plan::plain().into());
@@ -159,6 +198,16 @@ fn a_logged_write_is_followed_into_the_log_and_a_coded_blob_to_its_fragments() {
                 wrong shard";
     assert_in_order(&story(&report), &[last]);
 
+    let history = report.history.clone();
+    read_the_write_before_the_last(&mut report);
+    let replayed = [
+        "appended the other write",
+        "FAULT: power loss of #0",
+        "began the write",
+    ];
+    assert_in_order(&story(&report), &replayed);
+
+    report.history = history;
     lose_the_last_write(&mut report);
     let logged = [
         "#0 appended the write to the disk's write log, in log blob",

@@ -6,12 +6,12 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+use hedgerow_jepsen::report::junit;
 use hedgerow_sim::coverage;
 use hedgerow_sim::world::Coverage;
 use serde_json::{Value, json};
 
 use super::outcome::Outcome;
-use crate::junit;
 use crate::out::say;
 use crate::result_file::ResultFile;
 
@@ -85,10 +85,7 @@ impl Results {
         let json = put(&self.json, &|| {
             format!("{:#}\n", document(outcomes, left, ended))
         });
-        let junit = put(&self.junit, &|| {
-            let cases: Vec<junit::Case> = outcomes.iter().map(Outcome::case).collect();
-            junit::document("hedgerow-sim sweep", &cases)
-        });
+        let junit = put(&self.junit, &|| report(outcomes, left, ended));
         let coverage = put(&self.coverage, &|| {
             let document = coverage::document(&covered(outcomes), outcomes.len());
             format!("{document:#}\n")
@@ -123,6 +120,31 @@ pub(super) fn sum(outcomes: &[Outcome], name: &str) -> f64 {
 /// How many seeds failed.
 pub(super) fn failed(outcomes: &[Outcome]) -> usize {
     outcomes.iter().filter(|outcome| outcome.code != 0).count()
+}
+
+/// JUnit's XML. The seeds that were not run are one case: an error, unless an option ended the sweep.
+fn report(outcomes: &[Outcome], left: u64, ended: Option<Ended>) -> String {
+    let case = |outcome: &Outcome| match (outcome.case().reported(), outcome.field("excused")) {
+        (case, Some(oracle)) if outcome.code == 0 => case.skipped(&format!(
+            "the oracle {oracle} failed, and was excused since the faults were not survivable"
+        )),
+        (case, _) => case,
+    };
+    let rest = junit::Case::new("remaining seeds", 0.0);
+    let said = |why: &str| format!("{left} seeds were not run: {why}");
+    let rest = match ended {
+        Some(Ended::Budget) if !outcomes.is_empty() => rest.skipped(&said("the time was up")),
+        Some(Ended::Failures) => rest.skipped(&said("--stop-after was reached")),
+        Some(Ended::Budget) => rest.with_error("not run", &said("the time was up"), ""),
+        Some(Ended::Interrupt) => rest.with_error("interrupted", &said("interrupted"), ""),
+        Some(Ended::Seeds) | None => rest.with_error(
+            "unfinished",
+            &said("the sweep was killed, or still runs"),
+            "",
+        ),
+    };
+    let cases = outcomes.iter().map(case).chain((left > 0).then_some(rest));
+    junit::document("hedgerow-sim sweep", &Vec::from_iter(cases))
 }
 
 fn document(outcomes: &[Outcome], left: u64, ended: Option<Ended>) -> Value {
@@ -176,5 +198,30 @@ mod tests {
             (&json!("seeds"), &json!(30.0))
         );
         std::fs::remove_dir_all(&folder).expect("it was made");
+    }
+
+    #[test]
+    fn the_report_marks_excused_seeds_and_seeds_that_were_not_run() {
+        let outcomes = [Outcome {
+            seed: 7,
+            code: 0,
+            output: "seed 7: pass excused=service trace=00\n".into(),
+            is_shown: false,
+            story: Vec::new(),
+            page: None,
+        }];
+        for (left, ended, counts) in [
+            (0, Some(Ended::Seeds), r#"errors="0" skipped="1""#),
+            (47, Some(Ended::Budget), r#"errors="0" skipped="2""#),
+            (47, Some(Ended::Interrupt), r#"errors="1" skipped="1""#),
+            (47, None, r#"errors="1" skipped="1""#),
+        ] {
+            let text = report(&outcomes, left, ended);
+            assert!(
+                text.contains(counts) && text.contains("the oracle service failed"),
+                "{text}"
+            );
+            assert_eq!(text.contains("47 seeds were not run"), left > 0);
+        }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Does not: count anything for the shrinker, or leave out anything but figures that are as usual.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use serde_json::Value;
@@ -47,28 +48,76 @@ pub fn describe(tape: &Tape) -> String {
 /// What was done to the nodes of a run since its faults began: one line for each kind of action and moment.
 #[must_use]
 pub fn describe_struck(report: &Report) -> Vec<String> {
-    let began_ns = report.safety_began_ns.unwrap_or(u64::MAX);
-    let is_shown = |fault: &&TimedFault| {
-        fault.at_ns >= began_ns
-            && !matches!(fault.action, FaultAction::End(_) | FaultAction::AtPhase(..))
-    };
-    let shown = report.applied.iter().filter(is_shown).map(|fault| {
-        let (place, what) = match fault.action.innermost() {
-            FaultAction::Restart(node) => (node.to_string(), "starts".into()),
-            FaultAction::Link(from, _, rules) => {
-                (from.to_string(), format!("links: {}", rules_words(rules)))
+    struck_lines(&report.applied, report.safety_began_ns.unwrap_or(u64::MAX))
+}
+
+fn struck_lines(applied: &[TimedFault], began_ns: u64) -> Vec<String> {
+    let applied = &applied[applied.partition_point(|it| it.at_ns < began_ns)..];
+    let ends = BTreeMap::from_iter(applied.iter().filter_map(|fault| match fault.action {
+        FaultAction::End(number) => Some((number, fault.at_ns)),
+        _ => None,
+    }));
+    let mut shown = Vec::new();
+    for fault in applied {
+        let (place, peer, mut what) = match fault.action.innermost() {
+            FaultAction::End(_) | FaultAction::AtPhase(..) => continue,
+            FaultAction::Restart(node) => (node.to_string(), None, "starts".into()),
+            FaultAction::Link(from, to, rules) => {
+                (from.to_string(), Some(to.to_string()), rules_words(rules))
             }
-            other => action_words(other),
+            other => {
+                let (place, what) = action_words(other);
+                (place, None, what)
+            }
         };
-        (fault.at_ns - began_ns, what, place)
-    });
-    let shown = Vec::from_iter(shown);
-    let moments = shown.chunk_by(|one, other| (one.0, &one.1) == (other.0, &other.1));
-    let lines = moments.map(|moment| {
-        let places = std::collections::BTreeSet::from_iter(moment.iter().map(|it| it.2.as_str()));
-        line(moment[0].0, &Vec::from_iter(places).join(" "), &moment[0].1)
-    });
-    lines.collect()
+        if let FaultAction::Begin(number, _) = &fault.action {
+            what += &ends.get(number).map_or_else(
+                || ", until the faults end".to_owned(),
+                |end_ns| {
+                    format!(
+                        ", for {} s",
+                        end_ns.saturating_sub(fault.at_ns) as f64 / 1e9
+                    )
+                },
+            );
+        }
+        shown.push((fault.at_ns - began_ns, what, place, peer));
+    }
+    let mut lines = Vec::new();
+    for moment in shown.chunk_by(|one, other| (one.0, &one.1) == (other.0, &other.1)) {
+        let (at_ns, what, ..) = &moment[0];
+        let pairs = moment.iter().map(|it| (it.2.as_str(), it.3.as_deref()));
+        let described = sides(pairs).into_iter();
+        lines.extend(described.map(|(places, links)| line(*at_ns, &places, &(links + what))));
+    }
+    lines
+}
+
+/// Joins the places that have the same peers, and the two directions of their links. Returns each
+/// group of places with its links in words, such as `links with #0 #1: `.
+fn sides<'a>(pairs: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Vec<(String, String)> {
+    let mut peers = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for (place, peer) in pairs {
+        peers.entry(place).or_default().extend(peer);
+    }
+    let mut places = BTreeMap::<String, Vec<&str>>::new();
+    for (place, peers) in peers {
+        places
+            .entry(Vec::from_iter(peers).join(" "))
+            .or_default()
+            .push(place);
+    }
+    let side = |(peers, own): (&String, &Vec<&str>)| {
+        let own = own.join(" ");
+        let links = match places.get(&own).is_some_and(|it| it.join(" ") == *peers) {
+            _ if peers.is_empty() => String::new(),
+            true if (own.len(), &own) > (peers.len(), peers) => return None,
+            true => format!("links with {peers}: "),
+            false => format!("links to {peers}: "),
+        };
+        Some((own, links))
+    };
+    places.iter().filter_map(side).collect()
 }
 
 fn describe_events(tape: &Tape, text: &mut String) {
@@ -668,5 +717,23 @@ mod tests {
             tunables(&plan),
             "unusual figures: kept_entries 0, limits.frame_alignment 4096\n"
         );
+    }
+
+    #[test]
+    fn a_partition_that_struck_is_one_line_with_its_sides_and_its_length() {
+        let rules = LinkRules {
+            state: LinkState::Cut,
+            ..LinkRules::default()
+        };
+        let (mut applied, mut ends) = (Vec::new(), Vec::new());
+        for (number, (from, to)) in (1..).zip([(2, 0), (0, 2), (2, 1), (1, 2)]) {
+            let number = crate::world::FaultNumber(number);
+            let link = FaultAction::Link(NodeIndex(from), NodeIndex(to), rules);
+            let at = |at_ns, action| TimedFault { at_ns, action };
+            applied.push(at(0, FaultAction::Begin(number, Box::new(link))));
+            ends.push(at(2_000_000_000, FaultAction::End(number)));
+        }
+        let said = "    0.000  #2     links with #0 #1: cut, for 2 s";
+        assert_eq!(struck_lines(&[applied, ends].concat(), 0), [said]);
     }
 }

@@ -11,6 +11,7 @@ mod tests;
 use hedgerow_env::{Knob, Random, Scheme};
 use hedgerow_protocol::{Policy, Roles};
 
+pub(crate) use self::operator::CODED;
 pub(super) use self::operator::{Coding, await_coded, give_way, set_slow_clocks};
 use super::additions;
 use super::classes::Class;

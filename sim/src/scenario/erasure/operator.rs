@@ -4,6 +4,7 @@
 //! it can place, and turns any off.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hedgerow_env::{Random, Scheme};
@@ -16,9 +17,11 @@ use crate::oracles::census::{ASK_TIMEOUT, Census, Host, Wanted, running_hosts};
 use crate::oracles::coding::{self, ORACLE};
 use crate::oracles::fragments;
 use crate::scenario::requests::{any, demand};
-use crate::scenario::run::nanoseconds;
+use crate::scenario::run::{Journal, nanoseconds};
 use crate::scenario::{Cluster, Console, DISK, Failure, OperatorOp, Plan, other_disks};
 
+/// A stage without length at the end of a scenario's faults, if a blob has been coded by then.
+pub(crate) const CODED: &str = "data is coded";
 /// Between two rounds over all disks.
 const PAUSE: Duration = Duration::from_millis(1_500);
 /// A coded disk is changed in one round of so many, so most conversions have time to end.
@@ -32,25 +35,40 @@ pub(in crate::scenario) struct Coding {
     console: Console,
     /// Its task has a clone.
     busy: Arc<()>,
+    has_coded: Arc<AtomicBool>,
 }
 
 impl Coding {
     /// Starts the operator, who works until the faults end, and the watch on fragments.
     pub(in crate::scenario) fn start(cluster: &Cluster) -> Self {
         let (console, busy) = (Console::new(cluster), Arc::new(()));
+        let has_coded = Arc::<AtomicBool>::default();
         if cluster.plan().has_erasure() {
+            let has_coded = Arc::clone(&has_coded);
             let (console, busy, watched) = (console.clone(), Arc::clone(&busy), cluster.clone());
             cluster.spawn("erasure", async move {
                 work(&console).await;
                 drop(busy);
             });
             cluster.spawn("fragment-watch", async move {
-                if let Err(failure) = fragments::watch(&watched).await {
+                if let Err(failure) = fragments::watch(&watched, &has_coded).await {
                     watched.alarm().raise(failure);
                 }
             });
         }
-        Self { console, busy }
+        Self {
+            console,
+            busy,
+            has_coded,
+        }
+    }
+
+    /// Notes [`CODED`], which tells the author of a scenario whether its faults met coded data.
+    pub(in crate::scenario) fn note_if_coded(&self, journal: &Journal) {
+        let cluster = self.console.cluster();
+        if cluster.plan().must_strike && self.has_coded.load(Ordering::Relaxed) {
+            journal.begins(cluster.world(), CODED);
+        }
     }
 
     /// Leaves only schemes that the remaining nodes can hold. The first disk ends with the strongest of
