@@ -531,3 +531,30 @@ fn verifying_by_name_finds_rot_in_the_journal_and_restores_the_blob_from_memory(
         check(&store, 13, 0).await;
     });
 }
+
+/// Other stores may lack the units that are still intact here.
+#[test]
+fn a_flush_keeps_the_intact_rest_of_a_blob_that_has_rotted_in_the_journal() {
+    let world = World::new(5);
+    let (env, disk) = (world.env(), world.disk().clone());
+    world.run(async move {
+        let (store, _) = open(&env).await;
+        put(&env, &store, 17, 0).await;
+        put(&env, &store, 18, 0).await;
+        store.close().await;
+        drop(store);
+        // Now the journal has neither payload in memory.
+        let (store, _) = open(&env).await;
+        let bytes = payload(17, 0);
+        let (path, at) = find(&disk, "pool/journal/", &bytes[..64]);
+        disk.rot(&path, at + 10, 1);
+
+        store.flush().await.unwrap();
+        assert_eq!(store.usage().unflushed, 0);
+        assert_eq!(store.damaged_blobs(), [name(17)]);
+        let (path, at) = find(&disk, "pool/extents/", &bytes[64..128]);
+        let kept = disk.content(&path).split_off(usize::try_from(at).unwrap());
+        assert!(kept.starts_with(&bytes[64..]));
+        check(&store, 18, 0).await;
+    });
+}

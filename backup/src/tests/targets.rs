@@ -125,3 +125,15 @@ async fn a_job_that_loses_its_target_or_is_cancelled_leaves_no_lock() {
         assert_eq!(rig.expire(1).await.unwrap().deleted.len(), 0);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_repository_is_discarded_only_while_it_has_no_backup() {
+    let rig = Rig::new(M);
+    assert!(rig.repository.identify(true).await.unwrap().is_some());
+    rig.repository.discard_if_empty().await.unwrap();
+    assert_eq!(rig.repository.exists().await, Ok(false));
+
+    rig.back_up().await;
+    rig.repository.discard_if_empty().await.unwrap();
+    rig.restore("db").await.unwrap();
+}

@@ -383,12 +383,18 @@ fn runs_that_rot_while_the_store_is_open_hide_nothing_with_or_without_free_space
     }
 }
 
-/// Rots the first entry of the first segment, and its copy in the footer.
-fn rot_entry_and_footer(world: &World) -> String {
+/// Rots the first segment's footer where it lists the first entry.
+fn rot_footer(world: &World) -> String {
     let path = files(world, ".extent").remove(0);
     let bytes = world.disk().content(&path);
     let at = bytes[bytes.len() - 24..].first_chunk().unwrap();
     world.disk().rot(&path, u64::from_le_bytes(*at), 8);
+    path
+}
+
+/// Rots the first entry of the first segment, and its copy in the footer.
+fn rot_entry_and_footer(world: &World) -> String {
+    let path = rot_footer(world);
     world.disk().rot(&path, crate::extent::format::DATA_AT, 256);
     path
 }
@@ -412,6 +418,24 @@ fn an_open_reads_no_footer_of_an_indexed_segment_and_the_scrub_finds_their_damag
         model
     });
     assert!(!files(&world, ".extent").contains(&path));
+    reopen_and_check(&world, &model);
+}
+
+#[test]
+fn names_that_a_run_and_a_footer_have_lost_are_read_from_the_entries() {
+    let world = World::new(5);
+    let (model, env, seen) = (filled(&world), eager(&world), world.clone());
+    let model = world.run(async move {
+        let (store, _) = open(&env).await;
+        settle(&env).await;
+        rot_footer(&seen);
+        for path in files(&seen, ".index") {
+            seen.disk().rot(&path, 0, seen.disk().content(&path).len());
+        }
+        check(&store, &model, 400).await;
+        settle(&env).await;
+        model
+    });
     reopen_and_check(&world, &model);
 }
 

@@ -1,7 +1,7 @@
 //! The class `rot`: drives rot beneath their page caches, an operator scrubs, and then nodes are lost.
 //!
 //! `volume` writes and reads, `survey` finds the data on the drives, `strikes` flips bits within what is
-//! tolerated, and `loss` goes beyond that.
+//! tolerated, and `loss` goes beyond that. `restart` starts a node on a rotten drive.
 //!
 //! | oracle | demands |
 //! | --- | --- |
@@ -14,6 +14,7 @@
 
 mod loss;
 mod plan;
+mod restart;
 mod site;
 mod strikes;
 mod survey;
@@ -55,6 +56,9 @@ impl Rotting {
             run.black_out(blackout).await?;
         }
         run.rot_and_scrub().await?;
+        if self.variety.restarts_on_rot {
+            run.restart_on_rot().await?;
+        }
         if self.destroys_units {
             run.lose_units().await?;
         }

@@ -64,6 +64,8 @@ pub(super) struct Variety {
     pub(super) has_clone: bool,
     /// Of each disk that rots beyond repair, at most.
     pub(super) destroyed_rows: u8,
+    /// After the first scrub, a node starts with rotten Raft logs, footers and indexes.
+    pub(super) restarts_on_rot: bool,
 }
 
 impl Default for Variety {
@@ -75,6 +77,7 @@ impl Default for Variety {
             has_duplicates: false,
             has_clone: false,
             destroyed_rows: 1,
+            restarts_on_rot: false,
         }
     }
 }
@@ -88,6 +91,7 @@ impl Variety {
             has_duplicates: random.chance(1, 2),
             has_clone: random.chance(1, 3),
             destroyed_rows: [1, 2, 3][random.index(3)],
+            restarts_on_rot: random.chance(3, 4),
         }
     }
 }
@@ -142,6 +146,10 @@ impl Rotting {
             tunables.limits.frame_alignment = 4_096;
             tuning.direct_blob_bytes.get_or_insert(256 << 10);
         }
+        if self.variety.restarts_on_rot {
+            // So few that a store's index has runs.
+            tuning.index_entries.get_or_insert(8);
+        }
         Plan {
             seed: usual.seed,
             wide_draws: usual.wide_draws,
@@ -185,6 +193,10 @@ impl Rotting {
             Finder::Readers => "clients read everything\n",
             Finder::PeriodicScrub => "the periodic scrub passes\n",
         };
+        let restart = match self.variety.restarts_on_rot {
+            true => "Raft records, footers and indexes rot, and a node restarts\n",
+            false => "",
+        };
         let destruction = match self.destroys_units {
             true => "some units rot beyond repair, and the operator accepts their loss\n",
             false => "",
@@ -192,7 +204,8 @@ impl Rotting {
         format!(
             "{nodes} nodes store copies, {scheme} and a busy write log\n{blackout}\
              copies, fragments{pages} and log records rot beneath the page caches\n{finder}\
-             an operator scrubs\n{destruction}the caches are emptied, and {losses} of the nodes fail\n"
+             an operator scrubs\n{restart}{destruction}\
+             the caches are emptied, and {losses} of the nodes fail\n"
         )
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariants: only [`destroy`] leaves a row fewer intact pieces than it needs, whatever has rotted
 //! before; of a Raft group either the records of one replica rot, or the states of up to two.
-//! Does not: strike headers, footers, indexes or superblocks. Other classes do.
+//! Does not: strike headers, footers, indexes or superblocks. `restart` and other classes do.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub(super) fn choose<T>(mut items: Vec<T>, count: usize, random: &mut Random) ->
 }
 
 /// Flips one bit of `piece`, often at its edge, where it shares pages and chunks with its neighbours.
-fn flip(site: &Site, piece: &Piece, random: &mut Random) -> bool {
+pub(super) fn flip(site: &Site, piece: &Piece, random: &mut Random) -> bool {
     let within = [0, piece.bytes - 1, random.below(piece.bytes)][random.index(5).min(2)];
     let bit = u32::try_from(random.below(8)).expect("below eight");
     (site.world).rot_beneath_cache(piece.node, &piece.path, piece.offset + within, bit)

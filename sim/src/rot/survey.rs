@@ -114,7 +114,7 @@ fn add_units(
 
 /// A live and durable record of a journal.
 pub(super) struct Record {
-    kind: u8,
+    pub(super) kind: u8,
     /// Its owner's.
     header: Vec<u8>,
     pub(super) payload: Piece,

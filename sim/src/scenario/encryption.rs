@@ -1,4 +1,5 @@
 //! The encryption workload: faults of the key service, rotations, and a disk of forbidden contents.
+//! It also runs what needs an encrypted disk or the key service: `keyless` and `metadata_backups`.
 //!
 //! Invariants: it starts when some encrypted disk first needs a key, so other runs keep their traces
 //! and a tape needs no flag; its disk is gone before the run is judged.
@@ -7,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join3;
+use futures_util::future::join5;
 use hedgerow_env::{ContainerId, ContainerIndex, Env, Random};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskRecord, Encryption, KeyRingId, KeyedRequest, KmsReply,
@@ -19,22 +20,26 @@ use super::cluster::Cluster;
 use super::console::Console;
 use super::failure::Failure;
 use super::key_server::KeyFault;
+use super::keyless;
+use super::metadata_backups::MetadataBackups;
 use super::operations::identity_seed;
 use super::requests::{Answer, demand};
 use super::run::ask;
 use crate::world::SECRET_BYTES;
 
 const ORACLE: &str = "encryption";
-const CANARY: &str = "canary";
+pub(super) const CANARY: &str = "canary";
 /// Every block of that disk begins with this.
 const MARK: &[u8; SECRET_BYTES] = b"Pl41nT3xt/0f#tH3+c4n4rY~d1sK=9Zq";
 const BLOCK_BYTES: usize = 4096;
 /// One unit's worth.
 const BLOCKS: u8 = 16;
 /// An actor then turns to its next step.
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 /// The longest fault of the key service: longer than a proxy waits for it, and than a lease.
 const FAULT_MS_MAX: u64 = 6_000;
+/// Enough for an expiry that keeps two.
+const METADATA_BACKUPS: usize = 3;
 
 /// Starts the workload once it is due. It works until `ends_ns`.
 pub(super) fn look(cluster: &Cluster, ends_ns: u64) {
@@ -46,7 +51,16 @@ pub(super) fn look(cluster: &Cluster, ends_ns: u64) {
     let console = Console::new(cluster);
     cluster.spawn("encryption", async move {
         let actors = Actors { console, ends_ns };
-        join3(actors.fail(), actors.rotate(), actors.write()).await;
+        let (keyless, backups) = (actors.work_without_keys(), actors.back_up_metadata());
+        let (keyless, backups) = (Box::pin(keyless), Box::pin(backups));
+        join5(
+            actors.fail(),
+            actors.rotate(),
+            actors.write(),
+            keyless,
+            backups,
+        )
+        .await;
         actors.console.cluster().key_server().state().is_at_rest = true;
     });
 }
@@ -122,6 +136,29 @@ impl Actors {
             }
             let rotated = rotation(&self.console).await;
             self.console.note(format!("rotation: {rotated:?}"));
+        }
+    }
+
+    /// With wide draws, in half of the runs. It looks often, since flattenings and conversions are short.
+    async fn work_without_keys(&self) {
+        let mut random = self.random("keyless node");
+        let is_due = self.console.cluster().plan().wide_draws && random.chance(1, 2);
+        while is_due && self.pause(&mut random, 600).await {
+            keyless::take_turn(&self.console, random.chance(1, 12)).await;
+        }
+    }
+
+    /// With wide draws, in half of the runs. Such backups need the key service.
+    async fn back_up_metadata(&self) {
+        let (cluster, mut random) = (self.console.cluster(), self.random("metadata backups"));
+        if !cluster.plan().wide_draws || random.chance(1, 2) {
+            return;
+        }
+        let backups = MetadataBackups::new(&self.console);
+        for _ in 0..METADATA_BACKUPS {
+            if self.pause(&mut random, 6_000).await && cluster.is_upgraded() {
+                backups.round(1 + u32::from(random.chance(1, 3))).await;
+            }
         }
     }
 

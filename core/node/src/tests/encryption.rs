@@ -230,6 +230,28 @@ async fn a_proxy_compacts_and_flattens_for_nodes_without_one_and_no_file_has_pla
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_proxy_codes_a_detached_disk_for_nodes_without_one() {
+    let stage = Stage::set().await;
+    let (admin, whole) = (stage.admin(), text(1, 256 * KIB));
+    stage.create("cold", "aes-256-gcm").await;
+    let disk = stage.attach("cold").await;
+    write(&disk, 0, whole.clone()).await;
+    stage.proxy().detach(&disk).await.unwrap();
+
+    let seen = admin.show_disk("cold").await.unwrap();
+    let coded = json!({"erasure": "2+1", "erasure_after_seconds": 1});
+    admin.change_disk(&seen, form(coded)).await.unwrap();
+    stage.cluster.env.sleep(2 * A_WHILE).await;
+    let coding = admin.show_disk("cold").await.unwrap().coding.unwrap();
+    assert!(
+        coding.coded_bytes > 0 && coding.waiting_bytes == 0,
+        "{coding:?}"
+    );
+    assert!(read(&stage.attach("cold").await, 0, whole.len()).await == whole);
+    stage.check_files("cold");
+}
+
+#[tokio::test(start_paused = true)]
 async fn without_the_key_service_attached_disks_go_on_and_others_fail_with_the_reason() {
     let stage = Stage::set().await;
     let (admin, env) = (stage.admin(), &stage.cluster.env);

@@ -17,13 +17,15 @@ use crate::oracles::ranges::audit_share;
 use crate::oracles::{blobs, history};
 use crate::scenario::failure::Failure;
 use crate::scenario::operating::disks;
-use crate::scenario::requests::demand;
+use crate::scenario::requests::{any, demand};
 
 const SERVICE: &str = "file-service";
 /// A survey asks a few hundred questions.
 const SURVEY_PAUSE: Duration = Duration::from_secs(2);
 /// Of the operator's requests after the faults.
 const RETRY_PAUSE_MS: u64 = 500;
+/// A gateway counts a client as a user of a share for 30 s after its last call.
+const UNUSED_AFTER_MS: u64 = 32_000;
 
 pub(super) async fn finish(workload: &Arc<Workload>) -> Result<(), Failure> {
     come_to_rest(workload).await?;
@@ -36,6 +38,11 @@ pub(super) async fn finish(workload: &Arc<Workload>) -> Result<(), Failure> {
         await_idle(workload).await?;
     }
     read_all(workload).await?;
+    if workload.cluster.plan().wide_draws && workload.random("file ending", 2).chance(1, 2) {
+        workload.spawn(resize_and_revert(Arc::clone(workload)));
+        await_idle(workload).await?;
+        read_all(workload).await?;
+    }
     come_to_rest(workload).await?;
     let counts = workload.with(|state| format!("file workload: {:?}", state.counts));
     workload.console.note(counts);
@@ -84,6 +91,15 @@ async fn make_clone(workload: Arc<Workload>) {
         }
         workload.sleep_ms(RETRY_PAUSE_MS).await;
     }
+}
+
+/// Under the faults few reverts find their share unused.
+async fn resize_and_revert(workload: Arc<Workload>) -> Option<()> {
+    let mut random = workload.random("file ending", 3);
+    let snapshot = any(&mut random, workload.snapshots().iter())?;
+    operator::resize(&workload, &snapshot, &mut random).await;
+    workload.sleep_ms(UNUSED_AFTER_MS).await;
+    operator::revert(&workload, &snapshot).await
 }
 
 /// Every client reads its tree in every share and snapshot.

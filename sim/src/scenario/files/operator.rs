@@ -1,4 +1,4 @@
-//! The operator creates, moves, snapshots, clones, flattens, reverts and deletes shares.
+//! The operator creates, moves, snapshots, clones, flattens, resizes, reverts and deletes shares.
 //!
 //! Invariant: no share has fewer copies than the first disk needs to survive the run's faults.
 
@@ -61,6 +61,9 @@ pub(super) async fn work(workload: Arc<Workload>) {
 async fn step(workload: &Workload, random: &mut Random) -> Option<()> {
     let (shares, snapshots) = (workload.shares(), workload.snapshots());
     let share = any(random, shares.iter())?;
+    if workload.cluster.plan().wide_draws && random.chance(1, 6) {
+        resize(workload, &share, random).await;
+    }
     let Some(one) = any(random, snapshots.iter()) else {
         return snapshot(workload, &share).await;
     };
@@ -268,7 +271,16 @@ async fn flatten(workload: &Workload, view: &View) -> Option<()> {
     Some(())
 }
 
-async fn revert(workload: &Workload, snapshot: &View) -> Option<()> {
+/// Grows or shrinks a share, but never below its first size.
+pub(super) async fn resize(workload: &Workload, view: &View, random: &mut Random) -> Option<()> {
+    let (name, size_bytes) = (view.name.clone(), SHARE_BYTES * (1 + random.below(4)));
+    let request = AdminRequest::ResizeDisk { name, size_bytes };
+    workload.console.retry(&request).await.done()?;
+    workload.count("resize");
+    Some(())
+}
+
+pub(super) async fn revert(workload: &Workload, snapshot: &View) -> Option<()> {
     workload.share(snapshot, |share| share.is_busy = true);
     let reverted = revert_when_unused(workload, snapshot).await;
     workload.share(snapshot, |share| share.is_busy = false);

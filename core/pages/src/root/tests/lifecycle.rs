@@ -282,3 +282,16 @@ fn a_node_in_maintenance_counts_as_stopped_and_a_late_request_starts_none() {
     root.refused(maintenance(&root, 3, Some(0)));
     assert_eq!(view(&root).state.nodes, []);
 }
+
+/// A recovery gives a placeholder to each position of a stripe whose store nobody knows.
+#[test]
+fn the_placeholders_of_a_recovery_count_as_removed_stores() {
+    let mut root = healing();
+    let stores = [u64::MAX, u64::MAX - 2].map(StoreId);
+    root.index += 1;
+    crate::root::recovery::remove_placeholders(&mut root.state, root.index, &stores.into())
+        .unwrap();
+    let state = view(&root).state;
+    assert!(stores.iter().all(|store| state.is_removed_store(*store)));
+    assert!(!state.is_removed_store(StoreId(10)));
+}
