@@ -7,9 +7,7 @@ use std::process::ExitCode;
 use hedgerow_env::{BoxFuture, Env, Level, Random, Seeds as _, WallTime};
 use hedgerow_jepsen::history::{History, Value};
 use hedgerow_jepsen::report;
-use hedgerow_jepsen::run::{
-    FaultRecord, INTERRUPTED, NEMESES, Results, UNVERIFIED, VerdictName, WARNING,
-};
+use hedgerow_jepsen::run::{FaultRecord, INTERRUPTED, NEMESES, Results, UNVERIFIED, VerdictName};
 use hedgerow_jepsen_harness::{Host, Options};
 
 use crate::out::say;
@@ -127,10 +125,10 @@ fn tell(options: &Options, results: &Results, folder: &Path) {
         );
     }
     for incident in &results.incidents {
-        match incident.strip_prefix(WARNING) {
-            Some(warning) => say!("warning     {warning}"),
-            None => say!("incident    {incident}"),
-        }
+        say!("incident    {incident}");
+    }
+    for warning in &results.warnings {
+        say!("warning     {warning}");
     }
     say!("seed        {}, {:.0} s", results.seed, results.duration_s);
     say!("folder      {}", folder.display());

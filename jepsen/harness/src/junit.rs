@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use hedgerow_jepsen::report::files::PAGE_NAME;
 use hedgerow_jepsen::report::junit::{Case, document};
-use hedgerow_jepsen::run::{Results, VerdictName, WARNING};
+use hedgerow_jepsen::run::{Results, VerdictName};
 
 use crate::options::Options;
 
@@ -42,8 +42,8 @@ pub(crate) fn end(options: &Options, outcome: Result<(&Results, &Path), &anyhow:
 
 fn judged(results: &Results, folder: &Path) -> Case {
     let name = format!("{} on {}", results.test, results.target);
-    let incidents = results.incidents.iter().map(String::as_str);
-    let (warnings, incidents): (Vec<_>, Vec<_>) = incidents.partition(|it| it.starts_with(WARNING));
+    let warnings = results.warnings.iter();
+    let warnings = Vec::from_iter(warnings.map(|text| format!("warning: {text}")));
     let case = Case::new(&name, results.duration_s).with_output(&warnings.join("\n"));
     let mut lines = vec![results.reason.clone()];
     lines.extend(results.witness.iter().map(|call| {
@@ -51,11 +51,7 @@ fn judged(results: &Results, folder: &Path) -> Case {
         let (ending, answer) = (&call.ending, &call.answer);
         format!("operation {number}: :{function} {argument} -> {ending} {answer}")
     }));
-    lines.extend(
-        incidents
-            .iter()
-            .map(|incident| format!("incident: {incident}")),
-    );
+    lines.extend((results.incidents.iter()).map(|incident| format!("incident: {incident}")));
     lines.push(format!("seed: {}", results.seed));
     lines.push(format!("page: {}", folder.join(PAGE_NAME).display()));
     let (message, details) = (first_line(&results.reason), lines.join("\n"));

@@ -9,7 +9,6 @@ use super::page::Page;
 use super::results::{FaultSpan, Results};
 use crate::check::{Verdict, Witness};
 use crate::history::{Call, Ending, History};
-use crate::run::WARNING;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -54,10 +53,10 @@ pub fn page(data: &RunData) -> String {
     } else {
         &results.test
     };
-    let incidents = results.more.get("incidents").and_then(Value::as_array);
-    let incidents = incidents.into_iter().flatten().filter_map(Value::as_str);
-    let warnings = incidents.filter(|text| text.starts_with(WARNING));
-    let problems = Vec::from_iter(data.problems.iter().map(String::as_str).chain(warnings));
+    let warnings = results.more.get("warnings").and_then(Value::as_array);
+    let warnings = warnings.into_iter().flatten().filter_map(Value::as_str);
+    let warnings = warnings.map(|text| format!("warning: {text}"));
+    let problems = Vec::from_iter(data.problems.iter().cloned().chain(warnings));
     let head = json!({
         "title": title,
         "results": data.results,
@@ -367,9 +366,8 @@ mod tests {
 
     #[test]
     fn a_warning_stands_above_the_verdict() {
-        let incidents = json!(["node-1: left", "warning: idle"]);
         let results = Results {
-            more: [("incidents".to_owned(), incidents)].into(),
+            more: [("warnings".to_owned(), json!(["idle"]))].into(),
             ..Results::default()
         };
         let html = page(&RunData {

@@ -40,7 +40,7 @@ pub use nemesis::{Kind, LEAST_CUT_MS, NEMESES, data_centre_of, kinds_named};
 pub use plan::{ClientPlan, PLAN_VERSION, PlanError, TestPlan};
 pub use recorder::Recorder;
 pub use results::{
-    FAULTS_FILE, HISTORY_FILE, PLAN_FILE, RESULTS_FILE, Results, VerdictName, WARNING, cut_short,
+    FAULTS_FILE, HISTORY_FILE, PLAN_FILE, RESULTS_FILE, Results, VerdictName, cut_short,
 };
 pub use runner::{RunError, run, run_until};
 pub use scan::{SCAN_TIME_DEFAULT, ScanSettings};

@@ -21,8 +21,6 @@ pub const HISTORY_FILE: &str = "history.bin";
 pub const FAULTS_FILE: &str = "faults.json";
 /// The verdict.
 pub const RESULTS_FILE: &str = "results.json";
-/// Begins those of [`Results::incidents`] that say why the test shows less than it seems to.
-pub const WARNING: &str = "warning: ";
 
 /// The verdict on a test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,8 +93,11 @@ pub struct Results {
     pub functions: BTreeMap<String, OperationCounts>,
     /// What was covered.
     pub coverage: Coverage,
-    /// What happened to nodes that nobody asked for, and each [`WARNING`].
+    /// What happened to nodes that nobody asked for.
     pub incidents: Vec<String>,
+    /// Why the test shows less than it seems to. They leave the verdict as it is.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// The operations that cannot be explained together.
     pub witness: Vec<WitnessOperation>,
     /// When it began, RFC 3339 in UTC.
@@ -145,6 +146,7 @@ impl Ended<'_> {
             incidents: incidents
                 .map(|incident| format!("{}: {}", incident.node, incident.text))
                 .collect(),
+            warnings: Vec::new(),
             coverage: self.coverage,
             witness,
             started: self.started.to_string(),

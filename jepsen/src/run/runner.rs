@@ -19,7 +19,7 @@ use super::interruption::{INTERRUPTED, Interruption};
 use super::plan::{PlanError, TestPlan};
 use super::recorder::{Phase, Recorder};
 use super::results::{Ended, OperationCounts, PLAN_FILE, RESULTS_FILE, Results};
-use super::results::{VerdictName, WARNING, write_faults, write_json};
+use super::results::{VerdictName, write_faults, write_json};
 use super::scan::Scan;
 use super::service;
 use super::strikes::Strikes;
@@ -140,8 +140,7 @@ fn run_boxed<'a>(
         if let (VerdictName::Valid, End::Recovered(Some(scanned))) = (results.verdict, end) {
             results.reason.push_str(&format!("; {scanned}"));
         }
-        let warnings = warnings.iter().map(|text| format!("{WARNING}{text}"));
-        results.incidents.extend(warnings);
+        results.warnings = warnings;
         write_json(env, RESULTS_FILE, &results).await?;
         Ok(results)
     })

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::faults::{Fault, FaultRecord};
 use super::plan::TestPlan;
 use super::script::NO_ANSWER;
+use super::workload::WorkloadPlan;
 
 /// The functions that a sound target never refuses. A `cas` or a `lock` may be refused.
 const ALWAYS_SERVED: [&str; 3] = ["read", "write", "zero"];
@@ -64,7 +65,10 @@ pub(super) fn judge(
     are_faults_verified: bool,
 ) -> Findings {
     let mut findings = Findings::default();
-    for function in ALWAYS_SERVED {
+    // There a write deletes or resizes a disk that another client may have deleted.
+    let refuses_writes = matches!(plan.workload, WorkloadPlan::DiskLifecycle(_));
+    let is_judged = |function: &&str| *function != "write" || !refuses_writes;
+    for function in ALWAYS_SERVED.into_iter().filter(is_judged) {
         let own = attempts.iter().filter(|it| it.function == function);
         let stretches = fault_free(own, records, plan.recovery_ms * 1_000_000);
         let all = stretches.concat();
@@ -198,7 +202,7 @@ pub(super) fn stops_processes(fault: &Fault) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::workload::{LifecyclePlan, WorkloadPlan};
+    use crate::run::workload::RegisterPlan;
     use crate::run::{ClientPlan, TimedFault};
 
     const MILLISECOND_NS: u64 = 1_000_000;
@@ -211,7 +215,11 @@ mod tests {
             crash_ppm: 0,
             timeout_ms: 1_000,
         };
-        let workload = WorkloadPlan::DiskLifecycle(LifecyclePlan { names: 1 });
+        let workload = WorkloadPlan::CasRegister(RegisterPlan {
+            keys: 1,
+            reads_percent: 50,
+            skew: 0,
+        });
         let mut plan = TestPlan::draw(1, (1, 60), workload, clients, (&[], 0)).unwrap();
         let mut records = Vec::new();
         for kill in kills_ms {

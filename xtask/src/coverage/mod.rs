@@ -87,7 +87,8 @@ impl Folder {
         let wrapper = repository::root().join("xtask/coverage-wrapper.sh");
         let mut cargo = ci::build_command();
         cargo.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
-        shown(cargo.args(["--bin", "hedgerow-sim"]))?;
+        // One small test turns on the features of dev-dependencies, so CI's libraries are reused.
+        shown(cargo.args(["--bin", "hedgerow-sim", "--test", "wire"]))?;
         let context = || self.0.display().to_string();
         if self.0.exists() {
             std::fs::remove_dir_all(&self.0).with_context(context)?;

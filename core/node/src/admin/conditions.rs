@@ -110,8 +110,8 @@ impl Surveyed {
             .map(|one| one.node.as_str())
     }
 
-    /// A node other than `name` that cannot stand in for another just now. A voter that is behind
-    /// cannot: a quorum that needs it commits nothing until it has caught up.
+    /// A node other than `name` that cannot stand in for another just now. One whose replica is
+    /// behind cannot: a quorum that needs it commits nothing until it has caught up.
     pub(super) fn unready_beside(&self, name: &str) -> Option<&str> {
         let lagging = (self.of_nodes.iter()).filter(|one| one.cause == ConditionCause::REPLICA_LAG);
         let behind = self.catching_up.iter().chain(lagging.map(|one| &one.node));

@@ -92,7 +92,9 @@ impl AdminService {
                 return Ok(());
             };
             if self.env.now() >= deadline {
-                let reason = format!("{other} cannot stand in for it yet. Wait until health is ok");
+                let reason = format!(
+                    "{other} cannot stand in for it yet. Wait until {other} answers and has caught up"
+                );
                 return Err(AdminError::TryAgain(stop_refusal(record, &reason)));
             }
             self.env.sleep(READY_POLL).await;

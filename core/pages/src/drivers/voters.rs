@@ -64,10 +64,16 @@ impl Situation<'_> {
         self.in_sync.contains(&member.member)
     }
 
-    /// Whether the member's node is in maintenance.
-    fn may_stop(&self, member: &GroupMember) -> bool {
-        let status = self.plan.hosts.view().state.node(member.node);
+    /// Whether `node` is in maintenance.
+    fn may_stop(&self, node: NodeId) -> bool {
+        let status = self.plan.hosts.view().state.node(node);
         status.is_some_and(|status| status.maintenance.is_some())
+    }
+
+    /// Whether `node` may gain a vote. Maintenance was granted for a group in which the node does
+    /// not vote, so its vote must not raise the quorum, as a second or a fourth would.
+    fn may_join(&self, node: NodeId) -> bool {
+        !self.may_stop(node) || self.leadership.voters.len().is_multiple_of(2)
     }
 
     /// A shard that a split is making is known only by its first members, so it keeps them.
@@ -75,18 +81,17 @@ impl Situation<'_> {
         self.table.group(self.group).is_some()
     }
 
-    /// Promotes or drops a learner; nothing while it catches up, or while its node is in
-    /// maintenance: that was granted for a group in which the node does not vote.
+    /// Promotes or drops a learner; nothing while it catches up.
     fn settle(&self, learner: &GroupMember) -> Option<Step> {
         let hosts = &self.plan.hosts;
         let is_down = hosts.get(learner.node).is_some_and(|host| !host.is_up);
-        if is_down || !hosts.stays(learner) {
+        if is_down || !hosts.stays(learner) || !self.may_join(learner.node) {
             return Some(Step::RemoveLearner(learner.member));
         }
         let voters = self.leadership.voters.iter().copied();
         let promoted = voters.chain([learner.member]).collect();
         let has_log = self.is_in_sync(learner) || active(Mutant::LaggingLearnerPromoted);
-        (has_log && !self.may_stop(learner)).then_some(Step::Promote(promoted))
+        has_log.then_some(Step::Promote(promoted))
     }
 
     /// Removes a voter if there are too many: one that leaves, lags or may stop, or else the one that
@@ -114,7 +119,7 @@ impl Situation<'_> {
             (
                 !hosts.stays(one),
                 !self.is_in_sync(one),
-                self.may_stop(one),
+                self.may_stop(one.node),
                 gain,
             )
         })?;
@@ -153,7 +158,8 @@ impl Situation<'_> {
             let is_healthy =
                 voters.len() == wanted && voters.iter().all(|one| self.is_in_sync(one));
             let planned = self.plan.moves.get(&self.group);
-            *planned.filter(|node| is_healthy && !self.avoided.contains(node))?
+            let is_willing = |node: NodeId| !self.avoided.contains(&node) && self.may_join(node);
+            *planned.filter(|node| is_healthy && is_willing(**node))?
         };
         Some(Step::Add(node, hosts.get(node)?.store?))
     }
@@ -161,7 +167,8 @@ impl Situation<'_> {
     /// The node for a missing voter. An avoided one is better than none.
     fn replacement(&self, voters: &[GroupMember]) -> Option<NodeId> {
         let hosts = &self.plan.hosts;
-        let spare = hosts.spare(voters);
+        let mut spare = hosts.spare(voters);
+        spare.retain(|node| self.may_join(*node));
         let mut willing = spare.clone();
         willing.retain(|node| !self.avoided.contains(node));
         let first = |nodes| {

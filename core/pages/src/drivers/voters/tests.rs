@@ -325,17 +325,26 @@ fn a_learner_is_promoted_only_in_sync_and_dropped_when_it_dies() {
 }
 
 #[test]
-fn a_learner_is_not_promoted_while_its_node_is_in_maintenance() {
+fn a_node_in_maintenance_gains_no_vote_that_raises_the_quorum() {
     // With node 3 dead, four voters would have no majority once node 4 stops.
     let mut model = Model::new("aaaa", 1, 3);
     model.fail(3);
     model.status(4).maintenance = Some(Maintenance::default());
-    assert_eq!(model.settle(), "add 4");
+    assert_eq!(model.settle(), "");
     model.status(4).maintenance = None;
     assert_eq!(
         model.settle(),
-        "voters [1, 2, 3, 4]; record; voters [1, 2, 4]; record"
+        "add 4; voters [1, 2, 3, 4]; record; voters [1, 2, 4]; record"
     );
+}
+
+#[test]
+fn a_node_in_maintenance_becomes_the_third_voter() {
+    // As after it has retired a damaged replica at its restart.
+    let mut model = Model::new("aaa", 1, 2);
+    model.status(3).maintenance = Some(Maintenance::default());
+    model.settle();
+    assert_eq!(model.voters(0), [1, 2, 3]);
 }
 
 #[test]
