@@ -13,7 +13,7 @@ for argument; do
     case $argument in
     /*) ;; # Cargo names the sources of the workspace by relative paths.
     --test | */examples/*.rs | */benches/*.rs | */build.rs)
-        if [[ $1 != *clippy-driver ]] && command -v clippy-driver >/dev/null; then
+        if [[ $1 == *rustc ]] && command -v clippy-driver >/dev/null; then
             set -- clippy-driver "$@"
         fi
         exec "$@" -C opt-level=0 -C codegen-units=256
