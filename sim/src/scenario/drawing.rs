@@ -77,6 +77,14 @@ impl Plan {
         }
     }
 
+    /// The plans of the seeds from 0 on that have the usual workloads.
+    #[cfg(test)]
+    pub(super) fn ordinary() -> impl Iterator<Item = Self> {
+        let is_ordinary =
+            |plan: &Self| plan.disaster.is_none() && plan.mirror.is_none() && plan.rot.is_none();
+        (0..).map(Self::draw).filter(is_ordinary)
+    }
+
     fn draw_usual(seed: u64, wanted: &[Class]) -> Self {
         let mut shape = stream(seed, 1);
         let mut disk = stream(seed, 2);

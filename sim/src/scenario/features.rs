@@ -88,11 +88,7 @@ mod tests {
 
     #[test]
     fn most_seeds_combine_features_and_any_two_meet() {
-        let plans: Vec<Plan> = (0..)
-            .map(Plan::draw)
-            .filter(|plan| plan.disaster.is_none())
-            .take(1_000)
-            .collect();
+        let plans: Vec<Plan> = Plan::ordinary().take(1_000).collect();
         let combined = FeatureCounts::of(plans.iter().cloned()).combined;
         assert!(combined > 600, "{combined}");
         for (one, has_one) in FEATURES {

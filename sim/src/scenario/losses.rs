@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn ordinary_seeds_have_every_kind_of_loss_and_some_have_bad_sectors_too() {
-        let plans = (0..1_000).map(Plan::draw);
+        let plans = Plan::ordinary().take(1_000);
         let plans: Vec<Plan> = plans.filter(|plan| !plan.losses.is_empty()).collect();
         assert!((100..250).contains(&plans.len()), "{} of 1000", plans.len());
         for scope in [Scope::Disk, Scope::Node, Scope::Rack, Scope::DataCentre] {

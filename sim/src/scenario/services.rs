@@ -85,7 +85,10 @@ mod tests {
 
     #[test]
     fn every_combination_is_drawn_and_half_of_the_seeds_have_some() {
-        let drawn: Vec<_> = (0..1_500).map(|seed| services(&Plan::draw(seed))).collect();
+        let drawn: Vec<_> = Plan::ordinary()
+            .take(1_500)
+            .map(|plan| services(&plan))
+            .collect();
         let none = services(&Plan::plain());
         let some = drawn.iter().filter(|one| **one != none).count();
         assert!((650..=850).contains(&some), "{some}");

@@ -52,19 +52,17 @@ fn lose_the_last_write(report: &mut Report) {
 
 /// Keeps the last two writes, with a power loss between them, and adds a read of the older write.
 fn read_the_write_before_the_last(report: &mut Report) {
-    let writes =
-        Vec::from_iter(
-            report
-                .history
-                .records()
-                .filter_map(|one| match (one.op, one.end) {
-                    (BlockOp::Write { tag, .. }, Some((at_ns, _))) => {
-                        Some((one.began, one.op.clone(), at_ns, *tag))
-                    }
-                    _ => None,
-                }),
-        );
-    let [older, newer] = writes.last_chunk().unwrap().clone();
+    let records = report.history.records();
+    let writes = records.filter_map(|one| match (one.op, one.end) {
+        (BlockOp::Write { tag, .. }, Some((at_ns, _))) => {
+            Some((one.began, one.op.clone(), at_ns, *tag))
+        }
+        _ => None,
+    });
+    let writes = Vec::from_iter(writes);
+    let newer = writes.last().unwrap().clone();
+    let older = writes.iter().rfind(|older| older.2 + 2 < newer.0);
+    let older = older.unwrap_or_else(|| panic!("{writes:?}")).clone();
     let (first_block, count) = (0, 1);
     let mut history = hedgerow_jepsen::check::BlockHistory::new();
     for (began_ns, op, at_ns, tags) in [
@@ -86,6 +84,7 @@ fn read_the_write_before_the_last(report: &mut Report) {
         at(older.2 + 2, FaultAction::Restart(NodeIndex(0))),
     ];
     report.verdict = linearizability::check(&history);
+    assert!(report.verdict.is_err(), "{writes:?}");
     report.history = history;
 }
 

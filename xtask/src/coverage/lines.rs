@@ -8,6 +8,8 @@ use anyhow::{Context as _, bail};
 
 /// Crates that are linked into the simulator, but are the test and not the product.
 const TEST_CRATES: [&str; 2] = ["sim/", "jepsen/"];
+/// A crate's mocks for the unit tests of other crates.
+const MOCKS: &str = "/src/testing";
 
 /// A source file of the product.
 #[derive(Debug)]
@@ -49,7 +51,7 @@ pub(super) fn read(lcov: &str, root: &Path) -> anyhow::Result<Vec<File>> {
             continue;
         };
         let is_test = TEST_CRATES.iter().any(|folder| inside.starts_with(folder));
-        if !is_test && inside.contains("/src/") {
+        if !is_test && !inside.contains(MOCKS) && inside.contains("/src/") {
             files.push(File {
                 path: inside.to_owned(),
                 source: std::fs::read_to_string(path).with_context(|| path.to_owned())?,

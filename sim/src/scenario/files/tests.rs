@@ -6,7 +6,10 @@ use crate::scenario::{Class, Plan, step_coverage};
 
 #[test]
 fn about_one_seed_in_five_has_shares_and_any_can() {
-    let drawn = (0..1_500).filter(|seed| Plan::draw(*seed).files).count();
+    let drawn = Plan::ordinary()
+        .take(1_500)
+        .filter(|plan| plan.files)
+        .count();
     assert!((220..=340).contains(&drawn), "{drawn}");
     assert!((0..50).all(|seed| Plan::draw_with(seed, &[Class::Files]).files));
 }
