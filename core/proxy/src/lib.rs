@@ -1,86 +1,118 @@
 //! The Storage Proxy: turns ranges of a virtual disk into blobs, map commits and reads.
 //!
-//! | folder | job |
-//! | --- | --- |
-//! | `volumes` | [`Volumes`]: serves disks to gateways through the block port |
-//! | `change` | a client's write or zeroing: claims its range, cuts it into pieces, and batches them |
-//! | `log` | the write log of a busy disk, its overlay, drains and replay |
-//! | `write` | stores one blob on a quorum and commits it to the map |
-//! | `read` | looks ranges up and fetches their units; [`SnapshotReader`] |
-//! | `proxy` | [`Proxy`]: the session of a process; attaches, renews the lease, detaches |
-//! | `attachment` | [`VirtualDisk`]: one attachment, with its state, fences and pauses |
-//! | `recovery` | seals and reads the open range that a dead holder has left |
-//! | `staging` | what acknowledges writes early below feature level 17 |
-//! | `compaction` | relocates, merges and flattens; [`Compactor`] does so for detached disks |
-//! | `metacache`, `cache` | map entries in memory; units and pages of the map on flash |
-//! | `dedup`, `cipher` | deduplication and encryption |
-//! | `metrics` | [`IoMetrics`]: counts and times clients' requests |
-//! | `stalls` | [`Stalls`]: what keeps failing for each disk, for the cluster's health |
-//!
-//! A write goes down the first four rows.
+//! The modules are layers, declared below from the bottom to the top. Each uses only those before it,
+//! and `cargo xtask tidy` checks that. ARCHITECTURE.md shows them, with the way of a write and a read.
 //!
 //! A public `async fn` awaits a private `*_boxed` function. Otherwise rustc would compile its body and
 //! drop glue again in every crate that awaits it.
 //!
-//! Invariants: a write is acknowledged only after its map commit, or under an open range (`staging`, `log`);
+//! Invariants: a write is acknowledged only after its map commit, or from the write log;
 //! nothing of a container is read or
 //! cached before it is fenced under this attachment; a cached entry answers only while the lease
 //! holds, checked after the look-up; an outcome that is unknown stays so until the shard tells it.
 //! Does not: decide placements or quorums (the shard and HBlock do), or speak a client protocol.
 
-mod attachment;
-mod cache;
-mod change;
-mod cipher;
-mod codecs;
-mod compaction;
-mod dedup;
-mod log;
-mod metacache;
-mod metrics;
+// No state of an attachment.
+mod error;
+
+mod timeouts;
+
 mod pieces;
+
 mod place;
-mod proxy;
-mod read;
-mod recovery;
-mod rows;
-mod staging;
-mod stalls;
+
+mod blob;
+
+mod codecs;
+
 mod unit;
-mod volumes;
+
+mod metrics;
+
+mod stalls;
+
+mod gate;
+
+mod cipher;
+
+// What the layers of a grant share.
+mod operation;
+
+mod container;
+
+mod transport;
+
+// The layers of every grant.
+mod lease;
+
+mod placement;
+
+mod recovery;
+
+mod cache;
+
+mod fence;
+
+mod pacing;
+
+mod dedup;
+
+mod read;
+
 mod write;
+
+mod stack;
+
+// The layers that build on those.
+mod rows;
+
+mod compaction;
+
+mod log;
+
+mod io;
+
+mod attachment;
+
+// One of each for a process.
+mod compactor;
+
+mod session;
+
+mod proxy;
+
+mod volumes;
 
 #[cfg(test)]
 mod tests;
 
-pub use attachment::disk::{IoError, VirtualDisk};
-pub use attachment::inflight::OperationTag;
-pub use attachment::lease::Lease;
-pub use attachment::standby::StandbyWriter;
-pub use cache::{CacheAudit, ClientCacheConfig};
-pub use change::loan::Borrower;
-pub use change::{ChangeError, WriteRequest};
+pub use attachment::VirtualDisk;
+pub use cache::ClientCacheConfig;
 pub use cipher::{KeyRings, RingError, RowCipher, SecretKeys, ask_proxies};
-pub use compaction::budget::SharedLimit;
-pub use compaction::compactor::{CompactError, Compacted, Compactor};
-pub use compaction::flattener::{FlattenProgress, Flattened};
-pub use metacache::{CommitToken, FillToken, KnownExtent, Metacache};
+pub use compaction::SharedLimit;
+pub use compactor::{Compacted, Compactor, FlattenProgress, Flattened};
+pub use container::{CommitToken, FillToken, KnownExtent, Metacache, Sequences};
+pub use error::{AttachError, ChangeError, CompactError, IoError};
+pub use gate::{Gate, NotActive, Ticket};
+pub use hedgerow_ports::OperationTag;
+pub use io::WriteRequest;
+pub use lease::Lease;
 pub use metrics::{DiskTotals, IoMetrics};
 pub use pieces::{Piece, pieces};
-pub use proxy::gate::{Gate, NotActive, Ticket};
-pub use proxy::{AttachError, Proxy, ProxyConfig};
-pub use read::snapshot_reader::{SnapshotReadError, SnapshotReader};
-pub use recovery::audit::StagingStep;
+pub use proxy::{Proxy, StandbyWriter};
+pub use read::{CacheAudit, SnapshotReadError, SnapshotReader};
+pub use recovery::StagingStep;
 pub use rows::Transacted;
+pub use session::ProxyConfig;
 pub use stalls::Stalls;
+pub use timeouts::NO_SPACE_TIMEOUT;
 pub use unit::{UnitError, decode_unit, encode_units};
 pub use volumes::path_client::PathClient;
 pub use volumes::{Listed, MeteredRequest, Traffic, VolumeCatalog, Volumes};
-pub use write::NO_SPACE_TIMEOUT;
-pub use write::sequences::Sequences;
+pub use write::Borrower;
 
 #[expect(deprecated, reason = "former names stay exported")]
-pub use write::ROOM_LIMIT;
+pub use timeouts::ROOM_LIMIT;
 
 /// The former name of [`WriteRequest`].
 #[deprecated(note = "renamed to `WriteRequest`")]

@@ -104,6 +104,10 @@ fn blocks(bytes: u64) -> u32 {
     u32::try_from(bytes / BLOCK_UNIT_BYTES).expect("containers hold less than 2^32 blocks")
 }
 
+pub(crate) fn bytes_of(blocks: u32) -> usize {
+    usize::try_from(u64::from(blocks) * BLOCK_UNIT_BYTES).expect("a blob is at most 1 MiB")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,27 +1,30 @@
-//! The rows of an attached disk: transactions, look-ups and scans.
+//! [`Rows`]: transactions, look-ups and scans on the rows of an attached disk.
 //!
 //! Invariants: a transaction is repeated under one sequence until the shard tells how it ended; it
-//! holds a claim as a write does, so it sees one term and a pause waits for it; a partition is read
+//! holds a range lock as a write does, so it sees one term and a pause waits for it; a partition is read
 //! only behind a fence of this attachment.
 //! Does not: cache rows, or know what they mean.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, ContainerIndex, Phase, Sequence, event};
+use hedgerow_env::{ContainerIndex, Env, Phase, Sequence, event};
+use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
     PARTITIONS_MAX, RowAnswer, RowCommand, RowPage, RowQuery, RowRead, RowScan, ShardCommand,
     ShardOutcome, ShardRefusal, ShardReply, ShardRequest, TRANSACTION_ROWS_MAX, Transact,
     Transaction,
 };
 
-use crate::attachment::container::Container;
-use crate::attachment::disk::{Attachment, BACKOFF, READ_TIMEOUT};
-use crate::attachment::inflight::Operation;
-use crate::metrics::Trace;
-use crate::read::{Holes, LOOK_UP_TIMEOUT};
+use crate::container::{Container, Containers};
+use crate::error::IoError;
+use crate::fence::Fences;
+use crate::lease::DiskLease;
+use crate::operation::{InflightOperations, Operation};
+use crate::stack::Stack;
 use crate::stalls::Step;
-use crate::{IoError, VirtualDisk};
+use crate::timeouts::{BACKOFF, LOOK_UP_TIMEOUT, READ_TIMEOUT};
+use crate::transport::Transport;
 
 /// How a transaction ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,193 +35,140 @@ pub enum Transacted {
     ConditionFailed,
 }
 
-impl VirtualDisk {
-    /// Runs a transaction in a task of its own, until its outcome is known or the attachment is
-    /// lost. A pause waits for it as for a write.
-    ///
-    /// # Errors
-    /// After [`IoError::Fenced`] the outcome is unknown. It had no effect after
-    /// [`IoError::OutOfRange`] (no such partition, or [`Transaction::check`] fails) and after
-    /// [`IoError::Unavailable`] (the disk is read-only).
-    pub async fn transact(
-        &self,
-        partition: ContainerIndex,
-        transaction: Transaction,
-    ) -> Result<Transacted, IoError> {
-        self.transact_boxed(partition, transaction).await
-    }
-
-    #[inline(never)]
-    fn transact_boxed(
-        &self,
-        partition: ContainerIndex,
-        transaction: Transaction,
-    ) -> BoxFuture<'_, Result<Transacted, IoError>> {
-        Box::pin(async move {
-            let container = self.0.partition(partition)?;
-            transaction.check().map_err(|_| IoError::OutOfRange)?;
-            if self.0.state.read_only() == Some(true) {
-                return Err(IoError::Unavailable("the disk is read-only".into()));
-            }
-            let (shared, claim) = (Arc::clone(&self.0), self.0.inflight.claim_rows());
-            let work = async move {
-                let (_under_way, operation) = (shared.begin(), Operation::default());
-                claim.granted(&operation).await;
-                shared.transact(&container, transaction, &operation).await
-            };
-            self.0.env.to_the_end("proxy-transact", work).await
-        })
-    }
-
-    /// Makes this attachment refuse transactions, as the disk's options say: a grant has none.
-    pub fn set_read_only(&self) {
-        self.0.state.learn_read_only(true);
-    }
-
-    /// The values of `keys`; at one instant unless they exceed one answer.
-    ///
-    /// # Errors
-    /// [`IoError`].
-    pub async fn get_rows(
-        &self,
-        partition: ContainerIndex,
-        keys: Vec<Bytes>,
-    ) -> Result<Vec<Option<Bytes>>, IoError> {
-        self.get_rows_boxed(partition, keys).await
-    }
-
-    #[inline(never)]
-    fn get_rows_boxed(
-        &self,
-        partition: ContainerIndex,
-        keys: Vec<Bytes>,
-    ) -> BoxFuture<'_, Result<Vec<Option<Bytes>>, IoError>> {
-        Box::pin(async move {
-            let container = self.0.partition(partition)?;
-            let mut values = Vec::with_capacity(keys.len());
-            while values.len() < keys.len() {
-                let asked = keys[values.len()..].iter().take(TRANSACTION_ROWS_MAX);
-                let count = asked.len();
-                let read = RowRead::Get(asked.cloned().collect());
-                match self.0.read_rows(&container, read).await? {
-                    RowAnswer::Values(some) if (1..=count).contains(&some.len()) => {
-                        values.extend(some)
-                    }
-                    _ => return Err(unexpected(&container)),
-                }
-            }
-            Ok(values)
-        })
-    }
-
-    /// One page of rows.
-    ///
-    /// # Errors
-    /// [`IoError`]; [`IoError::OutOfRange`] for a limit of 0.
-    pub async fn scan_rows(
-        &self,
-        partition: ContainerIndex,
-        scan: RowScan,
-    ) -> Result<RowPage, IoError> {
-        self.scan_rows_boxed(partition, scan).await
-    }
-
-    #[inline(never)]
-    fn scan_rows_boxed(
-        &self,
-        partition: ContainerIndex,
-        scan: RowScan,
-    ) -> BoxFuture<'_, Result<RowPage, IoError>> {
-        Box::pin(async move {
-            let container = self.0.partition(partition)?;
-            match self.0.read_rows(&container, RowRead::Scan(scan)).await? {
-                RowAnswer::Page(page) => Ok(page),
-                RowAnswer::Values(_) | RowAnswer::Changes(_) => Err(unexpected(&container)),
-            }
-        })
-    }
-
-    /// As [`VirtualDisk::read`], for a range that was written: a hole is [`IoError::Damaged`].
-    /// Zeros that were written are data.
-    ///
-    /// # Errors
-    /// [`IoError`].
-    pub async fn read_data(&self, offset: u64, length: u64) -> Result<Bytes, IoError> {
-        self.read_data_boxed(offset, length).await
-    }
-
-    #[inline(never)]
-    fn read_data_boxed(&self, offset: u64, length: u64) -> BoxFuture<'_, Result<Bytes, IoError>> {
-        Box::pin(async move {
-            let trace = Trace::default();
-            self.read_range(offset, length, Holes::Fail, &trace).await
-        })
-    }
-
-    /// Whether nobody else can have changed the disk by now. Ask it after a look into a cache.
-    #[must_use]
-    pub fn is_exclusive(&self) -> bool {
-        self.0.lease_holds() && !self.is_lost()
-    }
-}
-
 fn unexpected(container: &Container) -> IoError {
     let partition = container.id.index.0;
     IoError::Unavailable(format!("an unexpected answer for partition {partition}"))
 }
 
-impl Attachment {
+/// The rows of one attachment.
+pub(crate) struct Rows {
+    env: Env,
+    groups: GroupClient,
+    transport: Arc<Transport>,
+    lease: Arc<DiskLease>,
+    containers: Arc<Containers>,
+    fences: Arc<Fences>,
+    inflight: Arc<InflightOperations>,
+}
+
+impl Rows {
+    pub(crate) fn new(stack: &Stack) -> Self {
+        Self {
+            env: stack.transport.env().clone(),
+            groups: stack.transport.groups().clone(),
+            transport: Arc::clone(&stack.transport),
+            lease: Arc::clone(&stack.lease),
+            containers: Arc::clone(&stack.containers),
+            fences: Arc::clone(&stack.fences),
+            inflight: Arc::clone(&stack.inflight),
+        }
+    }
+
+    /// Runs a transaction in a task of its own, until its outcome is known or the attachment is lost.
+    pub(crate) async fn transact(
+        self: &Arc<Self>,
+        partition: ContainerIndex,
+        transaction: Transaction,
+    ) -> Result<Transacted, IoError> {
+        let container = self.partition(partition)?;
+        transaction.check().map_err(|_| IoError::OutOfRange)?;
+        if self.lease.state().read_only() == Some(true) {
+            return Err(IoError::Unavailable("the disk is read-only".into()));
+        }
+        let (shared, lock) = (Arc::clone(self), self.inflight.lock_rows());
+        let work = async move {
+            let (_in_flight, operation) = (shared.lease.begin(), Operation::default());
+            lock.granted(&operation).await;
+            shared
+                .transact_locked(&container, transaction, &operation)
+                .await
+        };
+        self.env.to_the_end("proxy-transact", work).await
+    }
+
+    pub(crate) async fn get_rows(
+        &self,
+        partition: ContainerIndex,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<Option<Bytes>>, IoError> {
+        let container = self.partition(partition)?;
+        let mut values = Vec::with_capacity(keys.len());
+        while values.len() < keys.len() {
+            let asked = keys[values.len()..].iter().take(TRANSACTION_ROWS_MAX);
+            let count = asked.len();
+            let read = RowRead::Get(asked.cloned().collect());
+            match self.read_rows(&container, read).await? {
+                RowAnswer::Values(some) if (1..=count).contains(&some.len()) => values.extend(some),
+                _ => return Err(unexpected(&container)),
+            }
+        }
+        Ok(values)
+    }
+
+    pub(crate) async fn scan_rows(
+        &self,
+        partition: ContainerIndex,
+        scan: RowScan,
+    ) -> Result<RowPage, IoError> {
+        let container = self.partition(partition)?;
+        match self.read_rows(&container, RowRead::Scan(scan)).await? {
+            RowAnswer::Page(page) => Ok(page),
+            RowAnswer::Values(_) | RowAnswer::Changes(_) => Err(unexpected(&container)),
+        }
+    }
+
     fn partition(&self, index: ContainerIndex) -> Result<Arc<Container>, IoError> {
         let is_partition = index.0 < PARTITIONS_MAX;
         is_partition
-            .then(|| self.container(index))
+            .then(|| self.containers.get(index))
             .ok_or(IoError::OutOfRange)
     }
 
     /// The caller keeps the term from changing.
-    async fn transact(
+    async fn transact_locked(
         &self,
         container: &Container,
         transaction: Transaction,
         operation: &Operation,
     ) -> Result<Transacted, IoError> {
-        self.ensure_fenced(container).await?;
-        let sequence = self.take_sequence(container, operation).await?;
+        self.fences.ensure_fenced(container).await?;
+        let sequence = self.lease.take_sequence(container, operation).await?;
         let mut backoff = BACKOFF;
-        while !self.is_lost() {
-            if let Some(ended) = self.propose(container, sequence, &transaction).await? {
+        while !self.lease.is_lost() {
+            if let Some(ended) = self.propose_once(container, sequence, &transaction).await? {
                 container.with(|state| state.sequences.settle(sequence));
                 return Ok(ended);
             }
-            self.pause(&mut backoff, None).await;
+            self.lease.pause(&mut backoff, None).await;
         }
         Err(IoError::Fenced)
     }
 
     /// Proposes the transaction once. None: its outcome is still open.
-    async fn propose(
+    async fn propose_once(
         &self,
         container: &Container,
         sequence: Sequence,
         transaction: &Transaction,
     ) -> Result<Option<Transacted>, IoError> {
         let _phase = self.env.phase(Phase::Commit);
-        let Some(group) = self.group_of(container) else {
-            self.refresh_directory().await;
+        let Some(group) = self.lease.group_of(container) else {
+            self.lease.refresh_directory().await;
             return Ok(None);
         };
         let low_water = container.with(|state| state.sequences.low_water());
         let command = ShardCommand::Rows(RowCommand::Transact(Box::new(Transact {
             container: container.id,
-            chain: self.chain(),
-            generation: self.generation(),
-            writer: self.writer(),
+            chain: self.lease.chain(),
+            generation: self.lease.generation(),
+            writer: self.lease.writer(),
             sequence,
             low_water,
             transaction: transaction.clone(),
         })));
-        let outcome = self.committers.propose(group, command).await;
-        self.note_outcome(Step::Commit(container.id.index), &outcome);
+        let outcome = self.transport.propose(group, command).await;
+        self.lease
+            .note_outcome(Step::Commit(container.id.index), &outcome);
         let ended = match outcome {
             Ok(ShardOutcome::Committed { .. }) => Transacted::Applied,
             // Nothing but a failed condition makes a transaction's sequence void.
@@ -243,19 +193,19 @@ impl Attachment {
         sequence: Sequence,
         refusal: &ShardRefusal,
     ) -> Result<(), IoError> {
-        self.refused(refusal)?;
-        self.follow(refusal).await;
+        self.lease.refused(refusal)?;
+        self.lease.follow(refusal).await;
         match refusal {
             ShardRefusal::NotFenced => {
                 container.with(|state| state.fence = None);
-                self.ensure_fenced(container).await
+                self.fences.ensure_fenced(container).await
             }
             ShardRefusal::Collected
             | ShardRefusal::BelowLowWater
             | ShardRefusal::Malformed { .. } => {
                 let text = format!("{} {sequence}: {refusal}", container.id);
                 event!(self.env, Error, "proxy", "broken invariant: {text}");
-                self.lose(&text);
+                self.lease.lose(&text);
                 Err(IoError::Fenced)
             }
             _ => Ok(()),
@@ -264,26 +214,28 @@ impl Attachment {
 
     /// Asks the partition's shard until it answers.
     async fn read_rows(&self, container: &Container, read: RowRead) -> Result<RowAnswer, IoError> {
-        let _under_way = self.begin();
+        let _in_flight = self.lease.begin();
         let give_up = self.env.now() + READ_TIMEOUT;
-        let unavailable = || IoError::Unavailable(self.silent_shard(container));
+        let unavailable = || IoError::Unavailable(self.lease.silent_shard(container));
         if container.with(|state| state.fence.is_none()) {
-            let fence = self.env.deadline(give_up, self.ensure_readable(container));
+            let fence = self
+                .env
+                .deadline(give_up, self.fences.ensure_readable(container));
             fence.await.map_err(|_| unavailable())??;
         }
         let mut backoff = BACKOFF;
-        while !self.is_lost() {
-            let generation = self.generation();
+        while !self.lease.is_lost() {
+            let generation = self.lease.generation();
             let answer = self.ask_rows(container, &read).await?;
-            self.note_look_up(container, answer.is_some());
+            self.lease.note_look_up(container, answer.is_some());
             if let Some(answer) = answer {
                 return Ok(answer);
             }
             if self.env.now() >= give_up {
                 return Err(unavailable());
             }
-            if self.generation() == generation {
-                self.pause(&mut backoff, None).await;
+            if self.lease.generation() == generation {
+                self.lease.pause(&mut backoff, None).await;
             }
         }
         Err(IoError::Fenced)
@@ -295,14 +247,14 @@ impl Attachment {
         container: &Container,
         read: &RowRead,
     ) -> Result<Option<RowAnswer>, IoError> {
-        let Some(group) = self.group_of(container) else {
-            self.refresh_directory().await;
+        let Some(group) = self.lease.group_of(container) else {
+            self.lease.refresh_directory().await;
             return Ok(None);
         };
         let request = ShardRequest::Rows(Box::new(RowQuery {
             container: container.id,
-            chain: self.chain(),
-            generation: Some(self.generation()),
+            chain: self.lease.chain(),
+            generation: Some(self.lease.generation()),
             read: read.clone(),
         }));
         let refusal = match self.groups.shard(group, request, LOOK_UP_TIMEOUT).await {
@@ -313,8 +265,8 @@ impl Attachment {
         if matches!(refusal, ShardRefusal::Malformed { .. }) {
             return Err(IoError::OutOfRange);
         }
-        self.refused(&refusal)?;
-        self.follow(&refusal).await;
+        self.lease.refused(&refusal)?;
+        self.lease.follow(&refusal).await;
         Ok(None)
     }
 }

@@ -8,7 +8,7 @@ mod changes;
 mod clones;
 mod compaction;
 mod dedup;
-mod early_replies;
+
 mod fan_out;
 mod flattening;
 mod holders;

@@ -1,245 +1,71 @@
-//! Pausing a disk's writes while a snapshot of it is taken.
+//! Stops an attachment's writes for a snapshot, which sees only the map.
 //!
-//! Invariants: *paused* is answered only when every write and move of the term has a known outcome
-//! and no earlier holder can commit; from then on writes wait until the attachment has a new term or
-//! has ended; a pause runs in a task of its own and ends without its requester; a nonce that is
-//! remembered pauses at most once.
-//! Does not: stop reads, or learn whether the snapshot was taken.
+//! Invariant: when the writes are paused, the log is closed, every write and move of the term has a
+//! known outcome, and no former holder can commit.
 
-use std::collections::VecDeque;
-use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::sync::Arc;
 
-use futures_util::future::{Either, select};
-use hedgerow_env::VirtualDiskId;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_protocol::{HolderReply, PAUSE_MS_MAX};
-use tokio::sync::{Notify, OwnedMutexGuard};
+use tokio::sync::OwnedMutexGuard;
 
-use crate::attachment::disk::{Attachment, IoError, VirtualDisk};
-use crate::attachment::holder::Hold;
-use crate::attachment::inflight::RangeGuard;
-use crate::proxy::Proxy;
-
-/// How long a pause lasts without a resume.
-const PAUSE_MAX: Duration = Duration::from_millis(PAUSE_MS_MAX);
-/// How long a pause waits for the writes under way. Later writes already queue behind it, and the
-/// other disks of a consistency group stay paused for only twice as long.
-const DRAIN_TIMEOUT: Duration = Duration::from_millis(PAUSE_MS_MAX / 2);
-/// How long the answer to a resume waits for the root; an election ends within it.
-const RESUME_TIMEOUT: Duration = Duration::from_secs(3);
-/// Nonces remembered: those of many consistency groups at once. A request that is delayed past as
-/// many others pauses its disk for [`PAUSE_MAX`], which is safe.
-const PAUSES_REMEMBERED: usize = 1024;
-
-#[derive(Default)]
-struct Progress {
-    reply: Option<HolderReply>,
-    is_resumed: bool,
-    has_ended: bool,
-}
-
-/// One pause, shared by its task and by every request that names it.
-#[derive(Default)]
-struct Pause {
-    progress: Mutex<Progress>,
-    changed: Notify,
-}
-
-impl Pause {
-    fn update(&self, change: impl FnOnce(&mut Progress)) {
-        change(&mut self.progress.lock().expect("no panic under this lock"));
-        self.changed.notify_waiters();
-    }
-
-    async fn wait_for<T>(&self, look: impl Fn(&Progress) -> Option<T>) -> T {
-        loop {
-            let changed = self.changed.notified();
-            if let Some(found) = look(&self.progress.lock().expect("no panic under this lock")) {
-                return found;
-            }
-            changed.await;
-        }
-    }
-
-    async fn resumed(&self) {
-        self.wait_for(|progress| progress.is_resumed.then_some(()))
-            .await;
-    }
-
-    /// Ends a pause that stopped nothing.
-    fn fail(&self, reply: HolderReply) {
-        self.update(|progress| {
-            progress.reply = Some(reply);
-            progress.has_ended = true;
-        });
-    }
-}
-
-/// A disk and a nonce.
-type PauseId = (VirtualDiskId, u64);
-
-/// The recent pauses of a proxy, oldest first.
-#[derive(Default)]
-pub(crate) struct Pauses(Mutex<VecDeque<(PauseId, Arc<Pause>)>>);
-
-impl Pauses {
-    fn recent(&self) -> MutexGuard<'_, VecDeque<(PauseId, Arc<Pause>)>> {
-        self.0.lock().expect("no panic under this lock")
-    }
-
-    /// The pause `id`, and whether it is new.
-    fn named(&self, id: PauseId) -> (Arc<Pause>, bool) {
-        let mut recent = self.recent();
-        if let Some((_, known)) = recent.iter().rev().find(|(known, _)| *known == id) {
-            return (Arc::clone(known), false);
-        }
-        if recent.len() == PAUSES_REMEMBERED {
-            recent.pop_front();
-        }
-        let pause = Arc::<Pause>::default();
-        recent.push_back((id, Arc::clone(&pause)));
-        (pause, true)
-    }
-
-    /// Ends every pause, for a clean stop.
-    pub(crate) fn resume_all(&self) {
-        for (_, pause) in self.recent().iter() {
-            pause.update(|progress| progress.is_resumed = true);
-        }
-    }
-}
+use super::VirtualDisk;
+use crate::error::IoError;
+use crate::operation::RangeGuard;
 
 /// Keeps a disk's writes and moves back, and its term from changing, until it is dropped.
-struct Stopped {
+pub(crate) struct PausedWrites {
     disk: VirtualDisk,
     _writes: RangeGuard,
     _term_change: OwnedMutexGuard<()>,
 }
 
-impl Drop for Stopped {
+impl Drop for PausedWrites {
     fn drop(&mut self) {
-        self.disk.0.compaction.resume_moves();
+        self.disk.0.pacing.resume_moves();
         self.disk.0.log.resume();
     }
 }
 
-fn try_again(reason: &str) -> HolderReply {
-    HolderReply::TryAgain(reason.to_owned())
-}
-
-fn resumed_early() -> HolderReply {
-    try_again("the pause was ended before it began")
-}
-
-impl Proxy {
-    pub(crate) async fn pause(&self, hold: Hold, nonce: u64) -> HolderReply {
-        let (pause, is_new) = self.pauses().named((hold.disk, nonce));
-        if is_new {
-            let running = self.clone().run_pause(hold, Arc::clone(&pause));
-            self.env().spawn("proxy-pause", running);
-        } else {
-            drop(hold);
-        }
-        pause.wait_for(|progress| progress.reply.clone()).await
-    }
-
-    /// Answers when writes go on, or the disk is released.
-    pub(crate) async fn resume(&self, disk: VirtualDiskId, nonce: u64) -> HolderReply {
-        let (pause, is_new) = self.pauses().named((disk, nonce));
-        if is_new {
-            // It overtook its pause, or that was lost.
-            pause.fail(resumed_early());
-        }
-        pause.update(|progress| progress.is_resumed = true);
-        let ended = pause.wait_for(|progress| progress.has_ended.then_some(()));
-        match self.env().timeout(RESUME_TIMEOUT, ended).await {
-            Ok(()) => HolderReply::Done,
-            Err(_) => try_again("the pause ends when the root answers"),
-        }
-    }
-
-    async fn run_pause(self, hold: Hold, pause: Arc<Pause>) {
-        let stopped = {
-            let (resumed, stopping) = (pin!(pause.resumed()), pin!(stop_writes(&hold)));
-            let raced = self.env().timeout(DRAIN_TIMEOUT, select(resumed, stopping));
-            match raced.await {
-                Ok(Either::Right((stopped, _))) => stopped,
-                Ok(Either::Left(_)) => Err(resumed_early()),
-                Err(_) => Err(try_again("writes or fences are still under way")),
-            }
+impl VirtualDisk {
+    /// Returns when nothing is being written to the disk, by this holder or an earlier one.
+    pub(crate) async fn pause_writes(&self) -> Result<PausedWrites, IoError> {
+        let attachment = &self.0;
+        self.fence_former_writers().await?;
+        // Clients go on while the log drains, without it.
+        self.close_log().await?;
+        let term_change = Arc::clone(&attachment.term_change).lock_owned().await;
+        // Writes first: they may be waiting for compaction.
+        let paused = PausedWrites {
+            _writes: attachment.inflight.lock_all().await,
+            _term_change: term_change,
+            disk: self.clone(),
         };
-        let stopped = match stopped {
-            Ok(stopped) => stopped,
-            Err(reply) => return pause.fail(reply),
-        };
-        let disk = &stopped.disk;
-        let reply = HolderReply::Paused(disk.generation());
-        pause.update(|progress| progress.reply = Some(reply));
-        disk.0.close_staged().await;
-        {
-            let (resumed, lost) = (pin!(pause.resumed()), pin!(disk.lost()));
-            let _over_or_overdue = self.env().timeout(PAUSE_MAX, select(resumed, lost)).await;
+        // The end of another pause may have let it open again.
+        self.close_log().await?;
+        attachment.pacing.pause_moves().await;
+        if attachment.containers.has_open_sequence() || self.is_lost() {
+            return Err(IoError::Fenced);
         }
-        // A disk that nobody else wants needs no next term.
-        hold.release_if_alone().await;
-        if !disk.is_lost() && !active(Mutant::ResumeKeepsWriter) {
-            self.renew_term(disk).await;
+        Ok(paused)
+    }
+
+    /// Drains the write log into the map, and keeps it closed for a while.
+    pub(crate) async fn close_log(&self) -> Result<(), IoError> {
+        match active(Mutant::PauseLeavesLogOpen) {
+            true => Ok(()),
+            false => self.0.log.close().await,
         }
-        drop((stopped, hold));
-        pause.update(|progress| progress.has_ended = true);
-    }
-}
-
-/// Returns when nothing is being written to the disk, by this holder or an earlier one.
-async fn stop_writes(hold: &Hold) -> Result<Stopped, HolderReply> {
-    let lost = || try_again("the attachment was lost");
-    let disk = hold.attach().await?;
-    disk.fence_former_writers().await.map_err(|_| lost())?;
-    // Clients go on while the log drains, without it.
-    close_log(&disk).await.map_err(|_| lost())?;
-    let term_change = Arc::clone(&disk.0.term_change).lock_owned().await;
-    // Writes first: they may be waiting for compaction.
-    let stopped = Stopped {
-        _writes: disk.0.inflight.lock_all().await,
-        _term_change: term_change,
-        disk,
-    };
-    let attachment = &stopped.disk.0;
-    // The end of another pause may have let it open again.
-    close_log(&stopped.disk).await.map_err(|_| lost())?;
-    attachment.pause_moves().await;
-    if attachment.has_open_sequence() || attachment.is_lost() {
-        return Err(lost());
-    }
-    Ok(stopped)
-}
-
-/// A snapshot sees only the map.
-pub(super) async fn close_log(disk: &VirtualDisk) -> Result<(), IoError> {
-    match active(Mutant::PauseLeavesLogOpen) {
-        true => Ok(()),
-        false => disk.0.log.close(&disk.0).await,
-    }
-}
-
-impl Attachment {
-    /// Whether some write or move has no known outcome.
-    fn has_open_sequence(&self) -> bool {
-        let mut containers = self.known_containers().into_iter();
-        containers.any(|container| container.with(|state| !state.sequences.is_idle()))
     }
 
     /// Waits for a pause to end, and for the writes that it held back. No other begins until the
     /// guard is dropped.
     pub(crate) async fn unpaused(&self) -> tokio::sync::MutexGuard<'_, ()> {
-        if let Ok(unpaused) = self.term_change.try_lock() {
+        if let Ok(unpaused) = self.0.term_change.try_lock() {
             return unpaused;
         }
-        let unpaused = self.term_change.lock().await;
+        let unpaused = self.0.term_change.lock().await;
         if !self.is_lost() {
-            drop(self.inflight.lock_all().await);
+            drop(self.0.inflight.lock_all().await);
         }
         unpaused
     }

@@ -21,11 +21,11 @@ use hedgerow_protocol::{
 };
 
 use super::DiskCache;
-use crate::attachment::container::Container;
-use crate::attachment::disk::Attachment;
-use crate::metacache::saved::{LastChange, SavedPages, blocks_of, pages_of, stamp_of};
-use crate::metacache::{KnownExtent, Metacache, PAGE_BLOCKS};
-use crate::read::LOOK_UP_TIMEOUT;
+use crate::container::{
+    Container, KnownExtent, LastChange, Metacache, PAGE_BLOCKS, SavedPages, blocks_of, pages_of,
+    stamp_of,
+};
+use crate::timeouts::LOOK_UP_TIMEOUT;
 
 /// Pages that are queued at once: under 1 MiB, which leaves the queue to clients' blocks.
 const PAGES_AT_ONCE: usize = 64;
@@ -41,7 +41,7 @@ impl DiskCache {
     }
 
     /// The page with this stamp, if the device has it.
-    pub(super) async fn load_page(&self, stamp: u64) -> Option<Vec<KnownExtent>> {
+    pub(crate) async fn load_page(&self, stamp: u64) -> Option<Vec<KnownExtent>> {
         let bytes = self.node.flash.get(self.page_key(stamp)).await?;
         let page = (stamp_of(&bytes) == stamp).then(|| decode::<SavedMapPage>(&bytes))?;
         let known = |extent: MapExtent| KnownExtent {
@@ -76,26 +76,26 @@ impl DiskCache {
 }
 
 /// Acts on the saved pages of `container`, if it keeps any.
-pub(super) fn with_saved<T>(
+pub(crate) fn with_saved<T>(
     container: &Container,
     act: impl FnOnce(&mut SavedPages) -> T,
 ) -> Option<T> {
     container.with(|state| state.cache.saved.as_mut().map(act))
 }
 
-impl Attachment {
-    fn saved_pages(&self, cache: &DiskCache, fenced_at: Option<LastChange>) -> SavedPages {
-        let pages = self.record.container_bytes / BLOCK_UNIT_BYTES / u64::from(PAGE_BLOCKS);
+impl DiskCache {
+    fn saved_pages(&self, fenced_at: Option<LastChange>) -> SavedPages {
+        let pages = self.lease.record().container_bytes / BLOCK_UNIT_BYTES / u64::from(PAGE_BLOCKS);
         let pages = u32::try_from(pages).expect("a container has at most 64 GiB");
-        SavedPages::new(pages, Arc::clone(&cache.node.list_bytes), fenced_at)
+        SavedPages::new(pages, Arc::clone(&self.node.list_bytes), fenced_at)
     }
 
     /// Notes the last change that a fence of `container` has found. It must precede `fenced`.
     pub(crate) fn note_fence(&self, container: &Container, group: GroupId, index: u64) {
-        let Some(cache) = self.client_cache().filter(|_| self.caches_map()) else {
+        if !self.is_on() || !self.lease.caches_map() {
             return;
-        };
-        let saved = self.saved_pages(cache, Some(LastChange { group, index }));
+        }
+        let saved = self.saved_pages(Some(LastChange { group, index }));
         container.with(|state| {
             if state.fence.is_none() {
                 state.cache.saved = Some(saved);
@@ -106,17 +106,17 @@ impl Attachment {
     /// Whether look-ups in `container` are saved. It begins to, if the policy has changed since the
     /// fence.
     pub(crate) fn saves_map(&self, container: &Container) -> bool {
-        let Some(cache) = self.client_cache().filter(|_| self.caches_map()) else {
+        if !self.is_on() || !self.lease.caches_map() {
             return false;
-        };
+        }
         container.with(|state| {
             let saved = &mut state.cache.saved;
-            let saved = saved.get_or_insert_with(|| self.saved_pages(cache, None));
-            cache.node.flash.is_up() && saved.has_memory()
+            let saved = saved.get_or_insert_with(|| self.saved_pages(None));
+            self.node.flash.is_up() && saved.has_memory()
         })
     }
 
-    fn list_key(&self, cache: &DiskCache, container: &Container, at: LastChange) -> CacheKey {
+    fn list_key(&self, container: &Container, at: LastChange) -> CacheKey {
         let is_planted = active(Mutant::SavedMapIgnoresLastChange);
         let mut numbers = vec![
             container.id.disk.0,
@@ -124,21 +124,21 @@ impl Attachment {
             at.group.0.into(),
             if is_planted { 0 } else { at.index },
         ];
-        for view in self.chain() {
+        for view in self.lease.chain() {
             numbers.extend([view.layer.0, view.watermark.map_or(0, |writer| writer.0)]);
         }
         let numbers: Vec<u8> = numbers.into_iter().flat_map(u64::to_le_bytes).collect();
-        let cluster = cache.node.cluster.0.to_le_bytes();
+        let cluster = self.node.cluster.0.to_le_bytes();
         CacheKey::of(&[b"map list", &cluster, &numbers])
     }
 
     /// Takes in what an earlier attachment has saved, the first time that it is called.
-    async fn load_list(&self, cache: &DiskCache, container: &Container) {
+    async fn load_list(&self, container: &Container) {
         let Some(fenced_at) = with_saved(container, SavedPages::take_fenced_at).flatten() else {
             return;
         };
-        let key = self.list_key(cache, container, fenced_at);
-        let bytes = cache.node.flash.get(key).await;
+        let key = self.list_key(container, fenced_at);
+        let bytes = self.node.flash.get(key).await;
         if let Some(Ok(list)) = bytes.map(|bytes| decode::<SavedMapList>(&bytes)) {
             with_saved(container, |saved| saved.adopt(&list.pages));
         }
@@ -150,18 +150,18 @@ impl Attachment {
         container: &Container,
         range: &Range<u32>,
     ) -> Option<Vec<KnownExtent>> {
-        let cache = self.client_cache().filter(|_| self.saves_map(container))?;
-        self.load_list(cache, container).await;
+        self.saves_map(container).then_some(())?;
+        self.load_list(container).await;
         let stamps: Vec<(u32, u64)> = with_saved(container, |saved| {
             let stamped = |page| Some((page, saved.stamp(page)?));
             pages_of(range).filter_map(stamped).collect()
         })?;
-        let loads: Vec<_> = stamps.iter().map(|one| cache.load_page(one.1)).collect();
+        let loads: Vec<_> = stamps.iter().map(|one| self.load_page(one.1)).collect();
         let loaded = join_all(loads).await;
         container.with(|state| {
             for ((page, stamp), extents) in stamps.into_iter().zip(loaded) {
                 if extents.is_some_and(|extents| state.cache.restore(page, stamp, extents)) {
-                    cache.node.map_hits.increment();
+                    self.node.map_hits.increment();
                 }
             }
             state.cache.look_up(range)
@@ -170,57 +170,56 @@ impl Attachment {
 
     /// Saves the pages that a look-up of `range` has just filled.
     pub(crate) fn save_looked_up(&self, container: &Container, range: &Range<u32>) {
-        if let Some(cache) = self.client_cache().filter(|_| self.saves_map(container)) {
+        if self.saves_map(container) {
             for page in range.start.div_ceil(PAGE_BLOCKS)..range.end / PAGE_BLOCKS {
-                container.with(|state| cache.save_page(&mut state.cache, page));
+                container.with(|state| self.save_page(&mut state.cache, page));
             }
         }
     }
 
     /// Saves, in the background, the containers that have changed and then been quiet for a period.
     pub(super) fn save_quiet_maps(self: &Arc<Self>) {
-        let Some(cache) = self.client_cache().filter(|one| one.node.flash.is_up()) else {
+        if !self.is_on() || !self.node.flash.is_up() {
             return;
-        };
-        let mut due = self.known_containers();
+        }
+        let mut due = self.containers.known();
         due.retain(|container| with_saved(container, SavedPages::is_due) == Some(true));
-        if due.is_empty() || self.is_lost() || cache.is_saving_map.swap(true, SeqCst) {
+        if due.is_empty() || self.lease.is_lost() || self.is_saving_map.swap(true, SeqCst) {
             return;
         }
         let shared = Arc::clone(self);
         self.env.spawn("proxy-save-map", async move {
-            let cache = shared.fetcher.cache.get().expect("it is set for good");
-            shared.save_maps(cache, &due).await;
-            cache.is_saving_map.store(false, SeqCst);
+            shared.save_maps(&due).await;
+            shared.is_saving_map.store(false, SeqCst);
         });
     }
 
     /// Saves what has changed, for the next attachment.
     pub(crate) async fn save_maps_at_detach(&self) {
-        if let Some(cache) = self.client_cache().filter(|one| one.node.flash.is_up()) {
-            let mut stale = self.known_containers();
+        if self.is_on() && self.node.flash.is_up() {
+            let mut stale = self.containers.known();
             stale.retain(|container| with_saved(container, |one| one.is_stale()) == Some(true));
-            let saving = Box::pin(self.save_maps(cache, &stale));
+            let saving = Box::pin(self.save_maps(&stale));
             let _saved_or_slow = self.env.timeout(DETACH_TIMEOUT, saving).await;
         }
     }
 
-    async fn save_maps(&self, cache: &DiskCache, containers: &[Arc<Container>]) {
+    async fn save_maps(&self, containers: &[Arc<Container>]) {
         for some in containers.chunks(CONTAINERS_AT_ONCE) {
-            let saves: Vec<_> = some.iter().map(|one| self.save_map(cache, one)).collect();
+            let saves: Vec<_> = some.iter().map(|one| self.save_map(one)).collect();
             join_all(saves).await;
         }
     }
 
-    async fn save_map(&self, cache: &DiskCache, container: &Container) {
-        self.load_list(cache, container).await;
+    async fn save_map(&self, container: &Container) {
+        self.load_list(container).await;
         let changed = with_saved(container, SavedPages::begin_save).unwrap_or_default();
         for some in changed.chunks(Knob::SavedPages.of(PAGES_AT_ONCE)) {
             for page in some {
-                container.with(|state| cache.save_page(&mut state.cache, *page));
+                container.with(|state| self.save_page(&mut state.cache, *page));
             }
             if some.len() == Knob::SavedPages.of(PAGES_AT_ONCE) {
-                cache.node.flash.flush().await;
+                self.node.flash.flush().await;
             }
         }
         // After a split the index is the former shard's, and the new log may still reach it.
@@ -230,27 +229,27 @@ impl Attachment {
             return;
         };
         let index = view.last_change;
-        let key = self.list_key(cache, container, LastChange { group, index });
+        let key = self.list_key(container, LastChange { group, index });
         let pages = with_saved(container, |saved| saved.list()).unwrap_or_default();
         let list = encode(&SavedMapList { pages });
-        cache.node.flash.replace(key, &[&list]);
+        self.node.flash.replace(key, &[&list]);
     }
 
     /// The shard's view of `range`, if nobody has fenced this attachment out. It fills no cache.
-    pub(super) async fn view_of(
+    pub(crate) async fn view_of(
         &self,
         container: &Container,
         range: &Range<u32>,
     ) -> Option<(GroupId, MapView)> {
-        let group = self.group_of(container)?;
-        let request = self.look_up_request(container, range);
+        let group = self.lease.group_of(container)?;
+        let request = self.lease.look_up_request(container, range);
         let reply = self.groups.shard(group, request, LOOK_UP_TIMEOUT).await;
         let (ShardReply::View(view) | ShardReply::History(HistoryAnswer::View { view, .. })) =
             reply.ok()?
         else {
             return None;
         };
-        let is_own = view.generation <= Some(self.generation()) && !self.is_lost();
+        let is_own = view.generation <= Some(self.lease.generation()) && !self.lease.is_lost();
         is_own.then_some((group, view))
     }
 }

@@ -12,9 +12,7 @@ use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName};
 use hedgerow_protocol::{Codec, Digest, GrainMask, Move, UnitEncoding, UnitRecord};
 
 use super::DiskCache;
-use crate::attachment::disk::Attachment;
-use crate::write::Attempt;
-use crate::write::map_update::MapUpdate;
+use crate::blob::Frame;
 
 /// A disk that has written this part of the cache's size since it was last read is not likely to
 /// read it back, and its writes no longer wear the flash.
@@ -58,7 +56,7 @@ impl DiskCache {
         plain
     }
 
-    pub(super) fn contains(&self, blob: BlobName, unit: u16) -> bool {
+    pub(crate) fn contains(&self, blob: BlobName, unit: u16) -> bool {
         self.node.flash.contains(self.key(blob, unit))
     }
 
@@ -109,26 +107,11 @@ fn parse(mut value: Bytes, expected: Digest) -> Option<(UnitRecord, Bytes)> {
     Some((record, value))
 }
 
-/// What `change` copies from other blobs; `None` for a client's write.
-fn moves_of(change: &MapUpdate) -> Option<&[Move]> {
-    match change {
-        MapUpdate::Relocate(moves)
-        | MapUpdate::Merge(moves)
-        | MapUpdate::RelocateRows(moves, ..)
-        | MapUpdate::Fill(moves, ..) => Some(moves),
-        MapUpdate::Write(_) | MapUpdate::WriteIf(..) | MapUpdate::Mixed(_) => None,
-    }
-}
-
-impl Attachment {
-    /// Caches the blob of an attempt that was applied. A move gives data a new name, so a unit is
-    /// cached if some of its source was.
-    pub(crate) fn cache_written(&self, attempt: &Attempt<'_>) {
-        let (Some(cache), Some(frame)) = (self.client_cache(), &attempt.frame) else {
-            return;
-        };
-        let moves = moves_of(&attempt.change);
-        if moves.is_none() && !cache.note_write(frame.payload.len()) {
+impl DiskCache {
+    /// Caches a blob whose commit was applied. `moves` is what it has from other blobs, and `None` for
+    /// a client's write. A move gives data a new name, so a unit is cached if some of its source was.
+    pub(crate) fn cache_written(&self, frame: &Frame, moves: Option<&[Move]>) {
+        if !self.is_on() || moves.is_none() && !self.note_write(frame.payload.len()) {
             return;
         }
         let mut rest = &frame.payload[..];
@@ -136,9 +119,9 @@ impl Attachment {
             let stored;
             (stored, rest) = rest.split_at(record.stored_bytes as usize);
             let was_cached =
-                |one: &Move| one.unit == unit && cache.contains(one.from, one.from_unit);
+                |one: &Move| one.unit == unit && self.contains(one.from, one.from_unit);
             if moves.is_none_or(|moves| moves.iter().any(was_cached)) {
-                cache.insert(frame.header.name, unit, record, stored);
+                self.insert(frame.header.name, unit, record, stored);
             }
         }
     }

@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use hedgerow_env::{Instant, KeyError, VirtualDiskId, event};
+use hedgerow_env::{Env, Instant, KeyError, VirtualDiskId, event};
+use hedgerow_net::GroupClient;
 use hedgerow_protocol::DiskRecord;
 
-use super::{Keys, RingError};
-use crate::{AttachError, Proxy};
+use super::keys::Keys;
+use super::rings::{KeyRings, RingError};
+use crate::error::AttachError;
 
 /// Keys outlive their last use by this long: the calls of an export follow one another within it.
 const KEEP_UNUSED: Duration = Duration::from_secs(2);
@@ -20,18 +22,30 @@ const KEEP_AFTER_LOSS: Duration = Duration::from_secs(30);
 /// A failure is repeated for this long, so that queued commands do not each wait for a time-out.
 const KEEP_FAILURE: Duration = Duration::from_millis(500);
 
-struct Entry {
+struct HeldEntry {
     keys: Result<Arc<Keys>, KeyError>,
     until: Instant,
 }
 
 /// The keys of the disks that a proxy has attached or reads.
-#[derive(Default)]
-pub(crate) struct HeldKeys(Mutex<BTreeMap<VirtualDiskId, Entry>>);
+pub(crate) struct HeldKeys {
+    env: Env,
+    groups: GroupClient,
+    entries: Mutex<BTreeMap<VirtualDiskId, HeldEntry>>,
+}
 
 impl HeldKeys {
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<VirtualDiskId, Entry>> {
-        self.0.lock().expect("no panic under this lock")
+    pub(crate) fn new(env: Env, groups: GroupClient) -> Self {
+        let entries = Mutex::default();
+        Self {
+            env,
+            groups,
+            entries,
+        }
+    }
+
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<VirtualDiskId, HeldEntry>> {
+        self.entries.lock().expect("no panic under this lock")
     }
 
     fn get(&self, disk: VirtualDiskId, now: Instant) -> Option<Result<Arc<Keys>, KeyError>> {
@@ -53,11 +67,11 @@ impl HeldKeys {
         now: Instant,
     ) -> Result<Arc<Keys>, KeyError> {
         let mut entries = self.entries();
-        if let Some(Entry { keys: Ok(kept), .. }) = entries.get(&disk) {
+        if let Some(HeldEntry { keys: Ok(kept), .. }) = entries.get(&disk) {
             return Ok(Arc::clone(kept));
         }
         let until = now + keys.as_ref().map_or(KEEP_FAILURE, |_| KEEP_UNUSED);
-        entries.insert(disk, Entry { keys, until });
+        entries.insert(disk, HeldEntry { keys, until });
         entries[&disk].keys.clone()
     }
 
@@ -70,26 +84,25 @@ impl HeldKeys {
     pub(crate) fn sweep(&self, now: Instant, attached: impl Iterator<Item = VirtualDiskId>) {
         let mut entries = self.entries();
         for disk in attached {
-            if let Some(Entry { keys: Ok(_), until }) = entries.get_mut(&disk) {
+            if let Some(HeldEntry { keys: Ok(_), until }) = entries.get_mut(&disk) {
                 *until = now + KEEP_AFTER_LOSS;
             }
         }
         let is_used = |keys: &Arc<Keys>| Arc::strong_count(keys) > 1;
         entries.retain(|_, entry| now < entry.until || entry.keys.as_ref().is_ok_and(is_used));
     }
-}
 
-impl Proxy {
     /// The keys of the disk `record`. For a disk without a ring it asks nobody and does not wait.
     pub(crate) async fn keys_for(&self, record: &DiskRecord) -> Result<Arc<Keys>, AttachError> {
         if !record.policy.has_key_ring() {
             return Ok(Arc::new(Keys::none(&record.policy)));
         }
-        let (env, disk, name) = (self.env(), record.disk, &record.name);
-        if let Some(kept) = self.held_keys().get(disk, env.now()) {
+        let (env, disk, name) = (&self.env, record.disk, &record.name);
+        if let Some(kept) = self.get(disk, env.now()) {
             return Ok(kept?);
         }
-        let keys = match Box::pin(self.key_rings().keys_of(disk)).await {
+        let rings = KeyRings::new(env.clone(), self.groups.clone());
+        let keys = match Box::pin(rings.keys_of(disk)).await {
             Ok(Some(keys)) if keys.fit(&record.policy) => Ok(Arc::new(keys)),
             Ok(Some(_)) => Err(KeyError::WrongKey("its ring is of another cipher".into())),
             Ok(None) => return Err(AttachError::NoSuchDisk(name.clone())),
@@ -99,6 +112,6 @@ impl Proxy {
         if let Err(error) = &keys {
             event!(env, Warn, "proxy", "{name}: its keys: {error}");
         }
-        Ok(self.held_keys().put(disk, keys, env.now())?)
+        Ok(self.put(disk, keys, env.now())?)
     }
 }

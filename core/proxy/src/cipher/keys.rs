@@ -12,8 +12,8 @@ use hedgerow_protocol::{
 };
 
 use super::aead::{Aead, Cipher, KEY_BYTES, NONCE_BYTES, Nonce, Payload, TAG_BYTES};
+use crate::blob::Encoded;
 use crate::unit::{Format, UnitError, check, compress_units, decompress, join_grains};
-use crate::write::contents::Encoded;
 
 const SEAL: usize = SEAL_BYTES as usize;
 const _: () = assert!(SEAL == 1 + size_of::<u32>() + NONCE_BYTES + TAG_BYTES);

@@ -16,7 +16,6 @@ use hedgerow_protocol::{
 
 use super::aead::KEY_BYTES;
 use super::keys::Keys;
-use crate::Proxy;
 
 /// One call to the key service. It is shorter than a lease, which may be running meanwhile.
 const SERVICE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -47,14 +46,6 @@ pub enum RingError {
 pub struct KeyRings {
     env: Env,
     groups: GroupClient,
-}
-
-impl Proxy {
-    /// The cluster's key rings.
-    #[must_use]
-    pub fn key_rings(&self) -> KeyRings {
-        KeyRings::new(self.env().clone(), self.groups().clone())
-    }
 }
 
 impl KeyRings {

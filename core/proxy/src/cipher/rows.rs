@@ -7,12 +7,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, FamilyId};
-use hedgerow_protocol::DiskRecord;
+use hedgerow_env::FamilyId;
 
-use super::Keys;
 use super::aead::Payload;
-use crate::{AttachError, IoError, Proxy, VirtualDisk};
+use super::keys::Keys;
+use crate::error::IoError;
 
 /// Seals and opens rows' values. Those of an unencrypted disk pass unchanged.
 pub struct RowCipher {
@@ -21,6 +20,10 @@ pub struct RowCipher {
 }
 
 impl RowCipher {
+    pub(crate) fn new(keys: Arc<Keys>, family: FamilyId) -> Self {
+        Self { keys, family }
+    }
+
     /// Whether stored values are sealed.
     #[must_use]
     pub fn is_sealing(&self) -> bool {
@@ -52,36 +55,6 @@ impl RowCipher {
 
     fn associated(&self, key: &[u8]) -> Vec<u8> {
         [&b"r"[..], &self.family.0.to_le_bytes(), key].concat()
-    }
-}
-
-impl VirtualDisk {
-    /// The cipher of this disk's rows.
-    #[must_use]
-    pub fn row_cipher(&self) -> RowCipher {
-        let (keys, family) = (Arc::clone(&self.0.keys), self.record().family);
-        RowCipher { keys, family }
-    }
-}
-
-impl Proxy {
-    /// The cipher of the rows of the disk `record`, for a reader that does not attach it.
-    ///
-    /// # Errors
-    /// [`AttachError`].
-    pub async fn row_cipher(&self, record: &DiskRecord) -> Result<RowCipher, AttachError> {
-        self.row_cipher_boxed(record).await
-    }
-
-    #[inline(never)]
-    fn row_cipher_boxed<'a>(
-        &'a self,
-        record: &'a DiskRecord,
-    ) -> BoxFuture<'a, Result<RowCipher, AttachError>> {
-        Box::pin(async move {
-            let (keys, family) = (self.keys_for(record).await?, record.family);
-            Ok(RowCipher { keys, family })
-        })
     }
 }
 

@@ -4,27 +4,24 @@
 //! their versions, so a step takes no range lock and changes no contents. Like any move,
 //! it is withdrawn at a snapshot's pause and at a detach.
 //!
-//! Does not: choose containers, set the pace, or decide that a clone is done (`flattener` does).
+//! Does not: choose containers, set the pace, or decide that a clone is done (`compactor` does).
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerId, ContainerIndex, Phase, VirtualDiskId};
+use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerId, ContainerIndex, Phase};
 use hedgerow_protocol::{
-    DiskRecord, FlattenStep, HistoryAnswer, HistoryQuery, HolderReply, INHERITED_LOSS,
-    InheritedHole, LayerView, Lineage, MapTarget, ShardReply, ShardRequest,
+    DiskRecord, FlattenStep, HistoryAnswer, HistoryQuery, INHERITED_LOSS, InheritedHole, LayerView,
+    Lineage, MapTarget, ShardReply, ShardRequest,
 };
 use tokio::sync::oneshot;
 
-use crate::Proxy;
-use crate::attachment::container::Container;
-use crate::attachment::disk::{Attachment, IoError, VirtualDisk};
-use crate::compaction::pack::pack;
-use crate::compaction::readable;
-use crate::metacache::KnownExtent;
-use crate::read::fetch::salvage::is_read;
-use crate::write::map_update::MapUpdate;
+use super::pack::pack;
+use super::{Mover, locked};
+use crate::container::{Container, KnownExtent};
+use crate::error::IoError;
+use crate::read::is_read;
+use crate::write::MapUpdate;
 
 /// The views of the clone `disk` as it is now.
 pub(crate) fn chain_of(disk: &DiskRecord, lineage: &Lineage) -> Vec<LayerView> {
@@ -51,41 +48,30 @@ pub(crate) fn inherited(
     })
 }
 
-impl Proxy {
-    /// Takes one step of flattening `disk`, if it is attached here. It never attaches the disk,
-    /// which would make a client at another node wait.
-    pub(crate) async fn flatten_step(
-        &self,
-        disk: VirtualDiskId,
+impl Mover {
+    /// Takes one step for another node, in a task of its own: a step that is dropped would hold the
+    /// low-water mark for good. The error says why to try again.
+    pub(crate) async fn flatten_in_task(
+        self: Arc<Self>,
         index: ContainerIndex,
         first_block: u32,
-    ) -> HolderReply {
-        let try_again = |reason: &str| HolderReply::TryAgain(reason.to_owned());
-        let Some(VirtualDisk(attachment)) = self.attachment_of(disk) else {
-            return try_again("the disk is not attached at this node");
-        };
-        if !attachment.flattening().insert(index) {
-            return try_again("an earlier step has not ended");
+    ) -> Result<FlattenStep, String> {
+        if !locked(&self.flattening).insert(index) {
+            return Err("an earlier step has not ended".into());
         }
-        // In a task of its own: a step that is dropped would hold the low-water mark for good.
-        let ((answer, answered), shared) = (oneshot::channel(), Arc::clone(&attachment));
-        self.env().spawn("proxy-flatten", async move {
-            let step = shared.flatten(&shared.container(index), first_block).await;
-            shared.flattening().remove(&index);
+        let ((answer, answered), shared) = (oneshot::channel(), Arc::clone(&self));
+        self.env.spawn("proxy-flatten", async move {
+            let step = shared
+                .flatten(&shared.containers.get(index), first_block)
+                .await;
+            locked(&shared.flattening).remove(&index);
             // The requester may have timed out.
             answer.send(step).ok();
         });
         match answered.await {
-            Ok(Ok(Some(step))) => HolderReply::Flattened(step),
-            Ok(Ok(None)) => try_again("a copy did not succeed"),
-            Ok(Err(_)) | Err(_) => try_again("the attachment has ended"),
+            Ok(Ok(step)) => step.ok_or_else(|| "a copy did not succeed".into()),
+            Ok(Err(_)) | Err(_) => Err("the attachment has ended".into()),
         }
-    }
-}
-
-impl Attachment {
-    fn flattening(&self) -> MutexGuard<'_, BTreeSet<ContainerIndex>> {
-        (self.compaction.flattening.lock()).expect("no panic under this lock")
     }
 
     /// Copies one page of what the container inherits. None: not now.
@@ -94,11 +80,11 @@ impl Attachment {
         container: &Container,
         first_block: u32,
     ) -> Result<Option<FlattenStep>, IoError> {
-        let Some(lineage) = self.lineage() else {
+        let Some(lineage) = self.lease.lineage() else {
             return Ok(None);
         };
-        self.ensure_fenced(container).await?;
-        let request = inherited(&self.record, &lineage, container.id, first_block);
+        self.fences.ensure_fenced(container).await?;
+        let request = inherited(self.lease.record(), &lineage, container.id, first_block);
         let reply = self.ask_for_moves(container, request).await?;
         let Some(ShardReply::History(HistoryAnswer::Inherited { view, next })) = reply else {
             return Ok(None);
@@ -110,11 +96,11 @@ impl Attachment {
             (extent.version.iter_mut()).for_each(|it| it.sequence.0 |= INHERITED_LOSS);
         }
         let _phase = self.env.phase(Phase::Relocation);
-        let Some(units) = readable::fetch(self, container, &listed).await else {
+        let Some(units) = self.fetch_readable(container, &listed).await else {
             return Ok(None);
         };
         let extents = Vec::from_iter(listed.iter().filter(|it| is_read(it, &units)).cloned());
-        let (packed, moves) = pack(&extents, &units, self.format());
+        let (packed, moves) = pack(&extents, &units, self.writer.format());
         let transferred = packed.payload.len() + units.values().map(Bytes::len).sum::<usize>();
         drop(units);
         let step = FlattenStep {
@@ -127,7 +113,7 @@ impl Attachment {
         }
         let holes = extents.iter().filter_map(hole_of).collect();
         let change = MapUpdate::Fill(moves, holes, lineage.retention);
-        let filled = self.move_to_new(container, packed, change).await?;
+        let filled = self.writer.move_to_new(container, packed, change).await?;
         Ok(filled.is_ok().then_some(step))
     }
 }

@@ -5,39 +5,26 @@
 
 use std::ops::Range;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
+use hedgerow_env::BlobName;
 use hedgerow_env::mutants::Mutant;
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, Scheme};
-use hedgerow_protocol::{MapTarget, Move, MovedRange, UnitRecord};
+use hedgerow_protocol::{MapTarget, Move, MovedRange};
 
-use crate::metacache::KnownExtent;
-use crate::read::fetch::{Units, unit_to_copy};
+use crate::container::KnownExtent;
+use crate::pieces::bytes_of;
+use crate::read::{Units, unit_to_copy};
 use crate::unit::{Format, compress_units};
-
-/// A new blob put together from pieces of others, under no name yet.
-pub(crate) struct Packed {
-    pub(crate) units: Vec<UnitRecord>,
-    pub(crate) payload: Bytes,
-    pub(crate) moved: Vec<MovedRange>,
-    /// The plain bytes of each unit.
-    pub(crate) plain: Vec<Bytes>,
-    /// Set if it is to be erasure-coded.
-    pub(crate) scheme: Option<Scheme>,
-}
+use crate::write::Packed;
 
 /// Blocks of an old unit that are copied in one piece.
-struct Source {
+struct CopiedRange {
     blob: BlobName,
     unit: u16,
     blocks: Range<u32>,
 }
 
-pub(crate) fn bytes_of(blocks: u32) -> usize {
-    usize::try_from(u64::from(blocks) * BLOCK_UNIT_BYTES).expect("a blob is at most 1 MiB")
-}
-
 /// Adds `new` to a source in which it begins, or else as one of its own; returns its position.
-fn add_source(sources: &mut Vec<Source>, new: Source) -> usize {
+fn add_source(sources: &mut Vec<CopiedRange>, new: CopiedRange) -> usize {
     let shared = sources.iter().position(|source| {
         (source.blob, source.unit) == (new.blob, new.unit)
             && source.blocks.contains(&new.blocks.start)
@@ -51,14 +38,18 @@ fn add_source(sources: &mut Vec<Source>, new: Source) -> usize {
 }
 
 /// The plain units of the new blob, and for each source its unit and offset in blocks.
-fn copy(sources: &[Source], units: &Units, format: Format) -> (Vec<BytesMut>, Vec<(u16, u16)>) {
+fn copy(
+    sources: &[CopiedRange],
+    units: &Units,
+    format: Format,
+) -> (Vec<BytesMut>, Vec<(u16, u16)>) {
     let blocks = sources
         .iter()
         .map(|it| it.blocks.end - it.blocks.start)
         .sum();
     let unit_bytes = format.unit_bytes(bytes_of(blocks));
     let (mut plain, mut places) = (Vec::<BytesMut>::new(), Vec::new());
-    for Source { blob, unit, blocks } in sources {
+    for CopiedRange { blob, unit, blocks } in sources {
         let copied = unit_to_copy(units, *blob, *unit, Mutant::MoveCopiesFirstUnit);
         let bytes = &units[&(*blob, copied)][bytes_of(blocks.start)..bytes_of(blocks.end)];
         if plain
@@ -129,7 +120,7 @@ pub(crate) fn pack(extents: &[KnownExtent], units: &Units, format: Format) -> (P
         };
         let start = u32::from(unit_offset_blocks);
         let blocks = start..start + extent.blocks;
-        let at = add_source(&mut sources, Source { blob, unit, blocks });
+        let at = add_source(&mut sources, CopiedRange { blob, unit, blocks });
         wanted.push((extent, at, unit_offset_blocks, digest, version));
     }
     let (plain, mut places) = copy(&sources, units, format);
@@ -167,6 +158,7 @@ mod tests {
     use hedgerow_protocol::{Digest, Version};
 
     use super::*;
+    use bytes::Bytes;
 
     #[test]
     fn bytes_that_rows_share_are_stored_once() {

@@ -10,13 +10,10 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, Knob};
 use hedgerow_protocol::{ClusterView, Liveness};
 
-use super::relocate::blob_of;
-use crate::attachment::container::Container;
-use crate::attachment::disk::Attachment;
+use super::Mover;
+use crate::container::{Container, KnownExtent, blob_of};
 use crate::dedup::Freshness;
-use crate::metacache::KnownExtent;
-use crate::read::fetch::Units;
-use crate::read::fetch::salvage::{is_read, unit_of};
+use crate::read::{Units, is_read, unit_of};
 
 /// Units read at once, so that 2 MiB are ahead of clients' reads.
 const UNITS_AT_ONCE: usize = 32;
@@ -52,41 +49,43 @@ fn members(view: &ClusterView, container: &Container, extent: &KnownExtent) -> M
     }
 }
 
-/// The units of `listed` that can be read. The others were overwritten and freed meanwhile, are
-/// corrupt, or are on stores that are down. `None`: a store that is up, or a shard, did not answer.
-pub(super) async fn fetch(
-    attachment: &Attachment,
-    container: &Container,
-    listed: &[KnownExtent],
-) -> Option<Units> {
-    let mut listed = listed.to_vec();
-    // Under a stale placement an intact blob would seem to have no copy.
-    let is_fresh = (attachment.locate(container, &mut listed, Freshness::Fresh)).await;
-    let view = attachment.groups.directory().view();
-    let mut degraded = BTreeSet::new();
-    listed.retain(|extent| {
-        let members = members(&view, container, extent);
-        degraded.extend(blob_of(extent).filter(|_| members == Members::SomeDown));
-        members != Members::TooFewUp
-    });
-    // A unit is read once, with all grains that are needed of it.
-    listed.sort_by_key(unit_of);
-    let by_unit = Vec::from_iter(listed.chunk_by(|one, next| unit_of(one) == unit_of(next)));
-    let mut units = Units::new();
-    for some in by_unit.chunks(Knob::RelocateRanges.of(UNITS_AT_ONCE)) {
-        let some = some.concat();
-        let salvaged = attachment.fetcher.salvage(container, &some).await;
-        let is_explained = salvaged.unreachable.iter().all(|it| degraded.contains(it));
-        if !is_explained || !is_fresh && !unread_blobs(&some, &salvaged.units).is_empty() {
-            return None;
-        }
-        units.extend(salvaged.units);
-    }
-    Some(units)
-}
-
 /// The blobs of the extents whose bytes `units` lacks.
 pub(super) fn unread_blobs(listed: &[KnownExtent], units: &Units) -> BTreeSet<BlobName> {
     let unread = listed.iter().filter(|extent| !is_read(extent, units));
     unread.filter_map(blob_of).collect()
+}
+
+impl Mover {
+    /// The units of `listed` that can be read. The others were overwritten and freed meanwhile, are
+    /// corrupt, or are on stores that are down. `None`: a store that is up, or a shard, did not answer.
+    pub(super) async fn fetch_readable(
+        &self,
+        container: &Container,
+        listed: &[KnownExtent],
+    ) -> Option<Units> {
+        let mut listed = listed.to_vec();
+        // Under a stale placement an intact blob would seem to have no copy.
+        let is_fresh = (self.reader.locate(container, &mut listed, Freshness::Fresh)).await;
+        let view = self.groups.directory().view();
+        let mut degraded = BTreeSet::new();
+        listed.retain(|extent| {
+            let members = members(&view, container, extent);
+            degraded.extend(blob_of(extent).filter(|_| members == Members::SomeDown));
+            members != Members::TooFewUp
+        });
+        // A unit is read once, with all grains that are needed of it.
+        listed.sort_by_key(unit_of);
+        let by_unit = Vec::from_iter(listed.chunk_by(|one, next| unit_of(one) == unit_of(next)));
+        let mut units = Units::new();
+        for some in by_unit.chunks(Knob::RelocateRanges.of(UNITS_AT_ONCE)) {
+            let some = some.concat();
+            let salvaged = self.reader.salvage(container, &some).await;
+            let is_explained = salvaged.unreachable.iter().all(|it| degraded.contains(it));
+            if !is_explained || !is_fresh && !unread_blobs(&some, &salvaged.units).is_empty() {
+                return None;
+            }
+            units.extend(salvaged.units);
+        }
+        Some(units)
+    }
 }

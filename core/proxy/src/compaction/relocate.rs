@@ -2,49 +2,38 @@
 //!
 //! Invariants: the bytes that are written are those that were read under the digests of the map;
 //! the shard moves only entries that still refer to what was read, whatever was written meanwhile;
-//! a step moves at most one blob's worth, and one that is cancelled or cannot end soon is made void,
-//! so that it does not hold the low-water mark; rows that cannot be read stay (`readable`).
+//! a step moves at most one blob's worth; rows that cannot be read stay (`readable`).
 //!
 //! Does not: choose blobs (the shard does, by its accounts), or decide when a step is taken
-//! (`compaction` does for an attached disk, `compactor` for a detached one).
+//! (`pacing` does for an attached disk, `compactor` for a detached one).
 
 use std::collections::BTreeSet;
-use std::ops::Range;
-use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Phase, WriterId, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    BlobHeader, ClusterState, CodingJob, CodingQuery, HistoryAnswer, HistoryQuery, MapTarget,
-    MapView, RootAnswer, RootQuery, RowPosition, ShardReply, ShardRequest, SnapshotAnswer,
-    SnapshotQuery, Version,
+    ClusterState, CodingJob, CodingQuery, HistoryAnswer, HistoryQuery, MapView, RootAnswer,
+    RootQuery, RowPosition, ShardReply, ShardRequest, SnapshotAnswer, SnapshotQuery,
 };
 
-use crate::attachment::container::{Container, known_extents};
-use crate::attachment::disk::{Attachment, IoError};
-use crate::compaction::crowding::Crowding;
-use crate::compaction::cursor::Cursor;
-use crate::compaction::pacer::{Outcome, Setback};
-use crate::compaction::pack::{Packed, pack};
-use crate::compaction::readable;
+use super::Mover;
+use super::pack::pack;
+use super::readable::unread_blobs;
+use crate::container::{Container, KnownExtent, blob_of, known_extents};
 use crate::dedup::Freshness;
-use crate::metacache::KnownExtent;
-use crate::read::fetch::Units;
-use crate::read::fetch::salvage::is_read;
-use crate::stalls::jobs::Job;
+use crate::error::IoError;
+use crate::pacing::earned_bytes;
+use crate::pacing::{Crowding, Cursor, Setback, StepOutcome};
+use crate::read::{Units, is_read};
+use crate::stalls::Job;
 use crate::unit::Format;
-use crate::write::map_update::MapUpdate;
-use crate::write::{Attempt, Ended, Frame};
+use crate::write::MapUpdate;
 
 /// A question to the shard.
 pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
-/// A relocation that has not ended by then is made void: nobody waits for it, and while it is open it
-/// keeps the low-water mark down.
-const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// What one step moves on a full store, unless a single blob has more: 128 KiB.
 const FULL_MOVE_BLOCKS: u32 = 256;
 
@@ -126,35 +115,15 @@ struct Loaded {
     is_cut: bool,
 }
 
-/// The blob that an extent refers to.
-pub(super) fn blob_of(extent: &KnownExtent) -> Option<BlobName> {
-    match extent.target {
-        MapTarget::Data { blob, .. } => Some(blob),
-        MapTarget::Hole => None,
-    }
-}
-
-/// The same blocks with neighbours joined: every read looks through the ranges of open commits.
-fn joined(mut ranges: Vec<Range<u32>>) -> Vec<Range<u32>> {
-    ranges.dedup_by(|next, kept| {
-        let touches = next.start == kept.end;
-        if touches {
-            kept.end = next.end;
-        }
-        touches
-    });
-    ranges
-}
-
 /// Asks the shard for one page of a container's garbage.
 pub(crate) async fn count_garbage(
     groups: &GroupClient,
     container: ContainerId,
     after: Option<BlobName>,
     crowding: Crowding,
-) -> Outcome {
+) -> StepOutcome {
     let Some(group) = groups.directory().shard_of(container) else {
-        return Outcome::Failed(Setback::Metadata);
+        return StepOutcome::Failed(Setback::Metadata);
     };
     let request = match crowding {
         Crowding::Roomy => ShardRequest::Garbage { container, after },
@@ -165,29 +134,30 @@ pub(crate) async fn count_garbage(
         },
     };
     match groups.shard(group, request, ASK_TIMEOUT).await {
-        Ok(ShardReply::Garbage { count, next }) => Outcome::Counted { count, next },
+        Ok(ShardReply::Garbage { count, next }) => StepOutcome::Counted { count, next },
         // The answer to the fallback that an older leader gets.
-        Ok(ShardReply::Names(_)) => Outcome::Uncounted,
-        Ok(_) | Err(_) => Outcome::Failed(Setback::Metadata),
+        Ok(ShardReply::Names(_)) => StepOutcome::Uncounted,
+        Ok(_) | Err(_) => StepOutcome::Failed(Setback::Metadata),
     }
 }
 
-impl Attachment {
+impl Mover {
     /// Moves what one page of the container's map, and of its history if it can have one, has in
     /// mostly dead blobs. Also returns the bytes that it read and wrote.
     pub(crate) async fn relocate(
         &self,
         container: &Container,
         from: Cursor,
-    ) -> Result<(Outcome, u64), IoError> {
-        self.ensure_fenced(container).await?;
+    ) -> Result<(StepOutcome, u64), IoError> {
+        self.fences.ensure_fenced(container).await?;
         let request = self.sparse_request(container, from);
         let Some(mut listed) = self.ask_sparse(container, request).await? else {
-            return Ok((Outcome::Failed(Setback::Metadata), 0));
+            return Ok((StepOutcome::Failed(Setback::Metadata), 0));
         };
-        let is_full = self.compaction.crowding() == Crowding::Full;
+        let is_full = self.pacing.crowding() == Crowding::Full;
         if is_full {
-            self.locate(container, &mut listed.extents, Freshness::Known)
+            self.reader
+                .locate(container, &mut listed.extents, Freshness::Known)
                 .await;
             listed.keep_relieving(
                 container,
@@ -198,21 +168,21 @@ impl Attachment {
         let _phase = (!listed.extents.is_empty()).then(|| self.env.phase(Phase::Relocation));
         match (self.load_rows(container, Job::Compaction, listed, is_full)).await {
             Some(loaded) => {
-                self.move_loaded(container, from, loaded, self.format())
+                self.move_loaded(container, from, loaded, self.writer.format())
                     .await
             }
-            None => Ok((Outcome::Failed(Setback::Read), 0)),
+            None => Ok((StepOutcome::Failed(Setback::Read), 0)),
         }
     }
 
     /// The same for the rows that a job of erasure coding moves.
-    pub(crate) async fn relocate_for(
+    pub(super) async fn relocate_for(
         &self,
         container: &Container,
         from: Cursor,
         job: CodingJob,
-    ) -> Result<(Outcome, u64), IoError> {
-        let layer = from.clone.unwrap_or(self.layer());
+    ) -> Result<(StepOutcome, u64), IoError> {
+        let layer = from.clone.unwrap_or(self.lease.layer());
         let rows_of = |job| {
             ShardRequest::Coding(CodingQuery::Rows {
                 job,
@@ -221,13 +191,13 @@ impl Attachment {
             })
         };
         let Some(mut listed) = self.ask_sparse(container, rows_of(job)).await? else {
-            return Ok((Outcome::Failed(Setback::Metadata), 0));
+            return Ok((StepOutcome::Failed(Setback::Metadata), 0));
         };
         listed.keep_relieving(container, job.target, &self.groups.directory().view().state);
         let _phase = (!listed.extents.is_empty()).then(|| self.env.phase(Phase::Relocation));
         let Some(mut loaded) = (self.load_rows(container, Job::Conversion, listed, false)).await
         else {
-            return Ok((Outcome::Failed(Setback::Read), 0));
+            return Ok((StepOutcome::Failed(Setback::Read), 0));
         };
         // The shard lists small coded blobs beside data that changes its form. If that data is
         // unreadable, every pass would rewrite them.
@@ -240,26 +210,25 @@ impl Attachment {
         {
             let request = rows_of(job.garbage_only());
             let Some(garbage) = self.ask_sparse(container, request).await? else {
-                return Ok((Outcome::Failed(Setback::Metadata), 0));
+                return Ok((StepOutcome::Failed(Setback::Metadata), 0));
             };
             let blobs = BTreeSet::from_iter(garbage.extents.iter().map(blob_of));
             loaded.rows.retain(|it| blobs.contains(&blob_of(it)));
         }
-        let earned_bytes = super::credit::earned_bytes(&loaded.rows.extents);
-        let mut format = self.format();
+        let earned_bytes = earned_bytes(&loaded.rows.extents);
+        let mut format = self.writer.format();
         format.scheme = job.target.scheme();
         // Whole units compress better, and fragments never lose a grain.
         format.compresses_grains &= format.scheme.is_none();
         let step = self.move_loaded(container, from, loaded, format).await?;
-        if let Outcome::Moved { bytes: 1.., .. } = step.0 {
-            self.compaction
-                .note_coded(self.env.now(), job, earned_bytes);
+        if let StepOutcome::Moved { bytes: 1.., .. } = step.0 {
+            self.pacing.note_coded(self.env.now(), job, earned_bytes);
         }
         Ok(step)
     }
 
     /// Reads the rows of a page that can be read. If a store `is_full`, it reads only the first blobs
-    /// that have such rows. `None`: as [`readable::fetch`].
+    /// that have such rows. `None`: as [`Self::fetch_readable`].
     async fn load_rows(
         &self,
         container: &Container,
@@ -271,9 +240,9 @@ impl Attachment {
         loop {
             let mut rows = left.clone();
             let is_cut = is_full && rows.keep_first_blobs();
-            let units = readable::fetch(self, container, &rows.extents).await?;
-            let unread = readable::unread_blobs(&rows.extents, &units);
-            self.note_skipped(container, job, &unread);
+            let units = self.fetch_readable(container, &rows.extents).await?;
+            let unread = unread_blobs(&rows.extents, &units);
+            self.lease.note_skipped(container, job, &unread);
             skipped |= rows.retain(|extent| is_read(extent, &units));
             if !is_cut || !rows.extents.is_empty() {
                 return Some(Loaded {
@@ -294,14 +263,14 @@ impl Attachment {
         from: Cursor,
         loaded: Loaded,
         format: Format,
-    ) -> Result<(Outcome, u64), IoError> {
+    ) -> Result<(StepOutcome, u64), IoError> {
         let (rows, units) = (loaded.rows, loaded.units);
         let Some(next) = self.cursor_after(container, from, &rows).await else {
-            return Ok((Outcome::Failed(Setback::Metadata), 0));
+            return Ok((StepOutcome::Failed(Setback::Metadata), 0));
         };
         let extents = rows.extents;
         let blocks: u32 = extents.iter().map(|extent| extent.blocks).sum();
-        let moved = Outcome::Moved {
+        let moved = StepOutcome::Moved {
             bytes: u64::from(blocks) * BLOCK_UNIT_BYTES,
             next,
             skipped: loaded.skipped,
@@ -318,7 +287,7 @@ impl Attachment {
             None => MapUpdate::Relocate(moves),
             Some(overwritten) => MapUpdate::RelocateRows(moves, overwritten, from.clone),
         };
-        let outcome = match self.move_to_new(container, packed, change).await? {
+        let outcome = match self.writer.move_to_new(container, packed, change).await? {
             Ok(name) => {
                 let text = format!("{blocks} blocks of {} blobs move to {name}", blobs.len());
                 event!(self.env, Debug, "proxy", "{text}");
@@ -341,12 +310,12 @@ impl Attachment {
         if let Some(row) = listed.next {
             return Some(Some(Cursor { row, ..at }));
         }
-        if at.clone.is_none() && (has_listed || self.lineage().is_none()) {
+        if at.clone.is_none() && (has_listed || self.lease.lineage().is_none()) {
             return Some(None);
         }
         // A pass of erasure coding may have begun under another attachment.
         if at.clone.is_none() || container.with(|state| state.clone_layers.is_empty()) {
-            let query = RootQuery::Snapshots(SnapshotQuery::Family(self.record.disk));
+            let query = RootQuery::Snapshots(SnapshotQuery::Family(self.lease.record().disk));
             let answer = self.groups.root_query(query, ASK_TIMEOUT).await;
             let Ok(RootAnswer::Snapshots(SnapshotAnswer::Entries(family))) = answer else {
                 return None;
@@ -355,7 +324,7 @@ impl Attachment {
                 .entries
                 .into_iter()
                 .flat_map(|entry| entry.record.layers);
-            let mut later: Vec<_> = layers.filter(|layer| *layer > self.layer()).collect();
+            let mut later: Vec<_> = layers.filter(|layer| *layer > self.lease.layer()).collect();
             later.sort();
             container.with(|state| state.clone_layers = later);
         }
@@ -364,9 +333,9 @@ impl Attachment {
 
     /// The question of what refers to mostly dead blobs.
     fn sparse_request(&self, container: &Container, from: Cursor) -> ShardRequest {
-        let (layer, from) = (from.clone.unwrap_or(self.layer()), from.row);
-        let crowding = self.compaction.crowding();
-        match self.lineage() {
+        let (layer, from) = (from.clone.unwrap_or(self.lease.layer()), from.row);
+        let crowding = self.pacing.crowding();
+        match self.lease.lineage() {
             None if crowding > Crowding::Roomy => ShardRequest::SparseBelow {
                 container: container.id,
                 layer,
@@ -378,7 +347,7 @@ impl Attachment {
                 layer,
                 first_block: from.first_block,
             },
-            Some(_) if crowding > Crowding::Roomy && self.has_grains() => {
+            Some(_) if crowding > Crowding::Roomy && self.lease.has_grains() => {
                 ShardRequest::History(HistoryQuery::SparseBelow {
                     container: container.id,
                     layer,
@@ -423,18 +392,18 @@ impl Attachment {
     }
 
     /// Asks the container's shard, and acts on a refusal. None: not now.
-    pub(crate) async fn ask_for_moves(
+    pub(super) async fn ask_for_moves(
         &self,
         container: &Container,
         request: ShardRequest,
     ) -> Result<Option<ShardReply>, IoError> {
-        let Some(group) = self.group_of(container) else {
+        let Some(group) = self.lease.group_of(container) else {
             return Ok(None);
         };
         match self.groups.shard(group, request, ASK_TIMEOUT).await {
             Ok(ShardReply::Refused(refusal)) => {
-                self.refused(&refusal)?;
-                self.follow(&refusal).await;
+                self.lease.refused(&refusal)?;
+                self.lease.follow(&refusal).await;
                 Ok(None)
             }
             reply => Ok(reply.ok()),
@@ -442,109 +411,17 @@ impl Attachment {
     }
 
     /// The extents of a listing; its placements are remembered, so that they can be read.
-    pub(crate) fn extents_to_move(
+    pub(super) fn extents_to_move(
         &self,
         container: &Container,
         view: &MapView,
     ) -> Result<Vec<KnownExtent>, IoError> {
         // A holder of a clustered disk may go on: its moves are conditional, and fenced.
-        self.is_current(view)?;
+        self.lease.is_current(view)?;
         for (id, placement) in &view.placements {
             container.learn(*id, placement.clone());
         }
         Ok(known_extents(view))
-    }
-
-    /// Stores the new blob, unless it is empty, and proposes `change`, under one name. Returns that
-    /// name, or why nothing moved.
-    pub(crate) async fn move_to_new(
-        &self,
-        container: &Container,
-        mut packed: Packed,
-        mut change: MapUpdate,
-    ) -> Result<Result<BlobName, Outcome>, IoError> {
-        let chunks = self.moved_chunks(&packed.moved, &std::mem::take(&mut packed.plain));
-        let Some((sequence, operation)) = self.open_move(container).await? else {
-            return Ok(Err(Outcome::Failed(Setback::Write)));
-        };
-        let name = BlobName {
-            container: packed
-                .scheme
-                .map_or(container.id, |it| container.id.companion(it)),
-            writer: self.writer(),
-            sequence,
-        };
-        if self.keys.is_sealing() && !active(Mutant::MoveNotSealed) {
-            let encoded = (packed.units, packed.payload);
-            (packed.units, packed.payload) = self.keys.seal(&self.env, name, encoded);
-            change.set_digests(&packed.units);
-        }
-        let frame = packed.moved.first().copied().map(|first| Frame {
-            header: BlobHeader {
-                name,
-                layer: self.layer_of(&change),
-                first_block: first.first_block,
-                version: Version {
-                    writer: self.writer(),
-                    sequence,
-                },
-                units: packed.units,
-                key: self.keys.key_id(),
-                moved: packed.moved,
-            },
-            payload: packed.payload,
-        });
-        // What the cache knows of these ranges is dropped, and nothing older fills them.
-        let tokens: Vec<_> = container.with(|state| {
-            let ranges = joined(change.ranges()).into_iter();
-            ranges
-                .map(|range| state.cache.begin_commit(range))
-                .collect()
-        });
-        let attempt = Attempt {
-            container,
-            operation: &operation,
-            change,
-            sequence,
-            frame,
-        };
-        let ended = self.run_or_void(&attempt).await;
-        container.with(|state| {
-            for token in tokens {
-                state.cache.end_commit(token, Vec::new());
-            }
-            if ended.is_ok() {
-                state.sequences.settle(sequence);
-            }
-        });
-        if let (Ok(None), Some(frame)) = (&ended, &attempt.frame)
-            && let Some(blob) = self.new_blob(&frame.header, chunks)
-        {
-            blob.committed();
-        }
-        self.compaction.close_move(&operation);
-        Ok(ended?.map_or(Ok(name), Err))
-    }
-
-    /// Drives a move to its end. When it is cancelled or overdue, the calls in flight are not waited
-    /// for: the shard's answer to VOID decides.
-    async fn run_or_void(&self, attempt: &Attempt<'_>) -> Result<Option<Outcome>, IoError> {
-        let otherwise = {
-            let cancelled = pin!(attempt.operation.cancelled());
-            let racing = pin!(self.run_attempt(attempt));
-            let raced = self.env.timeout(MOVE_TIMEOUT, select(cancelled, racing));
-            match raced.await {
-                Ok(Either::Right((ended, _))) => {
-                    let is_applied = matches!(ended?.0, Ended::Applied);
-                    return Ok((!is_applied).then_some(Outcome::Failed(Setback::Write)));
-                }
-                Ok(Either::Left(_)) => Outcome::Yielded,
-                Err(_) => Outcome::Failed(Setback::Write),
-            }
-        };
-        attempt.operation.cancel();
-        let is_applied = matches!(self.run_attempt(attempt).await?.0, Ended::Applied);
-        Ok((!is_applied).then_some(otherwise))
     }
 }
 
@@ -554,6 +431,7 @@ mod tests {
     use hedgerow_protocol::{Digest, Layout, MemberState, Placement, PlacementMember, StoreStatus};
 
     use super::*;
+    use hedgerow_protocol::MapTarget;
 
     #[test]
     fn a_full_store_takes_only_moves_that_free_its_own_space() {

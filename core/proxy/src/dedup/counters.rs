@@ -3,7 +3,7 @@
 use hedgerow_env::Env;
 use hedgerow_env::metrics::Counter;
 
-pub(super) struct Counters {
+pub(super) struct DedupCounters {
     pub(super) stored_bytes: Counter,
     pub(super) referenced_bytes: Counter,
     pub(super) repeated_bytes: Counter,
@@ -21,7 +21,7 @@ pub(super) struct Counters {
     pub(super) manifests_evicted: Counter,
 }
 
-impl Counters {
+impl DedupCounters {
     pub(super) fn new(env: &Env) -> Self {
         let family = |name: &'static str, help: &'static str| {
             move |result: &str| env.metrics().counter(name, help, &[("result", result)])

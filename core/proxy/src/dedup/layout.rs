@@ -20,7 +20,7 @@ const FILL_STORED_CHUNKS: u32 = UNIT_BLOCKS / CHUNK_BLOCKS;
 
 /// Where the bytes of an extent are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(crate) enum ExtentSource {
     Hole,
     /// In this unit of the write's blob.
     Own(u16),
@@ -30,20 +30,20 @@ pub(super) enum Place {
 
 /// A range of the write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Extent {
-    pub(super) first_block: u32,
-    pub(super) blocks: u32,
-    pub(super) place: Place,
+pub(crate) struct LayoutExtent {
+    pub(crate) first_block: u32,
+    pub(crate) blocks: u32,
+    pub(crate) place: ExtentSource,
     /// Zero for a hole.
-    pub(super) unit_offset_blocks: u16,
+    pub(crate) unit_offset_blocks: u16,
 }
 
-impl Extent {
+impl LayoutExtent {
     fn is_continued_by(&self, next: &Self) -> bool {
         let end = u32::from(self.unit_offset_blocks) + self.blocks;
         self.first_block + self.blocks == next.first_block
             && self.place == next.place
-            && (self.place == Place::Hole || end == u32::from(next.unit_offset_blocks))
+            && (self.place == ExtentSource::Hole || end == u32::from(next.unit_offset_blocks))
     }
 
     /// `blocks` from `first_block` on, which are `at` blocks into the write's blob.
@@ -51,7 +51,7 @@ impl Extent {
         Self {
             first_block,
             blocks,
-            place: Place::Own(short(at / UNIT_BLOCKS)),
+            place: ExtentSource::Own(short(at / UNIT_BLOCKS)),
             unit_offset_blocks: short(at % UNIT_BLOCKS),
         }
     }
@@ -63,7 +63,7 @@ impl Extent {
         Self {
             first_block,
             blocks: CHUNK_BLOCKS,
-            place: Place::Earlier(indexed.blob, chunk.unit, digest),
+            place: ExtentSource::Earlier(indexed.blob, chunk.unit, digest),
             unit_offset_blocks: chunk.unit_offset_blocks * u16::from(!is_planted),
         }
     }
@@ -71,12 +71,12 @@ impl Extent {
 
 /// What a write stores and commits.
 #[derive(Debug, Default)]
-pub(super) struct Layout {
-    pub(super) extents: Vec<Extent>,
+pub(crate) struct Layout {
+    pub(crate) extents: Vec<LayoutExtent>,
     /// The ranges of the write whose bytes make the blob, in the blob's order.
     stored: Vec<Range<u32>>,
     /// The chunks of the blob, which begins with them.
-    pub(super) chunks: Vec<ManifestChunk>,
+    pub(crate) chunks: Vec<ManifestChunk>,
 }
 
 impl Layout {
@@ -88,13 +88,13 @@ impl Layout {
         for ((first_block, chunk), source) in matches.chunks.iter().zip(&matches.sources) {
             let following = before.take().map(|at| at + 1);
             let extent = match (chunk.fingerprint(), source) {
-                (None, _) => Extent {
+                (None, _) => LayoutExtent {
                     first_block,
                     blocks: CHUNK_BLOCKS,
-                    place: Place::Hole,
+                    place: ExtentSource::Hole,
                     unit_offset_blocks: 0,
                 },
-                (_, Some(source)) => Extent::earlier(first_block, source),
+                (_, Some(source)) => LayoutExtent::earlier(first_block, source),
                 (Some(fingerprint), None) => {
                     let run: &mut Range<u32> = runs.entry(fingerprint).or_default();
                     let wanted = match chunk {
@@ -110,7 +110,7 @@ impl Layout {
                         following.filter(is_equal).unwrap_or(run.start)
                     };
                     before = Some(at);
-                    Extent::own(first_block, CHUNK_BLOCKS, at * CHUNK_BLOCKS)
+                    LayoutExtent::own(first_block, CHUNK_BLOCKS, at * CHUNK_BLOCKS)
                 }
             };
             layout.extents.push(extent);
@@ -148,7 +148,7 @@ impl Layout {
     fn store_edge(&mut self, range: Range<u32>) {
         let positions = self.stored_blocks()..;
         let extents = range.clone().zip(positions);
-        let extents = extents.map(|(block, at)| Extent::own(block, 1, at));
+        let extents = extents.map(|(block, at)| LayoutExtent::own(block, 1, at));
         self.extents.extend(extents);
         self.stored.push(range);
     }
@@ -199,12 +199,12 @@ mod tests {
         for extent in &layout.extents {
             assert_eq!(bytes_of(extent.first_block - range.start), read.len());
             let (blob, unit) = match extent.place {
-                Place::Hole => {
+                ExtentSource::Hole => {
                     read.resize(read.len() + bytes_of(extent.blocks), 0);
                     continue;
                 }
-                Place::Own(unit) => (own.clone(), unit),
-                Place::Earlier(blob, unit, _) => {
+                ExtentSource::Own(unit) => (own.clone(), unit),
+                ExtentSource::Earlier(blob, unit, _) => {
                     let number = usize::try_from(blob.sequence.0).unwrap();
                     (filled(earlier[number]), unit)
                 }

@@ -9,14 +9,12 @@ use futures_util::future::join_all;
 use hedgerow_env::{BlobName, ContainerId, Env, GroupId, Knob};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    DEDUP_ITEMS_MAX, DedupAnswer, DedupQuery, Located, MapTarget, ShardReply, ShardRequest,
+    DEDUP_ITEMS_MAX, DedupAnswer, DedupQuery, Located, ShardReply, ShardRequest,
 };
 
 use super::{by_shard, follow};
-use crate::attachment::container::Container;
-use crate::attachment::disk::Attachment;
-use crate::metacache::KnownExtent;
-use crate::read::LOOK_UP_TIMEOUT;
+use crate::container::{Container, KnownExtent, blob_of};
+use crate::timeouts::LOOK_UP_TIMEOUT;
 
 /// Placements that a container remembers, in about 40 KiB, beside those of one read.
 const PLACEMENTS_MAX: usize = 256;
@@ -35,31 +33,9 @@ fn is_foreign(home: ContainerId, other: ContainerId) -> bool {
     (home.family, home.index) != (other.family, other.index)
 }
 
-fn blob_of(extent: &KnownExtent) -> Option<BlobName> {
-    match extent.target {
-        MapTarget::Data { blob, .. } => Some(blob),
-        MapTarget::Hole => None,
-    }
-}
-
-impl Attachment {
-    /// [`locate`], for a disk that may have references.
-    pub(crate) async fn locate(
-        &self,
-        container: &Container,
-        extents: &mut [KnownExtent],
-        freshness: Freshness,
-    ) -> bool {
-        let cluster = (&self.env, &self.groups);
-        // Boxed, so that the futures of other disks' reads stay small.
-        !self.record.policy.deduplication
-            || Box::pin(locate(cluster, container, extents, freshness)).await
-    }
-}
-
 /// Has `container` learn the placements of the blobs that `extents` name, and the extents the
 /// members that lack them. True if every such placement is as fresh as the extents' look-up.
-pub(crate) async fn locate(
+pub(crate) async fn locate_blobs(
     (env, groups): (&Env, &GroupClient),
     container: &Container,
     extents: &mut [KnownExtent],
@@ -89,7 +65,7 @@ pub(crate) async fn locate(
     is_fresh &= !questions.is_empty();
     for answer in join_all(questions).await {
         is_fresh &= answer.as_ref().is_some_and(|one| one.missing.is_empty());
-        learn(container, extents, answer.unwrap_or_default());
+        learn_located(container, extents, answer.unwrap_or_default());
     }
     is_fresh
 }
@@ -112,7 +88,7 @@ async fn ask(
 }
 
 /// Takes in a shard's answer on blobs that `extents` name.
-pub(super) fn learn(container: &Container, extents: &mut [KnownExtent], located: Located) {
+pub(crate) fn learn_located(container: &Container, extents: &mut [KnownExtent], located: Located) {
     container.with(|state| {
         if state.placements.len() >= Knob::ForeignPlacements.of(PLACEMENTS_MAX) {
             let named = extents.iter().filter_map(blob_of);

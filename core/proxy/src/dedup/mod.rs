@@ -1,8 +1,8 @@
-//! The proxy's side of inline deduplication; docs/protocol/dedup.md.
+//! [`Dedup`]: the proxy's index for inline deduplication; docs/protocol/dedup.md.
 //!
 //! Pure cores: `chunks` (fingerprints), `cache` (manifests by fingerprint), `matches` (which chunks
 //! earlier blobs have), `layout` (what a write stores and commits), `patience` (when a write waits).
-//! Drivers: `look_up` (hooks and manifests), `pin`, `write`, `copy`, `publish` (manifests of new blobs),
+//! Drivers: `look_up` (hooks and manifests), `pin`, `search` (what a write asks), `publish` (manifests of new blobs),
 //! `spill` (manifests on flash) and `locate` (where other shards' blobs are read).
 //!
 //! Invariants: a reference has the fingerprint of the bytes that it stands for, and a pin under its
@@ -11,7 +11,7 @@
 
 mod cache;
 mod chunks;
-mod copy;
+
 mod counters;
 mod layout;
 mod locate;
@@ -20,8 +20,8 @@ mod matches;
 mod patience;
 mod pin;
 mod publish;
+mod search;
 mod spill;
-mod write;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
@@ -33,17 +33,17 @@ use hedgerow_net::GroupClient;
 use hedgerow_protocol::{BUCKET_ADDRESS_BYTES, DomainId, ShardRefusal};
 
 use self::cache::{DedupCache, Indexed};
-pub(crate) use self::copy::Original;
-use self::counters::Counters;
-pub(crate) use self::locate::{Freshness, locate};
+use self::counters::DedupCounters;
+pub(crate) use self::layout::{ExtentSource, Layout, LayoutExtent};
+pub(crate) use self::locate::{Freshness, learn_located, locate_blobs};
 use self::patience::{Credit, Rests};
-pub(crate) use self::publish::NewBlob;
 use self::publish::Publisher;
+pub(crate) use self::publish::{NewBlob, moved_chunks};
+pub(crate) use self::search::{Mixed, Searched};
 use self::spill::Spill;
-pub(crate) use self::write::{Mixed, MixedCommit};
-use crate::attachment::disk::Attachment;
-use crate::read::fetch::REFRESH_TIMEOUT;
-use crate::write::commit::Committers;
+use crate::lease::DiskLease;
+use crate::timeouts::REFRESH_TIMEOUT;
+use crate::transport::Transport;
 
 /// Deduplication takes this fraction of [`MemoryShare::Metacache`].
 const SHARE_DIVISOR: u64 = 3;
@@ -57,7 +57,7 @@ pub(crate) struct DedupPool {
     /// The size of the manifests that wait to be published.
     queued_bytes: AtomicUsize,
     queue_limit_bytes: usize,
-    counters: Counters,
+    counters: DedupCounters,
 }
 
 impl DedupPool {
@@ -83,7 +83,7 @@ impl DedupPool {
             spill: None,
             queued_bytes: AtomicUsize::new(0),
             queue_limit_bytes: Self::limit_bytes(env) / QUEUE_DIVISOR,
-            counters: Counters::new(env),
+            counters: DedupCounters::new(env),
         }
     }
 
@@ -113,7 +113,8 @@ impl DedupPool {
 pub(crate) struct Dedup {
     env: Env,
     groups: GroupClient,
-    committers: Arc<Committers>,
+    transport: Arc<Transport>,
+    lease: Arc<DiskLease>,
     pool: Arc<DedupPool>,
     domain: DomainId,
     /// Zeros become holes in multiples of this. `None` in a bucket, where a hole is damage.
@@ -125,38 +126,6 @@ pub(crate) struct Dedup {
     /// Look-ups that no write waits for.
     loading: AtomicUsize,
     publisher: Publisher,
-}
-
-impl Attachment {
-    /// Starts deduplication, if the disk asks for it. Only then is `pool` called.
-    pub(crate) fn start_dedup(&self, pool: impl FnOnce() -> Arc<DedupPool>) {
-        let (record, domain) = (&self.record, self.state.with_term(|term| term.domain));
-        let Some(domain) = domain.filter(|_| record.policy.deduplication) else {
-            return;
-        };
-        let is_bucket = record.size_bytes == BUCKET_ADDRESS_BYTES;
-        let dedup = Dedup {
-            env: self.env.clone(),
-            groups: self.groups.clone(),
-            committers: Arc::clone(&self.committers),
-            pool: pool(),
-            domain,
-            hole_bytes: (!is_bucket).then_some(record.policy.block_size),
-            credit: Mutex::default(),
-            question_rests: Mutex::default(),
-            pin_rests: Mutex::default(),
-            loading: AtomicUsize::new(0),
-            publisher: Publisher::default(),
-        };
-        self.dedup.get_or_init(|| Arc::new(dedup));
-    }
-
-    /// A read found no intact copy of `blob`: later writes do not refer to it.
-    pub(crate) fn note_damaged(&self, blob: BlobName) {
-        if let Some(dedup) = self.dedup.get() {
-            dedup.pool.cache.note_damaged(blob);
-        }
-    }
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -183,5 +152,46 @@ fn by_shard<T>(
 async fn follow(env: &Env, groups: &GroupClient, refusal: &ShardRefusal) {
     if matches!(refusal, ShardRefusal::Moved { epoch } if groups.directory().epoch() < *epoch) {
         groups.refresh(env.now() + REFRESH_TIMEOUT).await;
+    }
+}
+
+impl Dedup {
+    /// `None` unless the disk deduplicates. Only then is `pool` called.
+    pub(crate) fn new(
+        transport: &Arc<Transport>,
+        lease: &Arc<DiskLease>,
+        pool: impl FnOnce() -> Arc<DedupPool>,
+    ) -> Option<Self> {
+        let (record, domain) = (lease.record(), lease.state().with_term(|term| term.domain));
+        let domain = domain.filter(|_| record.policy.deduplication)?;
+        let is_bucket = record.size_bytes == BUCKET_ADDRESS_BYTES;
+        Some(Self {
+            env: transport.env().clone(),
+            groups: transport.groups().clone(),
+            transport: Arc::clone(transport),
+            lease: Arc::clone(lease),
+            pool: pool(),
+            domain,
+            hole_bytes: (!is_bucket).then_some(record.policy.block_size),
+            credit: Mutex::default(),
+            question_rests: Mutex::default(),
+            pin_rests: Mutex::default(),
+            loading: AtomicUsize::new(0),
+            publisher: Publisher::default(),
+        })
+    }
+
+    pub(crate) fn domain(&self) -> DomainId {
+        self.domain
+    }
+
+    /// A read found no intact copy of `blob`: later writes do not refer to it.
+    pub(crate) fn note_damaged(&self, blob: BlobName) {
+        self.pool.cache.note_damaged(blob);
+    }
+
+    /// A copy has referred to `bytes` of earlier blobs.
+    pub(crate) fn count_referenced(&self, bytes: u64) {
+        self.pool.counters.referenced_bytes.add(bytes);
     }
 }

@@ -153,9 +153,9 @@ impl Dedup {
         let proposing = async {
             // A shard pins only blobs whose manifests it has.
             for (_, command) in index_commands(unpublished) {
-                self.committers.propose(group, command).await?;
+                self.transport.propose(group, command).await?;
             }
-            self.committers.propose(group, pin).await
+            self.transport.propose(group, pin).await
         };
         let outcome = self.env.timeout(SHARD_TIMEOUT, proposing).await;
         let outcome = outcome.ok().and_then(Result::ok);
@@ -167,5 +167,29 @@ impl Dedup {
             }
             outcome => pinned(outcome, wanted),
         }
+    }
+
+    /// Whether all grains were pinned. What is pinned in vain is left to the shards' sweep.
+    pub(crate) async fn pin_all(
+        &self,
+        by: (BlobName, u8),
+        blobs: BTreeMap<BlobName, GrainSet>,
+    ) -> bool {
+        let _phase = self.env.phase(Phase::Pin);
+        let wanted = blobs.len();
+        let pin = |(group, blobs): (GroupId, Vec<(BlobName, GrainSet)>)| async move {
+            let proposing = self.transport.propose(group, self.pin_command(by, &blobs));
+            let outcome = self.env.timeout(SHARD_TIMEOUT, proposing).await;
+            let outcome = outcome.ok().and_then(Result::ok);
+            let answer = outcome.and_then(|outcome| pinned(outcome, blobs.clone()));
+            let (_, granted) = answer.unwrap_or_default();
+            let is_granted = |(blob, grains): &&(BlobName, GrainSet)| {
+                (granted.get(blob)).is_some_and(|has| grains.without(has).is_empty())
+            };
+            blobs.iter().filter(is_granted).count()
+        };
+        let sorted = by_shard(&self.groups, blobs, |(blob, _)| blob.container);
+        let counts = join_all(sorted.into_iter().map(pin)).await;
+        counts.into_iter().sum::<usize>() == wanted
     }
 }

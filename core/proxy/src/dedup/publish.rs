@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use super::cache::Indexed;
 use super::chunks::{aligned, bytes_of, fingerprint, short};
 use super::{Dedup, by_shard, follow, locked};
-use crate::attachment::disk::{Attachment, BACKOFF_MAX};
+use crate::timeouts::BACKOFF_MAX;
 
 /// Manifests gather for this long, so that small writes share a command.
 const GATHER_TIME: Duration = Duration::from_millis(20);
@@ -51,14 +51,9 @@ fn queued_bytes(indexed: &Indexed) -> usize {
 pub(crate) struct NewBlob(Arc<Dedup>, Arc<Indexed>);
 
 impl NewBlob {
-    /// Its write is acknowledged, so the next may refer to it. The commit precedes any pin in the
-    /// shard's queue.
-    pub(crate) fn acknowledged(&self) {
-        self.0.pool.remember(&self.1);
-    }
-
+    /// Its commit is applied, so later writes may refer to it.
     pub(crate) fn committed(self) {
-        self.acknowledged();
+        self.0.pool.remember(&self.1);
         let Self(dedup, indexed) = self;
         let (pool, bytes) = (&dedup.pool, queued_bytes(&indexed));
         if pool.queued_bytes.fetch_add(bytes, Relaxed) + bytes > pool.queue_limit_bytes {
@@ -76,14 +71,16 @@ impl NewBlob {
     }
 }
 
-impl Attachment {
-    /// `None` unless the disk deduplicates and the blob has `chunks`.
+impl Dedup {
+    /// `None` unless the blob has `chunks`.
     pub(crate) fn new_blob(
-        &self,
+        self: &Arc<Self>,
         header: &BlobHeader,
         chunks: Vec<ManifestChunk>,
     ) -> Option<NewBlob> {
-        let dedup = self.dedup.get().filter(|_| !chunks.is_empty())?;
+        if chunks.is_empty() {
+            return None;
+        }
         let unit = |record: &UnitRecord| ManifestUnit {
             blocks: short(record.logical_bytes / 512),
             digest: record.digest,
@@ -91,60 +88,20 @@ impl Attachment {
         let units = header.units.iter().map(unit).collect();
         let manifest = Manifest { units, chunks };
         assert!(manifest.is_valid(), "chunks lie within their units");
-        let indexed = Indexed::new(header.name, dedup.domain, manifest);
-        Some(NewBlob(Arc::clone(dedup), indexed))
-    }
-
-    /// The chunks of a blob that compaction has put together from `plain` units; none unless the
-    /// disk deduplicates.
-    pub(crate) fn moved_chunks(&self, moved: &[MovedRange], plain: &[Bytes]) -> Vec<ManifestChunk> {
-        let Some(key) = self.dedup.get().and(self.keys.fingerprint_key()) else {
-            return Vec::new();
-        };
-        let is_continued = |one: &MovedRange, next: &MovedRange| {
-            let end = u32::from(one.unit_offset_blocks) + one.blocks;
-            (one.first_block + one.blocks, one.unit) == (next.first_block, next.unit)
-                && end == u32::from(next.unit_offset_blocks)
-        };
-        let mut places = Vec::new();
-        for run in moved.chunk_by(is_continued) {
-            let (first, last) = (run[0], run[run.len() - 1]);
-            let whole = aligned(&(first.first_block..last.first_block + last.blocks));
-            for block in whole.step_by(CHUNK_BLOCKS as usize) {
-                let offset = first.unit_offset_blocks + short(block - first.first_block);
-                places.push((first.unit, offset));
-            }
-        }
-        // Several rows can refer to the same bytes.
-        places.sort_unstable();
-        places.dedup();
-        places.truncate(MANIFEST_CHUNKS_MAX);
-        let chunk = |(unit, unit_offset_blocks): (u16, u16)| {
-            let start = u32::from(unit_offset_blocks);
-            let within: Range<usize> = bytes_of(start)..bytes_of(start + CHUNK_BLOCKS);
-            ManifestChunk {
-                fingerprint: fingerprint(key, &plain[usize::from(unit)][within]),
-                unit,
-                unit_offset_blocks,
-            }
-        };
-        places.into_iter().map(chunk).collect()
+        let indexed = Indexed::new(header.name, self.domain, manifest);
+        Some(NewBlob(Arc::clone(self), indexed))
     }
 
     /// Returns when no manifest waits, or after [`FLUSH_TIMEOUT`].
     pub(crate) async fn flush_manifests(&self) {
-        let Some(Dedup { publisher, .. }) = self.dedup.get().map(Arc::as_ref) else {
-            return;
-        };
+        let publisher = &self.publisher;
         let idle = publisher.idle.notified();
         if locked(&publisher.waiting).is_some() {
             publisher.hurry.notify_one();
             let _idle_or_overdue = self.env.timeout(FLUSH_TIMEOUT, idle).await;
         }
     }
-}
 
-impl Dedup {
     async fn keep_publishing(self: Arc<Self>) {
         let (publisher, counters) = (&self.publisher, &self.pool.counters);
         loop {
@@ -179,7 +136,7 @@ impl Dedup {
         let send = |(group, all): (GroupId, Vec<Arc<Indexed>>)| async move {
             for (some, command) in index_commands(all) {
                 let never = std::future::pending();
-                match self.committers.propose_later(group, command, never).await {
+                match self.transport.propose_later(group, command, never).await {
                     Ok(ShardOutcome::Done) => {
                         for indexed in some {
                             indexed.is_published.store(true, Relaxed);
@@ -222,4 +179,40 @@ pub(super) fn index_commands(all: Vec<Arc<Indexed>>) -> Vec<(Vec<Arc<Indexed>>, 
         (part, ShardCommand::Dedup(command))
     };
     parts.into_iter().map(with_command).collect()
+}
+
+/// The chunks of a blob that compaction has put together from `plain` units.
+pub(crate) fn moved_chunks(
+    key: &[u8; 32],
+    moved: &[MovedRange],
+    plain: &[Bytes],
+) -> Vec<ManifestChunk> {
+    let is_continued = |one: &MovedRange, next: &MovedRange| {
+        let end = u32::from(one.unit_offset_blocks) + one.blocks;
+        (one.first_block + one.blocks, one.unit) == (next.first_block, next.unit)
+            && end == u32::from(next.unit_offset_blocks)
+    };
+    let mut places = Vec::new();
+    for run in moved.chunk_by(is_continued) {
+        let (first, last) = (run[0], run[run.len() - 1]);
+        let whole = aligned(&(first.first_block..last.first_block + last.blocks));
+        for block in whole.step_by(CHUNK_BLOCKS as usize) {
+            let offset = first.unit_offset_blocks + short(block - first.first_block);
+            places.push((first.unit, offset));
+        }
+    }
+    // Several rows can refer to the same bytes.
+    places.sort_unstable();
+    places.dedup();
+    places.truncate(MANIFEST_CHUNKS_MAX);
+    let chunk = |(unit, unit_offset_blocks): (u16, u16)| {
+        let start = u32::from(unit_offset_blocks);
+        let within: Range<usize> = bytes_of(start)..bytes_of(start + CHUNK_BLOCKS);
+        ManifestChunk {
+            fingerprint: fingerprint(key, &plain[usize::from(unit)][within]),
+            unit,
+            unit_offset_blocks,
+        }
+    };
+    places.into_iter().map(chunk).collect()
 }

@@ -5,22 +5,22 @@
 //! Does not: retry an append, or replace a member. The log closes, and opens anew.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hedgerow_env::{BlobName, Generation, PlacementEpoch, Sequence, StoreId};
 use hedgerow_protocol::{
-    BlobToStore, HBlockRefusal, Liveness, LogScope, Quorum, RangeId, ShardCommand, ShardOutcome,
-    StagingCommand,
+    HBlockRefusal, Liveness, LogScope, Quorum, RangeId, ShardCommand, ShardOutcome, StagingCommand,
 };
 
+use super::DiskLog;
 use super::record::Record;
 use super::write_log::Trim;
-use crate::attachment::disk::{Attachment, BACKOFF, IoError};
+use crate::error::IoError;
 use crate::stalls::Step;
+use crate::timeouts::BACKOFF;
 use crate::unit::Format;
-use crate::write::domains::range_members;
 
 /// How the opening of a range has ended.
 pub(super) enum Opening<'a> {
@@ -34,41 +34,46 @@ pub(super) enum Opening<'a> {
 }
 
 pub(super) struct Appender<'a> {
-    attachment: &'a Attachment,
+    log: &'a DiskLog,
     id: RangeId,
     generation: Generation,
     epoch: PlacementEpoch,
     quorum: Quorum,
     /// The writable members of the placement, and whether each is in the range because it was up.
     members: Vec<(StoreId, bool)>,
+    /// The sequence of the last blob.
+    appended: AtomicU64,
+    write_quorum: usize,
 }
 
 impl<'a> Appender<'a> {
-    pub(super) async fn open(attachment: &'a Attachment) -> Opening<'a> {
-        let (log, container) = (&attachment.log, &attachment.log.container);
-        if !attachment.lease_holds() || attachment.ensure_fenced(container).await.is_err() {
+    pub(super) async fn open(log: &'a DiskLog) -> Opening<'a> {
+        let container = log.containers.log();
+        if !log.lease.holds() || log.fence_log().await.is_err() {
             return Opening::NotAsked;
         }
-        let Ok(Some(placement)) = attachment.ensure_placed(container).await else {
+        let Ok(Some(placement)) = log.placer.ensure_placed(container).await else {
             return Opening::NotAsked;
         };
         // Only the log uses it, so the next opening asks for it again.
         container.forget_placement();
-        let Some((epoch, members, quorum)) = range_members(attachment, &placement) else {
+        let Some((epoch, members, quorum)) = log.placer.range_members(&placement) else {
             return Opening::NotAsked;
         };
         let is_member = |store| members.iter().any(|member| member.store == store);
         let stores = placement.writable().map(|member| member.store);
         let appender = Self {
-            attachment,
+            log,
             id: RangeId {
-                writer: attachment.writer(),
+                writer: log.lease.writer(),
                 number: log.ranges.fetch_add(1, Ordering::Relaxed) + 1,
             },
-            generation: attachment.generation(),
+            generation: log.lease.generation(),
             members: stores.map(|store| (store, is_member(store))).collect(),
             epoch,
             quorum,
+            appended: AtomicU64::new(0),
+            write_quorum: placement.write_quorum.into(),
         };
         let open = StagingCommand::Open {
             container: container.id,
@@ -77,19 +82,19 @@ impl<'a> Appender<'a> {
             epoch,
             members,
         };
-        let is_open = propose(attachment, open).await == Ok(Some(ShardOutcome::Done));
+        let is_open = propose(log, open).await == Ok(Some(ShardOutcome::Done));
         Opening::Asked { appender, is_open }
     }
 
     /// Whether a new range would have the same members.
     pub(super) fn has_same_members(&self) -> bool {
-        let view = self.attachment.groups.directory().view();
+        let view = self.log.groups.directory().view();
         let mut members = self.members.iter();
         members.all(|(store, was_up)| (view.store_liveness(*store) == Liveness::Up) == *was_up)
     }
 
     pub(super) fn may_append(&self) -> bool {
-        self.attachment.lease_holds() && !self.attachment.is_lost()
+        self.log.lease.holds() && !self.log.lease.is_lost()
     }
 
     /// Sends the blob to every member. The future says whether a quorum has stored it.
@@ -98,22 +103,27 @@ impl<'a> Appender<'a> {
         sequence: Sequence,
         record: &Record,
     ) -> impl Future<Output = bool> + use<'_, 'a> {
-        let attachment = self.attachment;
+        let (log, last) = (self.log, self.appended.swap(sequence.0, Ordering::Relaxed));
+        // A replay applies the blobs in the order of their sequences.
+        assert!(last < sequence.0, "log blob {sequence} follows {last}");
         let name = BlobName {
-            container: attachment.log.container.id,
+            container: log.containers.log().id,
             writer: self.id.writer,
             sequence,
         };
-        let encoded = attachment.keys.encode(&record.encode(), Format::default());
-        let frame = attachment.frame(name, std::slice::from_ref(&(0..0)), encoded);
+        let encoded = log.keys.encode(&record.encode(), Format::default());
+        let frame = log
+            .writer
+            .frame(name, std::slice::from_ref(&(0..0)), encoded);
         let may_append = self.may_append();
         let members = self
             .members
             .iter()
             .filter(|(_, is_up)| *is_up && may_append);
         let send = |&(store, _): &(StoreId, bool)| {
-            let blob = BlobToStore::new(frame.header.clone(), self.generation, self.epoch);
-            let answer = (attachment.committers.stores).send(store, blob, frame.payload.clone());
+            let answer = log
+                .transport
+                .send_blob(store, &frame, self.generation, self.epoch);
             answer.map(move |answer| (store, answer))
         };
         let mut answers = FuturesUnordered::from_iter(members.map(send));
@@ -127,6 +137,10 @@ impl<'a> Appender<'a> {
                     Ok(Err(_)) | Err(_) => {}
                 }
                 if self.quorum.is_met(|store| stored.contains(&store)) {
+                    assert!(
+                        stored.len() >= self.write_quorum,
+                        "a logged write is acknowledged only once a quorum has stored it"
+                    );
                     return true;
                 }
             }
@@ -136,7 +150,7 @@ impl<'a> Appender<'a> {
 
     /// Returns when the shard has applied `trim`. It never returns once the attachment is lost.
     pub(super) async fn trim(&self, trim: Trim) {
-        if self::trim(self.attachment, self.id, trim).await.is_err() {
+        if self::trim(self.log, self.id, trim).await.is_err() {
             std::future::pending().await
         }
     }
@@ -144,12 +158,12 @@ impl<'a> Appender<'a> {
 
 /// Repeats the trim of the range `id` until the shard has applied it. Returns what is left to replay.
 pub(super) async fn trim(
-    attachment: &Attachment,
+    log: &DiskLog,
     id: RangeId,
     trim: Trim,
 ) -> Result<Option<LogScope>, IoError> {
     let command = StagingCommand::TrimLog {
-        container: attachment.log.container.id,
+        container: log.containers.log().id,
         id,
         from: trim.from,
         below: trim.below,
@@ -158,31 +172,29 @@ pub(super) async fn trim(
     };
     let mut backoff = BACKOFF;
     loop {
-        if let Some(ShardOutcome::LogTrimmed(scope)) = propose(attachment, command.clone()).await? {
+        if let Some(ShardOutcome::LogTrimmed(scope)) = propose(log, command.clone()).await? {
             return Ok(scope);
         }
-        attachment.pause(&mut backoff, None).await;
+        log.lease.pause(&mut backoff, None).await;
     }
 }
 
 /// Proposes `command` to the log's shard once. `None`: its outcome is unknown.
-async fn propose(
-    attachment: &Attachment,
-    command: StagingCommand,
-) -> Result<Option<ShardOutcome>, IoError> {
+async fn propose(log: &DiskLog, command: StagingCommand) -> Result<Option<ShardOutcome>, IoError> {
     let command = ShardCommand::Staging(command);
-    let container = &attachment.log.container;
-    if attachment.is_lost() {
+    let container = log.containers.log();
+    if log.lease.is_lost() {
         return Err(IoError::Fenced);
     }
-    let Some(group) = attachment.group_of(container) else {
+    let Some(group) = log.lease.group_of(container) else {
         return Ok(None);
     };
-    let outcome = attachment.committers.propose(group, command).await;
-    attachment.note_outcome(Step::Commit(container.id.index), &outcome);
+    let outcome = log.transport.propose(group, command).await;
+    log.lease
+        .note_outcome(Step::Commit(container.id.index), &outcome);
     if let Ok(ShardOutcome::Refused(refusal)) = &outcome {
-        attachment.refused(refusal)?;
-        attachment.follow(refusal).await;
+        log.lease.refused(refusal)?;
+        log.lease.follow(refusal).await;
     }
     Ok(outcome.ok())
 }

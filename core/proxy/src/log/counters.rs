@@ -3,15 +3,15 @@
 use hedgerow_env::Env;
 use hedgerow_env::metrics::Counter;
 
-use super::write_log::{Effect, Outcome};
+use super::write_log::{Effect, LogOutcome};
 
-pub(super) struct Counters {
+pub(super) struct LogCounters {
     logged: Counter,
     declined: Counter,
     drains: Counter,
 }
 
-impl Counters {
+impl LogCounters {
     pub(super) fn new(env: &Env) -> Self {
         let writes = |result| {
             let help =
@@ -29,8 +29,8 @@ impl Counters {
 
     pub(super) fn count<W>(&self, effect: &Effect<W>) {
         match effect {
-            Effect::Answer(_, Outcome::Logged) => self.logged.increment(),
-            Effect::Answer(_, Outcome::Declined) => self.declined.increment(),
+            Effect::Answer(_, LogOutcome::Logged) => self.logged.increment(),
+            Effect::Answer(_, LogOutcome::Declined) => self.declined.increment(),
             Effect::Drain(_) => self.drains.increment(),
             Effect::Append(..) | Effect::Trim(_) => {}
         }

@@ -1,4 +1,4 @@
-//! [`DiskLog`]: an attachment's write log, as its reads, writes and pauses see it.
+//! An attachment's write log, as its reads, writes and pauses see it.
 //!
 //! Invariants: nothing is read or changed before the former holder's log is replayed; the overlay
 //! answers only while the lease holds; a change that bypasses the log begins only when the overlay has
@@ -6,72 +6,41 @@
 
 use std::ops::Range;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::{Either, select, try_join_all};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ContainerId, ContainerIndex, Sequence, Tuning};
-use hedgerow_protocol::{DiskRecord, IoStage, LEVEL_WRITE_LOG, LOG_INDEX, UNIT_BYTES_MAX};
-use tokio::sync::{Notify, oneshot};
+use hedgerow_env::{ContainerIndex, Sequence};
+use hedgerow_protocol::{IoStage, LEVEL_WRITE_LOG};
+use tokio::sync::oneshot;
 
+use super::DiskLog;
+use super::driver;
 use super::record::{BLOCK_BYTES, Write};
-use super::write_log::{Admission, Outcome, WriteLog};
-use super::{driver, takeover};
-use crate::attachment::container::Container;
-use crate::attachment::disk::{Attachment, IoError, READ_TIMEOUT};
-use crate::attachment::inflight::Operation;
-use crate::compaction::crowding::Crowding;
+use super::write_log::{LogOutcome, Offered, WriteLog};
+use crate::container::Container;
+use crate::error::IoError;
 use crate::metrics::Trace;
+use crate::operation::Operation;
+use crate::pacing::Crowding;
 use crate::pieces::Piece;
 use crate::read::Holes;
+use crate::timeouts::READ_TIMEOUT;
 
 /// How long a log that was closed for a snapshot or a release stays closed, unless it is resumed.
 const SUSPENSION: Duration = Duration::from_secs(10);
 
-/// The largest write that is logged. Stores write a larger blob only once, past their journals.
-const WRITE_BYTES_MAX: u32 = 252 << 10;
-
-pub(super) type Writer = oneshot::Sender<Outcome>;
-
-/// The log of one attachment.
-pub(crate) struct DiskLog {
-    /// Its fence and placement. It is not among the attachment's known containers.
-    pub(crate) container: Arc<Container>,
-    is_enabled: bool,
-    write_bytes_max: usize,
-    is_replayed: AtomicBool,
-    /// The number of its last range.
-    pub(super) ranges: AtomicU64,
-    core: Mutex<WriteLog<Writer>>,
-    /// Wakes the driver.
-    pub(super) work: Notify,
-    /// Rung after the replay, and after each step of the driver.
-    pub(super) changed: Notify,
-}
+pub(super) type LogWaiter = oneshot::Sender<LogOutcome>;
 
 impl DiskLog {
-    pub(crate) fn new(tuning: &Tuning, disk: &DiskRecord) -> Self {
-        let id = ContainerId {
-            family: disk.family,
-            disk: disk.disk,
-            index: LOG_INDEX,
-        };
-        // Another holder's reads would not see the overlay.
-        let is_enabled = tuning.write_log_bytes.is_some() && !disk.policy.clustered;
-        let half_bytes = tuning.write_log_bytes.unwrap_or(0) / 2;
-        Self {
-            container: Arc::new(Container::new(id)),
-            is_enabled,
-            write_bytes_max: half_bytes.clamp(UNIT_BYTES_MAX, WRITE_BYTES_MAX) as usize,
-            is_replayed: AtomicBool::new(!is_enabled),
-            ranges: AtomicU64::new(0),
-            core: Mutex::default(),
-            work: Notify::new(),
-            changed: Notify::new(),
-        }
+    /// Whether writes may be logged. A build below that feature level could not replay the log after
+    /// a roll-back.
+    fn may_log(&self) -> bool {
+        let level = self.groups.directory().view().state.feature_level;
+        self.is_enabled && level >= LEVEL_WRITE_LOG
     }
 
     /// Whether it replays a former holder's log. That does not depend on the feature level, which a
@@ -80,47 +49,25 @@ impl DiskLog {
         self.is_enabled
     }
 
-    /// Whether writes may be logged, and are no longer staged.
-    pub(crate) fn replaces_staging(&self, attachment: &Attachment) -> bool {
-        let level = attachment.groups.directory().view().state.feature_level;
-        self.is_enabled && level >= LEVEL_WRITE_LOG
-    }
-
-    pub(super) fn with<T>(&self, act: impl FnOnce(&mut WriteLog<Writer>) -> T) -> T {
+    pub(super) fn with<T>(&self, act: impl FnOnce(&mut WriteLog<LogWaiter>) -> T) -> T {
         act(&mut self.core.lock().expect("no panic under this lock"))
     }
 
-    /// Replays a former holder's log, if there is one. Poll it to its end.
-    pub(crate) async fn take_over(&self, attachment: &Attachment) -> Result<(), IoError> {
-        if self.is_enabled {
-            if takeover::has_log(attachment).await? {
-                attachment.ensure_fenced(&self.container).await?;
-            }
-            self.is_replayed.store(true, Ordering::SeqCst);
-            self.changed.notify_waiters();
-        }
-        Ok(())
-    }
-
     /// Returns when `holds`, which only the replay and the driver can make true.
-    async fn until(
-        &self,
-        attachment: &Attachment,
-        holds: impl Fn() -> bool,
-    ) -> Result<(), IoError> {
+    async fn until(&self, holds: impl Fn() -> bool) -> Result<(), IoError> {
         loop {
             let changed = pin!(self.changed.notified());
-            if attachment.is_lost() {
+            if self.lease.is_lost() {
                 return Err(IoError::Fenced);
             }
             if holds() {
                 return Ok(());
             }
-            select(changed, pin!(attachment.state.wait_lost())).await;
+            select(changed, pin!(self.lease.wait_lost())).await;
         }
     }
 
-    fn is_replayed(&self) -> bool {
+    pub(super) fn is_replayed(&self) -> bool {
         self.is_replayed.load(Ordering::SeqCst) || active(Mutant::ServedBeforeReplay)
     }
 
@@ -132,26 +79,24 @@ impl DiskLog {
 
     /// Returns when the map of `blocks` has every write that was acknowledged before the call, and no
     /// replay would write one of them again.
-    async fn flush(
+    pub(super) async fn flush(
         &self,
-        attachment: &Attachment,
         index: ContainerIndex,
         blocks: &Range<u32>,
     ) -> Result<(), IoError> {
-        self.until(attachment, || self.is_replayed()).await?;
+        self.until(|| self.is_replayed()).await?;
         let Some(newest) = self.with(|core| core.flush(index, blocks)) else {
             return Ok(());
         };
-        let _waiter = attachment.inflight.waiter();
+        let _waiter = self.inflight.waiter();
         self.work.notify_one();
         let is_evicted = || self.with(|core| core.overlay().is_evicted(index, newest));
-        self.until(attachment, is_evicted).await
+        self.until(is_evicted).await
     }
 
     /// Call this before a change of `piece` that bypasses the log.
     pub(crate) async fn before_bypass(
         &self,
-        attachment: &Attachment,
         piece: &Piece,
         operation: &Operation,
     ) -> Result<(), IoError> {
@@ -161,7 +106,7 @@ impl DiskLog {
         }
         let _wait = operation.trace.wait(IoStage::Commit, || None);
         // Boxed, like the other rare paths, so that the future of a plain write stays small.
-        let flushing = Box::pin(self.flush(attachment, piece.index, &blocks));
+        let flushing = Box::pin(self.flush(piece.index, &blocks));
         match select(pin!(operation.cancelled()), flushing).await {
             Either::Left(_) => Err(IoError::Cancelled),
             Either::Right((flushed, _)) => flushed,
@@ -169,37 +114,35 @@ impl DiskLog {
     }
 
     /// Call this before the map of `piece` is used without the overlay.
-    pub(crate) async fn before_look_up(
-        &self,
-        attachment: &Attachment,
-        piece: &Piece,
-        trace: &Trace,
-    ) -> Result<(), IoError> {
+    pub(crate) async fn before_look_up(&self, piece: &Piece, trace: &Trace) -> Result<(), IoError> {
         let blocks = piece.block_range();
         if self.is_flushed(piece.index, &blocks) {
             return Ok(());
         }
         let _wait = trace.wait(IoStage::Commit, || None);
-        let flushing = self.flush(attachment, piece.index, &blocks);
-        let flushed = Box::pin(attachment.env.timeout(READ_TIMEOUT, flushing)).await;
+        let flushing = self.flush(piece.index, &blocks);
+        let flushed = Box::pin(self.env.timeout(READ_TIMEOUT, flushing)).await;
         let cause = || "the disk's write log is not drained".to_owned();
         flushed.unwrap_or_else(|_| Err(IoError::Unavailable(cause())))
     }
 
     /// Tries to log a write of `piece`. After `false` it has had no effect.
     pub(crate) async fn write(
-        &self,
-        attachment: &Arc<Attachment>,
+        self: &Arc<Self>,
         (container, piece): (&Container, &Piece),
         data: &Bytes,
         trace: &Trace,
     ) -> Result<bool, IoError> {
-        let is_wanted =
-            attachment.env.tuning().parallel_commits && self.replaces_staging(attachment);
+        let is_wanted = self.env.tuning().parallel_commits && self.may_log();
         if !is_wanted || data.len() > self.write_bytes_max || !self.is_replayed() {
             return Ok(false);
         }
-        let ((is_ready, floor), now) = (readiness(attachment, container), attachment.env.now());
+        let ((is_ready, floor), now) = (self.readiness(container), self.env.now());
+        assert_eq!(
+            data.len() as u64,
+            piece.length_bytes(),
+            "a logged write fills its blocks"
+        );
         let (writer, outcome) = oneshot::channel();
         let write = || Write {
             index: piece.index,
@@ -209,29 +152,28 @@ impl DiskLog {
             floor,
         };
         match self.with(|core| core.offer(now, is_ready, || (write(), writer))) {
-            Admission::Queued => self.work.notify_one(),
-            Admission::Bypass => return Ok(false),
-            Admission::BypassAndOpen => {
-                (attachment.env).spawn("proxy-log", driver::run(Arc::clone(attachment)));
+            Offered::Queued => self.work.notify_one(),
+            Offered::Bypass => return Ok(false),
+            Offered::BypassAndOpen => {
+                self.env.spawn("proxy-log", driver::run(Arc::clone(self)));
                 return Ok(false);
             }
         }
-        attachment.heat.note_write(self.container.id);
+        self.pacing.heat().note_write(self.containers.log().id);
         let _wait = trace.wait(IoStage::Replication, || None);
         let outcome = outcome.await.map_err(|_| IoError::Fenced)?;
-        if outcome == Outcome::Declined && !attachment.lease_holds() {
+        if outcome == LogOutcome::Declined && !self.lease.holds() {
             // A successor may have read the log before the close, and would still replay this write.
             // It has then fenced the container.
             container.with(|state| state.fence = None);
-            attachment.ensure_fenced(container).await?;
+            self.fences.ensure_fenced(container).await?;
         }
-        Ok(outcome == Outcome::Logged)
+        Ok(outcome == LogOutcome::Logged)
     }
 
     /// Reads `piece` if the overlay has some of it. After `None` the map alone has it.
     pub(crate) async fn read(
         &self,
-        attachment: &Arc<Attachment>,
         piece: &Piece,
         holes: Holes,
         trace: &Trace,
@@ -244,91 +186,84 @@ impl DiskLog {
         if is_replayed && logged.is_empty() {
             return Ok(None);
         }
-        if !is_replayed || !attachment.lease_holds() || attachment.is_lost() {
-            return self
-                .before_look_up(attachment, piece, trace)
-                .await
-                .map(|()| None);
+        if !is_replayed || !self.lease.holds() || self.lease.is_lost() {
+            return self.before_look_up(piece, trace).await.map(|()| None);
         }
         if logged[0].blocks() == piece.block_range() {
             return Ok(Some(logged.swap_remove(0).data));
         }
-        Box::pin(read_between(attachment, piece, logged, holes, trace))
+        Box::pin(self.read_between(piece, logged, holes, trace))
             .await
             .map(Some)
     }
 
     /// Drains and closes the log, and keeps it closed for a while.
-    pub(crate) async fn close(&self, attachment: &Attachment) -> Result<(), IoError> {
+    pub(crate) async fn close(&self) -> Result<(), IoError> {
         if !self.is_enabled {
             return Ok(());
         }
-        let until = attachment.env.now() + SUSPENSION;
+        let until = self.env.now() + SUSPENSION;
         self.with(|core| core.suspend(until));
         self.work.notify_one();
-        self.until(attachment, || self.with(|core| core.is_closed()))
-            .await
+        self.until(|| self.with(|core| core.is_closed())).await
     }
 
     /// Lets the log open again.
     pub(crate) fn resume(&self) {
         self.with(WriteLog::resume);
     }
-}
 
-/// Whether a write to `container` may be logged, and the container's next sequence. A former holder could
-/// still use a container that is not fenced, and the drain needs a placement with room.
-fn readiness(attachment: &Attachment, container: &Container) -> (bool, Sequence) {
-    let (generation, view) = (
-        attachment.generation(),
-        attachment.groups.directory().view(),
-    );
-    container.with(|state| {
-        let placement = state.placements.get(&container.id);
-        let is_ready = state.fence == Some(generation)
-            && placement.is_some_and(|placement| {
-                placement.write_quorum > 1
-                    && Crowding::of(&view.state, placement) < Crowding::Scarce
-            });
-        (is_ready, state.sequences.upcoming())
-    })
-}
-
-/// Joins the logged `parts` of `piece` with what the map has between them.
-async fn read_between(
-    attachment: &Arc<Attachment>,
-    piece: &Piece,
-    mut parts: Vec<Write>,
-    holes: Holes,
-    trace: &Trace,
-) -> Result<Bytes, IoError> {
-    let (mut gaps, all) = (Vec::new(), piece.block_range());
-    let mut next = all.start;
-    let last = all.end..all.end;
-    for blocks in parts.iter().map(Write::blocks).chain([last]) {
-        gaps.extend((next < blocks.start).then_some(next..blocks.start));
-        next = blocks.end;
-    }
-    let read = |gap: Range<u32>| async move {
-        let (index, first_block, blocks) = (piece.index, gap.start, gap.end - gap.start);
-        let gap = Piece {
-            first_block,
-            blocks,
-            ..*piece
-        };
-        let (data, _) = attachment.read_mapped(&gap, holes, trace).await?;
-        Ok::<_, IoError>(Write {
-            index,
-            first_block,
-            data,
-            floor: Sequence::default(),
+    /// Whether a write to `container` may be logged, and the container's next sequence. A former holder could
+    /// still use a container that is not fenced, and the drain needs a placement with room.
+    fn readiness(&self, container: &Container) -> (bool, Sequence) {
+        let (generation, view) = (self.lease.generation(), self.groups.directory().view());
+        container.with(|state| {
+            let placement = state.placements.get(&container.id);
+            let is_ready = state.fence == Some(generation)
+                && placement.is_some_and(|placement| {
+                    placement.write_quorum > 1
+                        && Crowding::of(&view.state, placement) < Crowding::Scarce
+                });
+            (is_ready, state.sequences.upcoming())
         })
-    };
-    parts.extend(try_join_all(gaps.into_iter().map(read)).await?);
-    parts.sort_by_key(|part| part.first_block);
-    let mut bytes = BytesMut::with_capacity(all.len() * BLOCK_BYTES);
-    parts
-        .iter()
-        .for_each(|part| bytes.extend_from_slice(&part.data));
-    Ok(bytes.freeze())
+    }
+
+    /// Joins the logged `parts` of `piece` with what the map has between them.
+    async fn read_between(
+        &self,
+        piece: &Piece,
+        mut parts: Vec<Write>,
+        holes: Holes,
+        trace: &Trace,
+    ) -> Result<Bytes, IoError> {
+        let (mut gaps, all) = (Vec::new(), piece.block_range());
+        let mut next = all.start;
+        let last = all.end..all.end;
+        for blocks in parts.iter().map(Write::blocks).chain([last]) {
+            gaps.extend((next < blocks.start).then_some(next..blocks.start));
+            next = blocks.end;
+        }
+        let read = |gap: Range<u32>| async move {
+            let (index, first_block, blocks) = (piece.index, gap.start, gap.end - gap.start);
+            let gap = Piece {
+                first_block,
+                blocks,
+                ..*piece
+            };
+            let (data, _) = self.reader.read_mapped(&gap, holes, trace).await?;
+            Ok::<_, IoError>(Write {
+                index,
+                first_block,
+                data,
+                floor: Sequence::default(),
+            })
+        };
+        parts.extend(try_join_all(gaps.into_iter().map(read)).await?);
+        parts.sort_by_key(|part| part.first_block);
+        let mut bytes = BytesMut::with_capacity(all.len() * BLOCK_BYTES);
+        parts
+            .iter()
+            .for_each(|part| bytes.extend_from_slice(&part.data));
+        Ok(bytes.freeze())
+    }
 }

@@ -1,7 +1,7 @@
 //! A drain: commits one container's logged writes as ordinary batches.
 //!
 //! Invariant: its writes were acknowledged, so it ends only when all are committed or the attachment is
-//! lost. It takes no claim, and does not obey compaction's pace, which its writers have obeyed.
+//! lost. It takes no range lock, and does not obey compaction's pace, which its writers have obeyed.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use futures_util::{StreamExt as _, stream};
 use hedgerow_env::Knob;
 use hedgerow_protocol::{BLOB_BYTES_MAX, MOVED_MAX, UNIT_BYTES_MAX};
 
+use super::DiskLog;
 use super::record::{BLOCK_BYTES, Write};
-use crate::attachment::container::Container;
-use crate::attachment::disk::{Attachment, IoError};
-use crate::attachment::inflight::Operation;
+use crate::container::Container;
 use crate::dedup::Mixed;
-use crate::write::contents::{Contents, Payload, Prepared, concatenate};
-use crate::write::{Ended, Rounds};
+use crate::error::IoError;
+use crate::operation::Operation;
+use crate::write::{BlobData, Contents, Ended, Prepared, concatenate};
 
 /// How long full stores are offered a batch before it may use their reserve.
 const SPACE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -32,7 +32,7 @@ pub(super) enum Space {
 
 /// Which members have to store a drain's blobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Copies {
+pub(super) enum DrainQuorum {
     Quorum,
     /// Or else all that the cluster still has: the log itself has survived on less than a quorum, and
     /// nothing can be read before it is drained.
@@ -40,24 +40,31 @@ pub(super) enum Copies {
 }
 
 /// The writes of one commit.
-enum Job {
+enum DrainCommit {
     Batch(Contents),
     Mixed(Box<Mixed>),
 }
 
 /// Commits `writes`, which ascend in one container. Poll it to its end.
 pub(super) async fn drain(
-    attachment: &Attachment,
+    log: &DiskLog,
     writes: Vec<Write>,
-    copies: Copies,
+    copies: DrainQuorum,
 ) -> Result<Space, IoError> {
-    let container = attachment.container(writes[0].index);
-    let jobs = prepare(attachment, writes.iter().flat_map(units).collect()).await;
+    let follows =
+        |one: &Write, next: &Write| one.index == next.index && one.blocks().end <= next.first_block;
+    // Its commits run side by side, so two that overlap could be applied in either order.
+    assert!(
+        writes.is_sorted_by(follows),
+        "a drain ascends in one container"
+    );
+    let container = log.containers.get(writes[0].index);
+    let jobs = prepare(log, writes.iter().flat_map(units).collect()).await;
     // A small drain may wait for others to share its log entry, until somebody waits for it.
     let may_wait = jobs.len() == 1;
     let commits = Vec::from_iter(
         jobs.into_iter()
-            .map(|job| commit(attachment, &container, job, copies, may_wait)),
+            .map(|job| commit(log, &container, job, copies, may_wait)),
     );
     let ends = stream::iter(commits).buffer_unordered(COMMITS_AT_ONCE);
     let ends: Vec<Result<Space, IoError>> = ends.collect().await;
@@ -75,26 +82,23 @@ fn units(write: &Write) -> impl Iterator<Item = Write> {
 }
 
 /// Deduplicates and compresses the writes, and groups them into batches.
-async fn prepare(attachment: &Attachment, writes: Vec<Write>) -> Vec<Job> {
+async fn prepare(log: &DiskLog, writes: Vec<Write>) -> Vec<DrainCommit> {
     let operation = Operation::default();
-    let prepared = match attachment.dedup.get() {
-        Some(dedup) => {
-            let find = |it: &Write| {
-                attachment.find_duplicates(dedup, it.blocks(), it.data.clone(), &operation)
-            };
-            join_all(Vec::from_iter(writes.iter().map(find))).await
-        }
-        None => Vec::from_iter(
-            writes
-                .iter()
-                .map(|it| Prepared::Data(attachment.encode(&it.data))),
-        ),
+    let prepared = if log.writer.is_deduplicating() {
+        let find = |it: &Write| {
+            log.writer
+                .deduplicate(it.blocks(), it.data.clone(), &operation)
+        };
+        join_all(Vec::from_iter(writes.iter().map(find))).await
+    } else {
+        let encode = |it: &Write| Prepared::Data(log.writer.encode(&it.data));
+        Vec::from_iter(writes.iter().map(encode))
     };
     let (mut jobs, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
-    let end_batch = |batch: Vec<(_, Payload)>| {
+    let end_batch = |batch: Vec<(_, BlobData)>| {
         let (ranges, parts): (Vec<_>, _) = batch.into_iter().unzip();
         let data = (!ranges.is_empty()).then(|| concatenate(parts))?;
-        Some(Job::Batch(Contents {
+        Some(DrainCommit::Batch(Contents {
             ranges,
             data: Some(data),
         }))
@@ -112,7 +116,7 @@ async fn prepare(attachment: &Attachment, writes: Vec<Write>) -> Vec<Job> {
                 bytes += length;
                 batch.push((blocks, payload));
             }
-            Prepared::Mixed(mixed) => jobs.push(Job::Mixed(mixed)),
+            Prepared::Mixed(mixed) => jobs.push(DrainCommit::Mixed(mixed)),
             Prepared::Zeros => unreachable!("a logged write has data"),
         }
     }
@@ -121,28 +125,32 @@ async fn prepare(attachment: &Attachment, writes: Vec<Write>) -> Vec<Job> {
 }
 
 async fn commit(
-    attachment: &Attachment,
+    log: &DiskLog,
     container: &Container,
-    job: Job,
-    copies: Copies,
+    job: DrainCommit,
+    copies: DrainQuorum,
     may_wait: bool,
 ) -> Result<Space, IoError> {
     let (mut operation, mut space) = (Operation::default(), Space::Ordinary);
     operation.set_space_timeout(SPACE_TIMEOUT);
-    if copies == Copies::Survivors {
+    if copies == DrainQuorum::Survivors {
         operation = Operation::in_reserve();
         operation.excuses_removed = true;
     }
     loop {
         let ended = match &job {
-            Job::Batch(contents) => {
-                let naming = attachment.name_contents(container, contents.clone(), &operation);
-                let (named, mut rounds) = (naming.await?, Rounds::default());
-                rounds.commit_may_wait = may_wait;
-                Box::pin(attachment.finish(named, rounds)).await?
+            DrainCommit::Batch(contents) => {
+                let naming = log
+                    .writer
+                    .name_contents(container, contents.clone(), &operation);
+                let mut named = naming.await?;
+                if may_wait {
+                    named.let_commit_wait();
+                }
+                Box::pin(log.writer.finish(named)).await?
             }
-            Job::Mixed(mixed) => {
-                Box::pin(attachment.write_mixed(container, mixed, &operation)).await?
+            DrainCommit::Mixed(mixed) => {
+                Box::pin(log.writer.write_mixed(container, mixed, &operation)).await?
             }
         };
         match ended {

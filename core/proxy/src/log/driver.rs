@@ -12,14 +12,14 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hedgerow_env::{BoxFuture, Instant, Sequence, event};
 
+use super::DiskLog;
 use super::appender::{Appender, Opening};
-use super::counters::Counters;
-use super::disk_log::Writer;
-use super::drain::{Copies, Space, drain};
+use super::counters::LogCounters;
+use super::disk_log::LogWaiter;
+use super::drain::{DrainQuorum, Space, drain};
 use super::record::Write;
 use super::write_log::{Effect, LONG_PAUSE, WriteLog};
-use crate::attachment::disk::Attachment;
-use crate::write::gather::gather;
+use crate::transport::gather;
 
 /// How often the core's timers, the lease and the members are checked.
 const TICK: Duration = Duration::from_millis(100);
@@ -31,9 +31,9 @@ enum Event {
     Trimmed,
 }
 
-pub(super) async fn run(attachment: Arc<Attachment>) {
-    let (log, env, name) = (&attachment.log, &attachment.env, &attachment.record.name);
-    match Appender::open(&attachment).await {
+pub(super) async fn run(log: Arc<DiskLog>) {
+    let (env, name) = (&log.env, &log.lease.record().name);
+    match Appender::open(&log).await {
         Opening::NotAsked => log.with(|core| core.not_opened(env.now())),
         Opening::Asked { appender, is_open } => {
             log.with(|core| match is_open {
@@ -41,12 +41,12 @@ pub(super) async fn run(attachment: Arc<Attachment>) {
                 false => core.fail(env.now()),
             });
             event!(env, Debug, "proxy", "{name}: write log open: {is_open}");
-            let serving = pin!(serve(&attachment, &appender));
-            futures_util::future::select(pin!(attachment.state.wait_lost()), serving).await;
+            let serving = pin!(serve(&log, &appender));
+            futures_util::future::select(pin!(log.lease.wait_lost()), serving).await;
             event!(env, Debug, "proxy", "{name}: write log closed");
         }
     }
-    if attachment.is_lost() {
+    if log.lease.is_lost() {
         // Drops the writers, whose outcome is unknown.
         log.with(WriteLog::abandon);
     }
@@ -54,10 +54,10 @@ pub(super) async fn run(attachment: Arc<Attachment>) {
 }
 
 /// Returns when the log is closed.
-async fn serve(attachment: &Arc<Attachment>, appender: &Appender<'_>) {
-    let (log, env) = (&attachment.log, &attachment.env);
-    let mut account = attachment.committers.log_budget.join();
-    let counters = Counters::new(env);
+async fn serve(log: &Arc<DiskLog>, appender: &Appender<'_>) {
+    let env = &log.env;
+    let mut account = log.budget.join();
+    let counters = LogCounters::new(env);
     let mut running = FuturesUnordered::new();
     let mut timer: Option<(Instant, BoxFuture<'static, ()>)> = None;
     let (mut ended, mut next_tick, mut waiter) = (None, env.now(), None);
@@ -65,7 +65,7 @@ async fn serve(attachment: &Arc<Attachment>, appender: &Appender<'_>) {
         let now = env.now();
         if now >= next_tick {
             next_tick = now + TICK;
-            if !appender.has_same_members() || !attachment.lease_holds() {
+            if !appender.has_same_members() || !log.lease.holds() {
                 log.with(|core| core.stop(now));
             }
         }
@@ -84,12 +84,12 @@ async fn serve(attachment: &Arc<Attachment>, appender: &Appender<'_>) {
                 core.is_closed(),
             )
         });
-        waiter = is_pressed.then(|| waiter.unwrap_or_else(|| attachment.inflight.waiter()));
+        waiter = is_pressed.then(|| waiter.unwrap_or_else(|| log.inflight.waiter()));
         effects.iter().for_each(|effect| counters.count(effect));
         running.extend(
             effects
                 .into_iter()
-                .filter_map(|it| start(attachment, appender, it)),
+                .filter_map(|it| start(log, appender, it)),
         );
         log.changed.notify_waiters();
         if is_closed {
@@ -120,9 +120,9 @@ async fn serve(attachment: &Arc<Attachment>, appender: &Appender<'_>) {
 
 /// Performs an effect, or returns the future that does.
 fn start<'a>(
-    attachment: &Arc<Attachment>,
+    log: &Arc<DiskLog>,
     appender: &'a Appender<'_>,
-    effect: Effect<Writer>,
+    effect: Effect<LogWaiter>,
 ) -> Option<BoxFuture<'a, Event>> {
     match effect {
         Effect::Answer(writer, outcome) => _ = writer.send(outcome),
@@ -135,26 +135,30 @@ fn start<'a>(
         }
         // In a task of its own, so that compression and digests delay no append.
         Effect::Drain(writes) => {
-            let draining = run_drain(Arc::clone(attachment), writes);
-            attachment.env.spawn("proxy-drain", draining);
+            let draining = run_drain(Arc::clone(log), writes);
+            log.env.spawn("proxy-drain", draining);
         }
         Effect::Trim(trim) => return Some(Box::pin(appender.trim(trim).map(|()| Event::Trimmed))),
     }
     None
 }
 
-async fn run_drain(attachment: Arc<Attachment>, writes: Vec<Write>) {
+async fn run_drain(log: Arc<DiskLog>, writes: Vec<Write>) {
     let index = writes[0].index;
-    let space = match drain(&attachment, writes, Copies::Quorum).await {
+    let space = match drain(&log, writes, DrainQuorum::Quorum).await {
         Ok(space) => space,
-        Err(error) => return attachment.lose(&format!("its write log cannot be drained: {error}")),
+        Err(error) => {
+            return log
+                .lease
+                .lose(&format!("its write log cannot be drained: {error}"));
+        }
     };
-    let now = attachment.env.now();
-    attachment.log.with(|core| {
+    let now = log.env.now();
+    log.with(|core| {
         if space == Space::Reserve {
             core.stop(now + LONG_PAUSE);
         }
         core.drained(index);
     });
-    attachment.log.work.notify_one();
+    log.work.notify_one();
 }

@@ -13,7 +13,7 @@ use hedgerow_protocol::LogScope;
 use super::budget::Allowance;
 use super::record::{BLOCK_BYTES, Record, Write};
 use super::replay::Replay;
-use super::write_log::{Admission, Effect, Outcome, Trim, WriteLog};
+use super::write_log::{Effect, LogOutcome, Offered, Trim, WriteLog};
 
 const CONTAINERS: u32 = 3;
 const BLOCKS: u32 = 4;
@@ -203,15 +203,15 @@ impl World {
         }
         let is_ready = holder.fenced.contains(&index);
         let admission = match is_large {
-            true => Admission::Bypass,
+            true => Offered::Bypass,
             false => (holder.log).offer(self.now, is_ready, || (write.clone(), write.clone())),
         };
-        if admission == Admission::BypassAndOpen {
+        if admission == Offered::BypassAndOpen {
             holder.ranges += 1;
             holder.is_opening = true;
             self.jobs.push((id, Job::Open));
         }
-        if admission != Admission::Queued {
+        if admission != Offered::Queued {
             self.bypass(id, write);
         }
     }
@@ -258,12 +258,12 @@ impl World {
         let range = (id, holder.ranges);
         for effect in holder.log.step(self.now, allowance).0 {
             let job = match effect {
-                Effect::Answer(write, Outcome::Logged) => {
+                Effect::Answer(write, LogOutcome::Logged) => {
                     self.count("logged");
                     self.acknowledge(id, &write);
                     continue;
                 }
-                Effect::Answer(write, Outcome::Declined) => {
+                Effect::Answer(write, LogOutcome::Declined) => {
                     self.count("declined");
                     self.bypass(id, write);
                     continue;
@@ -506,7 +506,7 @@ fn backlog_mib(rate: u32) -> u64 {
             data: data.clone(),
             floor: Sequence::default(),
         };
-        if log.offer(now, true, || (write, ())) == Admission::BypassAndOpen {
+        if log.offer(now, true, || (write, ())) == Offered::BypassAndOpen {
             log.opened(now);
         }
         for effect in log.step(now, allowance).0 {

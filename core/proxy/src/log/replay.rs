@@ -11,7 +11,7 @@ use hedgerow_protocol::{LogScope, Version};
 
 use super::overlay::Overlay;
 use super::record::{Record, Write};
-use crate::metacache::KnownExtent;
+use crate::container::KnownExtent;
 
 /// The blobs of a sealed log.
 #[derive(Debug, Default)]

@@ -3,6 +3,8 @@
 //! Invariant: the log's mark is read after the containers are fenced. Until then the former holder may
 //! trim or close the log, and write on without it.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, stream};
@@ -11,18 +13,65 @@ use hedgerow_protocol::{
     BlobHeader, GrainMask, NameState, RangeId, ShardReply, ShardRequest, Unrecovered,
 };
 
+use super::DiskLog;
 use super::appender::trim;
-use super::drain::{Copies, drain};
+use super::drain::{DrainQuorum, drain};
 use super::record::{Record, Write};
 use super::replay::{Replay, unreplaced};
 use super::write_log::Trim;
-use crate::attachment::disk::{Attachment, BACKOFF, IoError};
-use crate::attachment::fence::{FENCE_TIMEOUT, FENCES_AT_ONCE};
+use crate::error::IoError;
+use crate::fence::FENCES_AT_ONCE;
 use crate::recovery::Unfinished;
+use crate::timeouts::{BACKOFF, FENCE_TIMEOUT};
+
+impl DiskLog {
+    /// Replays a former holder's log, if there is one. Poll it to its end.
+    pub(crate) async fn take_over(&self) -> Result<(), IoError> {
+        if self.is_enabled {
+            if has_log(self).await? {
+                self.fence_log().await?;
+            }
+            self.is_replayed.store(true, Ordering::SeqCst);
+            self.changed.notify_waiters();
+        }
+        Ok(())
+    }
+
+    /// Makes sure that some fence of this attachment stands on the log's container, which exists.
+    /// Where logs are switched off, this is what replays one.
+    pub(crate) async fn fence_existing_log(&self) -> Result<(), IoError> {
+        match self.containers.log().with(|state| state.fence) {
+            Some(_) => Ok(()),
+            None => self.fence_log().await,
+        }
+    }
+
+    /// Makes sure that the current term's fence stands on the log's container. A former holder's
+    /// open range refuses the fence until it is replayed.
+    pub(super) async fn fence_log(&self) -> Result<(), IoError> {
+        let container = self.containers.log();
+        if self.fences.is_fenced(container) {
+            return Ok(());
+        }
+        let mut fencing = self.fences.begin_fencing(container).await;
+        while let Some(open) = fencing.try_fence().await? {
+            let recovery = self.recovery.begin(container, &open);
+            let writes = Box::pin(async {
+                let (blobs, is_whole) = recovery.read_log().await?;
+                replay_range(self, &open, blobs, is_whole).await
+            })
+            .await;
+            if !recovery.end(writes)? {
+                fencing.back_off().await;
+            }
+        }
+        Ok(())
+    }
+}
 
 /// Whether the disk's log has a row in its shard. A disk that was never busy needs none.
-pub(super) async fn has_log(attachment: &Attachment) -> Result<bool, IoError> {
-    let (container, mut backoff) = (&attachment.log.container, BACKOFF);
+async fn has_log(log: &DiskLog) -> Result<bool, IoError> {
+    let (container, mut backoff) = (log.containers.log(), BACKOFF);
     // No writer has this id, so the name is unknown only if its container is.
     let name = BlobName {
         container: container.id,
@@ -33,23 +82,23 @@ pub(super) async fn has_log(attachment: &Attachment) -> Result<bool, IoError> {
         store: StoreId(0),
         names: vec![name],
     };
-    while !attachment.is_lost() {
-        match attachment.group_of(container) {
-            None => attachment.refresh_directory().await,
+    while !log.lease.is_lost() {
+        match log.lease.group_of(container) {
+            None => log.lease.refresh_directory().await,
             Some(group) => {
-                let reply = attachment
+                let reply = log
                     .groups
                     .shard(group, request.clone(), FENCE_TIMEOUT)
                     .await;
-                attachment.note_look_up(container, reply.is_ok());
+                log.lease.note_look_up(container, reply.is_ok());
                 match reply {
                     Ok(ShardReply::Names(states)) => return Ok(states != [NameState::Unknown]),
-                    Ok(ShardReply::Refused(refusal)) => attachment.follow(&refusal).await,
+                    Ok(ShardReply::Refused(refusal)) => log.lease.follow(&refusal).await,
                     Ok(_) | Err(_) => {}
                 }
             }
         }
-        attachment.pause(&mut backoff, None).await;
+        log.lease.pause(&mut backoff, None).await;
     }
     Err(IoError::Fenced)
 }
@@ -57,8 +106,8 @@ pub(super) async fn has_log(attachment: &Attachment) -> Result<bool, IoError> {
 /// Replays and closes the range, whose `blobs` were read from its sealed members. Unless they are
 /// `is_whole`, the map decides which writes are out of date. Returns how many writes it has drained.
 /// Poll it to its end.
-pub(crate) async fn replay_range(
-    attachment: &Attachment,
+async fn replay_range(
+    log: &DiskLog,
     unrecovered: &Unrecovered,
     blobs: Vec<(BlobHeader, Bytes)>,
     is_whole: bool,
@@ -67,25 +116,25 @@ pub(crate) async fn replay_range(
     for (header, payload) in blobs {
         let unreadable =
             || Unfinished::Waits(format!("{} is no record of a write log", header.name));
-        let mut record = open(attachment, &header, payload).ok_or_else(unreadable)?;
+        let mut record = open(log, &header, payload).ok_or_else(unreadable)?;
         if !is_whole || id.number == RangeId::DOUBTFUL {
-            record.writes = without_replaced(attachment, id.writer, &record.writes).await?;
+            record.writes = without_replaced(log, id.writer, &record.writes).await?;
         }
         replay.add(header.name.sequence, record);
     }
-    let fence = |index| async move { attachment.ensure_fenced(&attachment.container(index)).await };
+    let fence = |index| async move { log.fences.ensure_fenced(&log.containers.get(index)).await };
     all(replay.containers().into_iter().map(fence).collect()).await?;
 
     let (from, below) = replay.span();
     // A trim that frees nothing only returns the scope.
-    let drains = replay.drains(trim(attachment, id, Trim::default()).await?);
+    let drains = replay.drains(trim(log, id, Trim::default()).await?);
     let writes = drains.iter().map(Vec::len).sum();
-    let _waiter = attachment.inflight.waiter();
+    let _waiter = log.inflight.waiter();
     let copies = match is_whole {
-        true => Copies::Quorum,
-        false => Copies::Survivors,
+        true => DrainQuorum::Quorum,
+        false => DrainQuorum::Survivors,
     };
-    let drains = drains.into_iter().map(|it| drain(attachment, it, copies));
+    let drains = drains.into_iter().map(|it| drain(log, it, copies));
     all(drains.collect()).await?;
     let close = Trim {
         from,
@@ -93,21 +142,21 @@ pub(crate) async fn replay_range(
         closes: true,
         keeps: None,
     };
-    trim(attachment, id, close).await?;
+    trim(log, id, close).await?;
     Ok(writes)
 }
 
 /// The parts of `writes` for which the map has nothing newer.
 async fn without_replaced(
-    attachment: &Attachment,
+    log: &DiskLog,
     writer: WriterId,
     writes: &[Write],
 ) -> Result<Vec<Write>, Unfinished> {
     let mut look_ups = Vec::with_capacity(writes.len());
     for write in writes {
         look_ups.push(async move {
-            let container = attachment.container(write.index);
-            let extents = attachment.map_of(&container, write.blocks()).await;
+            let container = log.containers.get(write.index);
+            let extents = log.reader.map_of(&container, write.blocks()).await;
             extents.map(|extents| unreplaced(write, writer, &extents))
         });
     }
@@ -128,14 +177,13 @@ async fn all<T>(steps: Vec<impl Future<Output = Result<T, IoError>>>) -> Result<
 }
 
 /// Decrypts and decodes a log blob.
-fn open(attachment: &Attachment, header: &BlobHeader, mut payload: Bytes) -> Option<Record> {
+fn open(log: &DiskLog, header: &BlobHeader, mut payload: Bytes) -> Option<Record> {
     let mut plain = Vec::with_capacity(payload.len());
     for (unit, record) in (0..).zip(&header.units) {
         let stored = payload.split_to(record.stored_bytes as usize);
         let wanted = (record.digest, GrainMask::ALL);
         plain.extend_from_slice(
-            &attachment
-                .keys
+            &log.keys
                 .open((header.name, unit), record, stored, wanted)
                 .ok()?,
         );

@@ -57,7 +57,7 @@ const TRIM_PERIOD: Duration = Duration::from_secs(1);
 const RELEASE_PERIOD: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum LogPhase {
     Closed,
     Opening,
     Open,
@@ -69,7 +69,7 @@ enum Phase {
 
 /// What becomes of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Admission {
+pub(super) enum Offered {
     /// It gets an [`Effect::Answer`].
     Queued,
     Bypass,
@@ -79,7 +79,7 @@ pub(super) enum Admission {
 
 /// The answer to a queued write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum LogOutcome {
     Logged,
     /// It has had no effect and never will, so it has to be written without the log.
     Declined,
@@ -98,7 +98,7 @@ pub(super) struct Trim {
 /// What the driver has to do.
 #[derive(Debug)]
 pub(super) enum Effect<W> {
-    Answer(W, Outcome),
+    Answer(W, LogOutcome),
     /// Store the blob on a quorum; then call [`WriteLog::stored`] or [`WriteLog::fail`].
     Append(Sequence, Record),
     /// Commit these writes, which ascend in one container; then call [`WriteLog::drained`].
@@ -117,7 +117,7 @@ struct Appending<W> {
 
 /// The log of one attachment.
 pub(super) struct WriteLog<W> {
-    phase: Phase,
+    phase: LogPhase,
     /// It does not open before either.
     paused_until: Instant,
     suspended_until: Instant,
@@ -156,7 +156,7 @@ impl<W> Default for WriteLog<W> {
     fn default() -> Self {
         let never = Instant::default();
         Self {
-            phase: Phase::Closed,
+            phase: LogPhase::Closed,
             paused_until: never,
             suspended_until: never,
             activity: (never, 0),
@@ -188,7 +188,7 @@ impl<W> Default for WriteLog<W> {
 /// What clients, pauses and releases ask.
 impl<W> WriteLog<W> {
     pub(super) fn is_closed(&self) -> bool {
-        self.phase == Phase::Closed
+        self.phase == LogPhase::Closed
     }
 
     pub(super) fn overlay(&self) -> &Overlay {
@@ -202,27 +202,27 @@ impl<W> WriteLog<W> {
         now: Instant,
         is_ready: bool,
         write: impl FnOnce() -> (Write, W),
-    ) -> Admission {
+    ) -> Offered {
         let is_ready = is_ready || active(Mutant::LoggedBeforeFence);
         match self.phase {
-            Phase::Open if is_ready && !self.allowance.is_exhausted => {
+            LogPhase::Open if is_ready && !self.allowance.is_exhausted => {
                 let (write, writer) = write();
                 self.queue.push_back((write, writer, now));
                 self.last_write_at = now;
-                Admission::Queued
+                Offered::Queued
             }
-            Phase::Closed if is_ready && now >= self.paused_until.max(self.suspended_until) => {
+            LogPhase::Closed if is_ready && now >= self.paused_until.max(self.suspended_until) => {
                 if now.since(self.activity.0) >= IDLE {
                     self.activity = (now, 0);
                 }
                 self.activity.1 += 1;
                 if self.activity.1 < BUSY_WRITES {
-                    return Admission::Bypass;
+                    return Offered::Bypass;
                 }
-                (self.phase, self.activity.1) = (Phase::Opening, 0);
-                Admission::BypassAndOpen
+                (self.phase, self.activity.1) = (LogPhase::Opening, 0);
+                Offered::BypassAndOpen
             }
-            _ => Admission::Bypass,
+            _ => Offered::Bypass,
         }
     }
 
@@ -249,8 +249,8 @@ impl<W> WriteLog<W> {
 impl<W> WriteLog<W> {
     /// The shard has opened the range.
     pub(super) fn opened(&mut self, now: Instant) {
-        if self.phase == Phase::Opening {
-            (self.phase, self.sample) = (Phase::Open, (0, 0));
+        if self.phase == LogPhase::Opening {
+            (self.phase, self.sample) = (LogPhase::Open, (0, 0));
             (self.opened_at, self.last_write_at) = (now, now);
             self.allowance.is_exhausted = false;
         }
@@ -258,23 +258,23 @@ impl<W> WriteLog<W> {
 
     /// The shard was not asked to open the range, so there is nothing to close.
     pub(super) fn not_opened(&mut self, now: Instant) {
-        (self.phase, self.paused_until) = (Phase::Closed, now + FAULT_PAUSE);
+        (self.phase, self.paused_until) = (LogPhase::Closed, now + FAULT_PAUSE);
     }
 
     /// Drains and closes the log, and keeps it closed until then.
     pub(super) fn stop(&mut self, until: Instant) {
         self.paused_until = self.paused_until.max(until);
-        if matches!(self.phase, Phase::Opening | Phase::Open) {
-            self.phase = Phase::Closing;
+        if matches!(self.phase, LogPhase::Opening | LogPhase::Open) {
+            self.phase = LogPhase::Closing;
             let writers = self.queue.drain(..).map(|(_, writer, _)| writer);
-            (self.effects).extend(writers.map(|it| Effect::Answer(it, Outcome::Declined)));
+            (self.effects).extend(writers.map(|it| Effect::Answer(it, LogOutcome::Declined)));
         }
     }
 
     /// The opening or an append has failed, or has an unknown outcome, or the lease has lapsed.
     pub(super) fn fail(&mut self, now: Instant) {
         self.stop(now + FAULT_PAUSE);
-        self.phase = Phase::Broken;
+        self.phase = LogPhase::Broken;
         for blob in self.appending.drain(..) {
             let containers = blob.record.writes.iter().map(|write| write.index);
             self.in_doubt.extend(containers.zip(blob.writers));
@@ -310,7 +310,7 @@ impl<W> WriteLog<W> {
                 }
             }
             let writers = blob.writers.into_iter();
-            (self.effects).extend(writers.map(|it| Effect::Answer(it, Outcome::Logged)));
+            (self.effects).extend(writers.map(|it| Effect::Answer(it, LogOutcome::Logged)));
         }
     }
 
@@ -331,7 +331,7 @@ impl<W> WriteLog<W> {
         self.blobs.drain(..self.distance(below));
         (self.mark, self.trimmed_at) = (below, now);
         if trim.closes {
-            (self.phase, self.overlay) = (Phase::Closed, Overlay::default());
+            (self.phase, self.overlay) = (LogPhase::Closed, Overlay::default());
             self.positions.clear();
             self.wanted.clear();
         }
@@ -339,7 +339,7 @@ impl<W> WriteLog<W> {
             self.overlay.retain(&keeps);
             let is_released = |(index, _): &mut (_, W)| keeps.binary_search(index).is_err();
             let writers = self.in_doubt.extract_if(.., is_released);
-            (self.effects).extend(writers.map(|(_, it)| Effect::Answer(it, Outcome::Declined)));
+            (self.effects).extend(writers.map(|(_, it)| Effect::Answer(it, LogOutcome::Declined)));
         }
     }
 
@@ -351,7 +351,7 @@ impl<W> WriteLog<W> {
 
     /// Whether writers or the close wait for its drains.
     pub(super) fn is_pressed(&self) -> bool {
-        self.phase != Phase::Open || (!self.queue.is_empty() && !self.has_room())
+        self.phase != LogPhase::Open || (!self.queue.is_empty() && !self.has_room())
     }
 
     /// The writes that wait for a blob.
@@ -370,10 +370,10 @@ impl<W> WriteLog<W> {
         if let Some(pause) = self.reason_to_stop(now) {
             self.stop(now + pause);
         }
-        if matches!(self.phase, Phase::Open | Phase::Closing) {
+        if matches!(self.phase, LogPhase::Open | LogPhase::Closing) {
             while self.append(now) {}
         }
-        if !matches!(self.phase, Phase::Closed | Phase::Opening) {
+        if !matches!(self.phase, LogPhase::Closed | LogPhase::Opening) {
             self.start_drains(now);
             self.start_trim(now);
         }
@@ -424,7 +424,7 @@ impl<W> WriteLog<W> {
 
     /// If the open log is to close: how long it then stays closed.
     fn reason_to_stop(&self, now: Instant) -> Option<Duration> {
-        if self.phase != Phase::Open {
+        if self.phase != LogPhase::Open {
             return None;
         }
         let (drains, writes) = self.sample;
@@ -505,14 +505,14 @@ impl<W> WriteLog<W> {
             let is_crowded = staying_bytes >= backlog_bytes;
             staying_bytes -= overlay.bytes_of(*index);
             is_crowded
-                || self.phase != Phase::Open
+                || self.phase != LogPhase::Open
                 || self.bytes_from(*oldest) >= self.allowance.limit_bytes / 4 * 3
                 || now.since(self.sent_at(*oldest)) >= DRAIN_AGE
         };
         let oldest = overlay.pending().take_while(is_due).map(|(_, index)| index);
         let oldest = oldest.filter(|index| !self.draining.contains_key(index));
         let drains_max = match self.phase {
-            Phase::Open => DRAINS_MAX,
+            LogPhase::Open => DRAINS_MAX,
             _ => CLOSING_DRAINS_MAX,
         };
         let oldest = oldest.take(drains_max.saturating_sub(self.draining.len()));
@@ -532,7 +532,7 @@ impl<W> WriteLog<W> {
     /// The containers that a broken log still needs, if it is time to release others. It can record no
     /// positions, and its close waits for every drain.
     fn keeps(&self, now: Instant) -> Option<Vec<ContainerIndex>> {
-        if self.phase != Phase::Broken || now.since(self.trimmed_at) < RELEASE_PERIOD {
+        if self.phase != LogPhase::Broken || now.since(self.trimmed_at) < RELEASE_PERIOD {
             return None;
         }
         let mut keeps = Vec::from_iter(self.overlay.pending().map(|(_, index)| index));
@@ -547,8 +547,8 @@ impl<W> WriteLog<W> {
             return;
         }
         let closes = match self.phase {
-            Phase::Closing => self.overlay.is_empty() && self.appending.is_empty(),
-            Phase::Broken => self.overlay.pending().next().is_none(),
+            LogPhase::Closing => self.overlay.is_empty() && self.appending.is_empty(),
+            LogPhase::Broken => self.overlay.pending().next().is_none(),
             _ => false,
         };
         let (from, mut below) = (self.mark, self.oldest_needed());

@@ -3,16 +3,22 @@
 //! Invariants: a proxy attaches a disk once at a time; a grant is in doubt until the root has
 //! answered and the keys are unwrapped.
 
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
 
+use futures_util::future::{Either, select};
 use hedgerow_env::{BoxFuture, Phase, VirtualDiskId};
-use hedgerow_protocol::{DiskRecord, RootOutcome, RootRefusal};
+use hedgerow_protocol::{DiskRecord, Grant, Lineage, ProxySession, RootOutcome, RootRefusal};
 
-use super::in_doubt::InDoubt;
-use super::{AttachError, Proxy, Use, try_again};
-use crate::attachment::disk::VirtualDisk;
-use crate::attachment::inflight::InflightOperations;
-use crate::attachment::term::grant_of;
+use super::Proxy;
+use crate::attachment::VirtualDisk;
+use crate::cipher::Keys;
+use crate::dedup::DedupPool;
+use crate::error::AttachError;
+use crate::error::retry_attach;
+use crate::lease::{Lease, Term, grant_of};
+use crate::operation::InflightOperations;
+use crate::stack::{HolderParts, Stack};
 
 impl Proxy {
     /// Attaches the disk called `name`; the same attachment when it is attached here already.
@@ -29,9 +35,9 @@ impl Proxy {
         name: &'a str,
     ) -> BoxFuture<'a, Result<VirtualDisk, AttachError>> {
         Box::pin(async move {
-            let record = self.find(name).await.map_err(try_again)?;
+            let record = self.find(name).await.map_err(retry_attach)?;
             let record = record.ok_or_else(|| AttachError::NoSuchDisk(name.to_owned()))?;
-            self.attach_record(&record, Use::Owned).await
+            self.attach_record(&record, Ownership::Owned).await
         })
     }
 
@@ -53,7 +59,7 @@ impl Proxy {
         name: &'a str,
         disk: VirtualDiskId,
     ) -> BoxFuture<'a, Result<VirtualDisk, AttachError>> {
-        Box::pin(self.attach_found(name, disk, Use::Owned))
+        Box::pin(self.attach_found(name, disk, Ownership::Owned))
     }
 
     /// Attaches `disk`, and never another disk that has taken its `name`.
@@ -61,9 +67,9 @@ impl Proxy {
         &self,
         name: &str,
         disk: VirtualDiskId,
-        usage: Use,
+        usage: Ownership,
     ) -> Result<VirtualDisk, AttachError> {
-        let record = self.find(name).await.map_err(try_again)?;
+        let record = self.find(name).await.map_err(retry_attach)?;
         let record = record.filter(|record| record.disk == disk);
         let record = record.ok_or_else(|| AttachError::NoSuchDisk(name.to_owned()))?;
         self.attach_record(&record, usage).await
@@ -73,42 +79,106 @@ impl Proxy {
     async fn attach_record(
         &self,
         record: &DiskRecord,
-        usage: Use,
+        usage: Ownership,
     ) -> Result<VirtualDisk, AttachError> {
-        let _keys = self.keys_for(record).await?;
+        let _keys = self.0.keys.keys_for(record).await?;
         self.attach_found(&record.name, record.disk, usage).await
     }
 
     /// The present attachment of a disk, if there is one.
     #[must_use]
     pub fn attachment_of(&self, disk: VirtualDiskId) -> Option<VirtualDisk> {
-        self.unreleased(disk).filter(|disk| !disk.is_lost())
-    }
-
-    /// The attachment that the root still counts for this session, even a lost one.
-    pub(crate) fn unreleased(&self, disk: VirtualDiskId) -> Option<VirtualDisk> {
-        self.with(|state| state.disks.get(&disk).cloned())
+        self.0.session.attachment_of(disk)
     }
 
     /// Attaches `disk`; `name` is for errors.
-    pub(crate) async fn attach_found(
+    pub(super) async fn attach_found(
         &self,
         name: &str,
         disk: VirtualDiskId,
-        usage: Use,
+        usage: Ownership,
     ) -> Result<VirtualDisk, AttachError> {
         let _phase = self.0.env.phase(Phase::Attach);
-        let inflight = self.inflight(disk);
+        let inflight = self.0.session.inflight(disk);
         let _one = inflight.attaching.lock().await;
         let attached = self.attach_locked(name, disk, &inflight).await?;
-        if let Some(standby) = attached.standby().filter(|_| usage != Use::Held) {
+        if let Some(standby) = attached.standby().filter(|_| usage != Ownership::Held) {
             self.release_soon(disk);
             return Err(AttachError::TryAgain(standby.refusal(name)));
         }
-        if usage == Use::Owned {
+        if usage == Ownership::Owned {
             attached.own();
         }
         Ok(attached)
+    }
+
+    /// Attaches a paused disk again, so that it goes on as a writer above the snapshot's watermark.
+    /// Returns when the attachment has its next term, or is lost.
+    pub(super) async fn renew_term(&self, disk: &VirtualDisk) {
+        let _phase = self.0.env.phase(Phase::Attach);
+        let _one = disk.inflight().attaching.lock().await;
+        let (session, lease) = self.0.session.current();
+        if disk.is_lost() || !Arc::ptr_eq(&lease, disk.lease().session_lease()) {
+            return disk.lose("its session has ended");
+        }
+        disk.lease().state().expect_next_term();
+        let (lost, asking) = (
+            pin!(disk.lost()),
+            pin!(self.0.session.next_grant(disk, session)),
+        );
+        let Either::Right((granted, _)) = select(lost, asking).await else {
+            // The root may grant it all the same.
+            return self.0.session.doubt_next_term(disk.id(), session);
+        };
+        let Some((grant, lineage)) = granted else {
+            return;
+        };
+        // The holders of a clustered disk expect others in between, and cache no map.
+        let is_next =
+            disk.lease().is_clustered() || grant.disk.generation.0 == disk.generation().0 + 1;
+        if is_next && lineage.as_ref().and_then(Lineage::standby) == disk.standby() {
+            disk.fences().begin_term(Term::new(&grant, lineage));
+        } else {
+            // Something came between, so nothing that the attachment knows can be trusted.
+            disk.lose("attached anew");
+            let inflight = Arc::clone(disk.inflight());
+            let keys = Arc::clone(disk.keys());
+            self.keep(session, (lease, inflight), ((grant, lineage), keys));
+        }
+    }
+
+    /// Builds and starts the attachment for a grant to `session`.
+    fn keep(
+        &self,
+        session: ProxySession,
+        (session_lease, inflight): (Arc<Mutex<Lease>>, Arc<InflightOperations>),
+        (grant, keys): ((Grant, Option<Lineage>), Arc<Keys>),
+    ) -> VirtualDisk {
+        let parts = HolderParts {
+            session_lease,
+            inflight,
+            stalls: Arc::clone(&self.0.stalls),
+            cache_pool: Arc::clone(&self.0.cache_pool),
+            client_cache: self.0.client_cache.get(),
+        };
+        let stack = Stack::of_holder(&self.0.transport, grant, keys, parts, || self.dedup_pool());
+        let disk = VirtualDisk::start(
+            stack,
+            Arc::clone(&self.0.budget),
+            Arc::clone(&self.0.log_budget),
+        );
+        self.0.session.insert(&disk, session);
+        disk
+    }
+
+    pub(super) fn dedup_pool(&self) -> Arc<DedupPool> {
+        let pool = self.0.dedup_pool.get_or_init(|| {
+            let limit_bytes = DedupPool::limit_bytes(self.env());
+            self.0.cache_pool.set_aside(limit_bytes as u64);
+            let flash = self.0.client_cache.get().map(|cache| cache.flash().clone());
+            Arc::new(DedupPool::new(self.env(), flash))
+        });
+        Arc::clone(pool)
     }
 
     async fn attach_locked(
@@ -117,31 +187,30 @@ impl Proxy {
         disk: VirtualDiskId,
         inflight: &Arc<InflightOperations>,
     ) -> Result<VirtualDisk, AttachError> {
-        if self.with(|state| state.stopping) {
+        if self.0.session.is_stopping() {
             return Err(AttachError::TryAgain("the node is stopping".into()));
         }
         if let Some(disk) = self.attachment_of(disk) {
             return Ok(disk);
         }
-        let (session, lease) = self.with(|state| (state.session, Arc::clone(&state.lease)));
+        let (session, lease) = self.0.session.current();
         let sent = self.0.env.now();
         // Until the root has answered, which whoever asks may not wait for.
-        let end = InDoubt::Grant(self.with(|state| state.attaches));
-        self.mark_in_doubt(disk, end);
-        let outcome = self.grant_reclaiming(disk).await;
-        let outcome = outcome.map_err(try_again)?;
+        let end = self.0.session.doubt_grant(disk);
+        let outcome = self.0.session.grant_reclaiming(disk).await;
+        let outcome = outcome.map_err(retry_attach)?;
         if let Some(grant) = grant_of(&outcome) {
             let received = self.0.env.now();
             // A grant without keys stays in doubt, and is released as such.
-            let keys = self.keys_for(&grant.0.disk).await?;
-            self.resolved(disk, end);
+            let keys = self.0.keys.keys_for(&grant.0.disk).await?;
+            self.0.session.resolved(disk, end);
             lease
                 .lock()
                 .expect("no panic under this lock")
                 .renewed(sent, received);
             return Ok(self.keep(session, (lease, Arc::clone(inflight)), (grant, keys)));
         }
-        self.resolved(disk, end);
+        self.0.session.resolved(disk, end);
         match outcome {
             RootOutcome::Refused(RootRefusal::Held { holder }) => Err(AttachError::Held { holder }),
             RootOutcome::Refused(RootRefusal::NoSuchDisk { .. }) => {
@@ -149,7 +218,7 @@ impl Proxy {
             }
             RootOutcome::Refused(refusal) => {
                 if refusal == RootRefusal::LeaseEnded {
-                    self.end_session(session);
+                    self.0.session.end(session);
                 }
                 Err(AttachError::TryAgain(refusal.to_string()))
             }
@@ -158,4 +227,15 @@ impl Proxy {
             ))),
         }
     }
+}
+
+/// Whether whoever asks for an attachment will release it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ownership {
+    /// It will, so a holder request never does.
+    Owned,
+    /// It leaves that to others.
+    Borrowed,
+    /// As `Borrowed`, for a holder request. Nobody else gets a standby copy.
+    Held,
 }

@@ -3,7 +3,6 @@
 //! Invariant: the lease is short from before the first attach, so a standby may always count on it.
 //! Does not: decide who is active (`core/node/src/pair` does).
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hedgerow_env::BoxFuture;
@@ -13,8 +12,7 @@ use hedgerow_protocol::{
 };
 
 use super::Proxy;
-use crate::attachment::lease::Lease;
-use crate::proxy::gate::Gate;
+use crate::gate::Gate;
 
 impl Proxy {
     /// Makes it a member of a pair.
@@ -22,10 +20,7 @@ impl Proxy {
     /// # Panics
     /// If it has asked for a disk already.
     pub fn join_pair(&self, gate: Gate, lease: Duration) {
-        self.with(|state| {
-            assert_eq!(state.attaches, 0, "its longer lease may be in use");
-            state.lease = Arc::new(Mutex::new(Lease::lasting(lease)));
-        });
+        self.0.session.shorten_lease(lease);
         self.0.gate.get_or_init(|| gate);
     }
 
@@ -55,8 +50,8 @@ impl Proxy {
     ) -> BoxFuture<'_, Result<RootOutcome, GroupError>> {
         Box::pin(async move {
             let (session, sent) = (beat.member.session, self.env().now());
-            let lease =
-                self.with(|state| (state.session == session).then(|| Arc::clone(&state.lease)));
+            let (current, lease) = self.0.session.current();
+            let lease = (current == session).then_some(lease);
             let command = RootCommand::Pair(PairCommand::Heartbeat(Box::new(beat)));
             let outcome = self.groups().root_command(command, limit).await?;
             match (&outcome, lease) {
@@ -64,7 +59,7 @@ impl Proxy {
                     let mut lease = lease.lock().expect("no panic under this lock");
                     lease.renewed(sent, self.env().now());
                 }
-                (RootOutcome::Refused(RootRefusal::LeaseEnded), _) => self.end_session(session),
+                (RootOutcome::Refused(RootRefusal::LeaseEnded), _) => self.0.session.end(session),
                 _ => {}
             }
             Ok(outcome)
@@ -73,6 +68,6 @@ impl Proxy {
 
     /// Gives `session` up with all that it holds, so that the root may end it at once.
     pub fn abandon(&self, session: ProxySession) {
-        self.end_session(session);
+        self.0.session.end(session);
     }
 }

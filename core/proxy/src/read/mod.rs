@@ -1,15 +1,15 @@
-//! The read path of one piece: look it up (cache or shard), then fetch it.
+//! [`MapReader`]: reads what the map has of one piece. It looks the piece up, in the metacache or at
+//! the shard, and then fetches its units. It knows nothing of the write log.
 //!
 //! Invariants: a cached look-up is used only if the lease still holds after it was made and before
 //! the answer is given; a fetch that fails leads to a fresh look-up before anything is called lost.
 //! That also covers a clone's inherited blobs, which others move without this attachment's knowledge.
 
-pub(crate) mod allocation;
-pub(crate) mod fetch;
-pub(crate) mod hedge;
-pub(crate) mod nearest;
-pub(crate) mod snapshot_reader;
-pub(crate) mod suspects;
+mod audit;
+mod fetch;
+mod hedge;
+mod snapshot_reader;
+mod suspects;
 
 use std::ops::Range;
 use std::pin::pin;
@@ -18,26 +18,33 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BLOCK_UNIT_BYTES, NodeId};
-use hedgerow_protocol::{
-    HistoryAnswer, HistoryQuery, IoStage, MapTarget, MapView, ShardReply, ShardRequest,
-};
+use hedgerow_env::{BLOCK_UNIT_BYTES, Env};
+use hedgerow_net::GroupClient;
+use hedgerow_protocol::{HistoryAnswer, IoStage, MapTarget, ShardReply};
 
-use crate::attachment::container::{Container, known_extents};
-use crate::attachment::disk::{Attachment, BACKOFF, IoError, READ_TIMEOUT};
-use crate::attachment::state::Job;
-use crate::dedup::Freshness;
-use crate::metacache::saved::{blocks_of, pages_of};
-use crate::metacache::{FillToken, KnownExtent};
+pub use self::audit::CacheAudit;
+use self::fetch::salvage::Salvaged;
+pub(crate) use self::fetch::salvage::{is_read, unit_of};
+use self::fetch::{DamageWatch, FetchError, Fetcher};
+pub(crate) use self::fetch::{Units, unit_to_copy};
+pub use self::snapshot_reader::{SnapshotReadError, SnapshotReader};
+use self::suspects::Lacking;
+use crate::cache::DiskCache;
+use crate::cipher::Keys;
+use crate::container::{
+    Container, Containers, FillToken, KnownExtent, blob_of, blocks_of, known_extents, pages_of,
+};
+use crate::dedup::{Dedup, Freshness, locate_blobs};
+use crate::error::IoError;
+use crate::fence::Fences;
+use crate::lease::{DiskLease, SingleFlight};
 use crate::metrics::Trace;
+use crate::pacing::Pacing;
 use crate::pieces::Piece;
 use crate::place::Place;
-use crate::read::fetch::{DamageWatch, FetchError};
-use crate::read::nearest::Nearest;
-use crate::read::suspects::Lacking;
+use crate::timeouts::{BACKOFF, LOOK_UP_TIMEOUT, READ_TIMEOUT};
+use crate::transport::Transport;
 
-/// One look-up at the shard.
-pub(crate) const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// A proxy that only reads from its cache hears of no new member. While a container has none in the
 /// proxy's site, its placement is looked up this often.
 const PLACEMENT_CHECK_PERIOD: Duration = Duration::from_secs(10);
@@ -64,25 +71,71 @@ impl Holes {
     }
 }
 
+/// Whether `extents` are the blocks of `range`, in order and without a gap.
+fn covers(extents: &[KnownExtent], range: &Range<u32>) -> bool {
+    let follow = |at, next: &KnownExtent| (next.first_block == at).then(|| at + next.blocks);
+    extents.iter().try_fold(range.start, follow) == Some(range.end)
+}
+
 /// Names the first of `extents` that is marked as lost.
 fn first_lost(place: Place, extents: &[KnownExtent]) -> Option<String> {
     let lost = extents.iter().find(|extent| extent.target.is_lost())?;
     Some(format!("{}: it is lost", place.block(lost.first_block)))
 }
 
-impl Attachment {
-    /// Reads one piece.
-    pub(crate) async fn read_piece(
-        self: &Arc<Self>,
-        piece: &Piece,
-        holes: Holes,
-        trace: &Trace,
-    ) -> Result<Bytes, IoError> {
-        if let Some(bytes) = self.log.read(self, piece, holes, trace).await? {
-            return Ok(bytes);
+/// Reads the committed data of one attachment.
+pub(crate) struct MapReader {
+    env: Env,
+    groups: GroupClient,
+    transport: Arc<Transport>,
+    lease: Arc<DiskLease>,
+    containers: Arc<Containers>,
+    fences: Arc<Fences>,
+    pacing: Arc<Pacing>,
+    cache: Option<Arc<DiskCache>>,
+    dedup: Option<Arc<Dedup>>,
+    fetcher: Fetcher,
+}
+
+impl MapReader {
+    pub(crate) fn new(
+        (transport, keys): (&Arc<Transport>, &Arc<Keys>),
+        lease: &Arc<DiskLease>,
+        containers: &Arc<Containers>,
+        fences: &Arc<Fences>,
+        pacing: &Arc<Pacing>,
+        cache: Option<Arc<DiskCache>>,
+        dedup: Option<Arc<Dedup>>,
+    ) -> Self {
+        let (env, rpc, groups) = (transport.env(), transport.rpc(), transport.groups());
+        Self {
+            fetcher: Fetcher::new(
+                env.clone(),
+                rpc.clone(),
+                groups.clone(),
+                Arc::clone(keys),
+                cache.clone(),
+            ),
+            env: env.clone(),
+            groups: groups.clone(),
+            transport: Arc::clone(transport),
+            lease: Arc::clone(lease),
+            containers: Arc::clone(containers),
+            fences: Arc::clone(fences),
+            pacing: Arc::clone(pacing),
+            cache,
+            dedup,
         }
-        let (bytes, _) = self.read_mapped(piece, holes, trace).await?;
-        Ok(bytes)
+    }
+
+    /// The client cache, if the node has one and the disk's policy asks for it.
+    fn client_cache(&self) -> Option<&DiskCache> {
+        self.cache.as_deref().filter(|cache| cache.is_on())
+    }
+
+    /// Fetches those units of `extents` that can be read, for a job that moves them.
+    pub(crate) async fn salvage(&self, container: &Container, extents: &[KnownExtent]) -> Salvaged {
+        self.fetcher.salvage(container, extents).await
     }
 
     /// Reads one piece without the write log, and also returns the extents that its bytes come from.
@@ -92,29 +145,33 @@ impl Attachment {
         holes: Holes,
         trace: &Trace,
     ) -> Result<(Bytes, Vec<KnownExtent>), IoError> {
-        let container = self.container(piece.index);
-        let place = self.place_of(&container);
+        let container = self.containers.get(piece.index);
+        let place = self.lease.place_of(&container);
         let range = piece.first_block..piece.first_block + piece.blocks;
         let give_up = self.env.now() + READ_TIMEOUT;
-        self.wait_for_commits(&container, &range, trace).await?;
+
         let mut backoff = BACKOFF;
         let mut distrust_cache = false;
         let mut damaged = DamageWatch::default();
         loop {
-            if self.is_lost() && !active(Mutant::LostAttachmentReads) {
+            if self.lease.is_lost() && !active(Mutant::LostAttachmentReads) {
                 return Err(IoError::Fenced);
             }
             if !active(Mutant::FenceSkippedOnRead) {
-                let fence = pin!(self.ensure_readable(&container));
-                self.at_shard(trace, IoStage::Placement, &container, fence)
+                let fence = pin!(self.fences.ensure_readable(&container));
+                self.lease
+                    .at_shard(trace, IoStage::Placement, &container, fence)
                     .await?;
             }
-            let use_cache = !distrust_cache && self.caches_map() && self.lease_holds();
+            let use_cache = !distrust_cache && self.lease.caches_map() && self.lease.holds();
             let mut cached = use_cache
                 .then(|| container.with(|state| state.cache.look_up(&range)))
                 .flatten();
-            if use_cache && cached.is_none() && self.client_cache().is_some() {
-                cached = Box::pin(self.look_up_saved(&container, &range)).await;
+            if let Some(cache) = self
+                .client_cache()
+                .filter(|_| use_cache && cached.is_none())
+            {
+                cached = Box::pin(cache.look_up_saved(&container, &range)).await;
             }
             let cached = cached.filter(|extents| holes.check(place, extents).is_ok());
             let from_cache = cached.is_some();
@@ -122,9 +179,11 @@ impl Attachment {
                 Some(extents) => Some(extents),
                 None => {
                     let look_up = pin!(self.look_up_miss(&container, &range, use_cache));
-                    let found = self.at_shard(trace, IoStage::Lookup, &container, look_up);
+                    let found = self
+                        .lease
+                        .at_shard(trace, IoStage::Lookup, &container, look_up);
                     let found = found.await?;
-                    self.note_look_up(&container, found.is_some());
+                    self.lease.note_look_up(&container, found.is_some());
                     found
                 }
             };
@@ -138,14 +197,14 @@ impl Attachment {
                 match self.fetch(&container, &range, &extents, trace).await {
                     Ok(bytes) => {
                         let kept = active(Mutant::LeaseUncheckedAfterRead);
-                        if !from_cache || kept || self.lease_holds() {
+                        if !from_cache || kept || self.lease.holds() {
                             return Ok((bytes, extents));
                         }
                         continue;
                     }
                     Err(FetchError::NoIntactCopy(blob)) if !from_cache && is_fresh => {
                         if damaged.is_lasting(blob, self.env.now()) {
-                            self.note_damaged(blob);
+                            self.dedup.iter().for_each(|dedup| dedup.note_damaged(blob));
                             return Err(IoError::Damaged(place.blocks(&range)));
                         }
                     }
@@ -158,7 +217,7 @@ impl Attachment {
                 return Err(IoError::Unavailable(cause));
             }
             let _wait = trace.backoff();
-            self.pause(&mut backoff, None).await;
+            self.lease.pause(&mut backoff, None).await;
         }
     }
 
@@ -170,13 +229,18 @@ impl Attachment {
         extents: &[KnownExtent],
         trace: &Trace,
     ) -> Result<Bytes, FetchError> {
-        self.heat.note_read(extents);
+        assert!(
+            covers(extents, range),
+            "a look-up gives one extent for each block"
+        );
+        self.pacing.heat().note_read(extents);
         let (fetcher, lacking) = (&self.fetcher, Mutex::default());
         let fetched = fetcher.fetch(container, range, extents, &lacking, trace);
         let fetched = fetched.await;
-        self.note_fetch(container, fetched.is_ok());
+        self.lease.note_fetch(container, fetched.is_ok());
         let lacking: Vec<Lacking> = lacking.into_inner().expect("no panic");
-        let is_coded = |it: &KnownExtent| matches!(it.target, hedgerow_protocol::MapTarget::Data { blob, .. } if blob.container.scheme().is_some());
+        let is_coded =
+            |it: &KnownExtent| blob_of(it).is_some_and(|it| it.container.scheme().is_some());
         let may_be_healed = extents.iter().any(is_coded)
             && container.with(|state| state.decodes.take_due(self.env.now()));
         if !lacking.is_empty() || may_be_healed || self.may_have_nearer_member(container, extents) {
@@ -192,9 +256,10 @@ impl Attachment {
         range: &Range<u32>,
         reads_ahead: bool,
     ) -> Result<Option<Vec<KnownExtent>>, IoError> {
-        let container_blocks = self.record.container_bytes / BLOCK_UNIT_BYTES;
+        let container_blocks = self.lease.record().container_bytes / BLOCK_UNIT_BYTES;
         let container_blocks = u32::try_from(container_blocks).unwrap_or(u32::MAX);
-        let (has_room, saves) = (container.has_cache_room(), self.saves_map(container));
+        let has_room = container.has_cache_room();
+        let saves = (self.client_cache()).is_some_and(|cache| cache.saves_map(container));
         let wide = container.with(|state| {
             // Reads that miss side by side leave the wide look-up to the first of them.
             let widens = reads_ahead && (saves || self.env.tuning().hedge_by_member);
@@ -221,17 +286,17 @@ impl Attachment {
     }
 
     /// Asks the shard, and fills the cache as far as that is allowed. None: not now.
-    pub(crate) async fn look_up(
+    async fn look_up(
         &self,
         container: &Container,
         range: Range<u32>,
     ) -> Result<Option<Vec<KnownExtent>>, IoError> {
-        let Some(group) = self.group_of(container) else {
-            self.refresh_directory().await;
+        let Some(group) = self.lease.group_of(container) else {
+            self.lease.refresh_directory().await;
             return Ok(None);
         };
-        let fill = Fill::begin(container, range.clone());
-        let request = self.look_up_request(container, &range);
+        let fill = PendingFill::begin(container, range.clone());
+        let request = self.lease.look_up_request(container, &range);
         let reply = self.groups.shard(group, request, LOOK_UP_TIMEOUT).await;
         let view = match reply {
             Ok(ShardReply::View(view) | ShardReply::History(HistoryAnswer::View { view, .. })) => {
@@ -239,57 +304,67 @@ impl Attachment {
             }
             other => {
                 if let Ok(ShardReply::Refused(refusal)) = other {
-                    self.refused(&refusal)?;
-                    self.follow(&refusal).await;
+                    self.lease.refused(&refusal)?;
+                    self.lease.follow(&refusal).await;
                 }
                 return Ok(None);
             }
         };
-        if !self.is_current(&view)? {
+        if !self.lease.is_current(&view)? {
             return Ok(None);
         }
         for (id, placement) in &view.placements {
             container.learn(*id, placement.clone());
         }
         let extents = known_extents(&view);
-        if self.caches_map() {
+        if self.lease.caches_map() {
             fill.end(extents.clone());
-            self.save_looked_up(container, &range);
+            if let Some(cache) = self.client_cache() {
+                cache.save_looked_up(container, &range);
+            }
         }
         Ok(Some(extents))
     }
 
-    /// Whether `view` may be used. One of a newer generation may show a revert that is half done.
-    pub(crate) fn is_current(&self, view: &MapView) -> Result<bool, IoError> {
-        let Some(newer) = view.generation.filter(|seen| *seen > self.generation()) else {
-            return Ok(true);
-        };
-        self.overtaken(newer, "the container is fenced under a newer generation")?;
-        Ok(false)
-    }
-
-    /// Only a clone looks through views: a disk's own snapshots cost its reads nothing.
-    pub(crate) fn look_up_request(
+    /// The map of `range`, without gaps, as of some moment during the call.
+    pub(crate) async fn map_of(
         &self,
         container: &Container,
-        range: &Range<u32>,
-    ) -> ShardRequest {
-        let (container, chain) = (container.id, self.chain());
-        let (first_block, blocks) = (range.start, range.end - range.start);
-        if chain.len() == 1 {
-            return ShardRequest::Lookup {
-                container,
-                layers: self.record.layers.clone(),
-                first_block,
-                blocks,
-            };
+        range: Range<u32>,
+    ) -> Result<Vec<KnownExtent>, IoError> {
+        let give_up = self.env.now() + READ_TIMEOUT;
+        let mut backoff = BACKOFF;
+        loop {
+            if self.lease.is_lost() {
+                return Err(IoError::Fenced);
+            }
+            self.fences.ensure_readable(container).await?;
+            let cached = container.with(|state| state.cache.look_up(&range));
+            if let Some(extents) = cached.filter(|_| self.lease.caches_map() && self.lease.holds())
+            {
+                return Ok(extents);
+            }
+            if let Some(extents) = self.look_up(container, range.clone()).await? {
+                return Ok(extents);
+            }
+            if self.env.now() >= give_up {
+                return Err(IoError::Unavailable(self.lease.silent_shard(container)));
+            }
+            self.lease.pause(&mut backoff, None).await;
         }
-        ShardRequest::History(HistoryQuery::Lookup {
-            container,
-            chain,
-            first_block,
-            blocks,
-        })
+    }
+
+    /// [`locate_blobs`], for a disk that may have references.
+    pub(crate) async fn locate(
+        &self,
+        container: &Container,
+        extents: &mut [KnownExtent],
+        freshness: Freshness,
+    ) -> bool {
+        let cluster = (&self.env, &self.groups);
+        // Boxed, so that the futures of other disks' reads stay small.
+        !self.lease.record().policy.deduplication
+            || Box::pin(locate_blobs(cluster, container, extents, freshness)).await
     }
 
     /// True once a period while the known placement of the container, or of an ancestor's that
@@ -311,7 +386,7 @@ impl Attachment {
             MapTarget::Data { blob, .. } => Some(blob.container),
             MapTarget::Hole => None,
         });
-        let nearest = self.nearest();
+        let nearest = self.transport.nearest();
         container.with(|state| {
             let ids = named.chain([container.id]);
             ids.filter_map(|id| state.placements.get(&id))
@@ -327,7 +402,7 @@ impl Attachment {
         range: &Range<u32>,
         lacking: Vec<Lacking>,
     ) {
-        let Some(running) = self.state.try_start(Job::RecheckCopies) else {
+        let Some(running) = self.lease.state().try_start(SingleFlight::RecheckCopies) else {
             return;
         };
         let (shared, container) = (Arc::clone(self), Arc::clone(container));
@@ -341,20 +416,15 @@ impl Attachment {
             drop(running);
         });
     }
-
-    /// Orders members by the present view of the cluster.
-    pub(crate) fn nearest(&self) -> Nearest<impl Fn(NodeId) -> u32> {
-        self.fetcher.nearest()
-    }
 }
 
 /// A fill that travels; dropped unended (a reader that went away too), it fills nothing.
-struct Fill<'a> {
+struct PendingFill<'a> {
     container: &'a Container,
     token: Option<FillToken>,
 }
 
-impl<'a> Fill<'a> {
+impl<'a> PendingFill<'a> {
     fn begin(container: &'a Container, range: Range<u32>) -> Self {
         let token = container.with(|state| state.cache.begin_fill(range));
         Self {
@@ -371,7 +441,7 @@ impl<'a> Fill<'a> {
     }
 }
 
-impl Drop for Fill<'_> {
+impl Drop for PendingFill<'_> {
     fn drop(&mut self) {
         if let Some(token) = self.token.take() {
             self.container.with(|state| state.cache.drop_fill(token));

@@ -19,19 +19,16 @@ use hedgerow_protocol::{
     ShardReply, ShardRequest, SnapshotAnswer, SnapshotQuery,
 };
 
-use crate::attachment::container::{Container, known_extents};
-use crate::attachment::disk::{BACKOFF, READ_TIMEOUT};
+use super::fetch::salvage::{is_read, unit_of};
+use super::fetch::{DamageWatch, FetchError, Fetcher};
+use super::suspects::Lacking;
 use crate::cipher::Keys;
-use crate::dedup::{Freshness, locate};
-use crate::metacache::KnownExtent;
+use crate::container::{Container, KnownExtent, known_extents};
+use crate::dedup::{Freshness, locate_blobs};
 use crate::metrics::Trace;
 use crate::pieces::{Piece, pieces};
 use crate::place::Place;
-use crate::read::LOOK_UP_TIMEOUT;
-use crate::read::fetch::salvage::{is_read, unit_of};
-use crate::read::fetch::{DamageWatch, FetchError, Fetcher, REFRESH_TIMEOUT};
-use crate::read::suspects::Lacking;
-use crate::{AttachError, Proxy};
+use crate::timeouts::{BACKOFF, LOOK_UP_TIMEOUT, READ_TIMEOUT, REFRESH_TIMEOUT};
 
 /// The longest read: that of a gateway, whose look-up is known to fit one message.
 const READ_BYTES_MAX: u64 = 16 << 20;
@@ -74,9 +71,9 @@ fn unavailable(reason: impl ToString) -> SnapshotReadError {
 /// A source without a snapshot gives the disk as each look-up finds it, which is consistent only
 /// while nobody writes.
 #[derive(Clone)]
-pub struct SnapshotReader(Arc<Shared>);
+pub struct SnapshotReader(Arc<SnapshotState>);
 
-struct Shared {
+struct SnapshotState {
     env: Env,
     groups: GroupClient,
     fetcher: Fetcher,
@@ -89,40 +86,6 @@ struct Shared {
     looking_again: AtomicBool,
 }
 
-impl Proxy {
-    /// A reader of `source` that has the disk's keys.
-    ///
-    /// # Errors
-    /// [`SnapshotReadError`].
-    pub async fn snapshot_reader(
-        &self,
-        source: ReadSource,
-    ) -> Result<SnapshotReader, SnapshotReadError> {
-        self.snapshot_reader_boxed(source).await
-    }
-
-    #[inline(never)]
-    fn snapshot_reader_boxed(
-        &self,
-        source: ReadSource,
-    ) -> BoxFuture<'_, Result<SnapshotReader, SnapshotReadError>> {
-        Box::pin(async move {
-            let keys = self.keys_for(&source.disk).await;
-            let keys = keys.map_err(|error| match error {
-                AttachError::Key(error) => SnapshotReadError::Key(error),
-                AttachError::NoSuchDisk(_) => SnapshotReadError::Deleted,
-                other => unavailable(other),
-            })?;
-            let (env, rpc, groups) = (
-                self.env().clone(),
-                self.rpc().clone(),
-                self.groups().clone(),
-            );
-            Ok(SnapshotReader::with_keys(env, rpc, groups, source, keys))
-        })
-    }
-}
-
 impl SnapshotReader {
     /// A reader of `source`, as the root answered it. Only one from [`Proxy::snapshot_reader`] can
     /// read the contents of an encrypted disk.
@@ -132,16 +95,16 @@ impl SnapshotReader {
         Self::with_keys(env, rpc, groups, source, keys)
     }
 
-    fn with_keys(
+    pub(crate) fn with_keys(
         env: Env,
         rpc: Rpc,
         groups: GroupClient,
         source: ReadSource,
         keys: Arc<Keys>,
     ) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(SnapshotState {
             is_locked: keys.is_sealing() && keys.key_id() == 0,
-            fetcher: Fetcher::new(env.clone(), rpc, groups.clone(), keys),
+            fetcher: Fetcher::new(env.clone(), rpc, groups.clone(), keys, None),
             env,
             groups,
             confirmed: AtomicU64::new(source.retention.revision),
@@ -291,7 +254,7 @@ impl SnapshotReader {
     #[inline(never)]
     fn confirm_boxed(&self, revision: u64) -> BoxFuture<'_, Result<(), SnapshotReadError>> {
         Box::pin(async move {
-            let Shared {
+            let SnapshotState {
                 source,
                 groups,
                 confirmed,
@@ -338,7 +301,7 @@ impl SnapshotReader {
 
     /// Every attempt looks the range up anew: compaction may have moved its blobs.
     async fn read_piece(&self, piece: &Piece) -> Result<Bytes, SnapshotReadError> {
-        let Shared {
+        let SnapshotState {
             env,
             source,
             fetcher,
@@ -400,7 +363,7 @@ impl SnapshotReader {
         container: &Container,
         range: &Range<u32>,
     ) -> Result<(Vec<KnownExtent>, Vec<KnownExtent>), SnapshotReadError> {
-        let Shared {
+        let SnapshotState {
             env,
             source,
             groups,
@@ -428,7 +391,7 @@ impl SnapshotReader {
                 let (mut extents, fresh) = (known_extents(&view), Freshness::Fresh);
                 let lost = Vec::from_iter(extents.extract_if(.., |it| it.target.is_lost()));
                 if !source.disk.policy.deduplication
-                    || locate((env, groups), container, &mut extents, fresh).await
+                    || locate_blobs((env, groups), container, &mut extents, fresh).await
                 {
                     return Ok((extents, lost));
                 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use hedgerow_env::{BlobName, ContainerId, StoreId};
 use hedgerow_protocol::{MapTarget, Placement};
 
-use crate::metacache::KnownExtent;
+use crate::container::KnownExtent;
 
 /// A member that answered that it does not have a blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,22 +10,22 @@ use hedgerow_protocol::{
 };
 
 use super::seals::Seals;
-use super::{Recovery, Unfinished};
-use crate::attachment::fence::FENCE_TIMEOUT;
+use super::{RangeRecovery, Unfinished};
+use crate::timeouts::FENCE_TIMEOUT;
 
-impl Recovery<'_> {
+impl RangeRecovery<'_> {
     /// Notes that acknowledged writes may be left out.
     pub(super) fn report_loss(&self, reason: &str) {
-        let (name, id) = (&self.attachment.record.name, self.container.id);
+        let (name, id) = (&self.lease.record().name, self.container.id);
         let text = format!("{name}: acknowledged writes to {id} may be lost: {reason}");
-        event!(self.attachment.env, Error, "proxy", "{text}");
+        event!(self.env, Error, "proxy", "{text}");
         self.loss.get_or_init(|| reason.to_owned());
     }
 
     /// Whether an operator has given up the log's corrupt records, and every member that could still
     /// have them has answered.
     pub(super) async fn is_given_up(&self, seals: &Seals<'_>) -> bool {
-        let groups = &self.attachment.groups;
+        let groups = self.groups;
         let state = groups.directory().view().state;
         let is_gone = |store: StoreId| {
             state.is_removed_store(store)
@@ -34,7 +34,7 @@ impl Recovery<'_> {
         if state.feature_level < LEVEL_CORRUPTION || !seals.is_final(is_gone) {
             return false;
         }
-        let Some(group) = self.attachment.group_of(self.container) else {
+        let Some(group) = self.lease.group_of(self.container) else {
             return false;
         };
         let request = ShardRequest::Damage(Box::new(DamageQuery::Log(self.container.id)));
@@ -50,7 +50,7 @@ impl Recovery<'_> {
     /// Has the root keep the loss that was reported, if there is one. The report of `hedgerow recover`
     /// already names the disks whose ranges it has opened.
     pub(super) async fn record_loss(&self) -> Result<(), Unfinished> {
-        let (env, groups) = (&self.attachment.env, &self.attachment.groups);
+        let (env, groups) = (self.env, self.groups);
         let is_due = groups.directory().view().state.feature_level >= LEVEL_CORRUPTION
             && self.unrecovered.range.id.number != RangeId::DOUBTFUL;
         let Some(reason) = self.loss.get().filter(|_| is_due) else {
@@ -58,7 +58,7 @@ impl Recovery<'_> {
         };
         let unrecorded = || Unfinished::Waits("the root has not recorded a loss of writes".into());
         let table = RecordTable::MISSING_WRITES;
-        let key = self.attachment.record.disk.0.to_be_bytes().to_vec();
+        let key = self.lease.record().disk.0.to_be_bytes().to_vec();
         let (from, limit) = (key.clone(), 1);
         let query = RootQuery::Records(RecordQuery { table, from, limit });
         let Ok(RootAnswer::Records(page)) = groups.root_query(query, FENCE_TIMEOUT).await else {

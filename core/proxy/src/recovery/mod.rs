@@ -1,42 +1,45 @@
-//! The recovery of a dead writer's open range: seal its members, commit what they hold, close it.
-//! `seals` decides what the members' answers prove. The blobs of a write log are passed to `log`.
+//! [`Recovery`] of a dead writer's open range: seal its members, commit what they hold, close it.
+//! `seals` decides what the members' answers prove. The blobs of a write log are only read (`write_log`).
 //!
 //! Invariants: the range is closed only when every write that may have been acknowledged is
 //! committed, or no member is left that could have it, which `loss` records first; each step may be repeated, and may race with
 //! the writer or with another recovery.
 
-pub(crate) mod audit;
+mod audit;
 mod loss;
 mod seals;
+mod write_log;
 
 use std::collections::BTreeSet;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use hedgerow_env::{BlobName, Knob, Phase, PlacementEpoch, Sequence, StoreId, event};
-use hedgerow_net::{CallOptions, Message, ServiceId};
+use hedgerow_env::{BlobName, Env, InPhase, Knob, Phase, PlacementEpoch, Sequence, StoreId, event};
+use hedgerow_net::{CallOptions, GroupClient, Message, ServiceId};
 use hedgerow_protocol::{
     BlobHeader, Commit, CommitExtent, ConditionCause, HBlockRefusal, HBlockReply, HBlockRequest,
     LOG_INDEX, Liveness, Placement, Quorum, SERVICE_HBLOCK, Seal, SealPage, ShardCommand,
     ShardOutcome, ShardRefusal, StagingCommand, UnitRecord, Unrecovered, decode, encode,
 };
 
-use self::audit::StagingStep;
+pub use self::audit::StagingStep;
 use self::seals::{Copies, Seals};
-use crate::attachment::container::Container;
-use crate::attachment::disk::{Attachment, BACKOFF, IoError};
+use crate::blob::extents_of_header;
+use crate::container::Container;
+use crate::error::IoError;
+use crate::lease::{DiskLease, Role};
+use crate::placement::{Placer, domains_of};
 use crate::stalls::Step;
-use crate::write::map_update::extents_of_header;
+use crate::timeouts::BACKOFF;
+use crate::transport::Transport;
 
 /// One request to a member. Clients wait for a failover meanwhile.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Blobs of one container that are copied at once.
 const BLOBS_AT_ONCE: usize = 8;
-/// The blobs of a write log are smaller, and are only read.
-const LOG_BLOBS_AT_ONCE: usize = 32;
 /// Tries to read, store or commit one blob before the recovery begins anew. A change of placement
 /// takes one, and a substitution another.
 const TRIES: usize = 4;
@@ -63,44 +66,97 @@ enum Unread {
     Trimmed,
 }
 
+/// Recovers the ranges that former holders of one disk have left open.
+pub(crate) struct Recovery {
+    transport: Arc<Transport>,
+    lease: Arc<DiskLease>,
+    placer: Arc<Placer>,
+}
+
 /// One try to recover a range.
-struct Recovery<'a> {
-    attachment: &'a Attachment,
+pub(crate) struct RangeRecovery<'a> {
+    env: &'a Env,
+    groups: &'a GroupClient,
+    transport: &'a Transport,
+    lease: &'a DiskLease,
+    placer: &'a Placer,
     container: &'a Container,
     unrecovered: &'a Unrecovered,
     /// The first reason why acknowledged writes may be left out.
     loss: OnceLock<String>,
+    _phase: InPhase,
 }
 
-impl Attachment {
+impl Recovery {
+    pub(crate) fn new(
+        transport: &Arc<Transport>,
+        lease: &Arc<DiskLease>,
+        placer: &Arc<Placer>,
+    ) -> Self {
+        Self {
+            transport: Arc::clone(transport),
+            lease: Arc::clone(lease),
+            placer: Arc::clone(placer),
+        }
+    }
+
     /// Tries once to recover a range; true if it is closed. A new fence tells what is left.
+    ///
+    /// The range of a write log is only sealed, which shows a compactor that a holder could replay it.
     pub(crate) async fn recover(
         &self,
         container: &Container,
         unrecovered: &Unrecovered,
     ) -> Result<bool, IoError> {
-        let _phase = self.env.phase(Phase::StagedRecovery);
-        let recovery = Recovery {
-            attachment: self,
+        let recovery = self.begin(container, unrecovered);
+        // Boxed, since every write's future has room for a fence.
+        let writes = Box::pin(recovery.run()).await;
+        recovery.end(writes)
+    }
+
+    /// Begins a try, for a caller that replays a write log.
+    pub(crate) fn begin<'a>(
+        &'a self,
+        container: &'a Container,
+        unrecovered: &'a Unrecovered,
+    ) -> RangeRecovery<'a> {
+        let env = self.transport.env();
+        let _phase = env.phase(Phase::StagedRecovery);
+        audit::leave(env, || {
+            StagingStep::Refused(container.id, unrecovered.clone())
+        });
+        RangeRecovery {
+            env,
+            groups: self.transport.groups(),
+            transport: &self.transport,
+            lease: &self.lease,
+            placer: &self.placer,
             container,
             unrecovered,
             loss: OnceLock::new(),
-        };
-        let (id, writer) = (container.id, unrecovered.range.id.writer);
-        audit::leave(&self.env, || StagingStep::Refused(id, unrecovered.clone()));
-        // Boxed, since every write's future has room for a fence.
-        match Box::pin(recovery.run()).await {
+            _phase,
+        }
+    }
+}
+
+impl RangeRecovery<'_> {
+    /// Reports how the try has ended, with the number of its `writes`. True if the range is closed.
+    pub(crate) fn end(self, writes: Result<usize, Unfinished>) -> Result<bool, IoError> {
+        let (container, writer) = (self.container, self.unrecovered.range.id.writer);
+        let id = container.id;
+        match writes {
             Ok(writes) => {
                 let text = format!("{id}: recovered {writes} staged writes of {writer}");
                 event!(self.env, Info, "proxy", "{text}");
-                self.note_success(Step::Fence(id.index));
+                self.lease.note_success(Step::Fence(id.index));
                 Ok(true)
             }
             Err(Unfinished::Lost) => Err(IoError::Fenced),
             Err(Unfinished::Waits(reason)) => {
                 let text = format!("{id}: cannot recover the staged writes of {writer}: {reason}");
-                let detail = format!("{}: {reason}", self.place_of(container));
-                self.note_failure(Step::Fence(id.index), ConditionCause::RECOVERY, detail);
+                let detail = format!("{}: {reason}", self.lease.place_of(container));
+                self.lease
+                    .note_failure(Step::Fence(id.index), ConditionCause::RECOVERY, detail);
                 if container.tell_waiting(reason) {
                     event!(self.env, Warn, "proxy", "{text}");
                 }
@@ -108,14 +164,17 @@ impl Attachment {
             }
         }
     }
-}
 
-impl Recovery<'_> {
     /// Returns the number of writes that it has committed.
     async fn run(&self) -> Result<usize, Unfinished> {
         let (seals, accepts_loss) = self.seal_enough().await?;
         if self.container.id.index == LOG_INDEX {
-            return Box::pin(self.replay(&seals, accepts_loss)).await;
+            assert_eq!(
+                self.lease.role(),
+                Role::Compactor,
+                "only a replay closes the range of a log"
+            );
+            return Ok(0);
         }
         let (blobs, mut writes) = (Vec::from_iter(seals.blobs()), 0);
         for some in blobs.chunks(Knob::SealPage.of(BLOBS_AT_ONCE)) {
@@ -141,7 +200,7 @@ impl Recovery<'_> {
     /// returns whether an operator has accepted the loss of a member.
     async fn seal_enough(&self) -> Result<(Seals<'_>, bool), Unfinished> {
         let seals = self.seal_members().await?;
-        let state = self.attachment.groups.directory().view().state;
+        let state = self.groups.directory().view().state;
         let is_removed = |store| state.is_removed_store(store);
         let accepts_loss = seals.accepts_loss(is_removed);
         if !seals.is_conclusive() {
@@ -154,71 +213,11 @@ impl Recovery<'_> {
         Ok((seals, accepts_loss))
     }
 
-    /// Reads a write log's blobs, and has them drained. A compactor only learns that a holder could.
-    async fn replay(&self, seals: &Seals<'_>, accepts_loss: bool) -> Result<usize, Unfinished> {
-        if self.attachment.compaction.is_background() {
-            return Ok(0);
-        }
-        let mut read = self.read_log(seals, accepts_loss).await;
-        if read.is_err() && !accepts_loss && self.is_given_up(seals).await {
-            read = self.read_log(seals, true).await;
-        }
-        let (blobs, is_whole) = read?;
-        self.record_loss().await?;
-        crate::log::replay_range(self.attachment, self.unrecovered, blobs, is_whole).await
-    }
-
-    /// The blobs of a write log, and whether they are known to be all that were acknowledged.
-    async fn read_log(
-        &self,
-        seals: &Seals<'_>,
-        accepts_loss: bool,
-    ) -> Result<(Vec<(BlobHeader, Bytes)>, bool), Unfinished> {
-        let (listed, mut blobs) = (Vec::from_iter(seals.blobs()), Vec::new());
-        for some in listed.chunks(Knob::SealPage.of(LOG_BLOBS_AT_ONCE)) {
-            let reads = some.iter().map(|(sequence, copies)| {
-                let is_needed = seals.may_be_acknowledged(copies);
-                self.read_log_blob(*sequence, copies, is_needed, accepts_loss)
-            });
-            blobs.extend(try_join_all(reads).await?.into_iter().flatten());
-        }
-        // Positions may be lost with the other writes.
-        let is_whole = seals.is_conclusive() && (!accepts_loss || blobs.len() == listed.len());
-        Ok((blobs, is_whole))
-    }
-
-    /// It is left out as in [`Self::recover_blob`].
-    async fn read_log_blob(
-        &self,
-        sequence: Sequence,
-        copies: &Copies,
-        is_needed: bool,
-        accepts_loss: bool,
-    ) -> Result<Option<(BlobHeader, Bytes)>, Unfinished> {
-        let unread = match &copies.header {
-            Some(header) => match self.fetch(header, &copies.holders).await {
-                Ok(payload) => return Ok(Some((header.clone(), payload))),
-                Err(unread) => unread,
-            },
-            None => Unread::NoIntactCopy,
-        };
-        let reason = match unread {
-            Unread::NoAnswer => format!("no holder of log blob {sequence} answers"),
-            _ => format!("no copy of log blob {sequence} is intact"),
-        };
-        if is_needed && accepts_loss && !matches!(unread, Unread::NoAnswer) {
-            self.report_loss(&reason);
-        } else if is_needed {
-            return Err(Unfinished::Waits(reason));
-        }
-        Ok(None)
-    }
-
     /// Members that are up are waited for even when fewer would do: one of the others may have lost
     /// a blob without knowing.
     async fn seal_members(&self) -> Result<Seals<'_>, Unfinished> {
         let mut seals = Seals::new(self.unrecovered).map_err(Unfinished::Waits)?;
-        let view = self.attachment.groups.directory().view();
+        let view = self.groups.directory().view();
         let is_up = |store| view.store_liveness(store) == Liveness::Up;
         let sealing = |store| async move { (store, self.seal(store).await) };
         let mut answers: FuturesUnordered<_> = seals.silent().map(sealing).collect();
@@ -336,7 +335,7 @@ impl Recovery<'_> {
                     _ => error = Unread::NoAnswer,
                 }
             }
-            self.attachment.pause(&mut backoff, None).await;
+            self.lease.pause(&mut backoff, None).await;
         }
         Err(error)
     }
@@ -365,15 +364,19 @@ impl Recovery<'_> {
         header: &BlobHeader,
         payload: &Bytes,
     ) -> Result<Option<bool>, Unfinished> {
-        let (attachment, container) = (self.attachment, self.container);
+        let container = self.container;
         let (number, mut backoff) = (self.unrecovered.range.id.number, BACKOFF);
         for _ in 0..TRIES {
-            let placement = attachment.ensure_placed(container).await?;
+            let placement = self.placer.ensure_placed(container).await?;
             let placement = placement.ok_or_else(no_answer)?;
             let Some(acknowledged) = self.store(&placement, header, payload).await? else {
-                attachment.pause(&mut backoff, None).await;
+                self.lease.pause(&mut backoff, None).await;
                 continue;
             };
+            assert!(
+                acknowledged.len() >= placement.write_quorum.into(),
+                "a recovered blob is on a quorum"
+            );
             (commit.epoch, commit.acknowledged) = (placement.epoch, Vec::from_iter(acknowledged));
             let commit = Box::new(commit.clone());
             match self
@@ -381,11 +384,11 @@ impl Recovery<'_> {
                 .await?
             {
                 ShardOutcome::Committed { .. } => {
-                    audit::leave(&attachment.env, || StagingStep::Committed(header.name));
+                    audit::leave(self.env, || StagingStep::Committed(header.name));
                     return Ok(Some(true));
                 }
                 ShardOutcome::Refused(ShardRefusal::StaleEpoch { current }) => {
-                    attachment.know_members(&current).await;
+                    self.placer.know_members(&current).await;
                     container.learn(container.id, current);
                 }
                 ShardOutcome::Refused(ShardRefusal::Void) => return Ok(Some(false)),
@@ -402,18 +405,18 @@ impl Recovery<'_> {
         header: &BlobHeader,
         payload: &Bytes,
     ) -> Result<Option<BTreeSet<StoreId>>, Unfinished> {
-        let (attachment, container) = (self.attachment, self.container);
+        let container = self.container;
         let members = placement.writable().map(|one| (one.store, one.node));
         let (stores, nodes): (Vec<_>, Vec<_>) = members.unzip();
-        let view = attachment.groups.directory().view();
-        let domains = crate::write::domains::domains(&view, attachment.policy().placement, &nodes);
+        let view = self.groups.directory().view();
+        let domains = domains_of(&view, self.lease.policy().placement, &nodes);
         let quorum = Quorum::new(&stores, &domains, placement.write_quorum);
         let quorum = quorum.map_err(Unfinished::Waits)?;
         let storing = |store| async move {
             let request = HBlockRequest::Store {
                 store,
                 header: header.clone(),
-                generation: attachment.generation(),
+                generation: self.lease.generation(),
                 epoch: placement.epoch,
             };
             let answer = self.ask(store, request.clone(), payload.clone()).await;
@@ -433,7 +436,7 @@ impl Recovery<'_> {
             match answer.map(|(reply, _)| reply) {
                 Some(HBlockReply::Stored) => drop(acknowledged.insert(store)),
                 Some(HBlockReply::Refused(refusal @ HBlockRefusal::StaleGeneration { .. })) => {
-                    attachment.lose_fenced(&refusal.to_string());
+                    self.lease.lose_fenced(&refusal.to_string());
                     return Err(Unfinished::Lost);
                 }
                 Some(HBlockReply::Refused(
@@ -448,17 +451,16 @@ impl Recovery<'_> {
                 return Ok(Some(acknowledged));
             }
         }
-        attachment
+        self.placer
             .substitute(container, placement, &acknowledged)
             .await;
         Ok(None)
     }
 
     async fn propose(&self, command: StagingCommand) -> Result<ShardOutcome, Unfinished> {
-        let attachment = self.attachment;
-        let group = attachment.group_of(self.container).ok_or_else(no_answer)?;
+        let group = self.lease.group_of(self.container).ok_or_else(no_answer)?;
         let command = ShardCommand::Staging(command);
-        let outcome = attachment.committers.propose(group, command).await;
+        let outcome = self.transport.propose(group, command).await;
         outcome.map_err(|_| no_answer())
     }
 
@@ -468,8 +470,7 @@ impl Recovery<'_> {
         request: HBlockRequest,
         payload: Bytes,
     ) -> Option<(HBlockReply, Bytes)> {
-        let attachment = self.attachment;
-        let peer = attachment.groups.directory().peer_of_store(store)?;
+        let peer = self.groups.directory().peer_of_store(store)?;
         let options = CallOptions {
             least_version: request.since_version(),
             ..CallOptions::within(MEMBER_TIMEOUT)
@@ -478,13 +479,16 @@ impl Recovery<'_> {
             ServiceId(SERVICE_HBLOCK),
             Message::new(encode(&request), payload),
         );
-        let reply = attachment.rpc.call_with(&peer, service, message, options);
+        let reply = self
+            .transport
+            .rpc()
+            .call_with(&peer, service, message, options);
         let reply = reply.await.ok()?;
         Some((decode(&reply.head).ok()?, reply.payload))
     }
 
     fn named(&self, stores: impl Iterator<Item = StoreId>) -> String {
-        let view = self.attachment.groups.directory().view();
+        let view = self.groups.directory().view();
         let name = |store| match view.topology.node_of(store) {
             Some(node) => format!("a pool of {}", node.name),
             None => "a pool that has left the cluster".to_owned(),

@@ -6,16 +6,20 @@
 //! Invariants: while nothing fails a success costs one atomic load; no I/O depends on the table.
 //! Does not: probe anything, so a stall that no request meets any more is forgotten.
 
-pub(crate) mod jobs;
-mod notes;
+mod hosts;
+mod jobs;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_env::{ContainerIndex, Instant, VirtualDiskId};
 use hedgerow_protocol::{Condition, ConditionCause};
+
+pub(crate) use self::hosts::HostStalls;
+pub(crate) use self::jobs::Job;
 
 /// Longer than a dead holder's lease and an election together, and half of a host's usual time-out.
 const PATIENCE: Duration = Duration::from_secs(15);

@@ -6,7 +6,7 @@ use futures_util::future::{join, join_all};
 use hedgerow_env::Tuning;
 
 use super::*;
-use crate::write::map_update::extents_of_header;
+use crate::blob::extents_of_header;
 use crate::{ChangeError, NO_SPACE_TIMEOUT, WriteRequest};
 
 pub(super) const BLOCK: u64 = 4096;
@@ -125,7 +125,11 @@ impl Recorded {
         let request = WriteRequest::write(index * BLOCK, contents(index));
         let proxy = &self.stage.proxy;
         proxy
-            .change_in_task(&self.disk, request, OperationTag(index))
+            .change_in_task(
+                &self.disk,
+                (request, crate::proxy::Redo::Always),
+                OperationTag(index),
+            )
             .await
     }
 
@@ -244,7 +248,11 @@ async fn each_write_of_a_batch_waits_for_space_as_long_as_it_asked() {
     other.with(|state| state.full = [StoreId(20)].into());
     let request = WriteRequest::write(0, contents(0)).waiting_for_space(NO_SPACE_TIMEOUT * 3);
     let proxy = &test.stage.proxy;
-    let patient = proxy.change_in_task(&test.disk, request, OperationTag(0));
+    let patient = proxy.change_in_task(
+        &test.disk,
+        (request, crate::proxy::Redo::Always),
+        OperationTag(0),
+    );
     let impatient = async {
         let written = test.write(1).await;
         other.with(|state| state.full.clear());

@@ -218,7 +218,7 @@ async fn the_snapshots_of_a_disk_do_not_change_how_it_is_read() {
 #[tokio::test(start_paused = true)]
 async fn a_container_that_only_the_parent_has_is_not_taken_for_unused() {
     let (_stage, disk) = Stage::with_clone().await;
-    let unused_until = |mib: u64| disk.0.unused_until(mib * MIB) / MIB;
+    let unused_until = |mib: u64| disk.fences().unused_until(mib * MIB) / MIB;
     assert_eq!([1, 3, 4, 5, 6].map(unused_until), [3, 3, 5, 5, 7]);
     let runs = disk.allocation(3 * MIB, 4096).await.unwrap();
     assert!(runs[0].allocated);

@@ -4,7 +4,7 @@ use futures_util::future::join;
 use hedgerow_protocol::{ClusterState, GarbageCount, MARKS_MAX};
 
 use super::*;
-use crate::compaction::pacer::Changed;
+use crate::pacing::Changed;
 use crate::{CompactError, Compacted};
 
 const MIB: u64 = 1 << 20;
@@ -121,15 +121,15 @@ impl Stage {
 
 /// As if clients had done so to the first container.
 fn pretend(disk: &VirtualDisk, changed: Changed) {
-    let compaction = &disk.0.compaction;
-    compaction.note(ContainerIndex(0), Sequence(0), changed);
+    let compaction = disk.pacing();
+    compaction.note_commit(ContainerIndex(0), Sequence(0), changed);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_is_never_idle_is_compacted_half_of_the_time() {
     let stage = Stage::with_garbage(1000).await;
     let disk = stage.attach().await;
-    let _busy = disk.0.begin();
+    let _busy = disk.lease().begin();
     pretend(&disk, Changed::Discarded(512 * MIB));
     stage.seconds(1).await;
     assert!((15..=26).contains(&stage.log().len()), "{:?}", stage.log());
@@ -162,7 +162,7 @@ async fn a_write_does_not_wait_for_compaction_that_is_stuck() {
     pretend(&disk, Changed::Written(1 << 30));
     let began = stage.env.now();
     for _ in 0..3 {
-        disk.0.wait_for_compaction(&Default::default()).await;
+        disk.pacing().wait_for_compaction(&Default::default()).await;
     }
     assert_eq!(stage.env.now().since(began).as_secs(), 2, "once in all");
 }

@@ -43,7 +43,7 @@ impl Service for Members {
     }
 }
 
-/// Each of eight containers has the members 10, 20 and 30, and an open range.
+/// Each of eight containers has the members 10, 20 and 30.
 async fn three_members() -> (Recorded, Arc<Mutex<Script>>) {
     let (test, script) = (
         Recorded::set(Tuning::default()).await,
@@ -70,12 +70,10 @@ async fn three_members() -> (Recorded, Arc<Mutex<Script>>) {
         ..ClusterState::default()
     });
     for index in 0..8 {
-        let container = test.disk.0.container(ContainerIndex(index));
+        let container = test.disk.containers().get(ContainerIndex(index));
         container.with(|state| state.placements.insert(container.id, placement.clone()));
     }
-    for _ in 0..5 {
-        write_all(&test).await;
-    }
+    write_all(&test).await;
     test.disk.idle().await;
     test.seen(|seen| seen.entries.clear());
     script.lock().unwrap().requests.clear();
@@ -86,7 +84,11 @@ async fn three_members() -> (Recorded, Arc<Mutex<Script>>) {
 async fn write_all(test: &Recorded) {
     let write = |index: u64| {
         let request = WriteRequest::write(index * 256 * BLOCK, contents(index));
-        (test.stage.proxy).change_in_task(&test.disk, request, OperationTag(index))
+        (test.stage.proxy).change_in_task(
+            &test.disk,
+            (request, crate::proxy::Redo::Always),
+            OperationTag(index),
+        )
     };
     assert!(join_all((0..8).map(write)).await.iter().all(Result::is_ok));
 }
@@ -104,22 +106,21 @@ async fn write_one(test: &Recorded) -> (u128, Vec<u64>) {
 async fn writes_to_many_containers_share_requests_and_a_log_entry() {
     let (test, script) = three_members().await;
     assert_eq!(test.timed(write_all(&test)).await.1, 1);
-    assert_eq!(test.commits(), [], "they are staged");
-    test.disk.idle().await;
+    assert_eq!(test.commits().len(), 8);
     assert_eq!(script.lock().unwrap().requests, [(10, 8), (20, 8), (30, 8)]);
     assert_eq!(test.seen(|seen| seen.entries.len()), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_member_holds_no_write_back_and_counts_only_if_it_has_the_blob() {
+async fn a_late_member_holds_a_write_back_only_briefly_and_counts_only_if_it_has_the_blob() {
     let (test, script) = three_members().await;
-    script.lock().unwrap().delays_ms.insert(30, 20);
-    assert_eq!(write_one(&test).await, (1, vec![10, 20, 30]));
+    script.lock().unwrap().delays_ms.insert(30, 2);
+    assert_eq!(write_one(&test).await, (2, vec![10, 20, 30]));
     (script.lock().unwrap().refusals).insert(30, HBlockRefusal::NoSuchStore);
-    assert_eq!(write_one(&test).await, (1, vec![10, 20]));
+    assert_eq!(write_one(&test).await, (2, vec![10, 20]));
     *script.lock().unwrap() = Script::default();
     script.lock().unwrap().delays_ms.insert(30, 5_000);
-    assert_eq!(write_one(&test).await, (1, vec![10, 20]));
+    assert_eq!(write_one(&test).await, (3, vec![10, 20]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -250,7 +250,7 @@ async fn a_step_whose_requester_has_gone_still_settles_its_sequence() {
     assert!(storing.is_err());
     assert!(matches!(stage.step().await, HolderReply::TryAgain(_)));
     stage.seconds(1).await;
-    let container = disk.0.container(ContainerIndex(5));
+    let container = disk.containers().get(ContainerIndex(5));
     let mark = container.with(|state| state.sequences.low_water());
     assert_eq!(mark, Sequence(2));
 }

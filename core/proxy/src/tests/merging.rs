@@ -97,7 +97,7 @@ impl Stage {
 async fn merging_is_gentle_beside_clients_and_brisk_without_and_then_ends() {
     let stage = Stage::with_scattered(200).await;
     let disk = stage.attach().await;
-    let busy = disk.0.begin();
+    let busy = disk.lease().begin();
     stage.seconds(18).await;
     let left = stage.groups_left();
     assert!((170..185).contains(&left), "{left}");

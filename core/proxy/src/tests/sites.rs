@@ -4,7 +4,7 @@
 use hedgerow_protocol::{ClusterState, ClusterView, NodeStatus, PlacementRule, StoreStatus};
 
 use super::*;
-use crate::read::nearest::Nearest;
+use crate::transport::Nearest;
 
 /// Data centre and rack of nodes 1 to 6. The proxy is on node 1; node `n` has stores `n0` and `n1`.
 const LOCATIONS: [(&str, &str); 6] = [

@@ -205,7 +205,7 @@ impl Volume {
 
     /// Whether this node holds the disk for clients that are still here, or for a hand-over.
     pub(super) fn is_in_use(&self) -> bool {
-        let is_held = self.attached().is_some_and(|disk| disk.0.lease_holds());
+        let is_held = self.attached().is_some_and(|disk| disk.lease().holds());
         (is_held && !self.clients().is_empty()) || self.is_releasing()
     }
 

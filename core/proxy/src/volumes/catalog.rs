@@ -22,7 +22,7 @@ use super::cut_off::{ISCSI_WAIT_MAX, NBD_WAIT_MAX, Progress};
 use super::device::Device;
 use super::proof::Proof;
 use super::volume::{SessionGuard, Volume};
-use crate::VirtualDisk;
+use crate::attachment::VirtualDisk;
 
 /// How long a client waits for a fresh list when the last one cannot answer it. A root election
 /// fits into it, and so does the rest of an iSCSI login into the initiator's 15 s.
@@ -260,7 +260,9 @@ impl VolumeCatalog {
     /// report.
     pub fn note_namesake(&self, name: &str, host: &Peer, namesake: Option<&Peer>) {
         if let Some(volume) = self.volume(name) {
-            (volume.proxy).note_namesake((volume.id(), name), host, namesake);
+            (volume.proxy)
+                .hosts()
+                .note_namesake((volume.id(), name), host, namesake);
         }
     }
 

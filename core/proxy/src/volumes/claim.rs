@@ -15,7 +15,7 @@ use hedgerow_protocol::LEVEL_NVME;
 
 use super::device::Device;
 use super::volume::Volume;
-use crate::VirtualDisk;
+use crate::attachment::VirtualDisk;
 
 /// How long a node that has resigned leaves the disk to the others, which ask for it every second.
 const RESIGN_TIME: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ impl Claim for VolumeClaim {
         if active(Mutant::ClaimOutlivesAttachment) {
             return ClaimState::Held;
         }
-        match (self.volume.holds(&self.disk), self.disk.0.lease_holds()) {
+        match (self.volume.holds(&self.disk), self.disk.lease().holds()) {
             (true, true) => ClaimState::Held,
             (true, false) => ClaimState::Lapsed,
             (false, _) => ClaimState::Ended,
@@ -68,7 +68,7 @@ impl Claim for VolumeClaim {
         self.volume.env().spawn("volume-resign", async move {
             let level = volume.proxy.groups().directory().view().state.feature_level;
             match level >= LEVEL_NVME && volume.holds(&disk) {
-                true => volume.proxy.abandon_disk(&disk).await,
+                true => volume.proxy.current_session().abandon_disk(&disk).await,
                 false => volume.release().await,
             }
         });

@@ -27,9 +27,12 @@ use super::reservations::ReservationGate;
 use super::tags::ScopedTag;
 use super::throttle::Queued;
 use super::volume::{ATTACH_PAUSE, ATTACH_TIMEOUT, SessionGuard, Volume};
-use crate::change::rewrite::Comparison;
+use crate::attachment::VirtualDisk;
+use crate::error::{ChangeError, IoError};
+use crate::io::{Comparison, WriteRequest};
 use crate::metrics::{Timer, Trace};
-use crate::{ChangeError, IoError, VirtualDisk, WriteRequest};
+use crate::proxy::Redo;
+use crate::read::Holes;
 
 /// How long a client's write waits for space. Space that a trim has freed comes back within it, and
 /// the answer still arrives before a host's command time-out (30 s on Linux).
@@ -96,7 +99,7 @@ struct PendingWrite {
     volume: Arc<Volume>,
     key: ScopedTag,
     binding: Binding,
-    gate: Option<ReservationGate>,
+    gate: Option<Arc<ReservationGate>>,
     host: Option<Arc<dyn PeerProbe>>,
 }
 
@@ -184,7 +187,7 @@ impl PendingWrite {
 
     async fn run(&self, disk: &VirtualDisk, request: WriteRequest) -> Result<(), BlockError> {
         let volume = &self.volume;
-        let gate = self.gate.as_ref();
+        let gate = self.gate.as_deref();
         if let Some(gate) = gate {
             gate.load(disk).await?;
         }
@@ -194,11 +197,16 @@ impl PendingWrite {
             .begin(self.key, gate)
             .ok_or(BlockError::Cancelled)?;
         gate.map_or(Ok(()), ReservationGate::check)?;
-        let request = request
-            .waiting_for_space(SPACE_TIMEOUT)
-            .gated(gate.cloned())
-            .bound(matches!(self.binding, Binding::Only(_)));
-        let result = volume.proxy.change_in_task(disk, request, tag).await;
+        let redo = match (&self.binding, &self.gate) {
+            (Binding::Only(_), _) => Redo::Never,
+            (_, Some(gate)) => Redo::IfAdmitted(Arc::clone(gate) as _),
+            (_, None) => Redo::Always,
+        };
+        let request = request.waiting_for_space(SPACE_TIMEOUT);
+        let result = volume
+            .proxy
+            .change_in_task(disk, (request, redo), tag)
+            .await;
         // The write may have attached the disk again; that attachment is the volume's to release.
         if disk.is_lost()
             && let Some(present) = volume.proxy.attachment_of(disk.id())
@@ -222,7 +230,7 @@ pub(super) struct Device {
     scope: u64,
     queued: Arc<Queued>,
     binding: Binding,
-    gate: Option<ReservationGate>,
+    gate: Option<Arc<ReservationGate>>,
     host: Option<Arc<dyn PeerProbe>>,
     session: Option<Arc<SessionGuard>>,
     progress: Arc<Progress>,
@@ -296,7 +304,7 @@ impl Device {
                 match ask(disk, trace.clone()).await {
                     Ok(answer) => {
                         // It may have read what was written after its host was excluded.
-                        gate.as_ref().map_or(Ok(()), ReservationGate::check)?;
+                        gate.as_deref().map_or(Ok(()), ReservationGate::check)?;
                         timer.succeed();
                         command.succeed();
                         return Ok(answer);
@@ -388,7 +396,9 @@ impl Device {
         }
         let timer = (source.volume.meter).begin(IoKind::Other, source_byte, length_bytes);
         let looking = source.query(timer, move |disk, trace| async move {
-            disk.original((source_byte, length_bytes), &trace).await
+            disk.io()
+                .original((source_byte, length_bytes), &trace)
+                .await
         });
         let original = looking.await?;
         let request = WriteRequest::copy(first_byte, length_bytes, Arc::clone(&original));
@@ -427,7 +437,9 @@ impl BlockDevice for Device {
             .meter
             .begin(IoKind::Read, first_byte, length_bytes);
         self.query(timer, move |disk, trace| async move {
-            disk.read_traced(first_byte, length_bytes, &trace).await
+            disk.io()
+                .read_range(first_byte, length_bytes, Holes::Zeros, &trace)
+                .await
         })
     }
 
@@ -530,8 +542,7 @@ impl BlockDevice for Device {
             .meter
             .begin(IoKind::Other, first_byte, length_bytes);
         self.query(timer, move |disk, trace| async move {
-            disk.allocation_traced(first_byte, length_bytes, &trace)
-                .await
+            disk.io().allocation(first_byte, length_bytes, &trace).await
         })
     }
 
@@ -571,7 +582,7 @@ impl BlockDevice for Device {
     fn guarded(&self, guard: ReservationGuard) -> Option<Arc<dyn BlockDevice>> {
         let volume = Arc::clone(&self.volume);
         Some(Arc::new(Self {
-            gate: Some(ReservationGate { volume, guard }),
+            gate: Some(Arc::new(ReservationGate { volume, guard })),
             session: None,
             ..self.clone()
         }))

@@ -110,7 +110,7 @@ impl Volume {
             let (env, name) = (self.env(), self.name());
             let why = format!("{host} has no path to {holder}");
             event!(env, Info, "volumes", "{name}: took it over, since {why}");
-            self.proxy.note_path((self.id(), name), host, None);
+            self.proxy.hosts().note_path((self.id(), name), host, None);
         }
     }
 
@@ -123,7 +123,7 @@ impl Volume {
             let answer = client.call(user, disk, action, PROBE_TIMEOUT).await;
             stranded_by = (answer == Some(PathUse::Unused)).then_some(user);
         }
-        self.proxy.note_path(disk, host, stranded_by);
+        self.proxy.hosts().note_path(disk, host, stranded_by);
         stranded_by
     }
 
@@ -176,7 +176,7 @@ impl Volume {
             // A write that hangs here would otherwise keep the disk from every host.
             let detached = env.timeout(RELEASE_TIMEOUT, self.proxy.detach(&disk)).await;
             if !matches!(detached, Ok(Ok(()))) {
-                self.proxy.abandon_disk(&disk).await;
+                self.proxy.current_session().abandon_disk(&disk).await;
             }
         }
         self.ports.yield_to(to, env.now());

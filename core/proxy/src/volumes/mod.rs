@@ -47,15 +47,16 @@ use std::time::Duration;
 
 use hedgerow_env::{BoxFuture, Env, VirtualDiskId, event};
 use hedgerow_protocol::{DiskEntries, DiskEntry, DiskState, LEVEL_DISK_OPTIONS, Portal};
-use tokio::sync::Notify;
-
-pub use catalog::{Listed, VolumeCatalog};
 use reports::{LastReport, Reporter};
-pub(crate) use reservations::ReservationGate;
-pub use traffic::{MeteredRequest, Traffic};
+use tokio::sync::Notify;
 use volume::Volume;
 
-use crate::{Proxy, VirtualDisk};
+use crate::attachment::VirtualDisk;
+use crate::cipher::SecretKeys;
+use crate::proxy::Proxy;
+pub use catalog::{Listed, VolumeCatalog};
+
+pub use traffic::{MeteredRequest, Traffic};
 
 /// The disk list is fetched at least this often: a resize or a deletion is noticed within it.
 const LIST_PERIOD: Duration = Duration::from_secs(1);
@@ -146,7 +147,7 @@ impl Volumes {
 
     /// The keys that unwrap the CHAP secrets in [`VolumeCatalog::rules`].
     #[must_use]
-    pub fn secret_keys(&self) -> &crate::SecretKeys {
+    pub fn secret_keys(&self) -> &SecretKeys {
         self.0.proxy.secret_keys()
     }
 
@@ -190,7 +191,7 @@ impl Volumes {
     pub fn uses(&self, attachment: &VirtualDisk) -> bool {
         let volumes = self.volumes();
         let mut attached = volumes.iter().filter_map(|volume| volume.attached());
-        attached.any(|used| Arc::ptr_eq(&used.0, &attachment.0))
+        attached.any(|used| used.is_same(attachment))
     }
 
     /// The clients that have a session at any gateway, by disk.

@@ -12,8 +12,8 @@ use hedgerow_protocol::{
     PathUse, Portal, PortalTable, RootCommand, RootOutcome,
 };
 
+use super::path_client::PathClient;
 use super::{LIST_PERIOD, LIST_TIMEOUT, Volumes};
-use crate::PathClient;
 
 /// Reservation records that are fetched at once, such as after a restart.
 const FETCHES_AT_ONCE: usize = 32;

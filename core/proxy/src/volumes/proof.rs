@@ -15,8 +15,7 @@ use hedgerow_ports::BlockError;
 use hedgerow_protocol::{DiskRecord, PathAction, PathUse};
 
 use super::volume::Volume;
-use crate::VirtualDisk;
-use crate::attachment::succession::{HolderHistory, Tenure};
+use crate::attachment::{HolderHistory, Tenure, VirtualDisk};
 
 /// A former holder that takes longer to answer counts as a writer.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,7 +55,7 @@ impl Holders {
                 holder: Some(known.own),
                 first: disk.record().generation,
                 last: disk.generation(),
-                may_have_written: disk.0.state.is_written(),
+                may_have_written: disk.lease().state().is_written(),
             };
             known.history.record(tenure);
             match has_ended {
@@ -74,7 +73,7 @@ impl Holders {
 
     /// This node holds the disk under `disk` from now on.
     pub(super) fn attached(&self, disk: &VirtualDisk) {
-        if !disk.0.is_clustered() {
+        if !disk.lease().is_clustered() {
             self.known().present = Some(disk.clone());
         }
     }

@@ -12,17 +12,20 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::Generation;
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{BoxFuture, Generation};
 use hedgerow_ports::{BlockError, ReservationChange, ReservationGuard, ReservationRecord};
 use hedgerow_protocol::{
     LEVEL_CLUSTERED, PathCommand, ReservationStatus, RootCommand, StoredReservations,
 };
 
 use super::LIST_TIMEOUT;
+use super::path_client::PathClient;
 use super::volume::{ATTACH_TIMEOUT, Volume};
+use crate::attachment::VirtualDisk;
+use crate::gate::Gate;
+use crate::proxy::Admission;
 use crate::volumes::path_client::record_of;
-use crate::{PathClient, VirtualDisk};
 
 /// For reading or changing the record: the lease of a dead holder and its floor fit into it several
 /// times, and a host waits for 30 s or longer.
@@ -177,7 +180,7 @@ impl Volume {
         let nonce = self.env().random("reservation-nonce").bits();
         let changing = client.change(disk, (version, nonce), bytes, RESERVATION_TIMEOUT);
         // A deposed member of a pair would take its partner's sessions for ended.
-        let change = crate::Gate::guard(self.proxy.gate(), Box::pin(changing)).await;
+        let change = Gate::guard(self.proxy.gate(), Box::pin(changing)).await;
         let change = change.unwrap_or(Err(BlockError::OutcomeUnknown))?;
         let (ReservationChange::Stored(record) | ReservationChange::Outdated(record)) = &change;
         self.reservations.install(record);
@@ -213,7 +216,7 @@ impl Volume {
             }
             self.end_rejected_writes().await;
             // A write under a lost attachment may still commit, until the next has fenced it.
-            let disk = match self.proxy.unreleased(self.id())? {
+            let disk = match self.proxy.current_session().unreleased(self.id())? {
                 lost if lost.is_lost() => self.attach().await.ok()?,
                 present => present,
             };
@@ -227,5 +230,11 @@ impl Volume {
             groups.root_command(command, LIST_TIMEOUT).await.ok()
         };
         let _confirmed = (self.env().timeout(RESERVATION_TIMEOUT, Box::pin(enforcing))).await;
+    }
+}
+
+impl Admission for ReservationGate {
+    fn admits<'a>(&'a self, disk: &'a VirtualDisk) -> BoxFuture<'a, bool> {
+        Box::pin(async move { self.pass(disk).await.is_ok() })
     }
 }

@@ -142,7 +142,11 @@ impl Volume {
 
     pub(super) async fn cancel_write(&self, key: ScopedTag, tag: OperationTag) {
         loop {
-            self.proxy.inflight(self.id()).cancel(tag).await;
+            self.proxy
+                .current_session()
+                .inflight(self.id())
+                .cancel(tag)
+                .await;
             let ended = self.env().timeout(CANCEL_PAUSE, self.write_ended(key, tag));
             if ended.await.is_ok() {
                 return;

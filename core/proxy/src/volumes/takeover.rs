@@ -6,7 +6,6 @@
 //! up cannot take the disk from that host's next connection, and overwrite newer data.
 //! Does not: take a disk from iSCSI sessions. Their hosts move it themselves (`access_state`).
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use hedgerow_env::{Generation, Instant, NodeId, event};
 use hedgerow_protocol::{IdleHolder, LEVEL_CLUSTERED, PathAction, PathUse};
 
 use super::volume::Volume;
-use crate::VirtualDisk;
+use crate::attachment::VirtualDisk;
 
 /// A holder without a request for this long is idle: longer than the gaps of a running stream, and
 /// short beside the pause of a migration.
@@ -72,7 +71,7 @@ impl State {
 
 /// Changes with every request, and with every attachment.
 fn activity(disk: &VirtualDisk) -> (Generation, u64) {
-    let requests = disk.0.compaction.requests.load(Ordering::SeqCst);
+    let requests = disk.lease().requests();
     (disk.generation(), requests)
 }
 
@@ -103,7 +102,8 @@ impl Volume {
 
     fn idle_attachment(&self) -> Option<VirtualDisk> {
         let is_free = !self.takeover.state().has_port && !self.is_clustered();
-        let is_idle = |disk: &VirtualDisk| disk.0.is_idle() && !self.tags.has_writes();
+        let is_idle =
+            |disk: &VirtualDisk| disk.lease().state().is_idle() && !self.tags.has_writes();
         self.attached().filter(|disk| is_free && is_idle(disk))
     }
 
@@ -113,7 +113,7 @@ impl Volume {
         self.env().sleep(IDLE_TIME).await;
         let disk = self.idle_attachment()?;
         let age = self.env().now().since(self.takeover.state().last_opened);
-        let is_written = disk.0.state.is_written();
+        let is_written = disk.lease().state().is_written();
         (activity(&disk) == before).then(|| IdleHolder {
             activity: before,
             session_age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),

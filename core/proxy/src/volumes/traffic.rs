@@ -9,8 +9,8 @@ use hedgerow_env::Env;
 use hedgerow_protocol::{DiskRecord, IoKind, IoStage, QosLimits};
 
 use super::throttle::{Queued, Throttle};
-use crate::Proxy;
 use crate::metrics::{DiskMeter, Timer};
+use crate::proxy::Proxy;
 
 /// The requests of one disk. Its figures are shown for as long as this lives.
 pub struct Traffic {

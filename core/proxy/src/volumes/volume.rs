@@ -28,9 +28,11 @@ use super::tags::Tags;
 use super::takeover::Takeover;
 use super::threshold::Threshold;
 use super::throttle::Throttle;
+use crate::attachment::VirtualDisk;
+use crate::error::AttachError;
+use crate::gate::Gate;
 use crate::metrics::DiskMeter;
-use crate::proxy::Use;
-use crate::{AttachError, Proxy, VirtualDisk};
+use crate::proxy::{Ownership, Proxy};
 
 /// How long a command waits for an attachment held elsewhere: the lease of a dead proxy ends
 /// within it.
@@ -366,7 +368,7 @@ impl Volume {
 
     /// Whether `disk` is the present attachment, and is neither lost nor being released.
     pub(super) fn holds(&self, disk: &VirtualDisk) -> bool {
-        let is_same = |own: &VirtualDisk| Arc::ptr_eq(&own.0, &disk.0);
+        let is_same = |own: &VirtualDisk| own.is_same(disk);
         self.with(|state| state.attached.as_ref().is_some_and(is_same)) && !disk.is_lost()
     }
 
@@ -388,7 +390,7 @@ impl Volume {
         }
         // A command that waits here through a failover is older than what its client has written
         // through the other proxy since.
-        let attaching = crate::Gate::guard(self.proxy.gate(), Box::pin(self.attach_anew(is_port)));
+        let attaching = Gate::guard(self.proxy.gate(), Box::pin(self.attach_anew(is_port)));
         attaching.await.unwrap_or(Err(BlockError::Unavailable))
     }
 
@@ -411,10 +413,13 @@ impl Volume {
                 self.proxy.note_attached(self.id);
                 return Err(BlockError::Unavailable);
             }
-            let attached = self.proxy.attach_exactly(name, self.id, Use::Owned).await;
+            let attached = self
+                .proxy
+                .attach_exactly(name, self.id, Ownership::Owned)
+                .await;
             match &attached {
                 Ok(_) => self.proxy.note_attached(self.id),
-                Err(error) => self.proxy.note_attach_error((self.id, name), error),
+                Err(error) => self.proxy.hosts().note_attach_error((self.id, name), error),
             }
             match attached {
                 Ok(disk) => {
@@ -454,9 +459,11 @@ impl Volume {
 
     /// Refuses a new session whose first command would fail for lack of keys.
     pub(super) async fn check_keys(&self) -> Result<(), OpenError> {
-        let keys = self.proxy.keys_for(&self.record()).await;
+        let keys = self.proxy.held_keys().keys_for(&self.record()).await;
         if let Err(error @ AttachError::Key(_)) = &keys {
-            self.proxy.note_attach_error((self.id, &self.name), error);
+            self.proxy
+                .hosts()
+                .note_attach_error((self.id, &self.name), error);
         }
         match keys {
             Err(AttachError::Key(error)) => Err(OpenError::Key(error)),

@@ -1,213 +1,116 @@
-//! Proposals to shards: many operations' commands share one request and one log entry.
+//! Ends a blob name at its shard: by the commit that enters it into the map, or by a void.
 //!
-//! A request forms because earlier ones are under way. Only commands that nobody waits for are held
-//! back, for [`GATHER_TIME`] at most.
+//! Invariant: an outcome that is unknown stays so until the shard tells it.
 
-use std::collections::BTreeMap;
-use std::pin::pin;
-use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, RwLock};
-use std::time::Duration;
+use hedgerow_env::{Phase, Sequence, event};
+use hedgerow_protocol::{AttemptEnd, IoStage, ShardCommand, ShardOutcome, ShardRefusal};
 
-use futures_util::FutureExt;
-use futures_util::future::{Either, select};
-use hedgerow_env::{Env, GroupId, Knob};
-use hedgerow_net::{GroupClient, GroupError, Rpc};
-use hedgerow_protocol::{ShardCommand, ShardOutcome};
-use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use super::BlobWriter;
+use super::attempt::{Attempt, Ended};
+use crate::error::IoError;
+use crate::stalls::Step;
+use crate::timeouts::BACKOFF;
 
-use super::store_queues::StoreQueues;
-
-/// Commands that one request carries at most: an entry stays far below the encoded limit.
-const BATCH_COMMANDS: usize = 256;
-/// A request takes no more commands once its transactions and manifests have this many bytes: with the longest
-/// added, it still fits one entry.
-const BATCH_ROW_BYTES: usize = 512 << 10;
-/// Requests to one shard under way at once: one applies while the next travels.
-const REQUESTS_UNDER_WAY: usize = 4;
-/// Commands that may wait for one shard; beyond it writers wait.
-const QUEUE_COMMANDS: usize = 4096;
-/// One request is tried for this long before its commands hear *unknown* and decide anew.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long commands that nobody waits for gather: writes at depth 1 then share a log entry, also if they
-/// go to several shards.
-const GATHER_TIME: Duration = Duration::from_millis(40);
-
-struct Pending {
-    command: ShardCommand,
-    may_wait: bool,
-    answer: oneshot::Sender<Result<ShardOutcome, GroupError>>,
-}
-
-impl Pending {
-    fn row_bytes(&self) -> usize {
-        match &self.command {
-            ShardCommand::Rows(command) => command.weight(),
-            ShardCommand::Dedup(command) => command.weight(),
-            _ => 0,
-        }
+/// How the answer to a VOID says that `sequence` has ended.
+fn end_of(ends: &[(Sequence, AttemptEnd)], sequence: Sequence) -> Option<Ended> {
+    match ends.iter().find(|(ended, _)| *ended == sequence)? {
+        (_, AttemptEnd::Applied) => Some(Ended::Applied),
+        (_, AttemptEnd::Void) => Some(Ended::Void),
     }
 }
 
-/// The commands for one shard.
-struct Queue {
-    group: GroupId,
-    commands: mpsc::Sender<Pending>,
-    /// Ends the gathering.
-    hurry: Arc<Notify>,
-}
-
-impl Queue {
-    async fn propose(
+impl BlobWriter {
+    /// Proposes the map commit. None: the outcome is open, or more acknowledgements are needed.
+    pub(super) async fn commit(
         &self,
+        attempt: &Attempt<'_>,
         command: ShardCommand,
+        low_water: Sequence,
         may_wait: bool,
-    ) -> Result<ShardOutcome, GroupError> {
-        let stopping = || GroupError::Unknown {
-            group: self.group,
-            reason: "the proxy is stopping".into(),
+    ) -> Result<Option<Ended>, IoError> {
+        let _phase = self.env.phase(Phase::Commit);
+        let Some(group) = self.lease.group_of(attempt.container) else {
+            return Ok(None);
         };
-        let (answer, outcome) = oneshot::channel();
-        let pending = Pending {
-            command,
-            may_wait,
-            answer,
+        let outcome = if may_wait {
+            let wanted = self.inflight.has_waiter();
+            self.transport.propose_later(group, command, wanted).await
+        } else {
+            self.transport.propose(group, command).await
         };
-        self.commands.send(pending).await.map_err(|_| stopping())?;
-        if !may_wait {
-            self.hurry.notify_one();
-        }
-        outcome.await.map_err(|_| stopping())?
-    }
-}
-
-/// One queue per shard, shared by all disks of a proxy.
-pub(crate) struct Committers {
-    env: Env,
-    groups: GroupClient,
-    /// Locked for writing only at a shard's first command.
-    queues: RwLock<BTreeMap<GroupId, Arc<Queue>>>,
-    /// The size of the blobs that were acknowledged early, and are kept until their commits.
-    pub(crate) uncommitted_bytes: AtomicU64,
-    /// The queues of the step before a commit, which the same disks share.
-    pub(crate) stores: Arc<StoreQueues>,
-    pub(crate) log_budget: crate::log::LogBudget,
-}
-
-impl Committers {
-    pub(crate) fn new(env: Env, rpc: Rpc, groups: GroupClient) -> Self {
-        Self {
-            stores: Arc::new(StoreQueues::new(env.clone(), rpc, groups.clone())),
-            log_budget: crate::log::LogBudget::new(env.tuning()),
-            env,
-            groups,
-            queues: RwLock::default(),
-            uncommitted_bytes: AtomicU64::new(0),
-        }
-    }
-
-    /// Proposes `command` and awaits its outcome.
-    pub(crate) async fn propose(
-        &self,
-        group: GroupId,
-        command: ShardCommand,
-    ) -> Result<ShardOutcome, GroupError> {
-        self.queue(group).propose(command, false).await
-    }
-
-    /// The same, but `command` may wait for others to share its log entry until `wanted` completes.
-    pub(crate) async fn propose_later(
-        &self,
-        group: GroupId,
-        command: ShardCommand,
-        wanted: impl Future<Output = ()>,
-    ) -> Result<ShardOutcome, GroupError> {
-        let queue = self.queue(group);
-        match select(pin!(queue.propose(command, true)), pin!(wanted)).await {
-            Either::Left((outcome, _)) => outcome,
-            Either::Right(((), proposing)) => {
-                queue.hurry.notify_one();
-                proposing.await
+        self.lease
+            .note_outcome(Step::Commit(attempt.container.id.index), &outcome);
+        let refusal = match outcome {
+            Ok(ShardOutcome::Committed { .. }) => {
+                attempt.container.with(|state| {
+                    state.told_low_water = state.told_low_water.max(low_water);
+                });
+                return Ok(Some(Ended::Applied));
             }
-        }
-    }
-
-    fn queue(&self, group: GroupId) -> Arc<Queue> {
-        const LOCK: &str = "no panic under this lock";
-        if let Some(queue) = self.queues.read().expect(LOCK).get(&group) {
-            return Arc::clone(queue);
-        }
-        let make = || {
-            let (commands, receiver) = mpsc::channel(QUEUE_COMMANDS);
-            let hurry = Arc::<Notify>::default();
-            let (env, groups) = (self.env.clone(), self.groups.clone());
-            let work = run(env, groups, group, receiver, Arc::clone(&hurry));
-            self.env.spawn("proxy-committer", work);
-            Arc::new(Queue {
-                group,
-                commands,
-                hurry,
-            })
+            // The condition of a commit has failed.
+            Ok(ShardOutcome::Ended(ends)) => return Ok(end_of(&ends, attempt.sequence)),
+            Ok(ShardOutcome::Refused(refusal)) => refusal,
+            Ok(_) | Err(_) => return Ok(None),
         };
-        let mut queues = self.queues.write().expect(LOCK);
-        Arc::clone(queues.entry(group).or_insert_with(make))
-    }
-}
-
-async fn run(
-    env: Env,
-    groups: GroupClient,
-    group: GroupId,
-    mut queue: mpsc::Receiver<Pending>,
-    hurry: Arc<Notify>,
-) {
-    let under_way = Arc::new(Semaphore::new(REQUESTS_UNDER_WAY));
-    let mut was_full = false;
-    while let Some(first) = queue.recv().await {
-        // What did not fit the last request may have used up its call to hurry.
-        if first.may_wait && !was_full {
-            let _hurried_or_due = env.timeout(GATHER_TIME, hurry.notified()).await;
-        }
-        let permit = Arc::clone(&under_way).acquire_owned().await;
-        let permit = permit.expect("the semaphore is never closed");
-        // Whoever has asked to hurry is in the queue by now.
-        let _served = hurry.notified().now_or_never();
-        let mut row_bytes = first.row_bytes();
-        let mut batch = vec![first];
-        while batch.len() < Knob::CommitBatch.of(BATCH_COMMANDS)
-            && row_bytes < Knob::PageBytes.of(BATCH_ROW_BYTES)
-        {
-            let Ok(next) = queue.try_recv() else { break };
-            row_bytes += next.row_bytes();
-            batch.push(next);
-        }
-        was_full = batch.len() == Knob::CommitBatch.of(BATCH_COMMANDS)
-            || row_bytes >= Knob::PageBytes.of(BATCH_ROW_BYTES);
-        let groups = groups.clone();
-        env.spawn("proxy-commit", async move {
-            send(&groups, group, batch).await;
-            drop(permit);
-        });
-    }
-}
-
-async fn send(groups: &GroupClient, group: GroupId, batch: Vec<Pending>) {
-    let split = |pending: Pending| (pending.command, pending.answer);
-    let (commands, answers): (Vec<_>, Vec<_>) = batch.into_iter().map(split).unzip();
-    match groups
-        .shard_commands(group, commands, REQUEST_TIMEOUT)
-        .await
-    {
-        Ok(outcomes) => {
-            for (answer, outcome) in answers.into_iter().zip(outcomes) {
-                // A requester that no longer waits has decided otherwise; its command stands.
-                drop(answer.send(Ok(outcome)));
+        self.lease.refused(&refusal)?;
+        self.lease.follow(&refusal).await;
+        match refusal {
+            ShardRefusal::StaleEpoch { current } => {
+                attempt.container.learn(attempt.target(), current.clone());
+                self.placer.know_members(&current).await;
             }
-        }
-        Err(error) => {
-            for answer in answers {
-                drop(answer.send(Err(error.clone())));
+            ShardRefusal::NotFenced => {
+                attempt.container.with(|state| state.fence = None);
+                self.fences.ensure_fenced(attempt.container).await?;
             }
+            ShardRefusal::NotPlaced => attempt.container.forget_placement(),
+            ShardRefusal::Void => return Ok(Some(Ended::Void)),
+            ShardRefusal::Collected
+            | ShardRefusal::BelowLowWater
+            | ShardRefusal::Malformed { .. } => {
+                let text = format!("{} {}: {refusal}", attempt.container.id, attempt.sequence);
+                event!(self.env, Error, "proxy", "broken invariant: {text}");
+                self.lease.lose(&text);
+                return Err(IoError::Fenced);
+            }
+            _ => {}
+        }
+        Ok(None)
+    }
+
+    /// Ends the attempt: the shard says whether it was applied, else it never will be.
+    pub(super) async fn void(&self, attempt: &Attempt<'_>) -> Result<Ended, IoError> {
+        let _phase = self.env.phase(Phase::Void);
+        let _wait = attempt.operation.trace.wait(IoStage::Commit, || None);
+        let mut backoff = BACKOFF;
+        loop {
+            if self.lease.is_lost() {
+                return Err(IoError::Fenced);
+            }
+            if let Some(group) = self.lease.group_of(attempt.container) {
+                let command = ShardCommand::Void {
+                    container: attempt.container.id,
+                    writer: self.lease.writer(),
+                    sequences: vec![attempt.sequence],
+                    low_water: attempt.container.with(|state| state.sequences.low_water()),
+                };
+                let outcome = self.transport.propose(group, command).await;
+                self.lease
+                    .note_outcome(Step::Commit(attempt.container.id.index), &outcome);
+                match outcome {
+                    Ok(ShardOutcome::Ended(ends)) => {
+                        if let Some(ended) = end_of(&ends, attempt.sequence) {
+                            return Ok(ended);
+                        }
+                    }
+                    Ok(ShardOutcome::Refused(refusal)) => {
+                        self.lease.refused(&refusal)?;
+                        self.lease.follow(&refusal).await;
+                    }
+                    Ok(_) | Err(_) => {}
+                }
+            }
+            self.lease.pause(&mut backoff, None).await;
         }
     }
 }

@@ -2,7 +2,7 @@
 //! compaction learn of them.
 //!
 //! Invariant: a name that was taken is driven to its end.
-//! Does not: talk to members or shards (`write` does).
+//! Does not: talk to members or shards (`attempt` does).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -16,22 +16,20 @@ use hedgerow_protocol::{
     ManifestChunk, MapTarget, MovedRange, UnitRecord, Version,
 };
 
-use crate::attachment::container::Container;
-use crate::attachment::disk::{Attachment, IoError};
-use crate::attachment::inflight::Operation;
-use crate::compaction::pacer::Changed;
+use super::BlobWriter;
+use super::attempt::{Attempt, Ended, Rounds};
+use super::map_update::{MapUpdate, extents_of};
+use crate::blob::{Encoded, Frame};
+use crate::container::{CommitToken, Container, KnownExtent};
 use crate::dedup::{Mixed, NewBlob};
-use crate::metacache::{CommitToken, KnownExtent};
+use crate::error::IoError;
+use crate::operation::Operation;
+use crate::pacing::Changed;
 use crate::unit::Format;
-use crate::write::map_update::{MapUpdate, extents_of};
-use crate::write::{Attempt, Ended, Frame, Rounds};
-
-/// Units, and their stored bytes in order.
-pub(crate) type Encoded = (Vec<UnitRecord>, Bytes);
 
 /// The data of a blob, before it is named and sealed.
 #[derive(Clone)]
-pub(crate) struct Payload {
+pub(crate) struct BlobData {
     pub(crate) encoded: Encoded,
     /// For its manifest; empty unless the disk deduplicates.
     pub(crate) chunks: Vec<ManifestChunk>,
@@ -40,7 +38,7 @@ pub(crate) struct Payload {
 /// A piece that is ready to be written, under as many names as it takes.
 pub(crate) enum Prepared {
     Zeros,
-    Data(Payload),
+    Data(BlobData),
     Mixed(Box<Mixed>),
 }
 
@@ -50,47 +48,75 @@ pub(crate) struct Contents {
     /// Ascending. If there are several, each is one unit.
     pub(crate) ranges: Vec<Range<u32>>,
     /// `None`: zeros.
-    pub(crate) data: Option<Payload>,
+    pub(crate) data: Option<BlobData>,
 }
 
 /// Contents that have a name, and so have to be driven to their end.
-pub(crate) struct Named<'a> {
-    pub(crate) attempt: Attempt<'a>,
-    pub(crate) ranges: Vec<Range<u32>>,
+pub(crate) struct NamedWrite<'a> {
+    attempt: Attempt<'a>,
+    rounds: Rounds,
+    ranges: Vec<Range<u32>>,
     /// Set if the disk deduplicates.
-    pub(crate) blob: Option<NewBlob>,
+    blob: Option<NewBlob>,
     tokens: Vec<CommitToken>,
 }
 
-impl Attachment {
-    /// Whether the cluster is known to be at the feature level that has grains.
-    pub(crate) fn has_grains(&self) -> bool {
-        self.groups.directory().view().state.feature_level >= hedgerow_protocol::LEVEL_GRAINS
+impl NamedWrite<'_> {
+    /// No client waits for it, so its commit may wait for others to share a log entry.
+    pub(crate) fn let_commit_wait(&mut self) {
+        self.rounds.commit_may_wait = true;
     }
+}
 
+impl Contents {
+    /// Panics unless the ranges ascend, and the data has their length.
+    fn assert_valid(&self) {
+        let (ranges, mut end) = (&self.ranges, 0);
+        for range in ranges {
+            assert!(
+                end <= range.start && range.start < range.end,
+                "{ranges:?} ascend"
+            );
+            end = range.end;
+        }
+        if let Some(data) = &self.data {
+            let blocks: usize = ranges.iter().map(Range::len).sum();
+            let units = data.encoded.0.iter();
+            let bytes: u64 = units.map(|unit| u64::from(unit.logical_bytes)).sum();
+            assert_eq!(
+                bytes,
+                blocks as u64 * BLOCK_UNIT_BYTES,
+                "the data fills {ranges:?}"
+            );
+        }
+    }
+}
+
+impl BlobWriter {
     pub(crate) fn format(&self) -> Format {
         let (policy, level) = (
-            self.policy(),
+            self.lease.policy(),
             self.groups.directory().view().state.feature_level,
         );
         // Whole units compress better, and an object dies whole unless others share parts of it.
-        let keeps_units = self.record.size_bytes == BUCKET_ADDRESS_BYTES && !policy.deduplication;
+        let keeps_units =
+            self.lease.record().size_bytes == BUCKET_ADDRESS_BYTES && !policy.deduplication;
         Format {
             compression: policy.compression,
-            codec: self.codec(),
+            codec: self.lease.codec(),
             grains: level >= hedgerow_protocol::LEVEL_GRAINS,
             compresses_grains: level >= LEVEL_COMPRESSED_GRAINS && !keeps_units,
             scheme: None,
         }
     }
 
-    pub(crate) fn encode(&self, plain: &Bytes) -> Payload {
+    pub(crate) fn encode(&self, plain: &Bytes) -> BlobData {
         self.encode_for(None, plain)
     }
 
     /// The same for a blob that is coded with `scheme`.
-    pub(crate) fn encode_for(&self, scheme: Option<Scheme>, plain: &Bytes) -> Payload {
-        Payload {
+    pub(super) fn encode_for(&self, scheme: Option<Scheme>, plain: &Bytes) -> BlobData {
+        BlobData {
             encoded: self.keys.encode(
                 plain,
                 Format {
@@ -103,18 +129,19 @@ impl Attachment {
     }
 
     /// Fences `container`, and takes a name in it that the caller must drive to its end.
-    pub(crate) async fn take_name(
+    pub(super) async fn take_name(
         &self,
         container: &Container,
         operation: &Operation,
     ) -> Result<BlobName, IoError> {
-        let (trace, fence) = (&operation.trace, pin!(self.ensure_fenced(container)));
-        self.at_shard(trace, IoStage::Placement, container, fence)
+        let (trace, fence) = (&operation.trace, pin!(self.fences.ensure_fenced(container)));
+        self.lease
+            .at_shard(trace, IoStage::Placement, container, fence)
             .await?;
-        let sequence = self.take_sequence(container, operation).await?;
+        let sequence = self.lease.take_sequence(container, operation).await?;
         Ok(BlobName {
             container: container.id,
-            writer: self.writer(),
+            writer: self.lease.writer(),
             sequence,
         })
     }
@@ -127,7 +154,7 @@ impl Attachment {
         operation: &Operation,
     ) -> Result<Ended, IoError> {
         let named = self.name_contents(container, contents, operation).await?;
-        self.finish(named, Rounds::default()).await
+        self.finish(named).await
     }
 
     /// Takes a name for `contents`, and builds its blob. The caller must pass it to [`Self::finish`].
@@ -136,18 +163,20 @@ impl Attachment {
         container: &'a Container,
         contents: Contents,
         operation: &'a Operation,
-    ) -> Result<Named<'a>, IoError> {
+    ) -> Result<NamedWrite<'a>, IoError> {
         self.name_contents_in((container, container.id), contents, operation)
             .await
     }
 
     /// The same with a name in `target`: the container, or a companion of it.
-    pub(crate) async fn name_contents_in<'a>(
+    pub(super) async fn name_contents_in<'a>(
         &self,
         (container, target): (&'a Container, ContainerId),
-        Contents { ranges, data }: Contents,
+        contents: Contents,
         operation: &'a Operation,
-    ) -> Result<Named<'a>, IoError> {
+    ) -> Result<NamedWrite<'a>, IoError> {
+        contents.assert_valid();
+        let Contents { ranges, data } = contents;
         let mut name = self.take_name(container, operation).await?;
         name.container = target;
         let zeroes_beside = data.is_none() && active(Mutant::ZeroLeavesCache);
@@ -167,21 +196,27 @@ impl Attachment {
         };
         let blob = attempt.frame.as_ref().zip(chunks);
         let blob = blob.and_then(|(frame, chunks)| self.new_blob(&frame.header, chunks));
-        Ok(Named {
+        Ok(NamedWrite {
             attempt,
+            rounds: Rounds::default(),
             ranges,
             blob,
             tokens,
         })
     }
 
-    /// Stores and commits `named`, from `rounds` on.
-    pub(crate) async fn finish(&self, named: Named<'_>, rounds: Rounds) -> Result<Ended, IoError> {
+    /// Takes the first round of storing the blob of `named`. [`Self::finish`] goes on from its result.
+    pub(crate) async fn store_first(&self, named: &mut NamedWrite<'_>) {
+        self.store_round(&named.attempt, &mut named.rounds).await;
+    }
+
+    /// Stores and commits `named`.
+    pub(crate) async fn finish(&self, named: NamedWrite<'_>) -> Result<Ended, IoError> {
         let attempt = &named.attempt;
-        let ended = self.resume_attempt(attempt, rounds).await;
+        let ended = self.resume_attempt(attempt, named.rounds).await;
         let zeroes_beside = attempt.frame.is_none() && active(Mutant::ZeroLeavesCache);
         let known = match &ended {
-            Ok((Ended::Applied, acknowledged)) if !zeroes_beside && self.caches_map() => {
+            Ok((Ended::Applied, acknowledged)) if !zeroes_beside && self.lease.caches_map() => {
                 self.known(attempt, acknowledged)
             }
             _ => Vec::new(),
@@ -224,10 +259,20 @@ impl Attachment {
                 None => Changed::Discarded(bytes),
             };
             let index = attempt.container.id.index;
-            self.compaction.note(index, attempt.sequence, changed);
+            self.pacing.note_commit(index, attempt.sequence, changed);
         }
     }
 
+    /// `None` unless the disk deduplicates and the blob has `chunks`.
+    pub(super) fn new_blob(
+        &self,
+        header: &BlobHeader,
+        chunks: Vec<ManifestChunk>,
+    ) -> Option<NewBlob> {
+        self.dedup.as_ref()?.new_blob(header, chunks)
+    }
+
+    /// Seals `data` as the blob `name`, which holds `ranges`.
     pub(crate) fn frame(&self, name: BlobName, ranges: &[Range<u32>], data: Encoded) -> Frame {
         let (writer, sequence) = (name.writer, name.sequence);
         let version = Version { writer, sequence };
@@ -242,7 +287,7 @@ impl Attachment {
         let (units, payload) = self.keys.seal(&self.env, name, data);
         let header = BlobHeader {
             name,
-            layer: self.layer(),
+            layer: self.lease.layer(),
             first_block: ranges[0].start,
             version,
             units,
@@ -258,7 +303,7 @@ impl Attachment {
     /// What the metacache may know after the commit.
     fn known(&self, attempt: &Attempt<'_>, acknowledged: &BTreeSet<StoreId>) -> Vec<KnownExtent> {
         let version = Version {
-            writer: self.writer(),
+            writer: self.lease.writer(),
             sequence: attempt.sequence,
         };
         let missing = attempt
@@ -305,7 +350,7 @@ impl Attachment {
 }
 
 /// The units of `parts` in one payload. A single part is not copied.
-pub(crate) fn concatenate(mut parts: Vec<Payload>) -> Payload {
+pub(crate) fn concatenate(mut parts: Vec<BlobData>) -> BlobData {
     if parts.len() == 1 {
         return parts.remove(0);
     }
@@ -321,7 +366,7 @@ pub(crate) fn concatenate(mut parts: Vec<Payload>) -> Payload {
         stored.extend_from_slice(&part.encoded.1);
     }
     let encoded = (units, stored.freeze());
-    Payload { encoded, chunks }
+    BlobData { encoded, chunks }
 }
 
 /// Whether stores can drop each grain of `frame`, and each covers one of the disk's.

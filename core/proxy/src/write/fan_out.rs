@@ -19,21 +19,23 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, StoreId};
 use hedgerow_net::{CallOptions, Message, ServiceId};
 use hedgerow_protocol::{
-    BlobToStore, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, LEVEL_FAN_OUT, Placement,
-    PlacementMember, SERVICE_HBLOCK, decode, encode,
+    HBlockRefusal, HBlockReply, HBlockRequest, IoStage, LEVEL_FAN_OUT, Placement, PlacementMember,
+    SERVICE_HBLOCK, decode, encode,
 };
 
-use super::ack_tracker::{AckOutcome, AckTracker};
-use super::store_queues::Answer;
-use super::{Attempt, Frame, HELD_TIMEOUT, Round};
-use crate::attachment::disk::{Attachment, IoError};
+use super::BlobWriter;
+use super::attempt::Attempt;
+use super::store::{HELD_TIMEOUT, Round};
+use crate::blob::Frame;
+use crate::error::IoError;
+use crate::transport::{AckOutcome, AckTracker, Answer};
 
 /// A proxy on a node without a member sends a larger blob only once, to a coordinator.
 const REMOTE_BYTES_MAX: usize = 256 << 10;
-/// How long the commit of an acknowledged write waits for healthy members.
-const STAGED_WAIT: Duration = Duration::from_millis(100);
+/// How long the commit of a drain waits for healthy members.
+const DRAIN_WAIT: Duration = Duration::from_millis(100);
 /// The same for a write whose client waits, and for members in the proxy's site.
-const UNSTAGED_WAIT: Duration = Duration::from_millis(2);
+const CLIENT_WAIT: Duration = Duration::from_millis(2);
 /// A coordinator's forwards have arrived by then, so a member can wait for its append.
 const FORWARD_TIME: Duration = Duration::from_millis(10);
 
@@ -41,7 +43,7 @@ const FORWARD_TIME: Duration = Duration::from_millis(10);
 #[derive(Default)]
 pub(super) struct Outstanding {
     answers: FuturesUnordered<BoxFuture<'static, (StoreId, Option<Answer>)>>,
-    /// Those that are healthy, and whether a write that is not staged waits for each.
+    /// Those that are healthy, and whether a write whose client waits is to wait for each.
     expected: Vec<(StoreId, bool)>,
 }
 
@@ -67,10 +69,10 @@ impl Outstanding {
     }
 }
 
-impl Attachment {
+impl BlobWriter {
     /// Whether to send `frame` to each member, which must not be much slower than through a coordinator.
     pub(super) fn fans_out(&self, frame: &Frame, placement: &Placement) -> bool {
-        let nearest = self.nearest();
+        let nearest = self.transport.nearest();
         let is_own = |member: &PlacementMember| member.node == nearest.own;
         let is_near = placement.writable().any(is_own)
             || frame.payload.len() <= REMOTE_BYTES_MAX && nearest.has_local_member(placement);
@@ -92,9 +94,8 @@ impl Attachment {
     ) -> Result<ControlFlow<Round>, IoError> {
         let mut wait = attempt.operation.trace.wait(IoStage::Replication, || None);
         *outstanding = self.expect(placement.writable(), |store| {
-            let blob = BlobToStore::new(frame.header.clone(), self.generation(), placement.epoch);
-            let stores = &self.committers.stores;
-            let answer = stores.send(store, blob, frame.payload.clone());
+            let answer =
+                (self.transport).send_blob(store, frame, self.lease.generation(), placement.epoch);
             Box::pin(answer.map(move |answer| (store, answer.ok())))
         });
         while let Some((store, answer)) = outstanding.next().await {
@@ -116,10 +117,12 @@ impl Attachment {
                 return Ok(next);
             }
         }
-        Ok(match self.is_lost() || attempt.operation.is_cancelled() {
-            true => ControlFlow::Break(Round::Again),
-            false => ControlFlow::Continue(()),
-        })
+        Ok(
+            match self.lease.is_lost() || attempt.operation.is_cancelled() {
+                true => ControlFlow::Break(Round::Again),
+                false => ControlFlow::Continue(()),
+            },
+        )
     }
 
     /// Asks the members that a coordinator has not waited for by the blob's name, if the commit waits that long.
@@ -139,7 +142,7 @@ impl Attachment {
                 container: name.container,
                 names: vec![(name, frame.header.identity_digest())],
             };
-            let (env, rpc) = (self.env.clone(), self.rpc.clone());
+            let (env, rpc) = (self.env.clone(), self.transport.rpc().clone());
             let peer = self.groups.directory().peer_of_store(store);
             let asking = async move {
                 env.sleep(FORWARD_TIME).await;
@@ -156,12 +159,12 @@ impl Attachment {
         outstanding
     }
 
-    fn expect<'a>(
+    pub(super) fn expect<'a>(
         &self,
         members: impl Iterator<Item = &'a PlacementMember>,
         answer: impl Fn(StoreId) -> BoxFuture<'static, (StoreId, Option<Answer>)>,
     ) -> Outstanding {
-        let (nearest, mut outstanding) = (self.nearest(), Outstanding::default());
+        let (nearest, mut outstanding) = (self.transport.nearest(), Outstanding::default());
         for member in members {
             outstanding.answers.push(answer(member.store));
             if nearest.is_healthy(member) {
@@ -171,24 +174,24 @@ impl Attachment {
         outstanding
     }
 
-    /// Adds the members that acknowledge in time for the commit. A staged write gives them longer, until
+    /// Adds the members that acknowledge in time for the commit. A drain that `may_wait` gives them longer, until
     /// somebody waits for it.
     pub(super) async fn hear_outstanding(
         &self,
         mut outstanding: Outstanding,
         acknowledged: &mut BTreeSet<StoreId>,
-        is_staged: bool,
+        may_wait: bool,
     ) {
         outstanding.collect(acknowledged, |_| false).await;
-        if is_staged && !outstanding.expected.is_empty() {
+        if may_wait && !outstanding.expected.is_empty() {
             let all = pin!(outstanding.collect(acknowledged, |own| !own.expected.is_empty()));
             let wanted = pin!(self.inflight.has_waiter());
-            drop(self.env.timeout(STAGED_WAIT, select(all, wanted)).await);
+            drop(self.env.timeout(DRAIN_WAIT, select(all, wanted)).await);
         }
         let expects_near = |own: &Outstanding| own.expected.iter().any(|(_, is_near)| *is_near);
         if expects_near(&outstanding) {
             let near = outstanding.collect(acknowledged, expects_near);
-            let _heard_or_late = self.env.timeout(UNSTAGED_WAIT, near).await;
+            let _heard_or_late = self.env.timeout(CLIENT_WAIT, near).await;
         }
     }
 }

@@ -5,14 +5,14 @@ use std::ops::Range;
 
 use hedgerow_env::{LayerId, PlacementEpoch, Sequence, StoreId, WriterId};
 use hedgerow_protocol::{
-    BlobHeader, Commit, CommitExtent, CommitTarget, ConditionalCommit, Fill, HistoryCommand,
-    InheritedHole, MapExtent, Move, MovedRange, Relocate, RelocateRows, Retention, ShardCommand,
-    UnitRecord,
+    Commit, CommitExtent, CommitTarget, ConditionalCommit, Fill, HistoryCommand, InheritedHole,
+    MapExtent, Move, Relocate, RelocateRows, Retention, ShardCommand, UnitRecord,
 };
 
-use crate::attachment::disk::Attachment;
-use crate::dedup::MixedCommit;
-use crate::write::{Attempt, Frame};
+use super::BlobWriter;
+use super::attempt::Attempt;
+use super::mixed::MixedCommit;
+use crate::blob::{Frame, extents_of_header};
 
 /// What an attempt does to the map.
 pub(crate) enum MapUpdate {
@@ -67,16 +67,16 @@ impl MapUpdate {
     }
 }
 
-impl Attachment {
+impl BlobWriter {
     /// The layer whose rows `change` changes.
-    pub(crate) fn layer_of(&self, change: &MapUpdate) -> LayerId {
+    pub(super) fn layer_of(&self, change: &MapUpdate) -> LayerId {
         match change {
             MapUpdate::RelocateRows(.., Some(clone)) => *clone,
-            _ => self.layer(),
+            _ => self.lease.layer(),
         }
     }
 
-    pub(crate) fn command_of(
+    pub(super) fn command_of(
         &self,
         attempt: &Attempt<'_>,
         epoch: PlacementEpoch,
@@ -84,8 +84,8 @@ impl Attachment {
         low_water: Sequence,
     ) -> ShardCommand {
         let container = attempt.target();
-        let (layer, generation) = (self.layer_of(&attempt.change), self.generation());
-        let (writer, sequence) = (self.writer(), attempt.sequence);
+        let (layer, generation) = (self.layer_of(&attempt.change), self.lease.generation());
+        let (writer, sequence) = (self.lease.writer(), attempt.sequence);
         let frame = attempt.frame.as_ref();
         let stored_bytes = frame.map_or(0, |frame| frame.header.committed_size());
         let relocate = |moves: &[Move]| Relocate {
@@ -152,40 +152,13 @@ pub(crate) fn extents_of(range: &Range<u32>, frame: Option<&Frame>) -> Vec<Commi
     extents_of_header(&frame.header).expect("a write's header describes a write")
 }
 
-/// The extents that the COMMIT of a client's blob has. `None` for a relocation, whose ranges keep
-/// the versions of earlier writes, for the blob of a mixed write, whose ranges have sequence 0, and for
-/// a header that names a unit it lacks.
-pub(crate) fn extents_of_header(header: &BlobHeader) -> Option<Vec<CommitExtent>> {
-    let extent = |first_block, blocks, unit: u16, unit_offset_blocks| {
-        let digest = header.units.get(usize::from(unit))?.digest;
-        Some(CommitExtent {
-            first_block,
-            blocks,
-            target: CommitTarget::Data {
-                unit,
-                unit_offset_blocks,
-                digest,
-            },
-        })
-    };
-    if header.moved.is_empty() {
-        let mut at = header.first_block;
-        let of_unit = |(unit, record): (u16, &UnitRecord)| {
-            let (first_block, blocks) = (at, record.logical_bytes / 512);
-            at = at.checked_add(blocks)?;
-            extent(first_block, blocks, unit, 0)
-        };
-        return (0..=u16::MAX).zip(&header.units).map(of_unit).collect();
+/// What `change` copies from other blobs; `None` for a client's write.
+pub(super) fn moves_of(change: &MapUpdate) -> Option<&[Move]> {
+    match change {
+        MapUpdate::Relocate(moves)
+        | MapUpdate::Merge(moves)
+        | MapUpdate::RelocateRows(moves, ..)
+        | MapUpdate::Fill(moves, ..) => Some(moves),
+        MapUpdate::Write(_) | MapUpdate::WriteIf(..) | MapUpdate::Mixed(_) => None,
     }
-    let of_range = |one: &MovedRange| {
-        let is_own = one.version == header.version;
-        extent(
-            one.first_block,
-            one.blocks,
-            one.unit,
-            one.unit_offset_blocks,
-        )
-        .filter(|_| is_own)
-    };
-    header.moved.iter().map(of_range).collect()
 }

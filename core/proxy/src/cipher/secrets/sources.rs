@@ -17,8 +17,7 @@ use hedgerow_protocol::{
 
 use super::SecretKeys;
 use super::stored::{ROOT_TIMEOUT, context};
-use crate::RingError;
-use crate::cipher::rings::check_value;
+use crate::cipher::rings::{RingError, check_value};
 
 /// A failure is repeated for this long, so that waiting requests share one attempt.
 const KEEP_FAILURE: Duration = Duration::from_secs(1);

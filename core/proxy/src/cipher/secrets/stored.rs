@@ -12,8 +12,8 @@ use hedgerow_protocol::{
 };
 
 use super::SecretKeys;
-use crate::RingError;
 use crate::cipher::aead::KEY_BYTES;
+use crate::cipher::rings::RingError;
 
 /// One request to the root; an election ends within it.
 pub(super) const ROOT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -10,7 +10,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName};
 use hedgerow_protocol::MapTarget;
 
-use crate::metacache::KnownExtent;
+use crate::container::KnownExtent;
 
 /// The verified units of one blob.
 pub(super) struct Reply {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::assemble::{Plain, Reply};
 use super::{FetchError, Fetcher, Wanted};
-use crate::attachment::container::Container;
+use crate::container::Container;
 use crate::metrics::Trace;
 use crate::read::suspects::Lacking;
 

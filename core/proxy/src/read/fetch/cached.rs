@@ -9,9 +9,8 @@ use hedgerow_protocol::{Digest, GrainMask, MapTarget, UnitRecord};
 
 use super::assemble::{Plain, Reply};
 use super::{FetchError, Fetcher, Wanted, wanted};
-use crate::attachment::container::Container;
 use crate::cache::DiskCache;
-use crate::metacache::KnownExtent;
+use crate::container::{Container, KnownExtent};
 use crate::metrics::Trace;
 use crate::read::suspects::Lacking;
 
@@ -94,7 +93,7 @@ impl Fetcher {
 
     /// Offers the cache a unit that a member sent and that was verified.
     pub(super) fn fill_cache(&self, want: &Wanted, unit: u16, record: &UnitRecord, stored: &[u8]) {
-        if let Some(cache) = self.cache.get().filter(|_| want.fills_cache) {
+        if let Some(cache) = self.cache.as_deref().filter(|_| want.fills_cache) {
             cache.insert(want.blob, unit, record, stored);
         }
     }

@@ -1,12 +1,11 @@
 //! Reads units of an erasure-coded blob: sends the requests that a [`StripeRead`] asks for.
 
 use std::sync::Mutex;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use hedgerow_env::{BlobName, Instant, Scheme, StoreId, event};
+use hedgerow_env::{BlobName, Scheme, StoreId, event};
 use hedgerow_erasure::{Source, StripeRead, locate};
 use hedgerow_net::{Message, Peer};
 use hedgerow_protocol::{
@@ -14,31 +13,12 @@ use hedgerow_protocol::{
 };
 
 use super::assemble::{Plain, Reply};
-use super::{FetchError, Fetched, Fetcher, REFRESH_TIMEOUT, Wanted};
-use crate::attachment::container::Container;
+use super::{FetchError, Fetched, Fetcher, Wanted};
+use crate::container::Container;
 use crate::metrics::Trace;
 use crate::read::suspects::Lacking;
-
-/// While reads are decoded, the placement is looked up this often: a substitute may have the fragment by now.
-const LOOK_PERIOD: Duration = Duration::from_secs(5);
-
-/// Whether a container's reads had to be decoded since its placements were last looked up.
-#[derive(Debug, Default)]
-pub(crate) struct Decodes {
-    has_any: bool,
-    look_at: Instant,
-}
-
-impl Decodes {
-    /// Whether the caller is to look the placements up now.
-    pub(crate) fn take_due(&mut self, now: Instant) -> bool {
-        let is_due = now >= self.look_at && std::mem::take(&mut self.has_any);
-        if is_due {
-            self.look_at = now + LOOK_PERIOD;
-        }
-        is_due
-    }
-}
+use crate::timeouts::REFRESH_TIMEOUT;
+use crate::transport::by_distance;
 
 /// A member of the companion.
 #[derive(Clone, Copy)]
@@ -97,7 +77,7 @@ impl Fetcher {
             }
         }
         if read.has_decoded() {
-            container.with(|state| state.decodes.has_any = true);
+            container.with(|state| state.decodes.note());
             let help = "Reads of erasure-coded blobs that were decoded from parity.";
             self.env
                 .metrics()
@@ -110,7 +90,10 @@ impl Fetcher {
 
     /// The best first; `None` if the placement is not known.
     fn coded_readers(&self, container: &Container, want: &Wanted) -> Option<Vec<Reader>> {
-        let (placement, nearest) = (container.placement_of(want.blob.container)?, self.nearest());
+        let (placement, nearest) = (
+            container.placement_of(want.blob.container)?,
+            by_distance(&self.rpc, &self.groups),
+        );
         let reader = |member: PlacementMember| {
             let (position, is_doubtful) = (
                 placement.position_of(member.store)?,

@@ -12,7 +12,8 @@ pub(crate) mod salvage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use futures_util::future::{Either, poll_immediate, try_join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hedgerow_env::metrics::Counter;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, Env, Instant, NodeId, Phase, StoreId, event};
+use hedgerow_env::{BlobName, Env, Instant, Phase, StoreId, event};
 use hedgerow_net::{CallOptions, GroupClient, Message, Peer, Rpc, ServiceId};
 use hedgerow_protocol::{
     Digest, GrainMask, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, MapTarget,
@@ -29,20 +30,17 @@ use hedgerow_protocol::{
 };
 
 use self::assemble::{Plain, Reply, assemble};
-use crate::attachment::container::Container;
+use super::hedge::HedgeDelay;
+use super::hedge::{EarlyHedges, SizeClass};
+use super::suspects::{Lacking, suspects};
 use crate::cache::DiskCache;
 use crate::cipher::Keys;
-use crate::metacache::KnownExtent;
+use crate::container::{Container, KnownExtent};
 use crate::metrics::Trace;
-use crate::read::hedge::{EarlyHedges, HedgeDelay, SizeClass};
-use crate::read::nearest::Nearest;
-use crate::read::suspects::{Lacking, suspects};
+use crate::timeouts::REFRESH_TIMEOUT;
+use crate::transport::by_distance;
 use crate::unit::{UnitError, check, is_stored_plain};
 
-pub(crate) use self::coded::Decodes;
-
-/// How long peers are asked for a newer shard table and topology.
-pub(crate) const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// One member is given this long to answer a read.
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(800);
 /// Members asked for one blob at once: hedging at most doubles the load.
@@ -89,7 +87,7 @@ pub(crate) struct Fetcher {
     hedging: Mutex<Hedging>,
     hedged_reads: OnceLock<Counter>,
     /// Set for a client's attachment at a node that has a client cache.
-    pub(crate) cache: OnceLock<DiskCache>,
+    cache: Option<Arc<DiskCache>>,
 }
 
 #[derive(Default)]
@@ -99,7 +97,13 @@ struct Hedging {
 }
 
 impl Fetcher {
-    pub(crate) fn new(env: Env, rpc: Rpc, groups: GroupClient, keys: Arc<Keys>) -> Self {
+    pub(crate) fn new(
+        env: Env,
+        rpc: Rpc,
+        groups: GroupClient,
+        keys: Arc<Keys>,
+        cache: Option<Arc<DiskCache>>,
+    ) -> Self {
         Self {
             env,
             rpc,
@@ -107,7 +111,7 @@ impl Fetcher {
             keys,
             hedging: Mutex::default(),
             hedged_reads: OnceLock::new(),
-            cache: OnceLock::new(),
+            cache,
         }
     }
 
@@ -121,7 +125,7 @@ impl Fetcher {
         trace: &Trace,
     ) -> Result<Bytes, FetchError> {
         let _phase = self.env.phase(Phase::Read);
-        if let Some(cache) = self.cache.get().filter(|cache| cache.is_on()) {
+        if let Some(cache) = self.cache.as_deref().filter(|cache| cache.is_on()) {
             // Boxed, so that the future of other disks' reads stays small.
             let replies = Box::pin(self.fetch_cached(cache, container, extents, lacking, trace));
             return Ok(assemble(range, extents, &replies.await?));
@@ -240,7 +244,7 @@ impl Fetcher {
 
     /// The members to ask, in order; `None` if the placement is not known.
     fn readers(&self, container: &Container, want: &Wanted) -> Option<Vec<PlacementMember>> {
-        let nearest = self.nearest();
+        let nearest = by_distance(&self.rpc, &self.groups);
         container.with(|state| {
             let placement = state.placements.get(&want.blob.container)?;
             let mut missing = want.missing.clone();
@@ -284,7 +288,8 @@ impl Fetcher {
             if let Ok(answer) = self.env.deadline(began + early, read.as_mut()).await {
                 return Some(answer);
             }
-            is_hedged = self.nearest().is_stand_in(first, second) && self.hedging().early.spend();
+            is_hedged = by_distance(&self.rpc, &self.groups).is_stand_in(first, second)
+                && self.hedging().early.spend();
         }
         if !is_hedged && let Ok(answer) = self.env.deadline(began + late, read).await {
             return Some(answer);
@@ -351,19 +356,6 @@ impl Fetcher {
 
     fn hedging(&self) -> MutexGuard<'_, Hedging> {
         self.hedging.lock().expect("no panic under this lock")
-    }
-
-    /// Orders members by the present view of the cluster.
-    pub(crate) fn nearest(&self) -> Nearest<impl Fn(NodeId) -> u32> {
-        Nearest {
-            view: self.groups.directory().view(),
-            own: self.rpc.identity().node,
-            // Powers of two of 128 microseconds.
-            latency_class: |node| {
-                let micros = self.rpc.latency(&node).map_or(0, |rtt| rtt.as_micros());
-                u128::BITS - (micros / 128).leading_zeros()
-            },
-        }
     }
 
     async fn read_units(&self, peer: &Peer, store: StoreId, want: &Wanted) -> Fetched {

@@ -9,8 +9,7 @@ use hedgerow_env::BlobName;
 use hedgerow_protocol::MapTarget;
 
 use super::{FetchError, Fetcher, Units};
-use crate::attachment::container::Container;
-use crate::metacache::KnownExtent;
+use crate::container::{Container, KnownExtent};
 use crate::metrics::Trace;
 
 /// The blob and the unit that an extent refers to.

@@ -9,8 +9,8 @@ use hedgerow_protocol::{DedupCommand, DedupQuery, ReadSource, Retention};
 use self::cluster::{Cluster, record};
 use super::*;
 use crate::SnapshotReader;
-use crate::compaction::cursor::Cursor;
-use crate::write::map_update::extents_of_header;
+use crate::blob::extents_of_header;
+use crate::pacing::Cursor;
 
 const CHUNK: usize = 4096;
 const MIB: usize = 1 << 20;
@@ -237,9 +237,13 @@ async fn a_relocated_blob_is_a_source_in_place_of_the_old_one() {
     assert_eq!(cluster.copy(&second, 0, &data, MIB).await, 0);
     let first = cluster.attach("first").await;
     cluster.with(|kept| kept.sparse = Some(3..512));
-    let container = first.0.container(ContainerIndex(0));
-    first.0.relocate(&container, Cursor::FIRST).await.unwrap();
-    first.0.flush_manifests().await;
+    let container = first.containers().get(ContainerIndex(0));
+    first
+        .mover()
+        .relocate(&container, Cursor::FIRST)
+        .await
+        .unwrap();
+    first.stop().await;
     let moved = data.slice(CHUNK..MIB / 4);
     assert_eq!(cluster.copy(&second, MIB, &moved, MIB).await, 0);
 }
@@ -263,7 +267,7 @@ async fn readers_follow_a_shared_blob_to_other_stores() {
     let source = ReadSource {
         disk: record(1),
         snapshot: None,
-        chain: second.0.chain(),
+        chain: second.lease().chain(),
         retention: Retention::default(),
     };
     let (env, rpc, groups) = (cluster.env, cluster.rpc, cluster.groups);

@@ -1,0 +1,86 @@
+//! Asks the root for grants.
+//!
+//! Invariant: each request for a disk has a nonce of its own, so a repeated one raises the generation once.
+
+use hedgerow_env::VirtualDiskId;
+use hedgerow_net::GroupError;
+use hedgerow_protocol::{
+    ConditionCause, Grant, Lineage, ProxySession, RootCommand, RootOutcome, RootRefusal,
+};
+
+use super::Session;
+use crate::attachment::VirtualDisk;
+use crate::lease::grant_of;
+use crate::stalls::Step;
+use crate::timeouts::BACKOFF;
+
+impl Session {
+    /// Asks the root for a disk, under a nonce of its own.
+    pub(super) async fn grant(&self, disk: VirtualDiskId) -> Result<RootOutcome, GroupError> {
+        self.root(self.attach_command(disk, self.id())).await
+    }
+
+    fn attach_command(&self, disk: VirtualDiskId, session: ProxySession) -> RootCommand {
+        let nonce = self.with(|state| {
+            state.attaches += 1;
+            state.attaches
+        });
+        RootCommand::Attach {
+            disk,
+            session,
+            nonce,
+        }
+    }
+
+    pub(super) async fn root(&self, command: RootCommand) -> Result<RootOutcome, GroupError> {
+        let limit = self.config.attach_limit;
+        self.groups.root_command(command, limit).await
+    }
+
+    /// Asks until the root grants `disk` again. `None`: it never will, and the attachment is lost.
+    pub(crate) async fn next_grant(
+        &self,
+        disk: &VirtualDisk,
+        session: ProxySession,
+    ) -> Option<(Grant, Option<Lineage>)> {
+        let mut backoff = BACKOFF;
+        let mut attach = self.attach_command(disk.id(), session);
+        loop {
+            let sent = self.env.now();
+            let detail = match self.root(attach.clone()).await {
+                Ok(outcome) if let Some(grant) = grant_of(&outcome) => {
+                    disk.lease().note_success(Step::Resume);
+                    let mut lease = disk
+                        .lease()
+                        .session_lease()
+                        .lock()
+                        .expect("no panic under this lock");
+                    lease.renewed(sent, self.env.now());
+                    return Some(grant);
+                }
+                Ok(RootOutcome::Refused(
+                    refusal @ (RootRefusal::LeaseEnded
+                    | RootRefusal::Held { .. }
+                    | RootRefusal::NoSuchDisk { .. }),
+                )) => {
+                    if refusal == RootRefusal::LeaseEnded {
+                        self.end(session);
+                    }
+                    disk.lose(&refusal.to_string());
+                    return None;
+                }
+                // A refused nonce is used up.
+                Ok(outcome) => {
+                    attach = self.attach_command(disk.id(), session);
+                    format!("the root answered {outcome:?}")
+                }
+                // The same nonce again raises the generation only once.
+                Err(error) => error.to_string(),
+            };
+            let detail = format!("writes stay paused after a snapshot: {detail}");
+            disk.lease()
+                .note_failure(Step::Resume, ConditionCause::ATTACH, detail);
+            disk.lease().pause(&mut backoff, None).await;
+        }
+    }
+}
