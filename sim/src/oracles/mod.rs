@@ -28,7 +28,7 @@ pub mod logs;
 pub mod losses;
 pub(crate) mod map;
 pub mod members;
-mod new_disk;
+pub(crate) mod new_disk;
 pub mod openings;
 pub(crate) mod place;
 pub mod placement;

@@ -109,7 +109,7 @@ pub(super) async fn placements(
 ///
 /// # Errors
 /// It did not within [`TIMEOUT`], and what it lacked last.
-pub(super) async fn eventually<T>(
+pub(crate) async fn eventually<T>(
     world: &World,
     oracle: &'static str,
     mut attempt: impl AsyncFnMut() -> Result<T, String>,

@@ -1,15 +1,12 @@
-//! When the faults have ended no range stays open, and every staged write was committed: by its writer or
-//! by a recovery. That holds for a write that was overwritten before anybody read it too, which
-//! [`linearizability`](super::linearizability) cannot see.
-//!
-//! Does not: follow the writes to other disks than the first, whose ranges a revert or a deletion discards.
+//! When the faults have ended no range stays open, and a recovery has committed every staged write that
+//! the scripted writer has acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use hedgerow_env::{BlobName, ContainerId, StoreId, VirtualDiskId, WriterId};
+use hedgerow_env::{BlobName, ContainerId, StoreId, WriterId};
 use hedgerow_pages::GroupReplica;
 use hedgerow_pages::shard::inspect;
 use hedgerow_protocol::{ROOT_GROUP, StagedRange, Unrecovered, range_quorum};
@@ -19,8 +16,7 @@ use super::new_disk::eventually;
 use crate::scenario::{Cluster, Failure};
 use crate::world::{Left, World};
 
-const ORACLE: &str = "staging";
-const FIRST_DISK: VirtualDiskId = VirtualDiskId(1);
+pub(crate) const ORACLE: &str = "staging";
 /// A replica that is stopped meanwhile never answers.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -45,6 +41,12 @@ impl StagedWrites {
         }
     }
 
+    /// The write in the blob `name` was acknowledged before its commit.
+    pub(crate) fn acknowledged(&self, name: BlobName) {
+        let mut seen = self.0.lock().expect("no panic under this lock");
+        seen.take(&StagingStep::Staged(name));
+    }
+
     /// Call it after [`await_closed`] and a further look.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         match self.0.lock().expect("no panic under this lock").lost() {
@@ -63,10 +65,7 @@ impl StagedWrites {
 impl Seen {
     fn take(&mut self, step: &StagingStep) {
         match step {
-            StagingStep::Staged(name) if name.container.disk == FIRST_DISK => {
-                self.staged.insert(*name);
-            }
-            StagingStep::Staged(_) => {}
+            StagingStep::Staged(name) => drop(self.staged.insert(*name)),
             StagingStep::Committed(name) => drop(self.committed.insert(*name)),
             StagingStep::Refused(container, told) => {
                 let known = self.refusals.entry((*container, told.range.id.writer));
@@ -86,7 +85,7 @@ impl Seen {
     }
 }
 
-/// Whether the nodes of this run stage writes. Where they do not, no shard is asked anything.
+/// Whether the nodes of this run open write logs. Where they do not, no shard is asked anything.
 pub(crate) fn is_on(cluster: &Cluster) -> bool {
     (cluster.plan().tuning).is_some_and(|tuning| tuning.parallel_commits)
 }
@@ -152,10 +151,7 @@ mod tests {
 
     #[test]
     fn a_staged_write_is_lost_until_somebody_has_seen_its_end() {
-        let container = ContainerId {
-            disk: FIRST_DISK,
-            ..ContainerId::default()
-        };
+        let container = ContainerId::default();
         let writer = WriterId(1);
         let name = |sequence| BlobName {
             container,

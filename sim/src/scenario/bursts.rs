@@ -45,7 +45,7 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
             plan.faults.push(aim(random, at_ns, (*node, phase), victim));
         }
         if phase == Phase::StagedRecovery {
-            // A holder that dies in a burst leaves staged writes behind.
+            // A holder that dies in a burst leaves its write log open.
             let moved = plan.moves.iter().rfind(|one| one.at_ns <= at_ns);
             let holder = moved.map_or(NodeIndex(0), |one| one.to);
             if nodes.contains(&holder) {

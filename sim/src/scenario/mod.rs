@@ -97,6 +97,7 @@ mod small_limits;
 mod snapshots;
 mod specialists;
 mod splits;
+mod staged_writer;
 #[cfg(test)]
 mod step_coverage;
 mod struck;

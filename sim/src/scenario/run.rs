@@ -457,6 +457,7 @@ async fn phases(
     snapshots.judge().await?;
     use_anew(world, cluster, plan, &operators).await?;
     super::late_writes::run(cluster, journal).await?;
+    super::staged_writer::run(cluster, journal).await?;
     let read_workloads = async || {
         files.read_all().await?;
         objects.read_all().await?;
@@ -578,8 +579,7 @@ async fn judge(
     oracles::copies::check(world, cluster, &disks, lost_disks, patience).await?;
     oracles::blobs::check(world, cluster, &disks, seen).await?;
     super::recount::check(cluster, agents.mapped_blocks()).await?;
-    no_invariant_broke(world, cluster).await?;
-    cluster.staged().check()
+    no_invariant_broke(world, cluster).await
 }
 
 /// What operators do with a cluster that is sound: they make disks, and have a node drain.

@@ -141,7 +141,7 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("snapshots", snapshots::tell)
         .claims("a snapshot of busy ext4 is sound and never changes; clones outlive their parents")
         .covers("xtask/src/e2e/snapshots/ core/pages/src/root/snapshots core/pages/src/shard/history \
-             core/proxy/src/attachment/"),
+             core/proxy/src/attachment/ core/proxy/src/lease/ core/proxy/src/session/"),
     Scenario::new("s3", s3::tell)
         .claims("boto3, aws-cli and rclone work through every node, and wrong requests store nothing")
         .covers("xtask/src/e2e/s3/ gateways/s3/ gateways/http/ core/namespace/ tests/s3/").heavy(),
@@ -201,11 +201,11 @@ pub(super) const USUAL: &[Scenario] = &[
         .covers("xtask/src/e2e/pools.rs disk/ core/node/src/bootstrap/ cli/src/pool"),
     Scenario::new("space", space::tell)
         .claims("mostly discarded data is freed while no client is connected")
-        .covers("xtask/src/e2e/space.rs core/proxy/src/compaction/ core/node/src/compaction"),
+        .covers("xtask/src/e2e/space.rs core/proxy/src/compact core/proxy/src/pacing/ core/node/src/compaction"),
     Scenario::new("late-import", late_import::tell)
         .claims("an image imported beside a partition survives kill -9, and no write of it lands late")
         .covers("xtask/src/e2e/late_import.rs cli/src/disk/import.rs core/admin/src/snapshots/ \
-             core/node/src/admin/snapshots/ core/proxy/src/change/fill.rs"),
+             core/node/src/admin/snapshots/ core/proxy/src/io/fill.rs"),
     Scenario::new("dead-host", dead_host::tell)
         .claims("a dead host's write that waited at a node never replaces its successor's data")
         .covers("xtask/src/e2e/dead_host.rs net/src/tcp core/proxy/src/volumes/device.rs \
@@ -252,7 +252,7 @@ pub(super) const LONG: &[Scenario] = &[
         .covers("xtask/src/e2e/pair/"),
     Scenario::new("counter", counter::tell)
         .claims("libiscsi keeps a counter exact through two proxies, while every node is killed in turn")
-        .covers("xtask/src/e2e/counter.rs core/proxy/src/attachment/clustered tests/iscsi/counter.py"),
+        .covers("xtask/src/e2e/counter.rs core/proxy/src/lease/clustered tests/iscsi/counter.py"),
     Scenario::new("install", install::tell)
         .claims("the programs of the tarball and of the Debian package work outside the checkout")
         .covers("xtask/src/e2e/install.rs xtask/src/dist/"),

@@ -18,11 +18,13 @@ pub(crate) const CATALOGUE: &str = "core/env/src/mutants/catalogue.rs";
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Table {
-    /// Every mutant, in the catalogue's order.
+    /// Every mutant that is not retired, in the catalogue's order.
     #[serde(skip)]
     pub(crate) names: Vec<String>,
     /// The sample of `cargo xtask jepsen --mutants`.
     pub(crate) processes: Vec<String>,
+    /// The mutants whose code is gone.
+    retired: Vec<String>,
     /// The mutants that `tidy` allows to have no check.
     unchecked: Vec<String>,
     /// The oracle that must kill the mutant within CI's seeds, or `any`.
@@ -43,10 +45,12 @@ impl Table {
     }
 
     fn parse(text: &str, names: Vec<String>) -> anyhow::Result<Self> {
-        let table = Self {
+        let mut table = Self {
             names,
             ..toml::from_str(text)?
         };
+        table.check_names(&table.retired)?;
+        table.names.retain(|name| !table.retired.contains(name));
         let maps = [
             &table.sample,
             &table.classes,
@@ -102,6 +106,7 @@ mod tests {
     #[test]
     fn the_names_come_from_the_catalogue() {
         assert_eq!(parse("").unwrap().names, ["a", "b-2"]);
+        assert_eq!(parse("retired = [\"a\"]").unwrap().names, ["b-2"]);
     }
 
     #[test]

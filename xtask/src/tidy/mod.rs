@@ -3,9 +3,9 @@
 //! Each rule is a pure function from the [`Tree`] to its [`Finding`]s, so that its test is a small
 //! tree that breaks it. Rules read text and manifests; they never change a file.
 
-mod attachment;
 mod code;
 mod documents;
+mod layers;
 mod manifests;
 mod mutants;
 mod sources;
@@ -133,8 +133,8 @@ const RULES: &[Rule] = &[
         check: sources::length,
     },
     Rule {
-        holds: "no further file extends the proxy's Attachment",
-        check: attachment::extensions,
+        holds: "a layer uses only the layers below it, and keeps its type to itself",
+        check: layers::ordered,
     },
     Rule {
         holds: "every new mutant has a check that kills it",

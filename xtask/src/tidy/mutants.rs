@@ -20,6 +20,8 @@ const TAPES: &str = "sim/regressions/";
 struct Table {
     /// The mutants that are exempt from the rule.
     unchecked: Vec<String>,
+    /// The mutants whose code is gone, so that nothing can kill them.
+    retired: Vec<String>,
     sample: BTreeMap<String, IgnoredAny>,
     tests: BTreeMap<String, IgnoredAny>,
 }
@@ -39,7 +41,7 @@ pub(super) fn checked(tree: &Tree) -> Vec<Finding> {
     let checked: BTreeSet<String> = rows.chain(named_by_tapes(tree)).collect();
     let source = tree.text(CATALOGUE).unwrap_or_default();
     let mut unchecked = catalogue(source);
-    unchecked.retain(|name| !checked.contains(name));
+    unchecked.retain(|name| !checked.contains(name) && !table.retired.contains(name));
 
     let new = unchecked
         .iter()
@@ -98,6 +100,7 @@ mod tests {
             "tests.a = \"t\"",
             "sample.a = \"any\"",
             "unchecked = [\"a\"]",
+            "retired = [\"a\"]",
         ] {
             assert_eq!(findings(table, "{}"), [""; 0], "{table}");
         }

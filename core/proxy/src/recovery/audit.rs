@@ -10,9 +10,9 @@ use hedgerow_protocol::Unrecovered;
 /// A step in the life of staged writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StagingStep {
-    /// The write may have been acknowledged.
+    /// The write may have been acknowledged. No proxy of this build stages a write.
     Staged(BlobName),
-    /// Its writer, or a recovery, saw its commit applied.
+    /// A recovery saw its commit applied.
     Committed(BlobName),
     /// A shard refused a fence, and said which sequences had ended.
     Refused(ContainerId, Unrecovered),

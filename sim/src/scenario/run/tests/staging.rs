@@ -1,83 +1,49 @@
-//! A holder dies in the moment in which a staged write is acknowledged.
-
-use hedgerow_env::Tuning;
+//! A writer of an earlier release has died with acknowledged writes that it never committed.
 
 use super::*;
+use crate::scenario::staged_writer::{LeftOpen, read_back, write_and_die};
 
-/// The first writes open the range.
-const WRITES: u8 = 30;
-
-fn staging() -> Plan {
+fn three_copies() -> Plan {
     let mut plan = small();
     plan.policy.replication_factor = 3;
-    let mut tuning = Tuning::default();
-    tuning.write_log_bytes = None;
-    plan.tuning = Some(tuning);
     plan
 }
 
-/// Leaves the last write uncommitted, and its holder down.
-async fn write_and_die(world: &World, cluster: &Cluster) {
+async fn leave_open(world: &World, cluster: &Cluster, seed: u64) -> LeftOpen {
     settle(world, cluster).await;
-    let node = cluster.node(FIRST).unwrap();
-    let proxy = node.proxy().unwrap();
-    let writing = async move {
-        let disk = proxy.attach(DISK).await.unwrap();
-        for number in 1..=WRITES {
-            let data = Bytes::from(vec![number; 4096]);
-            let request = hedgerow_proxy::WriteRequest::write(u64::from(number) * 4096, data);
-            proxy
-                .change(&disk, request, OperationTag(number.into()))
-                .await
-                .unwrap();
-        }
-    };
-    on_node(world, &node, writing).await.unwrap();
-    world.crash(FIRST, Crash::POWER);
+    let left = write_and_die(cluster, seed).await.unwrap().unwrap();
     no_invariant_broke(world, cluster).await.unwrap();
-    assert!(
-        cluster.staged().check().is_err(),
-        "the last write is only staged"
-    );
-}
-
-async fn read_back(world: &World, cluster: &Cluster) {
-    let node = cluster.node(NodeIndex(1)).unwrap();
-    let (proxy, env) = (node.proxy().unwrap(), node.env().clone());
-    let reading = async move {
-        loop {
-            match proxy.attach(DISK).await {
-                Ok(disk) => return disk.read(4096, u64::from(WRITES) * 4096).await.unwrap(),
-                Err(_) => env.sleep(Duration::from_millis(50)).await,
-            }
-        }
-    };
-    let read = on_node(world, &node, reading).await.unwrap();
-    let firsts = read.chunks(4096).map(|block| block[0]);
-    assert_eq!(Vec::from_iter(firsts), Vec::from_iter(1..=WRITES));
-    no_invariant_broke(world, cluster).await.unwrap();
-    assert_eq!(cluster.staged().check(), Ok(()));
+    assert!(cluster.staged().check().is_err(), "nothing is committed");
+    left
 }
 
 #[test]
 fn the_next_holder_reads_a_write_that_was_only_staged() {
-    check(staging(), |world, cluster| async move {
-        write_and_die(&world, &cluster).await;
-        read_back(&world, &cluster).await;
+    check(three_copies(), |world, cluster| async move {
+        let left = leave_open(&world, &cluster, 1).await;
+        assert_eq!(read_back(&cluster, &left).await, Ok(()));
     });
 }
 
 #[test]
+fn staged_writes_outlast_the_loss_of_any_member() {
+    for lost in 0..3 {
+        check(three_copies(), move |world, cluster| async move {
+            let left = leave_open(&world, &cluster, 2 + u64::from(lost)).await;
+            world.crash(NodeIndex(lost), Crash::POWER);
+            assert_eq!(read_back(&cluster, &left).await, Ok(()));
+        });
+    }
+}
+
+#[test]
 fn the_range_of_a_disk_that_nobody_attaches_is_recovered_too() {
-    check(staging(), |world, cluster| async move {
-        write_and_die(&world, &cluster).await;
-        world.sleep(Duration::from_secs(20)).await;
+    check(three_copies(), |world, cluster| async move {
+        let left = leave_open(&world, &cluster, 5).await;
+        let closed = oracles::staging::await_closed(&world, &cluster).await;
+        assert_eq!(closed, Ok(()));
         no_invariant_broke(&world, &cluster).await.unwrap();
         assert_eq!(cluster.staged().check(), Ok(()));
-        assert_eq!(
-            oracles::staging::await_closed(&world, &cluster).await,
-            Ok(())
-        );
-        read_back(&world, &cluster).await;
+        assert_eq!(read_back(&cluster, &left).await, Ok(()));
     });
 }
