@@ -19,6 +19,7 @@ mod forwarding;
 mod gateways;
 mod inspector;
 mod metrics;
+mod mirroring;
 mod node;
 mod objects;
 mod pair;

@@ -21,9 +21,7 @@ use hedgerow_protocol::{
 use hedgerow_proxy::Proxy;
 use tokio::sync::Notify;
 
-use crate::admin::endpoint::{AdminEndpoint, AdminState};
-use crate::admin::peers::endpoint::PeerEndpoint;
-use crate::admin::snapshots::scheduler::Scheduler;
+use crate::admin::{AdminEndpoint, AdminService, AdminState, PeerEndpoint, Scheduler};
 use crate::bootstrap;
 use crate::config::NodeConfig;
 use crate::config::options::NodeOptions;
@@ -298,10 +296,9 @@ impl Node {
         );
         inner.env.spawn("watch-peers", watching);
         let (env, admin_state) = (inner.env.clone(), Arc::clone(&inner.admin_state));
-        inner.env.spawn(
-            "mirrors",
-            crate::admin::mirrors::drive_mirrors(env, admin_state),
-        );
+        let driver = move || Some(Arc::clone(admin_state.service()?.mirror_driver()));
+        let driving = crate::mirroring::drive_mirrors(env, driver);
+        inner.env.spawn("mirrors", driving);
     }
 
     fn spawn_store_reports(&self) {
@@ -376,15 +373,15 @@ impl Node {
     /// Starts the roles that serve data, and then answers operators.
     async fn start_data(&self, pools: Vec<hedgerow_hblock::DiskStore>) -> Result<(), RolesError> {
         let inner = &self.0;
-        let mut admin = inner
+        let mut parts = inner
             .running
             .start_data(&inner.config, &inner.stores, pools)
             .await?;
-        admin.signer = Arc::clone(&inner.admin_state.signer);
-        admin.peer_dialer = Arc::clone(&inner.admin_state.peer_dialer);
-        admin.webhooks = inner.running.objects.webhooks.clone();
-        admin.objects = Some(inner.objects.store());
-        admin.metadata_directory = inner.stores.metadata_directory();
+        parts.signer = Arc::clone(&inner.admin_state.signer);
+        parts.dialer = Arc::clone(&inner.admin_state.peer_dialer);
+        parts.webhooks = inner.running.objects.webhooks.clone();
+        parts.objects = Some(inner.objects.store());
+        parts.metadata_directory = inner.stores.metadata_directory();
         hold::start(
             &inner.env,
             &inner.stores,
@@ -395,16 +392,17 @@ impl Node {
         crate::conditions::start(&inner.env, &inner.groups, &inner.running);
         inner.running.start_pair();
         inner.drives.begin().await;
-        let admin = Arc::new(admin);
+        let admin = Arc::new(AdminService::new(parts));
         inner.admin_state.open(Arc::clone(&admin));
         if inner.stores.has_taken_over() {
             let (env, former) = (inner.env.clone(), inner.stores.former_ids());
-            let removing = removal::remove_former_ids(env, Arc::clone(&admin), former);
+            let removing = removal::remove_former_ids(env, Arc::clone(admin.nodes()), former);
             inner.env.spawn("former-ids", removing);
         }
-        let watching = Arc::clone(&admin).watch_bucket_keys(Arc::clone(&inner.running));
+        let kms = Arc::clone(admin.kms());
+        let watching = Arc::clone(&kms).watch_bucket_keys(Arc::clone(&inner.running));
         inner.env.spawn("bucket-keys", watching);
-        inner.env.spawn("secrets-sweep", admin.sweep_secrets());
+        inner.env.spawn("secrets-sweep", kms.sweep_secrets());
         Ok(())
     }
 
@@ -579,7 +577,7 @@ impl Node {
     fn load_revocations_boxed(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Some((admin, signer)) = self.0.admin_state.with_signer()
-                && let Ok(revoked) = admin.revocations().await
+                && let Ok(revoked) = admin.pki().revocations().await
             {
                 signer.refuse(&revoked);
             }
@@ -597,7 +595,7 @@ impl Node {
         Box::pin(async move {
             match self.0.admin_state.with_signer() {
                 Some((admin, signer)) => {
-                    matches!(admin.replicate_authority(signer).await, Ok(true))
+                    matches!(admin.pki().replicate_authority(signer).await, Ok(true))
                 }
                 None => false,
             }

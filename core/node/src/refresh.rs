@@ -16,7 +16,7 @@ use hedgerow_protocol::{
     NodeReply,
 };
 
-use crate::admin::snapshots::scheduler::Scheduler;
+use crate::admin::Scheduler;
 use crate::objects::Visits;
 use crate::roles::{RootReplica, Running};
 use crate::shares::ShareVisits;

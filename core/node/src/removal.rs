@@ -10,7 +10,7 @@ use hedgerow_env::{Backoff, Env, HaltReason, NodeId, event};
 use hedgerow_net::Directory;
 use hedgerow_protocol::RootRefusal;
 
-use crate::admin::AdminService;
+use crate::admin::Nodes;
 use crate::bootstrap::marker::MARKER_FILE;
 use crate::stores::Stores;
 
@@ -69,11 +69,11 @@ pub(crate) fn leave_out_removed_pool(env: &Env, refusal: &RootRefusal, stores: &
 
 /// Removes the `former` ids of this node, which revokes their certificates. The usual checks of a
 /// removal apply, so an id stays while its first pool has the last copy of some data.
-pub(crate) async fn remove_former_ids(env: Env, admin: Arc<AdminService>, former: Vec<NodeId>) {
+pub(crate) async fn remove_former_ids(env: Env, nodes: Arc<Nodes>, former: Vec<NodeId>) {
     for node in former {
         let mut backoff = Backoff::new(PERIOD, RETRY_PAUSE_MAX);
         let mut logged = String::new();
-        while let Err(error) = admin.remove_if_replaced(node).await {
+        while let Err(error) = nodes.remove_if_replaced(node).await {
             if logged != error.text() {
                 logged = error.text().to_owned();
                 event!(

@@ -21,7 +21,7 @@ use hedgerow_protocol::{
 };
 use hedgerow_proxy::{ClientCacheConfig, Compactor, Proxy, Volumes};
 
-use crate::admin::AdminService;
+use crate::admin::AdminParts;
 use crate::conditions::Conditions;
 use crate::config::nfs::NfsConfig;
 use crate::config::nvme::NvmeConfig;
@@ -264,7 +264,7 @@ impl Running {
         config: &NodeConfig,
         stores: &Stores,
         pools: Vec<DiskStore>,
-    ) -> Result<AdminService, RolesError> {
+    ) -> Result<AdminParts, RolesError> {
         if config.roles.contains(Roles::HBLOCK) {
             let hblock = HBlock::start(
                 self.env.clone(),
@@ -276,7 +276,7 @@ impl Running {
             .await?;
             self.with(|parts| parts.hblock = Some(hblock));
         }
-        let mut admin = AdminService::new(self.env.clone(), self.rpc.clone(), self.groups.clone());
+        let mut admin = AdminParts::new(self.env.clone(), self.rpc.clone(), self.groups.clone());
         if config.roles.contains(Roles::PROXY) {
             let proxy = Proxy::start(
                 self.env.clone(),

@@ -153,7 +153,7 @@ impl NodeService {
             NodeRequest::Keyed(request) => self.keyed(request).await,
             NodeRequest::SecretsKey(request) => self.secrets_key(request).await,
             NodeRequest::Kms(call) => {
-                let answer = crate::admin::kms::answer_call(&self.env, self.running.proxy(), *call);
+                let answer = crate::admin::answer_call(&self.env, self.running.proxy(), *call);
                 NodeReply::Kms(Box::pin(answer).await)
             }
             NodeRequest::Heartbeat { .. } => NodeReply::Alive,

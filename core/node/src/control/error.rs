@@ -25,6 +25,11 @@ impl AdminError {
     }
 }
 
+/// An answer that does not fit the query.
+pub(crate) fn unexpected_answer() -> AdminError {
+    AdminError::TryAgain("unexpected answer of the root".into())
+}
+
 impl From<GroupError> for AdminError {
     fn from(error: GroupError) -> Self {
         Self::TryAgain(format!("{error}; is a majority of the nodes up?"))

@@ -3,7 +3,9 @@
 //! The admin service implements them, and itself uses objects. This interface keeps the imports
 //! one-way: those modules depend on it, and never on `admin`.
 
+mod boxed;
 mod error;
+mod mirrors;
 
 use std::sync::Arc;
 
@@ -14,7 +16,9 @@ use hedgerow_protocol::{
     SavingsReport, ShareQuery, ShareStatus,
 };
 
-pub(crate) use self::error::AdminError;
+pub(crate) use self::boxed::{boxed, match_boxed};
+pub(crate) use self::error::{AdminError, unexpected_answer};
+pub(crate) use self::mirrors::MirrorControl;
 
 /// An operation of the control plane in progress.
 pub(crate) type Pending<'a, T> = BoxFuture<'a, Result<T, AdminError>>;

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value, json};
 
 use super::cluster::{Cluster, Machine};
+use crate::control::ControlPlane as _;
 
 pub(super) fn form<T: DeserializeOwned>(json: Value) -> T {
     from_value(json).unwrap()

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 use super::config;
 use crate::Node;
-use crate::admin::AdminService;
+use crate::admin::{AdminParts, AdminService};
 use crate::config::{Exports, IscsiConfig, NodeConfig, StoreScale};
 
 /// In virtual time: enough to form a cluster, or to move every replica of a node.
@@ -111,7 +111,7 @@ impl Machine {
     /// A service of its own on this node's groups.
     pub(super) fn service(&self) -> AdminService {
         let (env, groups) = (self.node.env().clone(), self.node.groups().clone());
-        AdminService::new(env, self.node.rpc().clone(), groups)
+        AdminService::new(AdminParts::new(env, self.node.rpc().clone(), groups))
     }
 }
 

@@ -172,7 +172,11 @@ async fn deleting_standbys_is_refused_for_protection_and_warns_of_holds() {
     assert_eq!(admin.mirror_deletion_warnings(&seen).await, [warning]);
 
     let service = fra.service();
-    let records = || service.records::<MemberSettings>(RecordTable::MEMBER_SETTINGS, b"");
+    let records = || {
+        service
+            .cluster()
+            .records::<MemberSettings>(RecordTable::MEMBER_SETTINGS, b"")
+    };
     assert_eq!(records().await.unwrap().len(), 1);
     set(&admin, "db", json!({"protected": false})).await;
     change(&fra, delete).await;

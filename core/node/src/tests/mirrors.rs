@@ -70,6 +70,7 @@ pub(super) async fn mirror(at: &Machine, wanted: impl Fn(&MirrorRecord) -> bool)
     for _ in 0..600 {
         if let Some(found) = at
             .service()
+            .lookup()
             .mirrors()
             .await
             .unwrap()
@@ -80,7 +81,7 @@ pub(super) async fn mirror(at: &Machine, wanted: impl Fn(&MirrorRecord) -> bool)
         }
         at.node.env().sleep(Duration::from_millis(100)).await;
     }
-    panic!("{:?}", at.service().mirrors().await);
+    panic!("{:?}", at.service().lookup().mirrors().await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -146,6 +147,7 @@ async fn another_peer_sees_nothing_of_a_mirror() {
     let (_world, ams, _fra) = paired().await;
     let point = mirror(&ams, |it| it.newest().is_some()).await.points[0].id;
     let (service, mirror, member) = (ams.service(), MirrorId(1), 0);
+    let driver = service.mirror_driver();
     let source = PointMember {
         mirror,
         point,
@@ -157,10 +159,10 @@ async fn another_peer_sees_nothing_of_a_mirror() {
         MirrorPull::Read(source, vec![0..512, 512..1024]),
         MirrorPull::Digests(source, vec![0..512, 512..1024]),
     ] {
-        service.answer_pull("fra", request.clone()).await.unwrap();
-        service.answer_pull("lon", request).await.unwrap_err();
+        driver.answer_pull("fra", request.clone()).await.unwrap();
+        driver.answer_pull("lon", request).await.unwrap_err();
     }
-    let listed = service.answer_pull("lon", MirrorPull::List(None)).await;
+    let listed = driver.answer_pull("lon", MirrorPull::List(None)).await;
     assert_eq!(listed.unwrap(), MirrorPulled::List(Vec::new()));
 }
 

@@ -151,5 +151,5 @@ async fn a_removed_peer_is_cut_off_at_once_and_only_it_can_resume_its_mirrors() 
     assert_fails(add(&stranger, &token, None).await, "mirrors still name it");
     add(&fra, &token, None).await.unwrap();
     assert_eq!(only_peer(&fra).await.incoming, Some(true));
-    assert_eq!(ams.service().mirrors().await.unwrap().len(), 1);
+    assert_eq!(ams.service().lookup().mirrors().await.unwrap().len(), 1);
 }

@@ -1,11 +1,18 @@
 //! A node's typed access to management records: concurrent changes, and more than one page.
 
+use std::sync::Arc;
+
 use futures_util::future::join_all;
 use hedgerow_protocol::{RECORD_PAGE_MAX, RecordTable, SettingsRow};
 
 use super::cluster::{Cluster, Machine};
+use crate::admin::ClusterClient;
 
 const TABLE: RecordTable = RecordTable(200);
+
+fn client(machine: &Machine) -> Arc<ClusterClient> {
+    Arc::clone(machine.service().cluster())
+}
 
 fn counter(revision: u64) -> SettingsRow {
     SettingsRow {
@@ -17,7 +24,7 @@ fn counter(revision: u64) -> SettingsRow {
 #[tokio::test(start_paused = true)]
 async fn concurrent_updates_from_all_nodes_are_each_applied_once() {
     let (_cluster, machines) = Cluster::of_three().await;
-    let services = machines.each_ref().map(Machine::service);
+    let services = machines.each_ref().map(client);
     let count = |row: Option<SettingsRow>| Ok(Some(counter(row.unwrap_or_default().revision + 1)));
     let updates = services.iter().cycle().take(9);
     for result in join_all(updates.map(|one| one.update_record(TABLE, b"n", count))).await {
@@ -38,7 +45,7 @@ async fn concurrent_updates_from_all_nodes_are_each_applied_once() {
 #[tokio::test(start_paused = true)]
 async fn a_prefix_is_read_across_pages_and_no_further() {
     let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
-    let service = n1.service();
+    let service = client(&n1);
     let numbers = 0..u64::from(RECORD_PAGE_MAX) + 1;
     let keys = numbers
         .clone()

@@ -6,14 +6,14 @@ use hedgerow_protocol::{AdminReply, AdminRequest, RootOutcome, RootRefusal};
 
 use super::record;
 use super::stage::{Stage, demo};
-use crate::admin::AdminService;
+use crate::admin::{AdminParts, AdminService};
 
 /// What an operator is told when the root answers the resize with `outcome`.
 async fn told(stage: &Stage, request: AdminRequest, outcome: RootOutcome) -> AdminReply {
     stage.with(|state| state.resized = Some(outcome));
-    let mut admin = AdminService::new(stage.env.clone(), stage.rpc.clone(), stage.groups.clone());
-    admin.proxy = Some(stage.proxy.clone());
-    Arc::new(admin)
+    let mut parts = AdminParts::new(stage.env.clone(), stage.rpc.clone(), stage.groups.clone());
+    parts.proxy = Some(stage.proxy.clone());
+    Arc::new(AdminService::new(parts))
         .reply(&hedgerow_protocol::Principal::local(), request)
         .await
 }
@@ -75,9 +75,12 @@ async fn no_second_clearing_begins_while_the_end_of_the_first_is_unanswered() {
             cut_from_bytes: Some(from_bytes),
         });
     });
-    let mut admin = AdminService::new(stage.env.clone(), stage.rpc.clone(), stage.groups.clone());
-    admin.proxy = Some(stage.proxy.clone());
-    let (admin, principal) = (Arc::new(admin), hedgerow_protocol::Principal::local());
+    let mut parts = AdminParts::new(stage.env.clone(), stage.rpc.clone(), stage.groups.clone());
+    parts.proxy = Some(stage.proxy.clone());
+    let (admin, principal) = (
+        Arc::new(AdminService::new(parts)),
+        hedgerow_protocol::Principal::local(),
+    );
     let mut commits = Vec::new();
     for _ in 0..3 {
         let reply = admin.reply(&principal, request.clone()).await;

@@ -474,7 +474,7 @@ async fn the_secret_of_a_pair_is_wrapped_and_counted_in_both_clusters() {
     let token = invite(&ams, "fra", None).await;
     add(&fra, &token, None).await.unwrap();
     for machine in [&ams, &fra] {
-        let stored = machine.service().peers().await.unwrap().remove(0);
+        let stored = machine.service().lookup().peers().await.unwrap().remove(0);
         assert!(is_wrapped_secret(&stored.link.unwrap().secret.0));
         let status = machine.admin().kms_status().await.unwrap();
         assert_eq!(status.secrets.unwrap().wrapped, 1);

@@ -377,7 +377,7 @@ async fn each_older_creation_keeps_its_reply_and_options_for_operators_and_tenan
                 (1 | 2, AdminReply::DiskReport(report)) => report.view.record.disk,
                 other => panic!("{other:?}"),
             };
-            let entry = n1.service().entry(disk).await.unwrap();
+            let entry = n1.service().lookup().entry(disk).await.unwrap();
             assert_eq!(entry.record.tenant, caller.tenant().unwrap_or(TenantId(0)));
             assert_eq!(entry.options.protected, index > 0);
             assert_eq!(entry.options.data_centres() == [site], index == 2);

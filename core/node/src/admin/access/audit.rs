@@ -14,8 +14,10 @@ use hedgerow_protocol::{
     RefusalKind, Role, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal,
 };
 
+use super::Access;
 use super::describe::{Description, Target};
-use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, check_extensions};
+use crate::admin::cluster::{GROUP_TIMEOUT, check_extensions};
+use crate::control::AdminError;
 
 /// A reply waits this long for its outcome to be stored, so that the client still gets it in time.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,7 +27,7 @@ const OUTCOME_RETRIES: usize = 6;
 const OUTCOME_PAUSE: Duration = Duration::from_secs(1);
 
 /// The entry of a request that is being answered.
-pub(super) struct Entry {
+pub(in crate::admin) struct PendingAudit {
     record: AuditRecord,
     /// The root refused the intent, so it would refuse the outcome too.
     is_only_logged: bool,
@@ -90,14 +92,14 @@ async fn store(
     }
 }
 
-impl AdminService {
+impl Access {
     /// A pending entry, not yet stored.
-    pub(super) fn audit_entry(
+    pub(in crate::admin) fn audit_entry(
         &self,
         principal: &Principal,
         description: Description,
         target: &str,
-    ) -> Entry {
+    ) -> PendingAudit {
         let record = AuditRecord {
             nonce: self.env.random("audit-nonce").bits(),
             time: self.env.wall(),
@@ -111,16 +113,16 @@ impl AdminService {
             reason: String::new(),
             extensions: Extensions::default(),
         };
-        Entry {
+        PendingAudit {
             record,
             is_only_logged: false,
         }
     }
 
     /// Stores the entry before its change, so that a crash in between leaves a trace.
-    pub(super) async fn audit_intent(
+    pub(in crate::admin) async fn audit_intent(
         &self,
-        entry: &mut Entry,
+        entry: &mut PendingAudit,
         request: &AdminRequest,
     ) -> Result<(), AdminError> {
         match store(&self.env, &self.groups, &entry.record, GROUP_TIMEOUT).await {
@@ -145,9 +147,9 @@ impl AdminService {
     }
 
     /// Logs the outcome and stores it. The reply stands whether or not that succeeds.
-    pub(super) async fn audit_outcome(
+    pub(in crate::admin) async fn audit_outcome(
         &self,
-        entry: Entry,
+        entry: PendingAudit,
         result: &Result<AdminReply, AdminError>,
     ) {
         let (mut record, (outcome, reason)) = (entry.record, outcome_of(result));
@@ -224,7 +226,7 @@ impl AdminService {
     }
 
     /// A page that is full unless it is the last. A tenant gets only its own entries.
-    pub(super) async fn read_audit(
+    pub(in crate::admin) async fn read_audit(
         &self,
         principal: &Principal,
         mut query: AuditQuery,

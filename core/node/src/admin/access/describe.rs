@@ -9,15 +9,13 @@ use hedgerow_protocol::{
     BucketChange, BucketRef, BucketRequest, BucketTransfer, DamageCursor, DamageRequest,
     DestinationRequest, DiskEdit, Edit, KmsRequest, MirrorAction, MirrorRequest, NewAccessKey,
     NewClone, PkiRequest, PlacementRule, Policy, PolicyChange, PoolChange, RecoveryRequest,
-    Residence, ScrubAction, Settings, SnapshotRef, SnapshotRequest, TenancyRequest, TierSettings,
-    TokenGrant,
+    Residence, Role, ScrubAction, Settings, SnapshotRef, SnapshotRequest, TenancyRequest,
+    TierSettings, TokenGrant,
 };
-
-use super::roles;
 
 /// The object of a change, as the request names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Target {
+pub(in crate::admin) enum Target {
     /// A name that needs no look-up; empty for the cluster as a whole.
     Named(String),
     /// A node's name or id.
@@ -28,11 +26,11 @@ pub(super) enum Target {
 
 /// What a request asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Description {
-    pub(super) action: &'static str,
-    pub(super) target: Target,
+pub(in crate::admin) struct Description {
+    pub(in crate::admin) action: &'static str,
+    pub(in crate::admin) target: Target,
     /// `key=value` pairs, separated by spaces.
-    pub(super) parameters: String,
+    pub(in crate::admin) parameters: String,
 }
 
 impl Description {
@@ -160,7 +158,7 @@ fn creation(name: &str, size_bytes: u64, policy: &Policy) -> Description {
 
 /// `None` for a read of metadata, and for the bookkeeping of idempotency keys and webhook deliveries.
 #[rustfmt::skip] // One arm a line or two reads as a table.
-pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
+pub(in crate::admin) fn describe(request: &AdminRequest) -> Option<Description> {
     use AdminRequest as R;
     let on_disk = |action, disk: &VirtualDiskId| Description::new(action, Target::Disk(*disk));
     let on_name = |action, name: &str| Description::new(action, Target::DiskNamed(name.into()));
@@ -600,8 +598,9 @@ fn describe_pki(request: &PkiRequest) -> Option<Description> {
             role,
             lifetime_seconds,
             ..
-        } => (description.with("role", roles::name_of(*role)))
-            .with("lifetime_seconds", lifetime_seconds),
+        } => {
+            (description.with("role", role_name(*role))).with("lifetime_seconds", lifetime_seconds)
+        }
         PkiRequest::CreateJoinToken {
             lifetime_seconds, ..
         } => description.with("lifetime_seconds", lifetime_seconds),
@@ -616,6 +615,15 @@ fn pool_action(change: &PoolChange) -> &'static str {
         PoolChange::Drain => "pool.drain",
         PoolChange::CancelDrain => "pool.undrain",
         _ => "pool.remove",
+    }
+}
+
+pub(super) fn role_name(role: Role) -> &'static str {
+    match role {
+        Role::Admin => "admin",
+        Role::Operator => "operator",
+        Role::Viewer => "viewer",
+        Role::Tenant(_) => "tenant",
     }
 }
 

@@ -14,7 +14,8 @@ use hedgerow_protocol::{
     IdempotencyStep, Principal, RecordTable, RefusalKind, Sha256Hash,
 };
 
-use crate::admin::{AdminError, AdminService};
+use super::Access;
+use crate::control::AdminError;
 
 const TABLE: RecordTable = RecordTable::IDEMPOTENCY;
 /// Bytes of each of the two hashes in a record's key.
@@ -128,8 +129,8 @@ fn prunable(mut rows: Vec<Row>, bucket: &[u8], key: &[u8], now: WallTime) -> Vec
         .collect()
 }
 
-impl AdminService {
-    pub(super) async fn step_idempotency_key(
+impl Access {
+    pub(in crate::admin) async fn step_idempotency_key(
         &self,
         principal: &Principal,
         request: &IdempotencyRequest,
@@ -144,10 +145,10 @@ impl AdminService {
             answer = step(&mut record, request, now.estimate);
             Ok(record)
         };
-        match self.update_record(TABLE, &key, &mut change).await {
+        match self.cluster.update_record(TABLE, &key, &mut change).await {
             Err(AdminError::Refused(RefusalKind::QUOTA_EXCEEDED, _)) => {
                 self.evict_idempotency_key().await?;
-                self.update_record(TABLE, &key, &mut change).await?
+                self.cluster.update_record(TABLE, &key, &mut change).await?
             }
             result => result?,
         };
@@ -160,27 +161,33 @@ impl AdminService {
         let mut sample: Vec<Row> = Vec::new();
         for from in [&random.bits().to_be_bytes()[..], &[]] {
             if sample.is_empty() {
-                sample = self.records_from(TABLE, from, EXAMINED_ROWS).await?;
+                sample = self
+                    .cluster
+                    .records_from(TABLE, from, EXAMINED_ROWS)
+                    .await?;
             }
         }
         if let Some((key, seen)) = sample.into_iter().min_by_key(|(_, record)| record.created) {
             let change = |row: Option<IdempotencyRecord>| Ok(row.filter(|row| *row != seen));
-            self.update_record(TABLE, &key, change).await?;
+            self.cluster.update_record(TABLE, &key, change).await?;
         }
         Ok(())
     }
 
     async fn prune_idempotency_keys(&self, key: &[u8], now: WallTime) -> Result<(), AdminError> {
         let bucket = &key[..=HASH_BYTES];
-        let mut rows: Vec<Row> = self.records_from(TABLE, bucket, EXAMINED_ROWS).await?;
+        let mut rows: Vec<Row> = self
+            .cluster
+            .records_from(TABLE, bucket, EXAMINED_ROWS)
+            .await?;
         if rows.len() < EXAMINED_ROWS as usize {
             // Wraps around, to reach the keys of principals that make no more requests.
-            let first: Vec<Row> = self.records_from(TABLE, &[], EXAMINED_ROWS).await?;
+            let first: Vec<Row> = self.cluster.records_from(TABLE, &[], EXAMINED_ROWS).await?;
             rows.extend(first.into_iter().filter(|(key, _)| key.as_slice() < bucket));
         }
         for (key, seen) in prunable(rows, bucket, key, now) {
             let change = |row: Option<IdempotencyRecord>| Ok(row.filter(|row| *row != seen));
-            self.update_record(TABLE, &key, change).await?;
+            self.cluster.update_record(TABLE, &key, change).await?;
         }
         Ok(())
     }

@@ -1,138 +1,40 @@
-//! The gate that every administrative request passes: the role check, the audit log and tasks.
-//! Also the requests on tokens, the audit log, tasks and idempotency keys.
+//! [`Access`]: the audit log, bearer tokens and idempotency keys. Also the pure tables that give
+//! each request its roles and its audit entry.
 //!
-//! Invariants: a request that the role does not allow reaches no handler; from feature level 4 on,
-//! a change is attempted only after the root has stored its audit entry. The one exception is a
-//! join, whose caller is not authenticated until it has succeeded. The reads and writes of one
-//! transfer share an entry.
-//! Does not: confine a tenant to its own disks (`scope` does).
+//! Does not: apply those tables to a request (`service/gate.rs` does).
 
 mod audit;
 mod describe;
 mod idempotency;
 mod roles;
 mod tokens;
-mod transfers;
 
 use std::sync::Arc;
 
-use futures_util::FutureExt as _;
-use hedgerow_protocol::{
-    AccessReply, AccessRequest, AdminReply, AdminRequest, DiskEntry, PkiRequest, Principal,
-};
+use hedgerow_env::Env;
+use hedgerow_net::GroupClient;
 
-use self::describe::{Target, describe};
-pub(super) use self::transfers::AuditedTransfers;
-use super::{AdminError, AdminService, GROUP_TIMEOUT, naming};
+pub(super) use self::audit::PendingAudit;
+pub(super) use self::describe::{Description, Target, describe};
+pub(super) use self::roles::check_role;
+use crate::admin::cluster::ClusterClient;
+use crate::admin::lookup::Lookup;
 
-impl AdminService {
-    /// Answers `request` if the principal's role allows it, and audits it if it is a change.
-    pub(super) async fn answer_authorized(
-        self: &Arc<Self>,
-        principal: &Principal,
-        request: AdminRequest,
-    ) -> Result<AdminReply, AdminError> {
-        let allowed = roles::check(principal, &request);
-        let Some(description) = describe(&request) else {
-            allowed?;
-            return self.answer_tracked(principal, request, None).await;
-        };
-        if let Some(disk) = transfers::transferred_disk(&request) {
-            let transfer = self.answer_transfer(principal, request, (disk, description), allowed);
-            return transfer.boxed().await;
-        }
-        let (target, disk) = self.resolve(principal, &description.target).await;
-        let mut entry = self.audit_entry(principal, description, &target);
-        if let Err(error) = allowed {
-            let forbidden = Err(error);
-            self.audit_outcome(entry, &forbidden).await;
-            return forbidden;
-        }
-        if matches!(request, AdminRequest::Pki(PkiRequest::Join { .. })) {
-            let result = self.answer_confined(principal, request).await;
-            if result.is_ok() {
-                self.audit_outcome(entry, &result).await;
-            }
-            return result;
-        }
-        if is_repeated_shrink(&request, disk.as_ref()) {
-            return self.answer_tracked(principal, request, disk).await;
-        }
-        self.audit_intent(&mut entry, &request).await?;
-        let result = self.answer_tracked(principal, request, disk).await;
-        self.audit_outcome(entry, &result).await;
-        result
-    }
-
-    /// The name of a request's target, and its entry if it is a disk that the principal may see.
-    /// A tenant reads its own audit entries, so they must not name what is hidden from it.
-    async fn resolve(&self, principal: &Principal, target: &Target) -> (String, Option<DiskEntry>) {
-        let tenant = principal.tenant();
-        let is_visible = |disk: &DiskEntry| tenant.is_none_or(|own| own == disk.record.tenant);
-        match target {
-            Target::Named(name) => (name.clone(), None),
-            Target::Node(named) if tenant.is_some() => (named.clone(), None),
-            Target::Node(named) => {
-                let view = self.groups.directory().view();
-                let found = naming::member(&view, named);
-                (found.map_or(named, |node| &node.name).clone(), None)
-            }
-            Target::DiskNamed(name) => {
-                let listed = self.groups.disk_entries(Some(name), GROUP_TIMEOUT).await;
-                let disk = listed.ok().and_then(|mut listed| listed.entries.pop());
-                (name.clone(), disk.filter(is_visible))
-            }
-            Target::Disk(id) => match self.entry(*id).await.ok().filter(is_visible) {
-                Some(disk) => (disk.record.name.clone(), Some(disk)),
-                None => (id.to_string(), None),
-            },
-        }
-    }
-
-    pub(super) async fn answer_access(
-        self: &Arc<Self>,
-        principal: &Principal,
-        request: AccessRequest,
-    ) -> Result<AccessReply, AdminError> {
-        Ok(match request {
-            AccessRequest::Authenticate(hash) => AccessReply::Token(self.authenticate(hash).await?),
-            AccessRequest::CreateToken(request) => {
-                AccessReply::Token(self.create_token(principal, request).await?)
-            }
-            AccessRequest::ListTokens => AccessReply::Tokens {
-                tokens: self.list_tokens().await?,
-                now: self.env.cluster_time().estimate,
-            },
-            AccessRequest::RevokeToken { name, id } => {
-                self.revoke_token(&name, id).await?;
-                AccessReply::Done
-            }
-            AccessRequest::Audit(query) => {
-                AccessReply::Audit(self.read_audit(principal, query).await?)
-            }
-            AccessRequest::Tasks(query) => {
-                AccessReply::Tasks(self.read_tasks(principal, &query).await?)
-            }
-            AccessRequest::Idempotency(request) => {
-                AccessReply::Idempotency(self.step_idempotency_key(principal, &request).await?)
-            }
-        })
-    }
+/// Keeps the audit log, bearer tokens and idempotency keys.
+pub(super) struct Access {
+    env: Env,
+    groups: GroupClient,
+    cluster: Arc<ClusterClient>,
+    lookup: Arc<Lookup>,
 }
 
-/// Whether this is a client asking again after `Working`: the disk has been shrunk since the client
-/// saw it. Generations only rise, so the request can no longer change the size.
-fn is_repeated_shrink(request: &AdminRequest, disk: Option<&DiskEntry>) -> bool {
-    let AdminRequest::ResizeSeenDisk {
-        from_bytes,
-        generation,
-        size_bytes,
-        ..
-    } = request
-    else {
-        return false;
-    };
-    let disk = disk.map(|entry| &entry.record);
-    size_bytes < from_bytes
-        && disk.is_some_and(|disk| disk.size_bytes == *size_bytes && disk.generation > *generation)
+impl Access {
+    pub(super) fn new(cluster: &Arc<ClusterClient>, lookup: &Arc<Lookup>) -> Arc<Self> {
+        Arc::new(Self {
+            env: cluster.env().clone(),
+            groups: cluster.groups().clone(),
+            cluster: Arc::clone(cluster),
+            lookup: Arc::clone(lookup),
+        })
+    }
 }

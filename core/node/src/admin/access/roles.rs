@@ -10,7 +10,8 @@ use hedgerow_protocol::{
     Role, ScrubAction, SnapshotRequest, TenancyRequest,
 };
 
-use crate::admin::AdminError;
+use super::describe::role_name;
+use crate::control::AdminError;
 
 /// The roles that may make a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +35,10 @@ impl Allowed {
 }
 
 /// Refuses a request that the principal's role does not allow.
-pub(super) fn check(principal: &Principal, request: &AdminRequest) -> Result<(), AdminError> {
+pub(in crate::admin) fn check_role(
+    principal: &Principal,
+    request: &AdminRequest,
+) -> Result<(), AdminError> {
     let allowed = allowed(request);
     if allowed.includes(principal.role) {
         return Ok(());
@@ -44,18 +48,9 @@ pub(super) fn check(principal: &Principal, request: &AdminRequest) -> Result<(),
         Allowed::Operators | Allowed::OperatorsAndTenants => "operator or admin",
         Allowed::Viewers | Allowed::Everyone => "viewer, operator or admin",
     };
-    let (name, role) = (&principal.name, name_of(principal.role));
+    let (name, role) = (&principal.name, role_name(principal.role));
     let text = format!("this needs the role {needed}, and {name} has the role {role}");
     Err(AdminError::Refused(RefusalKind::FORBIDDEN, text))
-}
-
-pub(super) fn name_of(role: Role) -> &'static str {
-    match role {
-        Role::Admin => "admin",
-        Role::Operator => "operator",
-        Role::Viewer => "viewer",
-        Role::Tenant(_) => "tenant",
-    }
 }
 
 fn allowed(request: &AdminRequest) -> Allowed {
@@ -454,8 +449,8 @@ mod tests {
                     role,
                     ..Principal::local()
                 };
-                let expected = initials.contains(&name_of(role)[..1]);
-                let found = check(&principal, &request);
+                let expected = initials.contains(&role_name(role)[..1]);
+                let found = check_role(&principal, &request);
                 assert_eq!(found.is_ok(), expected, "{role:?}: {request:?}");
             }
         }

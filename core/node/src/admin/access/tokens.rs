@@ -11,7 +11,9 @@ use hedgerow_protocol::{
     TOKEN_LIFETIME_SECONDS_MAX, TOKENS_MAX, TokenGrant, TokenRecord, TokenView, check_token_name,
 };
 
-use crate::admin::{AdminError, AdminService, check_extensions};
+use super::Access;
+use crate::admin::cluster::check_extensions;
+use crate::control::AdminError;
 
 const TABLE: RecordTable = RecordTable::TOKENS;
 /// Takes the place of a revoked token's hash. Such a tombstone expires at the time of revocation.
@@ -39,14 +41,17 @@ fn is_orphan(token: &TokenView, tenants: &BTreeSet<TenantId>) -> bool {
     matches!(token.role, Role::Tenant(tenant) if !tenants.contains(&tenant))
 }
 
-impl AdminService {
+impl Access {
     async fn token_records(&self) -> Result<Vec<TokenRecord>, AdminError> {
-        let records = self.records::<TokenRecord>(TABLE, &[]).await?;
+        let records = self.cluster.records::<TokenRecord>(TABLE, &[]).await?;
         Ok(records.into_iter().map(|(_, record)| record).collect())
     }
 
     /// The valid token whose secret has this hash.
-    pub(super) async fn authenticate(&self, hash: Sha256Hash) -> Result<TokenView, AdminError> {
+    pub(in crate::admin) async fn authenticate(
+        &self,
+        hash: Sha256Hash,
+    ) -> Result<TokenView, AdminError> {
         let mut records = self.token_records().await?;
         records.retain(|record| record.hash == hash && hash != REVOKED);
         let Some(TokenRecord { view, .. }) = records.pop() else {
@@ -61,7 +66,7 @@ impl AdminService {
             return Err(unauthenticated(format!("the token expired at {expires}")));
         }
         if let Role::Tenant(tenant) = view.role
-            && self.tenant_by_id(tenant).await?.is_none()
+            && self.lookup.tenant_by_id(tenant).await?.is_none()
         {
             return Err(unauthenticated("the token's tenant was deleted".into()));
         }
@@ -75,13 +80,19 @@ impl AdminService {
         let records = self.token_records().await?;
         let mut tenants = BTreeSet::new();
         if records.iter().any(|record| record.view.tenant.is_some()) {
-            tenants.extend(self.tenants().await?.iter().map(|one| one.record.tenant));
+            tenants.extend(
+                self.lookup
+                    .tenants()
+                    .await?
+                    .iter()
+                    .map(|one| one.record.tenant),
+            );
         }
         let is_live = |one: &TokenRecord| one.hash != REVOKED && !is_orphan(&one.view, &tenants);
         Ok(records.into_iter().partition(is_live))
     }
 
-    pub(super) async fn list_tokens(&self) -> Result<Vec<TokenView>, AdminError> {
+    pub(in crate::admin) async fn list_tokens(&self) -> Result<Vec<TokenView>, AdminError> {
         let (live, _) = self.live_and_dead().await?;
         Ok(live.into_iter().map(|record| record.view).collect())
     }
@@ -92,13 +103,13 @@ impl AdminService {
             TokenGrant::Operator => (Role::Operator, None),
             TokenGrant::Viewer => (Role::Viewer, None),
             TokenGrant::Tenant(name) => {
-                let tenant = self.tenant_named(&name).await?.record.tenant;
+                let tenant = self.lookup.tenant_named(&name).await?.record.tenant;
                 (Role::Tenant(tenant), Some(name))
             }
         })
     }
 
-    pub(super) async fn create_token(
+    pub(in crate::admin) async fn create_token(
         &self,
         principal: &Principal,
         request: CreateToken,
@@ -138,7 +149,10 @@ impl AdminService {
                 Ok(Some(TokenRecord { hash, view }))
             }
         };
-        let stored = self.update_record(TABLE, name.as_bytes(), change).await?;
+        let stored = self
+            .cluster
+            .update_record(TABLE, name.as_bytes(), change)
+            .await?;
         Ok(stored.expect("the change returns a record").view)
     }
 
@@ -152,7 +166,8 @@ impl AdminService {
         tombstones.truncate(tombstones.len().saturating_sub(TOMBSTONES_MAX));
         for seen in tombstones.iter().chain(&orphans) {
             let delete = |present: Option<TokenRecord>| Ok(present.filter(|one| one != seen));
-            self.update_record(TABLE, seen.view.name.as_bytes(), delete)
+            self.cluster
+                .update_record(TABLE, seen.view.name.as_bytes(), delete)
                 .await?;
         }
         if live.len() >= TOKENS_MAX && live.iter().all(|record| record.view.name != name) {
@@ -163,7 +178,11 @@ impl AdminService {
     }
 
     /// Leaves a later token of the same name alone.
-    pub(super) async fn revoke_token(&self, name: &str, id: u64) -> Result<(), AdminError> {
+    pub(in crate::admin) async fn revoke_token(
+        &self,
+        name: &str,
+        id: u64,
+    ) -> Result<(), AdminError> {
         check_token_name(name).map_err(AdminError::invalid)?;
         let now = self.env.wall();
         let change = |mut present: Option<TokenRecord>| {
@@ -175,7 +194,9 @@ impl AdminService {
             }
             Ok(present)
         };
-        self.update_record(TABLE, name.as_bytes(), change).await?;
+        self.cluster
+            .update_record(TABLE, name.as_bytes(), change)
+            .await?;
         Ok(())
     }
 }

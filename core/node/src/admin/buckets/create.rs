@@ -2,29 +2,17 @@
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    BUCKET_ADDRESS_BYTES, BucketEntry, BucketShape, CONTAINER_NAME_BYTES_MAX, Extensions,
-    NewBucket, PARTITIONS_DEFAULT, PARTITIONS_MAX, TAG_STAMP_BASE, check_bucket_name,
-    is_derived_bucket_name,
+    BUCKET_ADDRESS_BYTES, BucketEntry, BucketRef, BucketShape, CONTAINER_NAME_BYTES_MAX,
+    Extensions, NewBucket, PARTITIONS_DEFAULT, PARTITIONS_MAX, TAG_STAMP_BASE, check_bucket_name,
 };
 
-use super::check_no_access_rules;
-use crate::admin::{AdminError, AdminService};
+use super::Buckets;
+use crate::admin::disks::{check_chosen_name, check_no_access_rules};
+use crate::control::AdminError;
 
 /// The least block size of a bucket unless its creator chooses. No initiator needs 512 bytes here,
 /// and smaller blocks cost more digests.
 const BLOCK_BYTES_DEFAULT: u32 = 4096;
-
-/// Checks a name that somebody chose. The Swift gateway derives names of one form from its
-/// containers', and whoever took one would keep that container from being created.
-pub(in crate::admin) fn check_chosen_name(name: &str) -> Result<(), String> {
-    check_bucket_name(name)?;
-    if is_derived_bucket_name(name) {
-        return Err(format!(
-            "bucket name {name:?}: this form is reserved for Swift's containers"
-        ));
-    }
-    Ok(())
-}
 
 fn check(new: &NewBucket) -> Result<(), String> {
     match new.container {
@@ -45,7 +33,7 @@ fn check(new: &NewBucket) -> Result<(), String> {
     Ok(())
 }
 
-impl AdminService {
+impl Buckets {
     /// With a `stamp_base` the bucket awaits a restore.
     pub(super) async fn create_bucket(
         &self,
@@ -56,7 +44,9 @@ impl AdminService {
         check(&new).map_err(AdminError::invalid)?;
         let settings = &new.settings;
         check_no_access_rules(&new.name, settings)?;
-        let planned = self.plan_disk(owner, new.nonce, new.name, BUCKET_ADDRESS_BYTES, settings);
+        let planned =
+            self.disks
+                .plan_disk(owner, new.nonce, new.name, BUCKET_ADDRESS_BYTES, settings);
         let (mut disk, tenancy, _) = planned.await?;
         if settings.policy.block_size.is_none() {
             disk.policy.block_size = disk.policy.block_size.max(BLOCK_BYTES_DEFAULT);
@@ -71,13 +61,16 @@ impl AdminService {
             container: new.container,
             extensions,
         });
-        let record = (self.commit_new_disk(disk, tenancy, AdminError::invalid)).await?;
-        let created = super::BucketRef {
+        let record = (self
+            .disks
+            .commit_new_disk(disk, tenancy, AdminError::invalid))
+        .await?;
+        let created = BucketRef {
             name: record.name,
             disk: record.disk,
         };
         // The creation is committed, so this must not pass for a refusal.
-        (self.bucket_seen(owner, &created).await).map_err(|error| {
+        (self.lookup.bucket_seen(owner, &created).await).map_err(|error| {
             let (name, cause) = (&created.name, error.text());
             AdminError::Unknown(format!(
                 "bucket {name} was created, and could not be read back: {cause}"

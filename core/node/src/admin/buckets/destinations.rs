@@ -10,7 +10,9 @@ use hedgerow_protocol::{
     LEVEL_APPLICATIONS, Principal, RecordTable, RefusalKind, Webhook, check_label,
 };
 
-use crate::admin::{AdminError, AdminService, check_extensions};
+use super::Buckets;
+use crate::admin::cluster::check_extensions;
+use crate::control::AdminError;
 
 const TABLE: RecordTable = RecordTable::DESTINATIONS;
 
@@ -18,13 +20,13 @@ fn check_name(name: &str) -> Result<(), AdminError> {
     check_label("destination", name, "").map_err(AdminError::invalid)
 }
 
-impl AdminService {
+impl Buckets {
     pub(super) async fn answer_destinations(
         &self,
         principal: &Principal,
         request: DestinationRequest,
     ) -> Result<BucketReply, AdminError> {
-        self.check_level(LEVEL_APPLICATIONS).await?;
+        self.cluster.check_level(LEVEL_APPLICATIONS).await?;
         match request {
             DestinationRequest::List => self.list_destinations(principal.tenant()).await,
             DestinationRequest::Set {
@@ -38,7 +40,9 @@ impl AdminService {
             DestinationRequest::Delete { name } => {
                 check_name(&name)?;
                 let remove = |_: Option<DestinationRecord>| Ok(None);
-                self.update_record(TABLE, name.as_bytes(), remove).await?;
+                self.cluster
+                    .update_record(TABLE, name.as_bytes(), remove)
+                    .await?;
                 Ok(BucketReply::Done)
             }
             DestinationRequest::Test { name } => self.test_destination(&name).await,
@@ -46,12 +50,13 @@ impl AdminService {
     }
 
     /// The destination of this name, with its secrets as they are stored. Linearizable.
-    pub(crate) async fn stored_destination(
+    pub(in crate::admin) async fn stored_destination(
         &self,
         name: &str,
     ) -> Result<Option<DestinationRecord>, AdminError> {
         check_name(name)?;
         let (record, _) = self
+            .cluster
             .record::<DestinationRecord>(TABLE, name.as_bytes())
             .await?;
         (record.iter()).try_for_each(|record| check_extensions(&record.view.extensions))?;
@@ -59,13 +64,13 @@ impl AdminService {
     }
 
     /// As [`Self::stored_destination`], with its secrets in the clear.
-    pub(crate) async fn destination(
+    pub(in crate::admin) async fn destination(
         &self,
         name: &str,
     ) -> Result<Option<DestinationRecord>, AdminError> {
         let mut record = self.stored_destination(name).await?;
         if let Some(record) = &mut record {
-            self.unwrap_secrets(record).await?;
+            self.secrets.unwrap_secrets(record).await?;
         }
         Ok(record)
     }
@@ -75,7 +80,7 @@ impl AdminService {
         &self,
         tenant: TenantId,
     ) -> Result<(), AdminError> {
-        for (_, DestinationRecord { view, .. }) in self.records(TABLE, &[]).await? {
+        for (_, DestinationRecord { view, .. }) in self.cluster.records(TABLE, &[]).await? {
             if let Some((_, owner)) = view.tenant.filter(|(only, _)| *only == tenant) {
                 let name = view.name;
                 let text = format!(
@@ -89,7 +94,10 @@ impl AdminService {
     }
 
     async fn list_destinations(&self, owner: Option<TenantId>) -> Result<BucketReply, AdminError> {
-        let records = self.records::<DestinationRecord>(TABLE, &[]).await?;
+        let records = self
+            .cluster
+            .records::<DestinationRecord>(TABLE, &[])
+            .await?;
         let mut views: Vec<_> = records.into_iter().map(|(_, record)| record.view).collect();
         if let Some(owner) = owner {
             views.retain(|view| view.serves(owner));
@@ -112,20 +120,27 @@ impl AdminService {
         webhook.check().map_err(AdminError::invalid)?;
         let mut view = DestinationView::default();
         view.tenant = self
+            .lookup
             .listed_tenant(None, tenant.as_deref())
             .await?
             .zip(tenant);
         (view.changed, view.changed_by) = (self.env.wall(), principal.name.clone());
         (view.name, view.host) = (name, webhook.url.redacted());
-        let all = self.records::<DestinationRecord>(TABLE, &[]).await?;
+        let all = self
+            .cluster
+            .records::<DestinationRecord>(TABLE, &[])
+            .await?;
         if all.len() >= DESTINATIONS_MAX && !all.iter().any(|(_, it)| it.view.name == view.name) {
             let text = format!("a cluster has at most {DESTINATIONS_MAX} destinations");
             return Err(AdminError::Refused(RefusalKind::QUOTA_EXCEEDED, text));
         }
         let mut record = DestinationRecord { webhook, view };
-        self.wrap_given(&mut record).await?;
+        self.secrets.wrap_given(&mut record).await?;
         let replace = |_: Option<DestinationRecord>| Ok(Some(record.clone()));
-        (self.update_record(TABLE, record.view.name.as_bytes(), replace)).await?;
+        (self
+            .cluster
+            .update_record(TABLE, record.view.name.as_bytes(), replace))
+        .await?;
         Ok(BucketReply::Destinations(vec![record.view]))
     }
 

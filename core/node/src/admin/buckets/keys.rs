@@ -3,21 +3,20 @@
 //! Invariants: a key whose tenant is deleted counts as deleted; a delayed creation does not undo a
 //! deletion; of two creations under one name at most one succeeds; no reply or error has a secret.
 
-use std::collections::BTreeSet;
-
 use hedgerow_env::TenantId;
 use hedgerow_iam::{checked_limits, level_of_limits};
 use hedgerow_protocol::{
     ACCESS_KEYS_MAX, ACCESS_SECRET_BYTES, AccessKeyRecord, AccessKeyView, BucketReply, DiskEdit,
-    Extensions, KeyLimits, NewAccessKey, Principal, RecordChange, RecordTable, RefusalKind,
-    RootCommand, RootOutcome, TAG_GRANTED_BY_ID, TAG_IMPORTED_ID, TAG_KEY_LIMITS,
-    TAG_TENANT_GRANTED_BY_ID, TENANT_ACCESS_KEYS_MAX, check_access_key_name, check_imported_key,
-    encode, is_access_key_id,
+    Extensions, KeyLimits, NewAccessKey, Principal, RecordChange, RefusalKind, RootCommand,
+    RootOutcome, TAG_GRANTED_BY_ID, TAG_IMPORTED_ID, TAG_KEY_LIMITS, TAG_TENANT_GRANTED_BY_ID,
+    TENANT_ACCESS_KEYS_MAX, check_access_key_name, check_imported_key, encode, is_access_key_id,
 };
 
-use crate::admin::{AdminError, AdminService, unexpected};
+use super::Buckets;
+use crate::admin::cluster::{check_extensions, unexpected};
+use crate::admin::lookup::ACCESS_KEYS;
+use crate::control::AdminError;
 
-const TABLE: RecordTable = RecordTable::ACCESS_KEYS;
 /// Keys of deleted tenants that one creation removes, so that it stays quick.
 const PRUNED_MAX: usize = 16;
 /// Most bytes of the limits of all keys, so that one answer lists them all.
@@ -44,7 +43,7 @@ fn check(new: &NewAccessKey) -> Result<KeyLimits, AdminError> {
     }
     check_fields(&others)?;
     let limits = (new.limits()).map_err(|error| AdminError::invalid(error.to_string()))?;
-    crate::admin::check_extensions(&limits.extensions)?;
+    check_extensions(&limits.extensions)?;
     // By itself first, so that the error says which of the limits is wrong.
     let mut only_policy = KeyLimits::default();
     only_policy.policy.clone_from(&limits.policy);
@@ -81,15 +80,18 @@ fn check_room(live: &[AccessKeyView], new: &AccessKeyView) -> Result<(), AdminEr
     Err(AdminError::Refused(RefusalKind::QUOTA_EXCEEDED, text))
 }
 
-impl AdminService {
+impl Buckets {
     /// The key with this id and its clear secret, unless it or its tenant was deleted. Linearizable.
-    pub(crate) async fn access_key(&self, id: &str) -> Result<Option<AccessKeyRecord>, AdminError> {
+    pub(in crate::admin) async fn access_key(
+        &self,
+        id: &str,
+    ) -> Result<Option<AccessKeyRecord>, AdminError> {
         let Some(mut record) = self.stored_key(id).await? else {
             return Ok(None);
         };
         // The client is not authenticated yet, so it is not told where the key service is.
         let text = "the key service (KMS) is needed to verify this access key, and is unavailable";
-        let unwrapped = self.unwrap_secrets(&mut record).await;
+        let unwrapped = self.secrets.unwrap_secrets(&mut record).await;
         unwrapped.map_err(|_| AdminError::TryAgain(text.into()))?;
         Ok(Some(record))
     }
@@ -98,40 +100,25 @@ impl AdminService {
         if !is_access_key_id(id) {
             return Ok(None);
         }
-        let (Some(record), _) = self.record::<AccessKeyRecord>(TABLE, id.as_bytes()).await? else {
+        let (Some(record), _) = self
+            .cluster
+            .record::<AccessKeyRecord>(ACCESS_KEYS, id.as_bytes())
+            .await?
+        else {
             return Ok(None);
         };
         check_fields(&record.view.extensions)?;
         let tenant = record.view.tenant;
-        let is_live = tenant == TenantId(0) || self.tenant_by_id(tenant).await?.is_some();
+        let is_live = tenant == TenantId(0) || self.lookup.tenant_by_id(tenant).await?.is_some();
         Ok(is_live.then_some(record))
-    }
-
-    /// The keys that count, and those that have lost their tenant.
-    async fn live_and_orphaned_keys(
-        &self,
-    ) -> Result<(Vec<AccessKeyView>, Vec<AccessKeyView>), AdminError> {
-        // The keys first: the tenant of each was created before it, so it is in the later list.
-        let records = self.records::<AccessKeyRecord>(TABLE, &[]).await?;
-        let mut tenants = BTreeSet::from([TenantId(0)]);
-        if (records.iter()).any(|(_, record)| record.view.tenant != TenantId(0)) {
-            tenants.extend(self.tenants().await?.iter().map(|one| one.record.tenant));
-        }
-        let views = records.into_iter().map(|(_, record)| record.view);
-        Ok(views.partition(|view| tenants.contains(&view.tenant)))
-    }
-
-    /// The keys whose tenants exist.
-    pub(crate) async fn access_keys(&self) -> Result<Vec<AccessKeyView>, AdminError> {
-        Ok(self.live_and_orphaned_keys().await?.0)
     }
 
     /// The fields that keep a new key of `tenant` from inheriting grants by name.
     async fn marks_of_new_key(&self, tenant: TenantId) -> Result<Extensions, AdminError> {
         let mut marks = Extensions::default();
-        if self.binds_grants().await? {
+        if self.cluster.binds_grants().await? {
             marks.set(TAG_GRANTED_BY_ID, Vec::new());
-            let owner = self.tenant_by_id(tenant).await?;
+            let owner = self.lookup.tenant_by_id(tenant).await?;
             if owner.is_some_and(|owner| owner.record.is_granted_by_id()) {
                 marks.set(TAG_TENANT_GRANTED_BY_ID, Vec::new());
             }
@@ -143,8 +130,11 @@ impl AdminService {
         &self,
         owner: Option<TenantId>,
     ) -> Result<BucketReply, AdminError> {
-        let (_, revision) = self.record::<AccessKeyRecord>(TABLE, &[]).await?;
-        let (mut keys, _) = self.live_and_orphaned_keys().await?;
+        let (_, revision) = self
+            .cluster
+            .record::<AccessKeyRecord>(ACCESS_KEYS, &[])
+            .await?;
+        let (mut keys, _) = self.lookup.live_and_orphaned_keys().await?;
         keys.retain(|key| owner.is_none_or(|owner| owner == key.tenant));
         keys.sort_by(|a, b| (&a.tenant_name, &a.name).cmp(&(&b.tenant_name, &b.name)));
         Ok(BucketReply::Keys { keys, revision })
@@ -158,11 +148,11 @@ impl AdminService {
         let limits = check(&new)?;
         if new.is_imported() || limits != KeyLimits::default() {
             let level = level_of_limits(limits.policy.as_deref());
-            self.check_level(level).await?;
+            self.cluster.check_level(level).await?;
         }
         let mut view = self.plan_key(principal, &new).await?;
         view.set_limits(&limits);
-        let (live, orphans) = self.live_and_orphaned_keys().await?;
+        let (live, orphans) = self.lookup.live_and_orphaned_keys().await?;
         let is_taken = |live: &[AccessKeyView]| live.iter().any(|key| is_namesake(key, &view));
         match live.iter().find(|key| key.id == view.id) {
             Some(made) => {
@@ -240,6 +230,7 @@ impl AdminService {
             ..DiskEdit::default()
         };
         let tenant = match self
+            .lookup
             .tenant_of(&edit, owner.unwrap_or_default(), owner)
             .await
         {
@@ -250,7 +241,11 @@ impl AdminService {
             other => other?,
         };
         let tenant_name = match owner {
-            Some(own) => self.tenant_by_id(own).await?.map(|own| own.record.name),
+            Some(own) => self
+                .lookup
+                .tenant_by_id(own)
+                .await?
+                .map(|own| own.record.name),
             None => new.tenant.clone(),
         };
         Ok(AccessKeyView {
@@ -258,7 +253,7 @@ impl AdminService {
             name: new.name.clone(),
             tenant,
             tenant_name,
-            class: self.class_of(&edit).await?.map(|class| class.name),
+            class: self.lookup.class_of(&edit).await?.map(|class| class.name),
             read_only: new.read_only,
             created: self.env.wall(),
             created_by: principal.name.clone(),
@@ -271,15 +266,15 @@ impl AdminService {
             secret: new.secret.clone(),
             view: view.clone(),
         };
-        self.wrap_given(&mut record).await?;
+        self.secrets.wrap_given(&mut record).await?;
         let command = RootCommand::ChangeRecord(RecordChange {
-            table: TABLE,
+            table: ACCESS_KEYS,
             key: view.id.clone().into_bytes(),
             seen: new.seen,
             nonce: self.env.random("record-nonce").bits(),
             value: Some(encode(&record).to_vec()),
         });
-        match self.command(command).await? {
+        match self.cluster.command(command).await? {
             RootOutcome::Done => Ok(()),
             RootOutcome::Refused(refusal) => Err(refusal.into()),
             other => Err(unexpected(&other)),
@@ -294,7 +289,7 @@ impl AdminService {
         own: &AccessKeyView,
         replace: bool,
     ) -> Result<bool, AdminError> {
-        let (mut others, _) = self.live_and_orphaned_keys().await?;
+        let (mut others, _) = self.lookup.live_and_orphaned_keys().await?;
         others.retain(|key| is_namesake(key, own));
         if !replace && !others.is_empty() {
             self.remove_key(own).await?;
@@ -309,7 +304,11 @@ impl AdminService {
     /// Leaves a key alone that has been imported with the same id since `seen` was read.
     async fn remove_key(&self, seen: &AccessKeyView) -> Result<(), AdminError> {
         let remove = |present: Option<AccessKeyRecord>| Ok(present.filter(|it| it.view != *seen));
-        (self.update_record(TABLE, seen.id.as_bytes(), remove).await).map(drop)
+        (self
+            .cluster
+            .update_record(ACCESS_KEYS, seen.id.as_bytes(), remove)
+            .await)
+            .map(drop)
     }
 
     pub(super) async fn delete_key(

@@ -4,49 +4,85 @@
 //! refused with the advice to upgrade.
 //! Does not: check a tenant's quota (the root does), or decide that a bucket is empty (its holder does).
 
-mod containers;
 mod create;
 mod destinations;
-mod disks;
-mod grants;
 mod keys;
-mod locks;
 mod objects;
 mod settings;
 mod status;
 mod transfer;
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use futures_util::FutureExt as _;
-use hedgerow_env::TenantId;
+use hedgerow_env::{Env, TenantId};
+use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    BUCKET_PAGE_MAX, BucketEntry, BucketPage, BucketQuery, BucketRef, BucketReply, BucketRequest,
-    DISK_NAME_BYTES_MAX, LEVEL_OBJECTS, ObjectAction, ObjectError, Principal, RefusalKind,
-    RootAnswer, RootQuery,
+    BUCKET_PAGE_MAX, BucketPage, BucketQuery, BucketRef, BucketReply, BucketRequest,
+    DISK_NAME_BYTES_MAX, LEVEL_OBJECTS, Principal,
 };
 
-pub(super) use self::create::check_chosen_name;
-pub(super) use self::disks::{check_no_access_rules, not_for_buckets};
-use super::scope::owns;
-use super::{AdminError, AdminService, GROUP_TIMEOUT, unexpected_answer};
+use crate::admin::cluster::ClusterClient;
+use crate::admin::disks::{BUCKET_RELEASE_TIMEOUT, Disks};
+use crate::admin::guards::BucketGuards;
+use crate::admin::holders::Holders;
+use crate::admin::kms::Kms;
+use crate::admin::lookup::{Lookup, without_hosts};
+use crate::admin::secrets::Secrets;
+use crate::admin::snapshots::Snapshots;
+use crate::admin::survey::Surveyor;
+use crate::control::AdminError;
+use crate::objects::events::Webhooks;
 
-/// A forced deletion waits this long for the holder, which may be dead.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
-
-fn no_such_bucket(name: &str) -> AdminError {
-    let text = format!("no bucket is called {name:?}; `hedgerow bucket list` shows them");
-    AdminError::Refused(RefusalKind::NOT_FOUND, text)
+/// Answers the requests on buckets, objects, access keys and destinations.
+pub(super) struct Buckets {
+    env: Env,
+    groups: GroupClient,
+    cluster: Arc<ClusterClient>,
+    lookup: Arc<Lookup>,
+    secrets: Arc<Secrets>,
+    holders: Arc<Holders>,
+    guards: Arc<BucketGuards>,
+    surveyor: Arc<Surveyor>,
+    disks: Arc<Disks>,
+    snapshots: Arc<Snapshots>,
+    kms: Arc<Kms>,
+    webhooks: Webhooks,
 }
 
-impl AdminService {
+impl Buckets {
+    pub(super) fn new(
+        (cluster, lookup): (&Arc<ClusterClient>, &Arc<Lookup>),
+        secrets: &Arc<Secrets>,
+        (holders, guards): (&Arc<Holders>, &Arc<BucketGuards>),
+        surveyor: &Arc<Surveyor>,
+        (disks, snapshots): (&Arc<Disks>, &Arc<Snapshots>),
+        kms: &Arc<Kms>,
+        webhooks: Webhooks,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            env: cluster.env().clone(),
+            groups: cluster.groups().clone(),
+            cluster: Arc::clone(cluster),
+            lookup: Arc::clone(lookup),
+            secrets: Arc::clone(secrets),
+            holders: Arc::clone(holders),
+            guards: Arc::clone(guards),
+            surveyor: Arc::clone(surveyor),
+            disks: Arc::clone(disks),
+            snapshots: Arc::clone(snapshots),
+            kms: Arc::clone(kms),
+            webhooks,
+        })
+    }
+
     pub(super) async fn answer_buckets(
         &self,
         principal: &Principal,
         request: BucketRequest,
     ) -> Result<BucketReply, AdminError> {
         use BucketRequest as R;
-        self.check_level(LEVEL_OBJECTS).await?;
+        self.cluster.check_level(LEVEL_OBJECTS).await?;
         let owner = principal.tenant();
         let one = |entry| BucketReply::Bucket(Box::new(entry));
         Ok(match request {
@@ -56,12 +92,12 @@ impl AdminService {
                 after,
                 limit,
             } => BucketReply::Page(self.page_buckets(owner, tenant, after, limit).await?),
-            R::Find { name } => one(self.bucket_named(owner, &name).await?),
+            R::Find { name } => one(self.lookup.bucket_named(owner, &name).await?),
             R::ReadObject { name, .. } | R::BeginUpload { name } => {
                 one(self.bucket_for_contents(owner, &name).await?)
             }
             R::Show { name } => {
-                let entry = self.bucket_named(owner, &name).await?;
+                let entry = self.lookup.bucket_named(owner, &name).await?;
                 BucketReply::Status(Box::new(self.bucket_status(principal, entry).await))
             }
             R::SetQuota {
@@ -69,14 +105,14 @@ impl AdminService {
                 bytes,
                 objects,
             } => {
-                let entry = self.bucket_seen(owner, &bucket).await?;
+                let entry = self.lookup.bucket_seen(owner, &bucket).await?;
                 self.set_bucket_quota(&entry, &bytes, &objects).await?;
                 BucketReply::Status(Box::new(self.bucket_status(principal, entry).await))
             }
             R::Delete { bucket, force } => {
                 match force {
                     true => self.force_delete_bucket(principal, &bucket).boxed().await?,
-                    false => self.delete_bucket(owner, &bucket).await?,
+                    false => self.disks.delete_bucket(owner, &bucket).await?,
                 }
                 BucketReply::Done
             }
@@ -92,7 +128,7 @@ impl AdminService {
             R::DeleteKey { id, name } => self.delete_key(owner, &id, &name).await?,
             R::Transfer(transfer) => self.transfer_bucket(*transfer).boxed().await?,
             R::ShowConfig { name } => {
-                let entry = self.bucket_named(owner, &name).await?;
+                let entry = self.lookup.bucket_named(owner, &name).await?;
                 self.show_bucket_config(owner, entry).boxed().await?
             }
             R::Configure { bucket, change } => {
@@ -102,40 +138,6 @@ impl AdminService {
             }
             R::Destinations(it) => self.answer_destinations(principal, it).boxed().await?,
         })
-    }
-
-    pub(crate) async fn ask_buckets(&self, query: BucketQuery) -> Result<BucketPage, AdminError> {
-        let query = RootQuery::Buckets(query);
-        match self.groups.root_query(query, GROUP_TIMEOUT).await? {
-            RootAnswer::Buckets(page) => Ok(page),
-            _ => Err(unexpected_answer()),
-        }
-    }
-
-    /// The bucket of this name, if a caller that is confined to `owner` may reach it.
-    async fn bucket_named(
-        &self,
-        owner: Option<TenantId>,
-        name: &str,
-    ) -> Result<BucketEntry, AdminError> {
-        if name.len() > DISK_NAME_BYTES_MAX {
-            return Err(no_such_bucket(name));
-        }
-        let mut page = self.ask_buckets(BucketQuery::Named(name.into())).await?;
-        let found = page.buckets.pop();
-        let found = found.filter(|entry| owns(owner, &entry.disk.record));
-        found.map(without_hosts).ok_or_else(|| no_such_bucket(name))
-    }
-
-    /// As [`Self::bucket_named`], if it is still the bucket that the requester saw.
-    async fn bucket_seen(
-        &self,
-        owner: Option<TenantId>,
-        seen: &BucketRef,
-    ) -> Result<BucketEntry, AdminError> {
-        let entry = Some(self.bucket_named(owner, &seen.name).await?);
-        let entry = entry.filter(|entry| entry.disk.record.disk == seen.disk);
-        entry.ok_or_else(|| no_such_bucket(&seen.name))
     }
 
     async fn page_buckets(
@@ -154,13 +156,13 @@ impl AdminService {
                 "the name that a page follows has at most {DISK_NAME_BYTES_MAX} bytes"
             )));
         }
-        let tenant = self.listed_tenant(owner, tenant.as_deref()).await?;
+        let tenant = self.lookup.listed_tenant(owner, tenant.as_deref()).await?;
         let query = BucketQuery::Page {
             tenant,
             after,
             limit,
         };
-        let BucketPage { buckets, next } = self.ask_buckets(query).await?;
+        let BucketPage { buckets, next } = self.lookup.ask_buckets(query).await?;
         let buckets = buckets.into_iter().map(without_hosts).collect();
         Ok(BucketPage { buckets, next })
     }
@@ -170,47 +172,26 @@ impl AdminService {
         caller: &Principal,
         seen: &BucketRef,
     ) -> Result<(), AdminError> {
-        if self.entries_by_id(seen.disk).await?.entries.is_empty() {
+        if self
+            .lookup
+            .entries_by_id(seen.disk)
+            .await?
+            .entries
+            .is_empty()
+        {
             return Ok(());
         }
-        let entry = self.bucket_seen(caller.tenant(), seen).await?;
+        let entry = self.lookup.bucket_seen(caller.tenant(), seen).await?;
         // One that may be locked is released only once its deletion is allowed.
         let is_deletable = !entry.disk.options.protected && entry.is_unlocked();
         if is_deletable && !entry.disk.record.attachments.is_empty() {
             // Else its holder learns of the deletion by being fenced, and logs an error.
-            let released = self.release_bucket(&seen.name).boxed();
-            self.env.timeout(RELEASE_TIMEOUT, released).await.ok();
+            let released = self.holders.release_bucket(&seen.name).boxed();
+            self.env
+                .timeout(BUCKET_RELEASE_TIMEOUT, released)
+                .await
+                .ok();
         }
-        self.delete(caller, seen.disk).await.map(drop)
+        self.disks.delete(caller, seen.disk).await.map(drop)
     }
-
-    /// Deletes a bucket if it is empty.
-    pub(super) async fn delete_bucket(
-        &self,
-        owner: Option<TenantId>,
-        seen: &BucketRef,
-    ) -> Result<(), AdminError> {
-        if self.entries_by_id(seen.disk).await?.entries.is_empty() {
-            return Ok(());
-        }
-        let entry = self.bucket_seen(owner, seen).await?;
-        let (store, action) = (self.objects()?, ObjectAction::DeleteBucket);
-        match (store.service().call(&entry, action, Default::default())).await {
-            Ok(_) | Err(ObjectError::NoSuchBucket) => Ok(()),
-            Err(ObjectError::NotEmpty(what)) => Err(AdminError::Refused(
-                RefusalKind::IN_USE,
-                format!(
-                    "bucket {} is not empty ({what}): empty it, or force the deletion",
-                    seen.name
-                ),
-            )),
-            Err(error) => Err(error.into()),
-        }
-    }
-}
-
-/// The hosts of a deleted disk of the same name may be another tenant's.
-fn without_hosts(mut entry: BucketEntry) -> BucketEntry {
-    entry.disk.barred.clear();
-    entry
 }

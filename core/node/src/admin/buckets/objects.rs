@@ -10,31 +10,19 @@ use hedgerow_protocol::{
     RefusalKind,
 };
 
-use crate::admin::{AdminError, AdminService};
+use super::Buckets;
+use crate::admin::holders::unexpected_object_reply;
+use crate::control::AdminError;
 
-pub(super) fn unexpected() -> AdminError {
-    AdminError::Unknown("unexpected answer of the bucket's holder".into())
-}
-
-impl AdminService {
-    pub(super) async fn serve_object(
-        &self,
-        entry: &BucketEntry,
-        action: ObjectAction,
-        data: Bytes,
-    ) -> Result<ObjectReply, AdminError> {
-        let served = self.objects()?.service().call(entry, action, data);
-        Ok(served.await?.0)
-    }
-
+impl Buckets {
     /// The bucket, if this node may carry its objects' bytes.
     pub(super) async fn bucket_for_contents(
         &self,
         owner: Option<TenantId>,
         name: &str,
     ) -> Result<BucketEntry, AdminError> {
-        let entry = self.bucket_named(owner, name).await?;
-        self.proxy_for_contents(&entry.disk.record)?;
+        let entry = self.lookup.bucket_named(owner, name).await?;
+        self.holders.proxy_for_contents(&entry.disk.record)?;
         Ok(entry)
     }
 
@@ -55,11 +43,15 @@ impl AdminService {
                  {OBJECT_KEY_BYTES_MAX} bytes"
             )));
         }
-        let (entry, versions) = (self.bucket_named(owner, name).await?, false);
+        let (entry, versions) = (self.lookup.bucket_named(owner, name).await?, false);
         let action = ObjectAction::List { range, versions };
-        match self.serve_object(&entry, action, Bytes::new()).await? {
+        match self
+            .holders
+            .serve_object(&entry, action, Bytes::new())
+            .await?
+        {
             ObjectReply::Objects(listing) => Ok(BucketReply::Objects(listing)),
-            _ => Err(unexpected()),
+            _ => Err(unexpected_object_reply()),
         }
     }
 
@@ -70,12 +62,12 @@ impl AdminService {
         object: Box<PutObject>,
         data: Bytes,
     ) -> Result<BucketReply, AdminError> {
-        let entry = self.bucket_seen(caller.tenant(), bucket).await?;
-        self.proxy_for_contents(&entry.disk.record)?;
+        let entry = self.lookup.bucket_seen(caller.tenant(), bucket).await?;
+        self.holders.proxy_for_contents(&entry.disk.record)?;
         let action = self.attributed(ObjectChange::Put(object), caller);
-        match self.serve_object(&entry, action, data).await? {
+        match self.holders.serve_object(&entry, action, data).await? {
             ObjectReply::Head(head) => Ok(BucketReply::Object(head)),
-            _ => Err(unexpected()),
+            _ => Err(unexpected_object_reply()),
         }
     }
 
@@ -85,14 +77,14 @@ impl AdminService {
         bucket: &BucketRef,
         key: String,
     ) -> Result<BucketReply, AdminError> {
-        let entry = self.bucket_seen(caller.tenant(), bucket).await?;
+        let entry = self.lookup.bucket_seen(caller.tenant(), bucket).await?;
         // With versioning, deleting a mistyped key would leave a delete marker.
         let (version, missing) = (Default::default(), format!("there is no object {key:?}"));
         let head = ObjectAction::Head {
             key: key.clone(),
             version,
         };
-        match self.serve_object(&entry, head, Bytes::new()).await {
+        match self.holders.serve_object(&entry, head, Bytes::new()).await {
             Err(AdminError::Refused(RefusalKind::NOT_FOUND, _)) => {
                 return Err(AdminError::Refused(RefusalKind::NOT_FOUND, missing));
             }
@@ -102,7 +94,10 @@ impl AdminService {
             key,
             ..DeleteObject::default()
         }));
-        (self.serve_object(&entry, self.attributed(change, caller), Bytes::new())).await?;
+        (self
+            .holders
+            .serve_object(&entry, self.attributed(change, caller), Bytes::new()))
+        .await?;
         Ok(BucketReply::Done)
     }
 

@@ -15,7 +15,8 @@ use hedgerow_protocol::{
     LEVEL_APPLICATIONS, Liveness, NodeReply, NodeRequest, ObjectEndpoint, ObjectError, Roles,
 };
 
-use crate::admin::{AdminError, AdminService};
+use super::Buckets;
+use crate::control::AdminError;
 
 fn view_of(entry: &BucketEntry, config: &BucketConfig) -> Result<BucketConfigView, ObjectError> {
     let mut view = BucketConfigView::new(BucketRef {
@@ -53,15 +54,19 @@ async fn apply(bucket: &Bucket, change: BucketChange) -> Result<(), AdminError> 
     }
 }
 
-impl AdminService {
+impl Buckets {
     pub(super) async fn configure_bucket(
         &self,
         owner: Option<TenantId>,
         seen: &BucketRef,
         change: BucketChange,
     ) -> Result<BucketReply, AdminError> {
-        let entry = self.bucket_seen(owner, seen).await?;
-        let bucket = self.objects()?.describe(Arc::new(entry.clone())).await?;
+        let entry = self.lookup.bucket_seen(owner, seen).await?;
+        let bucket = self
+            .holders
+            .objects()?
+            .describe(Arc::new(entry.clone()))
+            .await?;
         apply(&bucket, change).await?;
         let shown = self.show_bucket_config(owner, entry).await;
         shown.map_err(|error| AdminError::Unknown(error.text().into()))
@@ -86,12 +91,12 @@ impl AdminService {
 
     async fn bucket_config(&self, entry: BucketEntry) -> Result<BucketConfigView, AdminError> {
         if let Some(standby) = entry.disk.options.standby() {
-            let rows = Box::pin(self.present_access(&entry.disk.record)).await?;
+            let rows = Box::pin(self.guards.present_access(&entry.disk.record)).await?;
             let mut view = view_of(&entry, rows.config())?;
             view.warnings.push(standby.refusal(&entry.disk.record.name));
             return Ok(view);
         }
-        let bucket = self.objects()?.describe(Arc::new(entry)).await?;
+        let bucket = self.holders.objects()?.describe(Arc::new(entry)).await?;
         let mut view = view_of(bucket.entry(), bucket.config())?;
         if self.groups.directory().view().state.feature_level >= LEVEL_APPLICATIONS {
             view.events = bucket.event_queue().await?;
@@ -106,7 +111,7 @@ impl AdminService {
         let mut asked = Vec::new();
         for node in &view.topology.nodes {
             if node.roles.contains(Roles::PROXY) && view.liveness_of(node) == Liveness::Up {
-                asked.push(self.ask_node(node, &NodeRequest::ObjectEndpoints));
+                asked.push(self.cluster.ask_node(node, &NodeRequest::ObjectEndpoints));
             }
         }
         let mut all = BTreeSet::new();

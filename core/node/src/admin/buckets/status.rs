@@ -1,7 +1,6 @@
 //! What only a bucket's holder knows: its exact totals, its versioning, its quotas and its locks.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::join;
@@ -10,11 +9,11 @@ use hedgerow_protocol::{
     LockStatus, ObjectError, Principal,
 };
 
-use crate::admin::report::name_of;
-use crate::admin::{AdminError, AdminService};
-
-/// Outlasts a dead holder's lease, and stays below the client's time-out of 20 s.
-pub(super) const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
+use super::{Buckets, settings};
+use crate::admin::cluster::name_of;
+use crate::admin::disks::erasure_warning;
+use crate::admin::guards::HOLDER_TIMEOUT;
+use crate::control::AdminError;
 
 fn settings_of(config: &BucketConfig) -> BucketSettings {
     BucketSettings {
@@ -24,7 +23,7 @@ fn settings_of(config: &BucketConfig) -> BucketSettings {
     }
 }
 
-impl AdminService {
+impl Buckets {
     /// Only the root is essential: what the holder does not deliver in time is named in a warning.
     pub(super) async fn bucket_status(
         &self,
@@ -35,7 +34,10 @@ impl AdminService {
         let asked = self
             .ask_bucket_holder(caller, &entry, &mut warnings)
             .boxed();
-        let health = self.health_of(std::slice::from_ref(&entry.disk)).boxed();
+        let health = self
+            .surveyor
+            .health_of(std::slice::from_ref(&entry.disk))
+            .boxed();
         let (answer, mut health) = join(self.env.timeout(HOLDER_TIMEOUT, asked), health).await;
         let answer = answer.unwrap_or_else(|_| Err(AdminError::TryAgain("timed out".into())));
         let (settings, lock) = match answer {
@@ -52,17 +54,22 @@ impl AdminService {
             }
         };
         // Asking has attached it.
-        let now = self.entry(entry.disk.record.disk).await.ok();
+        let now = self.lookup.entry(entry.disk.record.disk).await.ok();
         let attachment = now
             .as_ref()
             .unwrap_or(&entry.disk)
             .record
             .attachments
             .first();
-        let topology = self.known_topology().await;
-        warnings.extend(crate::admin::erasure::warning(&entry.disk, &topology));
+        let topology = self.cluster.known_topology().await;
+        warnings.extend(erasure_warning(&entry.disk, &topology));
         let (view, mut extensions) = (self.groups.directory().view(), Extensions::default());
-        if let Some(condition) = self.conditions(&view).await.of_disk(&entry.disk.record) {
+        if let Some(condition) = self
+            .surveyor
+            .conditions(&view)
+            .await
+            .of_disk(&entry.disk.record)
+        {
             condition.clone().redacted().attach_to(&mut extensions);
         }
         let mut status = BucketStatus {
@@ -90,19 +97,31 @@ impl AdminService {
     ) -> Result<(BucketUsage, BucketSettings, Option<LockStatus>), AdminError> {
         if let Some(standby) = entry.disk.options.standby() {
             warnings.push(standby.refusal(&entry.disk.record.name));
-            let rows = self.present_access(&entry.disk.record).boxed().await?;
+            let rows = self
+                .guards
+                .present_access(&entry.disk.record)
+                .boxed()
+                .await?;
             return Ok((entry.usage, settings_of(rows.config()), None));
         }
-        let bucket = self.objects()?.describe(Arc::new(entry.clone())).await?;
+        let bucket = self
+            .holders
+            .objects()?
+            .describe(Arc::new(entry.clone()))
+            .await?;
         let config = bucket.config();
-        warnings.extend(self.review_grants(config, &entry.disk.record.name).await);
-        warnings.extend(super::settings::missing_destinations(&bucket).await?);
+        warnings.extend(
+            self.guards
+                .review_grants(config, &entry.disk.record.name)
+                .await,
+        );
+        warnings.extend(settings::missing_destinations(&bucket).await?);
         let settings = settings_of(config);
         let mut lock = config.has_object_lock().then(LockStatus::default);
         if let Some(lock) = &mut lock {
             lock.default_retention = config.default_retention();
-            lock.locks = self.ask_locks(entry, false).await?;
-            lock.can_override = self.can_override(caller).await?;
+            lock.locks = self.guards.ask_locks(entry, false).await?;
+            lock.can_override = self.guards.can_override(caller).await?;
         }
         Ok((bucket.usage().await?, settings, lock))
     }
@@ -113,7 +132,11 @@ impl AdminService {
         bytes: &Edit<u64>,
         objects: &Edit<u64>,
     ) -> Result<(), AdminError> {
-        let bucket = self.objects()?.describe(Arc::new(entry.clone())).await?;
+        let bucket = self
+            .holders
+            .objects()?
+            .describe(Arc::new(entry.clone()))
+            .await?;
         let configured = bucket.configure::<ObjectError>(|config| {
             config.quota_bytes = bytes.applied_to(config.quota_bytes);
             config.quota_objects = objects.applied_to(config.quota_objects);

@@ -10,12 +10,14 @@ use hedgerow_protocol::{
     RewrapProgress, RootCommand, RootOutcome, Rotation,
 };
 
-use crate::admin::{AdminError, AdminService, unexpected};
+use super::Kms;
+use crate::admin::cluster::unexpected;
+use crate::control::AdminError;
 
 /// The one record of [`RecordTable::KMS`].
 const RECORD: &[u8] = b"rotation";
 
-type Survey = [(NodeRecord, NodeKeys)];
+type KeySurvey = [(NodeRecord, NodeKeys)];
 
 fn probe_of(keys: &NodeKeys) -> Option<&Vec<u8>> {
     match keys {
@@ -25,7 +27,7 @@ fn probe_of(keys: &NodeKeys) -> Option<&Vec<u8>> {
 }
 
 /// The first node whose key service passed the check, or else the first that has one.
-fn worker(survey: &Survey) -> Result<&NodeRecord, AdminError> {
+fn worker(survey: &KeySurvey) -> Result<&NodeRecord, AdminError> {
     let find = |is_fit: fn(&NodeKeys) -> bool| survey.iter().find(|(_, keys)| is_fit(keys));
     let found = find(|keys| probe_of(keys).is_some())
         .or_else(|| find(|keys| matches!(keys, NodeKeys::Checked { .. })));
@@ -67,10 +69,10 @@ fn failed(node: &NodeRecord, answer: Option<KmsAnswer>) -> AdminError {
     })
 }
 
-impl AdminService {
+impl Kms {
     /// The rotation that has not finished.
     pub(super) async fn rotation(&self) -> Result<Option<Rotation>, AdminError> {
-        Ok(self.record(RecordTable::KMS, RECORD).await?.0)
+        Ok(self.cluster.record(RecordTable::KMS, RECORD).await?.0)
     }
 
     pub(super) async fn rotate(
@@ -103,17 +105,21 @@ impl AdminService {
                 };
                 // A concurrent rotation may have been first. Our key then stays unused.
                 let first = |present: Option<Rotation>| Ok(present.or_else(|| Some(new.clone())));
-                let stored = self.update_record(RecordTable::KMS, RECORD, first).await?;
+                let stored = self
+                    .cluster
+                    .update_record(RecordTable::KMS, RECORD, first)
+                    .await?;
                 stored.unwrap_or(new)
             }
         };
         self.check_everywhere(&rotation, ignore_down).await?;
         let replace = |_: Option<Rotation>| Ok(Some(rotation.clone()));
-        self.update_record(RecordTable::KMS, RECORD, replace)
+        self.cluster
+            .update_record(RecordTable::KMS, RECORD, replace)
             .await?;
         let (seen, master) = (census.master.clone(), rotation.to.clone());
         let command = RootCommand::Keys(KeyCommand::SetMaster { seen, master });
-        match self.command(command).await? {
+        match self.cluster.command(command).await? {
             RootOutcome::Done => Ok(rotation),
             RootOutcome::Refused(refusal) => Err(refusal.into()),
             other => Err(unexpected(&other)),
@@ -130,7 +136,7 @@ impl AdminService {
             probe,
             rings: Vec::new(),
         };
-        let judge = |survey: &Survey| {
+        let judge = |survey: &KeySurvey| {
             worker(survey)?;
             let named = |(node, keys): &(NodeRecord, NodeKeys)| {
                 Some(format!("{}: {}", node.name, obstacle(keys, ignore_down)?))
@@ -162,10 +168,16 @@ impl AdminService {
             Some(KmsAnswer::Rewrapped(progress)) => progress,
             other => return Err(failed(node, other)),
         };
-        Box::pin(self.rewrap_secrets_keys(node, &master, &mut progress)).await?;
+        Box::pin(
+            self.secrets
+                .rewrap_secrets_keys(node, &master, &mut progress),
+        )
+        .await?;
         if progress.left == 0 {
             let finish = |present: Option<Rotation>| Ok(present.filter(|one| !is_ours(one)));
-            self.update_record(RecordTable::KMS, RECORD, finish).await?;
+            self.cluster
+                .update_record(RecordTable::KMS, RECORD, finish)
+                .await?;
         }
         Ok(progress)
     }

@@ -3,8 +3,6 @@
 //! Invariants: a new standby admits no host and is not attached; its owner and policy are chosen in
 //! this cluster, except for what the layout of its data or its secrecy depends on.
 
-use std::sync::Arc;
-
 use hedgerow_admin::INCOMPLETE_PREFIX;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
@@ -14,23 +12,21 @@ use hedgerow_protocol::{
     TAG_SHARE_TOTALS, TAG_STAMP_BOUND, decode,
 };
 
-use crate::admin::buckets::check_chosen_name;
-use crate::admin::shares::make_share;
-use crate::admin::{AdminError, AdminService, check_extensions, unexpected_answer};
+use super::{Mirrors, settings};
+use crate::admin::cluster::check_extensions;
+use crate::admin::disks::{check_chosen_name, make_share};
+use crate::control::{AdminError, unexpected_answer};
 
-impl AdminService {
+impl Mirrors {
     /// Refuses a disk that is incomplete, or that a failback could not write or revert.
-    pub(in crate::admin) async fn check_mirrorable(
-        &self,
-        entry: &DiskEntry,
-    ) -> Result<(), AdminError> {
+    pub(super) async fn check_mirrorable(&self, entry: &DiskEntry) -> Result<(), AdminError> {
         let (record, options) = (&entry.record, &entry.options);
         let is_restoring = options.share().is_some_and(|shape| shape.is_restoring);
         let reason = if options.is_read_only() {
             "it is read-only; mirror a writable clone of it"
         } else if is_restoring || record.description.starts_with(INCOMPLETE_PREFIX) {
             "its import or restore has not finished"
-        } else if options.is_bucket() && Box::pin(self.uses_object_lock(record)).await? {
+        } else if options.is_bucket() && Box::pin(self.guards.uses_object_lock(record)).await? {
             "it has object lock, which forbids the reverts that a failover needs"
         } else {
             return Ok(());
@@ -42,14 +38,11 @@ impl AdminService {
     }
 
     /// What the peer's copy of `point` must follow.
-    pub(in crate::admin) async fn member_shape(
-        &self,
-        point: &ReadSource,
-    ) -> Result<MemberShape, AdminError> {
+    pub(super) async fn member_shape(&self, point: &ReadSource) -> Result<MemberShape, AdminError> {
         let (record, mut extensions) = (&point.disk, Extensions::default());
         let snapshot = point.snapshot.as_ref().ok_or_else(unexpected_answer)?;
         // Epochs and stamp offsets only rise, so the present ones are bounds for the point's.
-        let options = self.entry(record.disk).await?.options;
+        let options = self.lookup.entry(record.disk).await?.options;
         for tag in [TAG_BUCKET_TOTALS, TAG_SHARE_TOTALS] {
             if let Some(totals) = snapshot.extensions.get(tag) {
                 extensions.set(tag, totals.to_vec());
@@ -81,8 +74,8 @@ impl AdminService {
     }
 
     /// Creates the disk that is to follow `shape`. A retry with the same `nonce` returns that disk.
-    pub(in crate::admin) async fn create_standby(
-        self: &Arc<Self>,
+    pub(super) async fn create_standby(
+        &self,
         peer: &PeerRecord,
         shape: &MemberShape,
         nonce: u64,
@@ -119,7 +112,7 @@ impl AdminService {
 
     /// The commands that give the standbys of `peer` a class which this cluster's nodes can hold.
     async fn class_advice(&self, peer: &PeerRecord) -> Result<String, AdminError> {
-        let (classes, topology) = (self.classes().await?, self.topology().await?);
+        let (classes, topology) = (self.lookup.classes().await?, self.cluster.topology().await?);
         let nodes = topology.nodes.iter();
         let nodes = nodes.filter(|it| it.keeps_data() && it.state != NodeState::Draining);
         let copies = (nodes.count()).clamp(1, Policy::of_new_disk().replication_factor.into());
@@ -149,10 +142,12 @@ impl AdminService {
         let edit = DiskEdit {
             tenant: peer.tenant.clone().map_or(Edit::Keep, Edit::Set),
             class: peer.class.clone().map_or(Edit::Keep, Edit::Set),
-            ..super::settings::standby_edit(shape)?
+            ..settings::standby_edit(shape)?
         };
         let name = format!("{}{}", peer.prefix, shape.name);
-        let planned = self.plan_disk(None, nonce, name, shape.size_bytes, &edit);
+        let planned = self
+            .disks
+            .plan_disk(None, nonce, name, shape.size_bytes, &edit);
         let (mut new, mut tenancy, _) = planned.await?;
         (new.policy.block_size, new.policy.clustered) = (shape.block_size, shape.is_clustered);
         if shape.is_encrypted && new.policy.encryption == Encryption::None {
@@ -167,7 +162,9 @@ impl AdminService {
         }
         // A bucket has no hosts, and is private from the start.
         tenancy.rules.set_closed(!new.options.is_bucket());
-        let creating = self.commit_new_disk(new, tenancy, AdminError::invalid);
+        let creating = self
+            .disks
+            .commit_new_disk(new, tenancy, AdminError::invalid);
         Ok(creating.await?.disk)
     }
 
@@ -194,7 +191,9 @@ impl AdminService {
         let container = shape.extensions.get(TAG_MEMBER_CONTAINER);
         let container = container.map(|name| format!("{prefix}{}", String::from_utf8_lossy(name)));
         if let Some(container) = &container {
-            let naming = self.standby_container_bucket(tenant, container, new.nonce);
+            let naming = self
+                .guards
+                .standby_container_bucket(tenant, container, new.nonce);
             new.name = Box::pin(naming).await?;
         } else {
             check_chosen_name(&new.name).map_err(AdminError::invalid)?;

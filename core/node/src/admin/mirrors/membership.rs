@@ -1,27 +1,27 @@
-//! Changes a mirror's members: at the primary for an operator, and at the secondary to follow a point.
+//! Changes a mirror's members for an operator, and creates the standbys of a secondary.
 //!
 //! Invariant: a repeated attempt finds the standbys that an earlier attempt has created.
 
 use std::collections::BTreeMap;
 
 use hedgerow_env::{Generation, VirtualDiskId};
-use hedgerow_mirror::{MemberDifference, new_identities};
+use hedgerow_mirror::new_identities;
 use hedgerow_protocol::{
     GROUP_DISKS_MAX, LEVEL_MIRROR_MEMBERS, MemberChange, MemberIdentity, MemberShape, MirrorRecord,
-    MirrorStep, PeerRecord, PointId, digest,
+    MirrorStep, PeerRecord, digest,
 };
 
-use super::link::Link;
+use super::Mirrors;
 use super::requests::not_primary;
-use super::{failed, malformed_reply};
-use crate::admin::{AdminError, AdminService};
+use crate::control::AdminError;
+use crate::mirroring::{failed, malformed_reply};
 
 /// Earlier standbys of one member that may still exist under other names.
 const EARLIER_STANDBYS_MAX: u64 = 16;
 
-impl AdminService {
+impl Mirrors {
     /// Returns the members that it has added. Disks that are members already are passed over.
-    pub(super) async fn add_members(
+    pub(in crate::admin) async fn add_members(
         &self,
         mirror: &MirrorRecord,
         change: &MemberChange,
@@ -29,9 +29,9 @@ impl AdminService {
         self.check_member_change(mirror, change).await?;
         let mut disks = Vec::new();
         for name in &change.disks {
-            let disk = self.find_for(None, name).await?.disk;
+            let disk = self.lookup.find_for(None, name).await?.disk;
             if mirror.members.iter().all(|member| member.disk != disk) {
-                Box::pin(self.check_mirrorable(&self.entry(disk).await?)).await?;
+                Box::pin(self.check_mirrorable(&self.lookup.entry(disk).await?)).await?;
                 disks.push(disk);
             }
         }
@@ -45,7 +45,7 @@ impl AdminService {
     }
 
     /// Disks that are no members are passed over, so that the command can be repeated.
-    pub(super) async fn remove_members(
+    pub(in crate::admin) async fn remove_members(
         &self,
         mirror: &MirrorRecord,
         change: &MemberChange,
@@ -53,7 +53,7 @@ impl AdminService {
         self.check_member_change(mirror, change).await?;
         let mut removed = Vec::new();
         for name in &change.disks {
-            let disk = self.find_for(None, name).await?.disk;
+            let disk = self.lookup.find_for(None, name).await?.disk;
             if mirror.members.iter().any(|it| it.disk == disk) && !removed.contains(&disk) {
                 removed.push(disk);
             }
@@ -82,112 +82,70 @@ impl AdminService {
             let text = format!("peer {peer} has not created mirror {name} yet");
             return Err(AdminError::TryAgain(text));
         }
-        self.check_level(LEVEL_MIRROR_MEMBERS).await
+        self.cluster.check_level(LEVEL_MIRROR_MEMBERS).await
     }
-}
 
-/// Gives a secondary without disks the members of `point`.
-pub(super) async fn create_disks(
-    link: &Link,
-    mirror: &MirrorRecord,
-    point: PointId,
-) -> Result<(), AdminError> {
-    let admin = &link.admin;
-    let description = link.describe(mirror.id, point).await?;
-    let (name, shapes) = (description.mirror, description.members);
-    // Under two names, a command that is copied to the other cluster would hit the wrong mirror.
-    if (admin.mirrors().await?.iter()).any(|it| it.name == name && it.id != mirror.id) {
-        return Err(failed(format!(
-            "another mirror is called {name}: delete that one, or create this one again with \
-             another --name"
-        )));
-    }
-    let added = create_standbys(link, mirror, &shapes, (0..shapes.len()).collect()).await?;
-    let is_original =
-        |(at, it): (usize, &(_, MemberIdentity))| it.1 == MemberIdentity::original(at);
-    // Every feature level has `Adopt`.
-    let step = match added.iter().enumerate().all(is_original) {
-        true => MirrorStep::Adopt(added.into_iter().map(|(disk, _)| disk).collect()),
-        false => MirrorStep::AddMembers(added),
-    };
-    admin.mirror_step(mirror, None, step).await
-}
-
-/// Takes one step towards the members that `shapes` describe.
-pub(super) async fn follow(
-    link: &Link,
-    mirror: &MirrorRecord,
-    shapes: &[MemberShape],
-    difference: MemberDifference,
-) -> Result<(), AdminError> {
-    let step = match difference.removed.is_empty() {
-        true => {
-            MirrorStep::AddMembers(create_standbys(link, mirror, shapes, difference.added).await?)
+    /// Creates a standby for each of the `shapes` at these `positions`.
+    pub(super) async fn create_standbys(
+        &self,
+        mirror: &MirrorRecord,
+        shapes: &[MemberShape],
+        positions: Vec<usize>,
+    ) -> Result<Vec<(VirtualDiskId, MemberIdentity)>, AdminError> {
+        // The driver's copy may be older than a `peer set` that has just chosen their class or tenant.
+        let peer = self.paired_peer(&mirror.peer).await?;
+        if shapes.len() > GROUP_DISKS_MAX {
+            return Err(malformed_reply());
         }
-        false => MirrorStep::RemoveMembers(difference.removed),
-    };
-    link.admin.mirror_step(mirror, None, step).await
-}
-
-/// Creates a standby for each of the `shapes` at these `positions`.
-async fn create_standbys(
-    link: &Link,
-    mirror: &MirrorRecord,
-    shapes: &[MemberShape],
-    positions: Vec<usize>,
-) -> Result<Vec<(VirtualDiskId, MemberIdentity)>, AdminError> {
-    // The link's copy may be older than a `peer set` that has just chosen their class or tenant.
-    let (admin, peer) = (&link.admin, link.admin.paired_peer(&mirror.peer).await?);
-    if shapes.len() > GROUP_DISKS_MAX {
-        return Err(malformed_reply());
-    }
-    // Those that are likely to be refused go first, so that a refusal leaves no empty disks behind.
-    let mut order = Vec::new();
-    for position in positions {
-        let shape = &shapes[position];
-        let name = format!("{}{}", peer.prefix, shape.name);
-        let is_free = admin.find_for(None, &name).await.is_err();
-        let id = mirror.id.0 ^ shape.identity(position).nonce;
-        let seed = format!("{id} {} {name}", mirror.created.0);
-        let nonce = (digest(seed.as_bytes()).0 >> 64) as u64;
-        order.push((is_free, !shape.is_encrypted, position, nonce));
-    }
-    order.sort_unstable();
-    let mut created = BTreeMap::new();
-    for (_, _, position, nonce) in order {
-        let shape = &shapes[position];
-        let disk = create_unused(link, (mirror, &peer), shape, nonce).await?;
-        created.insert(position, (disk, shape.identity(position)));
-    }
-    Ok(created.into_values().collect())
-}
-
-/// After a resync, a nonce may belong to an earlier standby of the same member, which was released
-/// or deleted. Such nonces are passed over.
-async fn create_unused(
-    link: &Link,
-    (mirror, peer): (&MirrorRecord, &PeerRecord),
-    shape: &MemberShape,
-    first_nonce: u64,
-) -> Result<VirtualDiskId, AdminError> {
-    let admin = &link.admin;
-    for attempt in 0..EARLIER_STANDBYS_MAX {
-        let disk = (admin.create_standby(peer, shape, first_nonce ^ attempt)).await?;
-        let entry = match admin.entry(disk).await {
-            Err(AdminError::Refused(..)) => continue,
-            entry => entry?,
-        };
-        // A second driver may have added it to the mirror already.
-        let is_member = entry
-            .options
-            .mirrored()
-            .is_some_and(|it| it.id == mirror.id);
-        if is_member || entry.record.generation == Generation(1) {
-            return Ok(disk);
+        // Those that are likely to be refused go first, so that a refusal leaves no empty disks behind.
+        let mut order = Vec::new();
+        for position in positions {
+            let shape = &shapes[position];
+            let name = format!("{}{}", peer.prefix, shape.name);
+            let is_free = self.lookup.find_for(None, &name).await.is_err();
+            let id = mirror.id.0 ^ shape.identity(position).nonce;
+            let seed = format!("{id} {} {name}", mirror.created.0);
+            let nonce = (digest(seed.as_bytes()).0 >> 64) as u64;
+            order.push((is_free, !shape.is_encrypted, position, nonce));
         }
+        order.sort_unstable();
+        let mut created = BTreeMap::new();
+        for (_, _, position, nonce) in order {
+            let shape = &shapes[position];
+            let disk = self.create_unused((mirror, &peer), shape, nonce).await?;
+            created.insert(position, (disk, shape.identity(position)));
+        }
+        Ok(created.into_values().collect())
     }
-    let name = &shape.name;
-    Err(failed(format!(
-        "delete the earlier copies of {name:?} at the secondary"
-    )))
+
+    /// After a resync, a nonce may belong to an earlier standby of the same member, which was released
+    /// or deleted. Such nonces are passed over.
+    async fn create_unused(
+        &self,
+        (mirror, peer): (&MirrorRecord, &PeerRecord),
+        shape: &MemberShape,
+        first_nonce: u64,
+    ) -> Result<VirtualDiskId, AdminError> {
+        for attempt in 0..EARLIER_STANDBYS_MAX {
+            let disk = self
+                .create_standby(peer, shape, first_nonce ^ attempt)
+                .await?;
+            let entry = match self.lookup.entry(disk).await {
+                Err(AdminError::Refused(..)) => continue,
+                entry => entry?,
+            };
+            // A second driver may have added it to the mirror already.
+            let is_member = entry
+                .options
+                .mirrored()
+                .is_some_and(|it| it.id == mirror.id);
+            if is_member || entry.record.generation == Generation(1) {
+                return Ok(disk);
+            }
+        }
+        let name = &shape.name;
+        Err(failed(format!(
+            "delete the earlier copies of {name:?} at the secondary"
+        )))
+    }
 }

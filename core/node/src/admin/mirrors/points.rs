@@ -1,50 +1,16 @@
 //! Takes a mirror's points through the coordinator of snapshots.
 
-use std::sync::Arc;
-
 use hedgerow_env::WallTime;
-use hedgerow_protocol::{
-    MirrorCommand, MirrorId, MirrorRecord, MirrorStep, NewSnapshots, PointId, RootCommand,
-};
+use hedgerow_protocol::{MirrorRecord, PointId};
 
-use crate::admin::snapshots::Wanted;
-use crate::admin::{AdminError, AdminService};
+use super::Mirrors;
+use crate::admin::snapshots::{Occasion, PointTarget, SnapshotSpec};
+use crate::control::AdminError;
 
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Occasion {
-    /// The primary takes a new point.
-    New(PointId),
-    /// The secondary has copied a point in this run.
-    Copied(u64),
-}
-
-/// The point that some snapshots are to become.
-#[derive(Debug, Clone, Copy)]
-pub(in crate::admin) struct PointTarget {
-    mirror: MirrorId,
-    revision: u64,
-    occasion: Occasion,
-    as_of: WallTime,
-}
-
-impl PointTarget {
-    pub(in crate::admin) fn command(self, snapshots: NewSnapshots) -> RootCommand {
-        RootCommand::Mirrors(Box::new(MirrorCommand::Change {
-            id: self.mirror,
-            revision: self.revision,
-            nonce: None,
-            step: match self.occasion {
-                Occasion::New(id) => MirrorStep::TakePoint(id, self.as_of, snapshots),
-                Occasion::Copied(run) => MirrorStep::FinishRound(run, snapshots),
-            },
-        }))
-    }
-}
-
-impl AdminService {
+impl Mirrors {
     /// `as_of` is no later than the point's contents, and goes into its name.
     pub(super) async fn take_point(
-        self: &Arc<Self>,
+        &self,
         mirror: &MirrorRecord,
         occasion: Occasion,
         as_of: WallTime,
@@ -52,7 +18,7 @@ impl AdminService {
         let nonce = self.env.random("mirror-snapshot").bits();
         let time = as_of.to_string().replace(['-', ':'], "");
         let members = mirror.members.iter();
-        let wanted = Wanted {
+        let wanted = SnapshotSpec {
             nonce,
             disks: members.map(|it| (it.name.clone(), Some(it.disk))).collect(),
             name: format!("mirror-{time:.15}Z-{:04x}", nonce >> 48),
@@ -67,11 +33,13 @@ impl AdminService {
                 as_of,
             }),
         };
-        Box::pin(self.take_snapshots(wanted)).await.map(drop)
+        Box::pin(self.snapshots.take_snapshots(wanted))
+            .await
+            .map(drop)
     }
 
     pub(super) async fn take_new_point(
-        self: &Arc<Self>,
+        &self,
         mirror: &MirrorRecord,
         id: PointId,
     ) -> Result<(), AdminError> {

@@ -11,16 +11,19 @@ use hedgerow_admin::Mirror;
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{Extensions, MirrorRecord, MirrorReport};
 
-use crate::admin::AdminService;
+use super::Mirrors;
 
 /// For all mirrors together. A scrape waits two seconds for the list.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Mirrors that are measured at a time; each asks about several containers at once.
 const MIRRORS_AT_ONCE: usize = 4;
 
-impl AdminService {
+impl Mirrors {
     /// One report for each record, in the same order.
-    pub(crate) async fn report_mirrors(&self, records: Vec<MirrorRecord>) -> Vec<MirrorReport> {
+    pub(in crate::admin) async fn report_mirrors(
+        &self,
+        records: Vec<MirrorRecord>,
+    ) -> Vec<MirrorReport> {
         let mut reports = Vec::new();
         let mut wanted: Vec<(usize, Vec<VirtualDiskId>)> = Vec::new();
         for record in records {
@@ -56,8 +59,13 @@ impl AdminService {
     async fn held_bytes(&self, disks: Vec<VirtualDiskId>) -> Option<u64> {
         let mut bytes = 0;
         for disk in disks {
-            let entry = self.entry(disk).await.ok()?;
-            bytes += self.measure_snapshots(&entry.record).boxed().await.ok()?;
+            let entry = self.lookup.entry(disk).await.ok()?;
+            bytes += self
+                .surveyor
+                .measure_snapshots(&entry.record)
+                .boxed()
+                .await
+                .ok()?;
         }
         Some(bytes)
     }

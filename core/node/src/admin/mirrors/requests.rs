@@ -2,22 +2,20 @@
 //!
 //! Invariant: a forced promotion, a demotion and a deletion never wait for the peer.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use hedgerow_env::VirtualDiskId;
 use hedgerow_mirror::{Obstacle, check_deletion, promotion, resync};
 use hedgerow_protocol::{
-    GROUP_DISKS_MAX, LEVEL_MIRRORS, MemberKind, MirrorAction, MirrorCommand, MirrorId,
-    MirrorMember, MirrorPull, MirrorPulled, MirrorRecord, MirrorReply, MirrorRequest, MirrorRole,
-    MirrorStep, MirrorSummary, NewMirror, PeerRecord, PointId, RefusalKind,
+    GROUP_DISKS_MAX, MemberKind, MirrorAction, MirrorCommand, MirrorId, MirrorMember, MirrorPull,
+    MirrorPulled, MirrorRecord, MirrorReply, MirrorRole, MirrorStep, MirrorSummary, NewMirror,
+    PeerRecord, PointId, RefusalKind,
 };
 
-use super::link::POLL_TIMEOUT;
-use super::malformed_reply;
-use crate::admin::dispatch::match_boxed;
-use crate::admin::{AdminError, AdminService};
+use super::Mirrors;
+use crate::control::AdminError;
+use crate::mirroring::{POLL_TIMEOUT, failed, malformed_reply};
 
 /// A demotion waits this long for the disks to be released. A dead holder's lease ends within it,
 /// and so does the quiet time of a bucket whose clients have just stopped.
@@ -26,7 +24,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(7);
 const RELEASE_PAUSE: Duration = Duration::from_millis(200);
 
 /// Which settings a reply names as left behind.
-enum Warnings {
+pub(in crate::admin) enum MirrorWarnings {
     None,
     OfCreation,
     /// Of these new members.
@@ -39,7 +37,7 @@ impl From<Obstacle> for AdminError {
     fn from(obstacle: Obstacle) -> Self {
         match obstacle {
             Obstacle::Wait(text) => Self::TryAgain(text),
-            Obstacle::Refuse(text) => super::failed(text),
+            Obstacle::Refuse(text) => failed(text),
         }
     }
 }
@@ -57,80 +55,20 @@ pub(super) fn not_primary(mirror: &MirrorRecord) -> AdminError {
     ))
 }
 
-impl AdminService {
-    pub(crate) async fn answer_mirrors(
-        self: &Arc<Self>,
-        request: MirrorRequest,
-    ) -> Result<MirrorReply, AdminError> {
-        use MirrorRequest as R;
-        match (self.check_level(LEVEL_MIRRORS).await, &request) {
-            (Err(AdminError::Refused(..)), R::List(None)) => {
-                return Ok(MirrorReply::Mirrors(Vec::new()));
-            }
-            (checked, _) => checked?,
-        }
-        let handler = match_boxed!(request {
-            R::List(name) => {
-                let mut mirrors = match name {
-                    Some(name) => vec![self.mirror_named(&name).await?],
-                    None => self.mirrors().await?,
-                };
-                mirrors.sort_by(|one, other| one.name.cmp(&other.name));
-                Ok(MirrorReply::Mirrors(self.report_mirrors(mirrors).await))
-            },
-            R::Create { id, name, disks, peer, every_ms } => {
-                let created = self.env.cluster_time().earliest;
-                let new = NewMirror { id, name, peer, every_ms, created, disks: Vec::new() };
-                self.create_mirror(new, &disks).await?;
-                self.reply_on_mirror(id, Warnings::OfCreation).await
-            },
-            R::Change { name, id, revision, nonce, action } => {
-                let mut warnings = Warnings::None;
-                match self.mirror_to_change(&name, id, (revision, nonce)).await {
-                    Ok(Some(mirror)) => {
-                        self.change_mirror(&mirror, nonce, action).await?;
-                        if let (MirrorRole::Secondary(_), MirrorAction::Promote { .. }) =
-                            (mirror.role, action)
-                        {
-                            warnings = Warnings::OfPromotion(mirror.uncopied_members());
-                        }
-                    }
-                    Err(AdminError::Refused(RefusalKind::NOT_FOUND, _))
-                        if matches!(action, MirrorAction::Delete { .. }) => {}
-                    unchanged => drop(unchanged?),
-                }
-                self.reply_on_mirror(id, warnings).await
-            },
-            R::AddMembers(change) => {
-                let (seen, mut added) = ((change.revision, change.nonce), Vec::new());
-                if let Some(mirror) = self.mirror_to_change(&change.name, change.id, seen).await? {
-                    added = self.add_members(&mirror, &change).await?;
-                }
-                self.reply_on_mirror(change.id, Warnings::OfAddition(added)).await
-            },
-            R::RemoveMembers(change) => {
-                let seen = (change.revision, change.nonce);
-                if let Some(mirror) = self.mirror_to_change(&change.name, change.id, seen).await? {
-                    self.remove_members(&mirror, &change).await?;
-                }
-                self.reply_on_mirror(change.id, Warnings::None).await
-            },
-            R::Verify { name, from } => {
-                let mirror = self.mirror_named(&name).await?;
-                Ok(MirrorReply::Compared(self.verify_mirror(&mirror, from).await?))
-            },
-        });
-        handler.await
-    }
-
+impl Mirrors {
     /// The mirror, if it still has `revision`. `None` if the request with `nonce` has changed it.
-    async fn mirror_to_change(
+    pub(in crate::admin) async fn mirror_to_change(
         &self,
         name: &str,
         id: MirrorId,
         (revision, nonce): (u64, u64),
     ) -> Result<Option<MirrorRecord>, AdminError> {
-        match self.mirror(id).await?.filter(|mirror| mirror.name == name) {
+        match self
+            .lookup
+            .mirror(id)
+            .await?
+            .filter(|mirror| mirror.name == name)
+        {
             Some(mirror) if mirror.revision == revision => Ok(Some(mirror)),
             Some(mirror) if mirror.nonce == nonce => Ok(None),
             Some(_) => {
@@ -141,32 +79,35 @@ impl AdminService {
         }
     }
 
-    async fn mirror_named(&self, name: &str) -> Result<MirrorRecord, AdminError> {
-        let mut mirrors = self.mirrors().await?.into_iter();
+    pub(in crate::admin) async fn mirror_named(
+        &self,
+        name: &str,
+    ) -> Result<MirrorRecord, AdminError> {
+        let mut mirrors = self.lookup.mirrors().await?.into_iter();
         (mirrors.find(|mirror| mirror.name == name)).ok_or_else(|| no_such_mirror(name))
     }
 
     /// The reply after a change, which has taken effect even if the record cannot be read.
-    async fn reply_on_mirror(
+    pub(in crate::admin) async fn reply_on_mirror(
         &self,
         id: MirrorId,
-        warnings: Warnings,
+        warnings: MirrorWarnings,
     ) -> Result<MirrorReply, AdminError> {
-        let mirrors = self.ask_mirrors(Some(id)).await;
+        let mirrors = self.lookup.ask_mirrors(Some(id)).await;
         let mirrors = mirrors.map_err(|error| AdminError::Unknown(error.text().into()))?;
         let mut reports = Box::pin(self.report_mirrors(mirrors)).await;
         for report in &mut reports {
             let (mirror, mut members) = (&report.record, report.record.members.clone());
             let texts = match &warnings {
-                Warnings::None => continue,
-                Warnings::OfCreation => {
+                MirrorWarnings::None => continue,
+                MirrorWarnings::OfCreation => {
                     Box::pin(self.creation_warnings(&mirror.peer, &members)).await
                 }
-                Warnings::OfAddition(added) => {
+                MirrorWarnings::OfAddition(added) => {
                     members.retain(|member| added.contains(&member.disk));
                     Box::pin(self.creation_warnings(&mirror.peer, &members)).await
                 }
-                Warnings::OfPromotion(uncopied) => {
+                MirrorWarnings::OfPromotion(uncopied) => {
                     let gone = uncopied.iter().filter(|it| !members.contains(it));
                     let mut texts = Vec::from_iter(gone.map(|MirrorMember { name, .. }| {
                         format!("{name} had no finished copy, and was deleted in this cluster")
@@ -181,7 +122,7 @@ impl AdminService {
     }
 
     pub(super) async fn paired_peer(&self, name: &str) -> Result<PeerRecord, AdminError> {
-        let mut peers = Box::pin(self.peers()).await?.into_iter();
+        let mut peers = Box::pin(self.lookup.peers()).await?.into_iter();
         peers.find(|peer| peer.name == name).ok_or_else(|| {
             let text = format!("no peer {name:?} is paired; `hedgerow peer list` shows the peers");
             AdminError::Refused(RefusalKind::NOT_FOUND, text)
@@ -194,31 +135,38 @@ impl AdminService {
         mirror: &MirrorRecord,
     ) -> Result<Option<MirrorSummary>, AdminError> {
         let peer = self.paired_peer(&mirror.peer).await?;
-        match Box::pin(self.pull(&peer, MirrorPull::List(None), POLL_TIMEOUT)).await? {
+        match Box::pin(self.peers.pull(&peer, MirrorPull::List(None), POLL_TIMEOUT)).await? {
             MirrorPulled::List(list) => Ok(list.into_iter().find(|it| it.id == mirror.id)),
             _ => Err(malformed_reply()),
         }
     }
 
-    async fn create_mirror(&self, mut new: NewMirror, disks: &[String]) -> Result<(), AdminError> {
+    pub(in crate::admin) async fn create_mirror(
+        &self,
+        mut new: NewMirror,
+        disks: &[String],
+    ) -> Result<(), AdminError> {
         if !(1..=GROUP_DISKS_MAX).contains(&disks.len()) {
             let text = format!("a mirror has 1 to {GROUP_DISKS_MAX} disks");
             return Err(AdminError::invalid(text));
         }
-        if self.mirror(new.id).await?.is_some() {
+        if self.lookup.mirror(new.id).await?.is_some() {
             return Ok(());
         }
         self.paired_peer(&new.peer).await?;
         for name in disks {
-            let entry = self.entry(self.find_for(None, name).await?.disk).await?;
+            let entry = self
+                .lookup
+                .entry(self.lookup.find_for(None, name).await?.disk)
+                .await?;
             Box::pin(self.check_mirrorable(&entry)).await?;
             new.disks.push(entry.record.disk);
         }
         self.mirror_command(MirrorCommand::Create(new)).await
     }
 
-    async fn change_mirror(
-        self: &Arc<Self>,
+    pub(in crate::admin) async fn change_mirror(
+        &self,
         mirror: &MirrorRecord,
         nonce: u64,
         action: MirrorAction,
@@ -263,14 +211,10 @@ impl AdminService {
     }
 
     /// The root refuses a repeated proposal, so only the record tells whether the point was taken.
-    async fn sync_mirror(
-        self: &Arc<Self>,
-        mirror: &MirrorRecord,
-        id: PointId,
-    ) -> Result<(), AdminError> {
+    async fn sync_mirror(&self, mirror: &MirrorRecord, id: PointId) -> Result<(), AdminError> {
         let taken = self.take_new_point(mirror, id).await;
         if taken.is_err()
-            && let Ok(Some(now)) = self.mirror(mirror.id).await
+            && let Ok(Some(now)) = self.lookup.mirror(mirror.id).await
             && now.point(id).is_some()
         {
             return Ok(());
@@ -298,24 +242,33 @@ impl AdminService {
 
     /// A host that has logged in has not attached the disk before its first command.
     async fn check_logged_out(&self, member: &MirrorMember) -> Result<(), AdminError> {
-        if let Some(client) = self.clients_of(member.disk).await.first() {
+        if let Some(client) = self.holders.clients_of(member.disk).await.first() {
             let name = &member.name;
             let text =
                 format!("{name} is in use by {client}: disconnect it before the mirror is demoted");
             return Err(AdminError::Refused(RefusalKind::IN_USE, text));
         }
-        self.await_logouts(&self.entry(member.disk).await?).await
+        self.holders
+            .await_logouts(&self.lookup.entry(member.disk).await?)
+            .await
     }
 
     async fn release_member(&self, member: &MirrorMember) -> Result<(), AdminError> {
-        if self.entry(member.disk).await?.record.attachments.is_empty() {
+        if self
+            .lookup
+            .entry(member.disk)
+            .await?
+            .record
+            .attachments
+            .is_empty()
+        {
             return Ok(());
         }
         match member.kind {
             // Its node releases it within seconds of the last session.
             MemberKind::Disk => Ok(()),
-            MemberKind::Share => self.released_share(member.disk).await.map(drop),
-            MemberKind::Bucket(_) => self.release_quiet_bucket(&member.name).await,
+            MemberKind::Share => self.holders.released_share(member.disk).await.map(drop),
+            MemberKind::Bucket(_) => self.holders.release_quiet_bucket(&member.name).await,
         }
     }
 }

@@ -14,7 +14,8 @@ use hedgerow_protocol::{
     TAG_MEMBER_SETTINGS, TAG_UNMIRRORED_GRANTS,
 };
 
-use crate::admin::{AdminError, AdminService};
+use super::Mirrors;
+use crate::control::AdminError;
 
 const TABLE: RecordTable = RecordTable::MEMBER_SETTINGS;
 
@@ -24,18 +25,20 @@ pub(super) fn standby_edit(shape: &MemberShape) -> Result<DiskEdit, AdminError> 
     (DiskSettings::from(&sent).standby_creation()).map_err(|it| AdminError::invalid(it.message))
 }
 
-impl AdminService {
+impl Mirrors {
     async fn stored_settings(
         &self,
         mirror: &MirrorRecord,
         member: &MirrorMember,
     ) -> Result<Option<MemberSettings>, AdminError> {
         let key = MemberSettings::key(mirror.id, member.disk);
-        Ok(self.record(TABLE, &key).await?.0)
+        Ok(self.cluster.record(TABLE, &key).await?.0)
     }
 
     async fn member_settings(&self, member: &MirrorMember) -> Result<DiskSettings, AdminError> {
-        self.settings_of(&self.entry(member.disk).await?).await
+        self.lookup
+            .settings_of(&self.lookup.entry(member.disk).await?)
+            .await
     }
 
     /// Adds the member's present settings to the shape that the peer has asked for.
@@ -53,8 +56,8 @@ impl AdminService {
             applied: stored.unwrap_or_default().applied,
             ..MemberSettings::default()
         };
-        let entry = self.entry(member.disk).await?;
-        let grants = self.unmirrored_grants(&entry).await?.join("\n");
+        let entry = self.lookup.entry(member.disk).await?;
+        let grants = self.guards.unmirrored_grants(&entry).await?.join("\n");
         if !grants.is_empty() {
             (sent.extensions).set(TAG_UNMIRRORED_GRANTS, grants.into_bytes());
         }
@@ -84,7 +87,7 @@ impl AdminService {
             Err(AdminError::Refused(RefusalKind::PROTECTED, _)) => true,
             Err(_) => return begun,
         };
-        match self.check_level(LEVEL_CORRUPTION).await {
+        match self.cluster.check_level(LEVEL_CORRUPTION).await {
             Err(AdminError::Refused(..)) => return begun,
             checked => checked?,
         }
@@ -137,7 +140,10 @@ impl AdminService {
         let record = Some(settings.into_record());
         if record != stored {
             let key = MemberSettings::key(mirror.id, member.disk);
-            (self.update_record(TABLE, &key, |_| Ok(record.clone()))).await?;
+            (self
+                .cluster
+                .update_record(TABLE, &key, |_| Ok(record.clone())))
+            .await?;
         }
         Ok(has_changed)
     }
@@ -148,7 +154,7 @@ impl AdminService {
         settings: &StandbySettings,
         row: &DiskSetting,
     ) -> Result<bool, AdminError> {
-        let entry = self.entry(member.disk).await?;
+        let entry = self.lookup.entry(member.disk).await?;
         if entry.options.standby().is_none() {
             let text = "the round was ended".into();
             return Err(AdminError::Refused(RefusalKind::CHANGED, text));
@@ -158,16 +164,16 @@ impl AdminService {
             return Ok(false);
         };
         let disk = (entry.record.name.as_str(), member.disk);
-        let changing = self.change_disk(None, disk, entry.revision, &edit);
+        let changing = self.disks.change_disk(None, disk, entry.revision, &edit);
         changing.boxed().await.map(|_| true)
     }
 
     /// The list of the member's settings that do not travel, with a bucket's grants.
     async fn unmirrored_settings(&self, member: &MirrorMember) -> Result<String, AdminError> {
-        let entry = self.entry(member.disk).await?;
-        let own = self.settings_of(&entry).await?;
+        let entry = self.lookup.entry(member.disk).await?;
+        let own = self.lookup.settings_of(&entry).await?;
         let mut left = own.left_behind(SettingOperation::Mirror, &DiskSettings::default());
-        let grants = self.unmirrored_grants(&entry).await?;
+        let grants = self.guards.unmirrored_grants(&entry).await?;
         left.extend(grants.into_iter().map(str::to_owned));
         Ok(left.join(", "))
     }
@@ -209,7 +215,8 @@ impl AdminService {
             return Vec::new();
         };
         let reading = async {
-            self.unmirrored_grants(&self.entry(member.disk).await?)
+            self.guards
+                .unmirrored_grants(&self.lookup.entry(member.disk).await?)
                 .await
         };
         // During a promotion's revert the rows may be unreadable. All are named then.

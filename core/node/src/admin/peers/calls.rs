@@ -17,12 +17,13 @@ use hedgerow_net::{
     ServiceId,
 };
 use hedgerow_protocol::{
-    LEVEL_MIRRORS, MirrorPull, MirrorPulled, PEERS_MAX, PeerAction, PeerAnswer, PeerCall,
-    PeerReach, PeerRecord, RefusalKind, SERVICE_PEERS, decode, encode, protocol_version_of,
+    LEVEL_MIRRORS, MirrorPull, MirrorPulled, PEERS_MAX, PeerAction, PeerAdvert, PeerAnswer,
+    PeerCall, PeerReach, PeerRecord, RefusalKind, SERVICE_PEERS, decode, encode,
+    protocol_version_of,
 };
 
-use crate::admin::{AdminError, AdminService};
-use crate::control::Pending;
+use super::{Peers, rules};
+use crate::control::{AdminError, Pending};
 
 /// Connections for bulk replies. By default Linux keeps about 3 MB in flight on one, and 100 MB/s
 /// with a round trip of 100 ms needs 10 MB.
@@ -40,10 +41,10 @@ const TEXT_CHARS_MAX: usize = 1024;
 
 /// This node's connections to other clusters, by their authority. Idle ones close by themselves.
 #[derive(Default)]
-pub(crate) struct Connections(Mutex<BTreeMap<[u8; 32], Arc<Clients>>>);
+pub(super) struct PeerConnections(Mutex<BTreeMap<[u8; 32], Arc<PeerClients>>>);
 
 /// The RPC clients for one cluster.
-struct Clients {
+struct PeerClients {
     rpcs: Vec<Rpc>,
     /// Counts bulk calls, which take the clients in turn.
     turn: AtomicUsize,
@@ -81,7 +82,7 @@ pub(super) fn incoming(name: &str, text: &str) -> String {
     format!("peer {name} cannot reach this cluster: {}", plain(text))
 }
 
-impl Clients {
+impl PeerClients {
     fn new(env: &Env) -> Self {
         let usual = RpcConfig::default();
         let config = RpcConfig {
@@ -155,16 +156,16 @@ impl Clients {
     }
 }
 
-impl AdminService {
+impl Peers {
     /// The clients for `peer`, and `action` with its secret.
     async fn prepare_peer_call(
         &self,
         peer: &PeerRecord,
         action: PeerAction,
-    ) -> Result<(Arc<Clients>, PeerCall), AdminError> {
+    ) -> Result<(Arc<PeerClients>, PeerCall), AdminError> {
         let dialer = self.dialer()?;
         let mut clear = peer.clone();
-        self.unwrap_secrets(&mut clear).await?;
+        self.secrets.unwrap_secrets(&mut clear).await?;
         let (Some(identity), Some(link)) = (clear.identity, clear.link) else {
             return Err(super::no_such_peer(&peer.name));
         };
@@ -180,18 +181,18 @@ impl AdminService {
             advert,
             action,
         };
-        let mut all = (self.peer_connections.0.lock()).expect("no panic under this lock");
+        let mut all = (self.connections.0.lock()).expect("no panic under this lock");
         if all.len() > PEERS_MAX {
             all.clear();
         }
-        let start = || Arc::new(Clients::new(&dialer.env(identity.authority)));
+        let start = || Arc::new(PeerClients::new(&dialer.env(identity.authority)));
         let clients = all.entry(identity.authority).or_insert_with(start);
         Ok((Arc::clone(clients), call))
     }
 
     /// Asks `peer` at the address that worked last, and then at the others while there is time.
     #[inline(never)]
-    pub(crate) fn pull<'a>(
+    pub(in crate::admin) fn pull<'a>(
         &'a self,
         peer: &'a PeerRecord,
         request: MirrorPull,
@@ -227,7 +228,7 @@ impl AdminService {
     /// Asks `peer` at all addresses, and returns the first answer: why its call back failed, if
     /// it did. Several of its nodes may perform `action`.
     #[inline(never)]
-    pub(super) fn ask_peer<'a>(
+    pub(in crate::admin) fn ask_peer<'a>(
         &'a self,
         peer: &'a PeerRecord,
         action: PeerAction,
@@ -270,5 +271,27 @@ impl AdminService {
             Ok(Some(text)) => PeerReach::IncomingFails(incoming(&peer.name, &text)),
             Err(error) => PeerReach::OutgoingFails(outgoing(&peer.name, error).text().into()),
         })
+    }
+
+    /// Records what `peer` says of itself, if that has changed.
+    pub(in crate::admin) async fn store_advert(
+        &self,
+        peer: &mut PeerRecord,
+        advert: PeerAdvert,
+    ) -> Result<(), AdminError> {
+        let Some(seen) = peer.link.as_mut().filter(|link| link.advert != advert) else {
+            return Ok(());
+        };
+        rules::check_advert(&advert)?;
+        seen.advert = advert;
+        let store = |mut present: Option<PeerRecord>| {
+            if let Some(link) = present.as_mut().and_then(|record| record.link.as_mut())
+                && link.hash == seen.hash
+            {
+                link.advert.clone_from(&seen.advert);
+            }
+            Ok(present)
+        };
+        self.update_peer(&peer.name, &store).await
     }
 }

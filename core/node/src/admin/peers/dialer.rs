@@ -25,4 +25,4 @@ pub trait PeerDialer: Send + Sync {
 }
 
 /// The dialer of a node, once its process has installed one.
-pub(crate) type DialerSlot = Arc<OnceLock<Arc<dyn PeerDialer>>>;
+pub(in crate::admin) type DialerSlot = Arc<OnceLock<Arc<dyn PeerDialer>>>;

@@ -5,24 +5,45 @@
 
 mod calls;
 pub(crate) mod dialer;
-pub(crate) mod endpoint;
 mod pairing;
-mod rules;
+pub(super) mod rules;
+
+use std::sync::Arc;
 
 use futures_util::future::join_all;
+use hedgerow_env::Env;
+use hedgerow_net::Rpc;
 use hedgerow_protocol::{
     Edit, NodeState, PEER_ADDRESSES_MAX, PeerAdvert, PeerEdit, PeerReach, PeerRecord, PeerReply,
     PeerReport, PeerRequest, RecordTable, RefusalKind, Roles,
 };
 
-pub(super) use self::calls::Connections;
-use self::dialer::PeerDialer;
-use super::dispatch::match_boxed;
-use super::{AdminError, AdminService};
-use crate::control::Pending;
+use self::calls::PeerConnections;
+pub(super) use self::dialer::{DialerSlot, PeerDialer};
+use crate::admin::access::Access;
+use crate::admin::cluster::ClusterClient;
+use crate::admin::lookup::Lookup;
+use crate::admin::pki::Pki;
+use crate::admin::secrets::Secrets;
+use crate::control::{AdminError, Pending, match_boxed};
+
+/// Pairs with other clusters, and calls them.
+pub(super) struct Peers {
+    env: Env,
+    rpc: Rpc,
+    cluster: Arc<ClusterClient>,
+    lookup: Arc<Lookup>,
+    secrets: Arc<Secrets>,
+    pki: Arc<Pki>,
+    access: Arc<Access>,
+    /// Set on a node that can have peers.
+    dialer: DialerSlot,
+    connections: PeerConnections,
+}
 
 /// What becomes of a record; `None` is no record.
-type Change<'a> = dyn Fn(Option<PeerRecord>) -> Result<Option<PeerRecord>, AdminError> + Sync + 'a;
+type PeerUpdate<'a> =
+    dyn Fn(Option<PeerRecord>) -> Result<Option<PeerRecord>, AdminError> + Sync + 'a;
 
 fn no_such_peer(name: &str) -> AdminError {
     let text = format!("there is no peer {name:?}; `hedgerow peer list` shows them");
@@ -36,33 +57,39 @@ fn needs_tls() -> AdminError {
     )
 }
 
-impl AdminService {
-    /// False until the process has installed a dialer, which may be after the node's start.
-    pub(crate) fn can_reach_peers(&self) -> bool {
-        self.peer_dialer.get().is_some()
-    }
-
-    /// The clusters that are paired with this one, by name.
-    pub(crate) async fn peers(&self) -> Result<Vec<PeerRecord>, AdminError> {
-        let mut records = self.peer_records().await?;
-        records.retain(|record| record.link.is_some());
-        Ok(records)
-    }
-
-    fn dialer(&self) -> Result<&dyn PeerDialer, AdminError> {
-        Ok(self.peer_dialer.get().ok_or_else(needs_tls)?.as_ref())
-    }
-
-    #[inline(never)]
-    fn peer_records(&self) -> Pending<'_, Vec<PeerRecord>> {
-        Box::pin(async move {
-            let rows = self.records::<PeerRecord>(RecordTable::PEERS, &[]).await?;
-            Ok(rows.into_iter().map(|(_, record)| record).collect())
+impl Peers {
+    pub(super) fn new(
+        cluster: &Arc<ClusterClient>,
+        lookup: &Arc<Lookup>,
+        secrets: &Arc<Secrets>,
+        pki: &Arc<Pki>,
+        access: &Arc<Access>,
+        dialer: DialerSlot,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            env: cluster.env().clone(),
+            rpc: cluster.rpc().clone(),
+            cluster: Arc::clone(cluster),
+            lookup: Arc::clone(lookup),
+            secrets: Arc::clone(secrets),
+            pki: Arc::clone(pki),
+            access: Arc::clone(access),
+            dialer,
+            connections: PeerConnections::default(),
         })
     }
 
+    /// False until the process has installed a dialer, which may be after the node's start.
+    pub(super) fn can_reach_peers(&self) -> bool {
+        self.dialer.get().is_some()
+    }
+
+    fn dialer(&self) -> Result<&dyn PeerDialer, AdminError> {
+        Ok(self.dialer.get().ok_or_else(needs_tls)?.as_ref())
+    }
+
     async fn peer_record(&self, name: &str) -> Result<Option<PeerRecord>, AdminError> {
-        let records = self.peer_records().await?;
+        let records = self.lookup.peer_records().await?;
         Ok(records.into_iter().find(|record| record.name == name))
     }
 
@@ -71,16 +98,19 @@ impl AdminService {
     }
 
     #[inline(never)]
-    fn update_peer<'a>(&'a self, name: &'a str, change: &'a Change<'a>) -> Pending<'a, ()> {
+    fn update_peer<'a>(&'a self, name: &'a str, change: &'a PeerUpdate<'a>) -> Pending<'a, ()> {
         Box::pin(async move {
-            (self.update_record::<PeerRecord>(RecordTable::PEERS, name.as_bytes(), change)).await?;
+            (self
+                .cluster
+                .update_record::<PeerRecord>(RecordTable::PEERS, name.as_bytes(), change))
+            .await?;
             Ok(())
         })
     }
 
     /// The names of the mirrors with the peer `name`.
     async fn mirrors_naming(&self, name: &str) -> Result<Vec<String>, AdminError> {
-        let mut mirrors = self.mirrors().await?;
+        let mut mirrors = self.lookup.mirrors().await?;
         mirrors.retain(|mirror| mirror.peer == name);
         Ok(mirrors.into_iter().map(|mirror| mirror.name).collect())
     }
@@ -91,7 +121,7 @@ impl AdminService {
         (what, name): (&str, &str),
         setting: fn(&PeerRecord) -> Option<&str>,
     ) -> Result<(), AdminError> {
-        let records = self.peer_records().await?;
+        let records = self.lookup.peer_records().await?;
         let Some(peer) = records.iter().find(|it| setting(it) == Some(name)) else {
             return Ok(());
         };
@@ -105,7 +135,7 @@ impl AdminService {
 
     /// What this cluster tells a peer for which it has this limit.
     async fn advert(&self, bandwidth: Option<u64>) -> PeerAdvert {
-        let topology = self.known_topology().await;
+        let topology = self.cluster.known_topology().await;
         let mut proxies = Vec::from_iter(&topology.nodes);
         proxies.retain(|node| node.roles.contains(Roles::PROXY));
         proxies.sort_by_key(|node| (node.state != NodeState::Up, &node.address));
@@ -120,7 +150,7 @@ impl AdminService {
     #[inline(never)]
     pub(super) fn answer_peers(&self, request: PeerRequest) -> Pending<'_, PeerReply> {
         match_boxed!(request {
-            PeerRequest::List(None) => Ok(self.report_peers(self.peer_records().await?).await),
+            PeerRequest::List(None) => Ok(self.report_peers(self.lookup.peer_records().await?).await),
             PeerRequest::List(Some(name)) => self.report_peer(&name).await,
             PeerRequest::Invite { name, secret, lifetime_seconds, addresses } => {
                 let own = self.own_ticket(&name, secret, addresses).await?;
@@ -174,10 +204,10 @@ impl AdminService {
 
     async fn set_peer(&self, name: &str, edit: &PeerEdit) -> Result<(), AdminError> {
         if let Edit::Set(class) = &edit.class {
-            self.class_named(class).await?;
+            self.lookup.class_named(class).await?;
         }
         if let Edit::Set(tenant) = &edit.tenant {
-            self.tenant_named(tenant).await?;
+            self.lookup.tenant_named(tenant).await?;
         }
         let change = |present: Option<PeerRecord>| match present {
             Some(record) => rules::edited(record, edit).map(Some),

@@ -10,13 +10,13 @@ use hedgerow_protocol::{
     RefusalKind, Sha256Hash, check_label,
 };
 
-use super::{calls, needs_tls, no_such_peer, rules};
-use crate::admin::{AdminError, AdminService};
+use super::{Peers, calls, needs_tls, no_such_peer, rules};
+use crate::control::AdminError;
 
 /// How long `peer add` accepts the call back: far longer than it waits, since clocks differ.
 const CALL_BACK_SECONDS: u64 = 600;
 
-impl AdminService {
+impl Peers {
     fn own_identity(&self) -> Result<PeerIdentity, AdminError> {
         let cluster = self.rpc.identity().cluster;
         Ok(PeerIdentity {
@@ -45,7 +45,7 @@ impl AdminService {
         rules::check_ticket(ticket)?;
         let own = self.own_identity()?;
         let has_mirrors = !self.mirrors_naming(name).await?.is_empty();
-        let records = self.peer_records().await?;
+        let records = self.lookup.peer_records().await?;
         rules::check_pairing((&own, &ticket.offer.identity), &records, name, has_mirrors)
     }
 
@@ -57,12 +57,12 @@ impl AdminService {
         fixed_addresses: Vec<String>,
     ) -> Result<PeerTicket, AdminError> {
         check_label("peer", name, "").map_err(AdminError::invalid)?;
-        self.check_level(LEVEL_MIRRORS).await?;
+        self.cluster.check_level(LEVEL_MIRRORS).await?;
         let identity = self.own_identity()?;
-        if self.is_being_secured().await? {
+        if self.pki.is_being_secured().await? {
             return Err(needs_tls());
         }
-        let records = self.peer_records().await?;
+        let records = self.lookup.peer_records().await?;
         let known = records.iter().find(|record| record.name == name);
         if known.is_none() && records.len() >= PEERS_MAX {
             let text = format!("a cluster has at most {PEERS_MAX} peers: remove some");
@@ -112,7 +112,7 @@ impl AdminService {
             ..self.peer_link(ticket)?
         };
         let mut wrapped = rules::paired(PeerRecord::default(), &ticket.offer, link);
-        self.wrap_given(&mut wrapped).await?;
+        self.secrets.wrap_given(&mut wrapped).await?;
         let link = wrapped.link.expect("a paired record has a link");
         let pair = |present: Option<PeerRecord>| match present {
             Some(record) if rules::is_linked(&record, link.hash) => Ok(Some(record)),
@@ -185,7 +185,7 @@ impl AdminService {
     }
 
     /// Step 3, at the inviter, whose token for `peer` came from the address `source`.
-    pub(super) async fn answer_pair(
+    pub(in crate::admin) async fn answer_pair(
         &self,
         peer: &PeerRecord,
         ticket: &PeerTicket,
@@ -202,12 +202,15 @@ impl AdminService {
             return Ok(PeerAnswer::CallBackFailed(error.text().into()));
         }
         self.store_link(peer, ticket).await?;
-        (self.audit_pairing(&peer.name, source, ticket.offer.identity.authority)).await;
+        (self
+            .access
+            .audit_pairing(&peer.name, source, ticket.offer.identity.authority))
+        .await;
         Ok(PeerAnswer::Done)
     }
 
     /// Step 4, at the cluster that is adding `peer`.
-    pub(super) async fn answer_confirm(
+    pub(in crate::admin) async fn answer_confirm(
         &self,
         peer: &PeerRecord,
         secret: PeerSecret,

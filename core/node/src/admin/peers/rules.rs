@@ -9,8 +9,9 @@ use hedgerow_protocol::{
     RefusalKind, Sha256Hash, check_disk_name,
 };
 
-use crate::admin::{AdminError, check_extensions};
+use crate::admin::cluster::check_extensions;
 use crate::check_address;
+use crate::control::AdminError;
 
 pub(super) const UNKNOWN_TOKEN: &str =
     "the token was used, replaced or revoked: get another from `hedgerow peer invite`";
@@ -34,7 +35,7 @@ pub(super) fn is_invited(record: &PeerRecord, hash: Sha256Hash) -> bool {
 }
 
 /// The peer that may make `call` to the cluster with `authority`.
-pub(super) fn authenticate(
+pub(in crate::admin) fn authenticate(
     records: Vec<PeerRecord>,
     authority: [u8; 32],
     call: &PeerCall,

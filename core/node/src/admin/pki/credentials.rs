@@ -9,9 +9,9 @@ use hedgerow_protocol::{
     RefusalKind, RevocationList, Role,
 };
 
-use super::rules;
 use super::signer::{CertificateOrder, Signer};
-use crate::admin::{AdminError, AdminService};
+use super::{Pki, rules};
+use crate::control::AdminError;
 
 const TABLE: RecordTable = RecordTable::PKI;
 const PREFIX: &str = "credential/";
@@ -27,7 +27,7 @@ fn entry_of(credential: &CredentialRecord) -> Option<(u128, WallTime)> {
     Some((serial, credential.expires))
 }
 
-impl AdminService {
+impl Pki {
     pub(super) async fn create_credential(
         &self,
         signer: &dyn Signer,
@@ -85,7 +85,10 @@ impl AdminService {
             }
             Ok(Some(record))
         };
-        let stored = self.update_record(TABLE, &key_of(&new), create).await?;
+        let stored = self
+            .cluster
+            .update_record(TABLE, &key_of(&new), create)
+            .await?;
         Ok(PkiReply::CredentialCreated {
             record: stored.unwrap_or(new),
             authority: authority.certificate,
@@ -119,7 +122,8 @@ impl AdminService {
         signer: &dyn Signer,
     ) -> Result<(), AdminError> {
         if let Some(first) = self.first_credential(signer) {
-            self.update_record(TABLE, &key_of(first), |_| Ok(Some(first.clone())))
+            self.cluster
+                .update_record(TABLE, &key_of(first), |_| Ok(Some(first.clone())))
                 .await?;
         }
         Ok(())
@@ -130,6 +134,7 @@ impl AdminService {
         signer: &dyn Signer,
     ) -> Result<Vec<CredentialRecord>, AdminError> {
         let stored = self
+            .cluster
             .records::<CredentialRecord>(TABLE, PREFIX.as_bytes())
             .await?;
         let mut all: Vec<_> = stored
@@ -150,7 +155,12 @@ impl AdminService {
     }
 
     pub(crate) async fn revocations(&self) -> Result<RevocationList, AdminError> {
-        Ok(self.record(TABLE, REVOKED_KEY).await?.0.unwrap_or_default())
+        Ok(self
+            .cluster
+            .record(TABLE, REVOKED_KEY)
+            .await?
+            .0
+            .unwrap_or_default())
     }
 
     pub(super) async fn revoke_credential(
@@ -186,7 +196,10 @@ impl AdminService {
             list.certificates.dedup();
             Ok(Some(list))
         };
-        let list = self.update_record(TABLE, REVOKED_KEY, revoke).await?;
+        let list = self
+            .cluster
+            .update_record(TABLE, REVOKED_KEY, revoke)
+            .await?;
         signer.refuse(&list.unwrap_or_default());
         Ok(())
     }

@@ -14,13 +14,16 @@ pub(crate) mod signer;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::join_all;
+use hedgerow_env::Env;
+use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
     AuthorityRecord, Envelope, NodeReply, NodeRequest, PkiReply, PkiRequest, Principal,
     RecordTable, RefusalKind, SecurityReport, TlsMode,
 };
 
 use self::signer::Signer;
-use super::{AdminError, AdminService};
+use crate::admin::cluster::ClusterClient;
+use crate::control::AdminError;
 
 const AUTHORITY_KEY: &[u8] = b"authority";
 const NO_AUTHORITY: &str = "this node has no certificate: set the cluster up with `hedgerow cluster \
@@ -28,12 +31,30 @@ const NO_AUTHORITY: &str = "this node has no certificate: set the cluster up wit
 /// Obsolete records that one creation deletes: more than it adds, and few enough to be quick.
 const PURGED_MAX: usize = 4;
 
-/// The signer of a node, once its process has installed one.
-pub(crate) type SignerSlot = Arc<OnceLock<Arc<dyn Signer>>>;
+/// The cluster's certificate authority.
+pub(crate) struct Pki {
+    env: Env,
+    groups: GroupClient,
+    cluster: Arc<ClusterClient>,
+    /// Set on a node that has a certificate.
+    signer: SignerSlot,
+}
 
-impl AdminService {
+/// The signer of a node, once its process has installed one.
+pub(super) type SignerSlot = Arc<OnceLock<Arc<dyn Signer>>>;
+
+impl Pki {
+    pub(super) fn new(cluster: &Arc<ClusterClient>, signer: SignerSlot) -> Arc<Self> {
+        Arc::new(Self {
+            env: cluster.env().clone(),
+            groups: cluster.groups().clone(),
+            cluster: Arc::clone(cluster),
+            signer,
+        })
+    }
+
     pub(super) async fn answer_pki(
-        self: &Arc<Self>,
+        &self,
         principal: &Principal,
         request: PkiRequest,
     ) -> Result<PkiReply, AdminError> {
@@ -106,6 +127,7 @@ impl AdminService {
         signer: &dyn Signer,
     ) -> Result<Option<AuthorityRecord>, AdminError> {
         let (stored, _) = self
+            .cluster
             .record::<AuthorityRecord>(RecordTable::PKI, AUTHORITY_KEY)
             .await?;
         Ok(stored.filter(|stored| stored.certificate == signer.trusted().certificate))
@@ -140,7 +162,8 @@ impl AdminService {
             return Ok(false);
         }
         let store = |_| Ok(Some(local.authority.clone()));
-        self.update_record(RecordTable::PKI, AUTHORITY_KEY, store)
+        self.cluster
+            .update_record(RecordTable::PKI, AUTHORITY_KEY, store)
             .await?;
         Ok(true)
     }
@@ -156,10 +179,10 @@ impl AdminService {
 
     /// A node that does not answer may accept plaintext.
     async fn all_require_tls(&self) -> Result<bool, AdminError> {
-        let nodes = self.topology().await?.nodes;
+        let nodes = self.cluster.topology().await?.nodes;
         let asked = nodes
             .iter()
-            .map(|node| self.ask_node(node, &NodeRequest::Pools));
+            .map(|node| self.cluster.ask_node(node, &NodeRequest::Pools));
         Ok(join_all(asked).await.into_iter().all(|reply| match reply {
             Some(NodeReply::Pools(pools)) => SecurityReport::attached_to(&pools)
                 .is_some_and(|report| report.mode == TlsMode::Required),
@@ -174,7 +197,9 @@ impl AdminService {
         keys: Vec<Vec<u8>>,
     ) -> Result<(), AdminError> {
         for key in keys.iter().take(PURGED_MAX) {
-            self.update_record::<T>(table, key, |_| Ok(None)).await?;
+            self.cluster
+                .update_record::<T>(table, key, |_| Ok(None))
+                .await?;
         }
         Ok(())
     }

@@ -12,10 +12,10 @@ use hedgerow_protocol::{
     TAG_VALID_UNTIL, Topology,
 };
 
-use super::rules;
 use super::signer::{CertificateOrder, Signer};
-use crate::admin::naming::id_of;
-use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, check_extensions};
+use super::{Pki, rules};
+use crate::admin::cluster::{GROUP_TIMEOUT, check_extensions, id_of};
+use crate::control::AdminError;
 
 const TOKENS: RecordTable = RecordTable::JOIN_TOKENS;
 /// Unexpired join tokens: one for each node of the largest cluster, several times over.
@@ -36,7 +36,7 @@ fn contacts(topology: &Topology) -> Vec<String> {
     addresses
 }
 
-impl AdminService {
+impl Pki {
     pub(super) async fn create_join_token(
         &self,
         signer: &dyn Signer,
@@ -51,7 +51,7 @@ impl AdminService {
             .hash(&authority, secret)
             .map_err(AdminError::invalid)?;
         let addresses = match self.stored_authority(signer).await? {
-            Some(_) => contacts(&self.topology().await?),
+            Some(_) => contacts(&self.cluster.topology().await?),
             None => vec![signer.address()],
         };
         let now = self.env.cluster_time().estimate;
@@ -78,6 +78,7 @@ impl AdminService {
             present => Ok(present.or_else(|| Some(new.clone()))),
         };
         let stored = self
+            .cluster
             .update_record(TOKENS, &id.to_be_bytes(), create)
             .await?;
         Ok(PkiReply::JoinTokenCreated {
@@ -89,7 +90,7 @@ impl AdminService {
 
     async fn make_room_for_token(&self) -> Result<(), AdminError> {
         let now = self.env.cluster_time().earliest;
-        let all = self.records::<JoinTokenRecord>(TOKENS, &[]).await?;
+        let all = self.cluster.records::<JoinTokenRecord>(TOKENS, &[]).await?;
         if all
             .iter()
             .filter(|(_, token)| token.view.expires > now)
@@ -107,7 +108,7 @@ impl AdminService {
     }
 
     pub(super) async fn list_join_tokens(&self) -> Result<PkiReply, AdminError> {
-        let all = self.records::<JoinTokenRecord>(TOKENS, &[]).await?;
+        let all = self.cluster.records::<JoinTokenRecord>(TOKENS, &[]).await?;
         Ok(PkiReply::JoinTokens(
             all.into_iter().map(|(_, token)| token.view).collect(),
         ))
@@ -128,10 +129,11 @@ impl AdminService {
             Ok(Some(token))
         };
         let revoked = self
+            .cluster
             .update_record(TOKENS, &id.to_be_bytes(), revoke)
             .await?;
         if let Some((node, digest)) = revoked.as_ref().and_then(|token| token.used_for)
-            && !rules::is_member(&self.topology().await?, node)
+            && !rules::is_member(&self.cluster.topology().await?, node)
         {
             let lifetime_ms = signer.node_lifetime().as_secs().saturating_mul(1000);
             let expires = WallTime(self.env.cluster_time().latest.0.saturating_add(lifetime_ms));
@@ -155,7 +157,7 @@ impl AdminService {
             .hash(&authority, secret)
             .map_err(AdminError::invalid)?;
         let (key, now) = (id.to_be_bytes(), self.env.cluster_time().estimate);
-        rules::authenticate(self.record(TOKENS, &key).await?.0, &hash, now)?;
+        rules::authenticate(self.cluster.record(TOKENS, &key).await?.0, &hash, now)?;
         rules::check_signing_request(&request.signing_request)?;
         let digest = signer
             .key_digest(&request.signing_request)
@@ -169,7 +171,7 @@ impl AdminService {
             let token = rules::authenticate(stored, &hash, now)?;
             rules::redeem(token, &request.name, (request.node, digest)).map(Some)
         };
-        self.update_record(TOKENS, &key, redeem).await?;
+        self.cluster.update_record(TOKENS, &key, redeem).await?;
         Ok(reply)
     }
 
@@ -184,7 +186,7 @@ impl AdminService {
                 "only a node itself can renew its certificate",
             ));
         }
-        if !rules::is_member(&self.topology().await?, request.node) {
+        if !rules::is_member(&self.cluster.topology().await?, request.node) {
             return Err(rules::forbidden(
                 "only a member of the cluster can renew its certificate",
             ));

@@ -11,7 +11,7 @@ use hedgerow_protocol::{
     NodeSigningRequest, RefusalKind, Role, SIGNING_REQUEST_BYTES_MAX, Topology,
 };
 
-use crate::admin::AdminError;
+use crate::control::AdminError;
 
 /// Expired tokens and credentials stay listed for a day. That also outlasts any delayed request,
 /// and any error of a clock that TLS tolerates.

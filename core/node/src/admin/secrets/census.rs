@@ -14,8 +14,9 @@ use hedgerow_protocol::{
     SecretsKeyReply, SecretsKeyRequest, SecretsReport, WebhookRecord, split_wrapped_secret,
 };
 
-use super::unavailable;
-use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT};
+use super::{Secrets, unavailable};
+use crate::admin::cluster::GROUP_TIMEOUT;
+use crate::control::AdminError;
 
 /// For a node's answer. Its key service has failed by then, and other nodes have been asked.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
@@ -23,7 +24,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 const NAMED_MAX: usize = 20;
 
 #[derive(Default)]
-struct Census {
+struct SecretsCensus {
     wrapped: u64,
     clear: u64,
     /// For each secrets key that wraps any secret, the first few things that have one.
@@ -32,7 +33,7 @@ struct Census {
     keys: Vec<SecretsKeyRecord>,
 }
 
-impl Census {
+impl SecretsCensus {
     fn count(&mut self, value: &mut dyn HasSecrets, name: &str) {
         for secret in value.secrets_mut() {
             let Some((number, _)) = split_wrapped_secret(secret) else {
@@ -69,40 +70,55 @@ fn failure(reply: Option<SecretsKeyReply>) -> Option<KeyError> {
     }
 }
 
-impl AdminService {
+impl Secrets {
     async fn secrets_keys(&self) -> Result<Vec<SecretsKeyRecord>, AdminError> {
         let records = self.secret_keys.records().await;
         records.map_err(|error| unavailable(&error))
     }
 
-    async fn count_secrets(&self) -> Result<Census, AdminError> {
-        let mut census = Census::default();
-        for (_, mut key) in (self.records::<AccessKeyRecord>(RecordTable::ACCESS_KEYS, &[])).await?
+    async fn count_secrets(&self) -> Result<SecretsCensus, AdminError> {
+        let mut census = SecretsCensus::default();
+        for (_, mut key) in (self
+            .cluster
+            .records::<AccessKeyRecord>(RecordTable::ACCESS_KEYS, &[]))
+        .await?
         {
             let name = format!("access key {} ({})", key.view.id, key.view.name);
             census.count(&mut key, &name);
         }
-        let targets = self.records::<BackupTargetRecord>(RecordTable::BACKUP_TARGETS, &[]);
+        let targets = self
+            .cluster
+            .records::<BackupTargetRecord>(RecordTable::BACKUP_TARGETS, &[]);
         for (_, mut target) in targets.await? {
             let name = format!("backup target {}", target.name);
             census.count(&mut target, &name);
         }
         if self.groups.directory().view().state.feature_level >= LEVEL_MIRRORS {
-            for mut peer in self.peers().await? {
+            for mut peer in self.lookup.peers().await? {
                 let name = format!("peer {}", peer.name);
                 census.count(&mut peer, &name);
             }
         }
-        let destinations = self.records::<DestinationRecord>(RecordTable::DESTINATIONS, &[]);
+        let destinations = self
+            .cluster
+            .records::<DestinationRecord>(RecordTable::DESTINATIONS, &[]);
         for (_, mut record) in destinations.await? {
             let name = format!("destination {}", record.view.name);
             census.count(&mut record, &name);
         }
-        let accounts = self.records::<AccountRecord>(RecordTable::ACCOUNTS, &[]);
+        let accounts = self
+            .cluster
+            .records::<AccountRecord>(RecordTable::ACCOUNTS, &[]);
         let accounts = accounts.await?;
         let mut owners = BTreeMap::from([(0_u32.to_be_bytes().to_vec(), "none".to_owned())]);
         if !accounts.is_empty() {
-            for tenant in self.tenants().await?.into_iter().map(|one| one.record) {
+            for tenant in self
+                .lookup
+                .tenants()
+                .await?
+                .into_iter()
+                .map(|one| one.record)
+            {
                 owners.insert(tenant.tenant.0.to_be_bytes().to_vec(), tenant.name);
             }
         }
@@ -112,7 +128,11 @@ impl AdminService {
                 census.count(&mut account, &format!("temp URL key of tenant {owner}"));
             }
         }
-        for (key, mut record) in (self.records::<WebhookRecord>(RecordTable::ALERTS, &[])).await? {
+        for (key, mut record) in (self
+            .cluster
+            .records::<WebhookRecord>(RecordTable::ALERTS, &[]))
+        .await?
+        {
             let name = if key == b"mail" {
                 "alerts by mail"
             } else {
@@ -128,7 +148,7 @@ impl AdminService {
         let mut keys = self.secrets_keys().await?;
         let newest = keys.last().map(|key| key.number);
         keys.retain(|key| Some(key.number) == newest || census.users.contains_key(&key.number));
-        Ok(Census { keys, ..census })
+        Ok(SecretsCensus { keys, ..census })
     }
 
     /// Counts the secrets, and marks the key services in `nodes` that cannot unwrap their keys.

@@ -6,16 +6,28 @@
 //! unwrapped; deleting or replacing a secret never needs its key; a missing key is a retryable error.
 
 mod census;
-mod lost_buckets;
-mod sweep;
+
+use std::sync::Arc;
 
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_net::GroupClient;
 use hedgerow_protocol::{AccessRules, DiskEdit, Edit, HasSecrets, is_wrapped_secret};
-use hedgerow_proxy::RingError;
+use hedgerow_proxy::{RingError, SecretKeys};
 
-use super::{AdminError, AdminService};
+use crate::admin::cluster::ClusterClient;
+use crate::admin::lookup::Lookup;
+use crate::control::AdminError;
 
-fn unavailable(error: &RingError) -> AdminError {
+/// Wraps and unwraps the secrets that the root stores.
+pub(super) struct Secrets {
+    groups: GroupClient,
+    cluster: Arc<ClusterClient>,
+    lookup: Arc<Lookup>,
+    /// Shared with this node's proxy, if it has one.
+    secret_keys: SecretKeys,
+}
+
+pub(super) fn unavailable(error: &RingError) -> AdminError {
     AdminError::TryAgain(match error {
         RingError::Group(error) => format!("{error}; is a majority of the nodes up?"),
         _ => format!(
@@ -32,7 +44,24 @@ fn check_clear(secret: &str) -> Result<(), AdminError> {
     }
 }
 
-impl AdminService {
+impl Secrets {
+    pub(super) fn new(
+        cluster: &Arc<ClusterClient>,
+        lookup: &Arc<Lookup>,
+        secret_keys: SecretKeys,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            groups: cluster.groups().clone(),
+            cluster: Arc::clone(cluster),
+            lookup: Arc::clone(lookup),
+            secret_keys,
+        })
+    }
+
+    pub(super) fn secret_keys(&self) -> &SecretKeys {
+        &self.secret_keys
+    }
+
     /// Wraps the secrets of `value`, all of which a client has given.
     pub(super) async fn wrap_given(&self, value: &mut dyn HasSecrets) -> Result<(), AdminError> {
         for secret in value.secrets_mut() {

@@ -11,29 +11,20 @@ use hedgerow_protocol::{
     Schedule, SnapshotCommand, SnapshotId, SnapshotRef, SnapshotReply, check_snapshot_name,
 };
 
-use super::{Measuring, no_such_snapshot, report};
-use crate::admin::disks::no_such_disk;
-use crate::admin::{AdminError, AdminService};
+use super::{Snapshots, report};
+use crate::admin::holders::{after_release, in_use};
+use crate::admin::lookup::{no_such_snapshot, refuse_standby};
+use crate::admin::survey::Measuring;
+use crate::control::AdminError;
 
-/// A node releases a disk within three seconds of its last session.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Pause between looks at whether it has.
-const RELEASE_PAUSE: Duration = Duration::from_millis(100);
 /// A reply waits this long for the end of a revert; its task follows the rest.
 const REVERT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between looks at whether it has ended.
 const REVERT_PAUSE: Duration = Duration::from_millis(50);
 /// Attempts to revert a bucket or a share between its release and the next request for it.
 const REVERTS_MAX: usize = 4;
-
 const UNGUARDED_WARNING: &str = "below feature level 11, a host that still has the disk mounted can \
     write into the reverted data: unmount it everywhere, and run `hedgerow cluster upgrade`";
-
-/// `change` is what was to be done to the disk, such as "reverted".
-fn in_use(name: &str, how: &str, change: &str) -> AdminError {
-    let text = format!("disk {name} is {how}: disconnect its hosts before it is {change}");
-    AdminError::Refused(RefusalKind::IN_USE, text)
-}
 
 /// The generation that `disk` has once it is detached, unless something else has happened to it
 /// since the requester saw `seen`. A release raises the generation by one; an attach and a release,
@@ -43,12 +34,7 @@ fn generation_when_detached(disk: &DiskRecord, seen: Generation) -> Option<Gener
     (seen == disk.generation || seen.0 == detached.0 - 1).then_some(detached)
 }
 
-/// Each holder's release raises the generation; a clustered disk has several.
-fn after_release(disk: &DiskRecord) -> Generation {
-    Generation(disk.generation.0 + disk.attachments.len() as u64)
-}
-
-impl AdminService {
+impl Snapshots {
     pub(super) async fn delete_snapshot(
         &self,
         owner: Option<TenantId>,
@@ -67,7 +53,7 @@ impl AdminService {
         is_held: bool,
     ) -> Result<SnapshotReply, AdminError> {
         check_snapshot_name("hold", &hold).map_err(AdminError::invalid)?;
-        let disk = self.snapshot_source(owner, snapshot).await?.disk;
+        let disk = self.lookup.snapshot_source(owner, snapshot).await?.disk;
         let command = SnapshotCommand::Hold {
             id: snapshot.id,
             owner,
@@ -87,12 +73,12 @@ impl AdminService {
         seen: Generation,
     ) -> Result<SnapshotReply, AdminError> {
         let (owner, mut warning) = (caller.tenant(), None);
-        let entry = match self.entry_for(owner, snapshot.id.disk).await {
+        let entry = match self.lookup.entry_for(owner, snapshot.id.disk).await {
             Err(AdminError::Refused(..)) => return Err(no_such_snapshot(&snapshot.label)),
             other => other?,
         };
-        crate::admin::disks::refuse_standby(&entry)?;
-        let grants = self.guard_revert(&entry, snapshot).boxed().await?;
+        refuse_standby(&entry)?;
+        let grants = self.guards.guard_revert(&entry, snapshot).boxed().await?;
         // Under another generation this is a retry or is refused, and the root knows which.
         let detached = generation_when_detached(&entry.record, seen);
         let command = |generation| {
@@ -115,17 +101,19 @@ impl AdminService {
                 self.revert_share(&entry.record, command).boxed().await?
             }
             Some(generation) => {
-                self.await_release(&entry.record, "reverted").await?;
-                self.await_logouts(&entry).await?;
-                self.disk_command(command(generation)).await?
+                self.holders
+                    .await_release(&entry.record, "reverted")
+                    .await?;
+                self.holders.await_logouts(&entry).await?;
+                self.cluster.disk_command(command(generation)).await?
             }
-            None => self.disk_command(command(seen)).await?,
+            None => self.cluster.disk_command(command(seen)).await?,
         };
         // The revert has begun, so a failure to see its end is not one of the request.
         let reverted = self.await_reverted(record.disk);
         self.env.timeout(REVERT_TIMEOUT, reverted).await.ok();
         if !entry.options.is_bucket()
-            && let Err(AdminError::Refused(..)) = self.check_level(LEVEL_GUARDS).await
+            && let Err(AdminError::Refused(..)) = self.cluster.check_level(LEVEL_GUARDS).await
         {
             warning = Some(UNGUARDED_WARNING.into());
         }
@@ -147,10 +135,10 @@ impl AdminService {
     ) -> Result<(DiskRecord, Option<String>), AdminError> {
         // During a revert it has no holder, and the root knows whether this is a retry.
         if bucket.ancestry().is_reverting {
-            let repeated = self.disk_command(command(Generation(0))).await?;
+            let repeated = self.cluster.disk_command(command(Generation(0))).await?;
             return Ok((repeated, None));
         }
-        let Some(overriding) = self.check_locks(caller, bucket, "reverting").await? else {
+        let Some(overriding) = self.guards.check_locks(caller, bucket, "reverting").await? else {
             return Ok((self.revert_bucket(&bucket.record, command).await?, None));
         };
         let is_guarded = overriding.is_guarded;
@@ -163,7 +151,7 @@ impl AdminService {
             false => command(generation),
         });
         let what = (bucket.record.name.as_str(), overriding.warning.as_str());
-        let record = self.audit_override(caller, what, reverting).await?;
+        let record = self.access.audit_override(caller, what, reverting).await?;
         Ok((record, Some(overriding.warning)))
     }
 
@@ -174,9 +162,9 @@ impl AdminService {
         command: impl Fn(Generation) -> RootCommand,
     ) -> Result<DiskRecord, AdminError> {
         for _ in 0..REVERTS_MAX {
-            self.release_bucket(&disk.name).await?;
-            let generation = self.entry(disk.disk).await?.record.generation;
-            match self.disk_command(command(generation)).await {
+            self.holders.release_bucket(&disk.name).await?;
+            let generation = self.lookup.entry(disk.disk).await?.record.generation;
+            match self.cluster.disk_command(command(generation)).await {
                 Err(AdminError::Refused(RefusalKind::IN_USE | RefusalKind::CHANGED, _)) => {}
                 done => return done,
             }
@@ -192,13 +180,17 @@ impl AdminService {
         disk: &DiskRecord,
         command: impl Fn(Generation) -> RootCommand,
     ) -> Result<DiskRecord, AdminError> {
-        self.refuse_clients(disk, "reverted").await?;
+        self.holders.refuse_clients(disk, "reverted").await?;
         for _ in 0..REVERTS_MAX {
-            let released = self.released_share(disk.disk).await?;
+            let released = self.holders.released_share(disk.disk).await?;
             if !released.attachments.is_empty() {
                 break;
             }
-            match self.disk_command(command(released.generation)).await {
+            match self
+                .cluster
+                .disk_command(command(released.generation))
+                .await
+            {
                 Err(AdminError::Refused(RefusalKind::IN_USE | RefusalKind::CHANGED, _)) => {}
                 done => return done,
             }
@@ -206,54 +198,8 @@ impl AdminService {
         Err(in_use(&disk.name, "in use", "reverted"))
     }
 
-    /// Refuses `change` while a host has a session with the disk.
-    pub(in crate::admin) async fn refuse_clients(
-        &self,
-        disk: &DiskRecord,
-        change: &str,
-    ) -> Result<(), AdminError> {
-        match self.clients_of(disk.disk).await.first() {
-            Some(client) => Err(in_use(&disk.name, &format!("in use by {client}"), change)),
-            None => Ok(()),
-        }
-    }
-
-    /// Waits until the attachments that `disk` shows have ended, if no host uses the disk.
-    pub(in crate::admin) async fn await_release(
-        &self,
-        disk: &DiskRecord,
-        change: &str,
-    ) -> Result<(), AdminError> {
-        let give_up = self.env.now() + RELEASE_TIMEOUT;
-        // A host that has logged in has not attached the disk before its first command.
-        self.refuse_clients(disk, change).await?;
-        if disk.attachments.is_empty() {
-            return Ok(());
-        }
-        self.release_at(&self.holder_of(disk).await?).await;
-        while self.entry(disk.disk).await?.record.generation < after_release(disk) {
-            if self.env.now() >= give_up {
-                return Err(in_use(&disk.name, "attached", change));
-            }
-            self.env.sleep(RELEASE_PAUSE).await;
-        }
-        Ok(())
-    }
-
-    /// The revert bars the clients that the root knows of, so this waits for the reports of those
-    /// that have just logged out.
-    pub(in crate::admin) async fn await_logouts(&self, seen: &DiskEntry) -> Result<(), AdminError> {
-        let give_up = self.env.now() + RELEASE_TIMEOUT;
-        let mut has_clients = !seen.clients.is_empty();
-        while has_clients && self.env.now() < give_up {
-            self.env.sleep(RELEASE_PAUSE).await;
-            has_clients = !self.entry(seen.record.disk).await?.clients.is_empty();
-        }
-        Ok(())
-    }
-
     async fn await_reverted(&self, disk: VirtualDiskId) {
-        while (self.entry(disk).await).is_ok_and(|entry| entry.ancestry().is_reverting) {
+        while (self.lookup.entry(disk).await).is_ok_and(|entry| entry.ancestry().is_reverting) {
             self.env.sleep(REVERT_PAUSE).await;
         }
     }
@@ -263,9 +209,9 @@ impl AdminService {
         owner: Option<TenantId>,
         (name, disk): (&str, VirtualDiskId),
     ) -> Result<SnapshotReply, AdminError> {
-        let entry = self.entry_called(owner, (name, disk)).await?;
+        let entry = self.lookup.entry_called(owner, (name, disk)).await?;
         let command = RootCommand::Snapshots(SnapshotCommand::Flatten { disk, owner });
-        let record = self.disk_command(command).await?;
+        let record = self.cluster.disk_command(command).await?;
         Ok(self.reply_changed(record, &entry).await)
     }
 
@@ -277,32 +223,21 @@ impl AdminService {
         schedule: Option<Schedule>,
     ) -> Result<SnapshotReply, AdminError> {
         (schedule.iter().try_for_each(Schedule::check)).map_err(AdminError::invalid)?;
-        let entry = self.entry_called(owner, (name, disk)).await?;
+        let entry = self.lookup.entry_called(owner, (name, disk)).await?;
         let command = RootCommand::Snapshots(SnapshotCommand::SetSchedule {
             disk,
             owner,
             revision,
             schedule,
         });
-        let record = self.disk_command(command).await?;
+        let record = self.cluster.disk_command(command).await?;
         Ok(self.reply_changed(record, &entry).await)
     }
 
-    /// The disk of this id, if it has this name and is `owner`'s.
-    pub(in crate::admin) async fn entry_called(
-        &self,
-        owner: Option<TenantId>,
-        (name, disk): (&str, VirtualDiskId),
-    ) -> Result<DiskEntry, AdminError> {
-        match self.entry_for(owner, disk).await {
-            Ok(entry) if entry.record.name == name => Ok(entry),
-            Ok(_) | Err(AdminError::Refused(..)) => Err(no_such_disk(name)),
-            Err(error) => Err(error),
-        }
-    }
-
     async fn reply_changed(&self, record: DiskRecord, before: &DiskEntry) -> SnapshotReply {
-        let report = self.report_measuring(record, before.options.protected, Measuring::Briefly);
+        let report =
+            self.disks
+                .report_measuring(record, before.options.protected, Measuring::Briefly);
         SnapshotReply::Disk(Box::new(report.await))
     }
 }

@@ -16,11 +16,13 @@ use hedgerow_protocol::{
     SnapshotRecord, SnapshotRef, SnapshotReply, TAG_CLOSED, TAG_INCOMPLETE, check_disk_name,
 };
 
-use super::create::Wanted;
-use super::{Measuring, no_such_snapshot, shown_size};
-use crate::admin::disks::{new_disk, no_such_disk};
-use crate::admin::scope::owns;
-use crate::admin::{AdminError, AdminService, check_extensions, shares};
+use super::create::SnapshotSpec;
+use super::{Snapshots, shown_size};
+use crate::admin::cluster::check_extensions;
+use crate::admin::disks::new_disk;
+use crate::admin::lookup::{no_such_disk, no_such_snapshot, owns, shown_disk_size};
+use crate::admin::survey::Measuring;
+use crate::control::AdminError;
 
 /// Far longer than any client retries.
 const TEMPORARY_KEEP_MS: u64 = 3_600_000;
@@ -28,7 +30,7 @@ const TEMPORARY_KEEP_MS: u64 = 3_600_000;
 const TEMPORARY_NONCE_MASK: u64 = u64::from_be_bytes(*b"clone-of");
 
 /// A clone that the root has committed.
-struct Made {
+struct CreatedClone {
     record: DiskRecord,
     /// It is a bucket that has yet to be given its access configuration.
     awaits_access: bool,
@@ -104,7 +106,7 @@ fn settings_warning(
     )
 }
 
-impl AdminService {
+impl Snapshots {
     pub(super) async fn clone_disk(
         self: &Arc<Self>,
         owner: Option<TenantId>,
@@ -116,24 +118,24 @@ impl AdminService {
         check_disk_name(&request.name).map_err(AdminError::invalid)?;
         let snapshot = async {
             match &request.snapshot {
-                Some(name) => self.snapshot_named(owner, &request.disk, name).await,
+                Some(name) => self.lookup.snapshot_named(owner, &request.disk, name).await,
                 None => Ok(None),
             }
         };
         let (existing, parent) = (&request.name, &request.disk);
         let (existing, parent, snapshot) = try_join3(
-            self.entry_named(existing),
-            self.entry_named(parent),
+            self.lookup.entry_named(existing),
+            self.lookup.entry_named(parent),
             snapshot,
         )
         .await?;
         let parent = parent.filter(|parent| owns(owner, &parent.record));
         let original = match &parent {
-            Some(parent) => Box::pin(self.settings_of(parent)).await?,
+            Some(parent) => Box::pin(self.lookup.settings_of(parent)).await?,
             None => DiskSettings::default(),
         };
         let made = match (existing, parent, &request.snapshot) {
-            (Some(existing), ..) => Made {
+            (Some(existing), ..) => CreatedClone {
                 awaits_access: existing.options.awaits_access(),
                 record: self.repeat_clone(owner, request, existing.record).await?,
                 warnings: Vec::new(),
@@ -145,27 +147,37 @@ impl AdminService {
                 let label = format!("{}@{name}", request.disk);
                 let snapshot = snapshot.ok_or_else(|| no_such_snapshot(&label))?;
                 let size_bytes = size_of(request, shown_size(&snapshot))?;
-                let mut new = self.plan_clone(owner, request, &parent, size_bytes).await?;
+                let mut new = self
+                    .disks
+                    .plan_clone(owner, request, &parent, size_bytes)
+                    .await?;
                 let marked = keep_incomplete_mark(&mut new.0, &parent, Some(&snapshot));
                 let source = SnapshotRef {
                     id: snapshot.id,
                     label,
                 };
-                let guarding = self.guard_clone(&parent, Some(&source), &mut new);
-                Made {
+                let guarding = self.guards.guard_clone(&parent, Some(&source), &mut new);
+                CreatedClone {
                     warnings: [guarding.boxed().await?, marked].concat(),
                     awaits_access: new.0.options.awaits_access(),
-                    record: (self.disk_command(command(owner, source.id, new, false))).await?,
+                    record: (self
+                        .cluster
+                        .disk_command(command(owner, source.id, new, false)))
+                    .await?,
                 }
             }
         };
         if made.awaits_access {
-            let completing = self.complete_clone(&made.record, request.is_closed());
+            let completing = self
+                .guards
+                .complete_clone(&made.record, request.is_closed());
             completing.boxed().await?;
         }
         let protected = request.edit.protected.unwrap_or(false);
         // Measuring what a large clone inherits takes far longer than making it.
-        let report = self.report_measuring(made.record, protected, Measuring::Skip);
+        let report = self
+            .disks
+            .report_measuring(made.record, protected, Measuring::Skip);
         let mut report = report.await;
         report.warnings.extend(made.warnings);
         let lacking = settings_warning(request, &original, &report);
@@ -197,7 +209,7 @@ impl AdminService {
             ..DiskTenancy::default()
         };
         let repeat = command(owner, id, (disk, tenancy), false);
-        let made = match self.disk_command(repeat).await {
+        let made = match self.cluster.disk_command(repeat).await {
             Ok(made) if made.disk == existing.disk => made,
             Ok(_) | Err(AdminError::Refused(..)) => return Err(taken.into()),
             Err(error) => return Err(error),
@@ -213,10 +225,17 @@ impl AdminService {
         owner: Option<TenantId>,
         request: &NewClone,
         parent: &DiskEntry,
-    ) -> Result<Made, AdminError> {
-        let size_bytes = size_of(request, shares::size_of(parent))?;
-        let mut new = self.plan_clone(owner, request, parent, size_bytes).await?;
-        let mut warnings = self.guard_clone(parent, None, &mut new).boxed().await?;
+    ) -> Result<CreatedClone, AdminError> {
+        let size_bytes = size_of(request, shown_disk_size(parent))?;
+        let mut new = self
+            .disks
+            .plan_clone(owner, request, parent, size_bytes)
+            .await?;
+        let mut warnings = self
+            .guards
+            .guard_clone(parent, None, &mut new)
+            .boxed()
+            .await?;
         warnings.extend(keep_incomplete_mark(&mut new.0, parent, None));
         let (mut disk, tenancy) = new;
         let awaits_access = disk.options.awaits_access();
@@ -231,11 +250,11 @@ impl AdminService {
             None => disk.size_bytes = size_bytes,
         }
         let clone = command(owner, snapshot.id, (disk, tenancy), true);
-        let result = self.disk_command(clone).await;
+        let result = self.cluster.disk_command(clone).await;
         if let Err(AdminError::Refused(..)) = result {
             self.remove_temporary(owner, request).await;
         }
-        Ok(Made {
+        Ok(CreatedClone {
             record: result?,
             awaits_access,
             warnings,
@@ -249,7 +268,7 @@ impl AdminService {
         parent: &DiskRecord,
     ) -> Result<SnapshotRecord, AdminError> {
         let (name, nonce) = temporary(request);
-        let wanted = Wanted {
+        let wanted = SnapshotSpec {
             nonce,
             disks: vec![(parent.name.clone(), Some(parent.disk))],
             name,
@@ -268,7 +287,11 @@ impl AdminService {
     async fn remove_temporary(&self, owner: Option<TenantId>, request: &NewClone) {
         let (name, nonce) = temporary(request);
         let removed = async {
-            match self.snapshot_named(owner, &request.disk, &name).await? {
+            match self
+                .lookup
+                .snapshot_named(owner, &request.disk, &name)
+                .await?
+            {
                 Some(left) if left.nonce == nonce => {
                     self.delete_snapshot(owner, left.id, false).await
                 }

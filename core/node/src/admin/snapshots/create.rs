@@ -20,10 +20,11 @@ use hedgerow_protocol::{
 };
 use tokio::sync::Semaphore;
 
-use super::holders::Holder;
-use super::report;
-use crate::admin::disks::no_such_disk;
-use crate::admin::{AdminError, AdminService, unexpected};
+use super::{Snapshots, point, report};
+use crate::admin::cluster::unexpected;
+use crate::admin::holders::HolderRef;
+use crate::admin::lookup::no_such_disk;
+use crate::control::AdminError;
 
 /// No attempt begins after this long. A dead holder's lease has ended by then, and its floor has
 /// reached the shards; the last attempt still ends within the client's time-out of 20 s.
@@ -41,7 +42,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(640);
 
 /// Snapshots of some disks at one instant.
 #[derive(Debug, Clone)]
-pub(in crate::admin) struct Wanted {
+pub(in crate::admin) struct SnapshotSpec {
     pub(in crate::admin) nonce: u64,
     /// Each disk's name, and its id once that is known: a successor of that name is not found.
     pub(in crate::admin) disks: Vec<(String, Option<VirtualDiskId>)>,
@@ -51,10 +52,10 @@ pub(in crate::admin) struct Wanted {
     pub(in crate::admin) is_scheduled: bool,
     pub(in crate::admin) description: String,
     /// Set if they are to be a point of a mirror.
-    pub(in crate::admin) point: Option<crate::admin::mirrors::PointTarget>,
+    pub(in crate::admin) point: Option<point::PointTarget>,
 }
 
-impl Wanted {
+impl SnapshotSpec {
     /// The root checks this too, but only after the disks were paused.
     fn check(&self) -> Result<(), String> {
         check_snapshot_name("snapshot", &self.name)?;
@@ -104,7 +105,7 @@ impl Wanted {
 }
 
 /// What a reply other than the expected one means for the attempt.
-fn failure(holder: &Holder, reply: HolderReply) -> AdminError {
+fn failure(holder: &HolderRef, reply: HolderReply) -> AdminError {
     let cause = match reply {
         HolderReply::Gone => return no_such_disk(&holder.name),
         HolderReply::Refused(text) => return AdminError::Refused(RefusalKind::OTHER, text),
@@ -133,11 +134,11 @@ fn agreed(
     Ok(in_order.collect())
 }
 
-impl AdminService {
+impl Snapshots {
     /// Takes the snapshots, or returns those that an earlier request with this nonce took.
     pub(in crate::admin) async fn take_snapshots(
         self: &Arc<Self>,
-        mut wanted: Wanted,
+        mut wanted: SnapshotSpec,
     ) -> Result<Vec<SnapshotReport>, AdminError> {
         wanted.check().map_err(AdminError::invalid)?;
         let give_up = self.env.now() + RETRY_WINDOW;
@@ -165,7 +166,7 @@ impl AdminService {
 
     async fn attempt_snapshots(
         self: &Arc<Self>,
-        wanted: &mut Wanted,
+        wanted: &mut SnapshotSpec,
     ) -> Result<Vec<SnapshotRecord>, AdminError> {
         let looks = (wanted.disks.iter()).map(|disk| self.look_before_snapshot(wanted, disk));
         let (disks, existing): (Vec<_>, Vec<_>) = try_join_all(looks).await?.into_iter().unzip();
@@ -182,7 +183,7 @@ impl AdminService {
             let text = format!("snapshot {}@{} exists", taken.disk, wanted.name);
             return Err(AdminError::Refused(RefusalKind::EXISTS, text));
         }
-        let holders = try_join_all(disks.iter().map(|disk| self.holders_of(disk))).await?;
+        let holders = try_join_all(disks.iter().map(|disk| self.holders.holders_of(disk))).await?;
         let holders = holders.concat();
         let (this, wanted) = (Arc::clone(self), wanted.clone());
         let coordinate = async move { this.coordinate(&wanted, &disks, holders).await };
@@ -192,12 +193,12 @@ impl AdminService {
     /// The disk, and its snapshot of the wanted name.
     async fn look_before_snapshot(
         &self,
-        wanted: &Wanted,
+        wanted: &SnapshotSpec,
         (name, id): &(String, Option<VirtualDiskId>),
     ) -> Result<(DiskRecord, Option<SnapshotRecord>), AdminError> {
         let (disk, snapshot) = try_join(
-            self.find_for(wanted.owner, name),
-            self.snapshot_named(wanted.owner, name, &wanted.name),
+            self.lookup.find_for(wanted.owner, name),
+            self.lookup.snapshot_named(wanted.owner, name, &wanted.name),
         )
         .await?;
         if id.is_some_and(|id| id != disk.disk) {
@@ -210,18 +211,21 @@ impl AdminService {
     /// Must not be dropped half-way: the disks would stay paused until their holders give up.
     async fn coordinate(
         &self,
-        wanted: &Wanted,
+        wanted: &SnapshotSpec,
         disks: &[DiskRecord],
-        mut holders: Vec<Holder>,
+        mut holders: Vec<HolderRef>,
     ) -> Result<Vec<SnapshotRecord>, AdminError> {
         let prepared = self.prepare_all(&mut holders).await;
         // A mirror's next attempt follows at once, and large disks would be fenced all over again.
         if prepared.iter().any(Result::is_err) && wanted.point.is_none() {
             let ready = holders.iter().zip(&prepared).filter(|(_, one)| one.is_ok());
-            join_all(ready.map(|(holder, _)| self.release_at(holder))).await;
+            join_all(ready.map(|(holder, _)| self.holders.release_at(holder))).await;
         }
         prepared.into_iter().collect::<Result<(), _>>()?;
-        let propose = |paused| self.command(wanted.command(paused, self.env.cluster_time().latest));
+        let propose = |paused| {
+            self.cluster
+                .command(wanted.command(paused, self.env.cluster_time().latest))
+        };
         match self
             .while_paused(wanted.owner, disks, holders, propose)
             .await?
@@ -249,7 +253,7 @@ impl AdminService {
         &self,
         owner: Option<TenantId>,
         disks: &[DiskRecord],
-        mut holders: Vec<Holder>,
+        mut holders: Vec<HolderRef>,
         act: impl FnOnce(Vec<(VirtualDiskId, Generation)>) -> F,
     ) -> Result<T, AdminError> {
         let mut generations = BTreeMap::new();
@@ -267,8 +271,10 @@ impl AdminService {
             Ok(paused) => act(paused).await,
             Err(error) => Err(error),
         };
-        let resume =
-            |holder| self.ask_holder(holder, HolderAction::Resume { nonce }, PAUSE_TIMEOUT);
+        let resume = |holder| {
+            self.holders
+                .ask_holder(holder, HolderAction::Resume { nonce }, PAUSE_TIMEOUT)
+        };
         join_all(holders.iter().map(resume)).await;
         outcome
     }
@@ -278,12 +284,12 @@ impl AdminService {
         &self,
         owner: Option<TenantId>,
         disk: &DiskRecord,
-    ) -> Result<(Generation, Vec<Holder>), AdminError> {
-        let record = self.find_for(owner, &disk.name).await?;
+    ) -> Result<(Generation, Vec<HolderRef>), AdminError> {
+        let record = self.lookup.find_for(owner, &disk.name).await?;
         if record.disk != disk.disk {
             return Err(no_such_disk(&disk.name));
         }
-        let mut holders = self.holders_of(&record).await?;
+        let mut holders = self.holders.holders_of(&record).await?;
         // A node answers only for its present process.
         if holders.len() != record.attachments.len() {
             return Err(AdminError::TryAgain(format!(
@@ -299,7 +305,10 @@ impl AdminService {
     }
 
     /// A disk that was attached for the snapshot is kept attached while it waits for slower ones.
-    pub(super) async fn prepare_all(&self, holders: &mut [Holder]) -> Vec<Result<(), AdminError>> {
+    pub(super) async fn prepare_all(
+        &self,
+        holders: &mut [HolderRef],
+    ) -> Vec<Result<(), AdminError>> {
         let (pending, all_ended) = (&AtomicUsize::new(holders.len()), &Semaphore::new(0));
         let preparing = holders.iter_mut().map(|holder| async move {
             let prepared = self.prepare(holder).await;
@@ -313,7 +322,8 @@ impl AdminService {
                     .await
                     .is_err()
             {
-                self.ask_holder(holder, HolderAction::Prepare, KEEP_EVERY)
+                self.holders
+                    .ask_holder(holder, HolderAction::Prepare, KEEP_EVERY)
                     .await;
             }
             prepared
@@ -321,8 +331,10 @@ impl AdminService {
         join_all(preparing).await
     }
 
-    async fn prepare(&self, holder: &mut Holder) -> Result<(), AdminError> {
-        let reply = self.follow_holder(holder, HolderAction::Prepare, PREPARE_TIMEOUT);
+    async fn prepare(&self, holder: &mut HolderRef) -> Result<(), AdminError> {
+        let reply = self
+            .holders
+            .follow_holder(holder, HolderAction::Prepare, PREPARE_TIMEOUT);
         match reply.await {
             HolderReply::Done => Ok(()),
             reply => Err(failure(holder, reply)),
@@ -331,10 +343,12 @@ impl AdminService {
 
     async fn pause(
         &self,
-        holder: &Holder,
+        holder: &HolderRef,
         nonce: u64,
     ) -> Result<(VirtualDiskId, Generation), AdminError> {
-        let reply = self.ask_holder(holder, HolderAction::Pause { nonce }, PAUSE_TIMEOUT);
+        let reply = self
+            .holders
+            .ask_holder(holder, HolderAction::Pause { nonce }, PAUSE_TIMEOUT);
         match reply.await {
             HolderReply::Paused(generation) => Ok((holder.disk, generation)),
             reply => Err(failure(holder, reply)),

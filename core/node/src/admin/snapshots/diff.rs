@@ -15,9 +15,9 @@ use hedgerow_protocol::{
     SnapshotReply,
 };
 
-use super::Reading;
-use super::shards::{CONTAINERS_AT_ONCE, container_of, unexpected_shard_answer};
-use crate::admin::{AdminError, AdminService};
+use super::{Reading, Snapshots};
+use crate::admin::survey::{CONTAINERS_AT_ONCE, container_of, unexpected_shard_answer};
+use crate::control::AdminError;
 
 /// A page ends after this long however short it is, so that the client gets it in time.
 const PAGE_TIME: Duration = Duration::from_secs(5);
@@ -120,7 +120,7 @@ impl Page {
     }
 }
 
-impl AdminService {
+impl Snapshots {
     pub(in crate::admin) async fn diff(
         &self,
         owner: Option<TenantId>,
@@ -146,7 +146,10 @@ impl AdminService {
             super::refuse_share(&compared.source, "be compared or exported as an image")?;
             let what =
                 "be compared or exported as an image: clone the snapshot, and use an S3 client";
-            (self.refuse_bucket((snapshots.0.id.disk, size_bytes), what)).await?;
+            (self
+                .lookup
+                .refuse_bucket((snapshots.0.id.disk, size_bytes), what))
+            .await?;
         }
         if offset > size_bytes || !offset.is_multiple_of(BLOCK_UNIT_BYTES) {
             return Err(AdminError::invalid(format!(
@@ -173,11 +176,11 @@ impl AdminService {
     ) -> Result<Compared, AdminError> {
         let base = async {
             match base {
-                Some(base) => self.snapshot_source(owner, base).await.map(Some),
+                Some(base) => self.lookup.snapshot_source(owner, base).await.map(Some),
                 None => Ok(None),
             }
         };
-        let (source, base) = try_join(self.snapshot_source(owner, snapshot), base).await?;
+        let (source, base) = try_join(self.lookup.snapshot_source(owner, snapshot), base).await?;
         Ok(Compared { source, base })
     }
 
@@ -197,7 +200,9 @@ impl AdminService {
         let mut views = source.chain.clone();
         views.extend(base.iter().flat_map(|base| base.chain.clone()));
         let from = u32::try_from(within.start / container_bytes).expect("the root checks sizes");
-        let indices = self.indices(&source.disk, &views, ContainerIndex(from));
+        let indices = self
+            .surveyor
+            .indices(&source.disk, &views, ContainerIndex(from));
         let indices = indices.await?;
         let base_bytes = base.as_ref().map_or(0, size_of);
         let cut = |index: &ContainerIndex| parts(*index, container_bytes, &within, base_bytes);
@@ -245,7 +250,10 @@ impl AdminService {
             first_block: block_at(part.start),
             end_block: block_at(part.end),
         };
-        let answer = self.ask_history(&source.disk, None, &query).await?;
+        let answer = self
+            .surveyor
+            .ask_history(&source.disk, None, &query)
+            .await?;
         let HistoryAnswer::Diff { changed, next, .. } = answer else {
             return Err(unexpected_shard_answer());
         };

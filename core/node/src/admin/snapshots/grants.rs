@@ -10,13 +10,14 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{DiskRecord, SnapshotReply};
 
+use super::Snapshots;
 use super::create::RETRY_WINDOW;
-use crate::admin::{AdminError, AdminService};
+use crate::control::AdminError;
 
 /// Pause between attempts, most of which wait for the end of a silent holder's lease.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-impl AdminService {
+impl Snapshots {
     pub(super) async fn renew_grants(
         self: &Arc<Self>,
         owner: Option<TenantId>,
@@ -24,7 +25,7 @@ impl AdminService {
     ) -> Result<SnapshotReply, AdminError> {
         let give_up = self.env.now() + RETRY_WINDOW;
         loop {
-            let record = self.entry_called(owner, disk).await?.record;
+            let record = self.lookup.entry_called(owner, disk).await?.record;
             // The next holder gets a new grant, and fences each container before it uses it.
             if record.attachments.is_empty() || active(Mutant::CompletionKeepsGrants) {
                 return Ok(SnapshotReply::Done);
@@ -44,7 +45,7 @@ impl AdminService {
         owner: Option<TenantId>,
         record: DiskRecord,
     ) -> Result<(), AdminError> {
-        let mut holders = self.holders_of(&record).await?;
+        let mut holders = self.holders.holders_of(&record).await?;
         let prepared = self.prepare_all(&mut holders).await;
         prepared.into_iter().collect::<Result<(), _>>()?;
         let nothing = |_| std::future::ready(Ok(()));

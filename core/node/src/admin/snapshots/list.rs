@@ -8,13 +8,13 @@ use futures_util::{StreamExt as _, stream};
 use hedgerow_env::{TenantId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{
     DiskAncestry, DiskEntry, DiskReport, DiskState, FamilyMember, SNAPSHOT_PAGE_MAX,
-    SnapshotAnswer, SnapshotQuery, SnapshotRecord, SnapshotReply,
+    SnapshotAnswer, SnapshotQuery, SnapshotReply,
 };
 
-use super::{no_such_snapshot, report};
-use crate::admin::disks::no_such_disk;
-use crate::admin::scope::owns;
-use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, unexpected_answer};
+use super::{Snapshots, report};
+use crate::admin::cluster::GROUP_TIMEOUT;
+use crate::admin::lookup::{no_such_disk, no_such_snapshot, owns, shown_disk_size};
+use crate::control::{AdminError, unexpected_answer};
 
 /// Questions to the root that one page of a tenant's clones has under way.
 const PARENT_QUERIES_MAX: usize = 8;
@@ -29,15 +29,15 @@ fn hide_parent(ancestry: &mut DiskAncestry, is_own: impl Fn(VirtualDiskId) -> bo
     }
 }
 
-impl AdminService {
+impl Snapshots {
     pub(super) async fn show_snapshot(
         &self,
         owner: Option<TenantId>,
         disk: &str,
         name: &str,
     ) -> Result<SnapshotReply, AdminError> {
-        let Some(record) = self.snapshot_named(owner, disk, name).await? else {
-            self.find_for(owner, disk).await?;
+        let Some(record) = self.lookup.snapshot_named(owner, disk, name).await? else {
+            self.lookup.find_for(owner, disk).await?;
             return Err(no_such_snapshot(&format!("{disk}@{name}")));
         };
         Ok(SnapshotReply::Snapshots(vec![report(disk, record)]))
@@ -54,15 +54,18 @@ impl AdminService {
             let text = format!("limit {limit}: use 1 to {SNAPSHOT_PAGE_MAX}");
             return Err(AdminError::invalid(text));
         }
-        let entry = self.entry_named(name).await?;
+        let entry = self.lookup.entry_named(name).await?;
         let entry = entry.filter(|entry| owns(owner, &entry.record));
         let entry = entry.ok_or_else(|| no_such_disk(name))?;
         let disk = entry.record.disk;
-        let (records, has_more) = self.snapshot_page(disk, (after, limit), false).await?;
+        let (records, has_more) = self
+            .lookup
+            .snapshot_page(disk, (after, limit), false)
+            .await?;
         let mut snapshots: Vec<_> = records.into_iter().map(|one| report(name, one)).collect();
         if with_space
             && !snapshots.is_empty()
-            && let Ok(tally) = self.measure_with_snapshots(owner, name).await
+            && let Ok(tally) = self.surveyor.measure_with_snapshots(owner, name).await
         {
             for one in &mut snapshots {
                 one.exclusive_bytes = tally.exclusive_bytes(one.record.id);
@@ -75,41 +78,21 @@ impl AdminService {
         })
     }
 
-    /// Snapshots, and whether more follow.
-    pub(super) async fn snapshot_page(
-        &self,
-        disk: VirtualDiskId,
-        (after, limit): (WriterId, u32),
-        with_deleted: bool,
-    ) -> Result<(Vec<SnapshotRecord>, bool), AdminError> {
-        let query = SnapshotQuery::Page {
-            disk,
-            after,
-            limit,
-            with_deleted,
-        };
-        match self.ask_snapshots(query).await? {
-            SnapshotAnswer::Page {
-                snapshots,
-                has_more,
-            } => Ok((snapshots, has_more)),
-            _ => Err(unexpected_answer()),
-        }
-    }
-
     pub(super) async fn report_family(
         &self,
         owner: Option<TenantId>,
         name: &str,
     ) -> Result<SnapshotReply, AdminError> {
-        let mut entries = self.family(self.find_for(owner, name).await?.disk).await?;
+        let mut entries = self
+            .family(self.lookup.find_for(owner, name).await?.disk)
+            .await?;
         entries.retain(|entry| owns(owner, &entry.record));
         entries.sort_by_key(|entry| entry.record.disk);
         let visible: BTreeSet<_> = entries.iter().map(|entry| entry.record.disk).collect();
         let member = |entry: DiskEntry| {
             let mut ancestry = entry.ancestry();
             hide_parent(&mut ancestry, |parent| visible.contains(&parent));
-            let size_bytes = crate::admin::shares::size_of(&entry);
+            let size_bytes = shown_disk_size(&entry);
             FamilyMember {
                 disk: entry.record.disk,
                 name: entry.record.name,
@@ -124,7 +107,11 @@ impl AdminService {
     }
 
     async fn family(&self, disk: VirtualDiskId) -> Result<Vec<DiskEntry>, AdminError> {
-        match self.ask_snapshots(SnapshotQuery::Family(disk)).await? {
+        match self
+            .lookup
+            .ask_snapshots(SnapshotQuery::Family(disk))
+            .await?
+        {
             SnapshotAnswer::Entries(listed) => Ok(listed.entries),
             _ => Err(unexpected_answer()),
         }
@@ -155,5 +142,14 @@ impl AdminService {
             hide_parent(&mut ancestry, |parent| own.contains(&parent));
             ancestry.attach_to(&mut report.extensions);
         }
+    }
+
+    pub(super) async fn report_space(
+        &self,
+        owner: Option<TenantId>,
+        name: &str,
+    ) -> Result<SnapshotReply, AdminError> {
+        let tally = self.surveyor.measure_with_snapshots(owner, name).await?;
+        Ok(SnapshotReply::Space(tally.space))
     }
 }

@@ -8,33 +8,47 @@ mod clone;
 mod create;
 mod diff;
 mod grants;
-mod holders;
 mod list;
-mod measure;
-pub(crate) mod scheduler;
-mod shards;
-mod space;
+mod point;
+mod scheduler;
 mod transfer;
-mod usage;
 
 use std::sync::Arc;
 
-use hedgerow_env::TenantId;
+use hedgerow_env::Env;
+use hedgerow_net::{GroupClient, Rpc};
 use hedgerow_protocol::{
-    DiskEntry, Extensions, LEVEL_SNAPSHOTS, Principal, ReadSource, RefusalKind, RootAnswer,
-    RootCommand, RootOutcome, RootQuery, SnapshotAnswer, SnapshotCommand, SnapshotOutcome,
-    SnapshotQuery, SnapshotRecord, SnapshotRef, SnapshotReply, SnapshotReport, SnapshotRequest,
+    Extensions, LEVEL_SNAPSHOTS, Principal, ReadSource, RootCommand, RootOutcome, SnapshotCommand,
+    SnapshotOutcome, SnapshotRecord, SnapshotReply, SnapshotReport, SnapshotRequest,
 };
 
-pub(super) use self::create::Wanted;
-pub(super) use self::holders::Holder;
-pub(super) use self::transfer::WriteHolders;
-use self::transfer::Writing;
-pub(super) use self::usage::{Measuring, RecentUsage};
-use super::disks::no_such_disk;
-use super::dispatch::match_boxed;
-use super::scope::owns;
-use super::{AdminError, AdminService, GROUP_TIMEOUT, unexpected, unexpected_answer};
+pub(super) use self::create::SnapshotSpec;
+pub(super) use self::point::{Occasion, PointTarget};
+pub(super) use self::scheduler::queue::{JobQueue, SnapshotJob};
+use self::transfer::{WriteHolders, Writing};
+use crate::admin::access::Access;
+use crate::admin::cluster::{ClusterClient, unexpected};
+use crate::admin::disks::Disks;
+use crate::admin::guards::BucketGuards;
+use crate::admin::holders::Holders;
+use crate::admin::lookup::{Lookup, not_for_shares};
+use crate::admin::survey::Surveyor;
+use crate::control::{AdminError, match_boxed};
+
+/// Answers the requests on snapshots, clones and the contents of disks.
+pub(super) struct Snapshots {
+    env: Env,
+    rpc: Rpc,
+    groups: GroupClient,
+    cluster: Arc<ClusterClient>,
+    lookup: Arc<Lookup>,
+    access: Arc<Access>,
+    holders: Arc<Holders>,
+    guards: Arc<BucketGuards>,
+    surveyor: Arc<Surveyor>,
+    disks: Arc<Disks>,
+    write_holders: WriteHolders,
+}
 
 /// What a snapshot's ranges are read as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,12 +57,6 @@ pub(super) enum Reading {
     Image,
     /// Part of the backup of one of those, beside its rows.
     Bucket,
-}
-
-/// `label` is `DISK@SNAPSHOT`.
-fn no_such_snapshot(label: &str) -> AdminError {
-    let text = format!("there is no snapshot {label:?}; `hedgerow snapshot list` shows them");
-    AdminError::Refused(RefusalKind::NOT_FOUND, text)
 }
 
 /// The size that operators see of a snapshot.
@@ -61,7 +69,7 @@ fn refuse_share(source: &ReadSource, what: &str) -> Result<(), AdminError> {
     match source.snapshot.as_ref().and_then(SnapshotRecord::share) {
         Some(_) => {
             let what = format!("{what}: mount it, and copy the files from .snapshot");
-            Err(super::shares::not_for_shares(&source.disk.name, &what))
+            Err(not_for_shares(&source.disk.name, &what))
         }
         None => Ok(()),
     }
@@ -78,7 +86,31 @@ fn report(disk: &str, mut record: SnapshotRecord) -> SnapshotReport {
     }
 }
 
-impl AdminService {
+impl Snapshots {
+    pub(super) fn new(
+        cluster: &Arc<ClusterClient>,
+        lookup: &Arc<Lookup>,
+        access: &Arc<Access>,
+        holders: &Arc<Holders>,
+        guards: &Arc<BucketGuards>,
+        surveyor: &Arc<Surveyor>,
+        disks: &Arc<Disks>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            env: cluster.env().clone(),
+            rpc: cluster.rpc().clone(),
+            groups: cluster.groups().clone(),
+            cluster: Arc::clone(cluster),
+            lookup: Arc::clone(lookup),
+            access: Arc::clone(access),
+            holders: Arc::clone(holders),
+            guards: Arc::clone(guards),
+            surveyor: Arc::clone(surveyor),
+            disks: Arc::clone(disks),
+            write_holders: WriteHolders::default(),
+        })
+    }
+
     pub(super) async fn answer_snapshots(
         self: &Arc<Self>,
         caller: &Principal,
@@ -86,7 +118,7 @@ impl AdminService {
     ) -> Result<SnapshotReply, AdminError> {
         use SnapshotRequest as R;
         let owner = caller.tenant();
-        self.check_level(LEVEL_SNAPSHOTS).await?;
+        self.cluster.check_level(LEVEL_SNAPSHOTS).await?;
         let handler = match_boxed!(request {
             R::List { disk, after, limit, with_space } =>
                 self.list_snapshots(owner, &disk, (after, limit), with_space).await,
@@ -100,7 +132,7 @@ impl AdminService {
             R::FindUnreadable { snapshot, offset, length } =>
                 self.find_unreadable(owner, &snapshot, (offset, length)).await,
             R::Create { nonce, disks, name, description, keep_ms } => {
-                let wanted = create::Wanted {
+                let wanted = create::SnapshotSpec {
                     nonce,
                     disks: disks.into_iter().map(|name| (name, None)).collect(),
                     name,
@@ -133,86 +165,20 @@ impl AdminService {
         handler.await
     }
 
-    pub(super) async fn ask_snapshots(
-        &self,
-        query: SnapshotQuery,
-    ) -> Result<SnapshotAnswer, AdminError> {
-        let query = RootQuery::Snapshots(query);
-        match self.groups.root_query(query, GROUP_TIMEOUT).await? {
-            RootAnswer::Snapshots(answer) => Ok(answer),
-            _ => Err(unexpected_answer()),
-        }
-    }
-
     /// Proposes a command whose outcome is some snapshots, or only that it is done.
     async fn snapshot_command(
         &self,
         command: SnapshotCommand,
     ) -> Result<Vec<SnapshotRecord>, AdminError> {
-        match self.command(RootCommand::Snapshots(command)).await? {
+        match self
+            .cluster
+            .command(RootCommand::Snapshots(command))
+            .await?
+        {
             RootOutcome::Snapshots(SnapshotOutcome::Snapshots(records)) => Ok(records),
             RootOutcome::Done => Ok(Vec::new()),
             RootOutcome::Refused(refusal) => Err(refusal.into()),
             other => Err(unexpected(&other)),
         }
-    }
-
-    /// `None` if the disk or the snapshot does not exist, or is not `owner`'s.
-    async fn source(
-        &self,
-        owner: Option<TenantId>,
-        query: SnapshotQuery,
-    ) -> Result<Option<ReadSource>, AdminError> {
-        let SnapshotAnswer::Source(source) = self.ask_snapshots(query).await? else {
-            return Err(unexpected_answer());
-        };
-        let source = source.filter(|source| owns(owner, &source.disk));
-        Ok(source.map(|source| *source))
-    }
-
-    /// The disk as it is now.
-    pub(super) async fn disk_source(
-        &self,
-        owner: Option<TenantId>,
-        name: &str,
-    ) -> Result<ReadSource, AdminError> {
-        let (disk, snapshot) = (name.to_owned(), None);
-        let source = self.source(owner, SnapshotQuery::Named { disk, snapshot });
-        source.await?.ok_or_else(|| no_such_disk(name))
-    }
-
-    /// What `DISK` or `DISK@SNAPSHOT` names.
-    pub(super) async fn source_called(&self, label: &str) -> Result<ReadSource, AdminError> {
-        let Some((disk, snapshot)) = label.split_once('@') else {
-            return self.disk_source(None, label).await;
-        };
-        let (disk, snapshot) = (disk.to_owned(), Some(snapshot.to_owned()));
-        let source = self.source(None, SnapshotQuery::Named { disk, snapshot });
-        source.await?.ok_or_else(|| no_such_snapshot(label))
-    }
-
-    async fn snapshot_named(
-        &self,
-        owner: Option<TenantId>,
-        disk: &str,
-        name: &str,
-    ) -> Result<Option<SnapshotRecord>, AdminError> {
-        let (disk, snapshot) = (disk.to_owned(), Some(name.to_owned()));
-        let source = self.source(owner, SnapshotQuery::Named { disk, snapshot });
-        Ok(source.await?.and_then(|source| source.snapshot))
-    }
-
-    pub(super) async fn snapshot_source(
-        &self,
-        owner: Option<TenantId>,
-        snapshot: &SnapshotRef,
-    ) -> Result<ReadSource, AdminError> {
-        let source = self.source(owner, SnapshotQuery::ById(snapshot.id)).await?;
-        source.ok_or_else(|| no_such_snapshot(&snapshot.label))
-    }
-
-    async fn entry_named(&self, name: &str) -> Result<Option<DiskEntry>, AdminError> {
-        let mut listed = self.groups.disk_entries(Some(name), GROUP_TIMEOUT).await?;
-        Ok(listed.entries.pop())
     }
 }

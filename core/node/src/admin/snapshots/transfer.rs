@@ -17,12 +17,12 @@ use hedgerow_protocol::{
 };
 use hedgerow_proxy::{SnapshotReadError, SnapshotReader};
 
-use super::holders::Holder;
-use super::{Reading, no_such_snapshot};
-use crate::admin::buckets::not_for_buckets;
-use crate::admin::disks::no_such_disk;
-use crate::admin::shares::not_for_shares;
-use crate::admin::{AdminError, AdminService};
+use super::{Reading, Snapshots};
+use crate::admin::holders::HolderRef;
+use crate::admin::lookup::{
+    no_such_disk, no_such_snapshot, not_for_buckets, not_for_shares, refuse_standby,
+};
+use crate::control::AdminError;
 
 /// For the data of one call; below the client's time-out of 20 s.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(14);
@@ -36,14 +36,14 @@ const HOLDERS_MAX: usize = 256;
 /// The node that took the last write to each disk. A holder checks every request, so a stale entry
 /// only costs a redirect.
 #[derive(Debug, Default)]
-pub(crate) struct WriteHolders(Mutex<BTreeMap<VirtualDiskId, NodeId>>);
+pub(super) struct WriteHolders(Mutex<BTreeMap<VirtualDiskId, NodeId>>);
 
 impl WriteHolders {
     fn disks(&self) -> MutexGuard<'_, BTreeMap<VirtualDiskId, NodeId>> {
         self.0.lock().expect("no panic under this lock")
     }
 
-    fn remember(&self, holder: &Holder) {
+    fn remember(&self, holder: &HolderRef) {
         let mut disks = self.disks();
         disks.insert(holder.disk, holder.node);
         if disks.len() > HOLDERS_MAX {
@@ -90,7 +90,7 @@ fn check_within(disk: &DiskRecord, offset: u64, length: u64) -> Result<(), Admin
     Ok(())
 }
 
-impl AdminService {
+impl Snapshots {
     pub(in crate::admin) async fn read_snapshot(
         &self,
         owner: Option<TenantId>,
@@ -99,13 +99,13 @@ impl AdminService {
         reading: Reading,
     ) -> Result<SnapshotReply, AdminError> {
         check_length(length as usize)?;
-        let source = self.snapshot_source(owner, snapshot).await?;
+        let source = self.lookup.snapshot_source(owner, snapshot).await?;
         let what =
             "be read as an image: clone the snapshot, and copy its objects with an S3 client";
         let disk = (source.disk.disk, source.disk.size_bytes);
         if reading == Reading::Image {
             super::refuse_share(&source, "be read as an image")?;
-            self.refuse_bucket(disk, what).await?;
+            self.lookup.refuse_bucket(disk, what).await?;
         }
         let opening = self.open_snapshot(source)?;
         let read = async { opening.await?.read(offset, length.into()).await };
@@ -121,9 +121,10 @@ impl AdminService {
     ) -> Result<SnapshotReply, AdminError> {
         check_length(length as usize)?;
         // Older stores refuse all of a copy that is damaged in part.
-        self.check_level(hedgerow_protocol::LEVEL_CORRUPTION)
+        self.cluster
+            .check_level(hedgerow_protocol::LEVEL_CORRUPTION)
             .await?;
-        let opening = self.open_snapshot(self.snapshot_source(owner, snapshot).await?)?;
+        let opening = self.open_snapshot(self.lookup.snapshot_source(owner, snapshot).await?)?;
         let range = offset..offset.saturating_add(length.into());
         let search = async { (opening.await?.find_unreadable(std::slice::from_ref(&range))).await };
         let found = self
@@ -138,7 +139,7 @@ impl AdminService {
         source: ReadSource,
     ) -> Result<BoxFuture<'_, Result<SnapshotReader, SnapshotReadError>>, AdminError> {
         let (env, rpc, groups) = (self.env.clone(), self.rpc.clone(), self.groups.clone());
-        let proxy = self.proxy_for_contents(&source.disk)?;
+        let proxy = self.holders.proxy_for_contents(&source.disk)?;
         Ok(Box::pin(async move {
             match proxy {
                 Some(proxy) => proxy.snapshot_reader(source).await,
@@ -189,7 +190,7 @@ impl AdminService {
             Writing::Fill => HolderAction::Fill { offset, data },
         };
         let known = self.write_holders.disks().get(&disk).copied();
-        let mut known = known.filter(|_| owner.is_none()).map(|node| Holder {
+        let mut known = known.filter(|_| owner.is_none()).map(|node| HolderRef {
             disk,
             name: name.to_owned(),
             node,
@@ -199,25 +200,28 @@ impl AdminService {
             let mut holder = match known.take() {
                 Some(holder) => holder,
                 None => {
-                    let entry = self.entry_called(owner, (name, disk)).await?;
+                    let entry = self.lookup.entry_called(owner, (name, disk)).await?;
                     if entry.options.is_bucket() {
                         return Err(not_for_buckets(name, "be written as an image"));
                     }
                     if entry.options.is_share() {
                         return Err(not_for_shares(name, "be written as an image"));
                     }
-                    crate::admin::disks::refuse_standby(&entry)?;
+                    refuse_standby(&entry)?;
                     let record = entry.record;
-                    self.proxy_for_contents(&record)?;
+                    self.holders.proxy_for_contents(&record)?;
                     check_within(&record, offset, length)?;
                     if writing == Writing::Fill {
                         check_takes_fills(&record)?;
                     }
-                    self.holder_of(&record).await?
+                    self.holders.holder_of(&record).await?
                 }
             };
             let left = (began + TRANSFER_TIMEOUT).since(self.env.now());
-            let reply = self.follow_holder(&mut holder, action.clone(), left).await;
+            let reply = self
+                .holders
+                .follow_holder(&mut holder, action.clone(), left)
+                .await;
             if reply == HolderReply::Done {
                 self.write_holders.remember(&holder);
                 return Ok(SnapshotReply::Done);

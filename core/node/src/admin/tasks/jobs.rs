@@ -9,8 +9,8 @@ use hedgerow_protocol::{
 };
 
 use super::progress::Observed;
-use super::{TABLE, is_running};
-use crate::admin::{AdminError, AdminService};
+use super::{TABLE, Tasks, is_running};
+use crate::control::AdminError;
 
 /// What the time of its last report says of a job.
 pub(super) fn observe(task: &TaskRecord, now: WallTime) -> Observed {
@@ -24,7 +24,7 @@ pub(super) fn observe(task: &TaskRecord, now: WallTime) -> Observed {
     Observed::new(TaskPhase::Failed, message)
 }
 
-impl AdminService {
+impl Tasks {
     pub(in crate::admin) async fn start_job(
         &self,
         principal: &Principal,
@@ -58,7 +58,10 @@ impl AdminService {
             }
             Ok(present)
         };
-        let task = self.update_record(TABLE, &id.to_be_bytes(), report).await?;
+        let task = self
+            .cluster
+            .update_record(TABLE, &id.to_be_bytes(), report)
+            .await?;
         let text = || format!("there is no task {id:016x}");
         task.ok_or_else(|| AdminError::Refused(RefusalKind::NOT_FOUND, text()))
     }

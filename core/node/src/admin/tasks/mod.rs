@@ -9,9 +9,12 @@ mod progress;
 mod snapshots;
 mod tracking;
 
+use std::sync::Arc;
+
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use hedgerow_env::VirtualDiskId;
+use hedgerow_env::{Env, VirtualDiskId};
+use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
     AdminReply, ClusterView, DiskEntry, DiskRecord, ENDED_TASKS_MAX, Extensions, Principal,
     RecordTable, ReplicationReport, ScrubAction, TaskPhase, TaskQuery, TaskRecord, TaskWork,
@@ -19,7 +22,12 @@ use hedgerow_protocol::{
 use tokio::sync::OnceCell;
 
 use self::progress::Observed;
-use super::{AdminError, AdminService, GROUP_TIMEOUT, check_extensions, naming, unexpected_answer};
+pub(super) use self::tracking::TaskEffect;
+use crate::admin::cluster::{ClusterClient, GROUP_TIMEOUT, check_extensions, naming};
+use crate::admin::lookup::Lookup;
+use crate::admin::nodes::Nodes;
+use crate::admin::survey::Surveyor;
+use crate::control::{AdminError, unexpected_answer};
 
 const TABLE: RecordTable = RecordTable::TASKS;
 /// A task stays running until it is read, so those on disks need a limit of their own.
@@ -27,8 +35,18 @@ const RUNNING_DISK_TASKS_MAX: usize = 200;
 /// An id is the time in milliseconds and this many random bits, which separate concurrent starts.
 const ID_RANDOM_BITS: u32 = 20;
 
+/// Records long work, and reports its progress.
+pub(super) struct Tasks {
+    env: Env,
+    groups: GroupClient,
+    cluster: Arc<ClusterClient>,
+    lookup: Arc<Lookup>,
+    surveyor: Arc<Surveyor>,
+    nodes: Arc<Nodes>,
+}
+
 /// The view and the sum of the shards' reports, if all reported. Read once for all tasks.
-type Survey = OnceCell<(ClusterView, Option<ReplicationReport>)>;
+type CopiesSurvey = OnceCell<(ClusterView, Option<ReplicationReport>)>;
 
 fn is_running(task: &TaskRecord) -> bool {
     task.phase == TaskPhase::Running
@@ -53,10 +71,26 @@ fn prunable(tasks: &[TaskRecord]) -> Vec<u64> {
     surplus.map(|task| task.id).collect()
 }
 
-impl AdminService {
+impl Tasks {
+    pub(super) fn new(
+        cluster: &Arc<ClusterClient>,
+        lookup: &Arc<Lookup>,
+        surveyor: &Arc<Surveyor>,
+        nodes: &Arc<Nodes>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            env: cluster.env().clone(),
+            groups: cluster.groups().clone(),
+            cluster: Arc::clone(cluster),
+            lookup: Arc::clone(lookup),
+            surveyor: Arc::clone(surveyor),
+            nodes: Arc::clone(nodes),
+        })
+    }
+
     /// All tasks as they are stored, newest first.
     async fn stored_tasks(&self) -> Result<Vec<TaskRecord>, AdminError> {
-        let records = self.records::<TaskRecord>(TABLE, &[]).await?;
+        let records = self.cluster.records::<TaskRecord>(TABLE, &[]).await?;
         Ok(records.into_iter().rev().map(|(_, task)| task).collect())
     }
 
@@ -77,7 +111,7 @@ impl AdminService {
     ) -> Result<Vec<TaskRecord>, AdminError> {
         check_extensions(&query.extensions)?;
         let mut tasks = match query.id {
-            Some(id) => Vec::from_iter(self.record(TABLE, &id.to_be_bytes()).await?.0),
+            Some(id) => Vec::from_iter(self.cluster.record(TABLE, &id.to_be_bytes()).await?.0),
             None => self.stored_tasks().await?,
         };
         tasks.retain(|task| {
@@ -89,7 +123,7 @@ impl AdminService {
 
     /// The tasks with their present progress. One whose progress is unknown stays as it was.
     async fn refresh(&self, tasks: Vec<TaskRecord>) -> Vec<TaskRecord> {
-        let survey = &Survey::new();
+        let survey = &CopiesSurvey::new();
         let refreshed = tasks.into_iter().map(|task| async move {
             if !is_running(&task) {
                 return task;
@@ -122,6 +156,7 @@ impl AdminService {
         let change = |present: Option<TaskRecord>| Ok(present.map(&applied));
         let key = stored.id.to_be_bytes();
         Ok(self
+            .cluster
             .update_record(TABLE, &key, change)
             .await?
             .unwrap_or(task))
@@ -129,11 +164,11 @@ impl AdminService {
 
     async fn survey<'a>(
         &self,
-        survey: &'a Survey,
+        survey: &'a CopiesSurvey,
     ) -> Result<(&'a ClusterView, Option<&'a ReplicationReport>), AdminError> {
         let read = || async {
             let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
-            let copies = self.copies(&view).await;
+            let copies = self.surveyor.copies(&view).await;
             let complete = copies.unreported.is_empty().then_some(copies.sum);
             Ok::<_, AdminError>((view, complete))
         };
@@ -146,10 +181,14 @@ impl AdminService {
     }
 
     async fn entry_if_any(&self, disk: VirtualDiskId) -> Result<Option<DiskEntry>, AdminError> {
-        Ok(self.entries_by_id(disk).await?.entries.pop())
+        Ok(self.lookup.entries_by_id(disk).await?.entries.pop())
     }
 
-    async fn observe(&self, task: &TaskRecord, survey: &Survey) -> Result<Observed, AdminError> {
+    async fn observe(
+        &self,
+        task: &TaskRecord,
+        survey: &CopiesSurvey,
+    ) -> Result<Observed, AdminError> {
         Ok(match task.work {
             TaskWork::Drain { node } => {
                 let (view, copies) = self.survey(survey).await?;
@@ -157,7 +196,7 @@ impl AdminService {
             }
             TaskWork::Scrub { nonce, node } => {
                 let (action, node) = (ScrubAction::Follow { nonce }, node.map(naming::id_of));
-                match self.scrub(action, node.as_deref()).await {
+                match self.nodes.scrub(action, node.as_deref()).await {
                     Ok(AdminReply::Scrub(nodes)) => progress::scrub(&nodes),
                     Ok(_) => return Err(unexpected_answer()),
                     Err(AdminError::Refused(_, text)) => Observed::new(TaskPhase::Failed, text),
@@ -166,8 +205,8 @@ impl AdminService {
             }
             TaskWork::Backup { .. } => jobs::observe(task, self.env.cluster_time().earliest),
             TaskWork::Split { to, .. } => {
-                let under_way = self.split_under_way().await?;
-                let is_in_table = self.newest_table().await?.range_of(to).is_some();
+                let under_way = self.nodes.split_under_way().await?;
+                let is_in_table = self.cluster.newest_table().await?.range_of(to).is_some();
                 progress::split(to, under_way.as_ref(), is_in_table)
             }
             TaskWork::Shrink { disk, size_bytes } => {
@@ -182,7 +221,11 @@ impl AdminService {
             TaskWork::PolicyChange { disk } => match self.entry_if_any(disk).await? {
                 Some(entry) => match self.survey(survey).await? {
                     (view, Some(report)) => {
-                        let copies = self.copies_to_settle(&entry, view, report).boxed().await?;
+                        let copies = self
+                            .surveyor
+                            .copies_to_settle(&entry, view, report)
+                            .boxed()
+                            .await?;
                         progress::policy_change(Some(&copies))
                     }
                     (_, None) => progress::policy_change(None),
@@ -223,12 +266,15 @@ impl AdminService {
             extensions: Extensions::default(),
         };
         let create = |present: Option<TaskRecord>| Ok(present.or_else(|| Some(task.clone())));
-        self.update_record(TABLE, &task.id.to_be_bytes(), create)
+        self.cluster
+            .update_record(TABLE, &task.id.to_be_bytes(), create)
             .await?;
         tasks.insert(0, task.clone());
         for id in prunable(&tasks) {
             let delete = |_: Option<TaskRecord>| Ok(None);
-            self.update_record(TABLE, &id.to_be_bytes(), delete).await?;
+            self.cluster
+                .update_record(TABLE, &id.to_be_bytes(), delete)
+                .await?;
         }
         Ok(task)
     }

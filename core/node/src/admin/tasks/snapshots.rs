@@ -7,13 +7,14 @@ use hedgerow_protocol::{
     Flattening, Principal, SnapshotAnswer, SnapshotQuery, TaskPhase, TaskWork,
 };
 
+use super::Tasks;
 use super::progress::{self, Observed};
-use crate::admin::{AdminError, AdminService, unexpected_answer};
+use crate::control::{AdminError, unexpected_answer};
 
 /// A list of tasks waits this long for the inherited bytes, and else shows the stored progress.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl AdminService {
+impl Tasks {
     /// Starts the task of a flatten or a revert, and records its total or its end.
     pub(super) async fn track_snapshot_work(
         &self,
@@ -43,10 +44,10 @@ impl AdminService {
             let view = self.groups.directory().view();
             let surveyed = self
                 .env
-                .timeout(MEASURE_TIMEOUT, self.conditions(&view))
+                .timeout(MEASURE_TIMEOUT, self.surveyor.conditions(&view))
                 .await;
             is_stalled = surveyed.is_ok_and(|it| it.has_stalled_job(disk));
-            let measured = self.measure_mapped(&entry.record);
+            let measured = self.surveyor.measure_mapped(&entry.record);
             if let Ok(Ok(space)) = self.env.timeout(MEASURE_TIMEOUT, measured).await {
                 inherited_bytes = Some(space.inherited_bytes);
             }
@@ -60,7 +61,7 @@ impl AdminService {
         };
         let (is_reverting, mut shards_left) = (entry.ancestry().is_reverting, None);
         if is_reverting {
-            let work = self.ask_snapshots(SnapshotQuery::ShardWork).await?;
+            let work = self.lookup.ask_snapshots(SnapshotQuery::ShardWork).await?;
             let SnapshotAnswer::ShardWork { reverts, .. } = work else {
                 return Err(unexpected_answer());
             };

@@ -3,7 +3,6 @@
 //! Invariant: before a request destroys the evidence that earlier work has finished, the task of
 //! that work is brought up to date.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_env::{VirtualDiskId, event};
@@ -12,17 +11,17 @@ use hedgerow_protocol::{
     ScrubAction, SnapshotRequest, TaskPhase, TaskWork, TenancyRequest,
 };
 
-use super::disk_of;
 use super::progress::{self, Observed};
-use crate::admin::{AdminError, AdminService, naming};
-use crate::control::Pending;
+use super::{Tasks, disk_of};
+use crate::admin::cluster::naming;
+use crate::control::AdminError;
 
 /// Bookkeeping before and after a request takes this long at most, so that the client gets its
 /// reply in time.
 const TRACKING_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What a request means for tasks.
-enum Effect {
+pub(in crate::admin) enum TaskEffect {
     Drain {
         node: String,
     },
@@ -50,8 +49,8 @@ enum Effect {
     },
 }
 
-impl Effect {
-    fn of(request: &AdminRequest, disk: Option<DiskEntry>) -> Option<Self> {
+impl TaskEffect {
+    pub(in crate::admin) fn of(request: &AdminRequest, disk: Option<DiskEntry>) -> Option<Self> {
         use AdminRequest as R;
         Some(match request {
             R::SetDraining { node, draining } if *draining => Self::Drain { node: node.clone() },
@@ -98,7 +97,7 @@ impl Effect {
     }
 
     /// Whether it may hide that `work` has finished.
-    fn supersedes(&self, work: TaskWork) -> bool {
+    pub(in crate::admin) fn supersedes(&self, work: TaskWork) -> bool {
         match self {
             Self::EndDrain => matches!(work, TaskWork::Drain { .. } | TaskWork::Scrub { .. }),
             Self::StartScrub { .. } => matches!(work, TaskWork::Scrub { .. }),
@@ -116,7 +115,7 @@ impl Effect {
         }
     }
 
-    fn may_supersede(&self) -> bool {
+    pub(in crate::admin) fn may_supersede(&self) -> bool {
         matches!(
             self,
             Self::EndDrain
@@ -138,31 +137,7 @@ fn layout(disk: &DiskEntry) -> (u8, PlacementRule, Residence, Vec<String>) {
     )
 }
 
-impl AdminService {
-    /// Answers an authorized request, and records the long work that it begins. `disk` is its
-    /// target as it was before.
-    #[inline(never)]
-    pub(in crate::admin) fn answer_tracked<'a>(
-        self: &'a Arc<Self>,
-        principal: &'a Principal,
-        request: AdminRequest,
-        disk: Option<DiskEntry>,
-    ) -> Pending<'a, AdminReply> {
-        Box::pin(async move {
-            let effect = Effect::of(&request, disk);
-            if let Some(effect) = effect.as_ref().filter(|effect| effect.may_supersede()) {
-                self.best_effort(self.settle(|work| effect.supersedes(work)))
-                    .await;
-            }
-            let reply = self.answer_confined(principal, request).await?;
-            if let Some(effect) = effect {
-                self.best_effort(self.track(principal, effect, &reply))
-                    .await;
-            }
-            Ok(reply)
-        })
-    }
-
+impl Tasks {
     /// Ends the task of a shrink, whether or not its client still waits.
     pub(in crate::admin) async fn note_cleared(&self, disk: VirtualDiskId, size_bytes: u64) {
         let is_wanted = |work| work == TaskWork::Shrink { disk, size_bytes };
@@ -170,7 +145,10 @@ impl AdminService {
         self.best_effort(self.end_tasks(is_wanted, &cleared)).await;
     }
 
-    async fn best_effort(&self, work: impl Future<Output = Result<(), AdminError>>) {
+    pub(in crate::admin) async fn best_effort(
+        &self,
+        work: impl Future<Output = Result<(), AdminError>>,
+    ) {
         let cause = match self.env.timeout(TRACKING_TIMEOUT, Box::pin(work)).await {
             // Below feature level 4 there are no tasks.
             Ok(Ok(()) | Err(AdminError::Refused(RefusalKind::NEEDS_UPGRADE, _))) => return,
@@ -186,30 +164,33 @@ impl AdminService {
     }
 
     /// Brings the running tasks whose work is wanted up to date.
-    async fn settle(&self, is_wanted: impl Fn(TaskWork) -> bool) -> Result<(), AdminError> {
+    pub(in crate::admin) async fn settle(
+        &self,
+        is_wanted: impl Fn(TaskWork) -> bool,
+    ) -> Result<(), AdminError> {
         self.refresh(self.running_tasks(is_wanted).await?).await;
         Ok(())
     }
 
-    async fn track(
+    pub(in crate::admin) async fn track(
         &self,
         principal: &Principal,
-        effect: Effect,
+        effect: TaskEffect,
         reply: &AdminReply,
     ) -> Result<(), AdminError> {
         let (work, target) = match (effect, reply) {
-            (Effect::Drain { node }, _) => {
+            (TaskEffect::Drain { node }, _) => {
                 let view = self.groups.directory().view();
                 let record = naming::member(&view, &node)?;
                 (TaskWork::Drain { node: record.node }, record.name.clone())
             }
-            (Effect::EndDrain, _) => {
+            (TaskEffect::EndDrain, _) => {
                 return self
                     .settle(|work| matches!(work, TaskWork::Drain { .. }))
                     .await;
             }
             (
-                Effect::StartScrub {
+                TaskEffect::StartScrub {
                     nonce,
                     is_of_one_node,
                 },
@@ -221,27 +202,27 @@ impl AdminService {
                 (TaskWork::Scrub { nonce, node }, target)
             }
             // Nodes forget a scrub when they restart, so its end is recorded as soon as it is seen.
-            (Effect::FollowScrub { nonce: ended }, AdminReply::Scrub(nodes))
+            (TaskEffect::FollowScrub { nonce: ended }, AdminReply::Scrub(nodes))
                 if progress::scrub(nodes).phase != TaskPhase::Running =>
             {
                 let is_it = |work| matches!(work, TaskWork::Scrub { nonce, .. } if nonce == ended);
                 return self.settle(is_it).await;
             }
-            (Effect::Split, AdminReply::Splitting(split)) => {
+            (TaskEffect::Split, AdminReply::Splitting(split)) => {
                 let (from, to) = (split.from, split.to);
                 (TaskWork::Split { from, to }, from.0.to_string())
             }
-            (Effect::Shrink { before, size_bytes }, _) => {
+            (TaskEffect::Shrink { before, size_bytes }, _) => {
                 return self
                     .track_shrink(principal, &before, size_bytes, reply)
                     .await;
             }
-            (Effect::Snapshots { work, disk }, _) => {
+            (TaskEffect::Snapshots { work, disk }, _) => {
                 return self.track_snapshot_work(principal, work, disk).await;
             }
-            (Effect::ChangeDisk { before }, _) => {
+            (TaskEffect::ChangeDisk { before }, _) => {
                 let disk = before.record.disk;
-                if layout(&self.entry(disk).await?) == layout(&before) {
+                if layout(&self.lookup.entry(disk).await?) == layout(&before) {
                     return Ok(());
                 }
                 let work = TaskWork::PolicyChange { disk };
@@ -249,7 +230,10 @@ impl AdminService {
                 self.end_tasks(|other| other == work, &replaced).await?;
                 (work, before.record.name)
             }
-            (Effect::StartScrub { .. } | Effect::FollowScrub { .. } | Effect::Split, _) => {
+            (
+                TaskEffect::StartScrub { .. } | TaskEffect::FollowScrub { .. } | TaskEffect::Split,
+                _,
+            ) => {
                 return Ok(());
             }
         };

@@ -1,25 +1,21 @@
-//! Finds, creates, changes and deletes tenants.
+//! Shows, creates, changes and deletes tenants.
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    DEDICATED_PROXIES_MAX, DiskRecord, HealthReport, LABEL_BYTES_MAX, LEVEL_GUARDS, RefusalKind,
-    RootCommand, RootOutcome, RootRefusal, TAG_COUNTS_SNAPSHOTS, TAG_GRANTED_BY_ID, TenancyAnswer,
-    TenancyCommand, TenancyQuery, TenantEdit, TenantRecord, TenantReport, check_label,
+    DEDICATED_PROXIES_MAX, LEVEL_GUARDS, RefusalKind, RootCommand, RootOutcome, RootRefusal,
+    TAG_COUNTS_SNAPSHOTS, TAG_GRANTED_BY_ID, TenancyCommand, TenancyQuery, TenantEdit,
+    TenantRecord, TenantReport, check_label,
 };
 
-use super::changed_meanwhile;
-use crate::admin::{AdminError, AdminService, check_extensions, unexpected};
+use super::Tenancy;
+use crate::admin::cluster::{changed_meanwhile, check_extensions, unexpected};
+use crate::admin::lookup::no_such_tenant;
+use crate::control::AdminError;
 
 /// Attempts to take the next id before the caller is told to try again.
 const CREATE_ATTEMPTS_MAX: usize = 32;
 /// Longest name of a node in bytes: the 64 characters that its configuration allows.
 const NODE_NAME_BYTES_MAX: usize = 256;
-
-pub(in crate::admin) fn no_such_tenant(name: &str) -> AdminError {
-    let name: String = name.chars().take(LABEL_BYTES_MAX + 1).collect();
-    let text = format!("no tenant is called {name:?}; `hedgerow tenant list` shows them");
-    AdminError::Refused(RefusalKind::NOT_FOUND, text)
-}
 
 /// Keeps oversized input out of the root's log.
 fn check(record: &TenantRecord) -> Result<(), AdminError> {
@@ -34,15 +30,20 @@ fn check(record: &TenantRecord) -> Result<(), AdminError> {
     Ok(())
 }
 
-impl AdminService {
+impl Tenancy {
     /// The tenants that a caller that is confined to `owner` may see.
     pub(super) async fn tenants_for(
         &self,
         owner: Option<TenantId>,
     ) -> Result<Vec<TenantReport>, AdminError> {
         match owner {
-            Some(tenant) => Ok(self.tenant_by_id(tenant).await?.into_iter().collect()),
-            None => self.tenants().await,
+            Some(tenant) => Ok(self
+                .lookup
+                .tenant_by_id(tenant)
+                .await?
+                .into_iter()
+                .collect()),
+            None => self.lookup.tenants().await,
         }
     }
 
@@ -53,46 +54,11 @@ impl AdminService {
         name: &str,
     ) -> Result<TenantReport, AdminError> {
         let Some(tenant) = owner else {
-            return self.tenant_named(name).await;
+            return self.lookup.tenant_named(name).await;
         };
-        let own = self.tenant_by_id(tenant).await?;
+        let own = self.lookup.tenant_by_id(tenant).await?;
         own.filter(|own| own.record.name == name)
             .ok_or_else(|| no_such_tenant(name))
-    }
-
-    /// Every tenant, by name.
-    pub(crate) async fn tenants(&self) -> Result<Vec<TenantReport>, AdminError> {
-        Ok(self.ask_tenants(TenancyQuery::Tenants).await?.0)
-    }
-
-    /// The tenant of this name.
-    pub(crate) async fn tenant_named(&self, name: &str) -> Result<TenantReport, AdminError> {
-        if name.len() > LABEL_BYTES_MAX {
-            return Err(no_such_tenant(name));
-        }
-        let query = TenancyQuery::TenantByName(name.to_owned());
-        let found = self.ask_tenants(query).await?.0.pop();
-        found.ok_or_else(|| no_such_tenant(name))
-    }
-
-    /// The tenant of this id, unless it was deleted.
-    pub(crate) async fn tenant_by_id(
-        &self,
-        tenant: TenantId,
-    ) -> Result<Option<TenantReport>, AdminError> {
-        let query = TenancyQuery::TenantById(tenant);
-        Ok(self.ask_tenants(query).await?.0.pop())
-    }
-
-    /// The disks that `tenant` owns, by name.
-    pub(crate) async fn tenant_disks(
-        &self,
-        tenant: TenantId,
-    ) -> Result<Vec<DiskRecord>, AdminError> {
-        match self.ask_tenancy(TenancyQuery::DisksOf(tenant)).await? {
-            Some(TenancyAnswer::Disks(records)) => Ok(records),
-            _ => Ok(Vec::new()),
-        }
     }
 
     pub(super) async fn create_tenant(
@@ -108,12 +74,12 @@ impl AdminService {
             ..TenantRecord::default()
         });
         check(&record)?;
-        if self.binds_grants().await? {
+        if self.cluster.binds_grants().await? {
             record.extensions.set(TAG_GRANTED_BY_ID, Vec::new());
         }
         for _ in 0..CREATE_ATTEMPTS_MAX {
             let query = TenancyQuery::TenantByName(name.to_owned());
-            let (mut found, newest) = self.ask_tenants(query).await?;
+            let (mut found, newest) = self.lookup.ask_tenants(query).await?;
             if let Some(made) = found.pop().filter(|found| found.record.nonce == nonce) {
                 return Ok(made);
             }
@@ -140,7 +106,7 @@ impl AdminService {
         edit: &TenantEdit,
     ) -> Result<TenantReport, AdminError> {
         self.check_tenant_fields(edit).await?;
-        let present = self.tenant_named(name).await?;
+        let present = self.lookup.tenant_named(name).await?;
         if present.record.tenant != tenant {
             return Err(changed_meanwhile("tenant"));
         }
@@ -153,7 +119,7 @@ impl AdminService {
         }
         if record.counts_snapshots() || present.record.counts_snapshots() {
             // What counts, or fits, has changed with it.
-            let now = self.tenant_named(name).await;
+            let now = self.lookup.tenant_named(name).await;
             return now.map_err(|error| AdminError::Unknown(error.text().to_owned()));
         }
         Ok(TenantReport { record, ..present })
@@ -164,37 +130,25 @@ impl AdminService {
         others.remove(TAG_COUNTS_SNAPSHOTS);
         check_extensions(&others)?;
         if edit.counts_snapshots() == Some(true) {
-            self.check_level(LEVEL_GUARDS).await?;
-        }
-        Ok(())
-    }
-
-    /// Names the tenants whose quotas have no room for their scheduled snapshots.
-    pub(in crate::admin) async fn add_refused_schedules(
-        &self,
-        disks: &[DiskRecord],
-        health: &mut HealthReport,
-    ) -> Result<(), AdminError> {
-        if disks.iter().any(|disk| disk.tenant != TenantId(0)) {
-            let tenants = self.tenants().await?.into_iter();
-            let refused = tenants.filter(|one| !one.refused_schedules().is_empty());
-            let names: Vec<String> = refused.map(|one| one.record.name).collect();
-            health.set_tenants_with_refused_schedules(&names);
+            self.cluster.check_level(LEVEL_GUARDS).await?;
         }
         Ok(())
     }
 
     pub(super) async fn delete_tenant(&self, name: &str, id: TenantId) -> Result<(), AdminError> {
         // The audit log records the name, so it must be that of the tenant which is deleted.
-        if let Some(found) = self.tenant_by_id(id).await? {
+        if let Some(found) = self.lookup.tenant_by_id(id).await? {
             if found.record.name != name {
                 return Err(no_such_tenant(name));
             }
-            (self.check_no_peer_names(("tenant", name), |peer| peer.tenant.as_deref())).await?;
-            self.check_no_destination_for(id).await?;
+            (self
+                .peers
+                .check_no_peer_names(("tenant", name), |peer| peer.tenant.as_deref()))
+            .await?;
+            self.buckets.check_no_destination_for(id).await?;
         }
         let command = RootCommand::Tenancy(TenancyCommand::DeleteTenant(id));
-        match self.command(command).await? {
+        match self.cluster.command(command).await? {
             RootOutcome::Done => Ok(()),
             RootOutcome::Refused(refusal) => Err(refusal.into()),
             other => Err(unexpected(&other)),
@@ -204,7 +158,7 @@ impl AdminService {
     /// False if another change came first.
     async fn put_tenant(&self, record: &TenantRecord) -> Result<bool, AdminError> {
         let command = TenancyCommand::PutTenant(Box::new(record.clone()));
-        match self.command(RootCommand::Tenancy(command)).await? {
+        match self.cluster.command(RootCommand::Tenancy(command)).await? {
             RootOutcome::Done => Ok(true),
             RootOutcome::Refused(RootRefusal::Coded {
                 kind: RefusalKind::CHANGED,
@@ -212,17 +166,6 @@ impl AdminService {
             }) => Ok(false),
             RootOutcome::Refused(refusal) => Err(refusal.into()),
             other => Err(unexpected(&other)),
-        }
-    }
-
-    /// The tenants that match, and the id that was handed out last.
-    async fn ask_tenants(
-        &self,
-        query: TenancyQuery,
-    ) -> Result<(Vec<TenantReport>, TenantId), AdminError> {
-        match self.ask_tenancy(query).await? {
-            Some(TenancyAnswer::Tenants { tenants, newest }) => Ok((tenants, newest)),
-            _ => Ok((Vec::new(), TenantId(0))),
         }
     }
 }

@@ -156,6 +156,7 @@ async fn a_delayed_shrink_zeroes_nothing_of_a_disk_that_has_grown_again() {
     let attached = n2.node.proxy().unwrap().attach("db").await.unwrap();
     let late = n2
         .service()
+        .disks()
         .clear_attached(&attached, disk.size_bytes)
         .await;
     assert_eq!(host.read(BORDER, 1).await, [2], "{late:?}");

@@ -18,7 +18,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_sec
 
 /// What is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Job {
+pub(in crate::admin) enum SnapshotJob {
     Expire,
     Snapshot {
         disk: VirtualDiskId,
@@ -27,8 +27,12 @@ pub(super) enum Job {
     },
 }
 
-impl Job {
-    pub(super) fn snapshot(disk: VirtualDiskId, schedule: Schedule, now: WallTime) -> Self {
+impl SnapshotJob {
+    pub(in crate::admin) fn snapshot(
+        disk: VirtualDiskId,
+        schedule: Schedule,
+        now: WallTime,
+    ) -> Self {
         let interval = WallTime(now.0 - now.0 % schedule.every_ms.max(1));
         Self::Snapshot { disk, interval }
     }
@@ -49,7 +53,7 @@ pub(super) fn nonce_of(disk: VirtualDiskId, interval: WallTime) -> u64 {
 
 /// The jobs that run or have failed.
 #[derive(Debug, Default)]
-pub(super) struct JobQueue {
+pub(in crate::admin) struct JobQueue {
     running: BTreeSet<Option<VirtualDiskId>>,
     /// How often in a row, and when to retry.
     failed: BTreeMap<Option<VirtualDiskId>, (u32, Instant)>,
@@ -57,7 +61,11 @@ pub(super) struct JobQueue {
 
 impl JobQueue {
     /// Those of `due` that are to begin now. Each must be passed to [`JobQueue::end`].
-    pub(super) fn begin<T>(&mut self, mut due: Vec<(Job, T)>, now: Instant) -> Vec<(Job, T)> {
+    pub(in crate::admin) fn begin<T>(
+        &mut self,
+        mut due: Vec<(SnapshotJob, T)>,
+        now: Instant,
+    ) -> Vec<(SnapshotJob, T)> {
         let keys: BTreeSet<_> = due.iter().map(|(job, _)| job.key()).collect();
         self.failed.retain(|key, _| keys.contains(key));
         due.sort_by_key(|(job, _)| self.failed.get(&job.key()).map(|(_, retry_at)| *retry_at));
@@ -74,7 +82,7 @@ impl JobQueue {
         due
     }
 
-    pub(super) fn end(&mut self, job: Job, is_done: bool, now: Instant) {
+    pub(in crate::admin) fn end(&mut self, job: SnapshotJob, is_done: bool, now: Instant) {
         assert!(self.running.remove(&job.key()), "only a running job ends");
         let failures = self.failed.remove(&job.key()).map_or(0, |(count, _)| count);
         if !is_done {
@@ -96,15 +104,15 @@ mod tests {
         keep_ms: 1,
     };
 
-    fn job(disk: u64) -> Job {
-        Job::snapshot(VirtualDiskId(disk), HOURLY, WallTime(0))
+    fn job(disk: u64) -> SnapshotJob {
+        SnapshotJob::snapshot(VirtualDiskId(disk), HOURLY, WallTime(0))
     }
 
     fn at(seconds: u64) -> Instant {
         Instant::default() + Duration::from_secs(seconds)
     }
 
-    fn begin(queue: &mut JobQueue, disks: std::ops::Range<u64>, seconds: u64) -> Vec<Job> {
+    fn begin(queue: &mut JobQueue, disks: std::ops::Range<u64>, seconds: u64) -> Vec<SnapshotJob> {
         let due = disks.map(|disk| (job(disk), ())).collect();
         let begun = queue.begin(due, at(seconds)).into_iter();
         begun.map(|(job, ())| job).collect()
@@ -116,8 +124,8 @@ mod tests {
         let late = WallTime(start.0 + HOURLY.every_ms - 1);
         let interval = start;
         assert_eq!(
-            Job::snapshot(disk, HOURLY, late),
-            Job::Snapshot { disk, interval }
+            SnapshotJob::snapshot(disk, HOURLY, late),
+            SnapshotJob::Snapshot { disk, interval }
         );
         assert_eq!(scheduled_name(start), "auto-20261226T130000Z");
         assert_eq!(

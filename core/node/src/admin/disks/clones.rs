@@ -1,0 +1,106 @@
+//! The settings of a new clone: its parent's, as far as the request gives no others.
+//!
+//! Invariant: a writable clone passes the checks of any new disk, and a tenant's clone is the
+//! tenant's.
+
+use hedgerow_env::TenantId;
+use hedgerow_protocol::{
+    AccessRules, BucketShape, DiskEntry, DiskTenancy, NewClone, NewDisk, ShareShape,
+    TAG_AWAITS_ACCESS, TAG_READ_ONLY, check_data_centre_names,
+};
+
+use super::buckets::{check_chosen_name, check_no_access_rules};
+use super::{Disks, erasure, new_disk, services, settings, shares};
+use crate::admin::lookup::not_for_buckets;
+use crate::control::AdminError;
+
+/// Takes away the access that a clone would inherit.
+fn close(new: &mut NewDisk, rules: &mut AccessRules) {
+    *rules = AccessRules {
+        qos: rules.qos,
+        ..AccessRules::default()
+    };
+    match new.options.is_bucket() {
+        true => new.options.extensions.set(TAG_AWAITS_ACCESS, Vec::new()),
+        false => rules.set_closed(true),
+    }
+}
+
+impl Disks {
+    /// The disk that `request` asks for, checked as far as a node can.
+    pub(in crate::admin) async fn plan_clone(
+        &self,
+        owner: Option<TenantId>,
+        request: &NewClone,
+        parent: &DiskEntry,
+        size_bytes: u64,
+    ) -> Result<(NewDisk, DiskTenancy), AdminError> {
+        let (edit, record) = (&request.edit, &parent.record);
+        services::check_disk_fields(edit)?;
+        shares::check_share_edit(parent, edit)?;
+        if parent.options.is_bucket() {
+            check_chosen_name(&request.name).map_err(AdminError::invalid)?;
+            check_no_access_rules(&request.name, edit)?;
+            if size_bytes != record.size_bytes {
+                return Err(not_for_buckets(&record.name, "be cloned to another size"));
+            }
+        }
+        let class = self.lookup.class_of(edit).await?;
+        let rules = parent.access_rules().map_err(AdminError::invalid)?;
+        let mut tenancy = DiskTenancy {
+            tenant: self.lookup.tenant_of(edit, record.tenant, owner).await?,
+            class: edit.class.applied_to(parent.labels().class),
+            rules: settings::rules(edit, class.as_ref(), rules, owner.is_some())?,
+        };
+        self.secrets.wrap_chap(edit, &mut tenancy.rules).await?;
+        let policy = settings::clone_policy(edit, class.as_ref(), &record.policy)?;
+        let data_centres = match &edit.data_centres {
+            Some(names) => names.clone(),
+            // As in a change of policy: another placement rule needs other data centres.
+            None if policy.placement != record.policy.placement => Vec::new(),
+            None => parent.options.data_centres(),
+        };
+        let (name, description) = (request.name.clone(), edit.description.clone());
+        let description = description.unwrap_or_default();
+        let mut new = new_disk(request.nonce, name, size_bytes, policy, description);
+        new.container_bytes = record.container_bytes;
+        new.options.protected = edit.protected.unwrap_or(false);
+        new.options.extensions =
+            services::options(edit, class.as_ref(), &parent.options.extensions);
+        let erasure = erasure::after_edit(edit, class.as_ref(), parent.options.erasure())?;
+        new.options.set_erasure(erasure);
+        if !data_centres.is_empty() {
+            check_data_centre_names(&data_centres).map_err(AdminError::invalid)?;
+            new.options.set_data_centres(&data_centres);
+        }
+        if let Some(shape) = parent.options.bucket() {
+            // The root decides the rest of the shape.
+            let created = self.env.wall();
+            new.options.set_bucket(&BucketShape { created, ..shape });
+        }
+        if parent.options.is_share() {
+            let shape = ShareShape {
+                size_bytes,
+                created: self.env.wall(),
+                ..ShareShape::default()
+            };
+            shares::make_share(&mut new, &shape)?;
+        }
+        if request.is_read_only {
+            new.options.extensions.set(TAG_READ_ONLY, Vec::new());
+        }
+        self.pass_on_opening(edit, &mut tenancy).await?;
+        if request.is_closed() {
+            close(&mut new, &mut tenancy.rules);
+        }
+        // A read-only clone stores no copies of its own, so a cluster that has lost nodes makes it.
+        if request.is_read_only && new.policy.replication_factor <= record.policy.replication_factor
+        {
+            self.check_new_settings(&new).await?;
+        } else {
+            self.check_new_disk(&new, AdminError::invalid).await?;
+        }
+        self.check_room_for_clone(parent, &new).await?;
+        Ok((new, tenancy))
+    }
+}

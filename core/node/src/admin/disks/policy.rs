@@ -1,0 +1,89 @@
+//! Changes the policy of disks, checks the data centres of new ones, and warns of disks that their
+//! data centres cannot hold.
+//!
+//! Does not: check a policy against the cluster. The root does, as part of the command.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use hedgerow_pages::root::check_policy_change;
+use hedgerow_protocol::{
+    AdminReply, DiskEntry, LEVEL_HEALING, PlacementRule, RootCommand, RootRefusal, SetPolicy,
+    Topology, check_data_centre_names,
+};
+
+use super::{Disks, erasure};
+use crate::admin::cluster::GROUP_TIMEOUT;
+use crate::admin::nodes::stop_warning;
+use crate::control::AdminError;
+
+impl Disks {
+    pub(in crate::admin) async fn set_policy(
+        &self,
+        request: SetPolicy,
+    ) -> Result<AdminReply, AdminError> {
+        check_policy_change(&request.change)?;
+        let entry = self.lookup.entry(request.disk).await?;
+        self.check_room_for_change(&entry, &request.change).await?;
+        let mut options = entry.options;
+        options.protected = request.change.protected.unwrap_or(options.protected);
+        let record = self
+            .cluster
+            .disk_command(RootCommand::SetPolicy(request))
+            .await?;
+        Ok(self.report_changed(record, options.protected).await)
+    }
+
+    /// Checks that the new disk `name` can be kept within data centres of these names.
+    pub(super) async fn check_data_centres(
+        &self,
+        name: &str,
+        data_centres: &[String],
+    ) -> Result<(), AdminError> {
+        check_data_centre_names(data_centres).map_err(AdminError::invalid)?;
+        // The command is of level 2, where the root would store the names and nothing would obey
+        // them. A level is never lowered, so the check still holds when the command is applied.
+        let listed = self.groups.disk_entries(Some(name), GROUP_TIMEOUT).await?;
+        let (needed, committed) = (LEVEL_HEALING, listed.feature_level);
+        if committed < needed {
+            return Err(RootRefusal::FeatureLevel { needed, committed }.into());
+        }
+        Ok(())
+    }
+}
+
+/// What an operator should know of the nodes that can hold the disk.
+pub(super) fn warnings(entry: &DiskEntry, topology: &Arc<Topology>) -> Vec<String> {
+    let sites = data_centres_warning(entry, topology).into_iter();
+    sites
+        .chain(stop_warning(entry, topology))
+        .chain(erasure::erasure_warning(entry, topology))
+        .collect()
+}
+
+fn data_centres_warning(entry: &DiskEntry, topology: &Topology) -> Option<String> {
+    let (policy, named) = (&entry.record.policy, entry.options.data_centres());
+    let keepers = topology.nodes.iter().filter(|node| node.keeps_data());
+    let sites: Vec<&String> = keepers.map(|node| &node.location.data_centre).collect();
+    if named.is_empty() {
+        let is_spread = sites.iter().collect::<BTreeSet<_>>().len() > 1;
+        return (policy.placement == PlacementRule::RackAware && is_spread).then(|| {
+            format!(
+                "this rack-aware disk is not kept within one data centre; `hedgerow disk set {} \
+                 --placement rack-aware` does that once one has {} nodes that keep data",
+                entry.record.name, policy.replication_factor
+            )
+        });
+    }
+    // Such as after a data centre was renamed in its nodes' configuration.
+    let nodes = sites.iter().filter(|site| named.contains(site)).count();
+    (!sites.is_empty() && nodes < usize::from(policy.replication_factor)).then(|| {
+        format!(
+            "its data centres ({}) have {nodes} nodes for {} copies: add nodes there, or name \
+             others with `hedgerow disk set {} --data-centres`",
+            named.join(", "),
+            policy.replication_factor,
+            entry.record.name
+        )
+    })
+}

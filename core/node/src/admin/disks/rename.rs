@@ -1,0 +1,57 @@
+//! Renames a disk or a share.
+//!
+//! Invariant: a disk is renamed only while no host is known to use it, since hosts reconnect by name.
+
+use hedgerow_admin::INCOMPLETE_PREFIX;
+use hedgerow_env::{TenantId, VirtualDiskId};
+use hedgerow_protocol::{AdminReply, DiskEntry, LEVEL_OPERATIONS, RefusalKind, RootCommand};
+
+use super::Disks;
+use crate::control::AdminError;
+
+impl Disks {
+    pub(in crate::admin) async fn rename_disk(
+        &self,
+        owner: Option<TenantId>,
+        disk: VirtualDiskId,
+        revision: u64,
+        name: String,
+    ) -> Result<AdminReply, AdminError> {
+        self.cluster.check_level(LEVEL_OPERATIONS).await?;
+        if matches!(name.as_str(), "." | "..") {
+            return Err(AdminError::invalid(format!(
+                "name {name:?}: a URL's path cannot hold it"
+            )));
+        }
+        let entry = self.lookup.entry_for(owner, disk).await?;
+        // The root answers a retry as done, and refuses a bucket or a mirrored disk.
+        let options = &entry.options;
+        if entry.record.name != name && !options.is_bucket() && options.mirrored().is_none() {
+            self.await_unused(&entry).await?;
+        }
+        let command = RootCommand::RenameDisk {
+            disk,
+            owner,
+            revision,
+            name,
+        };
+        let record = self.cluster.disk_command(command).await?;
+        let report = self.report_of_changed(record, options.protected).await;
+        Ok(AdminReply::DiskReport(report.into()))
+    }
+
+    /// Refuses a disk that a host or an import uses, and has an idle holder release it.
+    async fn await_unused(&self, entry: &DiskEntry) -> Result<(), AdminError> {
+        let record = &entry.record;
+        if record.description.starts_with(INCOMPLETE_PREFIX) {
+            let text = format!("the import or restore of {} has not finished", record.name);
+            return Err(AdminError::Refused(RefusalKind::IN_USE, text));
+        }
+        if entry.options.is_share() {
+            self.holders.refuse_clients(record, "renamed").await?;
+            return self.holders.released_share(record.disk).await.map(drop);
+        }
+        self.holders.await_release(record, "renamed").await?;
+        self.holders.await_logouts(entry).await
+    }
+}

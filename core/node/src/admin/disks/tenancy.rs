@@ -1,0 +1,314 @@
+//! Creates, changes, deletes and lists disks with their owners, classes and rules.
+//!
+//! Invariant: with an `owner`, which is the tenant that asks, only that tenant's disks are touched
+//! or shown, and they stay its own.
+
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use hedgerow_env::{TenantId, VirtualDiskId};
+use hedgerow_pages::root::check_policy_change;
+use hedgerow_protocol::{
+    AccessRules, BucketRef, ClassRecord, DISK_NAME_BYTES_MAX, DISK_PAGE_MAX, DiskEdit, DiskEntries,
+    DiskRange, DiskReport, DiskTenancy, Extensions, LEVEL_GUARDS, LEVEL_MANAGEMENT, NewDisk,
+    PolicyChange, RefusalKind, RootCommand, RootOutcome, RootRefusal, TAG_OPEN_ON_PURPOSE,
+    TenancyAnswer, TenancyCommand, TenancyQuery, TenancyReply,
+};
+
+use super::buckets::check_no_access_rules;
+use super::{
+    Disks, LIST_REPLY_BYTES_MAX, erasure, new_disk, report_bytes, services, settings, shares,
+};
+use crate::admin::cluster::{GROUP_TIMEOUT, changed_meanwhile, unexpected};
+use crate::admin::lookup::{no_such_disk, owns};
+use crate::control::AdminError;
+
+/// A node releases a disk within three seconds of its last session.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Pause between looks at whether it has.
+const RELEASE_PAUSE: Duration = Duration::from_millis(250);
+/// The largest sector that Windows supports.
+const CSV_BLOCK_BYTES_MAX: u32 = 4096;
+
+fn in_use(name: &str, how: &str) -> AdminError {
+    let text = format!("disk {name} is {how}: disconnect its hosts, or force the deletion");
+    AdminError::Refused(RefusalKind::IN_USE, text)
+}
+
+/// For a disk that leaves `tenant`, if the rules that admitted the tenant's hosts stay.
+fn kept_rules_warning(
+    name: &str,
+    (tenant, before): (Option<String>, AccessRules),
+    after: &AccessRules,
+) -> Option<String> {
+    let qos = after.qos;
+    let tenant = tenant.filter(|_| AccessRules { qos, ..before } == *after)?;
+    Some(format!(
+        "{name} keeps its access rules, so the hosts of the tenant {tenant} can still use it; \
+         `hedgerow disk set {name} --allow-ip RANGE` and the other rules change that"
+    ))
+}
+
+impl Disks {
+    /// The disk that `edit` asks for, with its owner and rules, and the class that it names.
+    pub(in crate::admin) async fn plan_disk(
+        &self,
+        owner: Option<TenantId>,
+        nonce: u64,
+        name: String,
+        size_bytes: u64,
+        edit: &DiskEdit,
+    ) -> Result<(NewDisk, DiskTenancy, Option<ClassRecord>), AdminError> {
+        services::check_disk_fields(edit)?;
+        let named = self.lookup.class_of(edit).await?;
+        let (class, none) = (named.as_ref(), AccessRules::default());
+        let mut tenancy = DiskTenancy {
+            tenant: (self
+                .lookup
+                .tenant_of(edit, owner.unwrap_or_default(), owner))
+            .await?,
+            class: class.map(|class| class.name.clone()),
+            rules: settings::rules(edit, class, none, owner.is_some())?,
+        };
+        self.secrets.wrap_chap(edit, &mut tenancy.rules).await?;
+        self.pass_on_opening(edit, &mut tenancy).await?;
+        let policy = settings::new_policy(edit, class);
+        if tenancy.rules.scsi().csv && policy.block_size > CSV_BLOCK_BYTES_MAX {
+            let text = "Windows needs a block size of 512 or 4096 for a Cluster Shared Volume";
+            return Err(AdminError::invalid(text));
+        }
+        let description = edit.description.clone().unwrap_or_default();
+        let mut new = new_disk(nonce, name, size_bytes, policy, description);
+        new.options.protected = edit.protected.unwrap_or(false);
+        new.options.extensions = services::options(edit, class, &Extensions::default());
+        new.options
+            .set_erasure(erasure::after_edit(edit, class, None)?);
+        if let Some(names) = edit.data_centres.as_ref().filter(|names| !names.is_empty()) {
+            self.check_data_centres(&new.name, names).await?;
+            new.options.set_data_centres(names);
+        }
+        Ok((new, tenancy, named))
+    }
+
+    /// Tells the root that a new disk is to be open even if the cluster closes new disks.
+    pub(super) async fn pass_on_opening(
+        &self,
+        edit: &DiskEdit,
+        tenancy: &mut DiskTenancy,
+    ) -> Result<(), AdminError> {
+        if edit.opens_on_purpose() {
+            match self.cluster.check_level(LEVEL_GUARDS).await {
+                Ok(()) => (tenancy.rules.extensions).set(TAG_OPEN_ON_PURPOSE, Vec::new()),
+                // Such a root closes no disk.
+                Err(AdminError::Refused(..)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Closes a disk that has lost its last rule, if the cluster closes new disks.
+    async fn close_if_without_rule(&self, rules: &mut AccessRules) -> Result<(), AdminError> {
+        if !rules.names_hosts() {
+            let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+            rules.set_closed(view.state.settings.settings.closes_new_disks());
+        }
+        Ok(())
+    }
+
+    pub(in crate::admin) async fn change_disk(
+        &self,
+        owner: Option<TenantId>,
+        (name, disk): (&str, VirtualDiskId),
+        revision: u64,
+        edit: &DiskEdit,
+    ) -> Result<DiskReport, AdminError> {
+        services::check_disk_fields(edit)?;
+        let entry = self.lookup.entry_for(owner, disk).await?;
+        if entry.record.name != name {
+            return Err(no_such_disk(name));
+        }
+        // What follows builds on `entry`, so the root must not apply it to a later revision.
+        if revision > entry.revision {
+            return Err(changed_meanwhile("disk"));
+        }
+        shares::check_share_edit(&entry, edit)?;
+        if entry.options.is_bucket() {
+            check_no_access_rules(name, edit)?;
+        }
+        let class = self.lookup.class_of(edit).await?;
+        let mut policy = settings::policy_change(edit, class.as_ref(), &entry.record.policy)?;
+        let options = services::options(edit, class.as_ref(), &entry.options.extensions);
+        (policy.extensions).ask_for_options(&entry.options.extensions, &options);
+        let erasure = erasure::after_change(edit, class.as_ref(), &entry.options)?;
+        if erasure != entry.options.erasure() {
+            self.cluster.check_erasure_level(erasure).await?;
+            policy.set_erasure(erasure.into());
+        }
+        if policy != PolicyChange::default() {
+            check_policy_change(&policy)?;
+            self.check_room_for_change(&entry, &policy).await?;
+        }
+        let present = entry.access_rules().map_err(AdminError::invalid)?;
+        let former = (entry.labels().tenant, present.clone());
+        let mut tenancy = DiskTenancy {
+            tenant: self
+                .lookup
+                .tenant_of(edit, entry.record.tenant, owner)
+                .await?,
+            class: edit.class.applied_to(entry.labels().class),
+            rules: settings::rules(edit, class.as_ref(), present, owner.is_some())?,
+        };
+        if former.1.names_hosts() && !edit.opens_on_purpose() {
+            self.close_if_without_rule(&mut tenancy.rules).await?;
+        }
+        let is_moved = tenancy.tenant != entry.record.tenant && !entry.options.is_bucket();
+        let kept = kept_rules_warning(name, former, &tenancy.rules).filter(|_| is_moved);
+        self.secrets.wrap_chap(edit, &mut tenancy.rules).await?;
+        let grants = self
+            .guards
+            .guard_handover(&entry, tenancy.tenant)
+            .boxed()
+            .await?;
+        let command = TenancyCommand::ChangeDisk {
+            disk,
+            revision,
+            policy: Box::new(policy),
+            tenancy: Box::new(tenancy),
+        };
+        let record = self
+            .cluster
+            .disk_command(RootCommand::Tenancy(command))
+            .await?;
+        let protected = edit.protected.unwrap_or(entry.options.protected);
+        let warning = class.and_then(|class| services::class_warning(&class, &record.policy));
+        let mut report = self.report_of_changed(record, protected).await;
+        report
+            .warnings
+            .extend(warning.into_iter().chain(kept).chain(grants));
+        Ok(report)
+    }
+
+    pub(in crate::admin) async fn delete_unattached(
+        &self,
+        owner: Option<TenantId>,
+        (name, disk): (&str, VirtualDiskId),
+    ) -> Result<(), AdminError> {
+        let give_up = self.env.now() + RELEASE_TIMEOUT;
+        let feature_level = loop {
+            let mut listed = self.lookup.entries_by_id(disk).await?;
+            let Some(entry) = listed.entries.pop() else {
+                return Ok(());
+            };
+            if !owns(owner, &entry.record) || entry.record.name != name {
+                return Err(no_such_disk(name));
+            }
+            if entry.options.is_bucket() {
+                // Its clients have no sessions, so nothing tells whether it is in use.
+                return self
+                    .delete_bucket(
+                        owner,
+                        &BucketRef {
+                            name: name.into(),
+                            disk,
+                        },
+                    )
+                    .boxed()
+                    .await;
+            }
+            // A host that has logged in has not attached the disk before its first command.
+            if let Some(client) = self.holders.clients_of(disk).await.first() {
+                return Err(in_use(name, &format!("in use by {client}")));
+            }
+            if entry.record.attachments.is_empty() {
+                break listed.feature_level;
+            }
+            if self.env.now() >= give_up {
+                return Err(in_use(name, "attached"));
+            }
+            if entry.options.is_share() {
+                self.holders.ask_to_release(&entry.record).boxed().await?;
+            }
+            self.env.sleep(RELEASE_PAUSE).await;
+        };
+        let command = match feature_level < LEVEL_MANAGEMENT {
+            true => RootCommand::DeleteDisk { disk },
+            false => RootCommand::Tenancy(TenancyCommand::DeleteDisk {
+                disk,
+                owner,
+                unless_attached: true,
+            }),
+        };
+        match self.cluster.command(command).await? {
+            RootOutcome::Disk(_) | RootOutcome::Refused(RootRefusal::NoSuchDisk { .. }) => Ok(()),
+            RootOutcome::Refused(RootRefusal::Held { .. }) => Err(in_use(name, "attached")),
+            RootOutcome::Refused(refusal) => Err(refusal.into()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(in crate::admin) async fn page_disks(
+        &self,
+        owner: Option<TenantId>,
+        range: DiskRange,
+        tenant: Option<&str>,
+    ) -> Result<TenancyReply, AdminError> {
+        check_range(&range)?;
+        let tenant = self.lookup.listed_tenant(owner, tenant).await?;
+        let (entries, total, has_more) = self.entry_page(range, tenant).await?;
+        let mut disks = self.reports(entries).await;
+        // With many proxies, the URLs alone can outgrow a message: the page then ends early.
+        let (listed, mut bytes) = (disks.len(), 0);
+        disks.retain(|report| {
+            let fits = bytes < LIST_REPLY_BYTES_MAX;
+            bytes += report_bytes(report);
+            fits
+        });
+        Ok(TenancyReply::Page {
+            has_more: has_more || disks.len() < listed,
+            disks,
+            total,
+        })
+    }
+
+    /// One page of entries, how many match, and whether more follow.
+    async fn entry_page(
+        &self,
+        range: DiskRange,
+        tenant: Option<TenantId>,
+    ) -> Result<(DiskEntries, u64, bool), AdminError> {
+        let query = TenancyQuery::Page {
+            range: range.clone(),
+            tenant,
+        };
+        if let Some(TenancyAnswer::Page {
+            entries,
+            total,
+            has_more,
+        }) = self.lookup.ask_tenancy(query).await?
+        {
+            return Ok((entries, total, has_more));
+        }
+        let mut listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
+        let entries = &mut listed.entries;
+        entries.retain(|one| one.record.name.contains(&range.search) && owns(tenant, &one.record));
+        let total = entries.len() as u64;
+        entries.retain(|one| one.record.name > range.after);
+        let has_more = entries.len() > range.limit as usize;
+        entries.truncate(range.limit as usize);
+        Ok((listed, total, has_more))
+    }
+}
+
+fn check_range(range: &DiskRange) -> Result<(), AdminError> {
+    if !(1..=DISK_PAGE_MAX).contains(&range.limit) {
+        let text = format!("limit {}: use 1 to {DISK_PAGE_MAX}", range.limit);
+        return Err(AdminError::invalid(text));
+    }
+    if range.after.len().max(range.search.len()) > DISK_NAME_BYTES_MAX {
+        return Err(AdminError::invalid(format!(
+            "a search, like the name that a page follows, has at most {DISK_NAME_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(())
+}

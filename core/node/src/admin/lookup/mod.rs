@@ -1,0 +1,40 @@
+//! [`Lookup`]: finds disks, snapshots, buckets, shares, tenants, classes, peers and mirrors in the
+//! root.
+//!
+//! Invariants: nothing is changed; with an `owner`, which is the tenant that asks, another's disk is
+//! *not found*.
+
+mod buckets;
+mod classes;
+mod disks;
+mod mirrors;
+mod shares;
+mod snapshots;
+mod tenants;
+
+use std::sync::Arc;
+
+use hedgerow_net::GroupClient;
+
+pub(super) use self::buckets::{ACCESS_KEYS, not_for_buckets, without_hosts};
+pub(super) use self::classes::{CLASSES, no_such_class, own_class_key};
+pub(super) use self::disks::{BACKUP_SCHEDULES, no_such_disk, owns, refuse_standby, schedule_key};
+pub(super) use self::shares::{not_for_shares, shown_disk_size};
+pub(super) use self::snapshots::no_such_snapshot;
+pub(super) use self::tenants::no_such_tenant;
+use crate::admin::cluster::ClusterClient;
+
+/// Finds what the root records, by name or id.
+pub(crate) struct Lookup {
+    groups: GroupClient,
+    cluster: Arc<ClusterClient>,
+}
+
+impl Lookup {
+    pub(super) fn new(cluster: &Arc<ClusterClient>) -> Arc<Self> {
+        Arc::new(Self {
+            groups: cluster.groups().clone(),
+            cluster: Arc::clone(cluster),
+        })
+    }
+}

@@ -1,0 +1,121 @@
+//! An operator's scrub: passes the request on to the nodes that store data or metadata, and gathers their reports.
+//!
+//! Invariant: every such node is in the answer, with a reason if it did not report. Only a node that
+//! another has replaced is left out: its stores will not come back.
+//! Does not: remember anything, so that a client can follow a scrub through any node.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use hedgerow_net::Peer;
+use hedgerow_protocol::{
+    AdminReply, ClusterView, Extensions, LEVEL_HEALING, Liveness, MetadataScrub, NodeRecord,
+    NodeReply, NodeRequest, NodeScrub, RefusalKind, Roles, ScrubAction, ScrubAnswer,
+};
+
+use super::Nodes;
+use crate::admin::cluster::member;
+use crate::control::AdminError;
+
+/// Longer than for a status: a node that misses the start is not checked.
+const SCRUB_TIMEOUT: Duration = Duration::from_secs(2);
+/// How a node of an earlier release refuses a scrub if it has only metadata.
+const OLDER_REFUSAL: &str = "the data service is not running";
+
+impl Nodes {
+    /// Answers `Scrub`.
+    pub(in crate::admin) async fn scrub(
+        &self,
+        action: ScrubAction,
+        named: Option<&str>,
+    ) -> Result<AdminReply, AdminError> {
+        // The root knows of a node that has just joined; a client that polls need not load it.
+        let topology = match action {
+            ScrubAction::Start { .. } => self.cluster.topology().await?.into(),
+            ScrubAction::Follow { .. } | ScrubAction::Latest => self.cluster.known_topology().await,
+        };
+        if topology.nodes.is_empty() {
+            return Err(AdminError::TryAgain("no node is known here yet".into()));
+        }
+        let view = ClusterView {
+            topology,
+            ..self.groups.directory().view()
+        };
+        let nodes = chosen(&view, named)?.into_iter();
+        let mut reports = join_all(nodes.map(|node| self.scrub_node(&view, node, action))).await;
+        reports.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(AdminReply::Scrub(reports))
+    }
+
+    async fn scrub_node(
+        &self,
+        view: &ClusterView,
+        node: &NodeRecord,
+        action: ScrubAction,
+    ) -> NodeScrub {
+        let peer = Peer::new(node.address.clone(), node.node);
+        let request = NodeRequest::Scrub(action);
+        let answer = match self
+            .groups
+            .node_request(&peer, &request, SCRUB_TIMEOUT)
+            .await
+        {
+            Some(NodeReply::Scrub(mut pools)) => {
+                // A node of an earlier release does not say that it has no metadata to check.
+                let is_older = pools.iter().all(|pool| pool.metadata().is_none());
+                if let Some(first) = pools.first_mut().filter(|_| is_older)
+                    && !node.roles.contains(Roles::PAGES)
+                {
+                    let mut none = MetadataScrub::default();
+                    (none.started, none.finished) =
+                        (first.progress.as_ref().map(|it| it.started), true);
+                    first.add_metadata(&none);
+                }
+                ScrubAnswer::Pools(pools)
+            }
+            Some(NodeReply::Refused(reason))
+                if reason == OLDER_REFUSAL && !node.roles.contains(Roles::HBLOCK) =>
+            {
+                ScrubAnswer::TooOld
+            }
+            Some(_) => ScrubAnswer::Silent,
+            None if view.liveness_of(node) != Liveness::Up => ScrubAnswer::Down,
+            None => match self.groups.node_level(&peer, SCRUB_TIMEOUT).await {
+                Some(level) if level < LEVEL_HEALING => ScrubAnswer::TooOld,
+                _ => ScrubAnswer::Silent,
+            },
+        };
+        NodeScrub {
+            node: node.node,
+            name: node.name.clone(),
+            answer,
+            extensions: Extensions::default(),
+        }
+    }
+}
+
+/// The node that is named, or every node that stores data or metadata.
+fn chosen<'a>(
+    view: &'a ClusterView,
+    named: Option<&str>,
+) -> Result<Vec<&'a NodeRecord>, AdminError> {
+    let stores_data =
+        |node: &NodeRecord| node.roles.contains(Roles::HBLOCK) || node.roles.contains(Roles::PAGES);
+    let Some(named) = named else {
+        let is_replaced = |node: &NodeRecord| {
+            let status = view.state.node(node.node);
+            status.is_some_and(|status| status.replaced_by.is_some())
+        };
+        let wanted = |node: &&NodeRecord| stores_data(node) && !is_replaced(node);
+        return Ok(view.topology.nodes.iter().filter(wanted).collect());
+    };
+    let node = member(view, named)?;
+    if !stores_data(node) {
+        let text = format!(
+            "{} stores no data: it lacks the roles hblock and pages",
+            node.name
+        );
+        return Err(AdminError::Refused(RefusalKind::INVALID, text));
+    }
+    Ok(vec![node])
+}

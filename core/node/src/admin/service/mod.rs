@@ -1,0 +1,229 @@
+//! [`AdminService`]: the top layer. It builds the other layers, checks each request, and routes it to
+//! one of them.
+//!
+//! Invariants: a refused request has changed nothing; a reply of protocol version 4 goes only to a
+//! request of that version.
+
+mod control;
+mod dispatch;
+mod endpoint;
+mod gate;
+mod mirrors;
+mod parts;
+mod peer_endpoint;
+mod scheduler;
+mod scope;
+mod transfers;
+
+use std::sync::Arc;
+
+use hedgerow_env::{BoxFuture, Env};
+use hedgerow_net::GroupClient;
+use hedgerow_protocol::{AdminReply, AdminRequest, Principal, decode};
+
+pub(crate) use self::endpoint::{AdminEndpoint, AdminState};
+pub(crate) use self::parts::AdminParts;
+pub(crate) use self::peer_endpoint::PeerEndpoint;
+pub(crate) use self::scheduler::Scheduler;
+use self::transfers::AuditedTransfers;
+use crate::admin::access::Access;
+use crate::admin::backups::Backups;
+use crate::admin::buckets::Buckets;
+use crate::admin::cluster::{ClusterClient, shortened};
+use crate::admin::damage::Damage;
+use crate::admin::disks::Disks;
+use crate::admin::guards::BucketGuards;
+use crate::admin::health::Health;
+use crate::admin::holders::Holders;
+use crate::admin::kms::Kms;
+use crate::admin::lookup::Lookup;
+use crate::admin::mirrors::Mirrors;
+use crate::admin::nodes::Nodes;
+use crate::admin::peers::Peers;
+use crate::admin::pki::Pki;
+use crate::admin::secrets::Secrets;
+use crate::admin::snapshots::Snapshots;
+use crate::admin::survey::Surveyor;
+use crate::admin::tasks::Tasks;
+use crate::admin::tenancy::Tenancy;
+use crate::control::AdminError;
+use crate::mirroring::MirrorDriver;
+
+/// Serves [`AdminRequest`].
+pub(crate) struct AdminService {
+    env: Env,
+    groups: GroupClient,
+    cluster: Arc<ClusterClient>,
+    lookup: Arc<Lookup>,
+    secrets: Arc<Secrets>,
+    pki: Arc<Pki>,
+    access: Arc<Access>,
+    peers: Arc<Peers>,
+    holders: Arc<Holders>,
+    surveyor: Arc<Surveyor>,
+    nodes: Arc<Nodes>,
+    tasks: Arc<Tasks>,
+    disks: Arc<Disks>,
+    snapshots: Arc<Snapshots>,
+    kms: Arc<Kms>,
+    backups: Arc<Backups>,
+    buckets: Arc<Buckets>,
+    tenancy: Arc<Tenancy>,
+    damage: Arc<Damage>,
+    health: Arc<Health>,
+    mirrors: Arc<Mirrors>,
+    mirror_driver: Arc<MirrorDriver>,
+    audited_transfers: AuditedTransfers,
+}
+
+impl AdminService {
+    /// Builds the layers, bottom to top.
+    pub(crate) fn new(parts: AdminParts) -> Self {
+        let (env, groups) = (parts.env, parts.groups);
+        let cluster = ClusterClient::new(env.clone(), parts.rpc, groups.clone());
+        let lookup = Lookup::new(&cluster);
+        let secrets = Secrets::new(&cluster, &lookup, parts.secret_keys.clone());
+        let pki = Pki::new(&cluster, parts.signer);
+        let access = Access::new(&cluster, &lookup);
+        let peers = Peers::new(&cluster, &lookup, &secrets, &pki, &access, parts.dialer);
+        let holders = Holders::new(&cluster, &lookup, parts.proxy.clone(), parts.objects);
+        let guards = BucketGuards::new(&cluster, &lookup, &holders);
+        let surveyor = Surveyor::new(&cluster, &lookup);
+        let nodes = Nodes::new(&cluster, &lookup, &surveyor, parts.metadata_directory);
+        let tasks = Tasks::new(&cluster, &lookup, &surveyor, &nodes);
+        let disks = Disks::new(
+            (&cluster, &lookup),
+            &secrets,
+            &access,
+            (&holders, &guards),
+            &surveyor,
+            &tasks,
+            parts.catalog.clone(),
+        );
+        let snapshots = Snapshots::new(
+            &cluster, &lookup, &access, &holders, &guards, &surveyor, &disks,
+        );
+        let kms = Kms::new(&cluster, &lookup, &secrets, &peers, &holders, &surveyor);
+        let backups = Backups::new(&cluster, &lookup, &secrets, &holders, &tasks, &kms);
+        let buckets = Buckets::new(
+            (&cluster, &lookup),
+            &secrets,
+            (&holders, &guards),
+            &surveyor,
+            (&disks, &snapshots),
+            &kms,
+            parts.webhooks,
+        );
+        let tenancy = Tenancy::new(&cluster, &lookup, &peers, &surveyor, &disks, &buckets);
+        let damage = Damage::new(&cluster, &lookup, &holders, &surveyor);
+        let health = Health::new(
+            (&cluster, &lookup),
+            &secrets,
+            &surveyor,
+            &nodes,
+            &disks,
+            &backups,
+            &damage,
+            parts.catalog,
+        );
+        let mirrors = Mirrors::new(
+            (&cluster, &lookup),
+            &peers,
+            (&holders, &guards),
+            &surveyor,
+            &disks,
+            &snapshots,
+            &damage,
+        );
+        let mirror_driver = MirrorDriver::new(
+            env.clone(),
+            groups.clone(),
+            parts.proxy,
+            parts.secret_keys,
+            Arc::<Mirrors>::clone(&mirrors),
+        );
+        Self {
+            env,
+            groups,
+            cluster,
+            lookup,
+            secrets,
+            pki,
+            access,
+            peers,
+            holders,
+            surveyor,
+            nodes,
+            tasks,
+            disks,
+            snapshots,
+            kms,
+            backups,
+            buckets,
+            tenancy,
+            damage,
+            health,
+            mirrors,
+            mirror_driver,
+            audited_transfers: AuditedTransfers::default(),
+        }
+    }
+
+    pub(crate) fn pki(&self) -> &Arc<Pki> {
+        &self.pki
+    }
+
+    pub(crate) fn nodes(&self) -> &Arc<Nodes> {
+        &self.nodes
+    }
+
+    pub(crate) fn kms(&self) -> &Arc<Kms> {
+        &self.kms
+    }
+
+    pub(crate) fn mirror_driver(&self) -> &Arc<MirrorDriver> {
+        &self.mirror_driver
+    }
+
+    #[cfg(test)]
+    pub(crate) fn cluster(&self) -> &Arc<ClusterClient> {
+        &self.cluster
+    }
+
+    #[cfg(test)]
+    pub(crate) fn lookup(&self) -> &Arc<Lookup> {
+        &self.lookup
+    }
+
+    #[cfg(test)]
+    pub(crate) fn disks(&self) -> &Arc<Disks> {
+        &self.disks
+    }
+
+    /// Answers `request`, if `principal` may make it.
+    #[inline(never)]
+    pub(crate) fn reply<'a>(
+        &'a self,
+        principal: &'a Principal,
+        request: AdminRequest,
+    ) -> BoxFuture<'a, AdminReply> {
+        Box::pin(async move {
+            let (request, with_codes) = match request {
+                AdminRequest::WithErrorCodes { request } => {
+                    (decode(&request).map_err(AdminError::invalid), true)
+                }
+                request => (Ok(request), false),
+            };
+            match async { self.answer_authorized(principal, request?).await }.await {
+                Ok(reply) => reply,
+                Err(AdminError::Refused(kind, text)) if with_codes => {
+                    let message = shortened(text);
+                    AdminReply::RefusedWithCode { kind, message }
+                }
+                Err(AdminError::Refused(_, text)) => AdminReply::Refused(shortened(text)),
+                Err(AdminError::TryAgain(text)) => AdminReply::TryAgain(shortened(text)),
+                Err(AdminError::Unknown(text)) => AdminReply::Unknown(shortened(text)),
+            }
+        })
+    }
+}
