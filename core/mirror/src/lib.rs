@@ -1,6 +1,6 @@
 //! The decisions of mirroring to a second cluster (docs/protocol/mirroring.md).
 //!
-//! Does not: perform I/O, or read a clock. The driver is in `core/node/src/admin/mirrors`.
+//! Does not: perform I/O, or read a clock. The driver is in `core/node/src/mirroring`.
 
 mod block_copy;
 mod compare;

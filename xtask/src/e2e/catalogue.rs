@@ -42,6 +42,7 @@ pub(super) const USUAL: &[Scenario] = &[
         .claims("SQLite on ext4, a share and a bucket fail over to a second cluster and back, by the runbook")
         .covers("xtask/src/e2e/mirror/ xtask/src/cluster/ tests/mirror/ core/mirror/ \
              core/protocol/src/mirrors/ core/pages/src/root/mirrors/ core/node/src/admin/mirrors/ \
+             core/node/src/mirroring/ core/node/src/admin/service/peer_endpoint.rs \
              core/node/src/admin/peers/ cli/src/mirror cli/src/peer net/src/tls \
              docs/operations/mirror-failover.md"),
     Scenario::new("pair-faults", pair::tell_faults)
@@ -85,7 +86,7 @@ pub(super) const USUAL: &[Scenario] = &[
         .claims("clone, revert, restore, mirror, rename and a new tenant treat each setting as documented")
         .covers("xtask/src/e2e/settings.rs tests/settings/ docs/operations/disk-settings.md \
              core/admin/src/setting_values backup/src/settings.rs core/node/src/admin/ \
-             core/namespace/src/grants/"),
+             core/node/src/mirroring/ core/namespace/src/grants/"),
     Scenario::new("applications", applications::tell)
         .claims("temporary credentials confine pyiceberg; a webhook gets 10,000 events across kill -9")
         .covers("xtask/src/e2e/applications.rs tests/applications/ core/iam/ gateways/s3/src/sts/ \
@@ -189,7 +190,8 @@ pub(super) const USUAL: &[Scenario] = &[
         .covers("xtask/src/e2e/rot.rs xtask/src/cluster/drive.rs core/hblock/ core/erasure/ disk/"),
     Scenario::new("corruption", corruption::tell)
         .claims("data that is corrupt beyond repair makes its disks critical, and is listed and given up")
-        .covers("xtask/src/e2e/corruption.rs core/hblock/ core/node/src/admin/"),
+        .covers("xtask/src/e2e/corruption.rs core/hblock/ core/node/src/admin/ \
+             core/node/src/mirroring/"),
     Scenario::new("memory", memory::tell)
         .claims("nodes with the least `memory` keep to it under fio, qemu and rclone at once")
         .covers("xtask/src/e2e/memory.rs core/env/ net/ gateways/http/"),
@@ -239,7 +241,7 @@ pub(super) const LONG: &[Scenario] = &[
         .covers("xtask/src/e2e/erasure/ core/pages/src/shard/coding core/proxy/src/compaction/").heavy(),
     Scenario::new("mirror-erasure", mirror::tell_coded)
         .claims("a mirror fails over to an erasure-coded standby on three nodes, and back")
-        .covers("xtask/src/e2e/mirror/ core/node/src/admin/mirrors/"),
+        .covers("xtask/src/e2e/mirror/ core/node/src/admin/mirrors/ core/node/src/mirroring/"),
     Scenario::new("networks", secure::networks::tell)
         .claims("clients and replication use separate networks, and a whole cluster stops and starts")
         .covers("xtask/src/e2e/secure/ docs/operations/networks.md docs/operations/shutdown.md"),

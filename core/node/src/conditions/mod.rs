@@ -1,7 +1,7 @@
 //! This node's conditions: its key service, its metadata replicas, and what blocks disks here.
 //!
 //! Invariant: a report waits for nothing, since the checks behind it run in tasks of their own.
-//! Does not: judge the cluster (`admin/conditions.rs` does).
+//! Does not: judge the cluster (`admin/survey/conditions.rs` does).
 
 pub(crate) mod drives;
 mod keys;

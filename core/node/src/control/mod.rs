@@ -1,7 +1,8 @@
 //! [`ControlPlane`]: the cluster-wide operations that `objects`, `shares` and `metrics` need.
 //!
 //! The admin service implements them, and itself uses objects. This interface keeps the imports
-//! one-way: those modules depend on it, and never on `admin`.
+//! one-way: those modules depend on it, and never on `admin`. [`MirrorControl`] does the same
+//! for `mirroring`.
 
 mod boxed;
 mod error;

@@ -165,13 +165,13 @@ impl Access {
         }
     }
 
-    /// Runs `change`, which overrides the object lock of `bucket`, under an entry of its own.
-    pub(in crate::admin) async fn audit_override<T>(
+    /// Stores the entry of a change that is about to override the object lock of `bucket`. The
+    /// caller passes it to [`Self::audit_override_outcome`] after the change.
+    pub(in crate::admin) async fn audit_override_intent(
         &self,
         principal: &Principal,
         (bucket, warning): (&str, &str),
-        change: impl Future<Output = Result<T, AdminError>>,
-    ) -> Result<T, AdminError> {
+    ) -> Result<PendingAudit, AdminError> {
         let description = Description {
             action: "bucket.override-lock",
             target: Target::Named(bucket.into()),
@@ -179,13 +179,20 @@ impl Access {
         };
         let entry = self.audit_entry(principal, description, bucket);
         store(&self.env, &self.groups, &entry.record, GROUP_TIMEOUT).await?;
-        let result = change.await;
-        let outcome = match &result {
+        Ok(entry)
+    }
+
+    /// As [`Self::audit_outcome`], for the `result` of an override.
+    pub(in crate::admin) async fn audit_override_outcome<T>(
+        &self,
+        entry: PendingAudit,
+        result: &Result<T, AdminError>,
+    ) {
+        let outcome = match result {
             Ok(_) => Ok(AdminReply::Done),
             Err(error) => Err(error.clone()),
         };
         self.audit_outcome(entry, &outcome).await;
-        result
     }
 
     /// Records that the cluster with `authority` has used the token for the peer `name`.

@@ -118,21 +118,19 @@ impl Backups {
     /// Without a schedule it costs one small query.
     pub(in crate::admin) async fn scheduled_backups(&self) -> Result<ScheduledBackups, AdminError> {
         let (mut all, now) = (ScheduledBackups::default(), self.backup_time());
-        let schedules = self
-            .cluster
-            .records::<BackupScheduleRecord>(BACKUP_SCHEDULES, &[])
-            .await?;
+        let reading = self.cluster.records(BACKUP_SCHEDULES, &[]);
+        let schedules: Vec<(_, BackupScheduleRecord)> = reading.await?;
         if schedules.is_empty() {
             return Ok(all);
         }
         let mut schedules = BTreeMap::from_iter(schedules);
-        let mut records =
-            BTreeMap::from_iter(self.cluster.records::<BackupJobRecord>(JOBS, &[]).await?);
+        let records = self.cluster.records::<BackupJobRecord>(JOBS, &[]);
+        let mut records = BTreeMap::from_iter(records.await?);
         let cluster = self.rpc.identity().cluster;
         let is_full = records.len() as u64 >= RECORDS_MAX;
         // Last, so that a record without a disk is that of a deleted one.
-        let entries = self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries;
-        let disks = entries.into_iter().map(|entry| {
+        let listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
+        let disks = listed.entries.into_iter().map(|entry| {
             let is_filled = !entry.record.description.starts_with(INCOMPLETE_PREFIX);
             let class = entry.labels().class.filter(|_| is_filled);
             let is_encrypted = entry.record.policy.encryption != Encryption::None;
@@ -185,11 +183,9 @@ impl Backups {
                 None => all.orphans.push((BACKUP_SCHEDULES, key)),
             }
         }
-        all.orphans
-            .extend(records.into_keys().map(|key| (JOBS, key)));
+        (all.orphans).extend(records.into_keys().map(|key| (JOBS, key)));
         all.schedules.sort_by(|one, other| one.0.cmp(&other.0));
-        all.jobs
-            .sort_by(|one, other| one.subject.cmp(&other.subject));
+        (all.jobs).sort_by(|one, other| one.subject.cmp(&other.subject));
         Ok(all)
     }
 

@@ -162,9 +162,10 @@ impl Disks {
             true => RootCommand::Buckets(BucketCommand::DeleteLocked { disk }),
             false => command,
         });
-        (self
-            .access
-            .audit_override(caller, (&entry.record.name, &overriding.warning), deleting))
-        .await
+        let what = (entry.record.name.as_str(), overriding.warning.as_str());
+        let audit = self.access.audit_override_intent(caller, what).await?;
+        let deleted = deleting.await;
+        self.access.audit_override_outcome(audit, &deleted).await;
+        deleted
     }
 }

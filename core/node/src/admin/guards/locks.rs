@@ -1,4 +1,4 @@
-//! Deletions and reverts of a bucket that may have locked versions, and the operator's override.
+//! Checks a deletion or a revert against a bucket's locked versions, and the operator's override.
 //!
 //! Invariants: only an operator overrides a lock, and only under an audit entry that says so.
 //! Does not: close the race with a new lock. The root does, from feature level 11 on.

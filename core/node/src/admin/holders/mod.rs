@@ -1,5 +1,5 @@
-//! [`Holders`]: requests to the proxy that holds a disk, a share or a bucket, and reads of rows that
-//! need its keys.
+//! [`Holders`]: requests to the proxy that holds a disk, a share or a bucket, and reads of rows
+//! that need its keys.
 
 mod calls;
 mod clients;

@@ -1,8 +1,8 @@
 //! [`Lookup`]: finds disks, snapshots, buckets, shares, tenants, classes, peers and mirrors in the
 //! root.
 //!
-//! Invariants: nothing is changed; with an `owner`, which is the tenant that asks, another's disk is
-//! *not found*.
+//! Invariants: nothing is changed; with an `owner`, which is the tenant that asks, another's disk
+//! is *not found*.
 
 mod buckets;
 mod classes;

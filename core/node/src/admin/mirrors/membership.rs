@@ -92,12 +92,14 @@ impl Mirrors {
         shapes: &[MemberShape],
         positions: Vec<usize>,
     ) -> Result<Vec<(VirtualDiskId, MemberIdentity)>, AdminError> {
-        // The driver's copy may be older than a `peer set` that has just chosen their class or tenant.
+        // The driver's copy may be older than a `peer set` that has just chosen their class or
+        // tenant.
         let peer = self.paired_peer(&mirror.peer).await?;
         if shapes.len() > GROUP_DISKS_MAX {
             return Err(malformed_reply());
         }
-        // Those that are likely to be refused go first, so that a refusal leaves no empty disks behind.
+        // Those that are likely to be refused go first, so that a refusal leaves no empty disks
+        // behind.
         let mut order = Vec::new();
         for position in positions {
             let shape = &shapes[position];
@@ -118,8 +120,8 @@ impl Mirrors {
         Ok(created.into_values().collect())
     }
 
-    /// After a resync, a nonce may belong to an earlier standby of the same member, which was released
-    /// or deleted. Such nonces are passed over.
+    /// After a resync, a nonce may belong to an earlier standby of the same member, which was
+    /// released or deleted. Such nonces are passed over.
     async fn create_unused(
         &self,
         (mirror, peer): (&MirrorRecord, &PeerRecord),

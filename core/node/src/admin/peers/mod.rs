@@ -150,7 +150,8 @@ impl Peers {
     #[inline(never)]
     pub(super) fn answer_peers(&self, request: PeerRequest) -> Pending<'_, PeerReply> {
         match_boxed!(request {
-            PeerRequest::List(None) => Ok(self.report_peers(self.lookup.peer_records().await?).await),
+            PeerRequest::List(None) =>
+                Ok(self.report_peers(self.lookup.peer_records().await?).await),
             PeerRequest::List(Some(name)) => self.report_peer(&name).await,
             PeerRequest::Invite { name, secret, lifetime_seconds, addresses } => {
                 let own = self.own_ticket(&name, secret, addresses).await?;

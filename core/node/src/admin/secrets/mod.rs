@@ -1,6 +1,6 @@
 //! The secrets in the root's metadata: wraps them on their way in, and unwraps them for use.
 //!
-//! `sweep` wraps those that were stored in the clear, and `census` counts them.
+//! `census` counts them, and `kms/sweep.rs` wraps those that were stored in the clear.
 //!
 //! Invariants: a client cannot supply a secret in its wrapped form, so it cannot have another's
 //! unwrapped; deleting or replacing a secret never needs its key; a missing key is a retryable error.

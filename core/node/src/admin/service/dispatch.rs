@@ -2,7 +2,7 @@
 //!
 //! Invariant: neither this match nor that of a nested request type has a wildcard arm, so a request
 //! without a handler does not compile.
-//! Does not: authorize. `access` has checked the role, and `scope` what a tenant may request.
+//! Does not: authorize. `gate` has checked the role, and `scope` what a tenant may request.
 
 use hedgerow_protocol::{AdminReply as Reply, AdminRequest, AdminRequest as R, Principal};
 
@@ -50,7 +50,8 @@ impl AdminService {
             R::ReportDisks => self.disks.report_disks(owner).await,
             R::ReportDisk { name } => self.disks.report_disk(owner, &name).await,
             R::ReportSavings { disk } => self.surveyor.report_savings(owner, disk.as_deref()).await,
-            R::ResizeDisk { name, size_bytes } => self.disks.resize_named(owner, &name, size_bytes).await,
+            R::ResizeDisk { name, size_bytes } =>
+                self.disks.resize_named(owner, &name, size_bytes).await,
             R::ResizeSeenDisk { disk, from_bytes, generation, size_bytes } =>
                 self.disks.resize_seen(owner, disk, (from_bytes, generation), size_bytes).await,
             R::SetDiskOptions { disk, revision, protected, extensions } =>
@@ -70,11 +71,13 @@ impl AdminService {
             R::ReportLevels => Ok(Reply::LevelReport(self.nodes.levels().await?)),
             R::Finalise { level, ignore_down } => self.nodes.finalise(level, ignore_down).await,
             R::ReportSettings => self.nodes.report_settings().await,
-            R::SetSettings { revision, settings } => self.nodes.set_settings(revision, settings).await,
+            R::SetSettings { revision, settings } =>
+                self.nodes.set_settings(revision, settings).await,
             R::ListShards => self.nodes.list_shards().await,
             R::ShowSplit => Ok(Reply::Split(self.nodes.split_under_way().await?)),
             R::SplitShard { group, epoch } => self.nodes.split_shard(group, epoch).await,
-            R::ShareLocks(name) => Ok(Reply::ShareLocks(self.holders.share_locks(owner, &name).await?)),
+            R::ShareLocks(name) =>
+                Ok(Reply::ShareLocks(self.holders.share_locks(owner, &name).await?)),
 
             // Nodes.
             R::ReportNode { node } => self.nodes.report_node(&node).await,
@@ -89,23 +92,31 @@ impl AdminService {
 
             // Nested request types.
             R::Access(it) => Ok(Reply::Access(self.answer_access(caller, it).await?.into())),
-            R::AlertLog(it) => Ok(Reply::AlertLog(self.health.alert_log(caller, *it).await?.into())),
-            R::Alerts(it) => Ok(Reply::Alerts(self.health.answer_webhook(caller, it).await?.into())),
-            R::Backup(it) => Ok(Reply::Backup(self.backups.answer_backup(caller, it).await?.into())),
+            R::AlertLog(it) =>
+                Ok(Reply::AlertLog(self.health.alert_log(caller, *it).await?.into())),
+            R::Alerts(it) =>
+                Ok(Reply::Alerts(self.health.answer_webhook(caller, it).await?.into())),
+            R::Backup(it) =>
+                Ok(Reply::Backup(self.backups.answer_backup(caller, it).await?.into())),
             R::BackupSchedules(it) => self.backups.reply_on_backup_schedules(caller, *it).await,
-            R::Buckets(it) => Ok(Reply::Buckets(self.buckets.answer_buckets(caller, it).await?.into())),
+            R::Buckets(it) =>
+                Ok(Reply::Buckets(self.buckets.answer_buckets(caller, it).await?.into())),
             R::Damage(it) => Ok(Reply::Damage(self.damage.answer_damage(*it).await?.into())),
             R::Kms(it) => Ok(Reply::Kms(self.kms.answer_kms(it).await?.into())),
-            R::Metrics(it) => Ok(Reply::Metrics(self.health.answer_metrics(caller, it).await?.into())),
+            R::Metrics(it) =>
+                Ok(Reply::Metrics(self.health.answer_metrics(caller, it).await?.into())),
             R::Mirrors(it) => Ok(Reply::Mirrors(self.answer_mirrors(*it).await?.into())),
-            R::Monitoring(it) => Ok(Reply::Monitoring(self.health.monitoring(caller, *it).await?.into())),
+            R::Monitoring(it) =>
+                Ok(Reply::Monitoring(self.health.monitoring(caller, *it).await?.into())),
             R::Pairs(it) => Ok(Reply::Pairs(self.nodes.answer_pairs(it).await?)),
             R::Paths(it) => Ok(Reply::Paths(self.disks.answer_paths(owner, it).await?.into())),
             R::Peers(it) => Ok(Reply::Peers(self.peers.answer_peers(*it).await?.into())),
             R::Pki(it) => Ok(Reply::Pki(self.pki.answer_pki(caller, it).await?.into())),
             R::Recovery(it) => Ok(Reply::Recovery(self.nodes.answer_recovery(*it).await?.into())),
-            R::Snapshots(r) => Ok(Reply::Snapshots(self.snapshots.answer_snapshots(caller, r).await?.into())),
-            R::Tenancy(it) => Ok(Reply::Tenancy(self.tenancy.answer_tenancy(owner, it).await?.into())),
+            R::Snapshots(r) =>
+                Ok(Reply::Snapshots(self.snapshots.answer_snapshots(caller, r).await?.into())),
+            R::Tenancy(it) =>
+                Ok(Reply::Tenancy(self.tenancy.answer_tenancy(owner, it).await?.into())),
             R::WithErrorCodes { .. } => Err(AdminError::invalid("WithErrorCodes cannot be nested")),
         })
     }

@@ -54,14 +54,16 @@ impl AdminService {
             },
             R::AddMembers(change) => {
                 let (seen, mut added) = ((change.revision, change.nonce), Vec::new());
-                if let Some(mirror) = self.mirrors.mirror_to_change(&change.name, change.id, seen).await? {
+                let finding = self.mirrors.mirror_to_change(&change.name, change.id, seen);
+                if let Some(mirror) = finding.await? {
                     added = self.mirrors.add_members(&mirror, &change).await?;
                 }
                 self.mirrors.reply_on_mirror(change.id, MirrorWarnings::OfAddition(added)).await
             },
             R::RemoveMembers(change) => {
                 let seen = (change.revision, change.nonce);
-                if let Some(mirror) = self.mirrors.mirror_to_change(&change.name, change.id, seen).await? {
+                let finding = self.mirrors.mirror_to_change(&change.name, change.id, seen);
+                if let Some(mirror) = finding.await? {
                     self.mirrors.remove_members(&mirror, &change).await?;
                 }
                 self.mirrors.reply_on_mirror(change.id, MirrorWarnings::None).await

@@ -1,5 +1,5 @@
-//! [`AdminService`]: the top layer. It builds the other layers, checks each request, and routes it to
-//! one of them.
+//! [`AdminService`]: the top layer. It builds the other layers, checks each request, and routes it
+//! to one of them.
 //!
 //! Invariants: a refused request has changed nothing; a reply of protocol version 4 goes only to a
 //! request of that version.
@@ -78,6 +78,7 @@ pub(crate) struct AdminService {
 
 impl AdminService {
     /// Builds the layers, bottom to top.
+    #[rustfmt::skip] // One layer a line or two reads as a table.
     pub(crate) fn new(parts: AdminParts) -> Self {
         let (env, groups) = (parts.env, parts.groups);
         let cluster = ClusterClient::new(env.clone(), parts.rpc, groups.clone());
@@ -92,12 +93,7 @@ impl AdminService {
         let nodes = Nodes::new(&cluster, &lookup, &surveyor, parts.metadata_directory);
         let tasks = Tasks::new(&cluster, &lookup, &surveyor, &nodes);
         let disks = Disks::new(
-            (&cluster, &lookup),
-            &secrets,
-            &access,
-            (&holders, &guards),
-            &surveyor,
-            &tasks,
+            (&cluster, &lookup), &secrets, &access, (&holders, &guards), &surveyor, &tasks,
             parts.catalog.clone(),
         );
         let snapshots = Snapshots::new(
@@ -106,66 +102,27 @@ impl AdminService {
         let kms = Kms::new(&cluster, &lookup, &secrets, &peers, &holders, &surveyor);
         let backups = Backups::new(&cluster, &lookup, &secrets, &holders, &tasks, &kms);
         let buckets = Buckets::new(
-            (&cluster, &lookup),
-            &secrets,
-            (&holders, &guards),
-            &surveyor,
-            (&disks, &snapshots),
-            &kms,
-            parts.webhooks,
+            (&cluster, &lookup), &secrets, (&holders, &guards), &surveyor, (&disks, &snapshots),
+            &kms, parts.webhooks,
         );
         let tenancy = Tenancy::new(&cluster, &lookup, &peers, &surveyor, &disks, &buckets);
         let damage = Damage::new(&cluster, &lookup, &holders, &surveyor);
         let health = Health::new(
-            (&cluster, &lookup),
-            &secrets,
-            &surveyor,
-            &nodes,
-            &disks,
-            &backups,
-            &damage,
+            (&cluster, &lookup), &secrets, &surveyor, &nodes, &disks, &backups, &damage,
             parts.catalog,
         );
         let mirrors = Mirrors::new(
-            (&cluster, &lookup),
-            &peers,
-            (&holders, &guards),
-            &surveyor,
-            &disks,
-            &snapshots,
+            (&cluster, &lookup), &peers, (&holders, &guards), &surveyor, &disks, &snapshots,
             &damage,
         );
         let mirror_driver = MirrorDriver::new(
-            env.clone(),
-            groups.clone(),
-            parts.proxy,
-            parts.secret_keys,
+            env.clone(), groups.clone(), parts.proxy, parts.secret_keys,
             Arc::<Mirrors>::clone(&mirrors),
         );
         Self {
-            env,
-            groups,
-            cluster,
-            lookup,
-            secrets,
-            pki,
-            access,
-            peers,
-            holders,
-            surveyor,
-            nodes,
-            tasks,
-            disks,
-            snapshots,
-            kms,
-            backups,
-            buckets,
-            tenancy,
-            damage,
-            health,
-            mirrors,
-            mirror_driver,
-            audited_transfers: AuditedTransfers::default(),
+            env, groups, cluster, lookup, secrets, pki, access, peers, holders, surveyor, nodes,
+            tasks, disks, snapshots, kms, backups, buckets, tenancy, damage, health, mirrors,
+            mirror_driver, audited_transfers: AuditedTransfers::default(),
         }
     }
 

@@ -151,8 +151,10 @@ impl Snapshots {
             false => command(generation),
         });
         let what = (bucket.record.name.as_str(), overriding.warning.as_str());
-        let record = self.access.audit_override(caller, what, reverting).await?;
-        Ok((record, Some(overriding.warning)))
+        let audit = self.access.audit_override_intent(caller, what).await?;
+        let reverted = reverting.await;
+        self.access.audit_override_outcome(audit, &reverted).await;
+        Ok((reverted?, Some(overriding.warning)))
     }
 
     /// Any client's request attaches a bucket again, so the revert may lose a few races.

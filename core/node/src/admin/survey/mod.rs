@@ -1,5 +1,5 @@
-//! [`Surveyor`]: asks the nodes for their conditions, and the shards for the copies and the space of
-//! disks.
+//! [`Surveyor`]: asks the nodes for their conditions, and the shards for the copies and the space
+//! of disks.
 //!
 //! Invariant: nothing in the cluster is changed.
 

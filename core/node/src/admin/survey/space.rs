@@ -24,7 +24,7 @@ pub(in crate::admin) struct Tally {
 
 impl Tally {
     /// Without `snapshots`, only the mapped and the inherited bytes are right.
-    pub(in crate::admin) fn new(snapshots: Vec<KeptSnapshot>) -> Self {
+    pub(super) fn new(snapshots: Vec<KeptSnapshot>) -> Self {
         assert!(snapshots.is_sorted_by_key(|one| one.id), "oldest first");
         Self {
             snapshots: snapshots.into_iter().map(|one| (one, 0)).collect(),
@@ -32,12 +32,12 @@ impl Tally {
         }
     }
 
-    pub(in crate::admin) fn add_inherited(&mut self, blocks: u64) {
+    pub(super) fn add_inherited(&mut self, blocks: u64) {
         self.space.inherited_bytes += blocks * BLOCK_UNIT_BYTES;
         self.space.mapped_bytes += blocks * BLOCK_UNIT_BYTES;
     }
 
-    pub(in crate::admin) fn add(&mut self, lifetime: &Lifetime) {
+    pub(super) fn add(&mut self, lifetime: &Lifetime) {
         let bytes = lifetime.blocks * BLOCK_UNIT_BYTES;
         let up_to =
             |writer| (self.snapshots).partition_point(|(one, _)| one.id.watermark <= writer);

@@ -1,4 +1,6 @@
 //! Creates, changes and deletes classes of service, which are management records.
+//!
+//! Invariant: gold, silver and bronze are part of the build and are never stored.
 
 use hedgerow_protocol::{CLASSES_MAX, ClassEdit, ClassRecord, Policy, RefusalKind, check_label};
 

@@ -2,7 +2,8 @@
 //!
 //! Invariant: below feature level 4 there are no tenants and only the built-in classes, and a change
 //! is refused with the advice to upgrade.
-//! Does not: decide what a tenant may request (`scope` does), or check a quota (the root does).
+//! Does not: decide what a tenant may request (`service/scope.rs` does), or check a quota (the root
+//! does).
 
 mod classes;
 mod tenants;

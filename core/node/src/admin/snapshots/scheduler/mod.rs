@@ -1,7 +1,7 @@
 //! Takes one scheduled snapshot, or expires those that are due.
 //!
-//! Invariant: all attempts at one disk and interval have one name and nonce, so a former leader or a
-//! clock that steps back takes no duplicate.
+//! Invariant: all attempts at one disk and interval have one name and nonce, so a former leader or
+//! a clock that steps back takes no duplicate.
 //! Does not: decide when (`service/scheduler.rs` does).
 
 pub(super) mod queue;
