@@ -350,11 +350,11 @@ impl RoundRun<'_> {
         let Some(base) = self.base_of(member) else {
             return Ok(());
         };
-        let base = (link
+        let base = link
             .driver
             .control
-            .snapshot_source(&snapshot_of(member, base)))
-        .await?;
+            .snapshot_source(&snapshot_of(member, base))
+            .await?;
         let mut pieces = Vec::new();
         for range in whole_blocks(
             link.driver.control.lost_in(&base).await?,

@@ -154,11 +154,10 @@ impl MirrorDriver {
                 .await?;
             let mut shape = self.control.member_shape(&source).await?;
             shape.set_identity(at, entry.identity);
-            (self
-                .control
+            self.control
                 .send_settings(record, member, &mut shape)
-                .boxed())
-            .await?;
+                .boxed()
+                .await?;
             Ok::<_, AdminError>(shape)
         });
         let members = try_join_all(shapes).await?;

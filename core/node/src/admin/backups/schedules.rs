@@ -135,12 +135,8 @@ impl Backups {
             let class = entry.labels().class.filter(|_| is_filled);
             let is_encrypted = entry.record.policy.encryption != Encryption::None;
             let subject = BackupSubject::Disk(entry.record.name);
-            (
-                schedule_key(entry.record.disk),
-                subject,
-                class,
-                is_encrypted,
-            )
+            let key = schedule_key(entry.record.disk);
+            (key, subject, class, is_encrypted)
         });
         let metadata = (METADATA_KEY.to_vec(), BackupSubject::Metadata, None, true);
         for (key, subject, class, is_encrypted) in std::iter::once(metadata).chain(disks) {
@@ -251,12 +247,8 @@ impl Backups {
             is_recent && lease.node != own && up.contains(&lease.node)
         };
         let is_running = |job: &&BackupJob| job.record.lease.as_ref().is_some_and(is_live);
-        let busy = BTreeSet::from_iter(
-            all.jobs
-                .iter()
-                .filter(is_running)
-                .map(|it| &it.record.target),
-        );
+        let running = all.jobs.iter().filter(is_running);
+        let busy = BTreeSet::from_iter(running.map(|it| &it.record.target));
         let has_keys = self.env.key_service().is_ok();
         // A held cluster may have only one replica of its metadata, and no backup of it yet.
         let may_run = |job: &&BackupJob| !is_held || job.key == METADATA_KEY;
@@ -295,15 +287,14 @@ impl Backups {
                 present
             })
         };
-        Ok(
-            match self.cluster.update_record(JOBS, &job.key, take).await? {
-                Some(stored) if stored == job.record => BackupScheduleReply::Leased {
-                    job: Box::new(job),
-                    collects,
-                },
-                _ => idle,
+        let leased = self.cluster.update_record(JOBS, &job.key, take);
+        Ok(match leased.await? {
+            Some(stored) if stored == job.record => BackupScheduleReply::Leased {
+                job: Box::new(job),
+                collects,
             },
-        )
+            _ => idle,
+        })
     }
 
     /// Stores the records of new jobs, which become overdue from then on, and deletes the orphans.

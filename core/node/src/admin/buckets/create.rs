@@ -61,10 +61,10 @@ impl Buckets {
             container: new.container,
             extensions,
         });
-        let record = (self
+        let record = self
             .disks
-            .commit_new_disk(disk, tenancy, AdminError::invalid))
-        .await?;
+            .commit_new_disk(disk, tenancy, AdminError::invalid)
+            .await?;
         let created = BucketRef {
             name: record.name,
             disk: record.disk,

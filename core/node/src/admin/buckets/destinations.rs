@@ -137,10 +137,9 @@ impl Buckets {
         let mut record = DestinationRecord { webhook, view };
         self.secrets.wrap_given(&mut record).await?;
         let replace = |_: Option<DestinationRecord>| Ok(Some(record.clone()));
-        (self
-            .cluster
-            .update_record(TABLE, record.view.name.as_bytes(), replace))
-        .await?;
+        self.cluster
+            .update_record(TABLE, record.view.name.as_bytes(), replace)
+            .await?;
         Ok(BucketReply::Destinations(vec![record.view]))
     }
 

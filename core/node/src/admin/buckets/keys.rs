@@ -304,10 +304,9 @@ impl Buckets {
     /// Leaves a key alone that has been imported with the same id since `seen` was read.
     async fn remove_key(&self, seen: &AccessKeyView) -> Result<(), AdminError> {
         let remove = |present: Option<AccessKeyRecord>| Ok(present.filter(|it| it.view != *seen));
-        (self
-            .cluster
+        self.cluster
             .update_record(ACCESS_KEYS, seen.id.as_bytes(), remove)
-            .await)
+            .await
             .map(drop)
     }
 

@@ -94,10 +94,9 @@ impl Buckets {
             key,
             ..DeleteObject::default()
         }));
-        (self
-            .holders
-            .serve_object(&entry, self.attributed(change, caller), Bytes::new()))
-        .await?;
+        self.holders
+            .serve_object(&entry, self.attributed(change, caller), Bytes::new())
+            .await?;
         Ok(BucketReply::Done)
     }
 

@@ -77,10 +77,9 @@ impl Buckets {
                 if let RestoreStep::Rows { rows, .. } = &mut step {
                     Box::pin(self.kms.import_bucket_key(rows)).await?;
                 }
-                (self
-                    .holders
-                    .serve_object(&entry, ObjectAction::Restore(step), data))
-                .await?;
+                self.holders
+                    .serve_object(&entry, ObjectAction::Restore(step), data)
+                    .await?;
                 BucketReply::Done
             }
         })

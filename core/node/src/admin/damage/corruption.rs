@@ -315,10 +315,9 @@ impl Damage {
             had_alert |= row.is_some();
             Ok(None)
         };
-        (self
-            .cluster
-            .update_record(RecordTable::MISSING_WRITES, &key, delete))
-        .await?;
+        self.cluster
+            .update_record(RecordTable::MISSING_WRITES, &key, delete)
+            .await?;
         Ok(DamageReply::Dismissed(had_alert))
     }
 }

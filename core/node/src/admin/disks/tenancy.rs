@@ -63,10 +63,10 @@ impl Disks {
         let named = self.lookup.class_of(edit).await?;
         let (class, none) = (named.as_ref(), AccessRules::default());
         let mut tenancy = DiskTenancy {
-            tenant: (self
+            tenant: self
                 .lookup
-                .tenant_of(edit, owner.unwrap_or_default(), owner))
-            .await?,
+                .tenant_of(edit, owner.unwrap_or_default(), owner)
+                .await?,
             class: class.map(|class| class.name.clone()),
             rules: settings::rules(edit, class, none, owner.is_some())?,
         };

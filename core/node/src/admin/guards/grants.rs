@@ -256,10 +256,9 @@ impl BucketGuards {
             }
         }
         let finish = ObjectAction::Restore(RestoreStep::Finish);
-        (self
-            .holders
+        self.holders
             .serve_object(&entry, finish, Bytes::new())
-            .await)
+            .await
             .map(drop)
     }
 

@@ -98,19 +98,17 @@ impl Health {
         (silence.comment, silence.author) = (comment, caller.name.clone());
         silence.expires = WallTime(self.env.cluster_time().estimate.0 + duration_seconds * 1000);
         let set = |_| Ok(Some(silence.clone()));
-        (self
-            .cluster
-            .update_record(TABLE, silence.pattern.as_bytes(), set))
-        .await?;
+        self.cluster
+            .update_record(TABLE, silence.pattern.as_bytes(), set)
+            .await?;
         Ok(silence)
     }
 
     pub(super) async fn unsilence(&self, pattern: &str) -> Result<(), AdminError> {
         let delete = |_| Ok(None::<SilenceRecord>);
-        (self
-            .cluster
-            .update_record(TABLE, pattern.as_bytes(), delete))
-        .await?;
+        self.cluster
+            .update_record(TABLE, pattern.as_bytes(), delete)
+            .await?;
         Ok(())
     }
 }

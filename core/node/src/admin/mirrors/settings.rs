@@ -140,10 +140,9 @@ impl Mirrors {
         let record = Some(settings.into_record());
         if record != stored {
             let key = MemberSettings::key(mirror.id, member.disk);
-            (self
-                .cluster
-                .update_record(TABLE, &key, |_| Ok(record.clone())))
-            .await?;
+            self.cluster
+                .update_record(TABLE, &key, |_| Ok(record.clone()))
+                .await?;
         }
         Ok(has_changed)
     }

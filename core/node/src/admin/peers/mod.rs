@@ -100,10 +100,9 @@ impl Peers {
     #[inline(never)]
     fn update_peer<'a>(&'a self, name: &'a str, change: &'a PeerUpdate<'a>) -> Pending<'a, ()> {
         Box::pin(async move {
-            (self
-                .cluster
-                .update_record::<PeerRecord>(RecordTable::PEERS, name.as_bytes(), change))
-            .await?;
+            self.cluster
+                .update_record::<PeerRecord>(RecordTable::PEERS, name.as_bytes(), change)
+                .await?;
             Ok(())
         })
     }

@@ -202,10 +202,9 @@ impl Peers {
             return Ok(PeerAnswer::CallBackFailed(error.text().into()));
         }
         self.store_link(peer, ticket).await?;
-        (self
-            .access
-            .audit_pairing(&peer.name, source, ticket.offer.identity.authority))
-        .await;
+        self.access
+            .audit_pairing(&peer.name, source, ticket.offer.identity.authority)
+            .await;
         Ok(PeerAnswer::Done)
     }
 

@@ -78,11 +78,8 @@ impl Secrets {
 
     async fn count_secrets(&self) -> Result<SecretsCensus, AdminError> {
         let mut census = SecretsCensus::default();
-        for (_, mut key) in (self
-            .cluster
-            .records::<AccessKeyRecord>(RecordTable::ACCESS_KEYS, &[]))
-        .await?
-        {
+        let keys = (self.cluster).records::<AccessKeyRecord>(RecordTable::ACCESS_KEYS, &[]);
+        for (_, mut key) in keys.await? {
             let name = format!("access key {} ({})", key.view.id, key.view.name);
             census.count(&mut key, &name);
         }
@@ -112,13 +109,8 @@ impl Secrets {
         let accounts = accounts.await?;
         let mut owners = BTreeMap::from([(0_u32.to_be_bytes().to_vec(), "none".to_owned())]);
         if !accounts.is_empty() {
-            for tenant in self
-                .lookup
-                .tenants()
-                .await?
-                .into_iter()
-                .map(|one| one.record)
-            {
+            let tenants = self.lookup.tenants().await?;
+            for tenant in tenants.into_iter().map(|one| one.record) {
                 owners.insert(tenant.tenant.0.to_be_bytes().to_vec(), tenant.name);
             }
         }
@@ -128,11 +120,8 @@ impl Secrets {
                 census.count(&mut account, &format!("temp URL key of tenant {owner}"));
             }
         }
-        for (key, mut record) in (self
-            .cluster
-            .records::<WebhookRecord>(RecordTable::ALERTS, &[]))
-        .await?
-        {
+        let receivers = (self.cluster).records::<WebhookRecord>(RecordTable::ALERTS, &[]);
+        for (key, mut record) in receivers.await? {
             let name = if key == b"mail" {
                 "alerts by mail"
             } else {

@@ -108,7 +108,7 @@ impl AdminService {
         let tenancy = Tenancy::new(&cluster, &lookup, &peers, &surveyor, &disks, &buckets);
         let damage = Damage::new(&cluster, &lookup, &holders, &surveyor);
         let health = Health::new(
-            (&cluster, &lookup), &secrets, &surveyor, &nodes, &disks, &backups, &damage,
+            (&cluster, &lookup), &secrets, &surveyor, (&nodes, &disks), &backups, &damage,
             parts.catalog,
         );
         let mirrors = Mirrors::new(

@@ -147,10 +147,8 @@ impl Snapshots {
                 let label = format!("{}@{name}", request.disk);
                 let snapshot = snapshot.ok_or_else(|| no_such_snapshot(&label))?;
                 let size_bytes = size_of(request, shown_size(&snapshot))?;
-                let mut new = self
-                    .disks
-                    .plan_clone(owner, request, &parent, size_bytes)
-                    .await?;
+                let planning = self.disks.plan_clone(owner, request, &parent, size_bytes);
+                let mut new = planning.await?;
                 let marked = keep_incomplete_mark(&mut new.0, &parent, Some(&snapshot));
                 let source = SnapshotRef {
                     id: snapshot.id,
@@ -160,24 +158,20 @@ impl Snapshots {
                 CreatedClone {
                     warnings: [guarding.boxed().await?, marked].concat(),
                     awaits_access: new.0.options.awaits_access(),
-                    record: (self
+                    record: self
                         .cluster
-                        .disk_command(command(owner, source.id, new, false)))
-                    .await?,
+                        .disk_command(command(owner, source.id, new, false))
+                        .await?,
                 }
             }
         };
         if made.awaits_access {
-            let completing = self
-                .guards
-                .complete_clone(&made.record, request.is_closed());
+            let completing = (self.guards).complete_clone(&made.record, request.is_closed());
             completing.boxed().await?;
         }
         let protected = request.edit.protected.unwrap_or(false);
         // Measuring what a large clone inherits takes far longer than making it.
-        let report = self
-            .disks
-            .report_measuring(made.record, protected, Measuring::Skip);
+        let report = (self.disks).report_measuring(made.record, protected, Measuring::Skip);
         let mut report = report.await;
         report.warnings.extend(made.warnings);
         let lacking = settings_warning(request, &original, &report);

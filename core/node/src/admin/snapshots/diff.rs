@@ -146,10 +146,9 @@ impl Snapshots {
             super::refuse_share(&compared.source, "be compared or exported as an image")?;
             let what =
                 "be compared or exported as an image: clone the snapshot, and use an S3 client";
-            (self
-                .lookup
-                .refuse_bucket((snapshots.0.id.disk, size_bytes), what))
-            .await?;
+            self.lookup
+                .refuse_bucket((snapshots.0.id.disk, size_bytes), what)
+                .await?;
         }
         if offset > size_bytes || !offset.is_multiple_of(BLOCK_UNIT_BYTES) {
             return Err(AdminError::invalid(format!(

@@ -99,10 +99,9 @@ impl Tenancy {
             .record::<ClassRecord>(CLASSES, own_class_key(name)?)
             .await?;
         if found.is_some_and(|found| found.nonce == nonce) {
-            (self
-                .peers
-                .check_no_peer_names(("class", name), |peer| peer.class.as_deref()))
-            .await?;
+            self.peers
+                .check_no_peer_names(("class", name), |peer| peer.class.as_deref())
+                .await?;
         }
         let delete = |present: Option<ClassRecord>| Ok(present.filter(|one| one.nonce != nonce));
         self.cluster

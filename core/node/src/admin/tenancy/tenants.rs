@@ -141,10 +141,9 @@ impl Tenancy {
             if found.record.name != name {
                 return Err(no_such_tenant(name));
             }
-            (self
-                .peers
-                .check_no_peer_names(("tenant", name), |peer| peer.tenant.as_deref()))
-            .await?;
+            self.peers
+                .check_no_peer_names(("tenant", name), |peer| peer.tenant.as_deref())
+                .await?;
             self.buckets.check_no_destination_for(id).await?;
         }
         let command = RootCommand::Tenancy(TenancyCommand::DeleteTenant(id));
