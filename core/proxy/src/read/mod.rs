@@ -147,11 +147,8 @@ impl MapReader {
     ) -> Result<(Bytes, Vec<KnownExtent>), IoError> {
         let container = self.containers.get(piece.index);
         let place = self.lease.place_of(&container);
-        let range = piece.first_block..piece.first_block + piece.blocks;
-        let give_up = self.env.now() + READ_TIMEOUT;
-
-        let mut backoff = BACKOFF;
-        let mut distrust_cache = false;
+        let (range, give_up) = (piece.block_range(), self.env.now() + READ_TIMEOUT);
+        let (mut backoff, mut distrust_cache) = (BACKOFF, false);
         let mut damaged = DamageWatch::default();
         loop {
             if self.lease.is_lost() && !active(Mutant::LostAttachmentReads) {
@@ -167,10 +164,8 @@ impl MapReader {
             let mut cached = use_cache
                 .then(|| container.with(|state| state.cache.look_up(&range)))
                 .flatten();
-            if let Some(cache) = self
-                .client_cache()
-                .filter(|_| use_cache && cached.is_none())
-            {
+            let is_missed = use_cache && cached.is_none();
+            if let Some(cache) = self.client_cache().filter(|_| is_missed) {
                 cached = Box::pin(cache.look_up_saved(&container, &range)).await;
             }
             let cached = cached.filter(|extents| holes.check(place, extents).is_ok());
@@ -179,9 +174,7 @@ impl MapReader {
                 Some(extents) => Some(extents),
                 None => {
                     let look_up = pin!(self.look_up_miss(&container, &range, use_cache));
-                    let found = self
-                        .lease
-                        .at_shard(trace, IoStage::Lookup, &container, look_up);
+                    let found = (self.lease).at_shard(trace, IoStage::Lookup, &container, look_up);
                     let found = found.await?;
                     self.lease.note_look_up(&container, found.is_some());
                     found

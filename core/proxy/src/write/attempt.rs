@@ -161,9 +161,9 @@ impl BlobWriter {
         let mut former = BTreeSet::new();
         // Since when lack of room is all that is in the way.
         let mut full_since = None;
-        let trace = &attempt.operation.trace;
+        let (lease, operation, trace) = (&self.lease, attempt.operation, &attempt.operation.trace);
         loop {
-            if self.lease.is_lost() {
+            if lease.is_lost() {
                 return Err(IoError::Fenced);
             }
             if attempt.operation.is_cancelled() && rounds.stored.is_none() {
@@ -193,9 +193,7 @@ impl BlobWriter {
                         Shortfall::Room => trace.wait(IoStage::Space, || None),
                         Shortfall::Other => trace.backoff(),
                     };
-                    self.lease
-                        .pause(&mut rounds.backoff, Some(attempt.operation))
-                        .await;
+                    lease.pause(&mut rounds.backoff, Some(operation)).await;
                     continue;
                 }
             };
@@ -210,8 +208,7 @@ impl BlobWriter {
             let low_water = attempt.container.with(|state| state.sequences.low_water());
             let command = self.command_of(attempt, epoch, &counted, low_water);
             let commit = pin!(self.commit(attempt, command, low_water, may_wait));
-            match self
-                .lease
+            match lease
                 .at_shard(trace, IoStage::Commit, attempt.container, commit)
                 .await?
             {
@@ -225,9 +222,7 @@ impl BlobWriter {
                 None => former.extend(acknowledged),
             }
             let _wait = trace.backoff();
-            self.lease
-                .pause(&mut rounds.backoff, Some(attempt.operation))
-                .await;
+            lease.pause(&mut rounds.backoff, Some(operation)).await;
         }
     }
 }
