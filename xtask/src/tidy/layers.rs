@@ -23,16 +23,26 @@ struct Stack {
     modules: &'static str,
 }
 
-const STACKS: &[Stack] = &[Stack {
-    folder: "core/proxy/src/",
-    path: &[],
-    modules: "error timeouts pieces place blob codecs unit metrics stalls gate cipher:HeldKeys
+const STACKS: &[Stack] = &[
+    Stack {
+        folder: "core/proxy/src/",
+        path: &[],
+        modules: "error timeouts pieces place blob codecs unit metrics stalls gate cipher:HeldKeys
             operation container:Containers transport:Transport lease:DiskLease placement:Placer
             recovery:Recovery cache:DiskCache fence:Fences pacing:Pacing dedup:Dedup
             read:MapReader write:BlobWriter stack rows:Rows compaction:Mover log:DiskLog io:DiskIo
             attachment:Attachment:VirtualDisk compactor:Compactor session:Session proxy:Proxy
             volumes .",
-}];
+    },
+    Stack {
+        folder: "core/node/src/admin/",
+        path: &["admin"],
+        modules: "cluster:ClusterClient lookup:Lookup secrets:Secrets pki:Pki access:Access
+            peers:Peers holders:Holders guards:BucketGuards survey:Surveyor nodes:Nodes tasks:Tasks
+            disks:Disks snapshots:Snapshots kms:Kms backups:Backups buckets:Buckets tenancy:Tenancy
+            damage:Damage health:Health mirrors:Mirrors service:AdminService .",
+    },
+];
 
 /// A source file without its comments, strings and tests.
 struct Source<'a> {
