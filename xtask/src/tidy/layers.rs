@@ -191,10 +191,8 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 
 /// The type that a block declares, by its first line.
 fn declared(head: &str) -> Option<&str> {
-    let mut words = words(head).skip_while(|it| ["pub", "crate", "super", "in"].contains(it));
-    ["struct", "enum"]
-        .contains(&words.next()?)
-        .then(|| words.next())?
+    let mut words = words(head).skip_while(|it| !["struct", "enum"].contains(it));
+    words.nth(1)
 }
 
 /// The type of an inherent `impl` block, by its first line.
