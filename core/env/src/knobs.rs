@@ -157,9 +157,9 @@ knobs! {
     BatchWrites = ("batch-writes", 2),
     /// Commands in one request of a proxy.
     CommitBatch = ("commit-batch", 1),
-    /// Acknowledged blobs of a container that await their commit.
+    /// Unused. Tapes may name it.
     UncommittedBlobs = ("uncommitted-blobs", 1),
-    /// Their bytes, in all containers.
+    /// The bytes of blobs that are still sent to members after their writes have ended.
     UncommittedBytes = ("uncommitted-bytes", 8_192),
     /// Containers that an attach fences at once.
     Fences = ("fences", 1),
