@@ -12,7 +12,7 @@ pub(crate) const BACKOFF_MAX: Duration = Duration::from_millis(640);
 
 pub(crate) const BACKOFF: Backoff = Backoff::new(BACKOFF_FIRST, BACKOFF_MAX);
 
-/// How long a read is tried before it is answered [`IoError::Unavailable`]; initiators time out
+/// How long a read is tried before it is answered [`crate::IoError::Unavailable`]; initiators time out
 /// after 30 s or more.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(25);
 

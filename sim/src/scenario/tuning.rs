@@ -11,7 +11,7 @@ use super::plan::Plan;
 const ONE_IS_OFF_OF: u64 = 6;
 
 /// What the small journals of most seeds take in one blob, with room for its header. A server's take any blob.
-const SMALL_BLOB_BYTES_MAX: u64 = 192 << 10;
+pub(super) const SMALL_BLOB_BYTES_MAX: u64 = 192 << 10;
 
 /// Limits of a write log, with which a drain stays below that.
 const LOG_BYTES: [u32; 3] = [8 << 10, 32 << 10, 96 << 10];

@@ -1,4 +1,4 @@
-//! Turns the results of an attachment's steps into entries of its proxy's [`Stalls`].
+//! Turns the results of an attachment's steps into entries of its proxy's [`crate::stalls::Stalls`].
 //!
 //! Does not: note the steps of background work on a detached disk, for which no host waits, except for
 //! the recovery of an open range.

@@ -195,7 +195,7 @@ impl<W> WriteLog<W> {
         &self.overlay
     }
 
-    /// Offers a small write, whose blocks no other change has claimed. `is_ready` says that its
+    /// Offers a small write, whose blocks no other change has locked. `is_ready` says that its
     /// container is fenced, placed and not nearly full.
     pub(super) fn offer(
         &mut self,

@@ -25,11 +25,11 @@ pub(crate) struct DiskMeter {
     metrics: Arc<IoMetrics>,
     id: VirtualDiskId,
     name: String,
-    state: Mutex<State>,
+    state: Mutex<MeterState>,
 }
 
 #[derive(Default)]
-struct State {
+struct MeterState {
     history: History,
     /// With the moment when each began.
     slowest: Slowest<(Instant, SlowRequest)>,
@@ -240,7 +240,7 @@ impl DiskMeter {
     }
 }
 
-impl State {
+impl MeterState {
     fn in_flight(&self) -> u32 {
         u32::try_from(self.running.len()).unwrap_or(u32::MAX)
     }

@@ -16,7 +16,7 @@ use futures_util::future::join;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, Instant, VirtualDiskId, event};
 use hedgerow_ports::OperationTag;
-use hedgerow_protocol::{HolderAction, HolderReply, HolderRequest, TRANSFER_BYTES_MAX};
+use hedgerow_protocol::{HolderAction, HolderReply, HolderRequest, LOG_INDEX, TRANSFER_BYTES_MAX};
 
 use super::Proxy;
 use super::attach::Ownership;
@@ -80,6 +80,10 @@ impl Drop for Hold {
     }
 }
 
+fn log_is_not_moved() -> HolderReply {
+    HolderReply::Refused("a write log is neither coded nor flattened".into())
+}
+
 impl Proxy {
     /// Answers a holder request. The future may be dropped at any point.
     pub async fn hold(&self, request: HolderRequest) -> HolderReply {
@@ -109,6 +113,8 @@ impl Proxy {
                 self.env().to_the_end("proxy-release", releasing).await;
                 HolderReply::Done
             }
+            HolderAction::Code(job, _) if job.target.index == LOG_INDEX => log_is_not_moved(),
+            HolderAction::Flatten { index, .. } if index == LOG_INDEX => log_is_not_moved(),
             HolderAction::Code(job, from) => {
                 let turn = self
                     .mover_of(job.target.disk.home())?

@@ -17,7 +17,7 @@ use crate::pieces::bytes_of;
 /// Units of one page that are fetched for a comparison.
 const UNITS_MAX: usize = 16;
 
-/// What [`VirtualDisk::audit_cache`] has found.
+/// What [`crate::VirtualDisk::audit_cache`] has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CacheAudit {

@@ -87,7 +87,7 @@ struct SnapshotState {
 }
 
 impl SnapshotReader {
-    /// A reader of `source`, as the root answered it. Only one from [`Proxy::snapshot_reader`] can
+    /// A reader of `source`, as the root answered it. Only one from [`crate::Proxy::snapshot_reader`] can
     /// read the contents of an encrypted disk.
     #[must_use]
     pub fn new(env: Env, rpc: Rpc, groups: GroupClient, source: ReadSource) -> Self {

@@ -10,7 +10,7 @@ use crate::attachment::VirtualDisk;
 use crate::timeouts::BACKOFF;
 
 impl Session {
-    /// Unlike [`Proxy::detach`] it waits for no shard. Returns once the root has answered, or the
+    /// Unlike [`crate::Proxy::detach`] it waits for no shard. Returns once the root has answered, or the
     /// lease has ended. It needs feature level 21.
     pub(crate) async fn abandon_disk(&self, disk: &VirtualDisk) {
         let session = self.id();

@@ -28,10 +28,10 @@ const YIELD_TIME: Duration = Duration::from_secs(3);
 
 /// What a volume knows of its ports.
 #[derive(Default)]
-pub(super) struct Ports(Mutex<State>);
+pub(super) struct Ports(Mutex<KnownPorts>);
 
 #[derive(Default)]
-struct State {
+struct KnownPorts {
     /// `None` below feature level 10, and on a node without a portal.
     portals: Option<Arc<Portals>>,
     /// The holder and the user in the last list.
@@ -48,7 +48,7 @@ struct State {
     paths: Option<Arc<Paths>>,
 }
 
-impl State {
+impl KnownPorts {
     fn learn(&mut self, holder: Option<NodeId>, user: Option<NodeId>) {
         self.is_confirmed &= self.user == user;
         (self.holder, self.user, self.paths) = (holder, user, None);
@@ -67,7 +67,7 @@ impl State {
 }
 
 impl Ports {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, KnownPorts> {
         self.0.lock().expect("no panic under this lock")
     }
 
@@ -255,11 +255,11 @@ mod tests {
     #[test]
     fn a_list_from_the_middle_of_a_hand_over_counts_only_after_it() {
         let (start, to) = (Instant::default(), Some(NodeId(2)));
-        let mut state = State {
+        let mut state = KnownPorts {
             yields_until: Some(start + YIELD_TIME),
             probed_at: Some(start),
             user: to,
-            ..State::default()
+            ..KnownPorts::default()
         };
         state.learn_listed((to, None), start);
         assert_eq!(state.user, to);

@@ -94,7 +94,7 @@ impl Binding {
     }
 }
 
-/// A write's entry in [`Tags`], until it is dropped.
+/// A write's entry in [`super::tags::Tags`], until it is dropped.
 struct PendingWrite {
     volume: Arc<Volume>,
     key: ScopedTag,

@@ -76,7 +76,7 @@ pub struct Volumes(Arc<Registry>);
 struct Registry {
     proxy: Proxy,
     reporter: Arc<Reporter>,
-    state: Mutex<State>,
+    state: Mutex<RegistryState>,
     /// Somebody waits for a fresh list.
     list_wanted: Notify,
     /// A request for the list has ended, with or without an answer.
@@ -87,7 +87,7 @@ struct Registry {
 }
 
 #[derive(Default)]
-struct State {
+struct RegistryState {
     volumes: BTreeMap<String, Arc<Volume>>,
     /// Requests for the list are numbered from 1: the newest that was begun, that has ended, and
     /// that was answered.
@@ -208,7 +208,7 @@ impl Volumes {
         self.0.proxy.env()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, RegistryState> {
         self.0.state.lock().expect("no panic under this lock")
     }
 
@@ -373,7 +373,7 @@ impl Volumes {
     }
 
     /// Whether this release may serve the disk; logs once why not.
-    fn supports(&self, state: &mut State, entry: &DiskEntry) -> bool {
+    fn supports(&self, state: &mut RegistryState, entry: &DiskEntry) -> bool {
         let Err(error) = entry.options.check() else {
             return true;
         };

@@ -34,13 +34,13 @@ const RESERVATION_TIMEOUT: Duration = Duration::from_secs(25);
 /// The reservations of one volume.
 #[derive(Default)]
 pub(super) struct Reservations {
-    state: Mutex<State>,
+    state: Mutex<KnownReservations>,
     loading: tokio::sync::Mutex<()>,
     enforcing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
-struct State {
+struct KnownReservations {
     /// `None` below feature level 10, and on a node without a portal.
     record: Option<ReservationRecord>,
     /// As the last list has it.
@@ -50,7 +50,7 @@ struct State {
 }
 
 impl Reservations {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, KnownReservations> {
         self.state.lock().expect("no panic under this lock")
     }
 

@@ -25,10 +25,10 @@ const DIRECT_SUCCESSION: u64 = 2;
 
 /// When a volume's sessions began.
 #[derive(Default)]
-pub(super) struct Takeover(Mutex<State>);
+pub(super) struct Takeover(Mutex<SessionAges>);
 
 #[derive(Default, Clone, Copy)]
-struct State {
+struct SessionAges {
     /// No present session is older.
     first_opened: Instant,
     last_opened: Instant,
@@ -39,7 +39,7 @@ struct State {
 }
 
 impl Takeover {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, SessionAges> {
         self.0.lock().expect("no panic under this lock")
     }
 
@@ -58,7 +58,7 @@ impl Takeover {
     }
 }
 
-impl State {
+impl SessionAges {
     /// Whether this node may take the disk from `holder`, whose answer has arrived by `now`.
     fn may_take(&self, holder: &IdleHolder, now: Instant) -> bool {
         // The delay of the answer counts against this node, and so does the drift of two clocks.

@@ -20,17 +20,17 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The threshold and the usage of one volume.
 #[derive(Default)]
-pub(super) struct Threshold(Mutex<State>);
+pub(super) struct Threshold(Mutex<ThresholdState>);
 
 #[derive(Default)]
-struct State {
+struct ThresholdState {
     percent: Option<u8>,
     used_bytes: u64,
     next_at: Option<Instant>,
 }
 
 impl Threshold {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ThresholdState> {
         self.0.lock().expect("no panic under this lock")
     }
 

@@ -44,7 +44,7 @@ const IDLE_SWEEPS: u32 = 2;
 /// A full cluster is logged this often for each disk, not for each write.
 const FULL_WARNING_PERIOD: Duration = Duration::from_secs(60);
 
-struct State {
+struct VolumeState {
     record: DiskRecord,
     access: Access,
     attached: Option<VirtualDisk>,
@@ -78,7 +78,7 @@ pub(super) struct Volume {
     identity: [u8; 16],
     /// Set at the disk's creation only.
     pub(super) is_read_only: bool,
-    state: Mutex<State>,
+    state: Mutex<VolumeState>,
     pub(super) attaching: tokio::sync::Mutex<()>,
     /// The disk was withdrawn, or its access rules have changed.
     withdrawal: Notify,
@@ -135,7 +135,7 @@ impl Volume {
             name: entry.record.name.clone(),
             identity: identity_of(entry),
             is_read_only: entry.options.is_read_only(),
-            state: Mutex::new(State {
+            state: Mutex::new(VolumeState {
                 record: entry.record.clone(),
                 access: Err(Unserved::Unreadable),
                 attached: None,
@@ -152,7 +152,7 @@ impl Volume {
         })
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
+    fn with<T>(&self, act: impl FnOnce(&mut VolumeState) -> T) -> T {
         act(&mut self.state.lock().expect("no panic under this lock"))
     }
 

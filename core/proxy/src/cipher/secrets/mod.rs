@@ -46,7 +46,7 @@ struct Inner {
     env: Env,
     groups: GroupClient,
     rings: KeyRings,
-    state: Mutex<State>,
+    state: Mutex<KnownKeys>,
     at_service: Attempts,
     anywhere: Attempts,
     /// A secret was met whose key is not held.
@@ -54,7 +54,7 @@ struct Inner {
 }
 
 #[derive(Default)]
-struct State {
+struct KnownKeys {
     held: BTreeMap<u32, Arc<Secret>>,
     problem: Option<KeyError>,
 }
@@ -90,7 +90,7 @@ impl SecretKeys {
         }))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, KnownKeys> {
         self.0.state.lock().expect("no panic under this lock")
     }
 

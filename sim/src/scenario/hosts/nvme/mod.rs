@@ -36,6 +36,7 @@ use super::clients::pause_ms;
 use super::workload::{BLOCKS, CONTAINER_BYTES, Workload, any_within};
 use super::{await_idle, operator};
 use crate::oracles::registers::Access;
+use crate::scenario::tuning::SMALL_BLOB_BYTES_MAX;
 use crate::scenario::{Class, Cluster, Failure, Plan};
 
 const DISK: &str = "nvme";
@@ -275,6 +276,10 @@ async fn visit(workload: Arc<Workload>) {
 async fn transfer(host: &Arc<Host>, disk_blocks: u64, random: &mut Random) -> Option<()> {
     let workload = &host.workload;
     let bytes = TRANSFER_BYTES.start + random.below(TRANSFER_BYTES.end - TRANSFER_BYTES.start);
+    let bytes = match workload.cluster.plan().large_io {
+        true => bytes,
+        false => bytes.min(SMALL_BLOB_BYTES_MAX),
+    };
     let count = bytes / u64::from(workload.policy.block_size);
     let first_block = disk_blocks - count;
     let mut values = Vec::from_iter(1..=count.cast_signed());
