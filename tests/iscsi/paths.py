@@ -1,4 +1,4 @@
-"""Hosts that send single SCSI commands through libiscsi, for the end-to-end test `paths`.
+"""Hosts that send single SCSI commands through libiscsi, for the end-to-end tests of portals.
 
 Usage: paths.py TARGET. Each line of input is `HOST PORTAL COMMAND NUMBER...`, and is answered with
 a line `answer RESULT`. A host keeps its session at a portal until the command `leave`, and always
@@ -28,7 +28,7 @@ RESERVATION_CONFLICT = 0x18
 WRITE_EXCLUSIVE = 1
 APTPL = 1
 SERVICE_ACTIONS = {"register": 0, "reserve": 1, "preempt": 5}
-ACCESS_STATES = {0x0: "active", 0x2: "standby", 0x3: "unavailable"}
+ACCESS_STATES = {0x0: "active", 0x1: "non-optimized", 0x2: "standby", 0x3: "unavailable"}
 
 LIB.scsi_create_task.restype = POINTER(Task)
 LIB.iscsi_scsi_command_sync.restype = POINTER(Task)
@@ -95,6 +95,11 @@ class Session:
             return str(self.send(struct.pack(">B6xHx", 0x28, 1), in_bytes=BLOCK_BYTES)[0])
         if command == "state":
             return self.groups()[numbers[0]]
+        if command == "preference":
+            groups = self.groups()
+            optimized = sorted(group for group, state in groups.items() if state == "active")
+            others = list(groups.values()).count("non-optimized")
+            return f"optimized {optimized}, {others} non-optimized"
         if command == "keys":
             reply = self.send(struct.pack(">B6xHx", 0x5E, REPLY_BYTES), in_bytes=REPLY_BYTES)
             listed = reply[8 : 8 + int.from_bytes(reply[4:8])]

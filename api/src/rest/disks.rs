@@ -28,7 +28,7 @@ use super::page::{Page, Paging, list_of};
 use super::reply::{Located, with_warnings};
 use super::reservation::Condition;
 use super::schedule::{self, Scheduled};
-use super::{may_retry, tasks};
+use super::{clustering, may_retry, tasks};
 use crate::Caller;
 use crate::problem::Problem;
 
@@ -195,6 +195,7 @@ async fn change_disk(
     Body(mut body): Body<Value>,
 ) -> Result<Response, Problem> {
     let condition = Condition::take(&mut body)?;
+    let clustered = clustering::take(&mut body)?;
     let Scheduled {
         form: change,
         schedule,
@@ -206,10 +207,12 @@ async fn change_disk(
     let (before, mut after) = loop {
         let seen = client.show_disk(&path.name).await?;
         condition.check(&seen)?;
-        if let Some(schedule) = schedule.filter(|_| change == DiskChange::default()) {
+        let is_empty = change == DiskChange::default() && clustered.is_none();
+        if let Some(schedule) = schedule.filter(|_| is_empty) {
             return Ok(Json(schedule::set(client, seen, schedule).await?).into_response());
         }
-        let result = client.change_disk(&seen, change.clone()).await;
+        let changing = client.change_disk_and_clustering(&seen, change.clone(), clustered);
+        let result = changing.await;
         if !may_retry(&result, attempt) {
             break (seen, result?);
         }

@@ -141,6 +141,7 @@ pub(super) fn complete(document: &utoipa::openapi::OpenApi) -> Value {
         }
     }
     super::reservation::describe(&mut document);
+    super::clustering::describe(&mut document);
     super::schedule::describe(&mut document);
     super::tenancy::describe(&mut document);
     tidy_descriptions(&mut document);

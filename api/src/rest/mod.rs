@@ -11,6 +11,7 @@ mod bucket_settings;
 mod buckets;
 mod clones;
 mod cluster;
+mod clustering;
 mod damage;
 mod destinations;
 mod disks;

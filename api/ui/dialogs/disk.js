@@ -90,21 +90,30 @@ function SharingFields({ form: { values, bind } }) {
 
 /** @param {{ disk: Api.DiskDetails }} props */
 export function EditDisk({ disk }) {
-  const before = diskValues(disk);
+  const before = { ...diskValues(disk), clustered: disk.policy.clustered };
   const form = useForm(before);
-  const { values } = form;
+  const { values, bind } = form;
   const save = async () => {
     /** @type {Api.DiskChange} */
     const change = {
       ...diskChange(before, values),
       ...changes({ schedule: scheduleOf(before) }, { schedule: scheduleOf(values) }),
+      ...changes({ clustered: before.clustered }, { clustered: values.clustered }),
     };
     const answer = await send("PATCH", path`/disks/${disk.name}`, change);
     return `Saved ${disk.name}.${"progress" in answer ? " Its data moves in the background." : ""}`;
   };
+  const clustering =
+    disk.kind === "block" &&
+    html`<${Disclosure} title="Clustering" summary=${values.clustered ? "Clustered" : "Off"}>
+      <${Checkbox} label="Clustered" disabled=${before.clustered} ...${bind("clustered")}
+        hint="Several proxies serve it at once, but not over NVMe/TCP. It cannot be turned off." />
+    <//>`;
   return html`<${FormDialog} title="Edit ${disk.name}" action="Save" wide onSubmit=${save}
     disabled=${isUnchanged(before, values)} question=${openingQuestion(disk, before, values)}>
-    <${DiskFields} form=${form} disk=${disk}><${ScheduleFields} form=${form} /><//>
+    <${DiskFields} form=${form} disk=${disk} sections=${clustering}>
+      <${ScheduleFields} form=${form} />
+    <//>
   <//>`;
 }
 

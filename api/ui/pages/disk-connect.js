@@ -4,10 +4,13 @@ import { Copyable } from "../components/copy.js";
 import { Segments, SelectField, useForm } from "../components/fields.js";
 import { Card } from "../components/layout.js";
 import { Empty } from "../components/states.js";
+import { path } from "../lib/api.js";
 import { admittedUrls, endpointOf, hostCommands, nvmeCommands } from "../lib/host-commands.js";
 import { html } from "../lib/html.js";
+import { useResource } from "../lib/resource.js";
 
 /** @import * as Api from "hedgerow-api" */
+/** @import { Resource } from "../lib/resource.js" */
 
 const PROTOCOLS = [
   ["iscsi", "iSCSI"],
@@ -15,8 +18,22 @@ const PROTOCOLS = [
   ["nbd", "NBD"],
 ];
 
+/**
+ * The URL at the node that a clustered disk's other hosts use, or else the first.
+ * @param {string[]} urls
+ * @param {Api.DiskPaths | undefined} paths
+ */
+function preferredUrl(urls, paths) {
+  const used = paths?.paths.find(({ attached, optimized }) => attached && optimized);
+  const { portal, host } = endpointOf(`iscsi://${used?.address}/`);
+  const atPortal = urls.find((url) => endpointOf(url).portal === portal);
+  return atPortal ?? urls.find((url) => endpointOf(url).host === host) ?? urls[0];
+}
+
 /** @param {{ disk: Api.DiskDetails }} props */
-export function Connect({ disk: { urls, access } }) {
+export function Connect({ disk: { name, policy, urls, access } }) {
+  /** @type {Resource<Api.DiskPaths>} */
+  const paths = useResource(policy.clustered ? path`/disks/${name}/paths` : null);
   const { values, bind } = useForm({ scheme: "iscsi", url: "", client: "Linux" });
   const urlsOf = (/** @type {string} */ scheme) =>
     admittedUrls(urls, access).filter((url) => url.startsWith(`${scheme}:`));
@@ -43,13 +60,13 @@ export function Connect({ disk: { urls, access } }) {
       </p>
     <//>`;
   }
-  const url = choices.includes(values.url) ? values.url : choices[0];
+  const url = choices.includes(values.url) ? values.url : preferredUrl(choices, paths.data);
   const commands = new Map(hostCommands(url, access));
   const secrets = access.mutual_chap_user ? "SECRET and TARGET_SECRET" : "SECRET";
   return html`<${Card} title="Connect a host">
     <div class="columns stats">
       ${protocol}
-      <${Segments} label="Client" options=${[...commands.keys()].map((name) => [name, name])}
+      <${Segments} label="Client" options=${[...commands.keys()].map((one) => [one, one])}
         ...${bind("client")} />
     </div>
     ${

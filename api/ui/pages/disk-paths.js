@@ -15,6 +15,13 @@ import { may } from "../lib/session.js";
 
 const TONES = { active: "ok", standby: "neutral", unavailable: "bad" };
 
+/** @param {Api.TargetPath} port */
+function stateBadge({ state, optimized }) {
+  if (optimized === false) return html`<${Badge} tone="neutral">Active/non-optimized<//>`;
+  const label = optimized ? "Active/optimized" : capitalise(state);
+  return html`<${Badge} tone=${TONES[state]}>${label}<//>`;
+}
+
 /** @param {Api.DiskPaths} found */
 function pathTable({ paths }) {
   if (paths.length === 0) {
@@ -24,10 +31,7 @@ function pathTable({ paths }) {
     { title: "Portal", cell: (one) => html`<code>${one.address},${one.portal_group_tag}</code>` },
     { title: "Port", kind: "number", cell: ({ port }) => port },
     { title: "Nodes", cell: ({ nodes }) => nodes.join(", ") },
-    {
-      title: "State",
-      cell: ({ state }) => html`<${Badge} tone=${TONES[state]}>${capitalise(state)}<//>`,
-    },
+    { title: "State", cell: stateBadge },
     { title: "Attached", cell: ({ attached }) => (attached ? "Yes" : "No") },
     { title: "Hosts", kind: "wide", cell: ({ clients }) => clients.join(", ") || "None" },
   ]);
@@ -57,7 +61,7 @@ function reservationTable(found) {
 }
 
 /** @param {{ disk: Api.DiskDetails }} props */
-export function Paths({ disk: { name } }) {
+export function Paths({ disk: { name, policy } }) {
   /** @type {Resource<Api.DiskPaths>} */
   const paths = useResource(path`/disks/${name}/paths`);
   /** @type {Resource<Api.DiskReservations>} */
@@ -73,8 +77,11 @@ export function Paths({ disk: { name } }) {
       },
     });
   const canClear = may("provision") && !!reservations.data && !isEmpty(reservations.data);
+  const summary = policy.clustered
+    ? "Every active portal serves the disk. It is fastest while all hosts use the same one."
+    : "A standby portal refuses I/O while another serves the disk.";
   return html`
-    <${Card} title="Paths" summary="A standby portal refuses I/O while another serves the disk.">
+    <${Card} title="Paths" summary=${summary}>
       <${Loaded} resource=${paths}>${() => paths.data && pathTable(paths.data)}<//>
     <//>
     <${Card} title="Persistent reservations"

@@ -225,6 +225,16 @@ function refusedClient({ name }, client) {
   <//>`;
 }
 
+/**
+ * What follows the names of a block disk's holders.
+ * @param {Pick<Api.DiskDetails, "kind" | "attachment_mode" | "attachment_wanted">} disk
+ */
+function modeSuffix({ kind, attachment_mode: mode, attachment_wanted: isWanted }) {
+  if (kind !== "block" || !mode) return "";
+  if (mode === "shared") return " (shared)";
+  return isWanted ? " (exclusive; another node waits for it)" : " (exclusive)";
+}
+
 /** @param {Api.DiskDetails} disk */
 function figures({ size_bytes: size, used_bytes: mapped, policy, share, ...disk }) {
   const used = share ? share.used_bytes : mapped;
@@ -253,7 +263,7 @@ function figures({ size_bytes: size, used_bytes: mapped, policy, share, ...disk 
     <//>
     ${stored}
     <${Stat} label="Connected hosts" value=${count(disk.clients?.length)}
-      detail=${proxy ? `Attached to ${proxy}` : "Not attached"} />
+      detail=${proxy ? `Attached to ${proxy}${modeSuffix(disk)}` : "Not attached"} />
   </div>`;
 }
 

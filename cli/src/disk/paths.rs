@@ -1,7 +1,9 @@
 //! `hedgerow disk paths` and `disk reservations`, and the flags of disks that hosts share.
 
 use clap::Args;
-use hedgerow_admin::{DiskDetails, DiskPaths, DiskReservations, Registration, TargetPath};
+use hedgerow_admin::{
+    AttachmentMode, DiskDetails, DiskKind, DiskPaths, DiskReservations, Registration, TargetPath,
+};
 
 use crate::client::Session;
 use crate::out::say;
@@ -12,7 +14,7 @@ use crate::{confirm, render};
 #[derive(Args, Debug)]
 pub(super) struct SharingFlags {
     /// Let several proxies read and write the disk at once, for a cluster file system or a
-    /// hypervisor's datastore. This cannot be changed later
+    /// hypervisor's datastore. This cannot be turned off later
     #[arg(long)]
     pub(super) clustered: bool,
     /// A Cluster Shared Volume of a Windows failover cluster. Implies --clustered
@@ -49,6 +51,19 @@ pub(super) fn fields(details: &DiskDetails) -> impl Iterator<Item = (&'static st
     fields.into_iter().flatten()
 }
 
+/// What follows the names of a block disk's holders in `disk show`.
+pub(super) fn mode_suffix(details: &DiskDetails) -> &'static str {
+    let mode = details.attachment_mode;
+    match mode.filter(|_| details.kind == DiskKind::Block) {
+        Some(AttachmentMode::Exclusive) if details.attachment_wanted => {
+            " (exclusive; another node waits for it)"
+        }
+        Some(AttachmentMode::Exclusive) => " (exclusive)",
+        Some(AttachmentMode::Shared) => " (shared)",
+        _ => "",
+    }
+}
+
 pub(super) async fn show_paths(session: &Session, name: &str) -> anyhow::Result<()> {
     let asking = session.client.disk_paths(name);
     let paths = session.wait("looking up the paths", asking).await?;
@@ -76,7 +91,11 @@ fn paths_text(paths: &DiskPaths) -> String {
             path.port.to_string(),
             format!("{},{}", path.address, path.portal_group_tag),
             path.nodes.join(", "),
-            render::word(path.state),
+            match path.optimized {
+                Some(true) => "active/optimized".into(),
+                Some(false) => "active/non-optimized".into(),
+                None => render::word(path.state),
+            },
             if path.attached { "yes" } else { "no" }.into(),
             path.clients.join(", "),
         ]

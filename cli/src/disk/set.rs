@@ -46,6 +46,11 @@ pub(crate) struct SetDisk {
     /// Whether the disk refuses to be deleted or shrunk
     #[arg(long, group = "setting", action = ArgAction::Set, value_name = "BOOL")]
     protect: Option<bool>,
+    /// Let several proxies read and write the disk at once. This cannot be turned off again
+    #[arg(long, group = "setting", value_name = "BOOL")]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = clap::builder::BoolishValueParser::new())]
+    clustered: Option<bool>,
     /// Whether the disk is for raw device mapping: masked to named initiators, and never shrunk
     #[arg(long, group = "setting", value_name = "BOOL")]
     #[arg(num_args = 0..=1, default_missing_value = "true")]
@@ -97,15 +102,15 @@ impl SetDisk {
 }
 
 pub(super) async fn run(session: &Session, options: SetDisk) -> anyhow::Result<()> {
-    let (name, flags) = (options.name.clone(), options.schedule);
+    let (name, flags, clustered) = (options.name.clone(), options.schedule, options.clustered);
     options.policy.confirm(&session.client).await?;
     let change = options.into_change()?;
     let before = show(session, &name).await?;
     let schedule = flags.checked(session, before.schedule).await?;
-    let after = if flags.is_given() && change == DiskChange::default() {
+    let after = if flags.is_given() && change == DiskChange::default() && clustered.is_none() {
         schedule::set(session, before.clone(), schedule, None).await?
     } else {
-        let changing = session.client.change_disk(&before, change);
+        let changing = (session.client).change_disk_and_clustering(&before, change, clustered);
         let changed = session.wait("changing the disk", changing).await?;
         match flags.is_given() {
             true => schedule::set(session, changed, schedule, Some("changed")).await?,
@@ -167,6 +172,7 @@ mod tests {
         assert_eq!(named.data_centres.unwrap(), ["a", "b", "c"]);
         let any = change(&["--any-data-centre"]);
         assert_eq!(any.data_centres, Some(Vec::new()));
+        assert_eq!(parse(&["--clustered"]).unwrap().clustered, Some(true));
         let cleared = change(&["--description", ""]);
         assert_eq!(cleared.description.as_deref(), Some(""));
     }

@@ -262,6 +262,7 @@ pub(super) fn details(
     let (disk, policy) = (&details.disk, &details.disk.policy);
     let yes_no = |flag: bool| String::from(if flag { "yes" } else { "no" });
     let (copies, quorum) = (policy.replication_factor, policy.write_quorum());
+    let holders = list(&details.attached_to) + super::paths::mode_suffix(details);
     let mut fields = vec![
         ("id", disk.id.to_string()),
         ("size", shown_bytes(details).map_or("unknown".into(), exact)),
@@ -289,7 +290,7 @@ pub(super) fn details(
         ("clustered", yes_no(policy.clustered)),
         ("protected", yes_no(details.protected)),
         ("URLs", list(&disk.urls)),
-        ("attached to", list(&details.attached_to)),
+        ("attached to", holders),
         (
             "clients",
             clients(details).map_or("unknown".into(), |all| list(&all)),

@@ -173,6 +173,10 @@ pub struct DiskDetails {
     pub faulty_sources: Vec<crate::FaultySource>,
     /// The nodes that have it attached.
     pub attached_to: Vec<String>,
+    /// How those nodes hold it; `null` while it is not attached.
+    pub attachment_mode: Option<crate::AttachmentMode>,
+    /// Whether another node waits for the exclusive holder of this clustered disk to share it.
+    pub attachment_wanted: bool,
     /// The clients of the nodes that answered; `None` when the node that was asked cannot know.
     pub clients: Option<Vec<ConnectedClient>>,
     /// Clients that were connected when it was reverted, or when a disk of its name was deleted.
@@ -183,6 +187,14 @@ pub struct DiskDetails {
     /// A change of options is conditional on this.
     #[serde(skip)]
     pub(crate) revision: u64,
+}
+
+const fn kind_of(is_bucket: bool, is_share: bool) -> DiskKind {
+    match (is_bucket, is_share) {
+        (true, _) => DiskKind::Bucket,
+        (false, true) => DiskKind::Share,
+        (false, false) => DiskKind::Block,
+    }
 }
 
 impl From<DiskReport> for DiskDetails {
@@ -201,14 +213,11 @@ impl From<DiskReport> for DiskDetails {
         let condition = crate::DiskCondition::attached_to(&report.extensions);
         let blocked = condition.as_ref().map(|condition| condition.health);
         let tiers = crate::DiskTiers::of(&report);
+        let (mode, attachment_wanted) = (report.mode(), report.is_wanted());
         let clients = report.clients.into_iter();
         let clients = clients.map(|(node, name)| ConnectedClient { name, node });
         let mut details = Self {
-            kind: match (&bucket, &share) {
-                (Some(_), _) => DiskKind::Bucket,
-                (None, Some(_)) => DiskKind::Share,
-                (None, None) => DiskKind::Block,
-            },
+            kind: kind_of(bucket.is_some(), share.is_some()),
             share: share.map(|summary| ShareDetails::new(&summary, &report.view.urls)),
             disk: report.view.into(),
             bucket: bucket.and_then(|summary| summary.usage).map(Into::into),
@@ -245,6 +254,8 @@ impl From<DiskReport> for DiskDetails {
             replication,
             faulty_sources,
             attached_to: report.attached_to,
+            attachment_mode: mode.map(Into::into),
+            attachment_wanted,
             clients: Some(clients.collect()),
             refused_clients: report.refused_clients,
             warnings: report.warnings,
@@ -303,6 +314,8 @@ impl DiskDetails {
             replication: None,
             faulty_sources: Vec::new(),
             attached_to,
+            attachment_mode: None,
+            attachment_wanted: false,
             clients: None,
             refused_clients: Vec::new(),
             warnings: vec![warning.into()],

@@ -95,7 +95,7 @@ pub use mirror_drill::MirrorDrill;
 pub use mirrors::*;
 pub use outlook::{Outlook, SchemeSpace};
 pub use pairs::{Pair, PairRole, PairedProxy, find_pair};
-pub use paths::{DiskPaths, DiskReservations, PathState, Registration, TargetPath};
+pub use paths::{AttachmentMode, DiskPaths, DiskReservations, PathState, Registration, TargetPath};
 pub use peers::{PEER_TOKEN_PREFIX, Peer, PeerChange, PeerState, PeerToken};
 pub use pki::*;
 pub use policy::{HasPolicy, PolicyFields};

@@ -2,8 +2,8 @@
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, PathReply, PathRequest, PortReport, PortState, RegistrationReport,
-    ReservationReport,
+    AdminReply, AdminRequest, AttachMode, PathReply, PathRequest, PortReport, PortState,
+    RegistrationReport, ReservationReport,
 };
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -32,6 +32,8 @@ pub struct TargetPath {
     pub nodes: Vec<String>,
     /// Its asymmetric access state.
     pub state: PathState,
+    /// For an active portal of a clustered disk, whether hosts should prefer it; otherwise `null`.
+    pub optimized: Option<bool>,
     /// Whether one of the nodes has the disk attached.
     pub attached: bool,
     /// The clients that have a session at the nodes.
@@ -44,12 +46,32 @@ pub struct TargetPath {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum PathState {
-    /// Active/optimized.
+    /// Active/optimized, or active/non-optimized.
     Active,
     /// Standby.
     Standby,
     /// Unavailable.
     Unavailable,
+}
+
+/// `exclusive`: one node holds the disk alone. `shared`: several nodes may hold it at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum AttachmentMode {
+    /// The holder logs writes and caches the disk's map.
+    Exclusive,
+    /// Slower, and only for a clustered disk.
+    Shared,
+}
+
+impl From<AttachMode> for AttachmentMode {
+    fn from(mode: AttachMode) -> Self {
+        match mode {
+            AttachMode::Exclusive => Self::Exclusive,
+            AttachMode::Shared => Self::Shared,
+        }
+    }
 }
 
 /// A disk's SCSI persistent reservations.
@@ -96,6 +118,7 @@ impl From<PortReport> for TargetPath {
                 PortState::Standby => PathState::Standby,
                 PortState::Unavailable => PathState::Unavailable,
             },
+            optimized: None,
             attached: report.is_attached,
             clients: report.clients,
         }
@@ -139,15 +162,22 @@ impl AdminClient {
     /// # Errors
     /// `NotFound`, `Invalid` for a bucket or a share, `NeedsUpgrade`, or no answer.
     pub async fn disk_paths(&self, name: &str) -> Result<DiskPaths, AdminError> {
-        let request = AdminRequest::Paths(PathRequest::Ports(name.into()));
-        let reply = self.call(request).await?;
-        if let AdminReply::Paths(answer) = &reply
-            && let PathReply::Ports(ports) = &**answer
-        {
-            let paths = ports.iter().cloned().map(Into::into).collect();
-            return Ok(DiskPaths { paths });
-        }
-        Err(AdminError::unexpected(&reply))
+        let request = AdminRequest::Paths(PathRequest::RankedPorts(name.into()));
+        let fallback = Some(AdminRequest::Paths(PathRequest::Ports(name.into())));
+        let reply = self.call_or(request, fallback).await?;
+        let AdminReply::Paths(answer) = &reply else {
+            return Err(AdminError::unexpected(&reply));
+        };
+        let ranked = |(report, optimized): (PortReport, Option<bool>)| TargetPath {
+            optimized,
+            ..TargetPath::from(report)
+        };
+        let paths = match &**answer {
+            PathReply::RankedPorts(ports) => ports.iter().cloned().map(ranked).collect(),
+            PathReply::Ports(ports) => ports.iter().cloned().map(TargetPath::from).collect(),
+            PathReply::Reservations(_) => return Err(AdminError::unexpected(&reply)),
+        };
+        Ok(DiskPaths { paths })
     }
 
     /// The persistent reservations of the block disk of this name.

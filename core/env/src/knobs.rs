@@ -211,6 +211,8 @@ knobs! {
     RunTableBytes = ("run-table-bytes", 4_096),
     /// The bytes from which a bucket's write is coded as it arrives.
     CodedWriteBytes = ("coded-write-bytes", 512),
+    /// Milliseconds that a shared holder is alone before it asks for an exclusive attachment.
+    AloneMs = ("alone-ms", 100),
 }
 
 #[cfg(feature = "mutants")]

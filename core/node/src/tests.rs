@@ -46,6 +46,7 @@ mod secrets;
 mod settings;
 mod shares;
 mod snapshots;
+mod sole_holder;
 mod stage;
 mod stopping;
 mod tasks;

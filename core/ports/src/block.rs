@@ -342,6 +342,12 @@ pub trait BlockDevice: Send + Sync {
         None
     }
 
+    /// The only port that is active/optimized, as last known; cheap, and does not block. The other
+    /// active ports serve too, but make the disk slower. `None`: all active ports are optimized.
+    fn optimized_port(&self) -> Option<u16> {
+        None
+    }
+
     /// Whether several paths serve the disk at once.
     fn is_clustered(&self) -> bool {
         false

@@ -299,6 +299,7 @@ impl AdminRequest {
             | Self::Finalise { .. } => 4,
             Self::SetPolicy(_) | Self::CreateDiskInDataCentres { .. } | Self::Scrub { .. } => 5,
             Self::ReportHealth => 5,
+            Self::Paths(crate::PathRequest::RankedPorts(_)) => 27,
             Self::Pairs(_) | Self::Paths(_) => 12,
             Self::ReportSavings { .. } => 10,
             Self::ChangePool { .. } => 15,

@@ -88,6 +88,9 @@ pub const LEVEL_OPERATIONS: u16 = 23;
 pub const LEVEL_CORRUPTION: u16 = 24;
 /// The feature level at which a mirror's members can be added and removed.
 pub const LEVEL_MIRROR_MEMBERS: u16 = 24;
+/// The feature level at which a clustered disk's only holder has it exclusively, and an ordinary disk
+/// can become clustered.
+pub const LEVEL_SOLE_HOLDER: u16 = 24;
 
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
@@ -196,6 +199,7 @@ impl RootCommand {
             ) => LEVEL_GUARDS,
             Self::Buckets(_) => LEVEL_OBJECTS,
             Self::Paths(crate::PathCommand::Abandon { .. }) => LEVEL_NVME,
+            Self::Paths(crate::PathCommand::AttachAs { .. }) => LEVEL_SOLE_HOLDER,
             Self::Pair(_) | Self::Paths(_) => LEVEL_CLUSTERED,
             Self::Keys(_) => LEVEL_SERVICES,
             Self::Shares(_) => LEVEL_FILES,

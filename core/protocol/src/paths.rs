@@ -2,11 +2,13 @@
 //! Feature level 10, RPC version 12; docs/protocol/paths.md has the protocol.
 
 mod admin;
+mod mode;
 mod options;
 mod ports;
 mod root;
 
 pub use admin::*;
+pub use mode::*;
 pub use options::*;
 pub use ports::*;
 pub use root::*;

@@ -7,7 +7,12 @@
 use hedgerow_env::VirtualDiskId;
 use serde::{Deserialize, Serialize};
 
-use crate::{DiskOptions, DiskReport, Extensions, PlacementRule, Residence, TAG_DATA_CENTRES};
+use crate::{
+    CRITICAL_TAG, DiskOptions, DiskReport, Extensions, PlacementRule, Residence, TAG_DATA_CENTRES,
+};
+
+/// The field of a [`PolicyChange`], without a value, that makes the disk clustered. Feature level 24.
+pub const TAG_MAKE_CLUSTERED: u16 = CRITICAL_TAG | 279;
 
 /// Most data centres that a disk names. With the limit on a name, they fit its options.
 pub const DATA_CENTRES_MAX: usize = 12;
@@ -43,8 +48,21 @@ pub struct PolicyChange {
     pub data_centres: Option<Vec<String>>,
     /// Whether the disk refuses deletion and shrinking.
     pub protected: Option<bool>,
-    /// Later fields: [`TAG_SERVICES`](crate::TAG_SERVICES).
+    /// Later fields: [`TAG_SERVICES`](crate::TAG_SERVICES), [`TAG_MAKE_CLUSTERED`].
     pub extensions: Extensions,
+}
+
+impl PolicyChange {
+    /// Whether it makes the disk clustered. No change makes a clustered disk ordinary.
+    #[must_use]
+    pub fn makes_clustered(&self) -> bool {
+        (self.extensions.get(TAG_MAKE_CLUSTERED)).is_some_and(<[u8]>::is_empty)
+    }
+
+    /// Asks for a clustered disk.
+    pub fn make_clustered(&mut self) {
+        self.extensions.set(TAG_MAKE_CLUSTERED, Vec::new());
+    }
 }
 
 /// Checks the number and the form of the names, whatever the disk and the cluster.

@@ -14,6 +14,7 @@ mod flattening;
 mod holders;
 mod leases;
 mod merging;
+mod modes;
 mod reads;
 mod recovery;
 mod rows;
@@ -197,6 +198,7 @@ impl Other {
         };
         let outcome = |command: &RootCommand| match command {
             RootCommand::Attach { .. } => self.grant(),
+            RootCommand::Paths(command) => self.grant_shared(command),
             RootCommand::GrantCompactor { .. } => self.grant_compactor(),
             RootCommand::Snapshots(command) => self.with(|state| state.flattening.root(command)),
             RootCommand::Detach { .. } => {
@@ -249,6 +251,7 @@ impl Other {
             ShardRequest::Propose(commands) => {
                 let apply = |command: &ShardCommand| match command {
                     ShardCommand::Rows(command) => self.with(|state| state.rows.apply(command)),
+                    ShardCommand::CommitIf(conditional) => self.apply_if(&conditional.commit),
                     _ if let Some(done) = self.with(|state| state.recovery.apply(command)) => done,
                     _ => self.apply(command),
                 };

@@ -67,7 +67,7 @@ const OPTIONS: &[(&str, &str, Form)] = &[
     ("backup", "backup", Form::Duration),
 ];
 
-/// Fields that a disk keeps for life, and that a clone takes from its parent.
+/// Fields that a volume keeps for life, and that a clone takes from its parent.
 pub(crate) const FIXED: [&str; 5] = [
     "type",
     "block_size",

@@ -176,6 +176,8 @@ impl Numbers {
     pub(super) const PLACES: Self = Self(120_000);
     /// Of what is between initiators and portals.
     pub(super) const CLIENT_LINKS: Self = Self(130_000);
+    /// Of what strikes a sole holder as it shares its disk.
+    pub(super) const GATHERINGS: Self = Self(140_000);
 
     /// The next one.
     pub(super) fn next(&mut self) -> FaultNumber {

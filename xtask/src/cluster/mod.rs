@@ -44,7 +44,7 @@ pub(crate) use self::peers::{await_mid_round, pair};
 pub(crate) use self::plan::Plan;
 pub(crate) use self::ports::free_ports;
 pub(crate) use self::server::{SHARED, Server, User};
-pub(crate) use self::status::{has_five_replicas, list, pool_sum, url_of, whole};
+pub(crate) use self::status::{Mode, has_five_replicas, holders, list, pool_sum, url_of, whole};
 pub(crate) use self::wait::{
     CONVERGE_TIMEOUT, START_TIMEOUT, STOP_TIMEOUT, wait_for, wait_until, wait_while_running,
     wait_within,
@@ -186,6 +186,21 @@ impl Cluster {
     /// Waits until every node is up and no copy is missing.
     pub(crate) fn wait_until_whole(&self) -> anyhow::Result<()> {
         self.wait_for("status", |status| whole(status, self.nodes.len()))
+    }
+
+    /// Waits until the nodes at `indexes`, and no others, hold the clustered `disk` in `mode`.
+    pub(crate) fn wait_until_held(
+        &self,
+        disk: &str,
+        mode: Mode,
+        indexes: &[usize],
+    ) -> anyhow::Result<()> {
+        self.wait_for(&format!("disk show {disk}"), |shown| {
+            let (found, names) = holders(shown)?;
+            let holds = |index: &usize| names.contains(&self.nodes[*index].name.as_str());
+            (found == mode && names.len() == indexes.len() && indexes.iter().all(holds))
+                .then_some(())
+        })
     }
 
     /// The first URL of `disk`, once it is exported. It may be that of any node with a gateway.

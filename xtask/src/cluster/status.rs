@@ -5,6 +5,24 @@ use serde_json::Value;
 /// Of each Raft group, in a cluster that has so many nodes or more.
 const REPLICAS_MAX: u64 = 5;
 
+/// How the holders of a clustered disk hold it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Exclusive,
+    Shared,
+}
+
+/// The mode and the holders' names in the answer of `disk show`, if a node holds the clustered disk.
+pub(crate) fn holders(shown: &Value) -> Option<(Mode, Vec<&str>)> {
+    let mode = match shown["disk"]["attachment_mode"].as_str()? {
+        "exclusive" => Mode::Exclusive,
+        "shared" => Mode::Shared,
+        _ => return None,
+    };
+    let names = list(&shown["disk"], "attached_to").iter();
+    Some((mode, names.filter_map(Value::as_str).collect()))
+}
+
 /// The array under `key`; empty if there is none.
 pub(crate) fn list<'a>(answer: &'a Value, key: &str) -> &'a [Value] {
     answer[key].as_array().map_or(&[], Vec::as_slice)

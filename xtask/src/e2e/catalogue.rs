@@ -5,7 +5,7 @@ use super::{
     counter, dead_host, dev, doctor, drivers, drives, erasure, guards, install, kms, late_import,
     late_writes, lifecycle, loss, memory, metrics, mirror, nbd, nfs, nodes, nvme, old_store,
     overwrite, pair, paths, pools, process, rack, rot, s3, scrub, secure, services, settings,
-    snapshots, space, suites, swift, tenants, tiers, ui, unsynced, volumes,
+    snapshots, sole_holder, space, suites, swift, tenants, tiers, ui, unsynced, volumes,
 };
 use crate::ci::Tool;
 use crate::jepsen;
@@ -216,6 +216,10 @@ pub(super) const USUAL: &[Scenario] = &[
         .claims("a write that its client gave up replaces nothing, and a cut-off node lets hosts go")
         .covers("xtask/src/e2e/late_writes.rs core/proxy/src/volumes/ \
              core/proxy/src/attachment/succession.rs gateways/iscsi/src/server"),
+    Scenario::new("sole-holder", sole_holder::tell)
+        .claims("a clustered disk is shared and taken back under fio, and outlives its sole holder")
+        .covers("xtask/src/e2e/sole_holder.rs core/proxy/src/proxy/mode core/proxy/src/attachment/ \
+             tests/iscsi/paths.py"),
     Scenario::new("process", process::tell)
         .claims("a node survives SIGHUP and a lack of descriptors, and refuses an empty pool")
         .covers("xtask/src/e2e/process.rs cli/ disk/src/descriptors.rs"),
@@ -254,7 +258,7 @@ pub(super) const LONG: &[Scenario] = &[
         .covers("xtask/src/e2e/pair/"),
     Scenario::new("counter", counter::tell)
         .claims("libiscsi keeps a counter exact through two proxies, while every node is killed in turn")
-        .covers("xtask/src/e2e/counter.rs core/proxy/src/lease/clustered tests/iscsi/counter.py"),
+        .covers("xtask/src/e2e/counter.rs core/proxy/src/lease/shared tests/iscsi/counter.py"),
     Scenario::new("install", install::tell)
         .claims("the programs of the tarball and of the Debian package work outside the checkout")
         .covers("xtask/src/e2e/install.rs xtask/src/dist/"),

@@ -16,7 +16,14 @@ const SWITCH: Switch = Switch {
 };
 /// The node that is cut off.
 const CUT: usize = 2;
-const KINDS: [&str; 4] = ["iscsi", "iscsi-clustered", "nbd", "nbd-clustered"];
+/// The node holds `nbd-clustered` exclusively, and `nbd-shared` with a shared attachment.
+const KINDS: [&str; 5] = [
+    "iscsi",
+    "iscsi-clustered",
+    "nbd",
+    "nbd-clustered",
+    "nbd-shared",
+];
 /// Long enough for a write to be sent, and for a host to count as silent.
 const PAUSE: Duration = Duration::from_millis(1500);
 /// Long enough for the other node to release the disks, and for old writes to land.
@@ -28,9 +35,12 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let cluster = plan.serve(.., &[Iscsi, Nbd, Nfs]).start()?;
     let (cut, other) = (&cluster.nodes[CUT], &cluster.nodes[0]);
     let doomed = Host::connect(cluster.nodes.len(), &[SWITCH])?;
-    let (mut dead, mut live) = step("two hosts connect to four disks each", || {
+    let (mut dead, mut live) = step("two hosts connect to five disks each", || {
         let dead = doomed.run(|| connect(&cluster, "dead"))?;
-        Ok((dead, connect(&cluster, "live")?))
+        let live = connect(&cluster, "live")?;
+        share(&cluster, "dead-nbd-shared")?;
+        share(&cluster, "live-nbd-shared")?;
+        Ok((dead, live))
     })?;
     step("their node is cut off, they write, and one dies", || {
         let peers = format!("ip saddr {}-{}", SWITCH.host(0), SWITCH.host(1));
@@ -45,6 +55,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     })?;
     step("its successor writes through another node", || {
         await_lease_end(&cluster, "dead-nbd-clustered")?;
+        await_lease_end(&cluster, "dead-nbd-shared")?;
         on_each(other, "dead", "write -P 2 0 64k")
     })?;
     step("the node returns, and serves the live host", || {
@@ -99,6 +110,11 @@ pub(super) fn await_lease_end(cluster: &Cluster, disk: &str) -> anyhow::Result<(
     Ok(())
 }
 
+/// Makes the sole holder of `disk` share it. It stays shared for 30 s after the first node has left.
+pub(super) fn share(cluster: &Cluster, disk: &str) -> anyhow::Result<()> {
+    qemu::io(&cluster.nodes[0].nbd_url(disk), &["read 0 4k"])
+}
+
 /// Opens an image of 64 MiB without any I/O.
 pub(super) fn open(url: &str) -> anyhow::Result<Background> {
     let mut command = Command::new("qemu-io");
@@ -129,14 +145,14 @@ fn reconnecting(node: &Node, owner: &str, kind: &str) -> String {
 /// Creates the disks of `owner`, and opens them without any I/O.
 fn connect(cluster: &Cluster, owner: &str) -> anyhow::Result<Vec<Background>> {
     let create = |kind: &str| {
-        let flag = if kind.ends_with("clustered") {
+        let flag = if kind.ends_with("clustered") || kind.ends_with("shared") {
             " --clustered"
         } else {
             ""
         };
         cluster.ask(&format!("disk create {owner}-{kind} 64MiB{flag}"))?;
         match kind {
-            "nbd-clustered" => open(&reconnecting(&cluster.nodes[CUT], owner, kind)),
+            "nbd-clustered" | "nbd-shared" => open(&reconnecting(&cluster.nodes[CUT], owner, kind)),
             _ => open(&url(&cluster.nodes[CUT], owner, kind)),
         }
     };

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 
-use super::dead_host::{await_lease_end, open};
+use super::dead_host::{await_lease_end, open, share};
 use super::{qemu, step};
 use crate::cluster::Gateway::{Iscsi, Nbd};
 use crate::cluster::{CONVERGE_TIMEOUT, Cluster, Node, Switch};
@@ -73,16 +73,23 @@ fn kill_with_full_queue(cluster: &Cluster, folder: &Path) -> anyhow::Result<()> 
 
 fn give_up_behind_partition(cluster: &Cluster) -> anyhow::Result<()> {
     let (new, old) = (&cluster.nodes[0], &cluster.nodes[OLD]);
-    let disks = ["killed", "killed-clustered", "frozen", "frozen-iscsi"];
+    let disks = [
+        "killed",
+        "killed-clustered",
+        "killed-shared",
+        "frozen",
+        "frozen-iscsi",
+    ];
     let mut clients = Vec::new();
     for disk in disks {
-        let flag = ["", " --clustered"][usize::from(disk.ends_with("clustered"))];
+        let flag = ["", " --clustered"][usize::from(disk.starts_with("killed-"))];
         cluster.ask(&format!("disk create {disk} 64MiB{flag}"))?;
         clients.push(match disk.ends_with("iscsi") {
             true => open(&old.iscsi_url(disk))?,
             false => open(&old.nbd_url(disk))?,
         });
     }
+    share(cluster, "killed-shared")?;
     cut_off(old)?;
     for client in &mut clients {
         client.say("write -P 1 0 64k")?;
@@ -90,12 +97,13 @@ fn give_up_behind_partition(cluster: &Cluster) -> anyhow::Result<()> {
     std::thread::sleep(PAUSE);
     // The FINs of the killed clients are lost. The frozen ones never close their sockets.
     old.host()?.drop_incoming("tcp flags fin")?;
-    let frozen = clients.split_off(2);
+    let frozen = clients.split_off(3);
     drop(clients);
     for client in &frozen {
         send_signal(client.pid(), "STOP")?;
     }
     await_lease_end(cluster, "killed-clustered")?;
+    await_lease_end(cluster, "killed-shared")?;
     for disk in disks {
         qemu::io(&new.nbd_url(disk), &["write -P 2 0 64k"])?;
     }

@@ -144,7 +144,8 @@ fn drive(mut qemu: Background, seed: u64, shared: &Shared) -> anyhow::Result<Out
     })
 }
 
-fn run(qemu: &mut Background, command: &str) -> anyhow::Result<()> {
+/// Has a running qemu-io execute `command`. An error or a wrong pattern fails it.
+pub(super) fn run(qemu: &mut Background, command: &str) -> anyhow::Result<()> {
     qemu.say(command)?;
     loop {
         let line = qemu.wait_line("", OPERATION_TIMEOUT);

@@ -57,6 +57,7 @@ mod secure;
 mod services;
 mod settings;
 mod snapshots;
+mod sole_holder;
 mod space;
 mod suites;
 mod swift;

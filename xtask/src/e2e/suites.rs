@@ -6,16 +6,18 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use toml::{Table, Value};
 
 use super::step;
-use crate::cluster::Gateway::Iscsi;
+use crate::cluster::Gateway::{Iscsi, Nbd};
+use crate::cluster::Mode::Exclusive;
 use crate::cluster::{Cluster, list};
 use crate::repository;
-use crate::run::{collected, limited};
+use crate::run::{Background, collected, limited};
 
 const TABLE: &str = "tests/iscsi-suites.toml";
 /// The slowest suite unmaps 33,000 blocks one by one, which takes 80 s on an idle machine.
@@ -29,9 +31,11 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     // One node: the kit sends many commands one by one, and replicas only slow them.
     let (single, url) = step("start one portal", || start_portals(folder, 1))?;
     let (multipath, paths) = step("start two portals", || start_portals(folder, 2))?;
+    let holder = step("the first portal holds the disk", || hold(&multipath))?;
     let report = step(&format!("run {count} suites"), || {
         run_all(&plan, &url, &paths, folder)
     })?;
+    drop(holder);
     [single, multipath].iter_mut().try_for_each(Cluster::stop)?;
     report.judge(&plan)
 }
@@ -39,7 +43,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
 /// A cluster of `count` nodes, and the URLs of a disk at each. With several it is clustered.
 fn start_portals(folder: &Path, count: usize) -> anyhow::Result<(Cluster, Vec<String>)> {
     let plan = Cluster::plan(&folder.join(format!("cluster-of-{count}")));
-    let cluster = plan.nodes(count).serve(.., &[Iscsi]).start()?;
+    let cluster = plan.nodes(count).serve(.., &[Iscsi, Nbd]).start()?;
     let create = format!("disk create {DISK} 1GiB --block-size 512 --replication-factor {count}");
     if count == 1 {
         cluster.ask(&create)?;
@@ -51,6 +55,16 @@ fn start_portals(folder: &Path, count: usize) -> anyhow::Result<(Cluster, Vec<St
     }
     let urls = Vec::from_iter(cluster.nodes.iter().map(|node| node.iscsi_url(DISK)));
     Ok((cluster, urls))
+}
+
+/// Keeps the first portal optimized with an idle NBD connection. Otherwise the ports would change
+/// their states within a test, and the kit takes that unit attention for a failure.
+fn hold(cluster: &Cluster) -> anyhow::Result<Background> {
+    let mut command = Command::new("qemu-io");
+    command.args(["-f", "raw", &cluster.nodes[0].nbd_url(DISK)]);
+    let connection = Background::start_talking("qemu-io", &mut command)?;
+    cluster.wait_until_held(DISK, Exclusive, &[0])?;
+    Ok(connection)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 
 use super::{DiskAccessChange, QosChange, nullable, unexpected};
 use crate::{
-    AdminClient, AdminError, Disk, DiskDetails, DiskType, HasPolicy as _, node_id,
+    AdminClient, AdminError, Disk, DiskDetails, DiskType, ErrorCode, HasPolicy as _, node_id,
     with_policy_fields,
 };
 
@@ -53,7 +53,7 @@ with_policy_fields! {
         /// Whether it refuses deletion and shrinking.
         #[serde(default)]
         pub protected: bool,
-        /// Whether several proxies may read and write it at once. This cannot be changed later.
+        /// Whether several proxies may read and write it at once. This cannot be turned off later.
         #[serde(default)]
         pub clustered: bool,
         /// Whether it is a Cluster Shared Volume of a Windows failover cluster.
@@ -276,8 +276,37 @@ impl AdminClient {
         seen: &DiskDetails,
         change: DiskChange,
     ) -> Result<DiskDetails, AdminError> {
+        self.change_disk_and_clustering(seen, change, None).await
+    }
+
+    /// As [`AdminClient::change_disk`]. In the same step, `Some(true)` makes a block disk clustered,
+    /// which needs feature level 24. `Some(false)` only checks that the disk is not clustered.
+    ///
+    /// # Errors
+    /// As [`AdminClient::change_disk`]. Also `InUse` while an NVMe host is connected, and `Invalid`
+    /// for a member of a mirror, or for `Some(false)` on a clustered disk.
+    pub async fn change_disk_and_clustering(
+        &self,
+        seen: &DiskDetails,
+        change: DiskChange,
+        clustered: Option<bool>,
+    ) -> Result<DiskDetails, AdminError> {
+        if clustered == Some(false) && seen.disk.policy.clustered {
+            let message = format!(
+                "disk {} is clustered, and that cannot be turned off: create a new disk and copy \
+                 the data",
+                seen.disk.name
+            );
+            return Err(AdminError::new(ErrorCode::Invalid, message));
+        }
+        if clustered == Some(seen.disk.policy.clustered) && change == DiskChange::default() {
+            return Ok(seen.clone());
+        }
         let emptied = change.access.emptied_lists(&seen.access);
         let mut edit = change.to_edit()?;
+        let mut scsi = edit.scsi().unwrap_or_default();
+        scsi.clustered = clustered == Some(true) && !seen.disk.policy.clustered;
+        edit.set_scsi(&scsi);
         // The word `any` in one list does not say that another list was emptied on purpose.
         edit.set_opens_on_purpose(edit.opens_on_purpose() && emptied.is_empty());
         let filled = Box::pin(self.end_fills(seen, edit.description.as_deref())).await?;

@@ -535,6 +535,16 @@ catalogue! {
     ConditionUnchecked = "condition-unchecked",
     /// A holder of a clustered disk answers reads from its metacache.
     ClusteredUsesMetacache = "clustered-uses-metacache",
+    /// The sole holder of a clustered disk shares it without draining its write log.
+    ShareLeavesLogOpen = "share-leaves-log-open",
+    /// A clustered disk whose sole holder has gone is granted as shared, with its log still open.
+    SharedGrantAfterSoleExpiry = "shared-grant-after-sole-expiry",
+    /// A compare-and-write that waited for a change of mode becomes a plain write of the shared disk.
+    RedoneUnderSharedAttachment = "redone-under-shared-attachment",
+    /// A sole holder answers reads from its metacache while it waits for its shared attachment.
+    SharingHolderUsesMetacache = "sharing-holder-uses-metacache",
+    /// A shared holder is granted an exclusive attachment beside other holders.
+    ExclusiveBesideOthers = "exclusive-beside-others",
     /// A snapshot of a clustered disk pauses only its first holder.
     SnapshotPausesOneHolder = "snapshot-pauses-one-holder",
     /// A change of reservations is answered before the disk's other holders enforce it.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_admin::{AdminError, DiskDetails, ErrorCode, PathState};
+use hedgerow_admin::{AdminError, AttachmentMode, DiskChange, DiskDetails, ErrorCode, PathState};
 use hedgerow_ports::{
     AccessState, BlockDevice, BlockError, BlockSession, OperationTag, ReservationChange,
 };
@@ -220,4 +220,69 @@ async fn the_threshold_follows_the_mapped_bytes() {
     assert!(is_reached().await);
     port.device.write_zeroes(0, MIB, true, tag).await.unwrap();
     assert!(!is_reached().await);
+}
+
+async fn set_clustered(at: &Machine, clustered: bool) -> Result<DiskDetails, AdminError> {
+    let (admin, change) = (at.admin(), DiskChange::default());
+    let seen = admin.show_disk(DISK).await.unwrap();
+    admin
+        .change_disk_and_clustering(&seen, change, Some(clustered))
+        .await
+}
+
+/// Whether each node's port is optimized, by the node's name.
+async fn optimized(at: &Machine) -> Vec<Option<bool>> {
+    let mut paths = at.admin().disk_paths(DISK).await.unwrap().paths;
+    paths.sort_by_key(|path| path.nodes.clone());
+    paths.iter().map(|path| path.optimized).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_in_use_becomes_clustered_for_good_and_is_then_shared() {
+    let (cluster, [one, two, _three]) = portals().await;
+    create(&one, json!({})).await.unwrap();
+    let first = Port::at(&one, Some("iqn.first")).await;
+    first.write(1).await.unwrap();
+    let ordinary = set_clustered(&one, false).await.unwrap();
+    assert!(!ordinary.disk.policy.clustered);
+    assert_eq!(optimized(&one).await, [None; 3]);
+
+    let changed = set_clustered(&one, true).await.unwrap();
+    assert!(changed.disk.policy.clustered && !changed.attachment_wanted);
+    assert_eq!(changed.attachment_mode, Some(AttachmentMode::Exclusive));
+    assert_eq!(optimized(&one).await, [true, false, false].map(Some));
+    first.write(2).await.unwrap();
+
+    cluster.env.sleep(A_MOMENT).await;
+    let second = Port::at(&two, Some("iqn.second")).await;
+    assert_eq!(second.read().await, Ok(2));
+    let shared = set_clustered(&one, true).await.unwrap();
+    assert_eq!(shared.attachment_mode, Some(AttachmentMode::Shared));
+    assert_eq!(shared.attached_to.len(), 2);
+    let refusal = set_clustered(&one, false).await.unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::Invalid);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_with_an_nvme_host_does_not_become_clustered() {
+    const HOST: &str = "nqn.2026-01.org.example:host";
+    let (cluster, [one, _two, _three]) = portals().await;
+    let spec = json!({"access": {"initiators": [HOST]}});
+    create(&one, spec).await.unwrap();
+    let port = Port::at(&one, Some(HOST)).await;
+    let refusal = set_clustered(&one, true).await.unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::InUse);
+
+    drop(port);
+    cluster.env.sleep(A_MOMENT).await;
+    let warnings = set_clustered(&one, true).await.unwrap().warnings;
+    assert!(warnings.iter().any(|it| it.contains(HOST)), "{warnings:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_share_does_not_become_clustered() {
+    let (_cluster, [one, _two, _three]) = portals().await;
+    create(&one, json!({"type": "nfs"})).await.unwrap();
+    let refusal = set_clustered(&one, true).await.unwrap_err();
+    assert!(refusal.message.contains("not a block disk"), "{refusal:?}");
 }

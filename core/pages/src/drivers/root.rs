@@ -256,13 +256,12 @@ impl Drivers {
                 };
                 self.propose_root(vec![applied]).await;
             }
-            other => event!(
-                self.env,
-                Warn,
-                "pages",
-                "{group}: floor of {}: {other:?}",
-                disk.disk
-            ),
+            other => {
+                let answer = other.map_or("no answer".into(), |outcome| format!("{outcome:?}"));
+                let (env, name) = (&self.env, &disk.name);
+                let text = "is not fenced against its former holder yet";
+                event!(env, Warn, "pages", "{group}: disk {name} {text}: {answer}");
+            }
         }
     }
 

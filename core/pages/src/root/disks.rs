@@ -369,6 +369,7 @@ pub(super) fn discard(
     buckets::remove(state, &record)?;
     shares::remove(state, &record)?;
     super::paths::remove_disk(state, disk)?;
+    super::sole_holder::remove_disk(state, disk)?;
     domains::remove(state, index, &record)?;
     state.delete(&keys::disk_access(disk))?;
     for attachment in std::mem::take(&mut record.attachments) {

@@ -12,13 +12,16 @@
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Generation, GroupId, VirtualDiskId, WriterId};
-use hedgerow_protocol::{Attachment, DiskRecord, ProxySession, RootOutcome, RootRefusal};
+use hedgerow_protocol::{
+    AttachMode, Attachment, DiskRecord, ProxySession, RootOutcome, RootRefusal,
+};
 
 use super::disks::ready;
 use super::keys::{self, Counter};
 use super::snapshots::clones::granted;
 use super::snapshots::reclaim::is_retained;
 use super::snapshots::revert::check_not_reverting;
+use super::sole_holder::{self, SoleHolder};
 use super::tables::{self, Stop};
 use crate::{StateError, Update};
 
@@ -71,62 +74,116 @@ pub(super) fn attach(
     session: ProxySession,
     nonce: u64,
 ) -> Result<RootOutcome, Stop> {
+    answer(state, index, (disk, session, nonce), |state, record| {
+        let mut others = record.attachments.iter();
+        if let Some(other) = others.find(|held| held.session != session) {
+            let has_room = has_room(state, record, session)?;
+            if has_room {
+                sole_holder::want(state, record)?;
+            }
+            let is_held = !has_room || sole_holder::of(state, record)?.is_some();
+            if is_held && !active(Mutant::HeldDiskGranted) {
+                let holder = other.session;
+                return Err(RootRefusal::Held { holder }.into());
+            }
+        }
+        check_not_overtaken(state, disk, session, nonce)?;
+        check_cut_is_known(state, record)?;
+        check_not_reverting(state, record)?;
+        Ok(sole_holder::mode_of_attach(state, record)?)
+    })
+}
+
+/// `AttachAs`.
+pub(super) fn attach_as(
+    state: &mut dyn Update,
+    index: u64,
+    (disk, session, nonce): (VirtualDiskId, ProxySession, u64),
+    writer: WriterId,
+    mode: AttachMode,
+) -> Result<RootOutcome, Stop> {
+    answer(state, index, (disk, session, nonce), |state, record| {
+        check_not_overtaken(state, disk, session, nonce)?;
+        let mut holders = record.attachments.iter();
+        let holds = holders.any(|held| (held.session, held.writer) == (session, writer));
+        if !holds || !record.policy.clustered {
+            let reason = format!("{writer} does not hold a clustered disk {}", record.name);
+            return Err(tables::invalid(reason).into());
+        }
+        let other = (record.attachments.iter()).find(|held| held.session != session);
+        match other.filter(|_| !active(Mutant::ExclusiveBesideOthers)) {
+            Some(other) if mode == AttachMode::Exclusive => {
+                let holder = other.session;
+                Err(RootRefusal::Held { holder }.into())
+            }
+            _ => Ok(mode),
+        }
+    })
+}
+
+/// Answers a request for an attachment once. `admit` refuses it, or chooses its mode.
+fn answer(
+    state: &mut dyn Update,
+    index: u64,
+    (disk, session, nonce): (VirtualDiskId, ProxySession, u64),
+    admit: impl FnOnce(&mut dyn Update, &DiskRecord) -> Result<AttachMode, Stop>,
+) -> Result<RootOutcome, Stop> {
     check_lease_not_ended(state, session)?;
-    let outcome = grant(state, index, disk, session, nonce);
+    let outcome = ready(state, disk).and_then(|mut record| {
+        let repeated = record.attachments.iter().find(|held| {
+            held.session == session && (held.nonce == nonce || active(Mutant::AttachNonceIgnored))
+        });
+        let writer = match repeated {
+            Some(held) => held.writer,
+            None => {
+                let mode = admit(state, &record)?;
+                add_attachment(state, &mut record, (session, nonce), mode)?
+            }
+        };
+        note_renewal(state, index, session)?;
+        granted(state, record, writer)
+    });
     if let Err(Stop::Refused(_)) = &outcome {
         note_refused(state, disk, session, nonce)?;
     }
     outcome
 }
 
-fn grant(
+/// Gives `session` a new attachment, which releases its former one.
+fn add_attachment(
     state: &mut dyn Update,
-    index: u64,
-    disk: VirtualDiskId,
-    session: ProxySession,
-    nonce: u64,
-) -> Result<RootOutcome, Stop> {
-    let mut record = ready(state, disk)?;
-    let mut standing = record.attachments.iter();
-    if let Some(held) = standing.find(|held| {
-        held.session == session && (held.nonce == nonce || active(Mutant::AttachNonceIgnored))
-    }) {
-        let writer = held.writer;
-        note_renewal(state, index, session)?;
-        return granted(state, record, writer);
-    }
-    let mut others = record.attachments.iter();
-    if let Some(other) = others.find(|held| held.session != session)
-        && !has_room(state, &record, session)?
-        && !active(Mutant::HeldDiskGranted)
-    {
-        return Err(RootRefusal::Held {
-            holder: other.session,
-        }
-        .into());
-    }
-    check_not_overtaken(state, disk, session, nonce)?;
-    check_cut_is_known(state, &record)?;
-    check_not_reverting(state, &record)?;
+    record: &mut DiskRecord,
+    (session, nonce): (ProxySession, u64),
+    mode: AttachMode,
+) -> Result<WriterId, Stop> {
+    let disk = record.disk;
     let writer = WriterId(tables::next_number(state, Counter::Writer)?);
-    // The same session again: its former attachment is released by this.
+    let has_modes = sole_holder::has_modes(state, record)?;
+    if has_modes && mode == AttachMode::Exclusive {
+        let is_wanted = sole_holder::of(state, record)?.is_some_and(|it| it.is_wanted);
+        sole_holder::write(state, disk, SoleHolder { writer, is_wanted })?;
+    }
+    let former = (record.attachments.iter()).position(|held| held.session == session);
     record.attachments.retain(|held| held.session != session);
-    record.attachments.push(Attachment {
+    // A holder keeps its place, by which multipath hosts are steered.
+    let place = former.filter(|_| has_modes);
+    let place = place.unwrap_or(record.attachments.len());
+    let attachment = Attachment {
         session,
         nonce,
         writer,
-    });
+    };
+    record.attachments.insert(place, attachment);
     if !active(Mutant::AttachKeepsGeneration) {
         record.generation.0 += 1;
     }
-    tables::write_disk(state, &record)?;
+    tables::write_disk(state, record)?;
     state.put(&keys::attached(session, disk), &[])?;
     note_attach(state, disk, session, nonce)?;
-    note_renewal(state, index, session)?;
-    granted(state, record, writer)
+    Ok(writer)
 }
 
-/// Whether `session` may attach the disk beside its other holders. While a cut is being cleared a
+/// Whether `session` may attach the disk beside shared holders. While a cut is being cleared a
 /// clustered disk has one holder too: a second, slower clearing could zero what is written after the
 /// disk has grown again.
 fn has_room(

@@ -25,13 +25,14 @@ pub(super) const LIST_BYTES_MAX: u64 = 4 << 20;
 /// The tables whose values are sent with the list.
 const LISTED: [u8; 4] = [keys::DISK, keys::OPTIONS, keys::CLIENTS, keys::DISK_ACCESS];
 /// The other tables that the list depends on.
-const CONSULTED: [u8; 6] = [
+const CONSULTED: [u8; 7] = [
     keys::NAME,
     keys::NODE,
     keys::TENANT,
     keys::FEATURE,
     super::paths::RESERVATION_STATUS,
     super::paths::PORTALS_REVISION,
+    super::sole_holder::SOLE_HOLDER,
 ];
 
 /// The summary.

@@ -236,7 +236,7 @@ fn apply_one(
         RootCommand::ChangeRecord(change) => super::records::change(state, change),
         RootCommand::Audit(command) => super::audit::apply(state, index, command),
         RootCommand::Pair(command) => super::pairs::apply(state, index, command),
-        RootCommand::Paths(command) => super::paths::apply(state, command),
+        RootCommand::Paths(command) => super::paths::apply(state, index, command),
         RootCommand::Tenancy(command) => super::tenancy::apply(state, index, command),
         RootCommand::Snapshots(command) => super::snapshots::apply(state, index, command),
         RootCommand::Buckets(command) => super::buckets::apply(state, index, command),

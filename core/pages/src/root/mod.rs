@@ -35,6 +35,7 @@ mod settings;
 mod shares;
 mod sites;
 pub(crate) mod snapshots;
+mod sole_holder;
 pub(crate) mod split;
 mod status;
 pub mod stop_check;

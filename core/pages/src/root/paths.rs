@@ -47,7 +47,11 @@ fn advance(state: &mut dyn Update, table: u8) -> Result<(), StateError> {
     tables::write_number(state, &keys::kind(table), next)
 }
 
-pub(super) fn apply(state: &mut dyn Update, command: &PathCommand) -> Result<RootOutcome, Stop> {
+pub(super) fn apply(
+    state: &mut dyn Update,
+    index: u64,
+    command: &PathCommand,
+) -> Result<RootOutcome, Stop> {
     match command {
         PathCommand::SetPortal { node, portal } => set_portal(state, *node, portal.as_ref())?,
         PathCommand::SetReservations {
@@ -62,6 +66,15 @@ pub(super) fn apply(state: &mut dyn Update, command: &PathCommand) -> Result<Roo
             version,
         } => enforced(state, *disk, *session, *version)?,
         PathCommand::Abandon { disk, writer } => leases::abandon(state, *disk, *writer)?,
+        PathCommand::AttachAs {
+            disk,
+            session,
+            writer,
+            nonce,
+            mode,
+        } => {
+            return leases::attach_as(state, index, (*disk, *session, *nonce), *writer, *mode);
+        }
     }
     Ok(RootOutcome::Done)
 }

@@ -8,14 +8,15 @@
 use hedgerow_env::Scheme;
 use hedgerow_protocol::{
     DiskOptions, DiskRecord, DiskState, Erasure, LEVEL_CORRUPTION, LEVEL_ERASURE, LEVEL_SERVICES,
-    NewDisk, NodeRecord, OptionsRow, PlacementRule, PolicyChange, RootOutcome, RootRefusal,
-    ServicesEdit, SetPolicy, TAG_ERASURE_EDIT, TAG_SERVICES, check_data_centre_names, encode,
+    LEVEL_SOLE_HOLDER, NewDisk, NodeRecord, OptionsRow, PlacementRule, PolicyChange, RootOutcome,
+    RootRefusal, ServicesEdit, SetPolicy, TAG_ERASURE_EDIT, TAG_MAKE_CLUSTERED, TAG_SERVICES,
+    check_data_centre_names, encode,
 };
 
 use super::sites::{self, Sites};
 use super::tables::{self, Stop, invalid};
 use super::tenancy::quota;
-use super::{disks, domains, keys, listing, options, query, status};
+use super::{disks, domains, keys, listing, options, query, sole_holder, status};
 use crate::{StateError, Update, View};
 
 /// Checks what can be checked of a change without the disk and the cluster.
@@ -27,7 +28,11 @@ pub fn check_policy_change(change: &PolicyChange) -> Result<(), RootRefusal> {
         return Err(invalid("nothing to change: give at least one setting"));
     }
     // Below their level, `change` refuses these fields, as every older replica does here.
-    let checked = ServicesEdit::check(&change.extensions);
+    let mut others = change.extensions.clone();
+    if change.makes_clustered() {
+        others.remove(TAG_MAKE_CLUSTERED);
+    }
+    let checked = ServicesEdit::check(&others);
     checked.map_err(|error| invalid(format!("policy change: {error}")))?;
     disks::check_description(change.description.as_deref().unwrap_or_default())?;
     check_data_centre_names(change.data_centres.as_deref().unwrap_or_default()).map_err(invalid)
@@ -76,15 +81,13 @@ pub(super) fn change(
         return Err(RootRefusal::OptionsChanged { revision }.into());
     }
     record.policy.check().map_err(invalid)?;
+    let becomes_clustered = check_clustering(&before, &present.options, change)?;
     let (old, new) = ((&before, &present.options), (&record, erasure));
     let data_centres = decide(&read_sites(state)?, old, new, change).map_err(invalid)?;
     if record.policy.placement != before.policy.placement || data_centres != former {
         domains::check_alone(state, &before, "placement")?;
     }
-    let bytes = |record: &DiskRecord, names: &[String]| {
-        record.description.len() + names.iter().map(String::len).sum::<usize>()
-    };
-    if bytes(&record, &data_centres) > bytes(&before, &former) {
+    if text_bytes(&record, &data_centres) > text_bytes(&before, &former) {
         listing::check_room(state, 0)?;
         quota::check_share(state, record.tenant, 0)?;
     }
@@ -110,6 +113,9 @@ pub(super) fn change(
     state.put(&keys::options(record.disk), &encode(&row))?;
     tables::write_disk(state, &record)?;
     quota::count_rows(state, &record)?;
+    if becomes_clustered {
+        sole_holder::adopt(state, &record)?;
+    }
     if is_changed {
         domains::add(state, index, &record)?;
         status::touch_policies(state, index)?;
@@ -117,11 +123,42 @@ pub(super) fn change(
     Ok(record)
 }
 
+/// The bytes that the description and the data centres take in the list of disks.
+fn text_bytes(record: &DiskRecord, data_centres: &[String]) -> usize {
+    record.description.len() + data_centres.iter().map(String::len).sum::<usize>()
+}
+
+/// Whether `change` makes the ordinary disk `before` clustered, or why that is refused.
+fn check_clustering(
+    before: &DiskRecord,
+    options: &DiskOptions,
+    change: &PolicyChange,
+) -> Result<bool, RootRefusal> {
+    if !change.makes_clustered() || before.policy.clustered {
+        return Ok(false);
+    }
+    let name = &before.name;
+    if !options.is_block() {
+        return Err(invalid(format!(
+            "{name} is not a block disk, so it cannot be clustered"
+        )));
+    }
+    // The copy in the other cluster would stay ordinary, and serve only one node after a failover.
+    if options.mirrored().is_some() {
+        return Err(invalid(format!(
+            "disk {name} cannot become clustered while it is a member of a mirror: take it out of \
+             the mirror first"
+        )));
+    }
+    Ok(true)
+}
+
 fn check_services(view: &dyn View, change: &PolicyChange, before: &DiskRecord) -> Result<(), Stop> {
     let level_of = |tag, level| change.extensions.get(tag).map(|_| level);
     let levels = [
         level_of(TAG_ERASURE_EDIT, LEVEL_ERASURE),
         level_of(TAG_SERVICES, LEVEL_SERVICES),
+        level_of(TAG_MAKE_CLUSTERED, LEVEL_SOLE_HOLDER),
         change.extensions.asked_options_level(),
     ];
     let Some(needed) = levels.into_iter().flatten().max() else {
@@ -145,6 +182,7 @@ fn changed(before: &DiskRecord, change: &PolicyChange) -> DiskRecord {
     policy.compression = change.compression.unwrap_or(policy.compression);
     let cache = change.services().client_cache;
     policy.client_cache = cache.unwrap_or(policy.client_cache);
+    policy.clustered |= change.makes_clustered();
     if let Some(description) = &change.description {
         record.description.clone_from(description);
     }

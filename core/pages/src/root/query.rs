@@ -147,6 +147,7 @@ pub(super) fn polled_entries_of(
     };
     super::tenancy::fill(view, &mut list)?;
     super::paths::fill(view, &mut list)?;
+    super::sole_holder::fill(view, &mut list)?;
     snapshots::flag_retained(view, &mut list.extensions)?;
     Ok(list)
 }

@@ -27,6 +27,7 @@ mod paths;
 mod policy;
 mod records;
 mod snapshots;
+mod sole_holder;
 mod tenancy;
 
 const CLUSTER: ClusterId = ClusterId(0xc1);

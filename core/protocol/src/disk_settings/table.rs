@@ -131,8 +131,9 @@ pub const DISK_SETTINGS: &[DiskSetting] = settings! {
     note: "The standby of an encrypted disk is always encrypted.";
 
     "clustered", shown: "policy.clustered",
-    usage: "--clustered", kinds: Disks, stored: Policy, can_change: false,
-    clone: Kept, revert: Kept, restore: Kept, mirror: Kept, rename: Kept, tenant: Kept;
+    usage: "--clustered", kinds: Disks, stored: Policy, can_change: true,
+    clone: Kept, revert: Kept, restore: Kept, mirror: Kept, rename: Kept, tenant: Kept,
+    note: "It can only be turned on, and not while the disk is mirrored.";
 
     "csv", shown: "csv",
     usage: "--csv", kinds: Disks, stored: Tenancy, can_change: false,

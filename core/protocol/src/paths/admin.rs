@@ -24,6 +24,8 @@ pub enum PathRequest {
         /// Drawn by the requester; makes a retry idempotent.
         nonce: u64,
     },
+    /// As `Ports`, and which of them are optimized. RPC version 27.
+    RankedPorts(String),
 }
 
 impl PathRequest {
@@ -39,8 +41,10 @@ impl PathRequest {
 pub enum PathReply {
     /// To `Ports`, in their order.
     Ports(Vec<PortReport>),
-    /// To the others.
+    /// To `Reservations` and `ClearReservations`.
     Reservations(ReservationReport),
+    /// To `RankedPorts`. Each active port of a clustered disk comes with whether it is optimized.
+    RankedPorts(Vec<(PortReport, Option<bool>)>),
 }
 
 /// One port of a disk.

@@ -24,10 +24,10 @@ pub struct ScsiOptions {
     pub space_threshold_percent: Option<u8>,
 }
 
-/// A change to the [`ScsiOptions`] of a disk, and whether a new one is clustered.
+/// A change to the [`ScsiOptions`] of a disk, and whether the disk is to be clustered.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScsiEdit {
-    /// Several proxies may attach the new disk at once.
+    /// Several proxies may attach the disk at once. `false` keeps the setting of an existing disk.
     pub clustered: bool,
     /// The new disk is a Cluster Shared Volume, and therefore clustered.
     pub csv: bool,

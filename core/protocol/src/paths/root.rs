@@ -56,6 +56,20 @@ pub enum PathCommand {
         /// The attachment's writer id.
         writer: hedgerow_env::WriterId,
     },
+    /// Replaces an attachment of a clustered disk by one of `mode`, and is answered as an attach. It is
+    /// refused if `writer` is no holder, or asks for an exclusive one and is not alone. Level 24.
+    AttachAs {
+        /// The disk.
+        disk: VirtualDiskId,
+        /// The holder.
+        session: ProxySession,
+        /// The writer id of the attachment that ends. Its write log must be closed.
+        writer: hedgerow_env::WriterId,
+        /// From the same sequence as the session's attaches; makes a retry idempotent.
+        nonce: u64,
+        /// The mode of the new attachment.
+        mode: crate::AttachMode,
+    },
 }
 
 /// A question to the root.

@@ -3,15 +3,16 @@
 //!
 //! Invariant: nobody else has the disk while an attachment lives, although each snapshot gives it a
 //! new term. Once it is lost, a new attachment begins anew. Whoever has to tell the outcome of a write
-//! uses [`crate::Proxy::change`], which sees it through beyond the loss. A clustered disk has several
-//! attachments.
+//! uses [`crate::Proxy::change`], which sees it through beyond the loss. A clustered disk may have
+//! several attachments, which are then shared.
 
 mod io;
+mod mode;
 mod pause;
 mod rows;
 mod succession;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hedgerow_env::mutants::{Mutant, active};
@@ -58,6 +59,10 @@ struct Attachment {
     io: Arc<DiskIo>,
     /// Held by a pause and by a detach, so that a detach names the last writer.
     term_change: Arc<tokio::sync::Mutex<()>>,
+    /// See [`VirtualDisk::held_since`].
+    held_since: Generation,
+    /// The attachment of the other mode that has taken its place.
+    replacement: OnceLock<VirtualDisk>,
 }
 
 impl Attachment {
@@ -79,8 +84,14 @@ impl Attachment {
 pub struct VirtualDisk(Arc<Attachment>);
 
 impl VirtualDisk {
-    /// Builds the upper layers on `stack`, and starts the attachment's tasks.
-    pub(crate) fn start(stack: Stack, budget: Arc<Budget>, log_budget: Arc<LogBudget>) -> Self {
+    /// Builds the upper layers on `stack`, and starts the attachment's tasks. It takes the place of
+    /// `former`, if that is one of the other mode.
+    pub(crate) fn start(
+        stack: Stack,
+        (budget, log_budget): (Arc<Budget>, Arc<LogBudget>),
+        former: Option<&Self>,
+    ) -> Self {
+        let held_since = former.map_or(stack.lease.record().generation, Self::held_since);
         let log = Arc::new(DiskLog::new(&stack, log_budget));
         let attachment = Arc::new(Attachment {
             rows: Arc::new(Rows::new(&stack)),
@@ -98,19 +109,25 @@ impl VirtualDisk {
             dedup: stack.dedup,
             reader: stack.reader,
             term_change: Arc::default(),
+            held_since,
+            replacement: OnceLock::new(),
         });
         let (env, shared) = (&attachment.env, Arc::clone(&attachment));
         env.spawn("proxy-fence", async move {
             let _settled_or_lost = shared.settle().await;
         });
         env.spawn("proxy-relocate", Arc::clone(&attachment.mover).compact());
-        if attachment.lease.is_clustered() {
+        if attachment.lease.is_shared() {
             env.spawn(
                 "proxy-clustered",
                 Arc::clone(&attachment.lease).follow_holders(),
             );
         }
-        Self(attachment)
+        let disk = Self(attachment);
+        if let Some(former) = former {
+            former.replace_by(&disk);
+        }
+        disk
     }
 
     /// The disk as it stood when it was attached.
@@ -202,12 +219,12 @@ impl VirtualDisk {
     }
 
     /// Returns when no writer that has lost or released the disk before this call can commit any
-    /// more. For an ordinary disk that is [`VirtualDisk::settled`].
+    /// more. For an exclusive attachment that is [`VirtualDisk::settled`].
     ///
     /// # Errors
     /// [`IoError::Fenced`].
     pub async fn fence_former_writers(&self) -> Result<(), IoError> {
-        match self.0.lease.is_clustered() {
+        match self.0.lease.is_shared() {
             true => Box::pin(self.0.fences.floor_shards()).await,
             false => self.settled().await,
         }
@@ -221,14 +238,16 @@ impl VirtualDisk {
     /// The caller will release this attachment.
     pub(crate) fn own(&self) {
         self.0.lease.state().mark_owned();
+        self.replacement().iter().for_each(|next| next.own());
     }
 
-    /// Whether nobody else can have had the disk between `former` and this attachment, both of
+    /// Whether nobody else can have had the disk from `former` up to this attachment, both of
     /// the same proxy. Snapshots during either do not count: the gap is from the last generation of
     /// `former` to the first of this one.
     pub(crate) fn follows(&self, former: &Self) -> bool {
         let (earlier, later) = (former.generation(), self.record().generation);
         self.id() == former.id()
+            && !self.0.lease.is_shared()
             && earlier <= later
             && is_direct_succession((earlier, true), (later, true))
     }

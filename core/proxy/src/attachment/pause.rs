@@ -1,7 +1,7 @@
-//! Stops an attachment's writes for a snapshot, which sees only the map.
+//! Stops an attachment's writes for a snapshot, which sees only the map, or for a change of mode.
 //!
 //! Invariant: when the writes are paused, the log is closed, every write and move of the term has a
-//! known outcome, and no former holder can commit.
+//! known outcome, and for a snapshot no former holder can commit.
 
 use std::sync::Arc;
 
@@ -29,10 +29,23 @@ impl Drop for PausedWrites {
 impl VirtualDisk {
     /// Returns when nothing is being written to the disk, by this holder or an earlier one.
     pub(crate) async fn pause_writes(&self) -> Result<PausedWrites, IoError> {
-        let attachment = &self.0;
         self.fence_former_writers().await?;
         // Clients go on while the log drains, without it.
         self.close_log().await?;
+        self.pause_own_writes(self.close_log()).await
+    }
+
+    /// Call [`VirtualDisk::prepare_replacement`] first. It does not wait for every shard to be fenced.
+    pub(crate) async fn pause_for_replacement(&self) -> Result<PausedWrites, IoError> {
+        self.pause_own_writes(self.close_log_for_replacement())
+            .await
+    }
+
+    async fn pause_own_writes(
+        &self,
+        close_log: impl Future<Output = Result<(), IoError>>,
+    ) -> Result<PausedWrites, IoError> {
+        let attachment = &self.0;
         let term_change = Arc::clone(&attachment.term_change).lock_owned().await;
         // Writes first: they may be waiting for compaction.
         let paused = PausedWrites {
@@ -41,7 +54,7 @@ impl VirtualDisk {
             disk: self.clone(),
         };
         // The end of another pause may have let it open again.
-        self.close_log().await?;
+        close_log.await?;
         attachment.pacing.pause_moves().await;
         if attachment.containers.has_open_sequence() || self.is_lost() {
             return Err(IoError::Fenced);

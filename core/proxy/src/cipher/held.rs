@@ -80,6 +80,13 @@ impl HeldKeys {
         self.entries().remove(&disk);
     }
 
+    /// Keeps the keys of a disk that was released after all, for as long as the caller has them.
+    pub(crate) fn keep(&self, record: &DiskRecord, keys: &Arc<Keys>) {
+        if record.policy.has_key_ring() {
+            let _kept = self.put(record.disk, Ok(Arc::clone(keys)), self.env.now());
+        }
+    }
+
     /// Drops what nobody has used for its time.
     pub(crate) fn sweep(&self, now: Instant, attached: impl Iterator<Item = VirtualDiskId>) {
         let mut entries = self.entries();

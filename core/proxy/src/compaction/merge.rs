@@ -82,7 +82,9 @@ impl Mover {
     /// Merges the containers of an attached disk until compaction stops.
     pub(super) async fn keep_merging(&self) -> Result<(), IoError> {
         let (pacing, budget) = (&self.pacing, &self.budget);
-        while !pacing.is_stopped() {
+        // A merge gives a block its neighbour's version. On a clustered disk that could outrank another
+        // holder's write, and `recover` could not tell the merge from a write.
+        while !pacing.is_stopped() && !self.lease.policy().clustered {
             if pacing.is_behind(self.env.now()) {
                 self.env.sleep(GENTLE_PAUSE_MIN).await;
                 continue;

@@ -80,8 +80,7 @@ impl Mover {
     /// Compacts until the attachment ends.
     pub(crate) async fn compact(self: Arc<Self>) {
         let merging = async {
-            // A merge gives a block its neighbour's version, which could outrank another holder's write.
-            if self.env.tuning().merge_blobs && !self.lease.is_clustered() {
+            if self.env.tuning().merge_blobs {
                 let _stopped_or_fenced = self.keep_merging().await;
             }
         };

@@ -128,7 +128,7 @@ impl Fences {
     /// Once all containers are fenced this attachment knows each one that exists, and while its
     /// lease holds nobody else can add one. A clone's ancestors count as using theirs.
     pub(crate) fn unused_until(&self, offset: u64) -> u64 {
-        let knows_all = self.lease.state().is_settled() && !self.lease.is_clustered();
+        let knows_all = self.lease.state().is_settled() && !self.lease.is_shared();
         if !knows_all || self.lease.record().layers.len() > 1 {
             return offset;
         }

@@ -1,6 +1,6 @@
 //! Writes that depend on what their block holds: a partial write, and a compare-and-write.
 //!
-//! On an ordinary disk the block's range lock makes them atomic. On a clustered disk other proxies
+//! Under an exclusive attachment the block's range lock makes them atomic. On a shared disk other proxies
 //! write too, so the commit is conditional on the map that was read, and a failed one starts over.
 //! Invariant: the block is read again only after the shard has called the earlier name void.
 
@@ -98,7 +98,7 @@ impl DiskIo {
         Ok(after.map(|after| change.into_whole_block(&block, after)))
     }
 
-    /// As [`Self::attempt`], for a clustered disk. The caller has locked the `blocks` of `change`.
+    /// As [`Self::attempt`], for a shared attachment. The caller has locked the `blocks` of `change`.
     pub(crate) async fn attempt_shared(
         self: &Arc<Self>,
         change: &WriteRequest,
@@ -127,7 +127,7 @@ impl DiskIo {
                 .read(&piece, Holes::Zeros, &operation.trace)
                 .await?
             {
-                // Only a clustered disk needs the map, and it has no log.
+                // Only a shared attachment needs the map, and it has no log.
                 Some(bytes) => Ok((bytes, Vec::new())),
                 None => {
                     self.reader

@@ -6,23 +6,23 @@
 //! Invariant: when a shard, a store or the root says that the attachment was fenced, it is *lost* for
 //! good. Outstanding writes then end as [`IoError::Fenced`], whose outcome is unknown.
 
-mod clustered;
 mod expiry;
 mod notes;
 mod policy;
+mod shared;
 mod state;
 mod term;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use hedgerow_env::{Backoff, Env, GroupId, LayerId, Sequence, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{DiskRecord, Grant, IoStage, Lineage, ShardRefusal};
 
-use self::clustered::Clustered;
 pub use self::expiry::Lease;
 use self::policy::KnownPolicy;
+use self::shared::Sharers;
 pub(crate) use self::state::SingleFlight;
 use self::state::{AttachmentState, InFlight};
 pub(crate) use self::term::{Term, grant_of};
@@ -55,8 +55,10 @@ pub(crate) struct DiskLease {
     policy: Mutex<KnownPolicy>,
     size_bytes: AtomicU64,
     state: AttachmentState,
-    /// Set for a holder of a clustered disk.
-    clustered: Option<Clustered>,
+    /// Set for a shared attachment.
+    sharers: Option<Sharers>,
+    /// An exclusive attachment is about to be replaced by a shared one.
+    is_surrendered: AtomicBool,
     /// A borrower reports none.
     stalls: Option<Arc<Stalls>>,
     /// Counts the operations that clients have begun.
@@ -81,8 +83,9 @@ impl DiskLease {
                 lineage.as_ref(),
             )),
             size_bytes: AtomicU64::new(grant.disk.size_bytes),
+            sharers: Sharers::of(&grant, lineage.as_ref()),
+            is_surrendered: AtomicBool::new(false),
             state: AttachmentState::new(Term::new(&grant, lineage)),
-            clustered: Clustered::of(&grant),
             record: grant.disk,
             stalls,
             requests: AtomicU64::new(0),
@@ -191,16 +194,15 @@ impl DiskLease {
         }
     }
 
-    /// True when it had not ended before.
-    fn end(&self) -> bool {
+    /// Ends the attachment without a word. True when it had not ended before.
+    pub(crate) fn end(&self) -> bool {
         !self.is_lost() && self.state.mark_lost()
     }
 
+    /// Whether what it has in memory may answer reads now.
     pub(crate) fn holds(&self) -> bool {
-        self.session_lease
-            .lock()
-            .expect("no panic under this lock")
-            .holds(self.env.now())
+        let lease = self.session_lease.lock().expect("no panic under this lock");
+        lease.holds(self.env.now()) && !self.is_surrendered()
     }
 
     pub(crate) fn group_of(&self, container: &Container) -> Option<GroupId> {

@@ -1,8 +1,8 @@
 //! [`Term`]: the generation and writer id of an attachment between two snapshots.
 //!
 //! Invariant: the term changes only during a pause, when no write or move has a sequence. Whoever
-//! holds a range lock or an open move therefore sees one term throughout. Only on a clustered disk
-//! the generation also rises within a term (`clustered`).
+//! holds a range lock or an open move therefore sees one term throughout. Only for a shared attachment
+//! the generation also rises within a term (`shared`).
 
 use std::ops::Range;
 use std::sync::Arc;

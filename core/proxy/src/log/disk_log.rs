@@ -208,6 +208,11 @@ impl DiskLog {
         self.until(|| self.with(|core| core.is_closed())).await
     }
 
+    /// Returns when a former holder's log is replayed, if this attachment has a log.
+    pub(crate) async fn replayed(&self) -> Result<(), IoError> {
+        self.until(|| self.is_replayed()).await
+    }
+
     /// Lets the log open again.
     pub(crate) fn resume(&self) {
         self.with(WriteLog::resume);

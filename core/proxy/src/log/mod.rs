@@ -86,7 +86,7 @@ impl DiskLog {
     pub(crate) fn new(stack: &Stack, budget: Arc<LogBudget>) -> Self {
         let log_bytes = stack.transport.env().tuning().write_log_bytes;
         // Another holder's reads would not see the overlay.
-        let is_enabled = log_bytes.is_some() && !stack.lease.record().policy.clustered;
+        let is_enabled = log_bytes.is_some() && !stack.lease.is_shared();
         let half_bytes = log_bytes.unwrap_or(0) / 2;
         Self {
             env: stack.transport.env().clone(),

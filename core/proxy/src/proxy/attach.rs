@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::future::{Either, select};
 use hedgerow_env::{BoxFuture, Phase, VirtualDiskId};
-use hedgerow_protocol::{DiskRecord, Grant, Lineage, ProxySession, RootOutcome, RootRefusal};
+use hedgerow_protocol::{
+    AttachMode, DiskRecord, Grant, Lineage, ProxySession, RootOutcome, RootRefusal,
+};
 
 use super::Proxy;
 use crate::attachment::VirtualDisk;
@@ -133,26 +135,29 @@ impl Proxy {
         let Some((grant, lineage)) = granted else {
             return;
         };
-        // The holders of a clustered disk expect others in between, and cache no map.
+        // Shared attachments expect others in between, and cache no map.
         let is_next =
-            disk.lease().is_clustered() || grant.disk.generation.0 == disk.generation().0 + 1;
-        if is_next && lineage.as_ref().and_then(Lineage::standby) == disk.standby() {
+            disk.lease().is_shared() || grant.disk.generation.0 == disk.generation().0 + 1;
+        let keeps_mode = AttachMode::of_grant(&grant.disk, lineage.as_ref()) == disk.mode();
+        if is_next && keeps_mode && lineage.as_ref().and_then(Lineage::standby) == disk.standby() {
             disk.fences().begin_term(Term::new(&grant, lineage));
         } else {
             // Something came between, so nothing that the attachment knows can be trusted.
             disk.lose("attached anew");
             let inflight = Arc::clone(disk.inflight());
             let keys = Arc::clone(disk.keys());
-            self.keep(session, (lease, inflight), ((grant, lineage), keys));
+            self.keep(session, (lease, inflight), ((grant, lineage), keys), None);
         }
     }
 
-    /// Builds and starts the attachment for a grant to `session`.
-    fn keep(
+    /// Builds and starts the attachment for a grant to `session`, in the place of `former` if the
+    /// grant has changed its mode.
+    pub(super) fn keep(
         &self,
         session: ProxySession,
         (session_lease, inflight): (Arc<Mutex<Lease>>, Arc<InflightOperations>),
         (grant, keys): ((Grant, Option<Lineage>), Arc<Keys>),
+        former: Option<&VirtualDisk>,
     ) -> VirtualDisk {
         let parts = HolderParts {
             session_lease,
@@ -162,12 +167,10 @@ impl Proxy {
             client_cache: self.0.client_cache.get(),
         };
         let stack = Stack::of_holder(&self.0.transport, grant, keys, parts, || self.dedup_pool());
-        let disk = VirtualDisk::start(
-            stack,
-            Arc::clone(&self.0.budget),
-            Arc::clone(&self.0.log_budget),
-        );
+        let budgets = (Arc::clone(&self.0.budget), Arc::clone(&self.0.log_budget));
+        let disk = VirtualDisk::start(stack, budgets, former);
         self.0.session.insert(&disk, session);
+        self.follow_mode_of(&disk);
         disk
     }
 
@@ -208,7 +211,7 @@ impl Proxy {
                 .lock()
                 .expect("no panic under this lock")
                 .renewed(sent, received);
-            return Ok(self.keep(session, (lease, Arc::clone(inflight)), (grant, keys)));
+            return Ok(self.keep(session, (lease, Arc::clone(inflight)), (grant, keys), None));
         }
         self.0.session.resolved(disk, end);
         match outcome {

@@ -111,7 +111,14 @@ impl Proxy {
         blocks: Range<u64>,
         operation: &Arc<Operation>,
     ) -> Result<(), ChangeError> {
-        if disk.lease().is_clustered() {
+        // The mode may have changed while the write waited for its range. It cannot from here on.
+        let was_exclusive = !disk.lease().is_shared();
+        if disk.replacement().is_some() {
+            disk = disk.latest().clone();
+        }
+        if disk.lease().is_shared()
+            && !(was_exclusive && active(Mutant::RedoneUnderSharedAttachment))
+        {
             return Box::pin(self.change_shared(disk, change, blocks, operation)).await;
         }
         let Some(change) = &disk.io().merge_block(change, blocks, operation).await? else {
@@ -148,7 +155,7 @@ impl Proxy {
         }
     }
 
-    /// A change of a clustered disk is never done anew: another holder may have seen the first
+    /// A change under a shared attachment is never done anew: another holder may have seen the first
     /// attempt, and overwritten it.
     async fn change_shared(
         &self,
@@ -178,7 +185,7 @@ impl Proxy {
         Err(ChangeError::OutcomeUnknown)
     }
 
-    /// The attachment after `lost`, once nothing that was begun under `lost` can take effect any
+    /// The exclusive attachment after `lost`, once nothing that was begun under `lost` can take effect any
     /// more, provided that nobody else can have changed the disk in between.
     async fn successor(&self, mut lost: VirtualDisk) -> Result<VirtualDisk, ChangeError> {
         let give_up = self.env().now() + SUCCESSOR_TIMEOUT;

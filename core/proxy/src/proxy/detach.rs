@@ -44,7 +44,13 @@ impl Proxy {
                     return Err(AttachError::TryAgain(text));
                 }
             }
-            let _unpaused = disk.unpaused().await;
+            let unpaused = disk.unpaused().await;
+            if let Some(replacement) = disk.replacement() {
+                drop(unpaused);
+                // The writes that the change of mode has held back.
+                drop(disk.inflight().lock_all().await);
+                return self.detach_boxed(replacement).await;
+            }
             self.detach_settled(disk).await
         })
     }
@@ -77,7 +83,7 @@ impl Proxy {
         let proxy = self.clone();
         self.0.env.spawn("proxy-release", async move {
             // Each time it waits for what was lacking.
-            while !disk.is_lost() && proxy.detach(&disk).await.is_err() {}
+            while !disk.latest().is_lost() && proxy.detach(&disk).await.is_err() {}
         });
     }
 
@@ -99,7 +105,7 @@ impl Proxy {
                     Ok(Err(error)) => error.to_string(),
                     Err(elapsed) => elapsed.to_string(),
                 };
-                disk.lose("the node is stopping");
+                disk.latest().lose("the node is stopping");
                 let name = &disk.record().name;
                 event!(self.0.env, Warn, "proxy", "{name}: not released: {text}");
             });

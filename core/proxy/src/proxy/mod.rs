@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `attach`, `detach` | begin and end an attachment |
 //! | `change` | sees a write through beyond the loss of its attachment |
+//! | `mode`, `mode_policy` | share a clustered disk when it is wanted, and take it back when alone |
 //! | `holder`, `pause`, `standby` | answer other nodes, snapshots and mirrors |
 //! | `unattached` | work that needs keys, but no attachment |
 //! | `paired`, `reports` | a member of a pair; health |
@@ -12,6 +13,8 @@ mod attach;
 mod change;
 mod detach;
 mod holder;
+mod mode;
+mod mode_policy;
 mod paired;
 mod pause;
 mod reports;
@@ -28,6 +31,7 @@ use hedgerow_protocol::{DiskRecord, LEASE_RENEW_MS, ProxySession, RootAnswer, Ro
 pub(crate) use self::attach::Ownership;
 pub(crate) use self::change::{Admission, Redo};
 use self::holder::Holds;
+use self::mode::Modes;
 use self::pause::Pauses;
 pub use self::standby::StandbyWriter;
 use crate::attachment::VirtualDisk;
@@ -66,6 +70,7 @@ struct ProxyParts {
     keys: Arc<HeldKeys>,
     secret_keys: SecretKeys,
     pauses: Pauses,
+    modes: Modes,
     stalls: Arc<Stalls>,
     hosts: HostStalls,
 }
@@ -105,6 +110,7 @@ impl Proxy {
             gate: OnceLock::new(),
             holds: Holds::default(),
             pauses: Pauses::default(),
+            modes: Modes::default(),
             stalls,
         }));
         let renewing = proxy.clone();
@@ -263,6 +269,7 @@ impl Proxy {
         for disk in stale {
             let entry = listed.entries.iter().find(|it| it.record.disk == disk.id());
             disk.lease().learn_policy(index, entry);
+            self.follow_mode_of(&disk);
         }
     }
 }

@@ -2,10 +2,11 @@
 //!
 //! Invariant: each request for a disk has a nonce of its own, so a repeated one raises the generation once.
 
-use hedgerow_env::VirtualDiskId;
+use hedgerow_env::{Instant, VirtualDiskId};
 use hedgerow_net::GroupError;
 use hedgerow_protocol::{
-    ConditionCause, Grant, Lineage, ProxySession, RootCommand, RootOutcome, RootRefusal,
+    AttachMode, ConditionCause, Grant, Lineage, PathCommand, ProxySession, RootCommand,
+    RootOutcome, RootRefusal,
 };
 
 use super::Session;
@@ -20,11 +21,15 @@ impl Session {
         self.root(self.attach_command(disk, self.id())).await
     }
 
-    fn attach_command(&self, disk: VirtualDiskId, session: ProxySession) -> RootCommand {
-        let nonce = self.with(|state| {
+    fn next_nonce(&self) -> u64 {
+        self.with(|state| {
             state.attaches += 1;
             state.attaches
-        });
+        })
+    }
+
+    fn attach_command(&self, disk: VirtualDiskId, session: ProxySession) -> RootCommand {
+        let nonce = self.next_nonce();
         RootCommand::Attach {
             disk,
             session,
@@ -49,13 +54,7 @@ impl Session {
             let sent = self.env.now();
             let detail = match self.root(attach.clone()).await {
                 Ok(outcome) if let Some(grant) = grant_of(&outcome) => {
-                    disk.lease().note_success(Step::Resume);
-                    let mut lease = disk
-                        .lease()
-                        .session_lease()
-                        .lock()
-                        .expect("no panic under this lock");
-                    lease.renewed(sent, self.env.now());
+                    self.note_granted(disk, sent);
                     return Some(grant);
                 }
                 Ok(RootOutcome::Refused(
@@ -82,5 +81,54 @@ impl Session {
                 .note_failure(Step::Resume, ConditionCause::ATTACH, detail);
             disk.lease().pause(&mut backoff, None).await;
         }
+    }
+
+    /// Asks until the root answers whether it replaces `disk` by an attachment of `mode`. The error is
+    /// its refusal.
+    pub(crate) async fn grant_as(
+        &self,
+        disk: &VirtualDisk,
+        session: ProxySession,
+        mode: AttachMode,
+    ) -> Result<(Grant, Option<Lineage>), String> {
+        let mut backoff = BACKOFF;
+        let command = RootCommand::Paths(PathCommand::AttachAs {
+            disk: disk.id(),
+            session,
+            writer: disk.writer(),
+            nonce: self.next_nonce(),
+            mode,
+        });
+        loop {
+            let sent = self.env.now();
+            let error = match self.root(command.clone()).await {
+                Ok(outcome) if let Some(grant) = grant_of(&outcome) => {
+                    self.note_granted(disk, sent);
+                    return Ok(grant);
+                }
+                Ok(outcome) => {
+                    disk.lease().note_success(Step::Resume);
+                    if outcome == RootOutcome::Refused(RootRefusal::LeaseEnded) {
+                        self.end(session);
+                    }
+                    return Err(match outcome {
+                        RootOutcome::Refused(refusal) => refusal.to_string(),
+                        other => format!("the root answered {other:?}"),
+                    });
+                }
+                Err(error) => error,
+            };
+            let detail = format!("writes wait for its {} attachment: {error}", mode.name());
+            disk.lease()
+                .note_failure(Step::Resume, ConditionCause::ATTACH, detail);
+            disk.lease().pause(&mut backoff, None).await;
+        }
+    }
+
+    /// A request of the holder of `disk`, which was sent at `sent`, has been granted.
+    fn note_granted(&self, disk: &VirtualDisk, sent: Instant) {
+        disk.lease().note_success(Step::Resume);
+        let lease = disk.lease().session_lease().lock();
+        (lease.expect("no panic under this lock")).renewed(sent, self.env.now());
     }
 }

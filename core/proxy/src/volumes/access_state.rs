@@ -46,6 +46,8 @@ struct KnownPorts {
     yields_until: Option<Instant>,
     hand_overs: HandOvers,
     paths: Option<Arc<Paths>>,
+    /// Worked out with `paths`.
+    optimized_port: Option<u16>,
 }
 
 impl KnownPorts {
@@ -134,6 +136,7 @@ impl Volume {
         let mut state = self.ports.state();
         let Portals { table, dedicated } = &**state.portals.as_ref()?;
         let mut ports = table.ports_of(&record, state.user, dedicated, &cluster);
+        let optimized_port = record.optimized_port(&ports, cluster.state.feature_level);
         let mut own = ports.remove(ports.iter().position(|one| one.nodes.contains(&node))?);
         // Whatever the cluster thinks of this node, it is answering.
         own.state = match state.user.is_some_and(|user| !own.nodes.contains(&user)) {
@@ -144,8 +147,14 @@ impl Volume {
             own: target_port(own),
             others: ports.into_iter().map(target_port).collect(),
         });
-        state.paths = Some(Arc::clone(&paths));
+        (state.paths, state.optimized_port) = (Some(Arc::clone(&paths)), optimized_port);
         Some(paths)
+    }
+
+    /// The port to which multipath hosts of a clustered disk are steered.
+    pub(super) fn optimized_port(&self) -> Option<u16> {
+        self.paths()?;
+        self.ports.state().optimized_port
     }
 
     /// Whether `node` belongs to another port than this node, which has one.
@@ -159,8 +168,8 @@ impl Volume {
         if self.is_standby().await {
             return AccessState::Standby;
         }
-        if let Some(disk) = self.attached() {
-            (self.ports).attached(self.node(), disk.record().policy.clustered);
+        if self.attached().is_some() {
+            (self.ports).attached(self.node(), self.is_clustered());
         }
         AccessState::Active
     }

@@ -326,9 +326,10 @@ impl VolumeCatalog {
             return Err(OpenError::Unavailable);
         }
         let guard = self.enter(&volume, &client)?;
+        let kept = volume.idle_sharer.keep_attached();
         let proof = match volume.is_clustered() && !volume.is_read_only {
-            true => Proof::of_clustered(&attach_at_open(&volume).await?, &client),
-            false => Proof::of_ordinary(&volume, &client),
+            true => Proof::of_clustered(&attach_at_open(&volume).await?, &client, kept),
+            false => Proof::of_ordinary(&volume, &client, kept),
         };
         let progress = Arc::<Progress>::default();
         let wait = (Arc::clone(&progress), NBD_WAIT_MAX);

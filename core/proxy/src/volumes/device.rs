@@ -135,7 +135,7 @@ impl PendingWrite {
         }
         if let Some(proving) = self.prove(&disk) {
             (self.unless_cancelled(trace.during(IoStage::Attach, pin!(proving)))).await??;
-            if disk.is_lost() {
+            if disk.clone().live().is_none() {
                 return Err(BlockError::Unavailable);
             }
         }
@@ -179,7 +179,8 @@ impl PendingWrite {
                 _ => return Err(BlockError::Cancelled),
             }
             volume.env().sleep(HOST_POLL).await;
-            if state() == PeerState::Alive && (!volume.holds(disk) || self.prove(disk).is_some()) {
+            let is_stale = || !volume.holds(disk.latest()) || self.prove(disk).is_some();
+            if state() == PeerState::Alive && is_stale() {
                 return Err(BlockError::Unavailable);
             }
         }
@@ -208,7 +209,7 @@ impl PendingWrite {
             .change_in_task(disk, (request, redo), tag)
             .await;
         // The write may have attached the disk again; that attachment is the volume's to release.
-        if disk.is_lost()
+        if disk.latest().is_lost()
             && let Some(present) = volume.proxy.attachment_of(disk.id())
             && present.standby().is_none()
         {
@@ -301,7 +302,7 @@ impl Device {
                 if let Some(gate) = &gate {
                     gate.pass(&disk).await?;
                 }
-                match ask(disk, trace.clone()).await {
+                match ask(disk.clone(), trace.clone()).await {
                     Ok(answer) => {
                         // It may have read what was written after its host was excluded.
                         gate.as_deref().map_or(Ok(()), ReservationGate::check)?;
@@ -309,6 +310,7 @@ impl Device {
                         command.succeed();
                         return Ok(answer);
                     }
+                    Err(IoError::Fenced) if disk.replacement().is_some() => {}
                     Err(IoError::Fenced) if env.now() < give_up => {
                         let _wait = trace.wait(IoStage::Attach, || None);
                         env.sleep(ATTACH_PAUSE).await;
@@ -599,6 +601,10 @@ impl BlockDevice for Device {
         self.volume.paths()
     }
 
+    fn optimized_port(&self) -> Option<u16> {
+        self.volume.optimized_port()
+    }
+
     fn is_clustered(&self) -> bool {
         self.volume.is_clustered()
     }
@@ -630,7 +636,15 @@ impl BlockDevice for Device {
                 Err(_) if !take && is_port && volume.is_standby().await => return Ok(()),
                 attached => attached?,
             };
-            let fencing = disk.fence_former_writers();
+            let fencing = async {
+                let mut disk = &disk;
+                loop {
+                    match (disk.fence_former_writers().await, disk.replacement()) {
+                        (Err(_), Some(next)) => disk = next,
+                        (fenced, _) => return fenced,
+                    }
+                }
+            };
             let settled = volume.env().timeout(ATTACH_TIMEOUT, fencing).await;
             Ok(settled.map_err(|_| BlockError::Unavailable)??)
         })

@@ -8,7 +8,7 @@
 //! volume; `traffic` gives its holder the same limits and metrics.
 //! `portals`, `access_state`, `reservations` and `threshold` hold what a disk's portals share.
 //! `claim` is a handle that ends with its attachment, for NVMe. `hand_over` moves a disk between
-//! ports.
+//! ports, and `idle_sharer` releases a shared one that no host uses here.
 //! `proof` keeps outdated NBD connections from writing, and `cut_off` lets hosts go while the root is
 //! unreachable.
 //!
@@ -27,6 +27,7 @@ mod cut_off;
 mod detachable;
 mod device;
 mod hand_over;
+mod idle_sharer;
 pub(crate) mod path_client;
 mod portals;
 mod proof;
@@ -191,7 +192,7 @@ impl Volumes {
     pub fn uses(&self, attachment: &VirtualDisk) -> bool {
         let volumes = self.volumes();
         let mut attached = volumes.iter().filter_map(|volume| volume.attached());
-        attached.any(|used| used.is_same(attachment))
+        attached.any(|used| used.is_same(attachment.latest()))
     }
 
     /// The clients that have a session at any gateway, by disk.
@@ -241,6 +242,7 @@ impl Volumes {
                 if answered {
                     for volume in self.volumes() {
                         volume.release_if_idle();
+                        volume.release_if_idle_sharer();
                         volume.measure_if_due();
                     }
                 }
@@ -356,6 +358,7 @@ impl Volumes {
                 volume.reservations.listed(entry.reservations());
             }
             volume.update(entry);
+            volume.ports.invalidate();
             state.volumes.insert(name, volume);
         }
         state.last_reports.retain(|_, last| !last.is_confirmed);

@@ -14,6 +14,7 @@ use hedgerow_env::{Generation, NodeId, PeerProbe, event};
 use hedgerow_ports::BlockError;
 use hedgerow_protocol::{DiskRecord, PathAction, PathUse};
 
+use super::idle_sharer::KeepAttached;
 use super::volume::Volume;
 use crate::attachment::{HolderHistory, Tenure, VirtualDisk};
 
@@ -66,16 +67,39 @@ impl Holders {
         known
     }
 
-    /// Takes in the disk's record from a list.
+    /// Takes in the disk's record from a list. That of a clustered disk proves nothing.
     pub(super) fn listed(&self, record: &DiskRecord) {
-        (self.known().history).observe(record.generation, holder_of(record));
+        let mut known = self.known();
+        if !record.policy.clustered {
+            known.history.observe(record.generation, holder_of(record));
+        }
     }
 
     /// This node holds the disk under `disk` from now on.
     pub(super) fn attached(&self, disk: &VirtualDisk) {
-        if !disk.lease().is_clustered() {
-            self.known().present = Some(disk.clone());
+        let (mut known, granted) = (self.known(), disk.record());
+        if disk.held_since() != granted.generation {
+            return;
         }
+        if !disk.lease().is_shared() {
+            known.present = Some(disk.clone());
+            return;
+        }
+        // The disk has become clustered, and this node joins the holder that it knew. That is a
+        // succession like any other, but what follows it is not seen.
+        let (own, newest) = (known.own, known.history.newest().holder);
+        let holders = granted.attachments.iter().map(|held| held.session.node);
+        if newest.is_some() && holders.filter(|node| *node != own).eq(newest) {
+            known.history.observe(granted.generation, Some(own));
+        }
+    }
+
+    /// Whether the newest tenure is the one with which this node began to hold `disk`.
+    fn ends_with(&self, disk: &VirtualDisk) -> bool {
+        let known = self.known();
+        let newest = known.history.newest();
+        newest.holder == Some(known.own)
+            && (newest.first..=newest.last).contains(&disk.held_since())
     }
 
     /// The answer to [`PathAction::LastAttachment`].
@@ -113,11 +137,12 @@ impl Volume {
 /// The proof of one connection.
 pub(super) struct Proof {
     client: String,
-    /// The first generation of the attachment that it writes under; 0 before its first write.
+    /// [`VirtualDisk::held_since`] of the attachment that it writes under; 0 before its first write.
     entered: AtomicU64,
     /// `None` once no further attachment may be entered. Locked while nodes are asked.
     basis: tokio::sync::Mutex<Option<Basis>>,
     has_logged: AtomicBool,
+    _kept: KeepAttached,
 }
 
 #[derive(Clone, Copy)]
@@ -131,7 +156,7 @@ struct Basis {
 
 impl Proof {
     /// For a connection that opens an ordinary disk now.
-    pub(super) fn of_ordinary(volume: &Volume, client: &str) -> Self {
+    pub(super) fn of_ordinary(volume: &Volume, client: &str, kept: KeepAttached) -> Self {
         let newest = volume.holders.known().history.newest();
         let basis = Basis {
             since: newest.last,
@@ -142,23 +167,25 @@ impl Proof {
             entered: AtomicU64::new(0),
             basis: Some(basis).into(),
             has_logged: AtomicBool::new(false),
+            _kept: kept,
         }
     }
 
     /// For a connection that opens a clustered disk under `disk`. Its other holders write without
     /// raising the generation, so nothing can be proven about a later attachment.
-    pub(super) fn of_clustered(disk: &VirtualDisk, client: &str) -> Self {
+    pub(super) fn of_clustered(disk: &VirtualDisk, client: &str, kept: KeepAttached) -> Self {
         Self {
             client: client.to_owned(),
-            entered: AtomicU64::new(disk.record().generation.0),
+            entered: AtomicU64::new(disk.held_since().0),
             basis: None.into(),
             has_logged: AtomicBool::new(false),
+            _kept: kept,
         }
     }
 
     /// Whether the connection may write under `disk` without a further proof.
     pub(super) fn covers(&self, disk: &VirtualDisk) -> bool {
-        disk.record().generation.0 <= self.entered.load(Ordering::Acquire)
+        disk.held_since().0 <= self.entered.load(Ordering::Acquire)
             || active(Mutant::NbdEntersWithoutProof)
     }
 
@@ -189,12 +216,14 @@ impl Proof {
         }
         // The exempt node may have served the successor of a client that has gone.
         let has_left = exempt.is_some() && host.is_some_and(PeerProbe::has_closed);
-        if check().is_err() || has_left {
+        // The disk has become clustered, and the history may lack this attachment.
+        let is_recorded = !volume.is_clustered() || volume.holders.ends_with(disk);
+        if check().is_err() || has_left || !is_recorded {
             *basis = None;
             return Err(self.refuse(volume));
         }
-        let (since, exempt) = (disk.record().generation, None);
-        *basis = Some(Basis { since, exempt });
+        let (since, exempt) = (disk.held_since(), None);
+        *basis = (!disk.lease().is_shared()).then_some(Basis { since, exempt });
         self.entered.store(since.0, Ordering::Release);
         Ok(())
     }

@@ -21,6 +21,7 @@ use super::access_state::Ports;
 use super::bars::Bars;
 use super::clients::Clients;
 use super::cut_off::Progress;
+use super::idle_sharer::IdleSharer;
 use super::proof::Holders;
 use super::reports::Reporter;
 use super::reservations::Reservations;
@@ -69,6 +70,7 @@ pub(super) struct Volume {
     pub(super) threshold: Threshold,
     pub(super) takeover: Takeover,
     pub(super) holders: Holders,
+    pub(super) idle_sharer: IdleSharer,
     /// Of all iSCSI sessions, which share one device.
     pub(super) port_progress: Arc<Progress>,
     pub(super) meter: Arc<DiskMeter>,
@@ -129,6 +131,7 @@ impl Volume {
             threshold: Threshold::default(),
             takeover: Takeover::default(),
             holders: Holders::new(reporter.session.node, &entry.record),
+            idle_sharer: IdleSharer::default(),
             port_progress: Arc::default(),
             reporter,
             id: entry.record.disk,
@@ -153,7 +156,15 @@ impl Volume {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut VolumeState) -> T) -> T {
-        act(&mut self.state.lock().expect("no panic under this lock"))
+        let mut state = self.state.lock().expect("no panic under this lock");
+        // A change of mode has put another attachment in its place.
+        if let Some(next) = state.attached.as_ref().and_then(VirtualDisk::replacement) {
+            let next = next.latest().clone();
+            // The disk may have grown since that was granted.
+            next.set_size_bytes(next.size_bytes().max(state.record.size_bytes));
+            state.attached = Some(next);
+        }
+        act(&mut state)
     }
 
     pub(super) fn env(&self) -> &Env {
@@ -338,7 +349,7 @@ impl Volume {
             (state.attached.take(), report)
         });
         if let Some(disk) = attached {
-            disk.lose("the disk was deleted");
+            disk.latest().lose("the disk was deleted");
         }
         self.withdrawal.notify_waiters();
         report
@@ -362,8 +373,7 @@ impl Volume {
 
     /// The present attachment, unless it is lost.
     pub(super) fn attached(&self) -> Option<VirtualDisk> {
-        let attached = self.with(|state| state.attached.clone());
-        attached.filter(|disk| !disk.is_lost())
+        self.with(|state| state.attached.clone())?.live()
     }
 
     /// Whether `disk` is the present attachment, and is neither lost nor being released.
@@ -432,6 +442,8 @@ impl Volume {
                     return Err(BlockError::Gone);
                 }
                 Err(AttachError::Key(error)) => return Err(BlockError::Key(error)),
+                // The holder has been asked to share it.
+                Err(AttachError::Held { .. }) if self.is_clustered() => {}
                 Err(AttachError::Held { holder }) if is_port => {
                     if self.is_in_use_at(holder.node).await {
                         self.proxy.note_attached(self.id);
@@ -494,12 +506,12 @@ impl Volume {
     /// Makes `disk` the attachment that this volume uses and releases, once it is known whom a revert
     /// since the last one has barred. Otherwise it releases `disk`, and returns false.
     pub(super) async fn adopt_successor(&self, disk: VirtualDisk) -> bool {
-        if self.holds(&disk) {
+        if self.holds(disk.latest()) {
             return true;
         }
         // A disk is looked up by name and then granted by id, and may be renamed in between.
         let is_known = disk.record().name == self.name
-            && (self.follow_reverts(&disk).await || self.holds(&disk));
+            && (self.follow_reverts(&disk).await || self.holds(disk.latest()));
         match is_known {
             true => self.adopt(&disk),
             false => self.proxy.release(disk),
@@ -510,7 +522,7 @@ impl Volume {
     fn adopt(&self, disk: &VirtualDisk) {
         self.with(|state| {
             if state.withdrawn {
-                return disk.lose("the disk was deleted");
+                return disk.latest().lose("the disk was deleted");
             }
             // An attachment that this proxy had before may predate a resize.
             let granted = disk.record();
@@ -524,7 +536,7 @@ impl Volume {
             self.holders.attached(disk);
             (state.attached, state.changed_hands_at) = (Some(disk.clone()), self.env().now());
         });
-        (self.ports).attached(self.node(), disk.record().policy.clustered);
+        (self.ports).attached(self.node(), self.is_clustered());
     }
 
     /// Called once a second: releases the attachment when no session has used it for a while.
@@ -546,7 +558,15 @@ impl Volume {
 
     /// Stops using the attachment, whatever sessions there are. The caller must end it.
     pub(super) fn take_attachment(&self) -> Option<VirtualDisk> {
-        self.with(|state| state.attached.take_if(|disk| !disk.is_lost()))
+        self.take_attachment_if(|_| true)
+    }
+
+    /// The same, if `is_unused`. No request can find the attachment while that runs.
+    pub(super) fn take_attachment_if(
+        &self,
+        is_unused: impl FnOnce(&VirtualDisk) -> bool,
+    ) -> Option<VirtualDisk> {
+        self.with(|state| (state.attached).take_if(|disk| !disk.is_lost() && is_unused(disk)))
     }
 
     /// Releases the attachment now, whatever sessions there are.
@@ -557,7 +577,7 @@ impl Volume {
     }
 
     /// Detaches in a task of its own. The receiver resolves when that ends.
-    fn detach(self: &Arc<Self>, disk: VirtualDisk) -> oneshot::Receiver<()> {
+    pub(super) fn detach(self: &Arc<Self>, disk: VirtualDisk) -> oneshot::Receiver<()> {
         let (this, (running, ended)) = (Arc::clone(self), oneshot::channel());
         self.env().spawn("volume-release", async move {
             let _running = running;
@@ -567,7 +587,7 @@ impl Volume {
             event!(this.env(), Warn, "volumes", "{}: {error}", this.name);
             // A later sweep retries; otherwise no other node would ever get the disk.
             this.with(|state| {
-                if !disk.is_lost() && state.attached.is_none() {
+                if !disk.latest().is_lost() && state.attached.is_none() {
                     state.attached = Some(disk);
                 }
             });

@@ -12,8 +12,8 @@ const ACTIVE_OPTIMIZED: u8 = 0;
 const ACTIVE_NON_OPTIMIZED: u8 = 1;
 const STANDBY: u8 = 2;
 const UNAVAILABLE: u8 = 3;
-/// U_SUP, S_SUP and AO_SUP.
-const SUPPORTED_STATES: u8 = 0x0d;
+/// U_SUP, S_SUP, AN_SUP and AO_SUP.
+const SUPPORTED_STATES: u8 = 0x0f;
 
 /// Each group with its state, this portal's first.
 fn groups(paths: Option<&Paths>) -> Vec<(u16, AccessState)> {
@@ -25,7 +25,7 @@ fn groups(paths: Option<&Paths>) -> Vec<(u16, AccessState)> {
 }
 
 /// REPORT TARGET PORT GROUPS (SPC-4 6.37).
-pub(super) fn report(paths: Option<&Paths>, is_extended: bool) -> Vec<u8> {
+pub(super) fn report(paths: Option<&Paths>, optimized: Option<u16>, is_extended: bool) -> Vec<u8> {
     let mut groups = groups(paths);
     groups.sort_by_key(|(id, _)| *id);
     // No IMPLICIT TRANSITION TIME: no port is ever reported as transitioning.
@@ -36,6 +36,7 @@ pub(super) fn report(paths: Option<&Paths>, is_extended: bool) -> Vec<u8> {
     };
     for (id, state) in groups {
         body.put_u8(match state {
+            AccessState::Active if optimized.is_some_and(|port| port != id) => ACTIVE_NON_OPTIMIZED,
             AccessState::Active => ACTIVE_OPTIMIZED,
             AccessState::Standby => STANDBY,
             AccessState::Unavailable => UNAVAILABLE,

@@ -335,7 +335,10 @@ fn immediate(context: Context<'_>, operation: Operation) -> Result<Reply, Sense>
         Operation::ReportPortGroups {
             extended,
             allocation,
-        } => Reply::parameters(alua::report(view.paths.as_deref(), extended), allocation),
+        } => Reply::parameters(
+            alua::report(view.paths.as_deref(), view.optimized_port, extended),
+            allocation,
+        ),
         Operation::CopyStatus {
             identifier,
             allocation,

@@ -29,6 +29,7 @@ pub(crate) struct View {
     pub(crate) geometry: Geometry,
     pub(crate) record: Option<ReservationRecord>,
     pub(crate) paths: Option<Arc<Paths>>,
+    pub(crate) optimized_port: Option<u16>,
     is_threshold_reached: bool,
 }
 
@@ -38,12 +39,19 @@ impl View {
             geometry: device.geometry(),
             record: device.reservations(),
             paths: device.paths(),
+            optimized_port: device.optimized_port(),
             is_threshold_reached: (device.space_threshold()).is_some_and(|it| it.is_reached()),
         }
     }
 
     pub(crate) fn access_state(&self) -> AccessState {
         (self.paths.as_ref()).map_or(AccessState::Active, |paths| paths.own.state)
+    }
+
+    /// False if hosts should prefer another port to this one.
+    fn is_optimized(&self) -> bool {
+        let own = self.paths.as_ref().map(|paths| paths.own.id);
+        self.optimized_port.is_none() || self.optimized_port == own
     }
 
     /// This portal's number in reservations. Those in its memory concern no other port.
@@ -69,6 +77,7 @@ pub(crate) struct Member {
     /// What it was last told.
     block_count: u64,
     access_state: AccessState,
+    is_optimized: bool,
     is_warned: bool,
     /// It has sent RESERVE (6) or (10).
     pub(crate) has_reserved: bool,
@@ -111,6 +120,7 @@ impl UnitState {
             attentions: VecDeque::from([attention::POWER_ON]),
             block_count: view.geometry.block_count,
             access_state: view.access_state(),
+            is_optimized: view.is_optimized(),
             is_warned: false,
             has_reserved: false,
             copies: BTreeMap::new(),
@@ -142,7 +152,9 @@ impl UnitState {
         if std::mem::replace(&mut member.block_count, block_count) != block_count {
             member.attend(attention::CAPACITY_CHANGED);
         }
-        if std::mem::replace(&mut member.access_state, access_state) != access_state {
+        let told = (member.access_state, member.is_optimized);
+        (member.access_state, member.is_optimized) = (access_state, view.is_optimized());
+        if told != (access_state, member.is_optimized) {
             member.attend(attention::ACCESS_STATE_CHANGED);
         }
         if view.is_threshold_reached && !member.is_warned {

@@ -73,7 +73,7 @@ class Volume(WithPolicy):
     """A disk, a share or a bucket. The three have one set of names."""
 
     kind: ClassVar[str]
-    fixed: ClassVar[tuple[str, ...]] = ("block_size", "deduplication", "encryption", "clustered")
+    fixed: ClassVar[tuple[str, ...]] = ("block_size", "deduplication", "encryption")
 
     def read(self) -> Json | None:
         found = super().read()

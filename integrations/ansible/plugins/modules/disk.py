@@ -19,7 +19,9 @@ extends_documentation_fragment:
   - hedgerow.storage.common.volume
   - hedgerow.storage.common.size
 options:
-  clustered: {description: Whether several hosts may attach it. Fixed at creation., type: bool}
+  clustered:
+    description: Whether several nodes may serve it at once. It can be turned on, but not off.
+    type: bool
   ip_ranges:
     description: The addresses or ranges that may use it. C([any]) admits all. C([]) is refused.
     type: list
@@ -67,6 +69,11 @@ class Disk(Volume):
         if bool(self.params["chap_user"]) != bool(self.params["chap_secret"]):
             raise Failure("chap_user and chap_secret must be given together")
         return super().reconcile()
+
+    def check(self, changes: Json, current: Json) -> None:
+        super().check(changes, current)
+        if changes.get("clustered") is False:
+            raise Failure(f"{self.name} is clustered, and that cannot be turned off")
 
     def update(self, changes: Json, current: Json) -> None:
         if "chap_user" in changes:

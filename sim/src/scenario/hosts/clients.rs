@@ -15,6 +15,7 @@ use hedgerow_iscsi::target_name;
 use tokio::sync::oneshot;
 
 use super::fencing;
+use super::gatherings::Attendance;
 use super::workload::{BLOCKS, DISK, Workload, addresses_of, any_within};
 use crate::oracles::registers::{Access, RESERVATIONS};
 use crate::scenario::requests::any;
@@ -39,6 +40,7 @@ const ONE_IS_LONG_OF: u64 = 3;
 pub(super) struct Link {
     pub(super) key: u64,
     pub(super) session: InitiatorSession,
+    portal: NodeIndex,
 }
 
 /// What an answer means for the host.
@@ -58,7 +60,11 @@ pub(super) fn until_beat_ms(now_ns: u64) -> u64 {
 
 pub(super) async fn connect(workload: &Workload, key: u64, portal: NodeIndex) -> Option<Link> {
     let session = log_in(workload, key, portal, DISK).await?;
-    Some(Link { key, session })
+    Some(Link {
+        key,
+        session,
+        portal,
+    })
 }
 
 pub(super) async fn log_in(
@@ -82,9 +88,11 @@ pub(super) async fn log_in(
     env.timeout(CONNECT_TIMEOUT, connecting).await.ok()?.ok()
 }
 
-/// A session at any portal, of the registered `key` or else of a new one.
+/// A session at a portal where hosts may be, of the registered `key` or else of a new one.
 async fn join(workload: &Workload, key: Option<u64>, random: &mut Random) -> Option<Link> {
-    let portal = any(random, workload.portals().iter())?;
+    let mut portals = workload.portals();
+    portals.retain(|portal| workload.attendance().allows(*portal));
+    let portal = any(random, portals.iter())?;
     let link = connect(workload, key.unwrap_or_else(|| workload.tick()), portal).await?;
     if key.is_none() {
         fencing::register(workload, &link).await?;
@@ -95,7 +103,15 @@ async fn join(workload: &Workload, key: Option<u64>, random: &mut Random) -> Opt
 pub(super) async fn work(workload: Arc<Workload>, number: u64) {
     let mut random = workload.random("host", number);
     let (mut key, mut current, mut left) = (None, None::<Link>, None::<(Link, u32)>);
+    let mut attendance = workload.attendance();
     while workload.pause(pause_ms(&workload)).await {
+        if attendance != workload.attendance() {
+            attendance = workload.attendance();
+            // The first host stays when the others scatter, so that it writes through the change.
+            let leaves = number > 0 && attendance == Attendance::Anywhere;
+            current.take_if(|link| leaves || !attendance.allows(link.portal));
+            left.take_if(|(link, _)| !attendance.allows(link.portal));
+        }
         if let Some((link, commands @ 1..)) = &mut left
             && random.chance(1, 3)
         {

@@ -12,6 +12,7 @@ use hedgerow_iscsi::initiator::{CommandError, ReserveAction, ReserveOut};
 use hedgerow_protocol::{AdminReply, AdminRequest, PathReply, PathRequest};
 
 use super::clients::{ANSWER_TIMEOUT, Link, connect};
+use super::gatherings::Attendance;
 use super::workload::{DISK, Workload};
 use crate::oracles::registers::RESERVATIONS;
 use crate::scenario::requests::any;
@@ -59,6 +60,9 @@ pub(super) async fn work(workload: Arc<Workload>) {
     let (mut is_reserved, mut fenced, mut pause_ms) = (false, BTreeSet::new(), 1);
     while workload.pause(pause_ms).await {
         pause_ms = 300;
+        if workload.attendance() == Attendance::Nowhere {
+            continue;
+        }
         let Some(portal) = any(&mut random, workload.portals().iter()) else {
             continue;
         };

@@ -1,6 +1,6 @@
 //! The classes `clustered` and `pair`: several hosts use one disk over iSCSI, as a cluster does.
 //!
-//! With `clustered` every node's portal serves the disk at once. With `pair` two nodes are an
+//! With `clustered` every node's portal serves the disk, and its hosts come and go (`gatherings`). With `pair` two nodes are an
 //! active/passive pair, which is paused and failed over. The `clients` read, write and
 //! compare-and-write; `fencing` preempts them; the `operator` takes snapshots and moves the pair.
 //! [`registers`](crate::oracles::registers) judges their history. The `copier` has disks of its
@@ -16,6 +16,7 @@
 mod clients;
 mod copier;
 mod fencing;
+mod gatherings;
 pub(super) mod imports;
 pub(super) mod nvme;
 mod offloads;
@@ -57,6 +58,9 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     }
     let mut is_due = |class: Class| class.is_due(random, ONE_SEED_OF, wanted);
     (plan.clustered, plan.pair) = (is_due(Class::Clustered), is_due(Class::Pair));
+    if plan.clustered && !plan.pair {
+        gatherings::draw_faults(random, plan);
+    }
     if !plan.pair {
         return;
     }
@@ -111,6 +115,9 @@ impl Hosts {
         }
         let workload = Arc::new(Workload::new(cluster, DISK));
         workload.spawn(operator::take_snapshots(Arc::clone(&workload)));
+        if workload.policy.clustered {
+            workload.spawn(gatherings::count_changes(Arc::clone(&workload)));
+        }
         workload.spawn(fencing::work(Arc::clone(&workload)));
         workload.spawn(copier::work(Arc::clone(&workload)));
         for number in 0..HOSTS {

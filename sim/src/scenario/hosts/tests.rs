@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
+use hedgerow_env::{Knob, Tuning};
+
+use super::gatherings;
+use crate::scenario::nemesis::Numbers;
 use crate::scenario::{Class, Plan, step_coverage};
+use crate::world::{Crash, FaultAction};
 
 #[test]
 fn about_one_seed_in_seven_has_each_class() {
@@ -44,6 +49,45 @@ fn hosts_share_a_clustered_disk_through_every_portal() {
                  copier-unmap extended-copy clone revert several-blocks unmap-ranges \
                  copy-segments write-same or-write write-and-verify";
     check(plan, steps);
+}
+
+/// Hosts that gather and scatter, for a holder that takes the disk back quickly.
+fn coming_and_going() -> Plan {
+    let mut plan = Plan {
+        clustered: true,
+        tuning: Some(Tuning::default()),
+        ..without_faults(Plan::plain())
+    };
+    plan.knobs.insert(Knob::AloneMs, 100);
+    plan
+}
+
+#[test]
+fn a_clustered_disk_is_shared_and_taken_back_as_its_hosts_come_and_go() {
+    check(coming_and_going(), "shared taken-back read write swap");
+}
+
+#[test]
+fn a_sole_holder_may_be_killed_or_paused_at_each_step_of_sharing() {
+    for (number, delay_us) in (0..).zip([0, 2_000, 5_000, 15_000]) {
+        let mut plan = Plan {
+            safety: Duration::from_secs(16),
+            ..coming_and_going()
+        };
+        let (node, _) = gatherings::gathering(&plan, 0);
+        let fault = [
+            FaultAction::Down(node, Crash::KILL),
+            FaultAction::Pause(node),
+        ];
+        let (from_ns, mut numbers) = (delay_us * 1_000, Numbers::GATHERINGS);
+        let faults = numbers.standing(from_ns, from_ns + 7_000_000_000, fault[number % 2].clone());
+        (plan.faults).push(gatherings::at_change(
+            gatherings::GATHERING_NS,
+            node,
+            faults,
+        ));
+        check(plan, "read write swap");
+    }
 }
 
 #[test]

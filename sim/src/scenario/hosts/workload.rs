@@ -10,6 +10,7 @@ use hedgerow_env::{Env, Random};
 use hedgerow_protocol::Policy;
 
 use super::MEMBERS;
+use super::gatherings::Attendance;
 use super::operator::Snapshot;
 use crate::oracles::registers::{Access, Registers};
 use crate::scenario::cluster::Cluster;
@@ -165,6 +166,13 @@ impl Workload {
         let uses_pair = self.disk == DISK && !self.policy.clustered;
         nodes.retain(|node| !uses_pair || MEMBERS.contains(node));
         nodes
+    }
+
+    /// Where the hosts may have sessions now.
+    pub(super) fn attendance(&self) -> Attendance {
+        let plan = self.cluster.plan();
+        let began_ns = self.ends_ns - nanoseconds(plan.safety);
+        Attendance::of(plan, self.now_ns() - began_ns)
     }
 
     /// The logical block address of a block in use.

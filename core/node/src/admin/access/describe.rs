@@ -103,6 +103,7 @@ impl Description {
             .given("erasure", change.erasure().scheme_name())
             .given("erasure_after_seconds", change.erasure().after_seconds)
             .given("protected", change.protected)
+            .given("clustered", change.makes_clustered().then_some(true))
             .given("data_centres", data_centres.map(|names| names.join(",")))
             .given("description", change.description.as_ref())
     }

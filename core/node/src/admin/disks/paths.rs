@@ -8,8 +8,8 @@ use bytes::Bytes;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_ports::{BlockError, ReservationChange};
 use hedgerow_protocol::{
-    DiskEntries, DiskEntry, DiskPort, LEVEL_CLUSTERED, PathReply, PathRequest, PortReport,
-    PortState, RefusalKind, RegistrationReport, ReservationReport,
+    DiskEntries, DiskEntry, DiskPort, DiskRecord, LEVEL_CLUSTERED, PathReply, PathRequest,
+    PortReport, PortState, RefusalKind, RegistrationReport, ReservationReport,
 };
 use hedgerow_proxy::PathClient;
 
@@ -29,6 +29,7 @@ impl Disks {
     ) -> Result<PathReply, AdminError> {
         self.cluster.check_level(LEVEL_CLUSTERED).await?;
         let (PathRequest::Ports(name)
+        | PathRequest::RankedPorts(name)
         | PathRequest::Reservations(name)
         | PathRequest::ClearReservations { name, .. }) = &request;
         let mut listed = self.groups.disk_entries(Some(name), GROUP_TIMEOUT).await?;
@@ -40,7 +41,13 @@ impl Disks {
         }
         let client = PathClient::new(self.env.clone(), self.groups.clone());
         match request {
-            PathRequest::Ports(_) => self.ports(&client, &entry, &listed).await,
+            PathRequest::Ports(_) => Ok(PathReply::Ports(
+                self.ports(&client, &entry, &listed).await?,
+            )),
+            PathRequest::RankedPorts(_) => {
+                let ports = self.ports(&client, &entry, &listed).await?;
+                Ok(rank(ports, &entry.record, listed.feature_level))
+            }
             PathRequest::Reservations(_) => {
                 let stored = client.stored(entry.record.disk, GROUP_TIMEOUT).await?;
                 let stored = stored.ok_or_else(|| no_such_disk(name))?;
@@ -61,9 +68,9 @@ impl Disks {
         client: &PathClient,
         entry: &DiskEntry,
         listed: &DiskEntries,
-    ) -> Result<PathReply, AdminError> {
+    ) -> Result<Vec<PortReport>, AdminError> {
         if entry.options.standby().is_some() {
-            return Ok(PathReply::Ports(Vec::new()));
+            return Ok(Vec::new());
         }
         let portals = client.portals(GROUP_TIMEOUT).await?;
         let dedicated = listed.dedicated_proxies().map_err(AdminError::invalid)?;
@@ -87,8 +94,20 @@ impl Disks {
             }
         };
         let ports = portals.ports_of(&entry.record, entry.user(&cluster), &dedicated, &cluster);
-        Ok(PathReply::Ports(ports.into_iter().map(report).collect()))
+        Ok(ports.into_iter().map(report).collect())
     }
+}
+
+/// Adds to each active port of a clustered disk whether it is optimized.
+fn rank(reports: Vec<PortReport>, disk: &DiskRecord, feature_level: u16) -> PathReply {
+    let ports = Vec::from_iter(reports.iter().map(|report| report.port.clone()));
+    let optimized = disk.optimized_port(&ports, feature_level);
+    let ranked = |report: PortReport| {
+        let is_ranked = disk.policy.clustered && report.port.state == PortState::Active;
+        let is_optimized = optimized.is_none_or(|port| port == report.port.port);
+        (report, is_ranked.then_some(is_optimized))
+    };
+    PathReply::RankedPorts(reports.into_iter().map(ranked).collect())
 }
 
 async fn clear(

@@ -6,10 +6,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use hedgerow_pages::root::check_policy_change;
 use hedgerow_protocol::{
-    AdminReply, DiskEntry, LEVEL_HEALING, PlacementRule, RootCommand, RootRefusal, SetPolicy,
-    Topology, check_data_centre_names,
+    AdminReply, DiskEntry, LEVEL_HEALING, LEVEL_SOLE_HOLDER, PlacementRule, PolicyChange,
+    RefusalKind, RootCommand, RootRefusal, SetPolicy, Topology, check_data_centre_names,
 };
 
 use super::{Disks, erasure};
@@ -25,6 +26,7 @@ impl Disks {
         check_policy_change(&request.change)?;
         let entry = self.lookup.entry(request.disk).await?;
         self.check_room_for_change(&entry, &request.change).await?;
+        self.check_clustering(&entry, &request.change).await?;
         let mut options = entry.options;
         options.protected = request.change.protected.unwrap_or(options.protected);
         let record = self
@@ -32,6 +34,29 @@ impl Disks {
             .disk_command(RootCommand::SetPolicy(request))
             .await?;
         Ok(self.report_changed(record, options.protected).await)
+    }
+
+    /// Refuses to make a disk clustered while an NVMe host is connected, since that host would lose it.
+    pub(super) async fn check_clustering(
+        &self,
+        entry: &DiskEntry,
+        change: &PolicyChange,
+    ) -> Result<(), AdminError> {
+        if !change.makes_clustered() || entry.record.policy.clustered {
+            return Ok(());
+        }
+        // Otherwise the operator would disconnect the hosts, only to be refused by the root.
+        self.cluster.check_level(LEVEL_SOLE_HOLDER).await?;
+        let clients = self.holders.clients_of(entry.record.disk).boxed().await;
+        let Some(host) = clients.iter().find(|client| is_nqn(client)) else {
+            return Ok(());
+        };
+        let text = format!(
+            "disk {} is in use by the NVMe host {host}, and clustered disks are not served over \
+             NVMe/TCP: disconnect that host, or connect it over iSCSI",
+            entry.record.name
+        );
+        Err(AdminError::Refused(RefusalKind::IN_USE, text))
     }
 
     /// Checks that the new disk `name` can be kept within data centres of these names.
@@ -58,7 +83,25 @@ pub(super) fn warnings(entry: &DiskEntry, topology: &Arc<Topology>) -> Vec<Strin
     sites
         .chain(stop_warning(entry, topology))
         .chain(erasure::erasure_warning(entry, topology))
+        .chain(nvme_warning(entry))
         .collect()
+}
+
+fn is_nqn(name: &str) -> bool {
+    name.to_ascii_lowercase().starts_with("nqn.")
+}
+
+/// For a clustered disk whose initiators include an NVMe host.
+fn nvme_warning(entry: &DiskEntry) -> Option<String> {
+    if !entry.record.policy.clustered {
+        return None;
+    }
+    let rules = entry.access_rules().ok()?;
+    let host = rules.initiators.iter().find(|name| is_nqn(name))?;
+    Some(format!(
+        "its initiators include the NVMe host {host}, but clustered disks are not served over \
+         NVMe/TCP: give --allow-initiator that host's iSCSI name instead"
+    ))
 }
 
 fn data_centres_warning(entry: &DiskEntry, topology: &Topology) -> Option<String> {

@@ -145,7 +145,8 @@ impl Disks {
             let open = (sessions.open.iter()).filter(|(disk, ..)| *disk == entry.record.disk);
             let mut warnings = warnings(usage.as_ref().err().cloned(), &sessions.silent);
             warnings.extend(policy::warnings(&entry, &topology));
-            let (extensions, ancestry) = (entry.reported_settings(), entry.ancestry());
+            let (mut extensions, ancestry) = (entry.reported_settings(), entry.ancestry());
+            entry.report_sole_holder(&mut extensions);
             warnings.extend((ancestry.is_schedule_refused()).then(|| SCHEDULE_WARNING.into()));
             let mapped = mapped.get(&entry.record.disk).copied();
             if mapped == Some(None) && usage.is_ok() && measuring != Measuring::Skip {

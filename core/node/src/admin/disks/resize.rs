@@ -310,7 +310,9 @@ fn refused(refusal: RootRefusal) -> AdminError {
     match refusal {
         RootRefusal::Held { .. } => AdminError::Refused(
             RefusalKind::IN_USE,
-            "the disk is in use: stop its initiators before it is made smaller".into(),
+            "the disk is in use: stop its initiators before it is made smaller; it stays attached \
+             for about 3 s after the last has left"
+                .into(),
         ),
         // An answer that was lost may have been another: the command could have been applied
         // before others changed the disk. So it is not tried again here, and not called refused.

@@ -35,10 +35,10 @@ pub(super) fn check_fixed(
     class: Option<&ClassRecord>,
     present: &Policy,
 ) -> Result<(), AdminError> {
-    if edit.scsi().is_some_and(|scsi| scsi.is_clustered()) {
+    if edit.scsi().is_some_and(|scsi| scsi.csv) {
         return Err(AdminError::invalid(
-            "whether a disk is clustered is fixed when it is created, and its clones inherit it: \
-             create a new disk and copy the data",
+            "whether a disk is a Cluster Shared Volume is fixed when it is created, and its clones \
+             inherit it: Windows can use any clustered disk with blocks of up to 4096 bytes",
         ));
     }
     let given = edit.services();

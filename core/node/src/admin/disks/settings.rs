@@ -33,6 +33,12 @@ pub(super) fn clone_policy(
         )));
     }
     services::check_fixed(edit, class, parent)?;
+    if asks_for_clustering(edit, parent) {
+        return Err(AdminError::invalid(
+            "a new clone is clustered only if its parent is: create the clone, and then run \
+             `hedgerow disk set NAME --clustered`",
+        ));
+    }
     let base = Policy {
         block_size,
         deduplication: parent.deduplication,
@@ -93,7 +99,15 @@ pub(super) fn policy_change(
         client_cache: cache.filter(|cache| *cache != present.client_cache),
         ..ServicesEdit::default()
     });
+    if asks_for_clustering(edit, present) {
+        change.make_clustered();
+    }
     Ok(change)
+}
+
+/// Whether `edit` asks for a clustered disk, and `present` is the policy of an ordinary one.
+fn asks_for_clustering(edit: &DiskEdit, present: &Policy) -> bool {
+    edit.scsi().is_some_and(|scsi| scsi.clustered) && !present.clustered
 }
 
 /// The rules of a disk that has `present`. For a tenant, the QoS limits must stay within the present

@@ -148,6 +148,7 @@ impl Disks {
         if policy != PolicyChange::default() {
             check_policy_change(&policy)?;
             self.check_room_for_change(&entry, &policy).await?;
+            self.check_clustering(&entry, &policy).await?;
         }
         let present = entry.access_rules().map_err(AdminError::invalid)?;
         let former = (entry.labels().tenant, present.clone());

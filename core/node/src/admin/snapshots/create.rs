@@ -268,7 +268,10 @@ impl Snapshots {
         let paused = join_all(holders.iter().map(|holder| self.pause(holder, nonce))).await;
         let paused: Result<Vec<_>, _> = paused.into_iter().collect();
         let outcome = match paused.and_then(|paused| agreed(disks, generations, paused)) {
-            Ok(paused) => act(paused).await,
+            Ok(paused) => match self.check_still_ordinary(owner, disks, &paused).await {
+                Ok(()) => act(paused).await,
+                Err(error) => Err(error),
+            },
             Err(error) => Err(error),
         };
         let resume = |holder| {
@@ -277,6 +280,26 @@ impl Snapshots {
         };
         join_all(holders.iter().map(resume)).await;
         outcome
+    }
+
+    /// A disk that has become clustered since `disks` were read may have a holder that is not paused.
+    /// A second holder needs at least two more generations.
+    async fn check_still_ordinary(
+        &self,
+        owner: Option<TenantId>,
+        disks: &[DiskRecord],
+        paused: &[(VirtualDiskId, Generation)],
+    ) -> Result<(), AdminError> {
+        for (disk, (_, generation)) in disks.iter().zip(paused) {
+            if !disk.policy.clustered
+                && generation.0 >= disk.generation.0 + 2
+                && (self.lookup.find_for(owner, &disk.name).await?.policy).clustered
+            {
+                let text = format!("disk {} has just become clustered", disk.name);
+                return Err(AdminError::TryAgain(text));
+            }
+        }
+        Ok(())
     }
 
     /// The generation of a clustered disk, and every holder that it admits.

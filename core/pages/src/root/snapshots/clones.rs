@@ -190,13 +190,17 @@ pub(in crate::root) fn granted(
     let (codec, erasure) = (options.codec(), options.erasure());
     let is_plain = domain.is_none() && codec == Codec::Snappy && erasure.is_none();
     let standby = crate::root::mirrors::standby_grant(view, disk.disk)?;
+    let is_sole = crate::root::sole_holder::of(view, &disk)?.is_some();
     let grant = Grant { disk, writer };
-    if summary.retention == Retention::default() && is_plain && standby.is_none() {
+    if summary.retention == Retention::default() && is_plain && standby.is_none() && !is_sole {
         return Ok(RootOutcome::Granted(grant));
     }
     let mut lineage = lineage(view, &summary)?;
     codec.store_in(&mut lineage.extensions);
     lineage.set_erasure(erasure);
+    if is_sole {
+        lineage.set_exclusive();
+    }
     if let Some(standby) = standby {
         standby.store_in(&mut lineage.extensions);
     }

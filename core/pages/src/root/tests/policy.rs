@@ -1,5 +1,6 @@
 //! Policy changes, and the data centres that a disk stays within.
 
+mod clustered;
 mod erasure;
 
 use hedgerow_protocol::{

@@ -74,7 +74,7 @@ fn a_standby_port_says_so_until_it_is_made_active() {
     assert_eq!([second.test(), second.test()], ["6/2900", "2/040b"]);
     assert_eq!(second.fill(0, 1), "2/040b");
     assert_eq!(second.ask(&[0x25, 0, 0, 0, 0, 0, 0, 0, 0, 0]).len(), 8);
-    let group = |state, id| [state, 0x0d, 0, id, 0, 0, 0, 1, 0, 0, 0, id];
+    let group = |state, id| [state, 0x0f, 0, id, 0, 0, 0, 1, 0, 0, 0, id];
     let groups = [&[0, 0, 0, 24][..], &group(0, 1), &group(2, 2)].concat();
     assert_eq!(second.ask(&REPORT_GROUPS), groups);
 

@@ -256,3 +256,22 @@ fn an_outdated_root_neither_reverts_to_its_point_nor_reports_a_lag() {
     assert!(root.work().1.is_empty() && root.mirror().is_serving());
     assert_eq!(root.listed(&disks[0]), "diverged-9");
 }
+
+#[test]
+fn a_member_does_not_become_clustered_on_either_side() {
+    for is_primary in [true, false] {
+        let (mut root, [disk, _]) = mirrored(is_primary);
+        let feature_level = hedgerow_protocol::LEVEL_SOLE_HOLDER;
+        root.run(RootCommand::Finalise { feature_level });
+        let options = crate::root::options::read(&root.state, disk.disk).unwrap();
+        let mut change = hedgerow_protocol::PolicyChange::default();
+        change.make_clustered();
+        let command = RootCommand::SetPolicy(hedgerow_protocol::SetPolicy {
+            disk: disk.disk,
+            revision: options.revision,
+            change,
+        });
+        let refusal = root.refused(command).to_string();
+        assert!(refusal.contains("member of a mirror"), "{refusal}");
+    }
+}

@@ -1,4 +1,4 @@
-//! The holders of a clustered disk: each follows the generation as the others come and go.
+//! The shared attachments of a clustered disk: each follows the generation as the others come and go.
 //!
 //! Every attach and release raises the generation, and a fence admits all writers of its generation.
 //! A holder that is refused as stale reads the disk's record. If it is still admitted, it goes on
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures_util::future::select;
 use hedgerow_env::Generation;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_protocol::{Grant, ProxySession, RootAnswer, RootQuery};
+use hedgerow_protocol::{AttachMode, Grant, Lineage, ProxySession, RootAnswer, RootQuery};
 use tokio::sync::Notify;
 
 use super::DiskLease;
@@ -21,20 +21,20 @@ use super::term::Standing;
 use crate::error::IoError;
 use crate::timeouts::{BACKOFF, FENCE_TIMEOUT};
 
-/// What one holder of a clustered disk knows beside its term.
-pub(crate) struct Clustered {
+/// What a shared attachment knows of the others, beside its term.
+pub(crate) struct Sharers {
     session: ProxySession,
     /// The highest generation that a shard or a store has shown.
     seen: AtomicU64,
     seen_signal: Notify,
 }
 
-impl Clustered {
-    /// `None` for an ordinary disk, and for a compactor, which is no holder.
-    pub(crate) fn of(grant: &Grant) -> Option<Self> {
+impl Sharers {
+    /// `None` for an exclusive attachment, and for a compactor, which is no holder.
+    pub(crate) fn of(grant: &Grant, lineage: Option<&Lineage>) -> Option<Self> {
         let mut holders = grant.disk.attachments.iter();
         let own = holders.find(|held| held.writer == grant.writer)?;
-        grant.disk.policy.clustered.then(|| Self {
+        (AttachMode::of_grant(&grant.disk, lineage) == AttachMode::Shared).then(|| Self {
             session: own.session,
             seen: AtomicU64::new(0),
             seen_signal: Notify::new(),
@@ -43,39 +43,57 @@ impl Clustered {
 }
 
 impl DiskLease {
-    pub(crate) fn is_clustered(&self) -> bool {
-        self.clustered.is_some()
+    /// Whether other nodes may hold the disk beside this attachment.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.sharers.is_some()
+    }
+
+    pub(crate) fn mode(&self) -> AttachMode {
+        match self.is_shared() {
+            true => AttachMode::Shared,
+            false => AttachMode::Exclusive,
+        }
     }
 
     /// Whether this attachment sees every change of the map, and so may cache it.
     pub(crate) fn caches_map(&self) -> bool {
-        !self.is_clustered() || active(Mutant::ClusteredUsesMetacache)
+        (!self.is_shared() && !self.is_surrendered()) || active(Mutant::ClusteredUsesMetacache)
+    }
+
+    /// Stops relying on being alone, for good. Call it before the root is asked to share the disk:
+    /// other nodes may write before its answer arrives.
+    pub(crate) fn surrender(&self) {
+        self.is_surrendered.store(true, Ordering::SeqCst);
+    }
+
+    pub(super) fn is_surrendered(&self) -> bool {
+        self.is_surrendered.load(Ordering::SeqCst) && !active(Mutant::SharingHolderUsesMetacache)
     }
 
     /// A shard or a store stands at the newer generation `current`. That ends an exclusive
     /// attachment, unless it is its own. `Ok`: retry after a pause.
     pub(crate) fn overtaken(&self, current: Generation, reason: &str) -> Result<(), IoError> {
-        let Some(clustered) = &self.clustered else {
-            if self.state.has_asked_for(current) {
+        let Some(sharers) = &self.sharers else {
+            if self.state.has_asked_for(current) || self.is_surrendered() {
                 return Ok(());
             }
             self.lose_fenced(reason);
             return Err(IoError::Fenced);
         };
-        clustered.seen.fetch_max(current.0, Ordering::SeqCst);
-        clustered.seen_signal.notify_one();
+        sharers.seen.fetch_max(current.0, Ordering::SeqCst);
+        sharers.seen_signal.notify_one();
         Ok(())
     }
 
     /// Reads the record whenever the term is behind, until the attachment ends.
     pub(crate) async fn follow_holders(self: Arc<Self>) {
-        let Some(clustered) = &self.clustered else {
+        let Some(sharers) = &self.sharers else {
             return;
         };
-        let is_behind = || clustered.seen.load(Ordering::SeqCst) > self.generation().0;
+        let is_behind = || sharers.seen.load(Ordering::SeqCst) > self.generation().0;
         let following = pin!(async {
             loop {
-                clustered.seen_signal.notified().await;
+                sharers.seen_signal.notified().await;
                 let mut backoff = BACKOFF;
                 while is_behind() {
                     self.read_holders().await;
@@ -93,10 +111,10 @@ impl DiskLease {
 
     /// Asks the root once. True if the term is then at least as new as the root was at the call.
     pub(crate) async fn read_holders(&self) -> bool {
-        let clustered = self
-            .clustered
+        let sharers = self
+            .sharers
             .as_ref()
-            .expect("only a clustered disk has several holders");
+            .expect("only a shared attachment has others beside it");
         let query = RootQuery::DiskByName(self.record.name.clone());
         let Ok(RootAnswer::Disk(record)) = self.groups.root_query(query, FENCE_TIMEOUT).await
         else {
@@ -106,7 +124,7 @@ impl DiskLease {
             self.lose("the disk was deleted");
             return false;
         };
-        match self.state.follow(&record, clustered.session) {
+        match self.state.follow(&record, sharers.session) {
             Standing::Admitted => true,
             Standing::Renewing => false,
             Standing::Removed => {
