@@ -9,6 +9,17 @@ scsi_eventually() {
     "$@"
 }
 
+# scsi_attentive COMMAND...: repeats a command of sg3-utils that ended with a unit attention, and so
+# did nothing. A session gets one whenever its port becomes optimized or non-optimized.
+scsi_attentive() {
+    local status
+    for _ in 1 2 3 4; do
+        "$@" && return || status=$?
+        [ "$status" = 6 ] || break
+    done
+    return "$status"
+}
+
 # scsi_path DISK HOST: the block device of one session.
 scsi_path() {
     echo "/dev/disk/by-path/ip-$2:3260-iscsi-iqn.2026-11.io.hedgerow:$1-lun-0"
@@ -38,7 +49,7 @@ scsi_block() {
 # scsi_write DEVICE TEXT: writes the first block, past the kernel's cache and retries.
 scsi_write() {
     scsi_block "$2" > /tmp/block
-    sg_raw --send=512 --infile=/tmp/block "$1" 2a 00 00 00 00 00 00 00 01 00
+    scsi_attentive sg_raw --send=512 --infile=/tmp/block "$1" 2a 00 00 00 00 00 00 00 01 00
 }
 
 # scsi_holds DEVICE TEXT
@@ -49,7 +60,7 @@ scsi_holds() {
 # scsi_swap DEVICE OLD NEW
 scsi_swap() {
     { scsi_block "$2"; scsi_block "$3"; } > /tmp/blocks
-    sg_compare_and_write --in=/tmp/blocks --lba=0 --num=1 --xferlen=1024 "$1"
+    scsi_attentive sg_compare_and_write --in=/tmp/blocks --lba=0 --num=1 --xferlen=1024 "$1"
 }
 
 # scsi_compare_and_write DISK HOST HOST: of two hosts that expect the same block, the second fails.
@@ -70,15 +81,16 @@ scsi_copy() {
     source=$(scsi_path "$1" "$3")
     head -c 2M /dev/urandom > /tmp/data
     dd if=/tmp/data of="$source" bs=1M seek=1 oflag=direct status=none
-    sg_copy_results --params "$source" | grep 'Maximum segment length'
-    sg_xcopy if="$source" of="$(scsi_path "$2" "$3")" bs=512 skip=2048 seek=4096 count=4096
+    scsi_attentive sg_copy_results --params "$source" | grep 'Maximum segment length'
+    scsi_attentive sg_xcopy if="$source" of="$(scsi_path "$2" "$3")" \
+        bs=512 skip=2048 seek=4096 count=4096
     dd if="$(scsi_path "$2" "$4")" bs=1M skip=2 count=2 iflag=direct status=none | cmp - /tmp/data
 }
 
 # scsi_persist DEVICE OPTION...: sg_persist, once the unit attentions have been fetched.
 scsi_persist() {
     scsi_eventually sg_turs "$1"
-    sg_persist --no-inquiry "${@:2}" "$1"
+    scsi_attentive sg_persist --no-inquiry "${@:2}" "$1"
 }
 
 # scsi_keys DEVICE
@@ -117,6 +129,7 @@ scsi_is_fenced() {
 scsi_kernel_reserves() {
     local device
     device=$(scsi_path "$1" "$2")
+    scsi_eventually sg_turs "$device"
     scsi_ioctl "$device" 401870c8 0 12 0
     same c "$(scsi_keys "$device")"
     scsi_ioctl "$device" 401070cd 12 0
@@ -216,12 +229,12 @@ scsi_has_paths() {
     same "$1" "$(multipath -ll | grep -c 'active \(ready\|ghost\) *running')"
 }
 
-# scsi_start_load DISK: writes and reads one block after the other, until the first error.
+# scsi_start_load DISK [FIRST]: writes and reads one block after the other, until the first error.
 scsi_start_load() {
-    echo 0 > "/tmp/$1.count"
+    echo "${2:-0}" > "/tmp/$1.count"
     (
         trap 'echo $? > "/tmp/$1.ended"' EXIT
-        local number=0
+        local number=${2:-0}
         while [ ! -e /tmp/stop ]; do
             scsi_block $number | dd of="/tmp/$1.map" bs=512 seek=$number oflag=direct status=none
             dd if="/tmp/$1.map" bs=512 skip=$number count=1 iflag=direct status=none |
@@ -245,13 +258,18 @@ scsi_await_load() {
     [ ! -e "/tmp/$1.ended" ] || { cat "/tmp/$1.log"; multipath -ll; return 1; }
 }
 
-# scsi_check_load DISK: stops the load, and reads all that it wrote.
+# scsi_check_load DISK [FIRST]: stops the load, and reads all that it wrote.
 scsi_check_load() {
-    local count number
     touch /tmp/stop
     scsi_eventually test -s "/tmp/$1.ended"
     same 0 "$(< "/tmp/$1.ended")"
-    count=$(< "/tmp/$1.count")
-    for ((number = 0; number < count; number++)); do scsi_block $number; done > /tmp/written
-    dd if="/tmp/$1.map" bs=512 count="$count" iflag=direct status=none | cmp - /tmp/written
+    scsi_holds_blocks "$1" "${2:-0}" "$(< "/tmp/$1.count")"
+}
+
+# scsi_holds_blocks DISK FIRST END: a load has written the blocks from FIRST until before END.
+scsi_holds_blocks() {
+    local number
+    for ((number = $2; number < $3; number++)); do scsi_block $number; done > /tmp/written
+    dd if="/tmp/$1.map" bs=512 skip="$2" count=$(($3 - $2)) iflag=direct status=none |
+        cmp - /tmp/written
 }

@@ -6,6 +6,7 @@
 
 mod ceph;
 mod cluster;
+mod clustered;
 mod comparison;
 mod counters;
 mod dev;

@@ -72,7 +72,7 @@ pub(crate) struct Options {
     /// Run this scenario, and workloads only if --workloads names some; repeatable
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(super) scenario: Vec<Scenario>,
-    /// The length of one run [default: 6; 3 in a comparison; 2 with --quick]
+    /// The length of one run [default: 6; 3 in a comparison and for clustered; 2 with --quick]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=DAY_S))]
     seconds: Option<u64>,
     /// How often each run is repeated [default: 3; 1 with --quick]
@@ -154,6 +154,8 @@ pub(super) enum Scenario {
     Mirror,
     /// S3: small PUTs with event notifications, and emptying a bucket at two sizes
     Objects,
+    /// Exclusive and shared clustered disks beside an ordinary disk, and the waits when holders change
+    Clustered,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -207,6 +209,11 @@ impl Options {
 
     pub(super) fn seconds(&self) -> u64 {
         self.seconds.unwrap_or(self.by_mode(2, 3, 6))
+    }
+
+    /// Short, because the scenario has twelve runs in each round.
+    pub(super) fn clustered_seconds(&self) -> u64 {
+        self.seconds.unwrap_or(self.by_mode(2, 3, 3))
     }
 
     pub(super) fn rounds(&self) -> usize {

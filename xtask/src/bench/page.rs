@@ -110,6 +110,7 @@ fn scenario_plot(finding: &Finding) -> String {
         | Outcome::Scale(_)
         | Outcome::Rebuild(_)
         | Outcome::Mirror(_)
+        | Outcome::Clustered(_)
         | Outcome::Objects(_)
         | Outcome::Erasure(_) => String::new(),
     }

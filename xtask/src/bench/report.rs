@@ -361,6 +361,10 @@ pub(super) fn scenario_table(finding: &Finding) -> Table {
             rows = run.rows();
             "Mirroring to a second cluster".into()
         }
+        Outcome::Clustered(run) => {
+            rows = run.rows();
+            "Clustered disks beside an ordinary disk".into()
+        }
         Outcome::Scale(run) => {
             rows = run.rows();
             "Ten times the metadata (aim: within 1.5 ×)".into()

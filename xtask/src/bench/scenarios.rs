@@ -10,6 +10,7 @@ use anyhow::{Context as _, ensure};
 use serde::Serialize;
 
 use super::cluster::{Build, Cluster, JOURNAL_BYTES};
+use super::clustered::{self, Clustered};
 use super::duplicates::{self, Duplicates};
 use super::erasure::{self, Erasure};
 use super::figures::{Role, Spread, number};
@@ -57,6 +58,7 @@ pub(super) enum Outcome {
     Erasure(Box<Erasure>),
     Mirror(Box<Mirror>),
     Objects(Box<Objects>),
+    Clustered(Clustered),
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -95,6 +97,7 @@ pub(super) fn pool_bytes(scenario: Scenario, options: &Options) -> u64 {
         Scenario::Scale => scale::data_bytes(options),
         Scenario::Mirror => mirror::data_bytes(options),
         Scenario::Objects => objects::data_bytes(options),
+        Scenario::Clustered => clustered::data_bytes(options),
     };
     JOURNAL_BYTES + data_bytes
 }
@@ -148,6 +151,10 @@ pub(super) fn run(
         Scenario::Mirror => Outcome::Mirror(Box::new(mirror::run(parent, build, options, report)?)),
         Scenario::Objects => {
             Outcome::Objects(Box::new(objects::run(&mut start()?, options, report)?))
+        }
+        Scenario::Clustered => {
+            let found = clustered::run(parent, build, capacity_bytes, options, report)?;
+            Outcome::Clustered(found)
         }
         Scenario::Restart => {
             let cluster = &mut start()?;

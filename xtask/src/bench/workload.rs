@@ -98,6 +98,7 @@ pub(super) struct Workload {
 impl Workload {
     pub(super) const LARGE_WRITE: Workload = Workload::new(LARGE_BYTES, 100, 8);
     pub(super) const LARGE_READ: Workload = Workload::new(LARGE_BYTES, 0, 8);
+    pub(super) const SMALL_READ: Workload = Workload::new(SMALL_BYTES, 0, 1);
     pub(super) const SMALL_READS: Workload = Workload::new(SMALL_BYTES, 0, 32);
     pub(super) const SMALL_WRITE: Workload = Workload::new(SMALL_BYTES, 100, 1);
     pub(super) const SMALL_WRITES: Workload = Workload::new(SMALL_BYTES, 100, 32);
@@ -107,7 +108,7 @@ impl Workload {
     const ALL: [Workload; 15] = [
         Workload::new(LARGE_BYTES, 0, 4),
         Workload::LARGE_READ,
-        Workload::new(SMALL_BYTES, 0, 1),
+        Workload::SMALL_READ,
         Workload::SMALL_READS,
         Workload::LARGE_READ.with(Reach::Cold),
         Workload::SMALL_READS.with(Reach::Cold),

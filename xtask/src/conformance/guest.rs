@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::lab::TAP;
 use super::root;
 use crate::e2e::step;
 use crate::run::Background;
@@ -26,9 +25,9 @@ pub(super) struct Guest(Background);
 
 impl Guest {
     /// Boots with the tar file `payload` unpacked in `/job`, and its changed blocks in `folder`.
-    pub(super) fn boot(folder: &Path, payload: &Path, cpus: u8) -> anyhow::Result<Self> {
+    pub(super) fn boot(folder: &Path, payload: &Path, cpus: u8, tap: &str) -> anyhow::Result<Self> {
         let root = "file=root.img,if=virtio,format=raw,snapshot=on";
-        let network = format!("tap,id=lab,ifname={TAP},script=no,downscript=no");
+        let network = format!("tap,id=lab,ifname={tap},script=no,downscript=no");
         let cpus = cpus.to_string();
         let devices = ["-smp", &cpus, "-drive", root, "-netdev", &network].map(String::from);
         step("the guest boots", || {

@@ -15,15 +15,15 @@ use crate::cluster::{Cluster, Switch, ip};
 use crate::e2e::step;
 use crate::run::expected;
 
-/// The host's end of the guest's network.
-pub(super) const TAP: &str = "tap0";
+/// The host's end of each guest's network.
+const TAPS: [&str; 2] = ["tap0", "tap1"];
 /// Joins the guest, the nodes and the proxies of a pair.
 pub(super) const SWITCH: Switch = Switch {
     name: BRIDGE,
     network: [10, 0, 2],
 };
 const BRIDGE: &str = "lab";
-/// Of the nodes' gateways. The guest has 10.0.2.15.
+/// Of the nodes' gateways. The guest has 10.0.2.15, and a second guest 10.0.2.16.
 pub(super) const HOSTS: [&str; 3] = ["10.0.2.1", "10.0.2.2", "10.0.2.3"];
 /// The standard port of NVMe's discovery.
 pub(super) const DISCOVERY_PORT: u16 = 8009;
@@ -37,8 +37,11 @@ pub(super) fn make_network() -> anyhow::Result<()> {
     for host in HOSTS {
         ip(&format!("address add {host}/24 dev {BRIDGE}"))?;
     }
-    ip(&format!("tuntap add {TAP} mode tap"))?;
-    ip(&format!("link set {TAP} master {BRIDGE} up")).map(drop)
+    for tap in TAPS {
+        ip(&format!("tuntap add {tap} mode tap"))?;
+        ip(&format!("link set {tap} master {BRIDGE} up"))?;
+    }
+    Ok(())
 }
 
 pub(super) struct Lab {
@@ -76,7 +79,14 @@ impl Lab {
     }
 
     pub(super) fn boot(&self) -> anyhow::Result<Guest> {
-        Guest::boot(&self.folder, &self.payload()?, self.cpus)
+        Guest::boot(&self.folder, &self.payload()?, self.cpus, TAPS[0])
+    }
+
+    /// Every guest boots with the same addresses, so the second boots first and changes its own.
+    pub(super) fn boot_two(&self) -> anyhow::Result<[Guest; 2]> {
+        let mut second = Guest::boot(&self.folder, &self.payload()?, self.cpus, TAPS[1])?;
+        second.run("two_hosts_become_second")?;
+        Ok([self.boot()?, second])
     }
 
     /// A tar file of all that was given.
