@@ -14,7 +14,7 @@ use hedgerow_protocol::{GroupRecord, Roles, ShardTable};
 
 use super::losses::Losses;
 use super::{census, voters};
-use crate::scenario::{Cluster, Failure};
+use crate::scenario::{Cluster, Failure, Plan};
 use crate::world::{NodeIndex, World};
 
 const ORACLE: &str = "replicas";
@@ -84,7 +84,8 @@ pub async fn check_groups(
     cluster: &Cluster,
     lost_disks: usize,
 ) -> Result<(), Failure> {
-    let give_up_ns = world.now_ns() + u64::try_from(TIMEOUT.as_nanos()).expect("a minute");
+    let timeout = timeout(cluster.plan());
+    let give_up_ns = world.now_ns() + u64::try_from(timeout.as_nanos()).expect("some minutes");
     let mut open: BTreeSet<GroupId> = groups(cluster);
     if open.is_empty() {
         return Err(Failure::liveness(ORACLE, "no node knows of any Raft group"));
@@ -105,10 +106,22 @@ pub async fn check_groups(
         world.sleep(POLL_INTERVAL).await;
     }
     let text = format!(
-        "{} Raft groups have not converged after {TIMEOUT:?}; {last}",
+        "{} Raft groups have not converged after {timeout:?}; {last}",
         open.len()
     );
     Err(Failure::liveness(ORACLE, text))
+}
+
+/// A follower gets one append for each round trip. With one entry in each, it gains 20 entries a second
+/// between distant data centres, and may be thousands behind.
+fn timeout(plan: &Plan) -> Duration {
+    let appends_singly = plan
+        .tunables
+        .is_some_and(|it| it.limits.append_entries == 1);
+    match appends_singly && plan.latency.is_some() {
+        true => 5 * TIMEOUT,
+        false => TIMEOUT,
+    }
 }
 
 /// Every group of a table.

@@ -25,6 +25,7 @@ use super::await_idle;
 use super::workload::{CONTAINER_BYTES, Workload};
 use crate::scenario::deep_damage::may_lose_writes;
 use crate::scenario::run::on_node;
+use crate::scenario::tuning::SMALL_BLOB_BYTES_MAX;
 use crate::scenario::upgrades::Release;
 use crate::scenario::{Class, Cluster, Failure, Plan};
 use crate::world::{FaultAction, FaultNumber, NodeIndex, NodeStatus};
@@ -239,7 +240,14 @@ impl Round {
         let data = Bytes::from(data);
         self.on_host(self.holder == Holder::Host, move |disk| {
             let data = data.clone();
-            Box::pin(async move { disk.write(0, data, OperationTag(1)).await })
+            Box::pin(async move {
+                let piece_bytes = usize::try_from(SMALL_BLOB_BYTES_MAX).expect("it is small");
+                for (number, piece) in data.chunks(piece_bytes).enumerate() {
+                    let offset = (number * piece_bytes) as u64;
+                    (disk.write(offset, data.slice_ref(piece), OperationTag(1))).await?;
+                }
+                Ok(())
+            })
         })
         .await;
         (disk, values)
