@@ -2,6 +2,7 @@
 
 mod again;
 mod console;
+mod cost;
 mod determinism;
 mod disasters;
 mod duration;
@@ -34,7 +35,7 @@ use hedgerow_sim::from_test::plan_of;
 use hedgerow_sim::scenario::{Class, Plan, Report, Script, run_script};
 use hedgerow_sim::story::Story;
 use hedgerow_sim::tape::Tape;
-use hedgerow_sim::world::Recording;
+use hedgerow_sim::world::{CountingAllocator, Recording};
 
 use crate::again::Again;
 use crate::out::say;
@@ -45,7 +46,7 @@ use crate::stopwatch::{Stopwatch, Taken, cpu_time};
 /// A run allocates with nearly every event; with the C library's allocator that took a sixth of
 /// its time.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: CountingAllocator<mimalloc::MiMalloc> = CountingAllocator(mimalloc::MiMalloc);
 
 /// What `--version` prints: with the commit, and with a hash of the sources where whoever built this told it. By these
 /// `cargo xtask mutants` knows whether a program stands for its checkout.

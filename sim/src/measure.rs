@@ -7,6 +7,7 @@ use hedgerow_sim::measures::{self, Row};
 use hedgerow_sim::scenario::FailureKind;
 use serde_json::{Map, Value};
 
+use crate::cost::MeasureCost;
 use crate::out::say;
 
 /// Three copies need a spare node, and the links of a world grow with the square of its nodes.
@@ -27,6 +28,8 @@ pub(crate) struct Measure {
 
 #[derive(Subcommand, Debug)]
 enum What {
+    /// Allocations, task polls, RPCs, disk calls and bytes, and instructions of one operation
+    Cost(MeasureCost),
     /// Rebuild time after the loss of one node, with the same data on each node and 1 MB/s disks
     Rebuild {
         /// The sizes of the clusters
@@ -76,6 +79,7 @@ impl Measure {
             (values.iter()).try_for_each(|value| measure(*value).map(|row| self.print(&row)))
         };
         let measured = match &self.what {
+            What::Cost(cost) => return cost.run(seed, self.json),
             What::Rebuild { nodes, containers } => {
                 each(nodes, &|nodes| measures::rebuild(seed, nodes, *containers))
             }

@@ -31,7 +31,22 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T, String>> + 'static,
 {
+    run_prepared(config, plan, || {}, measure)
+}
+
+/// As [`run`]. `prepare` runs on the world's thread, before any node starts.
+pub(super) fn run_prepared<T, F>(
+    config: WorldConfig,
+    plan: Plan,
+    prepare: fn(),
+    measure: impl FnOnce(Bed) -> F + Send + 'static,
+) -> Result<T, String>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, String>> + 'static,
+{
     let run = run_in_world(config, move |world| async move {
+        prepare();
         let cluster = Cluster::start_alone(&world, &plan, 0, false);
         let bed = Bed { world, cluster };
         bed.settle().await?;

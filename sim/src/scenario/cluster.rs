@@ -589,7 +589,7 @@ impl Cluster {
     }
 
     /// Where a node serves NFS, if the plan has shares.
-    pub(super) fn nfs_address(&self, index: NodeIndex) -> String {
+    pub(crate) fn nfs_address(&self, index: NodeIndex) -> String {
         let port = NfsConfig::DEFAULT_PORT;
         format!("{}:{port}", self.0.world.spec(index).name)
     }

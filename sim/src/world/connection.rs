@@ -152,7 +152,7 @@ impl Connection {
             .expect("no panic while a connection is held")
     }
 
-    fn node(&self, end: EndIndex) -> NodeIndex {
+    pub(super) fn node(&self, end: EndIndex) -> NodeIndex {
         self.incarnations[end].node
     }
 

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use hedgerow_env::{BlockingFile, BoxFuture, Disk, DiskError, File, OpenMode};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::World;
 use super::device::{Device, Handle, Route, Taken};
 use super::file_system::plain;
 use super::lifecycle::Crash;
@@ -18,6 +17,7 @@ use super::node::{NodeEnv, NodeStatus};
 use super::page_cache::pages_of;
 use super::timers::TrueSleep;
 use super::trace::EventKind;
+use super::{World, meter};
 
 /// What a blocking call of a crashed process gets.
 const CRASHED: &str = "the process has crashed";
@@ -66,14 +66,14 @@ impl NodeEnv {
             return std::future::pending().await;
         }
         let crash = self.node.disks.count_call();
-        let taken = take(device, &self.world);
+        let taken = meter::in_kernel(|| take(device, &self.world));
         if let Some(crash) = crash {
             self.crash_now(crash);
             return std::future::pending().await;
         }
         TrueSleep::until(&self.world, Some(&self.incarnation), taken.done_ns).await;
         device.unstuck().await;
-        end(device, &taken);
+        meter::in_kernel(|| end(device, &taken));
         self.record_fault(&taken);
         taken.result
     }
@@ -101,7 +101,7 @@ impl NodeEnv {
             self.crash_now(crash);
             return Err(crashed());
         }
-        let taken = take(device, &self.world);
+        let taken = meter::in_kernel(|| take(device, &self.world));
         self.incarnation.charge(taken.work_ns);
         self.record_fault(&taken);
         Ok(taken)
@@ -116,7 +116,9 @@ impl NodeEnv {
     ) {
         let content = content.unwrap_or(FAILED);
         let size = u64::try_from(content.len()).expect("a length fits 64 bits");
-        let figures = [subject, size, xxh3_64(content) ^ path_hash];
+        meter::count_disk_call(self.node.index, kind, size);
+        let checksum = meter::in_kernel(|| xxh3_64(content));
+        let figures = [subject, size, checksum ^ path_hash];
         let text = match self.world.trace().records() {
             true => path.to_owned(),
             false => String::new(),
@@ -453,7 +455,7 @@ impl File for SimFile {
 fn joined(mut parts: Vec<Bytes>) -> Bytes {
     match parts.len() {
         1 => parts.pop().unwrap_or_default(),
-        _ => Bytes::from(parts.concat()),
+        _ => meter::in_kernel(|| Bytes::from(parts.concat())),
     }
 }
 
@@ -506,7 +508,7 @@ impl BlockingFile for SimBlockingFile {
             device,
             handle,
         } = &self.0;
-        let owned = Bytes::copy_from_slice(data);
+        let owned = meter::in_kernel(|| Bytes::copy_from_slice(data));
         let taken = env.call_blocking(device, &handle.path, "write", |device, world| {
             device.write(world, handle, offset, &owned, true)
         })?;
@@ -526,7 +528,7 @@ impl BlockingFile for SimBlockingFile {
         let taken = env.call_blocking(device, &handle.path, "sync", |device, world| {
             device.begin_sync(world, handle)
         })?;
-        device.end_sync(handle, began_ns, &taken);
+        meter::in_kernel(|| device.end_sync(handle, began_ns, &taken));
         self.0.record_sync(&taken.result);
         taken.result
     }

@@ -8,6 +8,7 @@
 
 mod bays;
 mod cached_file;
+pub(crate) mod callgrind;
 mod calls;
 mod chronicle;
 mod clock;
@@ -22,6 +23,7 @@ mod faults;
 mod file_system;
 mod lifecycle;
 mod link;
+pub(crate) mod meter;
 mod network;
 mod node;
 mod page_cache;
@@ -59,6 +61,7 @@ pub use faults::{
 };
 pub use lifecycle::Crash;
 pub use link::{LinkRules, LinkState, LinkTally};
+pub use meter::CountingAllocator;
 pub use network::{NBD_PORT, NetworkSpec};
 pub use node::NodeStatus;
 pub use run::{Run, RunFailure, WorldConfig, run_in_world};

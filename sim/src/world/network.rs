@@ -17,7 +17,6 @@ use hedgerow_env::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::World;
 use super::connection::{Connection, EndIndex};
 use super::coverage::FaultKind;
 use super::link::{Link, LinkState};
@@ -26,6 +25,7 @@ use super::seeds::Rng;
 use super::timers::TrueSleep;
 use super::topology::{NodeIndex, NodeSpec, SiteLatency};
 use super::trace::EventKind;
+use super::{World, meter};
 
 /// Where nodes serve NBD. Only these connections have TCP keepalive: iSCSI has pings of its own,
 /// which keepalive would hide from the tests.
@@ -580,7 +580,7 @@ impl StreamReader for SimReader {
     fn read(&mut self, maximum: usize) -> BoxFuture<'_, Result<Bytes, NetworkError>> {
         let half = &self.0;
         Box::pin(std::future::poll_fn(move |context| {
-            half.connection.poll_read(half.end, maximum, context)
+            meter::in_kernel(|| half.connection.poll_read(half.end, maximum, context))
         }))
     }
 }
@@ -625,7 +625,10 @@ impl StreamWriter for SimWriter {
             if size == 0 {
                 return Ok(());
             }
-            half.connection.send(&half.world, half.end, parts);
+            meter::in_kernel(|| {
+                meter::count_message(half.connection.node(half.end), &parts);
+                half.connection.send(&half.world, half.end, parts);
+            });
             Ok(())
         })
     }

@@ -10,10 +10,10 @@ use std::task::{Context, Poll};
 use hedgerow_env::{AbortHandle, BoxFuture, HaltReason, TaskHandle, Tasks};
 use serde::{Deserialize, Serialize};
 
-use super::World;
 use super::lifecycle::Crash;
 use super::node::{Incarnation, NodeEnv, NodeStatus};
 use super::timers::TrueSleep;
+use super::{World, meter};
 
 /// After so many spawned tasks madsim is made to forget those that ended; it would keep a record
 /// of each for as long as its node lives.
@@ -84,7 +84,10 @@ impl Future for NodeTask {
             return Poll::Pending;
         }
         self.world.count_poll();
-        in_name_of(Some(self.key), || self.future.as_mut().poll(context))
+        let (node, key) = (self.incarnation.node, self.key);
+        in_name_of(Some(key), || {
+            meter::poll(node, key.name, || self.future.as_mut().poll(context))
+        })
     }
 }
 
@@ -105,7 +108,7 @@ impl Tasks for NodeEnv {
             incarnation: Arc::clone(&self.incarnation),
             future,
         };
-        let handle = self.incarnation.spawner.spawn(task);
+        let handle = meter::in_kernel(|| self.incarnation.spawner.spawn(task));
         TaskHandle::new(Arc::new(Abort(handle.abort_handle())))
     }
 
@@ -117,7 +120,7 @@ impl Tasks for NodeEnv {
         let env = self.clone();
         Box::pin(async move {
             if !env.incarnation.is_over() {
-                job();
+                meter::on_other_thread(job);
             }
             if env.incarnation.is_over() {
                 // The node crashed at one of the job's disk calls, or before it began.
@@ -127,6 +130,10 @@ impl Tasks for NodeEnv {
             TrueSleep::until(&env.world, Some(&env.incarnation), done_ns).await;
             env.disk_unstuck().await;
         })
+    }
+
+    fn allows_inline_jobs(&self) -> bool {
+        meter::is_installed()
     }
 
     fn halt(&self, reason: HaltReason) {

@@ -385,7 +385,7 @@ impl Events for NodeEnv {
     }
 
     fn is_judged(&self) -> bool {
-        true
+        !super::meter::is_installed()
     }
 
     fn leave(&self, what: Arc<dyn Any + Send + Sync>) {

@@ -1,0 +1,235 @@
+//! `hedgerow-sim measure cost`: counts workloads, runs them again under callgrind, and holds them to a table.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use clap::{Args, ValueEnum as _, value_parser};
+use hedgerow_sim::measures::Row;
+use hedgerow_sim::measures::cost::{self, Cost, Instructions, SUPPORTS_CALLGRIND, Workload};
+use serde_json::{Map, Value};
+
+use crate::out::say;
+
+/// A count may differ from the table's by this share, and by [`SLACK`] more. Seeds differ by less.
+const TOLERANCE: f64 = 0.15;
+const SLACK: f64 = 0.2;
+/// The longest poll depends on what happens to be queued, so it differs more.
+const POLL_TOLERANCE: f64 = 0.6;
+const TABLE_HEAD: &str = "\
+# What one operation costs three nodes (docs/cost.md). CI fails if a count differs too much from this.
+# Written by `hedgerow-sim measure cost --write sim/costs.toml`.
+";
+
+/// The counts of each workload.
+type Table = BTreeMap<String, BTreeMap<String, f64>>;
+
+/// `hedgerow-sim measure cost`
+#[derive(Args, Debug)]
+pub(crate) struct MeasureCost {
+    /// The kinds of operation [default: all]
+    workloads: Vec<Workload>,
+    /// Operations of each kind [default: from 64 large ones to 4096 small ones]
+    #[arg(long, value_parser = value_parser!(u32).range(1..=65_536))]
+    operations: Option<u32>,
+    /// Also count instructions, and the most in one poll. Needs valgrind on x86-64, and an optimised build
+    #[arg(long)]
+    instructions: bool,
+    /// Keep callgrind's files below this directory, for callgrind_annotate
+    #[arg(long, value_name = "DIRECTORY", requires = "instructions")]
+    profile: Option<PathBuf>,
+    /// Exit with 1 if a count differs too much from this table
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["operations", "instructions", "write"])]
+    check: Option<PathBuf>,
+    /// Write the counts of all kinds here, as a table for --check
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["workloads", "operations", "instructions"])]
+    write: Option<PathBuf>,
+    /// This process runs under callgrind, and dumps each of these polls by itself
+    #[arg(long, hide = true, value_delimiter = ',')]
+    marked: Option<Vec<u64>>,
+}
+
+fn name_of(workload: Workload) -> String {
+    let value = workload.to_possible_value();
+    value.expect("none is hidden").get_name().to_owned()
+}
+
+fn rounded(value: f64) -> f64 {
+    let scale = if value < 100.0 { 100.0 } else { 1.0 };
+    (value * scale).round() / scale
+}
+
+impl MeasureCost {
+    pub(crate) fn run(&self, seed: u64, json: bool) -> ExitCode {
+        match self.measure(seed, json) {
+            Ok(true) => ExitCode::SUCCESS,
+            Ok(false) => ExitCode::FAILURE,
+            Err(error) => {
+                eprintln!("hedgerow-sim: not measured: {error:#}");
+                ExitCode::FAILURE
+            }
+        }
+    }
+
+    /// Returns whether the counts agree with the table, if there is one.
+    fn measure(&self, seed: u64, json: bool) -> Result<bool> {
+        let expected = self.check.as_deref().map(read_table).transpose()?;
+        let workloads = match self.workloads.is_empty() {
+            true => Workload::value_variants(),
+            false => &self.workloads,
+        };
+        if self.instructions {
+            check_valgrind()?;
+        }
+        let (mut table, mut agrees) = (Table::new(), true);
+        for workload in workloads {
+            let name = name_of(*workload);
+            let (row, task) = self.count(seed, *workload).with_context(|| name.clone())?;
+            let row = Vec::from_iter(row.into_iter().map(|(key, value)| (key, rounded(value))));
+            print(&name, &row, task, json);
+            if let Some(expected) = &expected {
+                for difference in differences(&row, expected.get(&name)) {
+                    eprintln!("hedgerow-sim: {name}: {difference}");
+                    agrees = false;
+                }
+            }
+            let counts = row.into_iter().map(|(key, value)| (key.to_owned(), value));
+            table.insert(name, counts.collect());
+        }
+        if !agrees {
+            eprintln!("hedgerow-sim: if that is intended, update the table with --write");
+        }
+        if let Some(path) = &self.write {
+            let text = format!("{TABLE_HEAD}\n{}", toml::to_string(&table)?);
+            std::fs::write(path, text).with_context(|| path.display().to_string())?;
+        }
+        Ok(agrees)
+    }
+
+    /// With instructions, it also returns the task of the longest poll.
+    fn count(&self, seed: u64, workload: Workload) -> Result<(Row, Option<String>)> {
+        let operations = self.operations.unwrap_or(workload.default_operations());
+        let counted = match (&self.marked, self.instructions) {
+            (Some(polls), _) => {
+                cost::count_and_mark(seed, workload, operations, polls.iter().copied().collect())
+            }
+            (None, true) => cost::count_and_time(seed, workload, operations),
+            (None, false) => cost::count(seed, workload, operations),
+        };
+        let cost = counted.map_err(|error| anyhow!(error))?;
+        let mut row = cost.row();
+        if !self.instructions {
+            return Ok((row, None));
+        }
+        let name = name_of(workload);
+        eprintln!("hedgerow-sim: running {name} under callgrind, which may take minutes");
+        let directory = match &self.profile {
+            Some(directory) => directory.join(&name),
+            None => std::env::temp_dir().join(format!("hedgerow-cost-{}", std::process::id())),
+        };
+        std::fs::create_dir_all(directory.parent().unwrap_or(&directory))?;
+        std::fs::create_dir(&directory).with_context(|| directory.display().to_string())?;
+        let counted = under_callgrind(&directory, (seed, &name, operations), &cost);
+        if self.profile.is_none() {
+            std::fs::remove_dir_all(&directory)?;
+        }
+        let counted = counted?;
+        row.extend(cost.instruction_row(&counted));
+        Ok((row, Some(counted.longest_poll().0.to_owned())))
+    }
+}
+
+fn check_valgrind() -> Result<()> {
+    ensure!(SUPPORTS_CALLGRIND, "--instructions works only on x86-64");
+    let version = Command::new("valgrind").arg("--version").output();
+    version.context("--instructions needs valgrind, which could not be run")?;
+    Ok(())
+}
+
+fn under_callgrind(
+    directory: &Path,
+    (seed, workload, operations): (u64, &str, u32),
+    cost: &Cost,
+) -> Result<Instructions> {
+    let polls = Vec::from_iter(cost.slowest_polls().iter().map(u64::to_string));
+    let output = Command::new("valgrind")
+        .args([
+            "--tool=callgrind",
+            "--quiet",
+            "--callgrind-out-file=callgrind.out",
+        ])
+        .args(["--instr-atstart=no", "--collect-atstart=no"])
+        .arg(std::env::current_exe()?)
+        .args(["measure", "cost", workload])
+        .arg(format!("--seed={seed}"))
+        .arg(format!("--operations={operations}"))
+        .arg(format!("--marked={}", polls.join(",")))
+        .current_dir(directory)
+        .stdin(Stdio::null())
+        .output()?;
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        bail!("valgrind ended with {}: {}", output.status, said.trim());
+    }
+    let mut counted = Instructions::default();
+    for entry in std::fs::read_dir(directory)? {
+        counted.add(&String::from_utf8_lossy(&std::fs::read(entry?.path())?));
+    }
+    ensure!(!counted.is_empty(), "callgrind counted no instructions");
+    Ok(counted)
+}
+
+fn read_table(path: &Path) -> Result<Table> {
+    let read = || Ok(toml::from_str(&std::fs::read_to_string(path)?)?);
+    let table: Result<Table> = read();
+    table.with_context(|| path.display().to_string())
+}
+
+/// A count that has fallen differs too, or else a later rise would go unseen.
+fn differences(row: &Row, expected: Option<&BTreeMap<String, f64>>) -> Vec<String> {
+    let difference = |(key, value): &(&str, f64)| {
+        let Some(expected) = expected.and_then(|counts| counts.get(*key)) else {
+            return Some(format!("the table lacks {key}"));
+        };
+        let share = if key.ends_with("_max") {
+            POLL_TOLERANCE
+        } else {
+            TOLERANCE
+        };
+        let agrees = (value - expected).abs() <= expected * share + SLACK;
+        (!agrees).then(|| format!("{key} is {value}, and the table has {expected}"))
+    };
+    row.iter().filter_map(difference).collect()
+}
+
+fn print(workload: &str, row: &Row, task: Option<String>, json: bool) {
+    let task = task.map(|task| ("longest_poll", task));
+    if json {
+        let counts = row.iter().map(|(key, value)| (*key, Value::from(*value)));
+        let fields = [("workload", Value::from(workload))]
+            .into_iter()
+            .chain(counts);
+        let fields = fields.chain(task.map(|(key, task)| (key, Value::from(task))));
+        let fields = fields.map(|(key, value)| (key.to_owned(), value));
+        say!("{}", Value::Object(fields.collect::<Map<_, _>>()));
+    } else {
+        let counts = row.iter().map(|(key, value)| format!(" {key}={value}"));
+        let fields = counts.chain(task.map(|(key, task)| format!(" {key}={task}")));
+        say!("workload={workload}{}", fields.collect::<String>());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn noise_agrees_with_the_table_and_a_rise_or_a_fall_does_not() {
+        let table = BTreeMap::from([("polls".to_owned(), 40.0), ("syncs".to_owned(), 0.0)]);
+        let count = |row: Row| differences(&row, Some(&table)).len();
+        assert_eq!(count(vec![("polls", 43.0), ("syncs", 0.1)]), 0);
+        assert_eq!(count(vec![("polls", 50.0), ("syncs", 1.0)]), 2);
+        assert_eq!(count(vec![("polls", 30.0), ("reads", 0.0)]), 2);
+    }
+}

@@ -1,0 +1,161 @@
+//! What one operation costs three nodes, counted at the seams (`docs/cost.md`).
+//!
+//! A cost includes the background work that the operations cause, and excludes what idle nodes do.
+
+mod instructions;
+mod workloads;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use hedgerow_env::Tuning;
+
+pub use instructions::{Instructions, SUPPORTS_CALLGRIND};
+pub use workloads::Workload;
+
+use super::Row;
+use super::bed::{self, Bed, figure};
+use crate::scenario::Plan;
+use crate::world::WorldConfig;
+use crate::world::meter::{self, Counts, Polls};
+
+const NODES: u16 = 3;
+/// What an operation leaves to the background is done after so long.
+const SETTLE: Duration = Duration::from_secs(30);
+/// Idle nodes are counted for so long.
+const IDLE: Duration = Duration::from_secs(10);
+/// So many of the polls that took longest are candidates for the one with the most instructions.
+const CANDIDATES: usize = 40;
+const IDLE_LABEL: &str = "idle";
+const BUSY_LABEL: &str = "busy";
+
+/// One run of a workload.
+#[derive(Debug, Clone)]
+pub struct Cost {
+    operations: u32,
+    busy: Counts,
+    idle: Counts,
+    /// How many times as long as the idle window the busy one was.
+    idle_windows: f64,
+    /// The CPU time of each poll, if they were timed.
+    times: Vec<u64>,
+}
+
+/// Counts `operations` of `workload`.
+///
+/// # Errors
+/// The cluster does not form, or the client gets an error.
+pub fn count(seed: u64, workload: Workload, operations: u32) -> Result<Cost, String> {
+    run(seed, workload, operations, Polls::Counted)
+}
+
+/// As [`count`], and finds the polls that take longest.
+///
+/// # Errors
+/// See there.
+pub fn count_and_time(seed: u64, workload: Workload, operations: u32) -> Result<Cost, String> {
+    run(seed, workload, operations, Polls::Timed)
+}
+
+/// As [`count`], for a process that runs under callgrind. Each of the `polls` gets a dump of its own.
+///
+/// # Errors
+/// See there.
+pub fn count_and_mark(
+    seed: u64,
+    workload: Workload,
+    operations: u32,
+    polls: BTreeSet<u64>,
+) -> Result<Cost, String> {
+    run(seed, workload, operations, Polls::Marked(polls))
+}
+
+fn run(seed: u64, workload: Workload, operations: u32, polls: Polls) -> Result<Cost, String> {
+    let mut tuning = Tuning::default();
+    // Merging would rewrite the whole of so small a disk after any number of writes.
+    tuning.merge_blobs = workload == Workload::MergedWrite;
+    let operations = match workload {
+        Workload::Rebuild => workload.default_operations(),
+        _ => operations,
+    };
+    let plan = Plan {
+        nodes: NODES,
+        racks: NODES,
+        nbd: true,
+        files: workload == Workload::CreateFile,
+        tuning: Some(tuning),
+        ..Plan::plain()
+    };
+    let measure = move |bed: Bed| async move {
+        let client = workload.prepare(&bed).await?;
+        bed.world.sleep(SETTLE).await;
+        meter::open(Polls::Counted);
+        bed.world.sleep(IDLE).await;
+        let (idle, _) = meter::close(IDLE_LABEL);
+        let began_ns = bed.world.now_ns();
+        meter::open(polls);
+        let client = client.perform(&bed, workload, operations).await?;
+        bed.world.sleep(SETTLE).await;
+        let (busy, times) = meter::close(BUSY_LABEL);
+        drop(client);
+        Ok(Cost {
+            operations,
+            busy,
+            idle,
+            idle_windows: bed::seconds(bed.world.now_ns() - began_ns) / IDLE.as_secs_f64(),
+            times,
+        })
+    };
+    let prepare = || meter::install(NODES);
+    bed::run_prepared(WorldConfig::new(seed), plan, prepare, measure)
+}
+
+impl Cost {
+    fn per_operation(&self, busy: u64, idle: u64) -> f64 {
+        let own = figure(busy) - figure(idle) * self.idle_windows;
+        own.max(0.0) / f64::from(self.operations)
+    }
+
+    /// The counts of one operation, and the most allocations in one poll.
+    #[must_use]
+    pub fn row(&self) -> Row {
+        let each =
+            |count: fn(&Counts) -> u64| self.per_operation(count(&self.busy), count(&self.idle));
+        vec![
+            ("allocations", each(|it| it.allocations)),
+            ("polls", each(|it| it.polls)),
+            ("rpcs", each(|it| it.rpcs)),
+            ("sent_kib", each(|it| it.sent_bytes) / 1024.0),
+            ("reads", each(|it| it.reads)),
+            ("read_kib", each(|it| it.read_bytes) / 1024.0),
+            ("writes", each(|it| it.writes)),
+            ("written_kib", each(|it| it.written_bytes) / 1024.0),
+            ("syncs", each(|it| it.syncs)),
+            (
+                "poll_allocations_max",
+                figure(self.busy.poll_allocations_max),
+            ),
+        ]
+    }
+
+    /// The numbers of the polls that took longest, after [`count_and_time`].
+    #[must_use]
+    pub fn slowest_polls(&self) -> BTreeSet<u64> {
+        let mut polls = Vec::from_iter(self.times.iter().copied().zip(0_u64..));
+        polls.sort_unstable();
+        let slowest = polls.into_iter().rev().take(CANDIDATES);
+        slowest.map(|(_, number)| number).collect()
+    }
+
+    /// The instructions of one operation, and the most in one poll.
+    #[must_use]
+    pub fn instruction_row(&self, counted: &Instructions) -> Row {
+        vec![
+            (
+                "instructions",
+                self.per_operation(counted.busy, counted.idle),
+            ),
+            ("poll_instructions_max", figure(counted.longest_poll().1)),
+        ]
+    }
+}
