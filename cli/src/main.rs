@@ -439,7 +439,13 @@ fn main() -> ExitCode {
         }
         command => command,
     };
-    let runtime = tokio::runtime::Builder::new_multi_thread()
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if let Command::Node(arguments) = &command
+        && let Some(threads) = arguments.worker_threads
+    {
+        runtime.worker_threads(threads.into());
+    }
+    let runtime = runtime
         .enable_all()
         // Made when they are needed; the shares of the directories bound them, so that no disk waits for another.
         .max_blocking_threads(4096)

@@ -32,6 +32,10 @@ pub(crate) struct NodeArguments {
     /// Serve nothing, and only take part in `hedgerow recover`
     #[arg(long)]
     recovery: bool,
+    /// Threads that serve requests, 1 to 1024 [default: one for each core]
+    #[arg(long, value_name = "COUNT")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=1024))]
+    pub(crate) worker_threads: Option<u16>,
     /// Print endpoints and errors as JSON
     #[arg(long)]
     json: bool,

@@ -273,6 +273,11 @@ impl Tasks for TokioTasks {
         true
     }
 
+    /// Tokio's own also looks for sockets that have become ready.
+    fn yield_now(&self) -> BoxFuture<'static, ()> {
+        Box::pin(tokio::task::yield_now())
+    }
+
     fn halt(&self, reason: HaltReason) {
         let line = format!("{}: stopped itself: {reason}", self.name);
         log::note(Level::Error, &self.name, &line);

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{DiskError, Instant, Phase};
+use hedgerow_env::{DiskError, Instant, Phase, Timeslice};
 
 use crate::blocking_file::Io;
 use crate::codec::{narrow, wide};
@@ -132,8 +132,9 @@ async fn clean_segment(inner: &Inner, segment: u64) -> Result<(), DiskError> {
         return Ok(());
     };
     let (bytes_max, count_max) = batch_limits(inner);
-    let mut batch: Vec<Live> = Vec::new();
+    let (mut batch, mut slice) = (Vec::<Live>::new(), Timeslice::new(&inner.env));
     for (ordinal, name) in live {
+        slice.spend_on(0).await;
         let Some(entry) = referenced(inner, segment, ordinal, name).await else {
             continue;
         };
@@ -157,23 +158,25 @@ async fn read_together(inner: &Inner, batch: &[Live]) -> Vec<Option<Bytes>> {
     let ends = places().map(|place| place.offset + u64::from(place.bytes));
     let span = first.offset..ends.max().unwrap_or(first.offset);
     let read = inner.extents.read_span(first.segment, span).await;
-    let payload = |(_, place, meta): &Live| {
-        let start = narrow(place.offset - first.offset) + meta.encoded_bytes();
+    let (mut payloads, mut slice) = (Vec::with_capacity(batch.len()), Timeslice::new(&inner.env));
+    for (_, place, meta) in batch {
+        let start = narrow(place.payload_at(meta) - first.offset);
         let end = start + narrow(meta.payload_bytes.into());
-        let payload = read
-            .as_ref()
-            .filter(|read| end <= read.len())?
-            .slice(start..end);
-        chunks_match(&payload, &meta.sums).then_some(payload)
-    };
-    batch.iter().map(payload).collect()
+        let read = read.as_ref().filter(|read| end <= read.len());
+        let payload = read.map(|read| read.slice(start..end));
+        payloads.push(payload.filter(|payload| chunks_match(payload, &meta.sums)));
+        slice.spend_on(end - start).await;
+    }
+    payloads
 }
 
 async fn move_batch(inner: &Inner, batch: Vec<Live>) -> Result<(), DiskError> {
     let (mut moves, mut outgoing) = (Vec::new(), Vec::new());
     let payloads = read_together(inner, &batch).await;
+    let mut slice = Timeslice::new(&inner.env);
     for ((from, place, meta), payload) in batch.into_iter().zip(payloads) {
         let length = narrow(meta.payload_bytes.into());
+        slice.spend_on(length).await;
         let read = match payload {
             Some(payload) => Ok(payload),
             None => inner.extents.read(place, &meta, 0, length).await,

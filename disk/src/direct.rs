@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{AbortOnDrop, BlobName, DiskError, Knob, Phase, event};
-use hedgerow_protocol::{GRAIN_BYTES, LEVEL_FAN_OUT};
+use hedgerow_protocol::{GRAIN_BYTES, LEVEL_FAN_OUT, LEVEL_READ_MANY};
 use tokio::sync::{Notify, OnceCell, oneshot};
 
 use crate::blob_record::PROGRESS;
@@ -109,6 +109,19 @@ pub(crate) fn is_direct_origin(origin: Position) -> bool {
 }
 
 impl Store {
+    /// Aligns the large payloads that reach a segment from now on. No build below feature level 24 opens the
+    /// pool afterwards.
+    ///
+    /// # Errors
+    /// As [`Store::raise_level`].
+    pub async fn enable_alignment(&self) -> Result<(), StoreError> {
+        if !self.inner.extents.aligns_payloads() {
+            self.raise_level(LEVEL_READ_MANY).await?;
+            self.inner.extents.align_payloads();
+        }
+        Ok(())
+    }
+
     /// Stores a large blob durably without a copy in the journal. It can be read once this returns.
     ///
     /// False if nothing was stored, and [`Store::put_blob`] is to be used: the blob is smaller than
@@ -168,6 +181,7 @@ impl Store {
             grains: crate::grains::grain_sizes(&meta).len(),
             meta,
             payload,
+            may_align: true,
         };
         let enqueue = |index: &mut Index| enqueue(inner, index, outgoing);
         let Some(done) = inner.index.with(name, Io::Async, enqueue).await? else {

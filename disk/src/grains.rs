@@ -13,10 +13,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, DiskError};
-use hedgerow_protocol::{BlobHeader, GrainMask, GrainSet, LEVEL_GRAINS, decode, encode};
+use hedgerow_protocol::{
+    BLOB_BYTES_MAX, BlobHeader, EncodedUnits, GRAIN_BYTES, GrainMask, GrainSet, LEVEL_GRAINS,
+    decode, encode,
+};
 
 use crate::blocking_file::Io;
-use crate::codec::word;
+use crate::codec::{narrow, word};
 use crate::extent::{Meta, Outgoing, Place, chunk_sums};
 use crate::index::{Entry, Garbage, Index, Location};
 use crate::store::{Inner, Store, StoreError};
@@ -27,14 +30,24 @@ fn header_of(meta: &Meta) -> Option<BlobHeader> {
     (header.payload_bytes() == u64::from(meta.payload_bytes)).then_some(header)
 }
 
-fn sizes(header: &BlobHeader) -> Vec<u32> {
-    let grains = header.stored_grains();
-    grains.map(|(_, grain)| word(grain.bytes.len())).collect()
+/// The stored bytes of each grain of a blob. It tells `each` the unit and the place of each, in order.
+fn walk_grains(meta: &Meta, mut each: impl FnMut(u16, GrainMask)) -> Option<Vec<u32>> {
+    let (_, mut units) = EncodedUnits::of(&meta.header)?;
+    let mut sizes = Vec::with_capacity(narrow(meta.payload_bytes.div_ceil(GRAIN_BYTES).into()));
+    let mut bytes = 0;
+    for (unit, record) in (0..=u16::MAX).zip(units.by_ref()) {
+        bytes += u64::from(record.stored_bytes);
+        for grain in record.stored_grains() {
+            sizes.push(word(grain.bytes.len()));
+            each(unit, grain.mask);
+        }
+    }
+    (units.left() == 0 && bytes == u64::from(meta.payload_bytes)).then_some(sizes)
 }
 
 /// The stored bytes of each grain of a blob.
 pub(crate) fn grain_sizes(meta: &Meta) -> Vec<u32> {
-    header_of(meta).as_ref().map(sizes).unwrap_or_default()
+    walk_grains(meta, |_, _| {}).unwrap_or_default()
 }
 
 /// A blob on its way to the open segment.
@@ -85,16 +98,13 @@ impl Store {
         let inner = &self.inner;
         let trim = |index: &mut Index| {
             let entry = index.get(name).filter(|_| inner.extents.numbers_grains())?;
-            let header = header_of(&entry.meta)?;
-            let grains = header.stored_grains();
-            let dead = grains.map(|(unit, grain)| !live.of_unit(unit).intersects(grain.mask));
-            let dead: Vec<bool> = dead.collect();
+            let mut dead = Vec::with_capacity((BLOB_BYTES_MAX / GRAIN_BYTES) as usize);
+            let judge = |unit, grain| dead.push(!live.of_unit(unit).intersects(grain));
+            let sizes = walk_grains(&entry.meta, judge)?;
             (dead.contains(&true) && dead.contains(&false)).then_some(())?;
             match entry.location {
-                Location::Journal => {
-                    index.trim_unflushed(entry.meta.origin, &sizes(&header), &dead)
-                }
-                other => inner.extents.trim(other.place()?, &sizes(&header), &dead),
+                Location::Journal => index.trim_unflushed(entry.meta.origin, &sizes, &dead),
+                other => inner.extents.trim(other.place()?, &sizes, &dead),
             }
             Some(())
         };
@@ -144,6 +154,12 @@ impl Inner {
         }
     }
 
+    /// The sizes of a blob's grains, if new entries get grain numbers.
+    fn numbered_sizes(&self, meta: &Meta) -> Vec<u32> {
+        let sizes = self.extents.numbers_grains().then(|| grain_sizes(meta));
+        sizes.unwrap_or_default()
+    }
+
     /// What is to be written of a blob at `from`, whose verified bytes are `payload`.
     pub(crate) fn begin_move(
         &self,
@@ -151,15 +167,15 @@ impl Inner {
         from: Location,
         payload: Bytes,
     ) -> (Moving, Outgoing) {
-        let header = self.extents.numbers_grains().then(|| header_of(meta));
-        let header = header.flatten();
-        let sizes = header.as_ref().map(sizes).unwrap_or_default();
+        let sizes = self.numbered_sizes(meta);
         let mut dropped = match from.place() {
             Some(place) => self.extents.trimmed(place, sizes.len()),
             None => self.index().unflushed_trims(meta.origin, sizes.len()),
         };
-        let shrinks = header.filter(|_| dropped.contains(&true) && dropped.contains(&false));
-        let outgoing = match shrinks.and_then(|header| header.trim(&payload, &dropped)) {
+        let shrinks = dropped.contains(&true) && dropped.contains(&false);
+        let header = shrinks.then(|| header_of(meta)).flatten();
+        let may_align = from.place().is_none_or(|place| place.is_aligned);
+        let outgoing = match header.and_then(|header| header.trim(&payload, &dropped)) {
             Some((header, payload)) => Outgoing {
                 meta: Meta {
                     header: encode(&header),
@@ -169,6 +185,7 @@ impl Inner {
                 },
                 grains: dropped.iter().filter(|is_dropped| !**is_dropped).count(),
                 payload: payload.into(),
+                may_align,
             },
             None => {
                 dropped.fill(false);
@@ -176,6 +193,7 @@ impl Inner {
                     meta: meta.clone(),
                     grains: sizes.len(),
                     payload,
+                    may_align,
                 }
             }
         };
@@ -189,12 +207,12 @@ impl Inner {
 
     /// The same for a journal record whose payload is damaged. It keeps its checksums, and so all its grains.
     pub(crate) fn begin_damaged_move(&self, meta: &Meta, payload: Bytes) -> (Moving, Outgoing) {
-        let header = self.extents.numbers_grains().then(|| header_of(meta));
-        let sizes = header.flatten().as_ref().map(sizes).unwrap_or_default();
+        let sizes = self.numbered_sizes(meta);
         let outgoing = Outgoing {
             meta: meta.clone(),
             grains: sizes.len(),
             payload,
+            may_align: true,
         };
         let moving = Moving {
             from: Location::Journal,

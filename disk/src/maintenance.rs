@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, BoxFuture, DiskError, Instant, Phase, event};
+use hedgerow_env::{BlobName, BoxFuture, DiskError, Instant, Phase, Timeslice, event};
 use tokio::sync::mpsc;
 
 use crate::blocking_file::Io;
@@ -231,17 +231,21 @@ async fn flush(inner: &Inner, scope: Scope) -> Result<(), DiskError> {
             return Ok(());
         }
         let (mut moves, mut batch) = (Vec::new(), Vec::with_capacity(metas.len()));
-        let mut damaged = Vec::new();
+        let (mut damaged, mut slice) = (Vec::new(), Timeslice::new(&inner.env));
         for meta in metas {
+            slice.spend_on(meta.payload_bytes as usize).await;
+            let is_intact = |read: &Result<crate::journal::Record, _>| {
+                (read.as_ref()).is_ok_and(|record| chunks_match(&record.payload, &meta.sums))
+            };
             let mut read = inner.journal.read(meta.origin).await;
-            if read.as_ref().map_or_else(is_damage, |record| {
-                !chunks_match(&record.payload, &meta.sums)
-            }) {
+            let mut was_intact = is_intact(&read);
+            if !was_intact && read.as_ref().err().is_none_or(is_damage) {
                 // A drive may read wrong once what it holds well, and the page cache keeps the result.
                 read = inner.journal.read_from_device(meta.origin).await;
+                was_intact = is_intact(&read);
             }
             match read {
-                Ok(record) if chunks_match(&record.payload, &meta.sums) => {
+                Ok(record) if was_intact => {
                     let (moving, copy) = inner.begin_move(&meta, Location::Journal, record.payload);
                     moves.push(moving);
                     batch.push(copy);

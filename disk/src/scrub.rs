@@ -10,7 +10,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{BlobName, DiskError, Instant, OpenMode, Phase, WallTime, event};
+use hedgerow_env::{BlobName, DiskError, Instant, OpenMode, Phase, Timeslice, WallTime, event};
 use hedgerow_protocol::PeriodicScrub;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -97,9 +97,9 @@ impl Window {
         let (segment, offset) = (place.segment, place.offset);
         let is_covered = self.segment == segment
             && self.offset <= offset
-            && offset + meta.entry_bytes() <= self.offset + wide(self.bytes.len());
+            && offset + place.entry_bytes(meta) <= self.offset + wide(self.bytes.len());
         if !is_covered {
-            let span = offset..offset + meta.entry_bytes().max(WINDOW_BYTES);
+            let span = offset..offset + place.entry_bytes(meta).max(WINDOW_BYTES);
             let read = inner.extents.read_uncached(segment, span).await;
             *self = Self {
                 segment,
@@ -187,6 +187,7 @@ async fn read_blobs(
         bookmark.began_ms = inner.env.wall().0.max(1);
     }
     let (mut suspects, mut window) = (Vec::new(), Window::default());
+    let mut slice = Timeslice::new(&inner.env);
     while report.bytes < budget_bytes {
         let Some((segment, ordinal, name)) = next(inner, cursor).await else {
             return Ok((suspects, Some(cursor.structures)));
@@ -200,6 +201,7 @@ async fn read_blobs(
         {
             suspects.push(name);
         }
+        slice.spend_on(narrow(meta.entry_bytes())).await;
     }
     Ok((suspects, None))
 }

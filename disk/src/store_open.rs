@@ -207,6 +207,9 @@ async fn open_extents(
     if superblock.content().feature_level >= hedgerow_protocol::LEVEL_GRAINS.into() {
         extents.number_grains();
     }
+    if superblock.content().feature_level >= hedgerow_protocol::LEVEL_READ_MANY.into() {
+        extents.align_payloads();
+    }
     (extents.load_dead_log(superblock.content().start_count)).await?;
     let extents = Arc::new(extents);
     let index = DiskIndex::new(env, Arc::clone(&extents), journal.clone());

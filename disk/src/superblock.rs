@@ -26,8 +26,10 @@ use crate::uncached_file::UncachedFile;
 
 const FILE_NAME: &str = "superblock";
 const MAGIC: u64 = u64::from_le_bytes(*b"HEDGEROW");
+/// The version of a pool that may have aligned entries, which an older build takes for damage.
+const VERSION: u16 = 7;
 /// The version of a first pool whose metadata may be in sorted runs, which an older build takes for lost.
-const VERSION: u16 = 6;
+const VERSION_WITH_SORTED_RUNS: u16 = 6;
 /// The version of a pool whose chunk sums may be made of those of grains, which an older build takes for damage.
 const VERSION_WITH_GRAIN_SUMS: u16 = 5;
 /// The same for entries that have grain numbers.
@@ -408,7 +410,10 @@ fn encode(sequence: u64, content: &SuperblockContent) -> Result<Bytes, Superbloc
         return Err(SuperblockError::TooLarge { bytes: total });
     }
     let version = match content.values.contains_key(JOURNAL_BINDING_KEY) {
-        _ if content.feature_level >= hedgerow_protocol::LEVEL_SORTED_RUNS.into() => VERSION,
+        _ if content.feature_level >= hedgerow_protocol::LEVEL_READ_MANY.into() => VERSION,
+        _ if content.feature_level >= hedgerow_protocol::LEVEL_SORTED_RUNS.into() => {
+            VERSION_WITH_SORTED_RUNS
+        }
         _ if content.feature_level >= hedgerow_protocol::LEVEL_FAN_OUT.into() => {
             VERSION_WITH_GRAIN_SUMS
         }

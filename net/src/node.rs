@@ -413,13 +413,12 @@ impl Inner {
         request: Message,
         options: CallOptions,
     ) -> Result<Message, CallError> {
-        let address = peer.address.clone();
         let limit = self.config.maximum_message_bytes;
         if request.length() > limit {
             return Err(CallError::TooLarge { limit });
         }
         if self.stopped.fired().is_some() {
-            let reason = "this node is stopping".to_owned();
+            let (address, reason) = (peer.address, "this node is stopping".to_owned());
             return Err(CallError::Unreachable { address, reason });
         }
         let deadline = self.env.now() + options.timeout.min(TIMEOUT_MAX);
@@ -430,11 +429,11 @@ impl Inner {
                 .await;
         }
         let mut ticket = Ticket::default();
+        let key = PeerKey {
+            peer,
+            lane: options.lane,
+        };
         let call = async {
-            let key = PeerKey {
-                peer,
-                lane: options.lane,
-            };
             let (link, outbound) = self.connection(&key).await?;
             outbound
                 .call(&link, &mut ticket, (service, request), (options, deadline))
@@ -442,7 +441,7 @@ impl Inner {
         };
         match self.env.deadline(deadline, call).await {
             Ok(outcome) => outcome,
-            Err(_) => Err(timed_out(address, ticket.abandon())),
+            Err(_) => Err(timed_out(key.peer.address, ticket.abandon())),
         }
     }
 
@@ -460,14 +459,14 @@ impl Inner {
         (service, request): (ServiceId, Message),
         (options, deadline): (CallOptions, Instant),
     ) -> Result<Message, CallError> {
-        let address = peer.address.clone();
+        let address = || peer.address.clone();
         if let Some(expected) = peer.node
             && expected != own.node
         {
             let reason = format!("this is node {}, not {expected}", own.node);
             let (node, cluster) = (own.node, own.cluster);
             return Err(CallError::Foreign {
-                address,
+                address: address(),
                 node,
                 cluster,
                 reason,
@@ -475,6 +474,7 @@ impl Inner {
         }
         let version = self.config.versions.newest;
         if version < options.least_version {
+            let address = address();
             return Err(CallError::Older { address, version });
         }
         let found = self.service(service)?;
@@ -491,7 +491,7 @@ impl Inner {
         };
         let response = match self.env.deadline(deadline, call).await {
             Ok(response) => response?,
-            Err(_) => return Err(timed_out(address, progress)),
+            Err(_) => return Err(timed_out(address(), progress)),
         };
         let limit = self.config.maximum_message_bytes;
         if response.length() > limit {

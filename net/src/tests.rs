@@ -10,6 +10,7 @@ mod memory;
 mod mtu;
 mod raw;
 mod relay;
+mod tasks;
 mod tcp;
 mod tls;
 mod versions;

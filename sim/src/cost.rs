@@ -1,5 +1,10 @@
 //! `hedgerow-sim measure cost`: counts workloads, runs them again under callgrind, and holds them to a table.
 
+#![expect(
+    clippy::disallowed_methods,
+    reason = "tables and profiles lie on the real disk, outside any world"
+)]
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};

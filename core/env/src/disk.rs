@@ -17,6 +17,21 @@ use crate::BoxFuture;
 
 /// What writes to a file of [`Disk::open_direct`] are aligned to.
 pub const DIRECT_ALIGNMENT: usize = 4096;
+/// Aligning a smaller buffer would waste over a sixteenth of its memory.
+const ALIGNED_BYTES_MIN: usize = 16 * DIRECT_ALIGNMENT;
+
+/// An empty buffer for `length` bytes. A large one is aligned in memory, so a direct write need not copy it.
+#[must_use]
+pub fn aligned_buffer(length: usize) -> bytes::BytesMut {
+    if length < ALIGNED_BYTES_MIN {
+        return bytes::BytesMut::with_capacity(length);
+    }
+    let mut buffer = bytes::BytesMut::with_capacity(length + DIRECT_ALIGNMENT);
+    let padding = buffer.as_ptr().addr().wrapping_neg() % DIRECT_ALIGNMENT;
+    buffer.resize(padding, 0);
+    bytes::Buf::advance(&mut buffer, padding);
+    buffer
+}
 
 /// Why a disk call failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -4,8 +4,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
-
 use crate::clock::WithLooks;
 use crate::metrics::{Counter, Metrics, Unit};
 use crate::{
@@ -246,11 +244,22 @@ impl Env {
         future: F,
     ) -> Result<F::Output, Elapsed> {
         let mut future = std::pin::pin!(future);
-        // `select` polls its first argument first: a result that is there wins over the clock.
-        match select(future.as_mut(), self.sleep_until(deadline)).await {
-            Either::Left((output, _)) => Ok(output),
-            Either::Right(((), _)) => Err(Elapsed),
-        }
+        let mut sleep = None;
+        // A result that is there wins over the clock, and one that is there at once needs no timer.
+        std::future::poll_fn(|context| {
+            if let Poll::Ready(output) = future.as_mut().poll(context) {
+                return Poll::Ready(Ok(output));
+            }
+            let sleep = sleep.get_or_insert_with(|| self.sleep_until(deadline));
+            sleep.as_mut().poll(context).map(|()| Err(Elapsed))
+        })
+        .await
+    }
+
+    /// Completes once the other tasks that are ready have had a turn.
+    #[must_use]
+    pub fn yield_now(&self) -> BoxFuture<'static, ()> {
+        self.0.parts.tasks.yield_now()
     }
 
     /// Spawns a named task of this node.

@@ -13,6 +13,7 @@ mod certificate;
 mod client_memory;
 mod clock;
 mod cluster_time;
+mod detachable;
 mod disk;
 mod drain;
 mod env;
@@ -31,6 +32,7 @@ mod repoll;
 mod scheme;
 mod stream_io;
 mod tasks;
+mod timeslice;
 mod tuning;
 mod units;
 
@@ -39,7 +41,8 @@ pub use certificate::{Authentication, CertificateInfo, CertificateSubject, Clien
 pub use client_memory::{Account, ClientMemory, ClientMemoryUsage, Direction, Grant};
 pub use clock::{Clock, Instant, WallTime};
 pub use cluster_time::{ClockReading, ClusterTime};
-pub use disk::{BlockingFile, DIRECT_ALIGNMENT, Disk, DiskError, File, OpenMode};
+pub use detachable::Detachable;
+pub use disk::{BlockingFile, DIRECT_ALIGNMENT, Disk, DiskError, File, OpenMode, aligned_buffer};
 pub use drain::{Drain, InFlight};
 pub use env::{Elapsed, Env, EnvParts};
 pub use events::{Escaped, Events, Field, Level};
@@ -61,6 +64,7 @@ pub use stream_io::StreamIo;
 pub use tasks::{
     AbortHandle, AbortOnDrop, HaltReason, TaskHandle, Tasks, current_env, with_current_env,
 };
+pub use timeslice::Timeslice;
 pub use tuning::{MemoryShare, Tuning};
 pub use units::{BLOCK_UNIT_BYTES, ByteCount, parse_byte_count, parse_disk_size};
 

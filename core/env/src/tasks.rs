@@ -54,6 +54,18 @@ pub trait Tasks: Send + Sync {
         false
     }
 
+    /// Completes once the other tasks that are ready have had a turn.
+    fn yield_now(&self) -> BoxFuture<'static, ()> {
+        let mut has_yielded = false;
+        Box::pin(std::future::poll_fn(move |context| {
+            if std::mem::replace(&mut has_yielded, true) {
+                return Poll::Ready(());
+            }
+            context.waker().wake_by_ref();
+            Poll::Pending
+        }))
+    }
+
     /// Stops this node: nothing of it acts afterwards. In production the process exits when the
     /// node is alone in it. After a failed disk it closes the disk instead, and may restart the node.
     fn halt(&self, reason: HaltReason);

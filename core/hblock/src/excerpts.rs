@@ -1,7 +1,7 @@
 //! [`Excerpts`]: answers a small read with its own grains, instead of their whole unit.
 //!
-//! The reader needs the checksums of the unit's other grains, and no store keeps those. So the first read
-//! of a unit reads all of it, and they are cached.
+//! The reader needs the checksums of the unit's other grains, and no store keeps those. They are cached when the
+//! unit is written, or else by its first read, which reads all of it.
 //! Does not: verify the grains that it returns (the proxy does, against the map).
 
 use std::sync::{Mutex, MutexGuard};
@@ -9,9 +9,12 @@ use std::sync::{Mutex, MutexGuard};
 use bytes::Bytes;
 use hedgerow_disk::MemoryCache;
 use hedgerow_env::{BlobName, Tuning};
-use hedgerow_protocol::{GrainChecksums, GrainMask, HBlockRefusal, UnitRecord};
+use hedgerow_protocol::{
+    GrainChecksums, GrainMask, HBlockRefusal, LOG_INDEX, UNIT_GRAINS_MAX, UnitRecord,
+};
 
 use crate::local::LocalStore;
+use crate::verify::Verified;
 
 /// The checksums have this fraction of the node's memory. A MiB of them covers 200 MiB of data.
 const MEMORY_DIVISOR: u64 = 64;
@@ -29,6 +32,21 @@ impl Excerpts {
 
     fn checksums(&self) -> MutexGuard<'_, Checksums> {
         self.0.lock().expect("no panic under this lock")
+    }
+
+    /// Caches the checksums that the check of a new blob has computed, if its units are all whole and plain.
+    pub(crate) fn remember(&self, blob: &Verified) {
+        let (name, units) = (blob.header.name, &blob.header.units);
+        let grains = UNIT_GRAINS_MAX as usize;
+        if blob.grain_sums.len() != units.len() * grains || name.container.index == LOG_INDEX {
+            return;
+        }
+        let mut cache = self.checksums();
+        for ((unit, record), sums) in (0..).zip(units).zip(blob.grain_sums.chunks(grains)) {
+            if let Some(checksums) = record.grain_checksums_from(sums) {
+                cache.insert((name, unit), checksums, size_of::<GrainChecksums>() as u64);
+            }
+        }
     }
 
     /// The excerpt of `wanted`, or the whole unit if there can be none.

@@ -16,8 +16,8 @@ use hedgerow_env::{
     PlacementEpoch, Sequence, StoreId, WriterId, event,
 };
 use hedgerow_protocol::{
-    BlobGrains, BlobHeader, Digest, HBlockRefusal, LEVEL_FAN_OUT, LEVEL_GRAINS, LEVEL_STAGING,
-    NAMES_MAX, UnitEncoding, UnitRecord, encode,
+    BlobGrains, BlobHeader, Digest, HBlockRefusal, LEVEL_FAN_OUT, LEVEL_GRAINS, LEVEL_READ_MANY,
+    LEVEL_STAGING, NAMES_MAX, UnitEncoding, UnitRecord, encode,
 };
 use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit, oneshot};
 
@@ -62,6 +62,7 @@ pub(crate) struct LocalStore {
     wounded: Notify,
     sweep: Notify,
     trims_enabled: OnceCell<()>,
+    alignment_enabled: OnceCell<()>,
     pub(crate) doubt: crate::doubt::Doubt,
 }
 
@@ -96,6 +97,7 @@ impl LocalStore {
             wounded: Notify::new(),
             sweep: Notify::new(),
             trims_enabled: OnceCell::new(),
+            alignment_enabled: OnceCell::new(),
             doubt: crate::doubt::Doubt::default(),
         })
     }
@@ -283,6 +285,9 @@ impl LocalStore {
         {
             self.enable_trims().await?;
         }
+        if !self.alignment_enabled.initialized() && self.may_bypass_journal(&header) {
+            self.enable_alignment().await?;
+        }
         let put = match self.class_of(&header, sender) {
             _ if blob.uses_reserve => self.store.put_as(WriteClass::Recovery, header, payload),
             WriteClass::Client if self.may_bypass_journal(&header) => {
@@ -334,6 +339,15 @@ impl LocalStore {
             .await
             .map(drop)
             .map_err(|fault| self.refusal(fault))
+    }
+
+    async fn enable_alignment(&self) -> StoreResult {
+        if self.shards.view().state.feature_level >= LEVEL_READ_MANY {
+            let enabling =
+                (self.alignment_enabled).get_or_try_init(|| self.store.enable_alignment());
+            enabling.await.map_err(|fault| self.refusal(fault))?;
+        }
+        Ok(())
     }
 
     /// The shard says that only these grains of these blobs are live.
@@ -432,7 +446,8 @@ impl LocalStore {
 
     async fn sound_identity(&self, name: BlobName) -> Result<Option<Digest>, HBlockRefusal> {
         let wounded = self.is_wounded(name) && !active(Mutant::WoundedCopyCounts);
-        if wounded || !self.with_member(|member| member.wants(name)) {
+        let stays = |member: &mut Member| member.wants(name) && !member.is_dropping(name);
+        if wounded || !self.with_member(stays) {
             return Ok(None);
         }
         match self.store.read_header(name).await {
@@ -561,30 +576,6 @@ impl LocalStore {
             .await?;
         names.retain(|name| name.container == container);
         Ok(names)
-    }
-
-    /// Deletes all that is held of a container that the store has left; how many blobs.
-    ///
-    /// # Errors
-    /// The store's refusal.
-    pub(crate) async fn drop_container(
-        &self,
-        container: ContainerId,
-    ) -> Result<usize, HBlockRefusal> {
-        let (mut after, mut dropped) = (None, 0);
-        loop {
-            let names = self.names_of(container, after).await;
-            let names = names.map_err(|fault| self.refusal(fault))?;
-            let Some(last) = names.last() else { break };
-            after = Some(*last);
-            if self.with_member(|member| member.retired(container).is_none()) {
-                // Placed here again: what is listed now may be of the new placement.
-                break;
-            }
-            dropped += names.len();
-            self.delete(names).await?;
-        }
-        Ok(dropped)
     }
 
     /// The copy of `name` is damaged: lists it for repair.

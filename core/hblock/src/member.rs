@@ -7,11 +7,12 @@
 //! - epochs and generations of a container never go down; a retired container takes blobs again
 //!   only under a higher epoch than the one in which it left;
 //! - a name is stored once: while its append runs, a second request of it joins the first;
+//! - a name that is being deleted with its container is neither stored nor held;
 //! - a collected name is refused for as long as it is remembered.
 //!
 //! Does not: store anything, or decide what is collected (the shard does).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use hedgerow_env::mutants::{Mutant, active};
@@ -136,6 +137,8 @@ pub enum Finished {
 pub struct Member {
     containers: BTreeMap<ContainerId, Container>,
     pending: BTreeMap<BlobName, Digest>,
+    /// Being deleted, since the store left their container. It may have joined it again meanwhile.
+    dropping: BTreeSet<BlobName>,
 }
 
 impl Member {
@@ -154,7 +157,7 @@ impl Member {
             .collect();
         Self {
             containers,
-            pending: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
@@ -176,6 +179,9 @@ impl Member {
             Ok(version) => version,
             Err(refusal) => return StoreDecision::Refuse(refusal),
         };
+        if self.is_dropping(name) {
+            return StoreDecision::Refuse(busy("an earlier copy is being deleted"));
+        }
         match self.pending.get(&name) {
             Some(pending) if [identity, TRIMMED_IDENTITY].contains(pending) => {
                 StoreDecision::Join(version)
@@ -192,6 +198,7 @@ impl Member {
     /// is pending already or no longer wanted.
     pub fn store_copy(&mut self, name: BlobName, identity: Digest) -> Option<()> {
         if !self.wants(name)
+            || self.is_dropping(name)
             || self.pending.contains_key(&name)
             || self.pending.len() >= PENDING_MAX
         {
@@ -224,6 +231,28 @@ impl Member {
     /// A pending name that is not to stay has been deleted.
     pub fn abandon(&mut self, name: BlobName) {
         self.pending.remove(&name);
+    }
+
+    /// Those of `names` that the caller is to delete before it calls [`Member::end_drop`]. A pending name is
+    /// left to its append. `None` if the store has not left `container`.
+    pub(crate) fn begin_drop(
+        &mut self,
+        container: ContainerId,
+        mut names: Vec<BlobName>,
+    ) -> Option<Vec<BlobName>> {
+        self.retired(container)?;
+        names.retain(|name| !self.pending.contains_key(name) && self.dropping.insert(*name));
+        Some(names)
+    }
+
+    pub(crate) fn end_drop(&mut self, names: &[BlobName]) {
+        for name in names {
+            self.dropping.remove(name);
+        }
+    }
+
+    pub(crate) fn is_dropping(&self, name: BlobName) -> bool {
+        self.dropping.contains(&name)
     }
 
     /// Judges a request to acknowledge names of `container` under `epoch`.

@@ -153,6 +153,10 @@ pub trait BlobStore: Send + Sync {
     fn enable_trims(&self) -> BoxFuture<'static, Result<(), StoreFault>> {
         Box::pin(std::future::ready(Ok(())))
     }
+    /// Lets large payloads be aligned from now on. No build below feature level 24 opens the store afterwards.
+    fn enable_alignment(&self) -> BoxFuture<'static, Result<(), StoreFault>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
     /// Only these grains of these blobs are still needed. A crash may lose that, and a store may ignore it.
     fn trim(&self, _blobs: Vec<BlobGrains>) -> BoxFuture<'static, Result<(), StoreFault>> {
         Box::pin(std::future::ready(Ok(())))

@@ -1,7 +1,7 @@
 //! Answers requests: finds the store, makes room, asks the drivers.
 //!
 //! Invariants: a request takes room before it does anything, and is answered *busy* when there is
-//! none in time; whatever must finish is spawned, because an answer may be abandoned at any
+//! none in time; whatever must finish is spawned or detachable, because an answer may be abandoned at any
 //! suspension; a request that contradicts the protocol's limits is refused before it is looked at.
 //! Does not: decode (the adapter does), or judge.
 
@@ -10,12 +10,13 @@ use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, ContainerId, Instant, PlacementEpoch, StoreId, event};
+use hedgerow_env::{BlobName, ContainerId, Detachable, Instant, PlacementEpoch, StoreId, event};
 use hedgerow_protocol::{
-    BLOB_BYTES_MAX, BlobHeader, BlobToStore, Digest, FETCH_NAMES_MAX, GrainMask, HBlockRefusal,
-    HBlockReply, HBlockRequest, NAMES_MAX, STORE_BLOBS_MAX, UNIT_BYTES_MAX,
+    BLOB_BYTES_MAX, BlobHeader, BlobToRead, BlobToStore, Digest, FETCH_NAMES_MAX, GrainMask,
+    HBlockRefusal, HBlockReply, HBlockRequest, NAMES_MAX, READ_BLOBS_MAX, STORE_BLOBS_MAX,
+    UNIT_BYTES_MAX,
 };
 
 use crate::context::Context;
@@ -23,6 +24,7 @@ use crate::coordinate::{self, Write};
 use crate::excerpts::Excerpts;
 use crate::fetch;
 use crate::local::LocalStore;
+use crate::read_many::{self, Units};
 use crate::verify::{UNITS_MAX, Verified};
 
 /// Left of a caller's deadline for the answer's way back, as a divisor: a tenth.
@@ -126,6 +128,7 @@ impl Front {
             HBlockRequest::Read { store, name, units } => {
                 self.read(store, name, units, &payload).await
             }
+            HBlockRequest::ReadMany { store, blobs } => self.read_many(store, blobs, by).await,
             HBlockRequest::Fetch { store, name } => self.fetch(store, name, by).await,
             HBlockRequest::FetchMany {
                 store,
@@ -194,12 +197,13 @@ impl Front {
             Ok(storing)
         };
         let admitted: Vec<Result<_, HBlockRefusal>> = blobs.into_iter().map(&mut admit).collect();
-        context.env.spawn("hblock-append", async move {
+        let appending = Box::pin(async move {
             join_all(appends).await;
             drop(room);
         });
+        let appending = Detachable::new(context.env.clone(), "hblock-append", appending);
         let finish = |storing: Result<_, _>| async { local.finish_store(storing?).await };
-        let mut answers = join_all(admitted.into_iter().map(finish)).await;
+        let ((), mut answers) = join(appending, join_all(admitted.into_iter().map(finish))).await;
         if active(Mutant::FirstBlobAnswersForAll) {
             answers = vec![answers[0].clone(); answers.len()];
         }
@@ -208,25 +212,39 @@ impl Front {
 
     async fn read(&self, store: StoreId, name: BlobName, units: Vec<u16>, hint: &[u8]) -> Answer {
         let local = self.local(store)?;
-        let distinct: BTreeSet<u16> = units.iter().copied().collect();
-        if units.is_empty() || units.len() > UNITS_MAX || distinct.len() != units.len() {
-            return Err(malformed("some distinct units, within the limit"));
-        }
-        let bytes = u64::try_from(units.len()).expect("bounded") * u64::from(UNIT_BYTES_MAX);
-        let _room = self
-            .context
-            .read_room(bytes.min(BLOB_BYTES_MAX.into()))
-            .await?;
+        check_units(&units)?;
+        let _room = self.context.read_room(read_many::bytes_of(&units)).await?;
         let _permit = self.read_permit().await?;
-        let (records, payload) = match (&units[..], hint.try_into()) {
-            // Without `inline_jobs` a store verifies what it returns, which takes the whole unit.
-            (&[unit], Ok(mask)) if self.context.env.tuning().inline_jobs => {
-                let wanted = GrainMask(u16::from_le_bytes(mask));
-                self.excerpts.read(&local, (name, unit), wanted).await?
-            }
-            _ => local.read_units(name, units).await?,
-        };
+        let grains = hint.try_into().ok().map(u16::from_le_bytes).map(GrainMask);
+        let read = self.read_units(&local, BlobToRead::new(name, units, grains));
+        let (records, payload) = read.await?;
         Ok((HBlockReply::Units(records), payload))
+    }
+
+    async fn read_many(&self, store: StoreId, blobs: Vec<BlobToRead>, by: Instant) -> Answer {
+        if !(1..=READ_BLOBS_MAX).contains(&blobs.len()) {
+            return Err(malformed("some blobs, within the limit"));
+        }
+        blobs.iter().try_for_each(|blob| check_units(&blob.units))?;
+        let local = self.local(store)?;
+        let _room = self.context.read_room(read_many::room_for(&blobs)).await?;
+        let _permit = self.read_permit().await?;
+        let read = |blob| self.read_units(&local, blob);
+        Ok(read_many::read_many(&self.context.env, blobs, by, read).await)
+    }
+
+    async fn read_units(
+        &self,
+        local: &LocalStore,
+        blob: BlobToRead,
+    ) -> Result<Units, HBlockRefusal> {
+        match (&blob.units[..], blob.grains) {
+            // Without `inline_jobs` a store verifies what it returns, which takes the whole unit.
+            (&[unit], Some(wanted)) if self.context.env.tuning().inline_jobs => {
+                self.excerpts.read(local, (blob.name, unit), wanted).await
+            }
+            _ => local.read_units(blob.name, blob.units).await,
+        }
     }
 
     async fn acknowledge(
@@ -297,7 +315,8 @@ impl Front {
 
     fn verify(&self, header: BlobHeader, payload: Bytes) -> Result<Verified, HBlockRefusal> {
         let name = header.name;
-        Verified::new(header, payload).map_err(|fault| {
+        let verified = Verified::new(header, payload).inspect(|it| self.excerpts.remember(it));
+        verified.map_err(|fault| {
             event!(
                 self.context.env,
                 Warn,
@@ -340,6 +359,7 @@ fn is_for_a_client(request: &HBlockRequest) -> bool {
             | HBlockRequest::StoreInReserve { .. }
             | HBlockRequest::Acknowledge { .. }
             | HBlockRequest::Read { .. }
+            | HBlockRequest::ReadMany { .. }
     )
 }
 
@@ -347,7 +367,17 @@ fn is_for_a_client(request: &HBlockRequest) -> bool {
 fn moved_bytes(request: &HBlockRequest, payload: &Bytes) -> u64 {
     match request {
         HBlockRequest::Read { units, .. } => units.len() as u64 * u64::from(UNIT_BYTES_MAX),
+        HBlockRequest::ReadMany { blobs, .. } => read_many::room_for(blobs),
         _ => payload.len() as u64,
+    }
+}
+
+fn check_units(units: &[u16]) -> Result<(), HBlockRefusal> {
+    let are_distinct = units.is_sorted_by(|one, next| one < next)
+        || BTreeSet::from_iter(units).len() == units.len();
+    match (1..=UNITS_MAX).contains(&units.len()) && are_distinct {
+        true => Ok(()),
+        false => Err(malformed("some distinct units, within the limit")),
     }
 }
 

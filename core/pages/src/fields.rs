@@ -25,26 +25,31 @@ impl Put {
         Self(Vec::with_capacity(64))
     }
 
+    #[inline]
     pub(crate) fn u8(mut self, field: u8) -> Self {
         self.0.push(field);
         self
     }
 
+    #[inline]
     pub(crate) fn u16(mut self, field: u16) -> Self {
         self.0.extend_from_slice(&field.to_be_bytes());
         self
     }
 
+    #[inline]
     pub(crate) fn u32(mut self, field: u32) -> Self {
         self.0.extend_from_slice(&field.to_be_bytes());
         self
     }
 
+    #[inline]
     pub(crate) fn u64(mut self, field: u64) -> Self {
         self.0.extend_from_slice(&field.to_be_bytes());
         self
     }
 
+    #[inline]
     pub(crate) fn u128(mut self, field: u128) -> Self {
         self.0.extend_from_slice(&field.to_be_bytes());
         self
@@ -60,6 +65,23 @@ impl Put {
         self.u8(field.to_le_bytes()[0])
     }
 
+    /// Three of them. A blob's row has hundreds, nearly all of one byte.
+    #[inline]
+    pub(crate) fn varints(mut self, [first, second, third]: [u64; 3]) -> Self {
+        if first | second | third >= 0x80 {
+            return self.varint(first).varint(second).varint(third);
+        }
+        let byte = |field: u64| field.to_le_bytes()[0];
+        (self.0).extend_from_slice(&[byte(first), byte(second), byte(third)]);
+        self
+    }
+
+    /// Makes room for so many more bytes at once.
+    pub(crate) fn reserve(mut self, bytes: usize) -> Self {
+        self.0.reserve(bytes);
+        self
+    }
+
     pub(crate) fn bytes(mut self, field: &[u8]) -> Self {
         self.0.extend_from_slice(field);
         self
@@ -72,8 +94,42 @@ impl Put {
             .u64(container.disk.0)
     }
 
+    #[inline]
     pub(crate) fn done(self) -> Vec<u8> {
         self.0
+    }
+}
+
+/// As [`Put`], without an allocation, for the rows that every write changes. It holds up to `N` bytes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Short<const N: usize> {
+    bytes: [u8; N],
+    length: usize,
+}
+
+impl<const N: usize> Short<N> {
+    #[inline]
+    pub(crate) fn new(kind: u8) -> Self {
+        let mut bytes = [0; N];
+        bytes[0] = kind;
+        Self { bytes, length: 1 }
+    }
+
+    /// Adds the big-endian bytes of a field.
+    #[inline]
+    pub(crate) fn push<const M: usize>(&mut self, field: [u8; M]) -> &mut Self {
+        self.bytes[self.length..self.length + M].copy_from_slice(&field);
+        self.length += M;
+        self
+    }
+}
+
+impl<const N: usize> std::ops::Deref for Short<N> {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        &self.bytes[..self.length]
     }
 }
 
@@ -102,6 +158,7 @@ impl<'a> Take<'a> {
         Self { bytes, what }
     }
 
+    #[inline]
     fn array<const N: usize>(&mut self) -> Result<[u8; N], StateError> {
         let Some((field, rest)) = self.bytes.split_first_chunk::<N>() else {
             return Err(self.damaged("ends too early"));
@@ -111,22 +168,27 @@ impl<'a> Take<'a> {
     }
 
     /// The row's table kind or tag, and every other single byte.
+    #[inline]
     pub(crate) fn u8(&mut self) -> Result<u8, StateError> {
         Ok(self.array::<1>()?[0])
     }
 
+    #[inline]
     pub(crate) fn u16(&mut self) -> Result<u16, StateError> {
         Ok(u16::from_be_bytes(self.array()?))
     }
 
+    #[inline]
     pub(crate) fn u32(&mut self) -> Result<u32, StateError> {
         Ok(u32::from_be_bytes(self.array()?))
     }
 
+    #[inline]
     pub(crate) fn u64(&mut self) -> Result<u64, StateError> {
         Ok(u64::from_be_bytes(self.array()?))
     }
 
+    #[inline]
     pub(crate) fn u128(&mut self) -> Result<u128, StateError> {
         Ok(u128::from_be_bytes(self.array()?))
     }
@@ -138,6 +200,16 @@ impl<'a> Take<'a> {
             return Ok((*small).into());
         }
         self.long_varint()
+    }
+
+    /// What [`Put::varints`] wrote.
+    #[inline]
+    pub(crate) fn varints(&mut self) -> Result<[u64; 3], StateError> {
+        if let [first @ ..0x80, second @ ..0x80, third @ ..0x80, rest @ ..] = self.bytes {
+            self.bytes = rest;
+            return Ok([(*first).into(), (*second).into(), (*third).into()]);
+        }
+        Ok([self.varint()?, self.varint()?, self.varint()?])
     }
 
     fn long_varint(&mut self) -> Result<u64, StateError> {

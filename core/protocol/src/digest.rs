@@ -32,3 +32,32 @@ pub fn digest(bytes: &[u8]) -> Digest {
 pub fn checksum(bytes: &[u8]) -> u64 {
     twox_hash::XxHash3_64::oneshot(bytes)
 }
+
+/// The [`checksum`] of `first` followed by `second`.
+#[must_use]
+pub fn checksum_of_two(first: &[u8], second: &[u8]) -> u64 {
+    use std::hash::Hasher as _;
+    use twox_hash::xxhash3_64::{RawHasher, SecretBuffer};
+
+    let mut hasher = RawHasher::new(SecretBuffer::default());
+    hasher.write(first);
+    hasher.write(second);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_parts_have_the_checksum_of_the_whole() {
+        let bytes = Vec::from_iter((0..9_000_u32).map(|at| (at * 31).to_le_bytes()[0]));
+        for length in [0, 3, 16, 129, 240, 241, 256, 257, 1024, 1025, 4096, 9_000] {
+            for cut in [0, length / 3, length] {
+                let (first, second) = bytes[..length].split_at(cut);
+                let whole = xxhash_rust::xxh3::xxh3_64(&bytes[..length]);
+                assert_eq!(checksum_of_two(first, second), whole);
+            }
+        }
+    }
+}

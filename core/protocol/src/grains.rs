@@ -39,12 +39,14 @@ impl GrainMask {
 
     /// The grain `number` alone; none if a unit has no such grain.
     #[must_use]
+    #[inline]
     pub fn of(number: u32) -> Self {
         Self(1_u16.checked_shl(number).unwrap_or(0))
     }
 
     /// The grains that hold any of `blocks` blocks, from the unit's block `first` on.
     #[must_use]
+    #[inline]
     pub fn of_blocks(first: u32, blocks: u32) -> Self {
         let below = |grains: u32| 1_u16.checked_shl(grains).map_or(u16::MAX, |bit| bit - 1);
         let end = first.saturating_add(blocks).div_ceil(GRAIN_BLOCKS);
@@ -56,18 +58,21 @@ impl GrainMask {
 
     /// Whether a grain is in both.
     #[must_use]
+    #[inline]
     pub fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 
     /// The grains of either.
     #[must_use]
+    #[inline]
     pub fn with(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
     /// Its grains that `other` lacks.
     #[must_use]
+    #[inline]
     pub fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
@@ -80,6 +85,7 @@ pub struct GrainSet(Vec<GrainMask>);
 impl GrainSet {
     /// Those of `unit`.
     #[must_use]
+    #[inline]
     pub fn of_unit(&self, unit: u16) -> GrainMask {
         self.0.get(usize::from(unit)).copied().unwrap_or_default()
     }
@@ -173,8 +179,13 @@ impl UnitRecord {
 
     /// Whether it is cut into grains, and its lengths agree with each other.
     #[must_use]
+    #[inline]
     pub fn is_in_grains(&self) -> bool {
-        self.grain_lengths().is_some()
+        match &self.encoding {
+            UnitEncoding::Grains { .. } => self.grain_overhead().is_some(),
+            UnitEncoding::CompressedGrains { lengths, .. } => self.has_lengths(lengths),
+            _ => false,
+        }
     }
 
     /// Whether a store can drop each of its grains by itself.
@@ -183,25 +194,16 @@ impl UnitRecord {
         self.logical_bytes <= GRAIN_BYTES || self.is_in_grains()
     }
 
-    /// The stored bytes of each grain, 0 for an absent one. `None` unless [`UnitRecord::is_in_grains`].
-    fn grain_lengths(&self) -> Option<[usize; UNIT_GRAINS_MAX as usize]> {
-        let count = self.grain_count() as usize;
-        if let UnitEncoding::CompressedGrains { lengths, .. } = self.encoding {
-            let lengths = lengths.map(usize::from);
-            let (own, beyond) = lengths.split_at(count);
-            let stored = own.iter().map(|it| if *it == 0 { STUB_BYTES } else { *it });
-            let is_coherent = stored.sum::<usize>() == self.stored_bytes as usize
-                && own.iter().any(|length| *length > 0)
-                && beyond.iter().all(|length| *length == 0);
-            return is_coherent.then_some(lengths);
-        }
-        let (overhead, mut lengths) = (self.grain_overhead()?, [0; UNIT_GRAINS_MAX as usize]);
-        for (number, length) in (0..).zip(&mut lengths[..count]) {
-            if self.holds(GrainMask::of(number)) {
-                *length = self.plain_range(number).len() + overhead;
-            }
-        }
-        Some(lengths)
+    /// Whether `lengths` can be those of its compressed grains.
+    fn has_lengths(&self, lengths: &[u16]) -> bool {
+        let (own, beyond) = lengths.split_at(self.grain_count() as usize);
+        let stored = |length: &u16| match usize::from(*length) {
+            0 => STUB_BYTES,
+            length => length,
+        };
+        own.iter().map(stored).sum::<usize>() == self.stored_bytes as usize
+            && own.iter().any(|length| *length > 0)
+            && beyond.iter().all(|length| *length == 0)
     }
 
     /// Its encoding once the `dead` grains are absent too.
@@ -230,6 +232,7 @@ impl UnitRecord {
 
     /// The plain bytes of the grain `number`, within those of the unit.
     #[must_use]
+    #[inline]
     pub fn plain_range(&self, number: u32) -> Range<usize> {
         let at = |grain: u32| grain.saturating_mul(GRAIN_BYTES).min(self.logical_bytes) as usize;
         at(number)..at(number + 1)
@@ -237,6 +240,7 @@ impl UnitRecord {
 
     /// How many grains its plain bytes make.
     #[must_use]
+    #[inline]
     pub fn grain_count(&self) -> u32 {
         (self.logical_bytes.div_ceil(GRAIN_BYTES)).min(UNIT_GRAINS_MAX)
     }
@@ -244,36 +248,32 @@ impl UnitRecord {
     /// What a seal adds to each uncompressed grain; `None` for other units, and if the lengths contradict
     /// each other.
     #[must_use]
+    #[inline]
     pub fn grain_overhead(&self) -> Option<usize> {
         let UnitEncoding::Grains { absent } = self.encoding else {
             return None;
         };
-        let (mut present, mut bytes) = (0, 0);
-        for number in 0..self.grain_count() {
-            let is_absent = absent.intersects(GrainMask::of(number));
-            present += usize::from(!is_absent);
-            bytes += match is_absent {
-                true => STUB_BYTES,
-                false => self.plain_range(number).len(),
-            };
+        let count = self.grain_count();
+        let kept = GrainMask::of_blocks(0, count * GRAIN_BLOCKS).without(absent);
+        let present = kept.0.count_ones() as usize;
+        let mut bytes = present * GRAIN_BYTES as usize + (count as usize - present) * STUB_BYTES;
+        if kept.intersects(GrainMask::of(count.wrapping_sub(1))) {
+            bytes -= (count * GRAIN_BYTES).saturating_sub(self.logical_bytes) as usize;
         }
         let extra = (self.stored_bytes as usize).checked_sub(bytes)?;
         (extra.checked_rem(present)? == 0).then(|| extra / present)
     }
 
     /// What is stored of it, in order. The checksums of absent grains follow the last.
+    #[inline]
     pub fn stored_grains(&self) -> impl Iterator<Item = StoredGrain> + use<> {
-        let (lengths, whole, mut end) = (self.grain_lengths(), self.stored_bytes as usize, 0);
-        let count = lengths.map_or(1, |_| self.grain_count());
-        (0..count).filter_map(move |number| {
-            let (mask, length) = match &lengths {
-                Some(lengths) => (GrainMask::of(number), lengths[number as usize]),
-                None => (GrainMask::ALL, whole),
-            };
-            end += length;
-            let bytes = end - length..end;
-            (length > 0).then_some(StoredGrain { mask, bytes })
-        })
+        let is_cut = self.is_in_grains();
+        StoredGrains {
+            unit: *self,
+            overhead: is_cut.then(|| self.grain_overhead().unwrap_or(0)),
+            numbers: 0..if is_cut { self.grain_count() } else { 1 },
+            end: 0,
+        }
     }
 
     /// The digest that `stored` has as this unit. It equals the record's if they are intact.
@@ -316,6 +316,9 @@ impl UnitRecord {
                     crate::checksum(&stored[bytes]).to_le_bytes();
             }
         }
+        if end == stored.len() {
+            return Some(sums);
+        }
         let absent = (0..self.grain_count()).filter(|number| !self.holds(GrainMask::of(*number)));
         for (number, stub) in absent.zip(stored[end..].as_chunks().0) {
             sums[number as usize] = *stub;
@@ -344,6 +347,40 @@ impl UnitRecord {
             stored_bytes: u32::try_from(output.len() - start).expect("it is about 64 KiB"),
             encoding: self.encoding_without(dead),
             ..*self
+        }
+    }
+}
+
+/// The grains of one unit that are still to come.
+struct StoredGrains {
+    unit: UnitRecord,
+    /// What a seal adds to an uncompressed grain; `None` unless the unit is cut into grains.
+    overhead: Option<usize>,
+    numbers: Range<u32>,
+    end: usize,
+}
+
+impl Iterator for StoredGrains {
+    type Item = StoredGrain;
+
+    #[inline]
+    fn next(&mut self) -> Option<StoredGrain> {
+        loop {
+            let (number, unit) = (self.numbers.next()?, &self.unit);
+            let own = GrainMask::of(number);
+            let (mask, length) = match (self.overhead, &unit.encoding) {
+                (Some(_), UnitEncoding::Grains { absent }) if absent.intersects(own) => continue,
+                (Some(_), UnitEncoding::CompressedGrains { lengths, .. }) => {
+                    (own, lengths[number as usize].into())
+                }
+                (Some(overhead), _) => (own, unit.plain_range(number).len() + overhead),
+                (None, _) => (GrainMask::ALL, unit.stored_bytes as usize),
+            };
+            if length > 0 {
+                self.end += length;
+                let bytes = self.end - length..self.end;
+                return Some(StoredGrain { mask, bytes });
+            }
         }
     }
 }

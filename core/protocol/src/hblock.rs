@@ -6,7 +6,7 @@ use hedgerow_env::{BlobName, ContainerId, Generation, GroupId, PlacementEpoch, S
 use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
-use crate::{BlobHeader, Digest, UnitRecord, WriteTarget};
+use crate::{BlobHeader, Digest, GrainMask, UnitRecord, WriteTarget};
 
 /// Most names in one request.
 pub const NAMES_MAX: usize = 1024;
@@ -20,6 +20,33 @@ pub const FETCH_NAMES_MAX: usize = 64;
 
 /// Most blobs in one [`HBlockRequest::StoreMany`].
 pub const STORE_BLOBS_MAX: usize = 64;
+
+/// Most blobs in one [`HBlockRequest::ReadMany`].
+pub const READ_BLOBS_MAX: usize = 256;
+
+/// One blob of [`HBlockRequest::ReadMany`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BlobToRead {
+    /// The blob.
+    pub name: BlobName,
+    /// Distinct units of it.
+    pub units: Vec<u16>,
+    /// If there is one unit: the only grains that are needed. The answer may be their excerpt.
+    pub grains: Option<GrainMask>,
+}
+
+impl BlobToRead {
+    /// These `units` of the blob `name`.
+    #[must_use]
+    pub fn new(name: BlobName, units: Vec<u16>, grains: Option<GrainMask>) -> Self {
+        Self {
+            name,
+            units,
+            grains,
+        }
+    }
+}
 
 /// One blob of [`HBlockRequest::StoreMany`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,6 +177,14 @@ pub enum HBlockRequest {
         /// The blob.
         blob: BlobToStore,
     },
+    /// As [`HBlockRequest::Read`], for several blobs; answered [`HBlockReply::UnitsOfMany`]. Since
+    /// protocol version 27.
+    ReadMany {
+        /// The store at this node.
+        store: StoreId,
+        /// 1 to [`READ_BLOBS_MAX`] blobs.
+        blobs: Vec<BlobToRead>,
+    },
 }
 
 impl HBlockRequest {
@@ -161,6 +196,7 @@ impl HBlockRequest {
             Self::Seal(_) => 9,
             Self::StoreMany { .. } => 15,
             Self::StoreInReserve { .. } => 20,
+            Self::ReadMany { .. } => 27,
             _ => 1,
         }
     }
@@ -194,6 +230,9 @@ pub enum HBlockReply {
     Sealed(crate::SealPage),
     /// For each blob, in order: it is stored durably, or why it is not.
     StoredMany(Vec<Result<(), HBlockRefusal>>),
+    /// The units of the first blobs that were asked for, at least of one; `None` for a blob that could not
+    /// be read. Their stored bytes follow one another in the payload.
+    UnitsOfMany(Vec<Option<Vec<UnitRecord>>>),
 }
 
 /// Why an HBlock refused; nothing was changed by the refused request at this member.

@@ -16,7 +16,7 @@ use futures_util::{StreamExt, stream};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{DiskError, File, OpenMode};
 
-use super::format::{BATCH_ALIGNMENT, segment_path};
+use super::format::{BATCH_ALIGNMENT, DATA_AT, segment_path};
 use super::run::Run;
 use super::{Extents, Outgoing, Place};
 use crate::codec::{align_up, narrow, wide};
@@ -118,8 +118,9 @@ impl Extents {
     }
 
     async fn write_run(&self, batch: &[Outgoing], sync: bool) -> Result<Run, DiskError> {
-        let number = self.open_segment(batch[0].meta.entry_bytes()).await?;
-        self.write(self.lay_out(number, batch), sync).await
+        let (first, meta) = (self.place_from(DATA_AT, &batch[0]), &batch[0].meta);
+        let number = self.open_segment(first.entry_bytes(meta)).await?;
+        self.write(self.lay_out(number, first, batch), sync).await
     }
 
     async fn write(&self, mut run: Run, sync: bool) -> Result<Run, DiskError> {
@@ -224,10 +225,9 @@ fn remember(turn: &mut Turn<'_>, error: DiskError) -> DiskError {
 
 /// Pads `parts` to the alignment and cuts them into aligned writes of even size, each with its offset.
 fn pieces(mut parts: Vec<Bytes>, about_bytes: u64) -> Vec<(u64, Vec<Bytes>)> {
-    static ZEROS: [u8; hedgerow_env::DIRECT_ALIGNMENT] = [0; hedgerow_env::DIRECT_ALIGNMENT];
     let bytes: u64 = parts.iter().map(|part| wide(part.len())).sum();
     let padded = align_up(bytes, BATCH_ALIGNMENT);
-    parts.push(Bytes::from_static(&ZEROS[..narrow(padded - bytes)]));
+    parts.push(super::zeros(padded - bytes));
     let count = (padded / about_bytes.max(1)).max(1);
     let piece_bytes = align_up(padded.div_ceil(count), BATCH_ALIGNMENT);
     let mut pieces: Vec<(u64, Vec<Bytes>)> = Vec::new();

@@ -41,7 +41,7 @@ impl Extents {
 
     /// Verifies everything that the drive has for the entry at `place`.
     pub(crate) async fn verify(&self, place: Place, meta: &Meta) -> Result<(), FetchError> {
-        let span = place.offset..place.offset + meta.entry_bytes();
+        let span = place.offset..place.offset + place.entry_bytes(meta);
         let stored = self.read_uncached(place.segment, span).await?;
         let is_intact = self.is_intact(place, meta, &stored);
         is_intact.then_some(()).ok_or(FetchError::Damaged)
@@ -49,10 +49,9 @@ impl Extents {
 
     /// Whether `stored` begins with the whole entry at `place`.
     pub(crate) fn is_intact(&self, place: Place, meta: &Meta, stored: &[u8]) -> bool {
-        let entry = stored.get(..narrow(meta.entry_bytes()));
-        let header = encode_meta(self.store, place, meta);
-        let payload = entry.and_then(|entry| entry.strip_prefix(&header[..]));
-        payload.is_some_and(|payload| chunks_match(payload, &meta.sums))
+        let payload = stored.get(narrow(place.head_bytes(meta))..narrow(place.entry_bytes(meta)));
+        stored.starts_with(&encode_meta(self.store, place, meta))
+            && payload.is_some_and(|payload| chunks_match(payload, &meta.sums))
     }
 
     /// Drops the entry at `place` from the page cache.

@@ -100,7 +100,7 @@ impl Meta {
         ENTRY_FIXED_BYTES + self.sums.len() * 8 + self.header.len()
     }
 
-    /// Bytes of the entry with its payload, before alignment.
+    /// Bytes of the entry with its payload, without any padding.
     pub(crate) fn entry_bytes(&self) -> u64 {
         wide(self.encoded_bytes()) + u64::from(self.payload_bytes)
     }
@@ -127,6 +127,8 @@ pub(crate) struct Place {
     pub(crate) payload_bytes: u32,
     /// The number of its first grain within the segment; 0 if it can only die whole.
     pub(crate) first_grain: u16,
+    /// Zeros follow its header, up to a multiple of [`BATCH_ALIGNMENT`] within the entry.
+    pub(crate) is_aligned: bool,
 }
 
 impl Place {
@@ -144,12 +146,39 @@ impl Place {
             bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
             payload_bytes: meta.payload_bytes,
             first_grain: 0,
+            is_aligned: false,
         }
+    }
+
+    /// The place of the same entry, if that is aligned.
+    pub(crate) fn aligned_if(self, is_aligned: bool, meta: &Meta) -> Self {
+        let mut place = Self { is_aligned, ..self };
+        let bytes = align_up(place.entry_bytes(meta), ENTRY_ALIGNMENT);
+        place.bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        place
+    }
+
+    /// Bytes of the entry before its payload.
+    pub(crate) fn head_bytes(self, meta: &Meta) -> u64 {
+        let alignment = if self.is_aligned { BATCH_ALIGNMENT } else { 1 };
+        align_up(wide(meta.encoded_bytes()), alignment)
+    }
+
+    /// Where its payload begins in the segment file.
+    pub(crate) fn payload_at(self, meta: &Meta) -> u64 {
+        self.offset + self.head_bytes(meta)
+    }
+
+    /// Bytes of the entry up to the end of its payload.
+    pub(crate) fn entry_bytes(self, meta: &Meta) -> u64 {
+        self.head_bytes(meta) + u64::from(meta.payload_bytes)
     }
 }
 
 /// Flag of a footer's entry whose payload was bad when the footer was written.
 const FLAG_BAD: u16 = 1;
+/// See [`Place::is_aligned`].
+const FLAG_ALIGNED: u16 = 2;
 
 /// The bytes of an entry before its payload.
 pub(crate) fn encode_meta(store: StoreId, place: Place, meta: &Meta) -> Vec<u8> {
@@ -162,7 +191,7 @@ pub(crate) fn encode_flagged(store: StoreId, place: Place, meta: &Meta, bad: boo
     writer
         .u32(ENTRY_MAGIC)
         .u16(VERSION)
-        .u16(if bad { FLAG_BAD } else { 0 })
+        .u16((u16::from(bad) * FLAG_BAD) | (u16::from(place.is_aligned) * FLAG_ALIGNED))
         .u32(0)
         .u32(place.numbers())
         .u64(store.0)
@@ -225,7 +254,7 @@ pub(crate) fn decode_meta(store: StoreId, segment: u64, bytes: &[u8]) -> Option<
     };
     let place = Place {
         first_grain,
-        ..Place::of(segment, ordinal, offset, &meta)
+        ..Place::of(segment, ordinal, offset, &meta).aligned_if(flags & FLAG_ALIGNED != 0, &meta)
     };
     let bad = flags & FLAG_BAD != 0;
     Some(Found { place, meta, bad })

@@ -34,6 +34,7 @@ const PLACE: Place = Place {
     bytes: 128,
     payload_bytes: 7,
     first_grain: 0,
+    is_aligned: false,
 };
 
 fn hex(bytes: &[u8]) -> String {

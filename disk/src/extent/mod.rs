@@ -110,6 +110,8 @@ pub(crate) struct Outgoing {
     pub(crate) payload: Bytes,
     /// How many grains it has.
     pub(crate) grains: usize,
+    /// False for a copy of an entry that is not aligned: cleaning must not make it larger.
+    pub(crate) may_align: bool,
 }
 
 /// Why stored bytes could not be returned.
@@ -237,6 +239,8 @@ pub(crate) struct Extents {
     witness: Arc<dyn File>,
     /// Whether new entries get grain numbers.
     numbers_grains: AtomicBool,
+    /// Whether new entries with large payloads are aligned.
+    aligns_payloads: AtomicBool,
     state: Mutex<State>,
     /// Held while dead maps are written.
     dead_log: tokio::sync::Mutex<dead_log::DeadLog>,
@@ -289,6 +293,15 @@ impl Extents {
     /// Call it once the superblock keeps older builds out.
     pub(crate) fn number_grains(&self) {
         self.numbers_grains.store(true, Ordering::Relaxed);
+    }
+
+    /// Call it once the superblock keeps older builds out.
+    pub(crate) fn align_payloads(&self) {
+        self.aligns_payloads.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn aligns_payloads(&self) -> bool {
+        self.aligns_payloads.load(Ordering::Relaxed)
     }
 
     /// Keeps no more than `files` segments open.
@@ -487,8 +500,7 @@ impl Extents {
     ) -> Result<Bytes, FetchError> {
         let _pin = self.pin(place.segment)?;
         let file = self.file(place.segment).await?;
-        let payload_at = place.offset + wide(meta.encoded_bytes());
-        read_chunks(&*file, payload_at, meta, offset, length).await
+        read_chunks(&*file, place.payload_at(meta), meta, offset, length).await
     }
 
     /// `range` of the payload of the entry at `place`, as the device returns it.
@@ -498,7 +510,7 @@ impl Extents {
         meta: &Meta,
         range: Range<usize>,
     ) -> Option<Bytes> {
-        let at = place.offset + wide(meta.encoded_bytes() + range.start);
+        let at = place.payload_at(meta) + wide(range.start);
         (self.read_span(place.segment, at..at + wide(range.len()))).await
     }
 
@@ -513,7 +525,7 @@ impl Extents {
     /// The file of the entry at `place`, and where in it the payload begins.
     pub(crate) fn payload_place(&self, place: Place, meta: &Meta) -> (String, u64) {
         let path = segment_path(&self.directory, place.segment);
-        (path, place.offset + wide(meta.encoded_bytes()))
+        (path, place.payload_at(meta))
     }
 
     /// Up to `limit` finished segments of which `percent` is dead, but for those that are `kept`: the emptiest
@@ -597,7 +609,7 @@ impl Extents {
 }
 
 fn zeros(length: u64) -> Bytes {
-    const ZEROS: [u8; 64] = [0; 64];
+    static ZEROS: [u8; hedgerow_env::DIRECT_ALIGNMENT] = [0; _];
     Bytes::from_static(&ZEROS[..narrow(length)])
 }
 

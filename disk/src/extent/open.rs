@@ -21,9 +21,9 @@ use hedgerow_env::{DiskError, Env, File, OpenMode, Phase, StoreId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::format::{
-    BATCH_ALIGNMENT, DATA_AT, DEAD_SLOT_AT, DEAD_SLOT_BYTES, DeadMap, ENTRIES_MAX, ENTRY_ALIGNMENT,
-    TRAILER_BYTES, decode_dead, decode_meta, decode_trailer, encode_flagged, segment_number,
-    segment_path, verify_footer,
+    BATCH_ALIGNMENT, DATA_AT, DEAD_SLOT_AT, DEAD_SLOT_BYTES, DeadMap, ENTRIES_MAX, TRAILER_BYTES,
+    decode_dead, decode_meta, decode_trailer, encode_flagged, segment_number, segment_path,
+    verify_footer,
 };
 use super::open_files::OpenFiles;
 use super::trims::GrainNumbers;
@@ -62,6 +62,7 @@ impl Extents {
             entries_max: (Budget::new(env.tuning()).segment_entries().min(ENTRIES_MAX)).into(),
             witness,
             numbers_grains: false.into(),
+            aligns_payloads: false.into(),
             state: Mutex::new(State {
                 segments: BTreeMap::new(),
                 ranks: super::Ranks::default(),
@@ -344,7 +345,7 @@ fn kill_torn(segment: &mut Segment, found: &[Found], from: u64) -> bool {
 }
 
 fn end_of(entry: &Found) -> u64 {
-    entry.place.offset + align_up(entry.meta.entry_bytes(), ENTRY_ALIGNMENT)
+    entry.place.offset + u64::from(entry.place.bytes)
 }
 
 /// Reads a segment without a footer, and again where it does not read whole: a device may read wrong
@@ -475,17 +476,17 @@ fn scan(store: StoreId, number: u64, bytes: &Bytes) -> (Vec<Found>, u64) {
             place.offset == at
                 && place.ordinal >= expected
                 && narrow(u64::from(place.ordinal)) < ENTRIES_MAX
-                && meta.entry_bytes() <= wide(rest.len())
+                && place.entry_bytes(meta) <= wide(rest.len())
         });
         let Some(mut entry) = entry else {
             let next = align_up(at + 1, BATCH_ALIGNMENT);
             at = next;
             continue;
         };
-        let meta = &entry.meta;
-        let payload = &rest[meta.encoded_bytes()..narrow(meta.entry_bytes())];
+        let (place, meta) = (entry.place, &entry.meta);
+        let payload = &rest[narrow(place.head_bytes(meta))..narrow(place.entry_bytes(meta))];
         entry.bad = !chunks_match(payload, &meta.sums);
-        at += align_up(meta.entry_bytes(), ENTRY_ALIGNMENT);
+        at += u64::from(place.bytes);
         end = at;
         found.push(entry);
     }

@@ -10,7 +10,11 @@ use hedgerow_env::{BlobName, File};
 
 use super::format::{BATCH_ALIGNMENT, DATA_AT, encode_meta};
 use super::{Extents, GrainNumbers, Outgoing, Place, Segment, zeros};
-use crate::codec::{align_up, word};
+use crate::codec::{align_up, wide, word};
+
+/// A payload of this size is aligned: a direct write then needs no copy of it, and a grain is one page.
+/// The padding takes 3 % of it at most.
+const ALIGNED_BYTES_MIN: usize = 256 << 10;
 
 /// Entries that share a write.
 pub(crate) struct Run {
@@ -57,8 +61,17 @@ impl Run {
 }
 
 impl Extents {
-    /// As many of `batch` as the open segment `number` takes, at least one.
-    pub(super) fn lay_out(&self, number: u64, batch: &[Outgoing]) -> Run {
+    /// The offset and size of `outgoing`, if entries may begin from `offset` on.
+    pub(super) fn place_from(&self, offset: u64, outgoing: &Outgoing) -> Place {
+        let is_aligned = outgoing.payload.len() >= ALIGNED_BYTES_MIN
+            && outgoing.may_align
+            && self.aligns_payloads();
+        let offset = align_up(offset, if is_aligned { BATCH_ALIGNMENT } else { 1 });
+        Place::of(0, 0, offset, &outgoing.meta).aligned_if(is_aligned, &outgoing.meta)
+    }
+
+    /// As many of `batch` as the open segment `number` takes, at least one, which has the size of `first`.
+    pub(super) fn lay_out(&self, number: u64, first: Place, batch: &[Outgoing]) -> Run {
         let mut run = {
             let state = self.state();
             let open = state.open.as_ref().expect("the caller opened a segment");
@@ -70,7 +83,8 @@ impl Extents {
                 open.grains,
             )
         };
-        self.push(&mut run, &batch[0]);
+        let offset = run.end;
+        self.push(&mut run, Place { offset, ..first }, &batch[0]);
         self.fill(&mut run, &batch[1..]);
         run
     }
@@ -89,31 +103,31 @@ impl Extents {
 
     fn fill(&self, run: &mut Run, batch: &[Outgoing]) {
         for outgoing in batch {
-            let bytes = Place::of(run.segment, 0, run.end, &outgoing.meta).bytes;
-            if run.end + u64::from(bytes) > DATA_AT + self.config.segment_bytes
+            let place = self.place_from(run.end, outgoing);
+            if place.offset + u64::from(place.bytes) > DATA_AT + self.config.segment_bytes
                 || !self.has_numbers(run.first_ordinal + run.count(), run.grains)
             {
                 return;
             }
-            self.push(run, outgoing);
+            self.push(run, place, outgoing);
         }
     }
 
-    fn push(&self, run: &mut Run, outgoing: &Outgoing) {
-        let ordinal = word(run.first_ordinal + run.count());
-        let mut place = Place::of(run.segment, ordinal, run.end, &outgoing.meta);
+    fn push(&self, run: &mut Run, mut place: Place, outgoing: &Outgoing) {
+        (place.segment, place.ordinal) = (run.segment, word(run.first_ordinal + run.count()));
         if self.numbers_grains() {
             place.first_grain = run.grains.take(outgoing.grains);
         }
-        let (meta, length) = (
-            encode_meta(self.store, place, &outgoing.meta),
-            u64::from(place.bytes),
-        );
-        run.metas.extend_from_slice(&meta);
-        let padding = zeros(length - outgoing.meta.entry_bytes());
-        (run.parts).extend([meta.into(), outgoing.payload.clone(), padding]);
-        run.entries.push((outgoing.meta.name, place));
-        run.end += length;
+        let (meta, length) = (&outgoing.meta, u64::from(place.bytes));
+        let header = encode_meta(self.store, place, meta);
+        run.metas.extend_from_slice(&header);
+        let gap = zeros(place.offset - run.end);
+        let before = zeros(place.head_bytes(meta) - wide(header.len()));
+        let after = zeros(length - place.entry_bytes(meta));
+        let parts = [gap, header.into(), before, outgoing.payload.clone(), after];
+        (run.parts).extend(parts.into_iter().filter(|part| !part.is_empty()));
+        run.entries.push((meta.name, place));
+        run.end = place.offset + length;
     }
 
     /// Adds a synced run to its segment, and returns its places.

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, StoreId};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -42,13 +43,17 @@ pub(super) struct Head {
     pub(super) bytes: usize,
 }
 
+/// Added to the length of the header of an entry whose payload is aligned.
+const IS_ALIGNED: u32 = 1 << 31;
+
 pub(super) fn encode_record(writer: &mut Writer, Found { place, meta, .. }: &Found) {
+    let is_aligned = place.is_aligned && !active(Mutant::AlignmentNotIndexed);
     writer
         .name(&meta.name)
         .u64(place.segment)
         .u32(place.numbers())
         .u32(meta.payload_bytes)
-        .u32(word(meta.header.len()))
+        .u32(word(meta.header.len()) | (u32::from(is_aligned) * IS_ALIGNED))
         .u64(place.offset)
         .u64(meta.origin.0);
     for sum in &meta.sums {
@@ -66,6 +71,7 @@ pub(super) fn decode_head(page: &[u8]) -> Option<Head> {
     let mut reader = Reader(page);
     let (name, segment, ordinal) = (reader.name()?, reader.u64()?, reader.u16()?.into());
     let (_first_grain, payload_bytes, header_bytes) = (reader.u16()?, reader.u32()?, reader.u32()?);
+    let header_bytes = header_bytes & !IS_ALIGNED;
     let bytes = RECORD_FIXED_BYTES + chunks(payload_bytes) * 8 + narrow(u64::from(header_bytes));
     (bytes <= page.len()).then_some(Head {
         name,
@@ -79,6 +85,7 @@ pub(super) fn decode_record(record: &[u8]) -> Option<Entry> {
     let mut reader = Reader(record);
     let (name, segment, ordinal) = (reader.name()?, reader.u64()?, reader.u16()?.into());
     let (first_grain, payload_bytes, header_bytes) = (reader.u16()?, reader.u32()?, reader.u32()?);
+    let (is_aligned, header_bytes) = (header_bytes & IS_ALIGNED != 0, header_bytes & !IS_ALIGNED);
     let (offset, origin) = (reader.u64()?, Position(reader.u64()?));
     let sums = (0..chunks(payload_bytes)).map(|_| reader.u64());
     let meta = Meta {
@@ -91,7 +98,7 @@ pub(super) fn decode_record(record: &[u8]) -> Option<Entry> {
     Some(Entry {
         location: Location::Extent(Place {
             first_grain,
-            ..Place::of(segment, ordinal, offset, &meta)
+            ..Place::of(segment, ordinal, offset, &meta).aligned_if(is_aligned, &meta)
         }),
         meta: Arc::new(meta),
     })

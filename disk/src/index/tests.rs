@@ -494,6 +494,66 @@ fn memory_stays_within_the_share_while_filling_reading_deleting_and_rebuilding()
 }
 
 #[test]
+fn large_payloads_are_aligned_and_survive_the_index_and_a_restart() {
+    const COUNT: u64 = 48;
+    let is_large = |sequence: u64| !sequence.is_multiple_of(3);
+    let payload = move |sequence: u64| {
+        let length = u64::from(is_large(sequence)) * (256 << 10) + 1 + sequence * 100;
+        let mut bytes = vec![0; crate::codec::narrow(length)];
+        Random::from_seed(sequence).fill(&mut bytes);
+        Bytes::from(bytes)
+    };
+    let open = async |env: &Env| {
+        let mut config = config();
+        (config.journal.segment_bytes, config.journal.queue_bytes) = (1 << 20, 4 << 20);
+        (config.extent.segment_bytes, config.flush_bytes) = (2 << 20, 1 << 20);
+        Store::open(env, "pool", config).await.unwrap()
+    };
+    let check = async move |store: &Store| {
+        for sequence in 0..COUNT {
+            let (name, expected) = (name(sequence), payload(sequence));
+            assert!(store.read_blob(name, 0, expected.len()).await == Ok(expected));
+            assert_eq!(store.scrub_blob(name).await, Ok(()));
+            let (_, at) = store.payload_place(name).unwrap();
+            assert_eq!(at.is_multiple_of(4096), is_large(sequence) && sequence > 1);
+        }
+    };
+    let world = World::new(1);
+    let env = eager(&world);
+    world.run(async move {
+        let (store, _) = open(&env).await;
+        for sequence in 0..COUNT {
+            if sequence == 2 {
+                settle(&env).await;
+                store.enable_alignment().await.unwrap();
+            }
+            // Direct writes and flushed ones, alone and behind small ones.
+            let (name, header) = (name(sequence), Bytes::from_static(b"header"));
+            let direct = store.put_direct(name, header.clone(), payload(sequence));
+            if sequence % 2 == 0 || !direct.await.unwrap() {
+                let receipt = store.put_blob(name, header, payload(sequence)).unwrap();
+                receipt.durable().await.unwrap();
+                env.sleep(Duration::from_millis(200)).await;
+            }
+        }
+        settle(&env).await;
+        check(&store).await;
+        env.disk().sync_directory(EXTENTS).await.unwrap();
+    });
+    assert!(!files(&world, ".index").is_empty());
+    world.power_cut();
+    let env = eager(&world);
+    world.run(async move {
+        let (store, recovery) = open(&env).await;
+        assert_eq!(
+            (recovery.damaged_blobs, recovery.names_lost),
+            (vec![], false)
+        );
+        check(&store).await;
+    });
+}
+
+#[test]
 fn a_store_below_the_threshold_writes_no_index() {
     let world = World::new(7);
     let env = plain(&world);

@@ -7,7 +7,7 @@
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::StoreId;
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use super::record::{Class, HeaderCopy, Position, StreamTag};
 use crate::codec::{Reader, Writer, align_up, narrow, wide, word};
@@ -65,10 +65,7 @@ pub(super) fn record_bytes(header: usize, payload: usize) -> usize {
 
 /// XXH3-64 of a record's header and payload.
 pub(super) fn content_hash(header: &[u8], payload: &[u8]) -> u64 {
-    let mut hasher = Xxh3::new();
-    hasher.update(header);
-    hasher.update(payload);
-    hasher.digest()
+    hedgerow_protocol::checksum_of_two(header, payload)
 }
 
 fn class_byte(class: Option<Class>) -> u8 {
@@ -203,7 +200,7 @@ pub(super) fn encode_frame(
         .u64(frame.head)
         .u32(word(body_bytes))
         .u32(word(records.len()));
-    let mut hasher = Xxh3::new();
+    let mut hasher = Xxh3Default::new();
     hasher.update(&frame.store.0.to_le_bytes());
     hasher.update(&start.0);
     for record in records {
@@ -211,7 +208,12 @@ pub(super) fn encode_frame(
     }
     start.u64(hasher.digest());
 
-    let mut gathered = BytesMut::from(&start.0[..]);
+    let used = FRAME_HEADER_BYTES + body_bytes;
+    let padding = used.next_multiple_of(alignment) - used;
+    let payloads = records.iter().map(|record| record.payload.len());
+    let apart: usize = payloads.filter(|bytes| *bytes >= GATHER_BYTES).sum();
+    let mut gathered = BytesMut::with_capacity((used + padding).saturating_sub(apart));
+    gathered.extend_from_slice(&start.0);
     let mut parts = Vec::new();
     for record in records {
         gathered.extend_from_slice(&record.encoded_header);
@@ -226,8 +228,6 @@ pub(super) fn encode_frame(
         let padding = used.next_multiple_of(RECORD_ALIGNMENT) - used;
         gathered.extend_from_slice(&[0; RECORD_ALIGNMENT][..padding]);
     }
-    let used = FRAME_HEADER_BYTES + body_bytes;
-    let padding = used.next_multiple_of(alignment) - used;
     gathered.resize(gathered.len() + padding, 0);
     parts.push(gathered.freeze());
     assert_eq!(
@@ -283,7 +283,7 @@ pub(super) fn decode_frame(
     if reader.u32()? != MAGIC {
         return None;
     }
-    let mut hasher = Xxh3::new();
+    let mut hasher = Xxh3Default::new();
     let version = reader.u16()?;
     let flags = reader.u16()?;
     let second = reader.u64()?;

@@ -189,6 +189,11 @@ impl Decoded {
         (&self.bytes[widen(key)], value)
     }
 
+    /// Whether `key` is neither below all its keys nor above them.
+    pub(super) fn spans(&self, key: &[u8]) -> bool {
+        self.len() > 0 && (self.row(0).0..=self.row(self.len() - 1).0).contains(&key)
+    }
+
     /// How many keys are below `key`.
     pub(super) fn count_below(&self, key: &[u8]) -> usize {
         (self.rows).partition_point(|(found, _)| &self.bytes[widen(found)] < key)

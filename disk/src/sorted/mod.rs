@@ -173,11 +173,10 @@ impl SortedFile {
     ) -> Result<(), VerifiedError> {
         while self.snapshot().runs().len() >= RUNS_MAX && self.merge_step()? {}
         let (before, mut writer) = (self.snapshot(), self.writer(false));
+        let mut has_row = before.prober();
         for change in changes {
             // Most rows of a queue come and go between two commits, and need no tombstone.
-            if change.1.is_some()
-                || before.get(change.0)?.is_some() && !active(Mutant::DeletedRowReturns)
-            {
+            if change.1.is_some() || has_row(change.0)? && !active(Mutant::DeletedRowReturns) {
                 writer.add(change)?;
             }
         }

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use super::block::Decoded;
 use super::cursor::{Bounds, Cursor, Direction};
 use super::device::locked;
 use super::table::{KeyHash, Table};
@@ -84,14 +85,25 @@ impl Snapshot {
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, VerifiedError> {
         let hash = KeyHash::of(key);
         for run in self.runs().iter().rev() {
-            let at = run.partition_point(|table| &table.summary.last_key[..] < key);
-            if let Some(table) = run.get(at)
-                && let Some(value) = table.get(key, hash)?
-            {
-                return Ok(value);
+            if let Some(value) = get_in(run, key, hash, &mut Decoded::default())? {
+                return Ok(value.map(<[u8]>::to_vec));
             }
         }
         Ok(None)
+    }
+
+    /// Tells whether rows exist. It is fastest for ascending keys.
+    pub(super) fn prober(&self) -> impl FnMut(&[u8]) -> Result<bool, VerifiedError> {
+        let mut groups = Vec::from_iter(self.runs().iter().map(|_| Decoded::default()));
+        move |key| {
+            let hash = KeyHash::of(key);
+            for (run, group) in self.runs().iter().rev().zip(&mut groups) {
+                if let Some(value) = get_in(run, key, hash, group)? {
+                    return Ok(value.is_some());
+                }
+            }
+            Ok(false)
+        }
     }
 
     /// The rows with `from <= key < to`. Nothing is read before the first is asked for.
@@ -108,6 +120,18 @@ impl Snapshot {
             passed: None,
         }
     }
+}
+
+/// As `Table::get`, in the table of `run` that may have `key`.
+fn get_in<'a>(
+    run: &Run,
+    key: &[u8],
+    hash: KeyHash,
+    group: &'a mut Decoded,
+) -> Result<Option<Option<&'a [u8]>>, VerifiedError> {
+    let at = run.partition_point(|table| &table.summary.last_key[..] < key);
+    run.get(at)
+        .map_or(Ok(None), |table| table.get(key, hash, group))
 }
 
 impl Version {

@@ -160,22 +160,27 @@ impl Table {
         Ok(bits.all(|(byte, mask)| part[line * LINE_BYTES + byte] & mask != 0))
     }
 
-    /// The row or tombstone of `key`, which is at most the table's last key.
-    pub(super) fn get(
+    /// The row or tombstone of `key`, which is at most the table's last key. `rows` is the group of this run
+    /// that was decoded last, so that neighbouring keys share the work.
+    pub(super) fn get<'a>(
         &self,
         key: &[u8],
         hash: KeyHash,
-    ) -> Result<Option<Option<Vec<u8>>>, VerifiedError> {
-        if key < &self.summary.first_key[..] || !self.may_have(hash)? {
-            return Ok(None);
+        rows: &'a mut Decoded,
+    ) -> Result<Option<Option<&'a [u8]>>, VerifiedError> {
+        if !rows.spans(key) {
+            if key < &self.summary.first_key[..] || !self.may_have(hash)? {
+                return Ok(None);
+            }
+            let index = self.index()?;
+            let bytes = self.block(&index, self.sound(index.block_of(key))?)?;
+            let group = Block::parse(&bytes).and_then(|block| block.group(block.group_of(key)?));
+            rows.clear();
+            self.sound(group.and_then(|group| rows.add_group(group)))?;
         }
-        let (index, mut rows) = (self.index()?, Decoded::default());
-        let bytes = self.block(&index, self.sound(index.block_of(key))?)?;
-        let group = Block::parse(&bytes).and_then(|block| block.group(block.group_of(key)?));
-        self.sound(group.and_then(|group| rows.add_group(group)))?;
         let found = Some(rows.count_below(key)).filter(|at| *at < rows.len());
         let found = found.map(|at| rows.row(at)).filter(|row| row.0 == key);
-        Ok(found.map(|(_, value)| value.map(<[u8]>::to_vec)))
+        Ok(found.map(|(_, value)| value))
     }
 
     /// The ranges of all its parts, ascending.

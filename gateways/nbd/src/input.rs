@@ -1,7 +1,7 @@
 //! [`Input`]: reads messages of a known length from a stream.
 
 use bytes::{Bytes, BytesMut};
-use hedgerow_env::{Account, Direction, NetworkError, StreamReader};
+use hedgerow_env::{Account, Direction, NetworkError, StreamReader, aligned_buffer};
 
 /// The least that is asked of the stream: a queue of small requests in one call.
 const READ_BYTES_MIN: usize = 64 << 10;
@@ -39,7 +39,7 @@ impl Input {
             return Ok(self.ahead.split_to(length));
         }
         account.set_awaited(Direction::Receive, true);
-        let mut gathered = BytesMut::with_capacity(length);
+        let mut gathered = aligned_buffer(length);
         gathered.extend_from_slice(&std::mem::take(&mut self.ahead));
         while in_place && length - gathered.len() >= IN_PLACE_BYTES_MIN {
             let missing = length - gathered.len();

@@ -110,7 +110,7 @@ impl Queue {
         let transfer = Transfer {
             command_id,
             length,
-            data: BytesMut::with_capacity(length),
+            data: hedgerow_env::aligned_buffer(length),
             is_intact: true,
         };
         self.transfers.insert(tag, transfer);

@@ -150,6 +150,7 @@ fn of_member(call: &Call) -> Option<Vec<What>> {
             });
             vec![What::Read(store, name, is_intact)]
         }
+        HBlockRequest::ReadMany { store, blobs } => reads_of_many(store, &blobs, reply),
         HBlockRequest::Fetch { store, name } => vec![What::Fetch(store, name, nth(0))],
         HBlockRequest::FetchMany { store, names, .. } => (names.into_iter().enumerate())
             .map(|(at, name)| What::Fetch(store, name, nth(at)))
@@ -163,6 +164,29 @@ fn of_member(call: &Call) -> Option<Vec<What>> {
         }
         _ => return None,
     })
+}
+
+fn reads_of_many(
+    store: StoreId,
+    blobs: &[hedgerow_protocol::BlobToRead],
+    reply: Result<(HBlockReply, bytes::Bytes), String>,
+) -> Vec<What> {
+    let mut start = 0;
+    let mut is_intact = |at: usize| match reply.as_ref().map_err(Clone::clone)? {
+        (HBlockReply::UnitsOfMany(all), bytes) => {
+            let units = all.get(at).ok_or("the reply was full")?;
+            let units = units.as_ref().ok_or("it is missing or damaged here")?;
+            let stored = bytes.get(start..).unwrap_or_default();
+            start += units
+                .iter()
+                .map(|it| it.stored_bytes as usize)
+                .sum::<usize>();
+            Ok(are_intact(units, stored))
+        }
+        _ => Ok(None),
+    };
+    let reads = blobs.iter().enumerate();
+    (reads.map(|(at, blob)| What::Read(store, blob.name, is_intact(at)))).collect()
 }
 
 fn are_intact(units: &[UnitRecord], mut bytes: &[u8]) -> Option<bool> {

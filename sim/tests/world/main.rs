@@ -1,7 +1,8 @@
 //! Tests of the simulated world: each rule that it keeps and each fault that it deals, on small
-//! scenarios written against the seams alone. `tapes` and `output` test the simulator around it.
+//! scenarios written against the seams alone. `cost`, `tapes` and `output` test the simulator around it.
 
 mod clock;
+mod cost;
 mod determinism;
 mod disk;
 mod disks;

@@ -783,4 +783,10 @@ catalogue! {
     LaggingLearnerPromoted = "lagging-learner-promoted",
     /// A follower acknowledges a snapshot without installing it.
     SnapshotOnlyAcknowledged = "snapshot-only-acknowledged",
+    /// A read finds a grain in its unit as if no earlier grain had been dropped.
+    DroppedGrainsNotSkipped = "dropped-grains-not-skipped",
+    /// A name that is not cached counts as absent, even if other names of its directory are not cached.
+    UncachedNameIsAbsent = "uncached-name-is-absent",
+    /// The blob index forgets that an entry's payload is aligned.
+    AlignmentNotIndexed = "alignment-not-indexed",
 }

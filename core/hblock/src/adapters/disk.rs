@@ -22,7 +22,7 @@ use hedgerow_disk::{
     ReadError, Recovery, Store, StoreError, StructureCursor, StructureReport, WriteClass,
 };
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{AbortOnDrop, BlobName, BoxFuture, DiskError, Env, StoreId};
+use hedgerow_env::{AbortOnDrop, BlobName, BoxFuture, DiskError, Env, StoreId, Timeslice};
 use hedgerow_protocol::{BlobGrains, BlobHeader, GrainMask, UnitRecord, decode, encode};
 
 use super::ReadCache;
@@ -38,6 +38,10 @@ const JOURNAL_ROOM_WAIT: Duration = Duration::from_millis(200);
 /// How often an append waits for room in the journal's queue before it is *busy*.
 const QUEUE_ATTEMPTS: usize = 8;
 
+/// About how long it takes to trim a blob of 256 grains, and to delete one.
+const TRIM_US: usize = 10;
+const DELETION_US: usize = 4;
+
 /// One disk store, with its recovered control records.
 pub struct DiskStore {
     shared: Arc<Shared>,
@@ -50,6 +54,7 @@ pub struct DiskStore {
 }
 
 struct Shared {
+    env: Env,
     store: Store,
     records: Mutex<Records>,
 }
@@ -146,6 +151,7 @@ impl DiskStore {
         store.release_control(released);
         let requests = store.copy_forward_requests(StreamTag::HBLOCK);
         let shared = Arc::new(Shared {
+            env: env.clone(),
             store,
             records: Mutex::new(records),
         });
@@ -399,11 +405,18 @@ impl BlobStore for DiskStore {
         Box::pin(async move { store.enable_trims().await.map_err(fault) })
     }
 
-    fn trim(&self, blobs: Vec<BlobGrains>) -> BoxFuture<'static, Result<(), StoreFault>> {
+    fn enable_alignment(&self) -> BoxFuture<'static, Result<(), StoreFault>> {
         let store = self.shared.store.clone();
+        Box::pin(async move { store.enable_alignment().await.map_err(fault) })
+    }
+
+    fn trim(&self, blobs: Vec<BlobGrains>) -> BoxFuture<'static, Result<(), StoreFault>> {
+        let shared = Arc::clone(&self.shared);
         Box::pin(async move {
+            let (store, mut slice) = (&shared.store, Timeslice::new(&shared.env));
             for BlobGrains { blob, grains } in blobs {
                 store.trim_blob(blob, &grains).await.map_err(unreadable)?;
+                slice.spend(TRIM_US).await;
             }
             Ok(())
         })
@@ -472,10 +485,12 @@ impl BlobStore for DiskStore {
     }
 
     fn delete(&self, names: Vec<BlobName>) -> BoxFuture<'static, Result<(), StoreFault>> {
-        let store = self.shared.store.clone();
+        let shared = Arc::clone(&self.shared);
         Box::pin(async move {
-            let mut last = None;
+            let (store, mut last) = (&shared.store, None);
+            let mut slice = Timeslice::new(&shared.env);
             for name in names {
+                slice.spend(DELETION_US).await;
                 let mut attempts = 0;
                 while store.load(name).await.map_err(unreadable)?.is_some() {
                     match store.delete_blob(name) {

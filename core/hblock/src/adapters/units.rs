@@ -7,12 +7,11 @@
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::join_all;
 use hedgerow_disk::Store;
 use hedgerow_env::BlobName;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_protocol::{
-    BlobHeader, Codec, Digest, Envelope, GrainMask, UNIT_BYTES_MAX, UnitEncoding, UnitRecord,
-};
+use hedgerow_protocol::{EncodedUnits, GrainMask, UNIT_BYTES_MAX, UnitRecord};
 
 /// Records and stored bytes of `units`, which ascend. `None`: take the path that verifies.
 pub(super) async fn read_unverified(
@@ -26,8 +25,9 @@ pub(super) async fn read_unverified(
         return Some((records, blob.read_unverified(run.clone()).await?));
     }
     let mut payload = BytesMut::with_capacity(runs.iter().map(Range::len).sum());
-    for run in runs {
-        payload.extend_from_slice(&blob.read_unverified(run).await?);
+    let parts = join_all(runs.into_iter().map(|run| blob.read_unverified(run))).await;
+    for part in parts {
+        payload.extend_from_slice(&part?);
     }
     Some((records, payload.freeze()))
 }
@@ -63,18 +63,12 @@ fn locate(
     name: BlobName,
     units: &[u16],
 ) -> Option<(Vec<UnitRecord>, Vec<Range<usize>>)> {
-    let mut fields = Fields(header);
-    let count = fields.up_to_units(name)?;
+    let (_, mut encoded) = EncodedUnits::of(header).filter(|(own, _)| *own == name)?;
     let (mut records, mut runs) = (Vec::with_capacity(units.len()), Vec::<Range<usize>>::new());
     let (mut next, mut offset) = (0, 0);
     for unit in units.iter().copied().map(usize::from) {
-        if unit < next || unit >= count {
-            return None;
-        }
-        for _ in next..unit {
-            offset += fields.unit()?.stored_bytes as usize;
-        }
-        let record = fields.unit()?;
+        offset += encoded.skip_units(unit.checked_sub(next)?)?;
+        let record = encoded.next()?;
         let plain_offset = unit * UNIT_BYTES_MAX as usize;
         let is_planted = offset != plain_offset && active(Mutant::UnitOffsetIgnoresCompression);
         let start = if is_planted { plain_offset } else { offset };
@@ -89,81 +83,10 @@ fn locate(
     Some((records, runs))
 }
 
-/// What is left of an encoded [`BlobHeader`].
-struct Fields<'a>(&'a [u8]);
-
-impl Fields<'_> {
-    fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (taken, rest) = self.0.split_first_chunk()?;
-        self.0 = rest;
-        Some(*taken)
-    }
-
-    /// A variable-length integer.
-    fn number(&mut self) -> Option<u128> {
-        Some(match self.take()? {
-            [small @ 0..=250] => small.into(),
-            [251] => u16::from_le_bytes(self.take()?).into(),
-            [252] => u32::from_le_bytes(self.take()?).into(),
-            [253] => u64::from_le_bytes(self.take()?).into(),
-            [254] => u128::from_le_bytes(self.take()?),
-            [255] => return None,
-        })
-    }
-
-    /// Checks the envelope and the name, and returns the number of units.
-    fn up_to_units(&mut self, name: BlobName) -> Option<usize> {
-        let envelope = [self.take()?, self.take()?].map(u16::from_le_bytes);
-        let mut is_expected = envelope == [BlobHeader::KIND, BlobHeader::VERSION];
-        let (home, writer, sequence) = (name.container, name.writer.0, name.sequence.0);
-        let index = home.index.0.into();
-        for part in [home.family.0, home.disk.0, index, writer, sequence] {
-            is_expected &= self.number()? == u128::from(part);
-        }
-        // The layer, the first block, and the two parts of the version.
-        for _ in 0..4 {
-            self.number()?;
-        }
-        self.number()?.try_into().ok().filter(|_| is_expected)
-    }
-
-    fn compressed_grains(&mut self) -> Option<UnitEncoding> {
-        let codec = Codec::from_number(self.number()?.try_into().ok()?)?;
-        let mut lengths = [0; _];
-        for length in &mut lengths {
-            *length = self.number()?.try_into().ok()?;
-        }
-        Some(UnitEncoding::CompressedGrains { codec, lengths })
-    }
-
-    fn unit(&mut self) -> Option<UnitRecord> {
-        Some(UnitRecord {
-            logical_bytes: self.number()?.try_into().ok()?,
-            stored_bytes: self.number()?.try_into().ok()?,
-            encoding: match self.number()? {
-                0 => UnitEncoding::Plain,
-                1 => UnitEncoding::Snappy,
-                2 => UnitEncoding::Grains {
-                    absent: GrainMask(self.number()?.try_into().ok()?),
-                },
-                3 => UnitEncoding::Trimmed,
-                4 => self.compressed_grains()?,
-                5 => UnitEncoding::Zstd,
-                6 => UnitEncoding::Parity,
-                7 => UnitEncoding::Listed {
-                    position: self.take::<1>()?[0],
-                },
-                _ => return None,
-            },
-            digest: Digest(self.number()?),
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use hedgerow_env::{LayerId, Sequence, WriterId};
-    use hedgerow_protocol::encode;
+    use hedgerow_protocol::{BlobHeader, Codec, Digest, UnitEncoding, encode};
 
     use super::*;
     use crate::testing::blob;

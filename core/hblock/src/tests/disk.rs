@@ -122,6 +122,49 @@ fn what_was_answered_survives_a_power_cut_at_any_operation() {
 }
 
 #[test]
+fn one_request_reads_from_many_blobs_and_says_which_it_cannot() {
+    use hedgerow_protocol::BlobToRead;
+    let world = World::new(1);
+    let env = world.env();
+    world.run(async move {
+        let (hblock, store) = start(&env, &Arc::default()).await;
+        for sequence in [1, 3] {
+            write(&env, &hblock, store, sequence, 1).await;
+        }
+        let read_many = async |blobs: &[(u64, &[u16])]| {
+            let blob = |(sequence, units): &(u64, &[u16])| {
+                BlobToRead::new(name(*sequence), units.to_vec(), None)
+            };
+            let blobs = blobs.iter().map(blob).collect();
+            let deadline = env.now() + Duration::from_secs(5);
+            let request = HBlockRequest::ReadMany { store, blobs };
+            hblock.answer(request, Bytes::new(), deadline).await
+        };
+        let (reply, bytes) = read_many(&[(1, &[0, 7]), (2, &[0]), (3, &[4])]).await;
+        let ((first, one), (third, three)) = (blob(1, 8), blob(3, 8));
+        let units = [vec![first.units[0], first.units[7]], vec![third.units[4]]].map(Some);
+        let [first, third] = units;
+        assert_eq!(reply, HBlockReply::UnitsOfMany(vec![first, None, third]));
+        assert_eq!(
+            bytes,
+            [&one[..512], &one[3584..], &three[2048..2560]].concat()
+        );
+        for wrong in [
+            &[][..],
+            &[(1, &[][..])],
+            &[(1, &[2, 2][..])],
+            &[(1, &[0][..]); 257],
+        ] {
+            let refused = refusal(read_many(wrong).await.0);
+            assert!(
+                matches!(refused, HBlockRefusal::Malformed { .. }),
+                "{refused}"
+            );
+        }
+    });
+}
+
+#[test]
 fn large_blobs_bypass_the_journal_only_from_level_7_on() {
     let world = World::new(1);
     let disk = world.disk().clone();

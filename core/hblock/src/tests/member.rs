@@ -220,3 +220,23 @@ fn the_memory_of_collected_names_is_bounded_by_forgetting_the_oldest_writers() {
     assert!(record.collected.contains_key(&WriterId(writers)));
     assert!(!record.collected.contains_key(&WriterId(1)));
 }
+
+#[test]
+fn a_store_that_joins_again_takes_no_name_that_it_is_still_deleting() {
+    let mut member = seasoned();
+    let names = vec![name(1), name(2)];
+    assert_eq!(member.begin_drop(container(), names.clone()), None);
+    proceeds(&store(&mut member, 2, 3, 5));
+    member.retire(container(), PlacementEpoch(6));
+    let dropping = member.begin_drop(container(), names).unwrap();
+    assert_eq!(dropping, [name(1)], "the other is left to its append");
+
+    let refused = store(&mut member, 1, 3, 7);
+    assert!(matches!(
+        refused,
+        StoreDecision::Refuse(HBlockRefusal::Busy { .. })
+    ));
+    assert_eq!(member.store_copy(name(1), Digest(1)), None);
+    member.end_drop(&dropping);
+    proceeds(&store(&mut member, 1, 3, 7));
+}

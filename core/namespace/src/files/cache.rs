@@ -11,6 +11,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Env, Knob, MemoryShare};
 
 use super::format::keys::Key;
@@ -66,6 +67,14 @@ struct Entry {
 }
 
 impl Entry {
+    /// How many names of a directory it holds.
+    fn names(&self) -> u64 {
+        match self.value.as_ref().and_then(Option::as_deref) {
+            Some(Row::Names(names)) => names.len() as u64,
+            _ => 0,
+        }
+    }
+
     fn bytes(&self) -> usize {
         let row = self.value.as_ref().and_then(Option::as_ref);
         ENTRY_BYTES + row.map_or(0, |row| row.bytes())
@@ -75,6 +84,8 @@ impl Entry {
 pub(super) struct RowCache {
     totals: Arc<Totals>,
     entries: BTreeMap<Place, Entry>,
+    /// How many names of each directory of the live share are among them, unless none is.
+    names: BTreeMap<u64, u64>,
     bytes: usize,
     /// Of the CLOCK.
     hand: Place,
@@ -93,6 +104,7 @@ impl RowCache {
         Self {
             totals: Arc::clone(&caches.0),
             entries: BTreeMap::new(),
+            names: BTreeMap::new(),
             bytes: 0,
             hand: (0, Key::Format),
         }
@@ -104,9 +116,27 @@ impl RowCache {
 
     /// A known row, and the batch that makes it durable.
     pub(super) fn get(&self, place: Place) -> Option<(&Value, u64)> {
+        self.cached(place).or_else(|| match place {
+            // A change keeps its row here until it is durable, so this one is durably absent.
+            (0, Key::Names(directory, _)) if self.has_all_names(directory) => Some((&None, 0)),
+            _ => None,
+        })
+    }
+
+    fn cached(&self, place: Place) -> Option<(&Value, u64)> {
         let entry = self.entries.get(&place)?;
         entry.was_used.set(true);
         Some((entry.value.as_ref()?, entry.batch))
+    }
+
+    /// A directory's size is the number of its names.
+    fn has_all_names(&self, directory: u64) -> bool {
+        let row = self.cached((0, Key::Inode(directory)));
+        let Some(Row::Inode(inode)) = row.and_then(|(value, _)| value.as_deref()) else {
+            return false;
+        };
+        let names = self.names.get(&directory).copied().unwrap_or(0);
+        inode.is_directory() && (inode.size == names || active(Mutant::UncachedNameIsAbsent))
     }
 
     /// Records a change.
@@ -149,8 +179,9 @@ impl RowCache {
             };
             self.hand = place;
             if !entry.was_used.replace(false) && entry.pins == 0 && entry.batch <= durable {
-                let bytes = entry.bytes();
+                let (bytes, names) = (entry.bytes(), entry.names());
                 self.entries.remove(&place);
+                self.count_names(place, names, 0);
                 self.account(bytes, 0);
             }
         }
@@ -163,9 +194,23 @@ impl RowCache {
             Entry::default()
         });
         let before = if is_new { 0 } else { entry.bytes() };
+        let names_before = entry.names();
         change(entry);
-        let after = entry.bytes();
+        let (after, names) = (entry.bytes(), entry.names());
+        self.count_names(place, names_before, names);
         self.account(before, after);
+    }
+
+    fn count_names(&mut self, place: Place, before: u64, after: u64) {
+        if let (0, Key::Names(directory, _)) = place
+            && before != after
+        {
+            let count = self.names.entry(directory).or_default();
+            *count = *count + after - before;
+            if *count == 0 {
+                self.names.remove(&directory);
+            }
+        }
     }
 
     fn account(&mut self, before: usize, after: usize) {

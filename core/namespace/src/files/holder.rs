@@ -364,6 +364,7 @@ impl Holder {
         let after = next.after.map(|(key, row)| (key.encode(), encode(&*row)));
         let after = after.filter(|_| !active(Mutant::ShareTransactionOvertakes));
         if !self.disk.transact(changes.clone(), after).await? {
+            self.state().batch_refused(next.batch);
             self.durable(next.batch - 1).await?;
             self.transact(changes).await?;
         }

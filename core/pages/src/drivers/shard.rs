@@ -19,6 +19,11 @@ const COLLECT_STEPS: usize = 16;
 /// Steps of feeds that follow one another in one round, while there is nothing else to do.
 const SWEEP_STEPS: usize = 16;
 
+/// A busy shard tells stores of dead grains in one of so many rounds: a trim costs as much for one grain as for many.
+const TRIM_ROUNDS: u64 = 5;
+/// It tells them in every round once some store is this full.
+const TRIM_AT_ONCE_PERCENT: u8 = 50;
+
 /// What decides whether there is anything to do: the term, and the index that was applied last.
 type Standing = (u64, u64);
 
@@ -26,14 +31,19 @@ impl Drivers {
     /// The rounds of one shard, as long as it is led here.
     pub(super) async fn shard_work(self, group: GroupId) {
         let mut cursor = Cursor::new();
-        let mut at_rest = None;
+        let (mut at_rest, mut seen, mut round) = (None, None, 0_u64);
         // Alive while a task does the work of deduplication.
         let mut dedup_task = Weak::<()>::new();
         while let Some((replica, term)) = self.leading(group) {
             // Taken before the state is read: an entry applied in between is looked at again.
             let standing: Standing = (term, replica.applied_index());
             if at_rest != Some(standing) {
-                let (mut rests, has_dedup_work) = self.collect(group, &replica, &mut cursor).await;
+                round += 1;
+                let is_busy = seen.replace(standing) != Some(standing);
+                let trims =
+                    !is_busy || round.is_multiple_of(TRIM_ROUNDS) || self.is_short_of_room();
+                let collecting = self.collect(group, &replica, &mut cursor, trims);
+                let (mut rests, has_dedup_work) = collecting.await;
                 if has_dedup_work && dedup_task.strong_count() == 0 {
                     let (drivers, running) = (self.clone(), Arc::new(()));
                     dedup_task = Arc::downgrade(&running);
@@ -50,6 +60,11 @@ impl Drivers {
         }
     }
 
+    fn is_short_of_room(&self) -> bool {
+        let state = self.client.directory().view().state;
+        (state.stores.iter()).any(|store| store.used_percent >= TRIM_AT_ONCE_PERCENT)
+    }
+
     /// Whether the free names were walked from end to end and nothing was to be done; and whether a
     /// queue of deduplication has rows.
     async fn collect(
@@ -57,23 +72,27 @@ impl Drivers {
         group: GroupId,
         replica: &Arc<dyn GroupReplica>,
         cursor: &mut Cursor,
+        trims: bool,
     ) -> (bool, bool) {
         let (mut rests, mut has_dedup_work) = (cursor.is_empty(), false);
         for _ in 0..COLLECT_STEPS {
             let mut at = std::mem::take(cursor);
             let ask = move |view: &dyn View, _| {
-                let commands = work::collectable(view, &mut at)?;
-                Ok((commands, at, dedup::work::is_waiting(view)?))
+                // Beyond one page, trims that wait would delay the free names behind them.
+                let trims = trims || !at.is_empty();
+                let found = work::collectable_of(view, &mut at, trims)?;
+                Ok((found, at, dedup::work::is_waiting(view)?))
             };
-            let commands;
-            (commands, *cursor, has_dedup_work) = match read_local(replica, ask).await {
-                Ok(found) => found,
-                Err(reason) => {
-                    event!(self.env, Warn, "pages", "{group}: {reason}");
-                    return (false, false);
-                }
-            };
-            rests &= commands.is_empty();
+            let (commands, has_left_out);
+            ((commands, has_left_out), *cursor, has_dedup_work) =
+                match read_local(replica, ask).await {
+                    Ok(found) => found,
+                    Err(reason) => {
+                        event!(self.env, Warn, "pages", "{group}: {reason}");
+                        return (false, false);
+                    }
+                };
+            rests &= commands.is_empty() && !has_left_out;
             for some in commands.chunks(Knob::RoundCommands.of(ROUND_COMMANDS)) {
                 if !self.propose_shard(group, some.to_vec()).await {
                     return (false, has_dedup_work);

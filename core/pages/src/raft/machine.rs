@@ -30,8 +30,8 @@ const APPLY_ENTRIES_MAX: usize = 256;
 /// Bytes of batches applied in one call.
 const APPLY_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes of batches that are applied in the calling task: about a millisecond's work.
-const INLINE_BYTES_MAX: usize = 8 << 10;
+/// Bytes of batches that are applied in the calling task: some 50 extents, or 0.2 ms of work.
+const INLINE_BYTES_MAX: usize = 3 << 9;
 
 /// A snapshot's contents.
 pub(crate) enum SnapshotData {

@@ -26,6 +26,8 @@ pub(super) struct Rows {
     rows: BTreeMap<RowKey, Row>,
     /// How many rows were deleted since the last commit began. Every scan of their range passes them.
     deleted: usize,
+    /// How often a row was set or deleted.
+    written: u64,
     /// Every row of the state is here.
     is_whole: bool,
     /// Of the keys and values of all rows here that are not deleted.
@@ -125,6 +127,11 @@ impl Rows {
         self.deleted
     }
 
+    /// How often a row was set or deleted so far.
+    pub(super) fn written(&self) -> u64 {
+        self.written
+    }
+
     /// Whether nobody has to look at the table.
     pub(super) fn is_whole(&self) -> bool {
         self.is_whole
@@ -136,17 +143,20 @@ impl Rows {
     }
 
     fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
-        let value = value.map(<[u8]>::to_vec);
-        let size =
-            |value: &Option<Vec<u8>>| value.as_ref().map_or(0, |value| key.len() + value.len());
-        self.bytes += size(&value);
+        let size = |value: Option<&[u8]>| value.map_or(0, |value| key.len() + value.len());
+        self.written += 1;
         self.deleted += usize::from(value.is_none());
         let row = self.rows.entry(RowKey::new(key)).or_default();
-        let former = std::mem::replace(&mut row.value, value);
         if std::mem::replace(&mut row.status, Status::Changed) == Status::Changed {
-            self.deleted -= usize::from(former.is_none());
+            self.deleted -= usize::from(row.value.is_none());
         }
-        self.bytes -= size(&former);
+        self.bytes = self.bytes + size(value) - size(row.value.as_deref());
+        match (&mut row.value, value) {
+            (Some(former), Some(value)) if former.len() == value.len() => {
+                former.copy_from_slice(value)
+            }
+            (former, value) => *former = value.map(<[u8]>::to_vec),
+        }
         if self.bytes > self.bytes_max {
             self.keep_changes_only();
         }

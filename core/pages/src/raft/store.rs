@@ -46,6 +46,9 @@ const UNSYNCED_BYTES_MAX: usize = 8 << 20;
 /// Deleted rows that stay in memory: scans pass them one by one, until a commit takes them out of the table.
 const DELETED_ROWS_MAX: usize = 4096;
 
+/// About 0.2 ms of work. Short entries can write far more rows, and those come in series.
+const INLINE_ROWS_MAX: u64 = 200;
+
 /// Entries wait for a commit in the background once it lags by so many times the usual limits.
 const OVERDUE_FACTOR: usize = 3;
 
@@ -96,6 +99,8 @@ struct Now {
     rows: Rows,
     /// The table as committed last.
     table: Reading,
+    /// The entries that were applied last wrote more than [`INLINE_ROWS_MAX`] rows.
+    was_heavy: bool,
     /// Nothing was applied since the last commit began.
     is_committed: bool,
 }
@@ -307,6 +312,7 @@ impl StateStore {
         *now = table.map(|table| Now {
             rows,
             table,
+            was_heavy: false,
             is_committed,
         });
         self.write_locked(&mut now, |_| outcome)
@@ -530,14 +536,16 @@ impl StateStore {
     }
 
     /// As [`Self::apply_in_memory`]; `None`, and nothing is done, if it might have to wait for a reader
-    /// or for the file.
+    /// or for the file, or take long.
     pub(crate) fn try_apply(
         &self,
         entries: &[Entry],
         machine: &dyn Machine,
     ) -> Option<Result<Vec<Outcomes>, StateError>> {
         let mut now = self.now.try_write().ok()?;
-        now.as_ref().ok().filter(|now| now.rows.is_whole())?;
+        now.as_ref()
+            .ok()
+            .filter(|now| now.rows.is_whole() && !now.was_heavy)?;
         Some(self.write_locked(&mut now, |now| self.apply_to(now, entries, machine)))
     }
 
@@ -549,7 +557,7 @@ impl StateStore {
     ) -> Result<Vec<Outcomes>, StateError> {
         now.is_committed = false;
         let mut last = self.progress().applied.log_id;
-        let mut membership = None;
+        let (mut membership, written) = (None, now.rows.written());
         let mut update = Applying {
             rows: &mut now.rows,
             table: &now.table,
@@ -564,6 +572,7 @@ impl StateStore {
             outcomes.push(apply_entry(entry, &mut membership, &mut update, machine)?);
             last = Some(entry.log_id);
         }
+        now.was_heavy = now.rows.written() - written > INLINE_ROWS_MAX;
         let bytes = entries.iter().map(payload_bytes).sum::<usize>();
         let mut progress = self.progress();
         progress.applied.log_id = last;
@@ -739,6 +748,7 @@ fn now(engine: &Engine, rows_bytes_max: usize) -> Result<Now, StateError> {
     Ok(Now {
         rows,
         table,
+        was_heavy: false,
         is_committed: true,
     })
 }

@@ -16,6 +16,7 @@ use super::counters::{self, Deltas};
 use super::dedup::references::Owner;
 use super::history::retention;
 use super::keys::{self, Position};
+use super::map::{Entry, LayerAt};
 use super::marks::Marks;
 use super::moving::Own;
 use super::rows::{BlobRow, ContainerRow, FeedRow, FloorRow, Listed};
@@ -165,37 +166,58 @@ impl<'a> Apply<'a> {
     }
 
     fn replace(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StateError> {
-        self.replace_known(key, value, |apply| {
-            match apply.last_read.take_if(|it| it.0 == key) {
-                Some((_, old)) => Ok(Some(old)),
-                None => apply.state.get(key),
-            }
-        })
-    }
-
-    /// Sets or removes a row whose present value `old` returns, if the counters need that.
-    pub(super) fn replace_known(
-        &mut self,
-        key: &[u8],
-        value: Option<&[u8]>,
-        old: impl FnOnce(&mut Self) -> Result<Option<Vec<u8>>, StateError>,
-    ) -> Result<(), StateError> {
         if counters::is_counted_table(key) {
-            let cursor = match self.cursor.take() {
-                Some(cursor) => cursor,
-                None => counters::cursor(self.view())?,
-            };
-            if key < cursor.as_slice() {
-                if let Some(old) = old(self)? {
-                    counters::account(self, &cursor, (key, &old), false)?;
+            self.if_counted(key, |apply, cursor| {
+                let old = match apply.last_read.take_if(|it| it.0 == key) {
+                    Some((_, old)) => Some(old),
+                    None => apply.state.get(key)?,
+                };
+                if let Some(old) = old {
+                    counters::account(apply, cursor, (key, &old), false)?;
                 }
-                if let Some(new) = value {
-                    counters::account(self, &cursor, (key, new), true)?;
-                }
-            }
-            self.cursor = Some(cursor);
+                value.map_or(Ok(()), |new| {
+                    counters::account(apply, cursor, (key, new), true)
+                })
+            })?;
         }
         self.write(key, value)
+    }
+
+    /// The same for the map's row of `old`, which is there as given, and of `new`. At least one is given,
+    /// and both begin at the same block.
+    pub(super) fn replace_entry(
+        &mut self,
+        at: LayerAt,
+        old: Option<&Entry>,
+        new: Option<&Entry>,
+    ) -> Result<(), StateError> {
+        let key = at.short_key(old.or(new).expect("one is given").first_block);
+        self.if_counted(&key, |apply, cursor| {
+            for (entry, sign) in [(old, -1), (new, 1)] {
+                if let Some(entry) = entry {
+                    counters::account_entry(apply, (cursor, &key), (at, entry), sign)?;
+                }
+            }
+            Ok(())
+        })?;
+        self.write(&key, new.map(Entry::short_value).as_deref())
+    }
+
+    /// Calls `account` with the cursor of the counters, if they cover `key`.
+    fn if_counted(
+        &mut self,
+        key: &[u8],
+        account: impl FnOnce(&mut Self, &[u8]) -> Result<(), StateError>,
+    ) -> Result<(), StateError> {
+        let cursor = match self.cursor.take() {
+            Some(cursor) => cursor,
+            None => counters::cursor(self.view())?,
+        };
+        if key < cursor.as_slice() {
+            account(self, &cursor)?;
+        }
+        self.cursor = Some(cursor);
+        Ok(())
     }
 
     /// Sets or removes a row and no counter: those of a split move as rows of their own.
@@ -251,6 +273,19 @@ impl<'a> Apply<'a> {
         };
         self.containers.insert(container, kept);
         Ok(row)
+    }
+
+    /// The row of `container`, for a change in place.
+    pub(super) fn container_mut(
+        &mut self,
+        container: ContainerId,
+    ) -> Result<Option<&mut ContainerRow>, StateError> {
+        if !self.containers.contains_key(&container) {
+            self.container(container)?;
+        }
+        let kept = self.containers.get_mut(&container).expect("it was read");
+        kept.changed |= kept.row.is_some();
+        Ok(kept.row.as_mut())
     }
 
     pub(super) fn set_container(&mut self, container: ContainerId, row: Option<ContainerRow>) {

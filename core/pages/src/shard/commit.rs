@@ -16,7 +16,7 @@ use super::counting::by_owner;
 use super::fence::{check_admitted, check_not_deleted};
 use super::grains::Span;
 use super::keys;
-use super::map::{Entry, LayerAt, let_holes_vanish, overwrite};
+use super::map::{Entry, LayerAt, Overwritten, let_holes_vanish};
 use super::rows::{ContainerRow, Fence};
 use super::staging::check_recovered;
 use super::tables::{self, standing_fence};
@@ -149,7 +149,10 @@ fn change_map(apply: &mut Apply<'_>, commit: &Commit) -> Result<(Vec<Span>, Vec<
         writer: commit.writer,
         sequence: commit.sequence,
     };
-    let (mut written, mut taken, mut released) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut written, mut done) = (
+        Vec::with_capacity(commit.extents.len()),
+        Overwritten::default(),
+    );
     for extent in &commit.extents {
         let target = match extent.target {
             CommitTarget::Hole => MapTarget::Hole,
@@ -171,18 +174,16 @@ fn change_map(apply: &mut Apply<'_>, commit: &Commit) -> Result<(Vec<Span>, Vec<
             version,
             pinned_by: None,
         };
-        let done = overwrite(apply, commit.container.home(), at, &entry)?;
         if let Some(span) = entry.span() {
-            if !taken.is_empty() && mutants::active(mutants::Mutant::OnlyLastExtentLive) {
-                taken.clear();
+            if !written.is_empty() && mutants::active(mutants::Mutant::OnlyLastExtentLive) {
+                done.taken.clear();
             }
             written.push(span);
-            taken.extend(done.taken.iter().filter_map(Entry::span));
         }
-        released.extend(done.released);
+        done.overwrite(apply, commit.container.home(), at, &entry)?;
     }
-    release(apply, commit.container.home(), &released)?;
-    Ok((written, taken))
+    release(apply, commit.container.home(), &done.released)?;
+    Ok((written, done.taken.iter().filter_map(Entry::span).collect()))
 }
 
 /// Overwrites the map with entries that use the pins of the commit's name. A pin that gets no block
@@ -193,7 +194,7 @@ fn add_references(
     references: &[Reference],
 ) -> Result<(), Stop> {
     let at = LayerAt::of(commit.container, commit.layer);
-    let (mut taken, mut released) = (Vec::new(), Vec::new());
+    let mut done = Overwritten::default();
     for one in references {
         let entry = Entry {
             first_block: one.first_block,
@@ -210,14 +211,12 @@ fn add_references(
             },
             pinned_by: Some(name_of(commit)),
         };
-        let done = overwrite(apply, commit.container.home(), at, &entry)?;
-        taken.extend(done.taken);
-        released.extend(done.released);
+        done.overwrite(apply, commit.container.home(), at, &entry)?;
     }
-    for (owner, spans) in by_owner(&taken) {
+    for (owner, spans) in by_owner(&done.taken) {
         apply.share_blocks(owner, &spans)?;
     }
-    release(apply, commit.container.home(), &released)
+    release(apply, commit.container.home(), &done.released)
 }
 
 fn release(apply: &mut Apply<'_>, container: ContainerId, released: &[Entry]) -> Result<(), Stop> {

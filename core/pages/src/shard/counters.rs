@@ -7,6 +7,7 @@
 //! still during a split, which copies counters like any other row.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, Knob, LayerId, VirtualDiskId, WriterId};
@@ -36,7 +37,7 @@ const UNIT_BLOCKS: u32 = hedgerow_protocol::UNIT_BYTES_MAX / 512;
 const SMALL_BLOB_BLOCKS: u32 = hedgerow_protocol::BLOB_BYTES_MAX / 1024;
 
 /// What is counted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Counter {
     /// Map entries, rows of partitions, and the history of both.
     Rows,
@@ -95,19 +96,46 @@ pub(super) fn decode(value: &[u8]) -> Result<i64, StateError> {
     Ok(count.cast_signed())
 }
 
-/// What is still to be added to counters, by their keys.
+/// What is still to be added to counters.
 #[derive(Debug, Default)]
-pub(super) struct Deltas(pub(super) BTreeMap<Vec<u8>, i64>);
+pub(super) struct Deltas(BTreeMap<(Counter, FamilyId, ContainerIndex), i64>);
 
 impl Deltas {
-    pub(super) fn add(&mut self, key: Vec<u8>, amount: i64) {
-        let sum = self.0.entry(key).or_default();
+    fn add_at(
+        &mut self,
+        counter: Counter,
+        (family, index): (FamilyId, ContainerIndex),
+        amount: i64,
+    ) {
+        let sum = self.0.entry((counter, family, index)).or_default();
         *sum = sum.wrapping_add(amount);
+    }
+
+    pub(super) fn add(&mut self, counter: Counter, at: LayerAt, amount: i64) {
+        self.add_at(counter, (at.family, at.index), amount);
+    }
+
+    /// Whether anything was added to [`Counter::Restored`] for one of `blocks`.
+    pub(super) fn has_restored(&self, at: LayerAt, blocks: Range<u32>) -> bool {
+        let least = |block| {
+            (
+                Counter::Restored(at.layer, block),
+                FamilyId(0),
+                ContainerIndex(0),
+            )
+        };
+        let mut near = self.0.range(least(blocks.start)..least(blocks.end));
+        near.any(|((_, family, index), _)| (*family, *index) == (at.family, at.index))
+    }
+
+    fn by_key(self) -> impl Iterator<Item = (Vec<u8>, i64)> {
+        let sums = self.0.into_iter().filter(|(_, amount)| *amount != 0);
+        sums.map(|((counter, family, index), amount)| (counter.key(family, index), amount))
     }
 
     /// Adds them to the state. A counter that is wrong is no reason to stop a shard: an audit tells of it.
     pub(super) fn write(self, apply: &mut Apply<'_>) -> Result<(), StateError> {
-        for (key, amount) in self.0.into_iter().filter(|(_, amount)| *amount != 0) {
+        for (key, amount) in self.by_key() {
             let before = apply.view().get(&key)?;
             let count = (before.map_or(Ok(0), |value| decode(&value))?).wrapping_add(amount);
             let value = (count != 0).then(|| Put::value().varint(count.cast_unsigned()).done());
@@ -154,7 +182,7 @@ pub(super) fn add_row(
     );
     let mut add = |counter: Counter, amount: u32| {
         if amount > 0 {
-            deltas.add(counter.key(family, index), sign * i64::from(amount));
+            deltas.add_at(counter, (family, index), sign * i64::from(amount));
         }
     };
     if table == keys::BLOB {
@@ -167,25 +195,48 @@ pub(super) fn add_row(
         add(Counter::SmallBlobs(disk), is_small.into());
         return Ok(());
     }
+    if table == keys::MAP {
+        let at = keys::map_layer_of_key(key)?;
+        add_entry(deltas, at, &Entry::decode(at, key, value)?, sign);
+        return Ok(());
+    }
     let weight = 1 + (key.len() + value.len()) / ROW_BYTES;
     add(Counter::Rows, u32::try_from(weight).unwrap_or(u32::MAX));
-    let entry = match table {
-        keys::MAP => {
-            let at = keys::map_layer_of_key(key)?;
-            let entry = Entry::decode(at, key, value)?;
-            let is_short = entry.span().is_some() && entry.blocks < UNIT_BLOCKS;
-            add(Counter::ShortEntries(at.layer), is_short.into());
-            entry
-        }
-        keys::HISTORY => HistoryRow::decode(key, value)?.1.entry,
-        _ => return Ok(()),
-    };
+    if table == keys::HISTORY {
+        let (at, row) = HistoryRow::decode(key, value)?;
+        add_lost(deltas, at, &row.entry, sign);
+    }
+    Ok(())
+}
+
+/// The same for a map entry, whose row is never long.
+fn add_entry(deltas: &mut Deltas, at: LayerAt, entry: &Entry, sign: i64) {
+    deltas.add(Counter::Rows, at, sign);
+    if entry.span().is_some() && entry.blocks < UNIT_BLOCKS {
+        deltas.add(Counter::ShortEntries(at.layer), at, sign);
+    }
+    add_lost(deltas, at, entry, sign);
+}
+
+fn add_lost(deltas: &mut Deltas, at: LayerAt, entry: &Entry, sign: i64) {
     if let hedgerow_protocol::MapTarget::Data { blob, .. } = entry.target
         && entry.target.is_lost()
     {
-        add(Counter::Lost(blob.container.disk), entry.blocks);
+        let counter = Counter::Lost(blob.container.disk);
+        deltas.add(counter, at, sign * i64::from(entry.blocks));
     }
-    Ok(())
+}
+
+/// As [`account`], for a map entry under `key`.
+pub(super) fn account_entry(
+    apply: &mut Apply<'_>,
+    (cursor, key): (&[u8], &[u8]),
+    (at, entry): (LayerAt, &Entry),
+    sign: i64,
+) -> Result<(), StateError> {
+    let (view, deltas) = apply.view_and_deltas();
+    add_entry(deltas, at, entry, sign);
+    lifetimes::add_entry(view, deltas, (cursor, key), (at, entry), sign)
 }
 
 /// The row is about to be added to those below `cursor`, or to leave them.
@@ -269,28 +320,31 @@ pub(super) fn violations(view: &dyn View) -> Result<Vec<String>, StateError> {
         let home = super::moving::home_of(key, value)?;
         Ok(home.is_some_and(|(family, index)| own.has_index(family, index)))
     };
-    let (mut expected, mut versions) = (Deltas::default(), Vec::new());
+    let (mut sums, mut versions) = (Deltas::default(), Vec::new());
+    let mut expected = BTreeMap::<Vec<u8>, i64>::new();
     for table in TABLES {
         tables::walk(view, &[table], None, |pair @ (key, value)| {
             if *key < cursor && is_own(pair)? {
-                add_row(&mut expected, (key, value), 1)?;
+                add_row(&mut sums, (key, value), 1)?;
                 versions.extend(lifetimes::version_of((key, value))?);
-                (expected.0).extend(expiry::key_of((key, value))?.map(|key| (key, 1)));
+                expected.extend(expiry::key_of((key, value))?.map(|key| (key, 1)));
             }
             Ok(true)
         })?;
     }
-    lifetimes::recount(&mut expected, versions);
+    lifetimes::recount(&mut sums, versions);
+    expected.extend(sums.by_key());
     for table in [keys::COUNTER, keys::EXPIRY] {
         tables::walk(view, &[table], None, |pair @ (key, value)| {
             if is_own(pair)? {
                 let count = if value.is_empty() { 1 } else { decode(value)? };
-                expected.add(key.clone(), count.wrapping_neg());
+                let lacks = expected.entry(key.clone()).or_default();
+                *lacks = lacks.wrapping_sub(count);
             }
             Ok(true)
         })?;
     }
-    let wrong = expected.0.into_iter().filter(|(_, lacks)| *lacks != 0);
+    let wrong = expected.into_iter().filter(|(_, lacks)| *lacks != 0);
     let tell = |(key, lacks)| format!("a recount finds {lacks} more under {key:02x?}");
     Ok(wrong.map(tell).collect())
 }

@@ -81,6 +81,10 @@ fn miscounted(name: BlobName) -> StateError {
     StateError::Damaged(format!("the map refers to a dead grain of {name}"))
 }
 
+fn homeless(name: BlobName) -> StateError {
+    StateError::Damaged(format!("{name} has no container row"))
+}
+
 impl Apply<'_> {
     fn mapped_blob(&mut self, name: BlobName) -> Result<BlobRow, StateError> {
         let row = self.read_to_change(keys::blob(name))?;
@@ -91,7 +95,7 @@ impl Apply<'_> {
 
     fn home_of(&mut self, name: BlobName) -> Result<ContainerRow, StateError> {
         let row = self.container(name.container)?;
-        row.ok_or_else(|| StateError::Damaged(format!("{name} has no container row")))
+        row.ok_or_else(|| homeless(name))
     }
 
     /// More entries refer to `spans` of `owner`: a live blob, or a pin.
@@ -168,12 +172,13 @@ impl Apply<'_> {
             if grains.drop_dead() && collect && !active(Mutant::TrimNotTold) {
                 self.put(&keys::free(name), &[])?;
             }
-            let (kept, mut row) = (grains.kept_blocks(), self.home_of(name)?);
+            let (after, row) = (Tally::of(&blob), self.container_mut(name.container)?);
+            let row = row.ok_or_else(|| homeless(name))?;
+            let kept = u32::try_from(after.kept_blocks).expect("it was counted in 32 bits");
             if kept < kept_before {
-                shrink(&mut blob, &mut row, kept, kept_before);
+                shrink(&mut blob, row, kept, kept_before);
             }
-            row.counted.change(before, Tally::of(&blob));
-            self.set_container(name.container, Some(row));
+            row.counted.change(before, after);
         }
         self.put(&keys::blob(name), &blob.encode())
     }

@@ -68,7 +68,7 @@ pub(super) fn violations(view: &dyn View) -> Result<Vec<String>, StateError> {
         .into_iter()
         .map(|(name, grains)| (Owner::Blob(name), grains));
     for (name, grains) in blobs.chain(pins) {
-        let live = grains.all().iter().filter(|grain| grain.count > 0);
+        let live = grains.all().filter(|grain| grain.count > 0);
         let counted: Counts = live.map(|grain| (grain.number, grain.count)).collect();
         let referred = referred.remove(&name).unwrap_or_default();
         if counted != referred {

@@ -5,10 +5,15 @@
 //! Does not: know how units are stored. A blob with fewer stored than plain bytes is taken to lose
 //! only whole units, unless its commit has the flag `STORED_IN_GRAINS`.
 
+mod runs;
+
+use std::ops::Range;
+
 use hedgerow_env::BLOCK_UNIT_BYTES;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{GRAIN_BLOCKS, GrainMask, GrainSet, UNIT_GRAINS_MAX};
 
+use self::runs::{Run, Runs};
 use crate::StateError;
 use crate::fields::{Put, Take};
 
@@ -33,6 +38,26 @@ impl Span {
             let start = grain * GRAIN_BLOCKS;
             let blocks = end.min(start + GRAIN_BLOCKS) - first.max(start);
             (u32::from(self.unit) * UNIT_GRAINS_MAX + grain, blocks)
+        })
+    }
+
+    /// The same as at most three ranges of grains, in each of which it has equally many blocks.
+    fn stretches(self) -> impl Iterator<Item = (Range<u32>, u32)> {
+        let (mut first, base) = (
+            u32::from(self.offset_blocks),
+            u32::from(self.unit) * UNIT_GRAINS_MAX,
+        );
+        let end = first + self.blocks;
+        std::iter::from_fn(move || {
+            let (grain, left) = (base + first / GRAIN_BLOCKS, end - first);
+            let blocks = left.min(GRAIN_BLOCKS - first % GRAIN_BLOCKS);
+            let grains = if blocks == GRAIN_BLOCKS {
+                left / GRAIN_BLOCKS
+            } else {
+                1
+            };
+            first += grains * blocks;
+            (blocks > 0).then_some((grain..grain + grains, blocks))
         })
     }
 }
@@ -64,8 +89,7 @@ impl Grain {
 /// The grains of a blob that was committed at feature level 12 or later.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct GrainCounts {
-    /// Ascending.
-    grains: Vec<Grain>,
+    runs: Runs,
     /// Its units are compressed as a whole.
     pub(super) is_compressed: bool,
     /// Some grain is dead.
@@ -90,13 +114,15 @@ impl GrainCounts {
             offset_blocks: 0,
             blocks,
         });
-        let grains = whole.flat_map(Span::parts).map(|(number, blocks)| Grain {
-            number,
-            blocks,
-            count: 0,
-        });
+        let runs = whole
+            .flat_map(Span::stretches)
+            .map(|(numbers, blocks)| Run {
+                numbers,
+                blocks,
+                count: 0,
+            });
         let mut counts = Self {
-            grains: grains.collect(),
+            runs: runs.collect(),
             is_compressed: false,
             is_trimmed: false,
             is_coded: false,
@@ -104,11 +130,14 @@ impl GrainCounts {
         };
         let plain_bytes = u64::from(counts.kept_blocks()) * BLOCK_UNIT_BYTES;
         counts.is_compressed = u64::from(stored_bytes) < plain_bytes;
-        for (number, blocks) in taken.iter().copied().flat_map(Span::parts) {
-            let grain = counts.find(number).expect("what is taken was written");
-            grain.count += u64::from(blocks);
+        for (numbers, blocks) in taken.iter().copied().flat_map(Span::stretches) {
+            let counted = counts
+                .runs
+                .change(numbers, |count| Some(count + u64::from(blocks)));
+            counted.expect("what is taken was written");
         }
-        counts.has_died = counts.grains.iter().any(|grain| grain.count == 0);
+        let has_died = counts.runs.iter().any(|run| run.count == 0);
+        counts.has_died = has_died;
         counts
     }
 
@@ -127,51 +156,49 @@ impl GrainCounts {
         counts
     }
 
-    fn find(&mut self, number: u32) -> Option<&mut Grain> {
-        let at = self.grains.binary_search_by_key(&number, |one| one.number);
-        Some(&mut self.grains[at.ok()?])
-    }
-
     /// More blocks refer to `span`. `None` if a grain of it is dead.
     pub(super) fn share(&mut self, span: Span) -> Option<()> {
-        for (number, blocks) in span.parts() {
-            self.find(number).filter(|grain| grain.count > 0)?.count += u64::from(blocks);
-        }
-        Some(())
+        span.stretches().try_for_each(|(numbers, blocks)| {
+            (self.runs).change(numbers, |count| {
+                (count > 0).then(|| count + u64::from(blocks))
+            })
+        })
     }
 
     /// Fewer blocks refer to `span`. `None` if they were not counted.
     pub(super) fn release(&mut self, span: Span) -> Option<()> {
-        for (number, blocks) in span.parts() {
-            let grain = self.find(number)?;
-            grain.count = grain.count.checked_sub(blocks.into())?;
-            if grain.count > 0 && active(Mutant::GrainDiesEarly) {
-                grain.count = 0;
-            }
-            self.has_died |= grain.count == 0;
-        }
-        Some(())
+        span.stretches().try_for_each(|(numbers, blocks)| {
+            self.runs.change(numbers, |count| {
+                let count = count.checked_sub(blocks.into())?;
+                let dies = count == 0 || active(Mutant::GrainDiesEarly);
+                self.has_died |= dies;
+                Some(if dies { 0 } else { count })
+            })
+        })
     }
 
     /// Pins those of `wanted` that are live, and returns them.
     pub(super) fn pin(&mut self, wanted: &GrainSet) -> GrainSet {
-        let mut pinned = GrainSet::default();
-        for grain in &mut self.grains {
+        let (mut pinned, mut grains) = (GrainSet::default(), Vec::from_iter(self.all()));
+        for grain in &mut grains {
             if grain.count > 0 && grain.is_in(wanted) {
                 grain.count +=
                     u64::from(grain.blocks) * u64::from(!active(Mutant::PinnedGrainDies));
                 pinned.add(grain.unit(), grain.mask());
             }
         }
+        self.runs = grains.into_iter().map(Run::of).collect();
         pinned
     }
 
     /// Undoes [`GrainCounts::pin`]. `None` if a grain was not counted.
     pub(super) fn unpin(&mut self, pinned: &GrainSet) -> Option<()> {
-        for grain in self.grains.iter_mut().filter(|grain| grain.is_in(pinned)) {
+        let mut grains = Vec::from_iter(self.all());
+        for grain in grains.iter_mut().filter(|grain| grain.is_in(pinned)) {
             grain.count = grain.count.checked_sub(grain.blocks.into())?;
             self.has_died |= grain.count == 0;
         }
+        self.runs = grains.into_iter().map(Run::of).collect();
         Some(())
     }
 
@@ -183,9 +210,12 @@ impl GrainCounts {
         }
         if self.is_compressed {
             let live = self.live();
-            (self.grains).retain(|grain| live.of_unit(grain.unit()) != GrainMask::NONE);
+            let kept = self
+                .all()
+                .filter(|it| live.of_unit(it.unit()) != GrainMask::NONE);
+            self.runs = kept.map(Run::of).collect();
         } else {
-            self.grains.retain(|grain| grain.count > 0);
+            self.runs.drop_unused();
         }
         self.is_trimmed = true;
         true
@@ -193,62 +223,49 @@ impl GrainCounts {
 
     pub(super) fn live(&self) -> GrainSet {
         let mut live = GrainSet::default();
-        for grain in self.grains.iter().filter(|grain| grain.count > 0) {
-            live.add(grain.unit(), grain.mask());
+        // From the end, so that the set grows once.
+        for run in self.runs.iter().rev().filter(|run| run.count > 0) {
+            let Range { mut start, end } = run.numbers;
+            while start < end {
+                let (unit, first) = (start / UNIT_GRAINS_MAX, start % UNIT_GRAINS_MAX);
+                let grains = (end - start).min(UNIT_GRAINS_MAX - first);
+                let mask = GrainMask::of_blocks(first * GRAIN_BLOCKS, grains * GRAIN_BLOCKS);
+                live.add(u16::try_from(unit).expect("it was a unit's number"), mask);
+                start += grains;
+            }
         }
         live
     }
 
-    pub(super) fn all(&self) -> &[Grain] {
-        &self.grains
+    /// Ascending.
+    pub(super) fn all(&self) -> impl Iterator<Item = Grain> {
+        self.runs.iter().flat_map(Run::grains)
     }
 
     /// The plain blocks that stores have to keep.
     pub(super) fn kept_blocks(&self) -> u32 {
-        self.grains.iter().map(|grain| grain.blocks).sum()
+        self.runs.iter().map(|run| run.length() * run.blocks).sum()
     }
 
     /// Those of them that nothing refers to: only a rewrite frees them.
     pub(super) fn wasted_blocks(&self) -> u64 {
-        let wasted = |grain: &Grain| u64::from(grain.blocks).saturating_sub(grain.count);
-        self.grains.iter().map(wasted).sum()
+        let wasted =
+            |run: &Run| u64::from(run.blocks).saturating_sub(run.count) * u64::from(run.length());
+        self.runs.iter().map(wasted).sum()
     }
 
-    /// Flags, then runs of neighbours that are alike.
+    /// Flags, then the runs.
     pub(super) fn put(&self, put: Put) -> Put {
         let flags = (u8::from(self.is_compressed) * IS_COMPRESSED)
             | (u8::from(self.is_trimmed) * IS_TRIMMED)
             | (u8::from(self.is_coded) * IS_CODED);
-        let runs = self.grains.chunk_by(|one, next| {
-            (one.number + 1, one.blocks, one.count) == (next.number, next.blocks, next.count)
-        });
-        let (mut put, mut end) = (put.u8(flags).varint(runs.clone().count() as u64), 0);
-        for run in runs {
-            let (first, length) = (run[0], run.len() as u64);
-            put = (put.varint(u64::from(first.number) - end).varint(length))
-                .varint(first.count << 3 | u64::from(first.blocks - 1));
-            end = u64::from(first.number) + length;
-        }
-        put
+        self.runs.put(put.u8(flags))
     }
 
     pub(super) fn take(take: &mut Take<'_>) -> Result<Self, StateError> {
-        let (flags, mut grains, mut end) = (take.u8()?, Vec::new(), 0_u64);
-        for _ in 0..take.varint()? {
-            let first = end.saturating_add(take.varint()?);
-            end = first.saturating_add(take.varint()?);
-            let alike = take.varint()?;
-            let numbers = u32::try_from(first).ok().zip(u32::try_from(end).ok());
-            let numbers = numbers.filter(|(_, end)| *end <= UNIT_GRAINS_MAX << u16::BITS);
-            let (first, end) = numbers.ok_or_else(|| take.damaged("names no grain"))?;
-            grains.extend((first..end).map(|number| Grain {
-                number,
-                blocks: u32::from(alike.to_le_bytes()[0] & 7) + 1,
-                count: alike >> 3,
-            }));
-        }
+        let flags = take.u8()?;
         Ok(Self {
-            grains,
+            runs: Runs::take(take)?,
             is_compressed: flags & IS_COMPRESSED != 0,
             is_trimmed: flags & IS_TRIMMED != 0,
             is_coded: flags & IS_CODED != 0,

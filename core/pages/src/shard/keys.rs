@@ -168,13 +168,12 @@ pub(super) fn map(
     index: ContainerIndex,
     layer: LayerId,
     first_block: u32,
-) -> Vec<u8> {
-    Put::new(MAP)
-        .u64(family.0)
-        .u32(index.0)
-        .u64(layer.0)
-        .u32(first_block)
-        .done()
+) -> crate::fields::Short<25> {
+    let mut key = crate::fields::Short::new(MAP);
+    (key.push(family.0.to_be_bytes()).push(index.0.to_be_bytes()))
+        .push(layer.0.to_be_bytes())
+        .push(first_block.to_be_bytes());
+    key
 }
 
 /// The layer of a map key.

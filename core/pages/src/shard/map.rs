@@ -17,8 +17,12 @@ use super::grains::Span;
 use super::history::row::HistoryRow;
 use super::history::{changes, retention};
 use super::keys::{self, HoleKey};
-use crate::fields::{Put, Take};
+use crate::fields::{Put, Short, Take};
 use crate::{StateError, View};
+
+/// The bytes of a blob's name, and of the value of an entry that has one.
+const NAME_BYTES: usize = 36;
+const VALUE_BYTES_MAX: usize = 65 + NAME_BYTES;
 
 /// One layer of a family at one container index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +42,10 @@ impl LayerAt {
     }
 
     pub(super) fn key(self, first_block: u32) -> Vec<u8> {
+        self.short_key(first_block).to_vec()
+    }
+
+    pub(super) fn short_key(self, first_block: u32) -> Short<25> {
         keys::map(self.family, self.index, self.layer, first_block)
     }
 }
@@ -122,41 +130,45 @@ impl Entry {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        match self.target {
-            MapTarget::Hole => Put::new(0)
-                .u32(self.blocks)
-                .u64(self.version.writer.0)
-                .u64(self.version.sequence.0)
-                .done(),
-            MapTarget::Data {
-                blob,
-                unit,
-                unit_offset_blocks,
-                digest,
-            } => {
-                let own =
-                    blob.writer == self.version.writer && blob.sequence == self.version.sequence;
-                let (tag, local) = match self.pinned_by {
-                    Some(by) => (3, by),
-                    None => (if own { 1 } else { 2 }, blob),
-                };
-                let mut put = Put::new(tag)
-                    .u32(self.blocks)
-                    .u64(self.version.writer.0)
-                    .u64(self.version.sequence.0)
-                    .u64(local.container.disk.0)
-                    .u16(unit)
-                    .u16(unit_offset_blocks)
-                    .u128(digest.0);
-                if tag >= 2 {
-                    put = put.u64(local.writer.0).u64(local.sequence.0);
-                }
-                if tag == 3 {
-                    put = put_name(put, blob);
-                }
-                put.done()
-            }
+        self.short_value().to_vec()
+    }
+
+    pub(super) fn short_value(&self) -> Short<VALUE_BYTES_MAX> {
+        let Version { writer, sequence } = self.version;
+        let begin = |tag| {
+            let mut value = Short::new(tag);
+            (value.push(self.blocks.to_be_bytes()))
+                .push(writer.0.to_be_bytes())
+                .push(sequence.0.to_be_bytes());
+            value
+        };
+        let MapTarget::Data {
+            blob,
+            unit,
+            unit_offset_blocks,
+            digest,
+        } = self.target
+        else {
+            return begin(0);
+        };
+        let (tag, local) = match self.pinned_by {
+            Some(by) => (3, by),
+            None if (blob.writer, blob.sequence) == (writer, sequence) => (1, blob),
+            None => (2, blob),
+        };
+        let mut value = begin(tag);
+        (value.push(local.container.disk.0.to_be_bytes()))
+            .push(unit.to_be_bytes())
+            .push(unit_offset_blocks.to_be_bytes())
+            .push(digest.0.to_be_bytes());
+        if tag >= 2 {
+            (value.push(local.writer.0.to_be_bytes())).push(local.sequence.0.to_be_bytes());
         }
+        if tag == 3 {
+            let name = put_name(Put::value(), blob).done();
+            value.push::<NAME_BYTES>(name.try_into().expect("a name has that length"));
+        }
+        value
     }
 
     pub(super) fn decode(at: LayerAt, key: &[u8], value: &[u8]) -> Result<Self, StateError> {
@@ -242,26 +254,36 @@ pub(super) fn overlapping_up_to(
     limit: usize,
 ) -> Result<Vec<Entry>, StateError> {
     let mut found = Vec::new();
+    add_overlapping(view, at, (first, end), limit, &mut found)?;
+    Ok(found)
+}
+
+fn add_overlapping(
+    view: &dyn View,
+    at: LayerAt,
+    (first, end): (u32, u32),
+    limit: usize,
+    found: &mut Vec<Entry>,
+) -> Result<(), StateError> {
     // Most small overwrites replace one entry, and a point look-up costs a fraction of two scans.
-    let first_key = at.key(first);
+    let first_key = at.short_key(first);
     if let Some(value) = view.get(&first_key)? {
         let entry = Entry::decode_value(at, first, &value)?;
         if first < end && entry.end() >= end && limit > 0 {
-            return Ok(vec![entry]);
+            found.push(entry);
+            return Ok(());
         }
-    } else if let Some((key, value)) = view.last(&at.key(0), &first_key)? {
+    } else if let Some((key, value)) = view.last(&at.short_key(0), &first_key)? {
         let before = Entry::decode(at, &key, &value)?;
+        found.extend((before.end() > first).then_some(before));
         if before.end() >= end.max(first.saturating_add(1)) {
-            return Ok(vec![before]);
-        }
-        if before.end() > first {
-            found.push(before);
+            return Ok(());
         }
     }
-    for (key, value) in view.scan(&first_key, &at.key(end), limit)? {
+    for (key, value) in view.scan(&first_key, &at.short_key(end), limit)? {
         found.push(Entry::decode(at, &key, &value)?);
     }
-    Ok(found)
+    Ok(())
 }
 
 /// Every entry of a layer whose key begins with a map prefix; for dropping a layer in steps.
@@ -291,13 +313,15 @@ pub(super) fn page_from(
         .collect()
 }
 
-/// What an overwrite did.
+/// What some overwrites did.
 #[derive(Debug, Default)]
 pub(super) struct Overwritten {
-    /// The parts of the new entry that stand in the map.
+    /// The parts of the new entries that stand in the map.
     pub(super) taken: Vec<Entry>,
     /// The parts of old entries that are gone.
     pub(super) released: Vec<Entry>,
+    /// The entries that the last one met. It is kept for its memory.
+    former: Vec<Entry>,
 }
 
 /// Adds `entry`, whose range has no other.
@@ -307,13 +331,7 @@ pub(super) fn put_entry(
     at: LayerAt,
     entry: &Entry,
 ) -> Result<(), StateError> {
-    apply.replace_known(&at.key(entry.first_block), Some(&entry.encode()), |_| {
-        Ok(None)
-    })?;
-    if entry.target == MapTarget::Hole {
-        apply.put(&hole_key(container, at, entry).encode(), &[])?;
-    }
-    Ok(())
+    exchange(apply, container, at, None, Some(entry))
 }
 
 /// Removes `entry`, which is in the map as it is given.
@@ -323,11 +341,24 @@ pub(super) fn delete_entry(
     at: LayerAt,
     entry: &Entry,
 ) -> Result<(), StateError> {
-    apply.replace_known(&at.key(entry.first_block), None, |_| {
-        Ok(Some(entry.encode()))
-    })?;
-    if entry.target == MapTarget::Hole {
-        apply.delete(&hole_key(container, at, entry).encode())?;
+    exchange(apply, container, at, Some(entry), None)
+}
+
+/// Removes `old` and adds `new`, which begin at the same block.
+fn exchange(
+    apply: &mut Apply<'_>,
+    container: ContainerId,
+    at: LayerAt,
+    old: Option<&Entry>,
+    new: Option<&Entry>,
+) -> Result<(), StateError> {
+    apply.replace_entry(at, old, new)?;
+    let is_hole = |entry: &&Entry| entry.target == MapTarget::Hole;
+    if let Some(old) = old.filter(is_hole) {
+        apply.delete(&hole_key(container, at, old).encode())?;
+    }
+    if let Some(new) = new.filter(is_hole) {
+        apply.put(&hole_key(container, at, new).encode(), &[])?;
     }
     Ok(())
 }
@@ -351,56 +382,92 @@ pub(super) fn overwrite(
     new: &Entry,
 ) -> Result<Overwritten, StateError> {
     let mut done = Overwritten::default();
-    let mut unwritten = new.first_block;
-    let mut pieces = Vec::new();
-    let former = overlapping(apply.view(), at, new.first_block, new.end())?;
-    changes::record(apply, container, at, new, &former)?;
-    for old in former {
-        let first = old.first_block.max(new.first_block);
-        let end = old.end().min(new.end());
-        let later =
-            old.version.writer == new.version.writer && old.version.sequence > new.version.sequence;
-        if later && !mutants::active(mutants::Mutant::LateCommitOverwrites) {
-            if unwritten < first {
-                pieces.push(new.part(unwritten, first));
+    done.overwrite(apply, container, at, new)?;
+    Ok(done)
+}
+
+impl Overwritten {
+    /// As [`overwrite`], and adds what that did.
+    pub(super) fn overwrite(
+        &mut self,
+        apply: &mut Apply<'_>,
+        container: ContainerId,
+        at: LayerAt,
+        new: &Entry,
+    ) -> Result<(), StateError> {
+        let (range, taken_before) = ((new.first_block, new.end()), self.taken.len());
+        let mut former = std::mem::take(&mut self.former);
+        former.clear();
+        add_overlapping(apply.view(), at, range, new.blocks as usize, &mut former)?;
+        changes::record(apply, container, at, new, &former)?;
+        let (mut unwritten, mut replaced) = (new.first_block, None);
+        for old in &former {
+            let (first, end) = (old.first_block.max(range.0), old.end().min(range.1));
+            if is_later(old, new) && !mutants::active(mutants::Mutant::LateCommitOverwrites) {
+                if unwritten < first {
+                    self.taken.push(new.part(unwritten, first));
+                }
+                unwritten = end;
+            } else if (old.first_block, old.end()) == range
+                && !retention::keeps(apply, container.disk, old, new.version.writer)?
+            {
+                replaced = Some(old);
+                self.released.push(*old);
+            } else {
+                self.cut_out(apply, (container, at), old, (first, end), new)?;
             }
-            unwritten = end;
-            continue;
         }
-        delete_entry(apply, container, at, &old)?;
-        if old.first_block < first {
-            put_entry(apply, container, at, &old.part(old.first_block, first))?;
+        if unwritten < new.end() {
+            self.taken.push(new.part(unwritten, new.end()));
         }
-        if end < old.end() && !mutants::active(mutants::Mutant::OverwriteLosesTail) {
+        let leaves_no_trace = new.target == MapTarget::Hole
+            && mutants::active(mutants::Mutant::UnmapWithoutVersionedHole);
+        let pieces = &self.taken[taken_before..];
+        for piece in pieces.iter().filter(|_| !leaves_no_trace) {
+            exchange(apply, container, at, replaced, Some(piece))?;
+        }
+        // In production, too: nothing else would ever tell that an older write took the place of a later one.
+        let later = former.iter().filter(|old| is_later(old, new));
+        let shared = |it: &Entry| it.end().min(range.1) - it.first_block.max(range.0);
+        let written = pieces.iter().filter(|_| !leaves_no_trace);
+        assert!(
+            later.chain(written).map(shared).sum::<u32>() == new.blocks,
+            "every block of {new:?} keeps its version or a later one of its writer"
+        );
+        self.former = former;
+        Ok(())
+    }
+
+    /// Removes the blocks `first..end` from `old`, for `new` to take them.
+    fn cut_out(
+        &mut self,
+        apply: &mut Apply<'_>,
+        (container, at): (ContainerId, LayerAt),
+        old: &Entry,
+        (first, end): (u32, u32),
+        new: &Entry,
+    ) -> Result<(), StateError> {
+        let head = (old.first_block < first).then(|| old.part(old.first_block, first));
+        exchange(apply, container, at, Some(old), head.as_ref())?;
+        let loses_tail = end < old.end() && mutants::active(mutants::Mutant::OverwriteLosesTail);
+        if end < old.end() && !loses_tail {
             put_entry(apply, container, at, &old.part(end, old.end()))?;
         }
         let overwriter = new.version.writer;
-        if retention::keeps(apply, container.disk, &old, overwriter)? {
+        if retention::keeps(apply, container.disk, old, overwriter)? {
             let entry = old.part(first, end);
             let overwriter = retention::first_peer(apply, container, overwriter)?;
-            HistoryRow { entry, overwriter }.put(apply, at)?;
-        } else {
-            let lost = mutants::active(mutants::Mutant::OverwriteLosesTail);
-            let end = if lost { old.end() } else { end };
-            done.released.push(old.part(first, end));
+            return HistoryRow { entry, overwriter }.put(apply, at);
         }
+        let end = if loses_tail { old.end() } else { end };
+        self.released.push(old.part(first, end));
+        Ok(())
     }
-    if unwritten < new.end() {
-        pieces.push(new.part(unwritten, new.end()));
-    }
-    let leaves_no_trace = new.target == MapTarget::Hole
-        && mutants::active(mutants::Mutant::UnmapWithoutVersionedHole);
-    for piece in pieces.iter().filter(|_| !leaves_no_trace) {
-        put_entry(apply, container, at, piece)?;
-    }
-    done.taken = pieces;
-    // In production, too: nothing else would ever tell that an older write took the place of a later
-    // one, and it costs one look at entries that were just written.
-    assert!(
-        is_covered(apply.view(), at, new)?,
-        "every block of {new:?} keeps its version or a later one of its writer"
-    );
-    Ok(done)
+}
+
+/// Whether the writer of `new` wrote `old` after it.
+fn is_later(old: &Entry, new: &Entry) -> bool {
+    old.version.writer == new.version.writer && old.version.sequence > new.version.sequence
 }
 
 /// Replaces the parts of entries within `blocks` blocks from `first` on by what `change` makes of
@@ -435,20 +502,6 @@ pub(super) fn replace_parts(
         replaced.push(part);
     }
     Ok(replaced)
-}
-
-/// Whether each block of `new` has an entry of its version, or of a later one of the same writer.
-fn is_covered(view: &dyn View, at: LayerAt, new: &Entry) -> Result<bool, StateError> {
-    let mut next = new.first_block;
-    for entry in overlapping(view, at, new.first_block, new.end())? {
-        let later = entry.version.writer == new.version.writer
-            && entry.version.sequence >= new.version.sequence;
-        if !later || entry.first_block > next {
-            return Ok(false);
-        }
-        next = entry.end();
-    }
-    Ok(next >= new.end())
 }
 
 /// Looks `first..end` up through `layers`, newest first: the whole range, without gaps.

@@ -447,6 +447,7 @@ impl BlobRow {
             listed: Vec::new(),
         };
         let holders = take.u8()?;
+        row.holders.reserve_exact(usize::from(holders & !FLAGS));
         for _ in 0..holders & !FLAGS {
             row.holders.push(take.u32()?);
         }

@@ -47,7 +47,16 @@ pub(super) fn page(
 /// # Errors
 /// [`StateError`].
 pub fn collectable(view: &dyn View, cursor: &mut Cursor) -> Result<Vec<ShardCommand>, StateError> {
-    let own = Own::of(view)?;
+    Ok(collectable_of(view, cursor, true)?.0)
+}
+
+/// The same, and without `trims` only for the free ones. Also returns whether it has left any out.
+pub(crate) fn collectable_of(
+    view: &dyn View,
+    cursor: &mut Cursor,
+    trims: bool,
+) -> Result<(Vec<ShardCommand>, bool), StateError> {
+    let (own, mut has_left_out) = (Own::of(view)?, false);
     let mut found = BTreeMap::<(ContainerId, WriterId), Vec<Sequence>>::new();
     let rows = page(view, keys::FREE, cursor, Knob::CollectPage.of(STEP_ROWS))?;
     let names = rows.iter().map(|(key, _)| keys::name_of_key(key));
@@ -62,7 +71,9 @@ pub fn collectable(view: &dyn View, cursor: &mut Cursor) -> Result<Vec<ShardComm
         let low_water = tables::marks(view, container, writer)?.low_water();
         for name in names {
             let state = state_without_blob(floor.as_ref(), row.as_ref(), *name, low_water);
-            if state == NameState::Collected {
+            if !trims && view.get(&keys::blob(*name))?.is_some() {
+                has_left_out = true;
+            } else if state == NameState::Collected {
                 let sequences = found.entry((container, writer)).or_default();
                 sequences.push(name.sequence);
             }
@@ -78,7 +89,7 @@ pub fn collectable(view: &dyn View, cursor: &mut Cursor) -> Result<Vec<ShardComm
             });
         }
     }
-    Ok(commands)
+    Ok((commands, has_left_out))
 }
 
 /// A step for each store whose feed is still being filled.

@@ -37,6 +37,18 @@ impl UnitRecord {
         (digest == self.digest).then_some(GrainChecksums { digest, sums })
     }
 
+    /// The same from the `checksums` of all its grains. `None` if they are not this unit's.
+    #[must_use]
+    pub fn grain_checksums_from(&self, checksums: &[u64]) -> Option<GrainChecksums> {
+        let mut sums = Checksums::default();
+        let own = sums.get_mut(..checksums.len())?;
+        for (sum, checksum) in own.iter_mut().zip(checksums) {
+            *sum = checksum.to_le_bytes();
+        }
+        let digest = digest(own.as_flattened());
+        (digest == self.digest).then_some(GrainChecksums { digest, sums })
+    }
+
     /// The record and the stored bytes of the excerpt of `wanted`. `grains` are the bytes at
     /// [`UnitRecord::excerpt_range`]. `None` if the checksums are another unit's.
     #[must_use]

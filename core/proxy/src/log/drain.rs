@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
-use hedgerow_env::Knob;
+use hedgerow_env::{Knob, Timeslice};
 use hedgerow_protocol::{BLOB_BYTES_MAX, MOVED_MAX, UNIT_BYTES_MAX};
 
 use super::DiskLog;
@@ -22,6 +22,8 @@ use crate::write::{BlobData, Contents, Ended, Prepared, concatenate};
 const SPACE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Commits of one drain at a time.
 const COMMITS_AT_ONCE: usize = 8;
+/// Compressing takes about as long as so many passes that hash or copy.
+const COMPRESSION_PASSES: usize = 8;
 
 /// What a drain has needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,7 +85,7 @@ fn units(write: &Write) -> impl Iterator<Item = Write> {
 
 /// Deduplicates and compresses the writes, and groups them into batches.
 async fn prepare(log: &DiskLog, writes: Vec<Write>) -> Vec<DrainCommit> {
-    let operation = Operation::default();
+    let (operation, mut slice) = (Operation::default(), Timeslice::new(&log.env));
     let prepared = if log.writer.is_deduplicating() {
         let find = |it: &Write| {
             log.writer
@@ -91,8 +93,17 @@ async fn prepare(log: &DiskLog, writes: Vec<Write>) -> Vec<DrainCommit> {
         };
         join_all(Vec::from_iter(writes.iter().map(find))).await
     } else {
-        let encode = |it: &Write| Prepared::Data(log.writer.encode(&it.data));
-        Vec::from_iter(writes.iter().map(encode))
+        let (format, mut prepared) = (log.writer.format(), Vec::with_capacity(writes.len()));
+        let passes = if format.compression {
+            COMPRESSION_PASSES
+        } else {
+            1
+        };
+        for write in &writes {
+            prepared.push(Prepared::Data(log.writer.encode_as(format, &write.data)));
+            slice.spend_on(write.data.len() * passes).await;
+        }
+        prepared
     };
     let (mut jobs, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
     let end_batch = |batch: Vec<(_, BlobData)>| {
@@ -111,6 +122,7 @@ async fn prepare(log: &DiskLog, writes: Vec<Write>) -> Vec<DrainCommit> {
                     || bytes + length > BLOB_BYTES_MAX as usize
                 {
                     jobs.extend(end_batch(std::mem::take(&mut batch)));
+                    slice.spend_on(bytes).await;
                     bytes = 0;
                 }
                 bytes += length;
@@ -121,6 +133,7 @@ async fn prepare(log: &DiskLog, writes: Vec<Write>) -> Vec<DrainCommit> {
         }
     }
     jobs.extend(end_batch(batch));
+    slice.spend_on(bytes).await;
     jobs
 }
 
@@ -144,6 +157,7 @@ async fn commit(
                     .writer
                     .name_contents(container, contents.clone(), &operation);
                 let mut named = naming.await?;
+                Timeslice::new(&log.env).spend(contents.ranges.len()).await;
                 if may_wait {
                     named.let_commit_wait();
                 }

@@ -16,8 +16,12 @@ use super::pacer::SKIPPED_RETRY;
 const COOL_DOWN: Duration = Duration::from_secs(5);
 /// A disk is idle when no request has begun for this long.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
-/// Beside clients, merging pauses for so many times as long as its step took, within these limits.
-const GENTLE_FACTOR: u32 = 20;
+/// Merging pauses for so many times as long as its step took, so it takes a share of what the drives can do:
+/// a half of an idle disk's time, a quarter beside readers, who gain by it, and a twentieth beside writers,
+/// who undo it.
+const IDLE_FACTOR: u32 = 1;
+const READERS_FACTOR: u32 = 3;
+const WRITERS_FACTOR: u32 = 19;
 pub(crate) const GENTLE_PAUSE_MIN: Duration = Duration::from_millis(250);
 pub(crate) const GENTLE_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The pause after a failed step doubles up to this.
@@ -55,6 +59,9 @@ pub(crate) struct MergePlan {
     turn: ContainerIndex,
     /// The count of clients' requests as last seen, and since when it has stood still.
     requests: (u64, Instant),
+    /// The same for their commits.
+    commits: (u64, Instant),
+    commit_count: u64,
 }
 
 impl MergePlan {
@@ -66,6 +73,11 @@ impl MergePlan {
     /// A client has changed the container.
     pub(crate) fn note(&mut self, index: ContainerIndex) {
         self.containers.entry(index).or_default().is_unchanged = false;
+    }
+
+    /// A client's change has been committed, in any container.
+    pub(crate) fn note_client(&mut self) {
+        self.commit_count += 1;
     }
 
     /// The step to take now. `unsettled` gives the oldest version that a container may yet commit.
@@ -138,11 +150,16 @@ impl MergePlan {
         if is_busy || requests != self.requests.0 {
             self.requests = (requests, now);
         }
-        if now.since(self.requests.1) >= IDLE_AFTER {
-            took.min(GENTLE_PAUSE_MAX)
-        } else {
-            (took * GENTLE_FACTOR).clamp(GENTLE_PAUSE_MIN, GENTLE_PAUSE_MAX)
+        if self.commit_count != self.commits.0 {
+            self.commits = (self.commit_count, now);
         }
+        let is_recent = |(_, at): (u64, Instant)| now.since(at) < IDLE_AFTER;
+        let factor = match (is_recent(self.requests), is_recent(self.commits)) {
+            (false, _) => IDLE_FACTOR,
+            (true, false) => READERS_FACTOR,
+            (true, true) => WRITERS_FACTOR,
+        };
+        (took * factor).min(GENTLE_PAUSE_MAX)
     }
 }
 
@@ -205,12 +222,13 @@ mod tests {
     }
 
     #[test]
-    fn the_pace_is_brisk_only_after_a_second_without_requests() {
-        let (mut plan, took) = (MergePlan::default(), Duration::from_millis(20));
+    fn the_pause_is_a_multiple_of_the_step_by_what_clients_do() {
+        let (mut plan, took) = (MergePlan::default(), Duration::from_millis(2));
+        plan.note_client();
         let mut pause_ms = |second, load| plan.pause(at(second), took, load).as_millis();
-        assert_eq!(pause_ms(10, (5, false)), 400);
-        assert_eq!(pause_ms(11, (6, false)), 400);
-        assert_eq!(pause_ms(12, (6, true)), 400);
-        assert_eq!(pause_ms(13, (6, false)), 20);
+        assert_eq!(pause_ms(10, (5, false)), 38);
+        assert_eq!(pause_ms(11, (6, false)), 6);
+        assert_eq!(pause_ms(12, (6, true)), 6);
+        assert_eq!(pause_ms(13, (6, false)), 2);
     }
 }

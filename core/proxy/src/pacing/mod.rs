@@ -165,6 +165,11 @@ impl Pacing {
 
     /// A client's change was committed under `sequence`.
     pub(crate) fn note_commit(&self, index: ContainerIndex, sequence: Sequence, changed: Changed) {
+        self.with_merges(MergePlan::note_client);
+        self.note_change(index, sequence, changed);
+    }
+
+    fn note_change(&self, index: ContainerIndex, sequence: Sequence, changed: Changed) {
         let is_raised = self.with(|state| {
             for open in &state.open {
                 if open.index == index && sequence.0 >= open.sequence.0 + OVERTAKEN_SEQUENCES {
@@ -189,7 +194,7 @@ impl Pacing {
     /// A merge has moved `bytes`. They are debt like a client's, for it left as many dead.
     pub(crate) fn note_merge(&self, index: ContainerIndex, bytes: u64) {
         if bytes > 0 {
-            self.note_commit(index, Sequence(0), Changed::Written(bytes));
+            self.note_change(index, Sequence(0), Changed::Written(bytes));
         }
     }
 

@@ -16,10 +16,30 @@ pub(super) const BLOCK: u64 = 4096;
 pub(super) struct Seen {
     pub(super) blobs: BTreeMap<BlobName, (BlobHeader, Bytes)>,
     pub(super) read_bytes: usize,
+    /// The number of blobs in each read.
+    reads: Vec<usize>,
+    /// What becomes of a read of many: no answer, a short one, or one without these blobs.
+    ignores_next: bool,
+    answers_max: Option<usize>,
+    passed_over: Vec<BlobName>,
     /// The commits of each request that the shard answered.
     pub(super) entries: Vec<Vec<Commit>>,
     /// The shard does not answer commits while this is set.
     pub(super) is_stalled: bool,
+}
+
+impl Seen {
+    fn read(&mut self, name: BlobName, units: Vec<u16>, bytes: &mut Vec<u8>) -> Vec<UnitRecord> {
+        let ((header, payload), mut records) = (&self.blobs[&name], Vec::new());
+        for unit in units {
+            let (offset, length) = header.unit_range(unit).unwrap();
+            let offset = usize::try_from(offset).unwrap();
+            bytes.extend_from_slice(&payload[offset..offset + length as usize]);
+            records.push(header.units[usize::from(unit)]);
+            self.read_bytes += length as usize;
+        }
+        records
+    }
 }
 
 /// A [`Stage`] whose stores keep what is written.
@@ -46,16 +66,25 @@ impl Service for KeepingStores {
                 seen.blobs.insert(blob.0.name, blob);
             }
             HBlockRequest::Read { name, units, .. } if seen.blobs.contains_key(&name) => {
-                let (header, payload) = &seen.blobs[&name];
-                let (mut records, mut bytes) = (Vec::new(), Vec::new());
-                for unit in units {
-                    let (offset, length) = header.unit_range(unit).unwrap();
-                    let offset = usize::try_from(offset).unwrap();
-                    bytes.extend_from_slice(&payload[offset..offset + length as usize]);
-                    records.push(header.units[usize::from(unit)]);
+                let mut bytes = Vec::new();
+                let reply = HBlockReply::Units(seen.read(name, units, &mut bytes));
+                seen.reads.push(1);
+                return Box::pin(std::future::ready(Ok(Message::new(encode(&reply), bytes))));
+            }
+            HBlockRequest::ReadMany { blobs, .. } => {
+                seen.reads.push(blobs.len());
+                if std::mem::take(&mut seen.ignores_next) {
+                    return Box::pin(std::future::pending());
                 }
-                seen.read_bytes += bytes.len();
-                let reply = Message::new(encode(&HBlockReply::Units(records)), bytes);
+                let (mut all, mut bytes) = (Vec::new(), Vec::new());
+                for blob in blobs
+                    .into_iter()
+                    .take(seen.answers_max.unwrap_or(usize::MAX))
+                {
+                    let is_there = !seen.passed_over.contains(&blob.name);
+                    all.push(is_there.then(|| seen.read(blob.name, blob.units, &mut bytes)));
+                }
+                let reply = Message::new(encode(&HBlockReply::UnitsOfMany(all)), bytes);
                 return Box::pin(std::future::ready(Ok(reply)));
             }
             _ => {}
@@ -169,6 +198,33 @@ async fn concurrent_writes_share_a_blob_and_each_reads_back_from_its_own_unit() 
     }
     assert_eq!(test.seen(|seen| seen.read_bytes), 4 * 4096);
     assert_eq!(test.stage.other.with(|state| state.look_ups), 0, "cached");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_in_many_blobs_takes_one_request_and_what_that_lacks_is_read_alone() {
+    use hedgerow_protocol::LEVEL_READ_MANY;
+    let test = Recorded::set(Tuning::default()).await;
+    for index in [4, 1, 5, 0, 2, 3] {
+        test.write(index).await.unwrap();
+    }
+    let expected = Bytes::from((0..6).map(contents).collect::<Vec<_>>().concat());
+    let requests = async || {
+        let (read, took_ms) = test.timed(test.disk.read(0, 6 * BLOCK)).await;
+        assert!(
+            read == Ok(expected.clone()) && took_ms < 200,
+            "{took_ms} ms"
+        );
+        test.seen(|seen| std::mem::take(&mut seen.reads))
+    };
+    assert_eq!(requests().await, [1; 6], "below the feature level");
+    (test.stage).change_cluster(|state| state.feature_level = LEVEL_READ_MANY);
+    assert_eq!(requests().await, [6]);
+    test.seen(|seen| seen.ignores_next = true);
+    assert_eq!(requests().await, [6, 6], "hedged as a whole");
+    test.seen(|seen| seen.answers_max = Some(4));
+    assert_eq!(requests().await, [6, 2]);
+    test.seen(|seen| seen.passed_over = seen.blobs.keys().copied().step_by(4).collect());
+    assert_eq!(requests().await, [6, 2, 1, 1]);
 }
 
 #[tokio::test(start_paused = true)]

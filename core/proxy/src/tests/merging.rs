@@ -94,16 +94,16 @@ impl Stage {
 }
 
 #[tokio::test(start_paused = true)]
-async fn merging_is_gentle_beside_clients_and_brisk_without_and_then_ends() {
+async fn merging_takes_less_time_beside_readers_than_alone_and_then_ends() {
     let stage = Stage::with_scattered(200).await;
     let disk = stage.attach().await;
     let busy = disk.lease().begin();
     stage.seconds(18).await;
     let left = stage.groups_left();
-    assert!((170..185).contains(&left), "{left}");
+    assert!((90..110).contains(&left), "{left}");
     drop(busy);
     stage.seconds(5).await;
-    assert!(stage.groups_left() < left - 60, "{}", stage.groups_left());
+    assert!(stage.groups_left() < left - 45, "{}", stage.groups_left());
     stage.seconds(120).await;
     assert_eq!(stage.groups_left(), 0);
     let questions = || stage.other.with(|state| state.merging.questions);

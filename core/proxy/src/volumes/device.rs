@@ -21,7 +21,6 @@ use hedgerow_ports::{
 use hedgerow_protocol::{IoKind, IoStage};
 
 use super::cut_off::Progress;
-use super::detachable::Detachable;
 use super::proof::Proof;
 use super::reservations::ReservationGate;
 use super::tags::ScopedTag;
@@ -364,7 +363,7 @@ impl Device {
                 command.end(result)
             });
             if is_inline {
-                return Detachable::new(env, "volume-write", work).await;
+                return hedgerow_env::Detachable::new(env, "volume-write", work).await;
             }
             let (answer, result) = tokio::sync::oneshot::channel();
             env.spawn("volume-write", async move { drop(answer.send(work.await)) });

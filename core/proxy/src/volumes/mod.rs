@@ -24,7 +24,6 @@ mod catalog;
 mod claim;
 mod clients;
 mod cut_off;
-mod detachable;
 mod device;
 mod hand_over;
 mod idle_sharer;

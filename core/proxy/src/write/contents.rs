@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::pin::pin;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Scheme, StoreId};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Scheme, StoreId, aligned_buffer};
 use hedgerow_protocol::{
     BUCKET_ADDRESS_BYTES, BlobHeader, CommitExtent, CommitTarget, IoStage, LEVEL_COMPRESSED_GRAINS,
     ManifestChunk, MapTarget, MovedRange, UnitRecord, Version,
@@ -114,18 +114,18 @@ impl BlobWriter {
         self.encode_for(None, plain)
     }
 
-    /// The same for a blob that is coded with `scheme`.
-    pub(super) fn encode_for(&self, scheme: Option<Scheme>, plain: &Bytes) -> BlobData {
+    /// The same in a `format` that was asked for once, for many small writes.
+    pub(crate) fn encode_as(&self, format: Format, plain: &Bytes) -> BlobData {
         BlobData {
-            encoded: self.keys.encode(
-                plain,
-                Format {
-                    scheme,
-                    ..self.format()
-                },
-            ),
+            encoded: self.keys.encode(plain, format),
             chunks: Vec::new(),
         }
+    }
+
+    /// The same for a blob that is coded with `scheme`.
+    pub(super) fn encode_for(&self, scheme: Option<Scheme>, plain: &Bytes) -> BlobData {
+        let format = self.format();
+        self.encode_as(Format { scheme, ..format }, plain)
     }
 
     /// Fences `container`, and takes a name in it that the caller must drive to its end.
@@ -238,11 +238,13 @@ impl BlobWriter {
         known: Vec<KnownExtent>,
         ended: &Result<Ended, IoError>,
     ) {
-        let mut known = known.into_iter().peekable();
+        let mut known = &known[..];
         attempt.container.with(|state| {
             for (range, token) in ranges.iter().zip(tokens) {
-                let own = std::iter::from_fn(|| known.next_if(|one| one.first_block < range.end));
-                state.cache.end_commit(token, own.collect());
+                let count = known.iter().take_while(|it| it.first_block < range.end);
+                let own;
+                (own, known) = known.split_at(count.count());
+                state.cache.end_commit_with(token, own);
             }
             if ended.is_ok() {
                 state.sequences.settle(attempt.sequence);
@@ -355,7 +357,7 @@ pub(crate) fn concatenate(mut parts: Vec<BlobData>) -> BlobData {
         return parts.remove(0);
     }
     let (mut units, mut chunks) = (Vec::with_capacity(parts.len()), Vec::new());
-    let mut stored = BytesMut::with_capacity(parts.iter().map(|part| part.encoded.1.len()).sum());
+    let mut stored = aligned_buffer(parts.iter().map(|part| part.encoded.1.len()).sum());
     for part in parts {
         let before = u16::try_from(units.len()).expect("a blob has few units");
         chunks.extend(part.chunks.into_iter().map(|chunk| ManifestChunk {

@@ -5,6 +5,7 @@
 //! only after the digest matched. An error is final: the stream has lost its frame boundaries.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use hedgerow_env::{DIRECT_ALIGNMENT, aligned_buffer};
 
 use super::{CodecError, HEADER_BYTES};
 use crate::crc32c::{Crc32c, crc32c};
@@ -210,6 +211,16 @@ impl Framer {
         &mut self.buffer
     }
 
+    /// Moves to a buffer for `length` bytes in which the data segment is aligned for a direct write.
+    fn realign(&mut self, header_bytes: usize, length: usize) {
+        let padding = header_bytes.wrapping_neg() % DIRECT_ALIGNMENT;
+        let mut buffer = aligned_buffer(padding + length);
+        buffer.resize(padding, 0);
+        buffer.advance(padding);
+        buffer.extend_from_slice(&self.buffer);
+        self.buffer = buffer;
+    }
+
     /// The next whole PDU.
     ///
     /// # Errors
@@ -236,8 +247,11 @@ impl Framer {
         }
         if self.buffer.len() < extent.whole() {
             // With room for the next header, which tells what to allocate for the next PDU.
-            self.buffer
-                .reserve(extent.whole() - self.buffer.len() + HEADER_BYTES);
+            let length = extent.whole() + HEADER_BYTES;
+            if extent.data >= OWN_BUFFER_BYTES_MIN && self.buffer.capacity() < length {
+                self.realign(extent.headers(), length);
+            }
+            self.buffer.reserve(length - self.buffer.len());
             return Ok(None);
         }
         let mut pdu = self.buffer.split_to(extent.whole());

@@ -144,7 +144,7 @@ impl Gathering {
         }
         if self.several.is_empty() {
             let whole = usize::try_from(self.wanted).expect("transfers are limited");
-            self.several.reserve(whole);
+            self.several = hedgerow_env::aligned_buffer(whole);
             self.several
                 .extend_from_slice(&std::mem::take(&mut self.single));
         }

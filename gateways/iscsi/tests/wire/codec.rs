@@ -188,6 +188,22 @@ fn a_flipped_bit_is_noticed_by_the_digest_that_covers_it() {
 }
 
 #[test]
+fn a_large_segment_is_aligned_in_memory_for_a_direct_write() {
+    let mut header = [0; 48];
+    header[5] = 0x01;
+    let pdu = RawPdu {
+        header,
+        additional: Bytes::new(),
+        data: (0..1 << 16).map(|at: u32| (at % 251) as u8).collect(),
+    };
+    for digests in DIGESTS {
+        let carried = carry(&pdu, digests, 1000);
+        assert_eq!(carried.data, pdu.data);
+        assert_eq!(carried.data.as_ptr().addr() % 4096, 0);
+    }
+}
+
+#[test]
 fn a_segment_beyond_the_limit_is_refused_before_it_arrives() {
     let mut framer = Framer::new(8192);
     let mut header = [0; 48];

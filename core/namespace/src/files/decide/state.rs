@@ -104,6 +104,8 @@ pub(crate) struct State {
     /// Those that have left the queue and are not known to be durable.
     in_flight: VecDeque<Batch>,
     pub(crate) durable: u64,
+    /// The last batch whose condition failed. A later one would fail too until this one is durable.
+    refused: u64,
 }
 
 impl State {
@@ -127,6 +129,7 @@ impl State {
             metrics: FileCounters::default(),
             queue: VecDeque::new(),
             in_flight: VecDeque::new(),
+            refused: 0,
             durable: 0,
         }
     }
@@ -222,10 +225,13 @@ impl State {
             self.queue.push_back(Batch::default());
         }
         let number = self.latest();
-        for (key, value) in &rows {
+        // All before any changes: what the cache says of one row can depend on others.
+        for key in rows.keys() {
             let before = self.cache.get((0, *key)).map(|(value, _)| value.clone());
             let batch = self.queue.back_mut().expect("one that fits");
             batch.before.entry(*key).or_insert(before);
+        }
+        for (key, value) in &rows {
             self.remember(*key, value, number, now);
         }
         let batch = self.queue.back_mut().expect("one that fits");
@@ -260,7 +266,8 @@ impl State {
         if !self.in_flight.is_empty() {
             let fits_condition = next.rows.len() < TRANSACTION_ROWS_MAX
                 && next.bytes + 2 * DELETION_BYTES <= TRANSACTION_BYTES_MAX;
-            if self.in_flight.len() >= IN_FLIGHT_MAX || !fits_condition {
+            let would_fail = self.durable < self.refused;
+            if self.in_flight.len() >= IN_FLIGHT_MAX || !fits_condition || would_fail {
                 return None;
             }
             after = Some(self.witness()?);
@@ -280,6 +287,11 @@ impl State {
         };
         let (key, value) = self.in_flight.back()?.rows.iter().find(is_new)?;
         Some((*key, value.clone()?))
+    }
+
+    /// `batch` arrived before its predecessor, and is sent again.
+    pub(crate) fn batch_refused(&mut self, batch: u64) {
+        self.refused = self.refused.max(batch);
     }
 
     /// `batch` has been applied, and so have those before it.

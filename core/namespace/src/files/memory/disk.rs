@@ -43,6 +43,8 @@ pub(crate) struct World {
     pub(crate) delay_ms: u64,
     /// The transactions in flight, and the most that there were.
     pub(crate) transactions: (usize, usize),
+    /// How many transactions failed their condition.
+    pub(crate) refusals: u64,
     /// Called after every change.
     pub(crate) check: Option<fn(&Contents)>,
 }
@@ -208,6 +210,7 @@ impl ShareDisk for MemoryDisk {
             });
             let applied = applying.await;
             self.world().transactions.0 -= 1;
+            self.world().refusals += u64::from(!holds);
             applied.map(|()| holds)
         })
     }

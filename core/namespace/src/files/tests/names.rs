@@ -173,6 +173,27 @@ async fn concurrent_creations_share_transactions_and_their_attributes_form_a_cha
     assert_eq!(rig.fs().counters().cache_misses, 2);
 }
 
+#[tokio::test(start_paused = true)]
+async fn only_a_directory_whose_names_are_all_cached_needs_no_look_up() {
+    let rig = Rig::new();
+    let directory = rig.create(rig.root, "new", NewFile::Directory).await;
+    let misses = rig.fs().counters().cache_misses;
+    for name in ["a", "b", "c"] {
+        rig.create(directory, name, GUARDED).await;
+    }
+    assert_eq!(rig.find(directory, "d").await, Err(FileError::NotFound));
+    assert_eq!(rig.fs().counters().cache_misses, misses);
+
+    rig.blocks_at_rest().await;
+    rig.crash();
+    for name in ["a", "b", "c"] {
+        rig.find(directory, name).await.unwrap();
+    }
+    let misses = rig.fs().counters().cache_misses;
+    assert_eq!(rig.find(directory, "e").await, Err(FileError::NotFound));
+    assert_eq!(rig.fs().counters().cache_misses, misses);
+}
+
 /// The disk audits the share after each transaction.
 #[tokio::test(start_paused = true)]
 async fn transactions_overlap_and_still_apply_in_order() {
@@ -189,6 +210,20 @@ async fn transactions_overlap_and_still_apply_in_order() {
     for (number, file) in files.into_iter().enumerate() {
         assert_eq!(rig.find(rig.root, &number.to_string()).await, Ok(file));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_transaction_that_overtakes_does_not_make_all_later_ones_fail() {
+    let rig = Rig::new();
+    rig.file("first").await;
+    rig.world(|world| world.delay_ms = 10);
+    let create = async |number: u64| {
+        rig.env.sleep(Duration::from_millis(number)).await;
+        rig.file(&number.to_string()).await
+    };
+    join_all((0..1000).map(create)).await;
+    let refusals = rig.world(|world| world.refusals);
+    assert!((1..=60).contains(&refusals), "{refusals}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -61,7 +61,7 @@ fn terms(blob: &BlobRow, live_percent: u8) -> Option<(u32, u32)> {
     let kept = u64::from(indexed.plain_blocks);
     let affordable = kept * u64::from(threshold(blob, live_percent)) / 100;
     let (needed, blocks_max) = match &blob.grains {
-        Some(grains) => (grains.all().iter().map(|it| it.count).sum(), u64::MAX),
+        Some(grains) => (grains.all().map(|it| it.count).sum(), u64::MAX),
         // Only the writes' shards know how much of it they use, so each gets an equal share.
         None => {
             let own = u64::from(blob.live_blocks);

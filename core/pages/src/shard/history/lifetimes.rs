@@ -55,7 +55,7 @@ fn add_sums(deltas: &mut Deltas, at: LayerAt, rows: &[HistoryRow], sign: i64) {
     };
     let mut add = |(written, until), blocks: u64| {
         let counter = Counter::Lifetime(at.layer, owner.container().disk.home(), written, until);
-        deltas.add(counter.key_in(at), sign * blocks.cast_signed());
+        deltas.add(counter, at, sign * blocks.cast_signed());
     };
     if let [row] = rows {
         let lifetime = (row.entry.version.writer, row.overwriter);
@@ -75,24 +75,57 @@ pub(in crate::shard) fn add_row(
     pair: (&[u8], &[u8]),
     sign: i64,
 ) -> Result<(), StateError> {
-    let Some((at, row)) = version_of(pair)? else {
-        return Ok(());
-    };
+    match version_of(pair)? {
+        Some(version) => add_version(view, deltas, (cursor, pair.0), version, sign),
+        None => Ok(()),
+    }
+}
+
+/// The same for a map entry. `keys` are the cursor and its own.
+pub(in crate::shard) fn add_entry(
+    view: &dyn View,
+    deltas: &mut Deltas,
+    keys: (&[u8], &[u8]),
+    (at, entry): (LayerAt, &Entry),
+    sign: i64,
+) -> Result<(), StateError> {
+    let (entry, overwriter) = (*entry, NEVER);
+    match entry.owner() {
+        Some(_) => add_version(
+            view,
+            deltas,
+            keys,
+            (at, HistoryRow { entry, overwriter }),
+            sign,
+        ),
+        None => Ok(()),
+    }
+}
+
+fn add_version(
+    view: &dyn View,
+    deltas: &mut Deltas,
+    (cursor, own): (&[u8], &[u8]),
+    (at, row): Version,
+    sign: i64,
+) -> Result<(), StateError> {
     let (first, end) = (row.entry.first_block, row.entry.end());
     let restored = |block| Counter::Restored(at.layer, block).key_in(at);
     let may_share = if may_be_restored(&row.entry) {
-        deltas.add(restored(first), sign);
+        deltas.add(Counter::Restored(at.layer, first), at, sign);
         true
     } else if row.overwriter == NEVER {
         false
     } else {
-        let near = restored(row::reach_back(DATA_CLASS, first))..restored(end);
-        !view.scan(&near.start, &near.end, 1)?.is_empty() || deltas.0.range(near).next().is_some()
+        let near = row::reach_back(DATA_CLASS, first)..end;
+        !(view.scan(&restored(near.start), &restored(end), 1)?).is_empty()
+            || deltas.has_restored(at, near)
     };
-    let mut rows = match may_share && !active(Mutant::SharedRowsCountedTwice) {
-        true => sharing(view, (at, row), |key| key != pair.0 && key < cursor)?,
-        false => Vec::new(),
-    };
+    if !may_share || active(Mutant::SharedRowsCountedTwice) {
+        add_sums(deltas, at, std::slice::from_ref(&row), sign);
+        return Ok(());
+    }
+    let mut rows = sharing(view, (at, row), |key| key != own && key < cursor)?;
     add_sums(deltas, at, &rows, -sign);
     rows.push(row);
     add_sums(deltas, at, &rows, sign);
@@ -132,7 +165,7 @@ pub(in crate::shard) fn recount(deltas: &mut Deltas, versions: Vec<Version>) {
     for (at, row) in versions {
         if may_be_restored(&row.entry) {
             let counter = Counter::Restored(at.layer, row.entry.first_block);
-            deltas.add(counter.key_in(at), 1);
+            deltas.add(counter, at, 1);
         }
         let key = (at.key(0), alignment(&row.entry));
         aligned.entry(key).or_insert((at, Vec::new())).1.push(row);

@@ -6,6 +6,7 @@
 //! Nobody else changes the map while the fence and the lease hold; the driver checks the lease
 //! after the look-up.
 
+mod commits;
 mod pool;
 mod read_ahead;
 pub(crate) mod saved;
@@ -20,6 +21,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Sequence, StoreId};
 use hedgerow_protocol::{MapTarget, Version};
 
+use self::commits::{CommitKey, Commits};
 pub(crate) use self::pool::CachePool;
 pub(crate) use self::read_ahead::ReadAhead;
 use self::saved::{SavedPages, blocks_of};
@@ -92,7 +94,7 @@ pub struct FillToken(u64);
 /// A commit that is outstanding.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a commit is ended with end_commit"]
-pub struct CommitToken(u64);
+pub struct CommitToken(CommitKey);
 
 #[derive(Debug)]
 struct Travelling {
@@ -105,7 +107,7 @@ struct Travelling {
 pub struct Metacache {
     extents: Table,
     fills: BTreeMap<u64, Travelling>,
-    commits: BTreeMap<u64, Travelling>,
+    commits: Commits,
     next_token: u64,
     capacity: usize,
     /// Set for a disk that uses the client cache.
@@ -123,7 +125,7 @@ impl Metacache {
         Self {
             extents: Table::default(),
             fills: BTreeMap::new(),
-            commits: BTreeMap::new(),
+            commits: Commits::default(),
             next_token: 0,
             capacity,
             saved: None,
@@ -141,11 +143,7 @@ impl Metacache {
     /// All of `range`, clipped to it and in order; none when a part is not known or not settled.
     #[must_use]
     pub fn look_up(&self, range: &Range<u32>) -> Option<Vec<KnownExtent>> {
-        let outstanding = self
-            .commits
-            .values()
-            .any(|commit| overlap(&commit.range, range));
-        if outstanding && !active(Mutant::CacheAnswersDuringCommit) {
+        if self.commits.overlaps(range) && !active(Mutant::CacheAnswersDuringCommit) {
             return None;
         }
         self.extents.get(range)
@@ -163,10 +161,7 @@ impl Metacache {
 
     /// A look-up at the shard begins.
     pub fn begin_fill(&mut self, range: Range<u32>) -> FillToken {
-        let poisoned = self
-            .commits
-            .values()
-            .any(|commit| overlap(&commit.range, &range));
+        let poisoned = self.commits.overlaps(&range);
         let token = self.token();
         self.fills.insert(token, Travelling { range, poisoned });
         FillToken(token)
@@ -190,6 +185,10 @@ impl Metacache {
 
     /// A commit of `range` is about to be proposed.
     pub fn begin_commit(&mut self, range: Range<u32>) -> CommitToken {
+        self.begin(range, false)
+    }
+
+    fn begin(&mut self, range: Range<u32>, poisoned: bool) -> CommitToken {
         if !active(Mutant::CacheAnswersDuringCommit) {
             self.forget(&range);
         }
@@ -197,16 +196,8 @@ impl Metacache {
             saved.note_commit();
         }
         self.poison_fills(&range);
-        let mut poisoned = false;
-        for other in self.commits.values_mut() {
-            if overlap(&other.range, &range) {
-                other.poisoned = true;
-                poisoned = true;
-            }
-        }
-        let token = self.token();
-        self.commits.insert(token, Travelling { range, poisoned });
-        CommitToken(token)
+        let number = self.token();
+        CommitToken(self.commits.begin(number, Travelling { range, poisoned }))
     }
 
     /// As [`Self::begin_commit`], for a client's write under `sequence`. If another thread has
@@ -218,21 +209,23 @@ impl Metacache {
         sequence: Sequence,
         sequences: &Sequences,
     ) -> CommitToken {
-        let token = self.begin_commit(range);
-        let commit = self.commits.get_mut(&token.0).expect("it has just begun");
-        commit.poisoned |= sequences.upcoming().0 != sequence.0 + 1;
-        token
+        self.begin(range, sequences.upcoming().0 != sequence.0 + 1)
     }
 
     /// The outcome is known: `extents` when it was applied, nothing when it is void.
     pub fn end_commit(&mut self, token: CommitToken, extents: Vec<KnownExtent>) {
-        let Some(commit) = self.commits.remove(&token.0) else {
+        self.end_commit_with(token, &extents);
+    }
+
+    /// The same, for extents that are a part of a longer list.
+    pub(crate) fn end_commit_with(&mut self, token: CommitToken, extents: &[KnownExtent]) {
+        let Some(commit) = self.commits.end(token.0) else {
             return;
         };
         self.poison_fills(&commit.range);
         let poisoned = commit.poisoned && !active(Mutant::CommitsFillInAnyOrder);
         if !poisoned && !extents.is_empty() {
-            self.insert(&commit.range, extents);
+            self.insert(&commit.range, extents.iter().cloned());
         }
     }
 
@@ -262,7 +255,7 @@ impl Metacache {
         true
     }
 
-    fn insert(&mut self, range: &Range<u32>, extents: Vec<KnownExtent>) {
+    fn insert(&mut self, range: &Range<u32>, extents: impl IntoIterator<Item = KnownExtent>) {
         self.forget(range);
         for extent in extents {
             assert!(

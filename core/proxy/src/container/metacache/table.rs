@@ -184,18 +184,22 @@ impl Table {
         self.extents
     }
 
-    /// The pages that may have an extent in `range`: also the last one before it.
-    fn pages_for(&self, range: &Range<u32>) -> impl Iterator<Item = (&u32, &CachedPage)> {
-        let first = range.start / PAGE_BLOCKS;
+    /// The pages from the number `from` on that may have an extent in `range`: also the last one before it.
+    fn pages_for(
+        &self,
+        from: u32,
+        range: &Range<u32>,
+    ) -> impl Iterator<Item = (&u32, &CachedPage)> {
+        let first = (range.start / PAGE_BLOCKS).max(from);
         let last = range.end.div_ceil(PAGE_BLOCKS).max(first);
-        let before = self.pages.range(..first).next_back();
+        let before = self.pages.range(from..first).next_back();
         before.into_iter().chain(self.pages.range(first..last))
     }
 
     /// All of `range`, clipped to it; `None` if a part is not here.
     pub(super) fn get(&self, range: &Range<u32>) -> Option<Vec<KnownExtent>> {
         let (mut found, mut at) = (Vec::new(), range.start);
-        for (_, page) in self.pages_for(range) {
+        for (_, page) in self.pages_for(0, range) {
             let entries = &page.entries[page.overlapping(range)];
             found.reserve_exact(entries.len());
             for entry in entries {
@@ -217,27 +221,34 @@ impl Table {
 
     /// Removes `range`, and keeps the parts of extents that lie outside it.
     pub(super) fn remove(&mut self, range: &Range<u32>) {
-        let pages = self.pages_for(range);
-        let hit = pages.map(|(number, page)| (*number, page.overlapping(range)));
-        let hit: Vec<_> = hit.filter(|(_, entries)| !entries.is_empty()).collect();
-        let mut kept = Vec::new();
-        for (number, positions) in hit {
+        let (mut from, mut kept) = (0, [None, None]);
+        loop {
+            let pages = self.pages_for(from, range);
+            let mut hit = pages.map(|(number, page)| (*number, page.overlapping(range)));
+            let Some((number, positions)) = hit.find(|(_, entries)| !entries.is_empty()) else {
+                break;
+            };
+            drop(hit);
             self.change(number, |page| {
                 let first = &page.entries[positions.start];
                 let last = &page.entries[positions.end - 1];
                 if first.first_block < range.start {
-                    kept.push(page.unpack(first).clip(&(0..range.start)));
+                    kept[0] = Some(page.unpack(first).clip(&(0..range.start)));
                 }
                 if range.end < last.end() {
-                    kept.push(page.unpack(last).clip(&(range.end..u32::MAX)));
+                    kept[1] = Some(page.unpack(last).clip(&(range.end..u32::MAX)));
                 }
                 page.entries.drain(positions);
                 if page.entries.len() < page.entries.capacity() / 2 {
                     page.entries.shrink_to_fit();
                 }
             });
+            from = number + 1;
+            if from >= range.end.div_ceil(PAGE_BLOCKS) {
+                break;
+            }
         }
-        for extent in kept {
+        for extent in kept.into_iter().flatten() {
             self.insert(extent);
         }
     }

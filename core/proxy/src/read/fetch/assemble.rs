@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName};
-use hedgerow_protocol::MapTarget;
+use hedgerow_protocol::{GRAIN_BLOCKS, GrainMask, MapTarget};
 
 use crate::container::KnownExtent;
 
@@ -25,9 +25,9 @@ pub(super) struct Reply {
 pub(super) enum Plain {
     /// This part of the reply's payload.
     Stored(Range<usize>),
-    /// The same, without its first `skipped` bytes. Only the grains that were asked for are valid.
-    Excerpt {
-        skipped: usize,
+    /// The same, without its `absent` grains: each of the others follows the one before it.
+    Grains {
+        absent: GrainMask,
         within: Range<usize>,
     },
     /// A buffer of its own: decompressed, or from the client cache.
@@ -45,9 +45,7 @@ impl Reply {
     /// The buffer that holds `unit`, and where in it.
     pub(super) fn locate<'a>(&'a self, unit: &'a Plain) -> (&'a Bytes, Range<usize>) {
         match unit {
-            Plain::Stored(within) | Plain::Excerpt { within, .. } => {
-                (&self.payload, within.clone())
-            }
+            Plain::Stored(within) | Plain::Grains { within, .. } => (&self.payload, within.clone()),
             Plain::Decompressed(bytes) => (bytes, 0..bytes.len()),
         }
     }
@@ -74,8 +72,11 @@ fn source<'a>(extent: &KnownExtent, replies: &'a [Reply]) -> Option<(&'a Bytes, 
     };
     let plain = reply.unit(unit);
     let skipped = match plain {
-        Plain::Excerpt { skipped, .. } => *skipped,
-        Plain::Stored(_) | Plain::Decompressed(_) => 0,
+        Plain::Grains { absent, .. } if !active(Mutant::DroppedGrainsNotSkipped) => {
+            let before = GrainMask::of_blocks(0, unit_offset_blocks.into());
+            bytes((absent.0 & before.0).count_ones() * GRAIN_BLOCKS)
+        }
+        Plain::Grains { .. } | Plain::Stored(_) | Plain::Decompressed(_) => 0,
     };
     let (buffer, unit) = reply.locate(plain);
     let start = unit.start + bytes(unit_offset_blocks.into()) - skipped;
@@ -139,7 +140,11 @@ mod tests {
 
     /// Reads extents of (unit or hole, offset, blocks): the blocks, and whether they were copied.
     fn read(parts: &[(Option<u16>, u16, u32)]) -> (Vec<u8>, bool) {
-        let (replies, mut end) = ([reply()], 100);
+        read_from(&[reply()], parts)
+    }
+
+    fn read_from(replies: &[Reply], parts: &[(Option<u16>, u16, u32)]) -> (Vec<u8>, bool) {
+        let mut end = 100;
         let extent = |&(unit, unit_offset_blocks, blocks): &(Option<u16>, u16, u32)| {
             end += blocks;
             KnownExtent {
@@ -156,7 +161,7 @@ mod tests {
             }
         };
         let extents: Vec<_> = parts.iter().map(extent).collect();
-        let read = assemble(&(100..end), &extents, &replies);
+        let read = assemble(&(100..end), &extents, replies);
         let is_copy = !replies[0].payload.as_ptr_range().contains(&read.as_ptr());
         (read.iter().step_by(512).copied().collect(), is_copy)
     }
@@ -166,6 +171,22 @@ mod tests {
         assert_eq!(read(&[(Some(1), 1, 2)]), (vec![6, 7], false));
         let parts = [(Some(0), 2, 1), (Some(0), 3, 1), (Some(1), 0, 2)];
         assert_eq!(read(&parts), (vec![3, 4, 5, 6], false));
+    }
+
+    #[test]
+    fn grains_are_found_in_a_unit_that_has_dropped_others() {
+        // Grains 1, 2 and 5 of six are left. Each block is filled with its number in the unit.
+        let blocks = (8..24).chain(40..48).flat_map(|block: u8| [block; 512]);
+        let (absent, within) = (GrainMask(0b1_1001), 0..3 * 4096);
+        let replies = [Reply {
+            blob: BlobName::default(),
+            payload: blocks.chain([0; 3 * 8]).collect(),
+            units: vec![(0, Plain::Grains { absent, within })],
+        }];
+        let read = |parts: &[_]| read_from(&replies, parts);
+        assert_eq!(read(&[(Some(0), 15, 2)]), (vec![15, 16], false));
+        let apart = [(Some(0), 8, 1), (Some(0), 43, 1), (Some(0), 40, 1)];
+        assert_eq!(read(&apart), (vec![8, 43, 40], true));
     }
 
     #[test]

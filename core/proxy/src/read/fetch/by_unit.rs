@@ -25,7 +25,7 @@ impl Fetcher {
                 units: vec![*unit],
                 missing: want.missing.clone(),
                 hedges_early: false,
-                takes_excerpt: false,
+                takes_grains: false,
                 met_damage: AtomicBool::new(false),
                 ..*want
             };

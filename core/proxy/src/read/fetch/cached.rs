@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use hedgerow_env::BlobName;
 use hedgerow_protocol::{Digest, GrainMask, MapTarget, UnitRecord};
 
@@ -44,12 +44,8 @@ impl Fetcher {
         }
         cache.note_read(hit_blocks, missed.iter().map(|one| one.blocks).sum());
         let mut missed = wanted(&missed, hedges_early);
-        let mut fetching = Vec::with_capacity(missed.len());
-        for want in &mut missed {
-            want.fills_cache = true;
-            fetching.push(self.fetch_blob(container, want, lacking, trace));
-        }
-        for fetched in try_join_all(fetching).await? {
+        missed.iter_mut().for_each(|want| want.fills_cache = true);
+        for fetched in self.fetch_blobs(container, &missed, lacking, trace).await? {
             let at = position(&replies, fetched.blob);
             let reply = &mut replies[at];
             reply.payload = fetched.payload;

@@ -119,7 +119,7 @@ impl Fetcher {
         readers: &mut [Reader],
         trace: &Trace,
     ) -> Option<Reply> {
-        let (position, _) = locate(scheme, want.units.first().filter(|_| want.takes_excerpt)?.0);
+        let (position, _) = locate(scheme, want.excerpt().and(want.units.first())?.0);
         let reader = readers
             .iter_mut()
             .find(|it| it.position == position && !it.is_doubtful)?;

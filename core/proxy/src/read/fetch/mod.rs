@@ -8,6 +8,7 @@ mod by_unit;
 mod cached;
 mod coded;
 pub(crate) mod salvage;
+mod together;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -18,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{Either, poll_immediate, try_join_all};
+use futures_util::future::{Either, FutureExt, join_all, poll_immediate, try_join, try_join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hedgerow_env::metrics::Counter;
 use hedgerow_env::mutants::{Mutant, active};
@@ -26,7 +27,7 @@ use hedgerow_env::{BlobName, Env, Instant, Phase, StoreId, event};
 use hedgerow_net::{CallOptions, GroupClient, Message, Peer, Rpc, ServiceId};
 use hedgerow_protocol::{
     Digest, GrainMask, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, MapTarget,
-    PlacementMember, SERVICE_HBLOCK, UNIT_BYTES_MAX, UnitRecord, decode, encode,
+    PlacementMember, SERVICE_HBLOCK, UNIT_BYTES_MAX, UnitEncoding, UnitRecord, decode, encode,
 };
 
 use self::assemble::{Plain, Reply, assemble};
@@ -131,9 +132,7 @@ impl Fetcher {
             return Ok(assemble(range, extents, &replies.await?));
         }
         let mut wanted = wanted(extents, self.env.tuning().hedge_by_member);
-        if let ([_], [want]) = (extents, &mut wanted[..]) {
-            want.takes_excerpt = want.blocks <= EXCERPT_BLOCKS_MAX;
-        }
+        wanted.iter_mut().for_each(|want| want.takes_grains = true);
         let replies = self.fetch_blobs(container, &wanted, lacking, trace).await?;
         Ok(assemble(range, extents, &replies))
     }
@@ -172,8 +171,25 @@ impl Fetcher {
         if let [want] = wanted {
             return Ok(Vec::from_iter(fetch(want).await?));
         }
-        let fetched = try_join_all(wanted.iter().map(fetch)).await?;
-        Ok(fetched.into_iter().flatten().collect())
+        // Boxed, so that the future of a read from one blob stays small.
+        Box::pin(async {
+            let (batches, alone) = self.batches(container, wanted);
+            let batches = batches.iter().map(|it| self.fetch_batch(it, trace, fetch));
+            let batches = join_all(Vec::from_iter(batches)).map(Ok);
+            let alone = try_join_all(Vec::from_iter(alone.into_iter().map(fetch)));
+            let (batches, alone) = try_join(batches, alone).await?;
+            let mut replies = Vec::with_capacity(wanted.len());
+            replies.extend(alone.into_iter().flatten());
+            for (together, others) in batches {
+                replies.extend(together);
+                for other in others {
+                    replies.extend(other?);
+                }
+            }
+            replies.sort_unstable_by_key(|reply| reply.blob);
+            Ok(replies)
+        })
+        .await
     }
 
     /// Damaged copies may have all of `want` between them.
@@ -212,7 +228,7 @@ impl Fetcher {
         // Nearly every read ends here, without the allocations and the extra wake-up of a set of futures.
         let mut slow = None;
         if let Some(mut first) = first.as_pin_mut() {
-            match self.wait_alone(first.as_mut(), &readers, want).await {
+            match self.wait_alone(first.as_mut(), &readers, want.size()).await {
                 Some((_, Fetched::Units(reply))) => return Ok(reply),
                 Some(failed) => self.note_failure(failed, want, lacking, &mut error),
                 None => slow = Some(Either::Left(first)),
@@ -268,7 +284,7 @@ impl Fetcher {
         &self,
         mut read: Pin<&mut F>,
         readers: &[PlacementMember],
-        want: &Wanted,
+        size: Option<SizeClass>,
     ) -> Option<F::Output> {
         let [first, second, ..] = readers else {
             return Some(read.await);
@@ -280,7 +296,7 @@ impl Fetcher {
         let began = self.env.now();
         let (early, late) = {
             let hedging = self.hedging();
-            let early = hedging.early.delay(first.store, want.size());
+            let early = size.and_then(|size| hedging.early.delay(first.store, size));
             (early, hedging.late.get())
         };
         let mut is_hedged = false;
@@ -344,14 +360,17 @@ impl Fetcher {
         let (peer, began) = (Peer::new(address, node), self.env.now());
         let fetched = self.read_units(&peer, store, want).await;
         if matches!(fetched, Fetched::Units(_)) {
-            let latency = self.env.now().since(began);
-            let mut hedging = self.hedging();
-            hedging.late.record(latency);
-            if want.hedges_early {
-                hedging.early.record(store, want.size(), latency);
-            }
+            self.record_latency(store, want.size(), self.env.now().since(began));
         }
         (store, fetched)
+    }
+
+    fn record_latency(&self, store: StoreId, size: Option<SizeClass>, latency: Duration) {
+        let mut hedging = self.hedging();
+        hedging.late.record(latency);
+        if let Some(size) = size {
+            hedging.early.record(store, size, latency);
+        }
     }
 
     fn hedging(&self) -> MutexGuard<'_, Hedging> {
@@ -359,29 +378,42 @@ impl Fetcher {
     }
 
     async fn read_units(&self, peer: &Peer, store: StoreId, want: &Wanted) -> Fetched {
-        let (name, wanted) = (want.blob, &want.units);
-        // In a fragment, a unit has the number of its row.
-        let row_units = u16::from(name.container.read_quorum());
-        let units = wanted.iter().map(|(unit, _)| unit / row_units).collect();
+        let (name, units) = (want.blob, want.rows());
         let request = HBlockRequest::Read { store, name, units };
         let message = Message::new(encode(&request), want.hint());
         let Some(reply) = self.ask_member(peer, message).await else {
             return Fetched::Nothing;
         };
-        let records = match decode::<HBlockReply>(&reply.head) {
-            Ok(HBlockReply::Units(records)) if records.len() == wanted.len() => records,
-            Ok(HBlockReply::Refused(HBlockRefusal::Missing)) => return Fetched::Missing,
-            Ok(HBlockReply::Refused(HBlockRefusal::Damaged)) => return Fetched::Damaged,
-            Ok(_) | Err(_) => return Fetched::Nothing,
-        };
+        match decode::<HBlockReply>(&reply.head) {
+            Ok(HBlockReply::Units(records)) => {
+                self.open_units((peer, store), want, &records, reply.payload)
+            }
+            Ok(HBlockReply::Refused(HBlockRefusal::Missing)) => Fetched::Missing,
+            Ok(HBlockReply::Refused(HBlockRefusal::Damaged)) => Fetched::Damaged,
+            Ok(_) | Err(_) => Fetched::Nothing,
+        }
+    }
+
+    /// Verifies what a member has sent for `want`.
+    fn open_units(
+        &self,
+        (peer, store): (&Peer, StoreId),
+        want: &Wanted,
+        records: &[UnitRecord],
+        payload: Bytes,
+    ) -> Fetched {
+        let (name, wanted) = (want.blob, &want.units);
+        if records.len() != wanted.len() {
+            return Fetched::Nothing;
+        }
         let mut at = 0;
         let mut decoded = Vec::with_capacity(records.len());
-        for (wanted @ (unit, _), record) in wanted.iter().zip(&records) {
+        for (wanted @ (unit, _), record) in wanted.iter().zip(records) {
             let end = at + record.stored_bytes as usize;
-            if end > reply.payload.len() {
+            if end > payload.len() {
                 return Fetched::Nothing;
             }
-            match self.open(want, wanted, record, (&reply.payload, at..end)) {
+            match self.open(want, wanted, record, (&payload, at..end)) {
                 Err(UnitError::Trimmed) => return Fetched::Trimmed,
                 Ok(plain) => decoded.push((*unit, plain)),
                 Err(error) => {
@@ -395,12 +427,12 @@ impl Fetcher {
                     return Fetched::Damaged;
                 }
             }
-            self.fill_cache(want, *unit, record, &reply.payload[at..end]);
+            self.fill_cache(want, *unit, record, &payload[at..end]);
             at = end;
         }
         Fetched::Units(Reply {
             blob: name,
-            payload: reply.payload,
+            payload,
             units: decoded,
         })
     }
@@ -413,21 +445,16 @@ impl Fetcher {
         record: &UnitRecord,
         (payload, within): (&Bytes, Range<usize>),
     ) -> Result<Plain, UnitError> {
-        let (stored, is_sealed) = (payload.slice(within.clone()), self.keys.is_sealing());
-        if want.takes_excerpt
+        let is_sealed = self.keys.is_sealing();
+        if let UnitEncoding::Grains { absent } = record.encoding
+            && want.takes_grains
             && !is_sealed
-            && matches!(
-                record.encoding,
-                hedgerow_protocol::UnitEncoding::Grains { .. }
-            )
-            && let Some(first) = record.stored_grains().next()
-            && first.mask == GrainMask::of(needed.0.trailing_zeros())
-            && record.holds(needed)
+            && record.grain_overhead() == Some(0)
         {
-            check(record, &stored, digest, needed)?;
-            let skipped = record.plain_range(needed.0.trailing_zeros()).start;
-            return Ok(Plain::Excerpt { skipped, within });
+            check(record, &payload[within.clone()], digest, needed)?;
+            return Ok(Plain::Grains { absent, within });
         }
+        let stored = payload.slice(within.clone());
         let plain = (self.keys).open((want.blob, unit), record, stored, (digest, needed))?;
         Ok(match is_stored_plain(record) && !is_sealed {
             true => Plain::Stored(within),
@@ -504,25 +531,38 @@ struct Wanted {
     missing: BTreeSet<StoreId>,
     hedges_early: bool,
     fills_cache: bool,
-    /// It is one small extent, so the rest of its unit need not be sent.
-    takes_excerpt: bool,
+    /// Its reader needs only the named grains, and not their units' other bytes in their places.
+    takes_grains: bool,
     /// Some member's copy of it is damaged.
     met_damage: AtomicBool,
 }
 
 impl Wanted {
-    fn size(&self) -> SizeClass {
-        SizeClass::of(self.blocks)
+    /// `None` unless it is hedged early.
+    fn size(&self) -> Option<SizeClass> {
+        self.hedges_early.then(|| SizeClass::of(self.blocks))
+    }
+
+    /// The numbers of its units at a member. In a fragment, a unit has the number of its row.
+    fn rows(&self) -> Vec<u16> {
+        let row_units = u16::from(self.blob.container.read_quorum());
+        (self.units.iter().map(|(unit, _)| unit / row_units)).collect()
+    }
+
+    /// Its grains, if it is a small part of one unit.
+    fn excerpt(&self) -> Option<GrainMask> {
+        match self.units[..] {
+            [(_, (_, grains))] if self.takes_grains && self.blocks <= EXCERPT_BLOCKS_MAX => {
+                Some(grains)
+            }
+            _ => None,
+        }
     }
 
     /// The payload of its request.
     fn hint(&self) -> Bytes {
-        match self.units[..] {
-            [(_, (_, grains))] if self.takes_excerpt => {
-                Bytes::copy_from_slice(&grains.0.to_le_bytes())
-            }
-            _ => Bytes::new(),
-        }
+        let encode = |grains: GrainMask| Bytes::copy_from_slice(&grains.0.to_le_bytes());
+        self.excerpt().map(encode).unwrap_or_default()
     }
 }
 
@@ -548,7 +588,7 @@ fn wanted(extents: &[KnownExtent], hedges_early: bool) -> Vec<Wanted> {
                 missing: BTreeSet::new(),
                 hedges_early,
                 fills_cache: false,
-                takes_excerpt: false,
+                takes_grains: false,
                 met_damage: AtomicBool::new(false),
             };
             wanted.insert(at, want);

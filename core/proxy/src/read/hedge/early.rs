@@ -34,6 +34,8 @@ pub(crate) enum SizeClass {
     Small,
     Medium,
     Large,
+    /// From about 2 to the power of this many blobs.
+    Batch(u32),
 }
 
 impl SizeClass {
@@ -43,6 +45,10 @@ impl SizeClass {
             129..=512 => Self::Medium,
             _ => Self::Large,
         }
+    }
+
+    pub(crate) fn of_batch(blobs: usize) -> Self {
+        Self::Batch(blobs.ilog2())
     }
 }
 
