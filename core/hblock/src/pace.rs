@@ -17,8 +17,9 @@ const WINDOW: Duration = Duration::from_millis(200);
 const BASELINE_AGE: Duration = Duration::from_secs(5);
 /// A pause first waits for the running steps, which may hang.
 const PAUSE_MAX: Duration = Duration::from_millis(600);
-/// A lone client tolerates this much more latency, however low its baseline is.
-const TOLERANCE_MIN: Duration = Duration::from_millis(1);
+/// A lone client tolerates this much more latency at one node, however low its baseline is. It feels less than that,
+/// since a write goes on at its quorum and a slow read is hedged.
+const TOLERANCE_MIN: Duration = Duration::from_millis(2);
 /// A request counts once more for each so many bytes, so that large ones do not pass for slow ones.
 const REQUEST_BYTES: u64 = 256 << 10;
 

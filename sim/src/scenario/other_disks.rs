@@ -98,6 +98,14 @@ pub(super) fn name(disk: u32) -> String {
 }
 
 impl OtherDisk {
+    /// Ends its client's operations if one stopped node can make them wait: a write needs both of two copies, and
+    /// the disk's data centre may have no spare node.
+    pub(super) fn end_if_fragile(&mut self) {
+        if self.policy.replication_factor < 3 {
+            self.operations_max = 0;
+        }
+    }
+
     fn block_bytes(&self) -> u64 {
         u64::from(self.policy.block_size)
     }

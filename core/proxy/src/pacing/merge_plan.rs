@@ -59,9 +59,9 @@ pub(crate) struct MergePlan {
     turn: ContainerIndex,
     /// The count of clients' requests as last seen, and since when it has stood still.
     requests: (u64, Instant),
-    /// The same for their commits.
-    commits: (u64, Instant),
-    commit_count: u64,
+    /// The same for their writes.
+    writes: (u64, Instant),
+    write_count: u64,
 }
 
 impl MergePlan {
@@ -75,9 +75,9 @@ impl MergePlan {
         self.containers.entry(index).or_default().is_unchanged = false;
     }
 
-    /// A client's change has been committed, in any container.
-    pub(crate) fn note_client(&mut self) {
-        self.commit_count += 1;
+    /// A client has begun a write. Its commit may follow seconds later, from the write log.
+    pub(crate) fn note_write(&mut self) {
+        self.write_count += 1;
     }
 
     /// The step to take now. `unsettled` gives the oldest version that a container may yet commit.
@@ -150,11 +150,11 @@ impl MergePlan {
         if is_busy || requests != self.requests.0 {
             self.requests = (requests, now);
         }
-        if self.commit_count != self.commits.0 {
-            self.commits = (self.commit_count, now);
+        if self.write_count != self.writes.0 {
+            self.writes = (self.write_count, now);
         }
         let is_recent = |(_, at): (u64, Instant)| now.since(at) < IDLE_AFTER;
-        let factor = match (is_recent(self.requests), is_recent(self.commits)) {
+        let factor = match (is_recent(self.requests), is_recent(self.writes)) {
             (false, _) => IDLE_FACTOR,
             (true, false) => READERS_FACTOR,
             (true, true) => WRITERS_FACTOR,
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn the_pause_is_a_multiple_of_the_step_by_what_clients_do() {
         let (mut plan, took) = (MergePlan::default(), Duration::from_millis(2));
-        plan.note_client();
+        plan.note_write();
         let mut pause_ms = |second, load| plan.pause(at(second), took, load).as_millis();
         assert_eq!(pause_ms(10, (5, false)), 38);
         assert_eq!(pause_ms(11, (6, false)), 6);

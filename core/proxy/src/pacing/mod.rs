@@ -165,11 +165,6 @@ impl Pacing {
 
     /// A client's change was committed under `sequence`.
     pub(crate) fn note_commit(&self, index: ContainerIndex, sequence: Sequence, changed: Changed) {
-        self.with_merges(MergePlan::note_client);
-        self.note_change(index, sequence, changed);
-    }
-
-    fn note_change(&self, index: ContainerIndex, sequence: Sequence, changed: Changed) {
         let is_raised = self.with(|state| {
             for open in &state.open {
                 if open.index == index && sequence.0 >= open.sequence.0 + OVERTAKEN_SEQUENCES {
@@ -194,7 +189,7 @@ impl Pacing {
     /// A merge has moved `bytes`. They are debt like a client's, for it left as many dead.
     pub(crate) fn note_merge(&self, index: ContainerIndex, bytes: u64) {
         if bytes > 0 {
-            self.note_change(index, Sequence(0), Changed::Written(bytes));
+            self.note_commit(index, Sequence(0), Changed::Written(bytes));
         }
     }
 
@@ -278,8 +273,9 @@ impl Pacing {
         });
     }
 
-    /// Delays a write while the disk has more garbage than its bound allows.
+    /// Delays a write while the disk has more garbage than its bound allows. Merging yields to it from now on.
     pub(crate) async fn wait_for_compaction(&self, operation: &Operation) {
+        self.with_merges(MergePlan::note_write);
         let delay_until = || self.delay_until(|| self.env.now());
         if delay_until().is_none() {
             return;

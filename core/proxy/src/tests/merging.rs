@@ -113,6 +113,19 @@ async fn merging_takes_less_time_beside_readers_than_alone_and_then_ends() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn merging_yields_to_writes_that_have_no_commit_yet() {
+    let stage = Stage::with_scattered(200).await;
+    let disk = stage.attach().await;
+    let _busy = disk.lease().begin();
+    for _ in 0..180 {
+        disk.pacing().wait_for_compaction(&Default::default()).await;
+        stage.env.sleep(std::time::Duration::from_millis(100)).await;
+    }
+    let left = stage.groups_left();
+    assert!((170..190).contains(&left), "{left}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn merging_keeps_to_the_operators_limit() {
     let stage = Stage::with_scattered(200).await;
     stage.change_cluster(|state| state.settings.settings.background_bytes_per_second = Some(8192));

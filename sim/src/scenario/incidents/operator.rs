@@ -123,6 +123,8 @@ impl Operator {
         }
         self.cluster.rescue().takeover = Takeover::IfLost;
         self.agents.go_on_after_list();
+        (self.agents)
+            .with_others(|others| others.values_mut().for_each(|one| one.end_if_fragile()));
         self.agents.run(true);
         Ok(true)
     }
