@@ -14,6 +14,10 @@ pub(crate) const STORED_BYTES_MAX: usize = 2 * CONTENTS_BYTES_MAX;
 const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 /// The fastest level: a backup should wait for the network, not for the processor.
 const DEFLATE_LEVEL: u8 = 1;
+/// A sample takes this many bytes from each stride. The stride is no multiple of a block size, so
+/// the sample falls on all parts of the blocks.
+const SAMPLE_BYTES: usize = 1 << 10;
+const SAMPLE_STRIDE: usize = 31 << 10;
 
 /// A SHA-256. Its text is 64 lower-case hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -83,8 +87,25 @@ fn trailer(contents: &[u8]) -> Vec<u8> {
         .concat()
 }
 
+/// Deflate is slowest on data that it cannot compress, so such data is only framed.
 pub(crate) fn deflate(contents: &[u8]) -> Vec<u8> {
-    miniz_oxide::deflate::compress_to_vec(contents, DEFLATE_LEVEL)
+    let level = match is_compressible(contents) {
+        true => DEFLATE_LEVEL,
+        false => 0,
+    };
+    miniz_oxide::deflate::compress_to_vec(contents, level)
+}
+
+/// Whether a sample of `contents` shrinks by 2 % or more. Short contents are not sampled.
+fn is_compressible(contents: &[u8]) -> bool {
+    if contents.len() < 8 * SAMPLE_STRIDE {
+        return true;
+    }
+    let strides = contents.chunks(SAMPLE_STRIDE);
+    let parts = strides.map(|stride| &stride[..SAMPLE_BYTES.min(stride.len())]);
+    let sample = Vec::from_iter(parts).concat();
+    let deflated = miniz_oxide::deflate::compress_to_vec(&sample, DEFLATE_LEVEL);
+    deflated.len() * 50 <= sample.len() * 49
 }
 
 pub(crate) fn inflate(deflated: &[u8]) -> Option<Vec<u8>> {
@@ -138,6 +159,18 @@ mod tests {
             b"abc"
         );
         assert_eq!(hash.key(), format!("chunks/ba/{name}"));
+    }
+
+    #[test]
+    fn random_data_is_only_framed_and_data_with_some_zeros_is_compressed() {
+        let hashes = (0..1_u32 << 15).map(|index| Hash::of(&index.to_le_bytes()).0);
+        let mut contents = Vec::from_iter(hashes.flatten());
+        assert!(!is_compressible(&contents));
+        assert_eq!(inflate(&deflate(&contents)).unwrap(), contents);
+        for block in contents.chunks_mut(4096) {
+            block[3584..].fill(0);
+        }
+        assert!(deflate(&contents).len() < contents.len() * 9 / 10);
     }
 
     #[test]

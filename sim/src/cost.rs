@@ -87,6 +87,14 @@ impl MeasureCost {
         if self.instructions {
             check_valgrind()?;
         }
+        if let Some(path) = &self.write {
+            // Fails now rather than after minutes of counting, and keeps the present table.
+            let file = std::fs::File::options()
+                .append(true)
+                .create(true)
+                .open(path);
+            file.with_context(|| path.display().to_string())?;
+        }
         let (mut table, mut agrees) = (Table::new(), true);
         for workload in workloads {
             let name = name_of(*workload);
@@ -103,7 +111,7 @@ impl MeasureCost {
             table.insert(name, counts.collect());
         }
         if !agrees {
-            eprintln!("hedgerow-sim: if that is intended, update the table with --write");
+            eprintln!("hedgerow-sim: if that is intended, run `measure cost --write FILE`");
         }
         if let Some(path) = &self.write {
             let text = format!("{TABLE_HEAD}\n{}", toml::to_string(&table)?);
@@ -186,9 +194,21 @@ fn under_callgrind(
 }
 
 fn read_table(path: &Path) -> Result<Table> {
-    let read = || Ok(toml::from_str(&std::fs::read_to_string(path)?)?);
-    let table: Result<Table> = read();
-    table.with_context(|| path.display().to_string())
+    let read = || parse_table(&std::fs::read_to_string(path)?);
+    read().with_context(|| path.display().to_string())
+}
+
+fn parse_table(text: &str) -> Result<Table> {
+    let table: Table = toml::from_str(text)?;
+    for (name, counts) in &table {
+        let is_known = Workload::from_str(name, false).is_ok();
+        ensure!(is_known, "there is no workload {name:?}");
+        for (key, count) in counts {
+            let is_count = count.is_finite() && *count >= 0.0;
+            ensure!(is_count, "{name}: {key:?} is {count}, which is not a count");
+        }
+    }
+    Ok(table)
 }
 
 /// A count that has fallen differs too, or else a later rise would go unseen.
@@ -228,6 +248,13 @@ fn print(workload: &str, row: &Row, task: Option<String>, json: bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_table_that_would_check_nothing_is_refused() {
+        assert!(parse_table("[large-read]\npolls = 3.0").is_ok());
+        assert!(parse_table("[large-read]\npolls = inf").is_err());
+        assert!(parse_table("[large-reed]\npolls = 3.0").is_err());
+    }
 
     #[test]
     fn noise_agrees_with_the_table_and_a_rise_or_a_fall_does_not() {

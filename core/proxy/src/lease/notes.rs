@@ -101,12 +101,13 @@ impl DiskLease {
 
     /// Notes that a blob got no quorum.
     pub(crate) fn note_shortfall(&self, container: &Container, lack: Shortfall) {
-        let cause = match lack {
-            Shortfall::Room => ConditionCause::SPACE,
-            Shortfall::Other => ConditionCause::WRITE_QUORUM,
+        let (cause, remark) = match lack {
+            Shortfall::Room => (ConditionCause::SPACE, ""),
+            Shortfall::RoomAndOther => (ConditionCause::WRITE_QUORUM, "; some pools are full"),
+            Shortfall::Other => (ConditionCause::WRITE_QUORUM, ""),
         };
         let step = Step::Store(container.id.index);
-        self.note_failure(step, cause, self.whereabouts(container));
+        self.note_failure(step, cause, self.whereabouts(container) + remark);
     }
 
     /// Names `container` in a message.

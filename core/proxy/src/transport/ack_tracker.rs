@@ -29,6 +29,8 @@ pub(crate) enum AckOutcome {
 pub(crate) enum Shortfall {
     /// The stores that refused it are full, by all that was heard.
     Room,
+    /// Some stores are full, and others are silent or refuse for another reason.
+    RoomAndOther,
     /// Anything else, silence included.
     Other,
 }
@@ -38,7 +40,8 @@ pub(crate) enum Shortfall {
 pub(crate) struct AckTracker {
     quorum: Quorum,
     acknowledged: BTreeSet<StoreId>,
-    lack: Option<Shortfall>,
+    saw_full: bool,
+    saw_other: bool,
 }
 
 impl AckTracker {
@@ -46,13 +49,18 @@ impl AckTracker {
         Self {
             quorum,
             acknowledged: BTreeSet::new(),
-            lack: None,
+            saw_full: false,
+            saw_other: false,
         }
     }
 
     /// Room is lacking when nobody who was asked saw anything else in the way.
     pub(crate) fn lack(&self) -> Shortfall {
-        self.lack.unwrap_or(Shortfall::Other)
+        match (self.saw_full, self.saw_other) {
+            (true, false) => Shortfall::Room,
+            (true, true) => Shortfall::RoomAndOther,
+            (false, _) => Shortfall::Other,
+        }
     }
 
     /// Takes in a member's answer; `None` when none was seen.
@@ -64,7 +72,7 @@ impl AckTracker {
             }
             Some(HBlockReply::Refused(refusal)) => refusal,
             _ => {
-                self.lack = Some(Shortfall::Other);
+                self.saw_other = true;
                 return AckOutcome::More;
             }
         };
@@ -93,11 +101,11 @@ impl AckTracker {
 
     pub(crate) fn hear_refusal(&mut self, refusal: &HBlockRefusal) -> AckOutcome {
         if !matches!(refusal, HBlockRefusal::NoRoom { .. }) {
-            self.lack = Some(Shortfall::Other);
+            self.saw_other = true;
         }
         match refusal {
             HBlockRefusal::NoRoom { acknowledged } => {
-                self.lack.get_or_insert(Shortfall::Room);
+                self.saw_full = true;
                 self.acknowledged.extend(acknowledged);
                 self.judge()
             }
@@ -181,6 +189,9 @@ mod tests {
             AckOutcome::More if tracker.lack() == Shortfall::Room => {
                 format!("no room, have {held}")
             }
+            AckOutcome::More if tracker.lack() == Shortfall::RoomAndOther => {
+                format!("ask on, some are full, have {held}")
+            }
             AckOutcome::More => format!("ask on, have {held}"),
             AckOutcome::StaleEpoch => "look the placement up".to_owned(),
             AckOutcome::Fenced(_) => "fenced".to_owned(),
@@ -198,8 +209,8 @@ mod tests {
             ("full full", "no room, have "),
             ("full:a full:a", "no room, have a"),
             ("full:a full:b", "commit on ab"),
-            ("full none", "ask on, have "),
-            ("none full", "ask on, have "),
+            ("full none", "ask on, some are full, have "),
+            ("none full", "ask on, some are full, have "),
             ("few:a epoch", "look the placement up"),
             ("fence", "fenced"),
             ("other", "broken"),

@@ -191,7 +191,7 @@ impl BlobWriter {
                     }
                     let _wait = match lack {
                         Shortfall::Room => trace.wait(IoStage::Space, || None),
-                        Shortfall::Other => trace.backoff(),
+                        Shortfall::RoomAndOther | Shortfall::Other => trace.backoff(),
                     };
                     lease.pause(&mut rounds.backoff, Some(operation)).await;
                     continue;
