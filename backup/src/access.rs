@@ -1,12 +1,13 @@
 //! The access rules of a disk or share in its backups, and those that a restore gives the copy.
 //!
 //! Invariants: a restore that names no rule admits no host that the original refuses; a backup
-//! holds no CHAP secret.
+//! holds no secret of CHAP or NVMe.
 
 use hedgerow_admin::{
-    AdminClient, ChapLogin, DiskAccessChange, DiskDetails, DiskSpec, ErrorCode, Export,
+    AdminClient, ChapLogin, DiskAccessChange, DiskDetails, DiskSpec, ErrorCode, Export, ExportTls,
 };
 use hedgerow_env::Env;
+use hedgerow_protocol::{NvmeKey, NvmeSecret};
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
@@ -27,6 +28,12 @@ pub(crate) struct SourceAccess {
     chap_user: Option<String>,
     exports: Vec<Export>,
     closed: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    require_tls: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hosts: Vec<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_nvme_secret: bool,
 }
 
 impl SourceAccess {
@@ -39,16 +46,32 @@ impl SourceAccess {
             chap_user: access.chap_user,
             exports: access.exports,
             closed: disk.closed,
+            require_tls: access.require_tls,
+            hosts: access.hosts,
+            has_nvme_secret: access.has_nvme_secret,
         }
     }
 
+    /// Whether it has a login that the releases before feature level 24 do not know.
+    pub(crate) fn has_host_logins(&self) -> bool {
+        let needs_tls = |export: &Export| export.tls != ExportTls::Optional;
+        self.require_tls || self.has_nvme_secret || self.exports.iter().any(needs_tls)
+    }
+
+    /// Whether a rule admits every certificate of the disk's tenant.
+    fn admits_by_tenant(&self) -> bool {
+        let by_tenant = |one: &Export| one.tls == ExportTls::Mutual && one.hosts.is_empty();
+        self.require_tls && self.hosts.is_empty() || self.exports.iter().any(by_tenant)
+    }
+
     /// Gives `spec` these rules unless it has one of its own. Returns the warnings.
-    fn apply(self, env: &Env, spec: &mut DiskSpec) -> Vec<String> {
+    fn apply(mut self, env: &Env, spec: &mut DiskSpec) -> Vec<String> {
         fn given<T>(list: Vec<T>) -> Option<Vec<T>> {
             Some(list).filter(|list| !list.is_empty())
         }
         let (name, mut warnings) = (&spec.name, Vec::new());
-        if let (Some(tenant), None) = (self.tenant, &spec.tenant) {
+        let lost_tenant = self.tenant.take().filter(|_| spec.tenant.is_none());
+        if let Some(tenant) = &lost_tenant {
             warnings.push(format!(
                 "the original belongs to the tenant {tenant}, and {name} to none; to change that, \
                  run `hedgerow disk set {name} --tenant {tenant}`"
@@ -65,6 +88,13 @@ impl SourceAccess {
             spec.access.ip_ranges = Some(vec![NO_HOST.into()]);
             return warnings;
         }
+        if lost_tenant.is_some() && self.admits_by_tenant() {
+            warnings.push(format!(
+                "the original admits the certificates of its tenant, so no host can use {name} \
+                 until you also run `hedgerow disk set {name} --allow-ip RANGE`"
+            ));
+            self.ip_ranges = vec![NO_HOST.into()];
+        }
         if let Some(user) = self.chap_user {
             warnings.push(format!(
                 "the original demands CHAP as {user}, and a backup holds no secret, so no host can \
@@ -74,6 +104,16 @@ impl SourceAccess {
             let secret = hex::encode(env.secret(SECRET_BYTES));
             spec.access.chap = Some(Some(ChapLogin { user, secret }));
         }
+        if self.has_nvme_secret {
+            warnings.push(format!(
+                "the original demands an NVMe secret, and a backup holds none, so no NVMe host can \
+                 connect until you run `hedgerow disk set {name} --nvme-secret-file FILE`"
+            ));
+            let key = NvmeKey::untransformed(env.secret(32).try_into().expect("32 were asked for"));
+            spec.access.nvme_secret = Some(Some(NvmeSecret(key.to_text())));
+        }
+        spec.access.require_tls = self.require_tls.then_some(true);
+        spec.access.hosts = given(self.hosts);
         spec.access.initiators = given(self.initiators);
         spec.access.ip_ranges = given(self.ip_ranges);
         spec.access.exports = given(self.exports);

@@ -18,7 +18,7 @@ use crate::copy::{Run, Transferred};
 use crate::keys::{self, MaybeCipher};
 use crate::lock::{Lock, Mode};
 use crate::manifest::{
-    EXTENDED_VERSION, FORMAT_VERSION, MANIFEST_BYTES_MAX, Manifest, OPTIONS_VERSION, SHARE_VERSION,
+    EXTENDED_VERSION, FORMAT_VERSION, HOST_LOGINS_VERSION, MANIFEST_BYTES_MAX, Manifest, OPTIONS_VERSION, SHARE_VERSION,
     SourceBucket, SourceDisk, SourceShare, SourceSnapshot, Unfinished, backup_id, image_bytes,
 };
 use crate::repository::{MARKS_MAX, Marks};
@@ -379,7 +379,9 @@ impl Job<'_> {
 
     fn version(&self, snapshot: &Snapshot) -> u32 {
         let is_plain_disk = self.disk.policy.encryption == Encryption::None;
+        let has_logins = (self.disk.access.as_ref()).is_some_and(|it| it.has_host_logins());
         match self.bucket.is_some() || self.cipher.is_some() {
+            _ if has_logins => HOST_LOGINS_VERSION,
             _ if !self.lost.is_empty() || is_plain_disk && self.cipher.is_some() => OPTIONS_VERSION,
             _ if snapshot.is_share => SHARE_VERSION,
             true => EXTENDED_VERSION,

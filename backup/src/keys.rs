@@ -102,7 +102,7 @@ fn needs_key(id: &str, master: &str, error: &AdminError) -> BackupError {
 
 /// Refuses a cluster in which some node could serve the backup's objects as ciphertext.
 pub(crate) async fn check_level(client: &AdminClient, manifest: &Manifest) -> Result<()> {
-    if manifest.version >= BUCKET_KEY_VERSION
+    if manifest.version == BUCKET_KEY_VERSION
         && client.feature_levels().await?.feature_level < LEVEL_SSE
     {
         let text = format!(

@@ -25,6 +25,8 @@ pub(crate) const SHARE_VERSION: u32 = 3;
 pub(crate) const OPTIONS_VERSION: u32 = 4;
 /// Of a bucket with encrypted objects or a key for them, which an earlier release would serve as ciphertext.
 pub(crate) const BUCKET_KEY_VERSION: u32 = 5;
+/// Of a disk or share that demands TLS or an NVMe secret, which an earlier release would restore without.
+pub(crate) const HOST_LOGINS_VERSION: u32 = 6;
 /// A leaf page lists the chunks of this many bytes: at most 1,024 lines.
 pub(crate) const LEAF_BYTES: u64 = CHUNK_BYTES << 10;
 /// An index page lists the leaf pages of this many bytes: at most 1,024 lines.
@@ -267,7 +269,7 @@ impl Manifest {
         let manifest: Self = serde_json::from_slice(line)
             .map_err(|error| format!("its manifest cannot be read: {error}"))?;
         let version = manifest.version;
-        if !(FORMAT_VERSION..=BUCKET_KEY_VERSION).contains(&version) {
+        if !(FORMAT_VERSION..=HOST_LOGINS_VERSION).contains(&version) {
             return Err(format!("its manifest has the unknown version {version}"));
         }
         let is_share = manifest.share.is_some();
@@ -452,7 +454,7 @@ mod tests {
     #[test]
     fn a_wrong_manifest_is_refused_even_with_a_right_checksum() {
         for (from, to, cause) in [
-            ("\"version\":1", "\"version\":6", "unknown version 6"),
+            ("\"version\":1", "\"version\":7", "unknown version 7"),
             ("\"version\":1", "\"version\":3", "kind of disk"),
             ("\"none\"", "\"aes-256-gcm\"", "does not go with"),
             ("db_1970", "db_1971", "another backup"),

@@ -207,7 +207,9 @@ impl From<CreateShare> for CreateDisk {
 fn hide_if_for_block_disks(flag: Arg) -> Arg {
     let id = flag.get_id().as_str();
     let scsi = ["clustered", "csv", "rdm", "space_threshold"];
-    match scsi.contains(&id) || id == "allow_initiator" || id.contains("chap_") {
+    let hosts = ["allow_initiator", "allow_host", "require_tls"];
+    match scsi.contains(&id) || hosts.contains(&id) || id.contains("chap_") || id.contains("nvme_")
+    {
         true => flag.hide(true),
         false => flag,
     }

@@ -221,7 +221,8 @@ fn exports_table(details: &DiskDetails) -> String {
         Left("CLIENTS", 20),
         Left("ACCESS", 10),
         Left("SQUASH", 6),
-        Left("ANONYMOUS", 0),
+        Left("ANONYMOUS", 11),
+        Left("TLS", 0),
     ];
     let row = |export: &Export| {
         [
@@ -232,6 +233,10 @@ fn exports_table(details: &DiskDetails) -> String {
             },
             word(export.squash),
             format!("{}:{}", export.anonymous_uid, export.anonymous_gid),
+            match &export.hosts[..] {
+                [] => word(export.tls),
+                hosts => format!("{}, for {}", word(export.tls), hosts.join(", ")),
+            },
         ]
     };
     let mut text = match details.access.exports.as_slice() {

@@ -70,7 +70,7 @@ pub(crate) enum SnapshotCommand {
         #[command(flatten)]
         snapshot: SnapshotName,
         #[command(flatten)]
-        export: disk::ExportFlags,
+        export: Box<disk::ExportFlags>,
     },
 }
 
@@ -145,7 +145,7 @@ pub(crate) fn run(
             SnapshotCommand::Release(hold) => set_hold(session, &hold, false).await?,
             SnapshotCommand::Export { snapshot, export } => {
                 let (disk, name) = snapshot.split()?;
-                disk::export_snapshot(session, disk, name, export).await?;
+                disk::export_snapshot(session, disk, name, *export).await?;
             }
         }
         Ok(())

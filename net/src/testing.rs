@@ -535,3 +535,18 @@ impl Disk for NoDisk {
         })
     }
 }
+
+/// TLS that encrypts nothing: its handshake ends at once, with this result.
+#[derive(Debug)]
+pub struct PretendedTls(pub hedgerow_env::HostSecurity);
+
+impl hedgerow_env::HostTls for PretendedTls {
+    fn accept(
+        &self,
+        _env: &Env,
+        stream: Stream,
+        _protocol: hedgerow_env::HostProtocol,
+    ) -> BoxFuture<'static, Result<(Stream, hedgerow_env::HostSecurity), NetworkError>> {
+        Box::pin(std::future::ready(Ok((stream, self.0.clone()))))
+    }
+}

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use hedgerow_env::{CertificateSubject, WallTime};
+use hedgerow_env::{CertificateSubject, HostCertificate, WallTime};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyUsagePurpose, SanType, SerialNumber,
@@ -14,6 +14,7 @@ use rcgen::{
 use rustls::pki_types::DnsName;
 use sha2::{Digest as _, Sha256};
 
+use crate::host::host_uri;
 use crate::{Certificate, PkiError, PrivateKey, PublicKey, subject_uri};
 
 /// Validity starts this long before a certificate is issued, for peers whose clocks are behind.
@@ -155,9 +156,40 @@ impl Authority {
                 parameters.subject_alt_names.push(alternative_name(host)?);
             }
         }
+        self.sign(&parameters, order.key)
+    }
+
+    /// Issues a host's certificate at the time `now`.
+    ///
+    /// # Errors
+    /// The name or the key is not allowed in a certificate.
+    pub fn issue_to_host(
+        &self,
+        host: &HostCertificate,
+        key: &PublicKey,
+        serial: u128,
+        (now, lifetime): (WallTime, Duration),
+    ) -> Result<Certificate, PkiError> {
+        // With a space, so that no client takes it for a server's name. It has 64 characters at most.
+        let common_name = String::from_iter(format!("host {}", host.name).chars().take(64));
+        let mut parameters = parameters(&common_name, now, lifetime);
+        parameters.serial_number = Some(SerialNumber::from_slice(&serial.to_be_bytes()));
+        parameters.is_ca = IsCa::ExplicitNoCa;
+        parameters.use_authority_key_identifier_extension = true;
+        // No key usage: qemu refuses one that lacks key encipherment, which ECDSA cannot have.
+        parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        let uri = host_uri(host).try_into().map_err(PkiError::invalid)?;
+        parameters.subject_alt_names = vec![SanType::URI(uri)];
+        self.sign(&parameters, key)
+    }
+
+    fn sign(
+        &self,
+        parameters: &CertificateParams,
+        key: &PublicKey,
+    ) -> Result<Certificate, PkiError> {
         let issuer = Issuer::from_ca_cert_der(&self.certificate.der.as_slice().into(), &self.key.0);
-        let signed =
-            parameters.signed_by(&order.key.parsed()?, &issuer.map_err(PkiError::invalid)?);
+        let signed = parameters.signed_by(&key.parsed()?, &issuer.map_err(PkiError::invalid)?);
         Certificate::from_der(signed.map_err(PkiError::invalid)?.der())
     }
 }

@@ -84,6 +84,12 @@ impl Certificate {
         Ok(Self::all_from_pem(text)?.swap_remove(0))
     }
 
+    /// The name of the host that it is for, if a cluster's authority has issued it to one.
+    #[must_use]
+    pub fn host_name(&self) -> Option<String> {
+        Some(crate::identify_host(&self.der).ok()?.0.name)
+    }
+
     /// Every certificate in `text`, in order.
     ///
     /// # Errors

@@ -17,7 +17,7 @@ pub const MODE_PUBLIC: u32 = 0o644;
 /// Several times a bundle of all public authorities.
 const PEM_BYTES_MAX: u64 = 1 << 20;
 
-fn failure(path: &Path, problem: impl ToString) -> PkiError {
+pub(crate) fn failure(path: &Path, problem: impl ToString) -> PkiError {
     let (path, problem) = (path.to_owned(), problem.to_string());
     PkiError::File { path, problem }
 }
@@ -27,13 +27,17 @@ fn failure(path: &Path, problem: impl ToString) -> PkiError {
 /// # Errors
 /// The file cannot be read, is larger than 1 MiB, or is not PEM.
 pub fn read_pem(path: &Path) -> Result<String, PkiError> {
+    normalize_pem(&read_limited(path)?).map_err(|error| failure(path, error))
+}
+
+pub(crate) fn read_limited(path: &Path) -> Result<Vec<u8>, PkiError> {
     let mut bytes = Vec::new();
     let file = OpenOptions::new().read(true).open(path);
     let read = file.and_then(|file| file.take(PEM_BYTES_MAX + 1).read_to_end(&mut bytes));
     if read.map_err(|error| failure(path, error))? as u64 > PEM_BYTES_MAX {
         return Err(failure(path, "a PEM file has at most 1 MiB"));
     }
-    normalize_pem(&bytes).map_err(|error| failure(path, error))
+    Ok(bytes)
 }
 
 /// Writes a new file, and creates its directory if need be.

@@ -6,7 +6,7 @@
 use hedgerow_env::{CertificateInfo, CertificateSubject, ClientRole, NodeId, WallTime};
 use x509_parser::prelude::{GeneralName, X509Certificate, parse_x509_certificate};
 
-const SCHEME: &str = "hedgerow://";
+pub(crate) const SCHEME: &str = "hedgerow://";
 /// Longest name of a client, in bytes.
 const NAME_BYTES_MAX: usize = 64;
 
@@ -27,22 +27,27 @@ pub fn subject_uri(subject: &CertificateSubject) -> String {
 /// It is unreadable, or does not name exactly one node or client.
 pub fn identify(der: &[u8]) -> Result<CertificateInfo, String> {
     let certificate = parse(der)?;
-    let names = certificate.subject_alternative_name().ok().flatten();
-    let names = names.iter().flat_map(|names| &names.value.general_names);
-    let mut uris = names.filter_map(|name| match name {
-        GeneralName::URI(uri) => uri.strip_prefix(SCHEME),
-        _ => None,
-    });
-    let subject = match (uris.next(), uris.next()) {
-        (Some(path), None) => subject(path),
-        _ => None,
-    };
+    let subject = path_in(&certificate).and_then(subject);
     let serial = u128::try_from(&certificate.serial);
     Ok(CertificateInfo {
         subject: subject.ok_or("it does not name one node or client of a Hedgerow cluster")?,
         serial: serial.map_err(|_| "its serial number is longer than 16 bytes")?,
         expires: not_after(&certificate),
     })
+}
+
+/// What follows the scheme, if exactly one of the certificate's URIs has it.
+pub(crate) fn path_in<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
+    let names = certificate.subject_alternative_name().ok().flatten()?;
+    let mut paths = names
+        .value
+        .general_names
+        .iter()
+        .filter_map(|name| match name {
+            GeneralName::URI(uri) => uri.strip_prefix(SCHEME),
+            _ => None,
+        });
+    paths.next().filter(|_| paths.next().is_none())
 }
 
 /// When the certificate `der`, of any kind, expires.
@@ -53,7 +58,7 @@ pub fn expiry(der: &[u8]) -> Result<WallTime, String> {
     Ok(not_after(&parse(der)?))
 }
 
-fn parse(der: &[u8]) -> Result<X509Certificate<'_>, String> {
+pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, String> {
     match parse_x509_certificate(der) {
         Ok((_, certificate)) => Ok(certificate),
         Err(error) => Err(format!("it is not an X.509 certificate: {error}")),

@@ -247,7 +247,7 @@ nfs_loops() {
 nfs_start_load() {
     local loop
     mkdir /tmp/load
-    head -c 4M /dev/urandom > /tmp/noise
+    [ -e /tmp/noise ] || head -c 4M /dev/urandom > /tmp/noise
     for loop in names data; do
         echo 0 > /tmp/load/$loop
         (

@@ -65,10 +65,11 @@ nvme_disconnect() {
 }
 
 # nvme_is_quiet: the kernel has logged no warning or error about NVMe or a file system, but for
-# its remark on an option of the printed commands.
+# its remarks on an option of the printed commands, on `nvme list` asking for a UUID, and on a resize.
 nvme_is_quiet() {
+    printf '%s\n' 'reconnect forever' 'No UUID available' >> /tmp/remarks
     dmesg --level=emerg,alert,crit,err,warn > /tmp/warnings
-    same '' "$(grep -iE 'nvme|I/O error|ext4|xfs' /tmp/warnings | grep -v 'reconnect forever' || :)"
+    same '' "$(grep -iE 'nvme|I/O error|ext4|xfs' /tmp/warnings | grep -vFf /tmp/remarks || :)"
 }
 
 # nvme_discovers PORT HOST WANTED [OPTION...]: the log has just these sorted DISK@HOST:PORT.
@@ -169,6 +170,8 @@ nvme_has_size() {
 
 # nvme_grow DISK TYPE: the mounted file system takes most of its device.
 nvme_grow() {
+    # If an inaccessible path learns the new size first, I/O waits until the optimized one has too.
+    dmesg | grep 'no usable path - requeuing' | tail -1 >> /tmp/remarks || :
     case $2 in
         ext4) resize2fs "$(realpath "/tmp/$1")" ;;
         xfs) xfs_growfs /mnt | tail -n 1 ;;

@@ -3,7 +3,7 @@
 # pg PROGRAM ARGUMENT...: runs one of PostgreSQL's programs as its user.
 pg() {
     (cd /tmp && PGDATA=/mnt/data PGHOST=/tmp setpriv --reuid=postgres --regid=postgres \
-        --init-groups "/usr/lib/postgresql/15/bin/$1" "${@:2}")
+        --init-groups "/usr/lib/postgresql/17/bin/$1" "${@:2}")
 }
 
 # pg_start: mounts the disk, and starts the server.

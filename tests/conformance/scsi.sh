@@ -1,5 +1,8 @@
 # The guest's steps of the SCSI jobs. A step fails at its first failing command.
 
+# For sg_raw, because sg_turs of sg3-utils 1.48 sends nothing.
+TEST_UNIT_READY=(00 00 00 00 00 00)
+
 # scsi_eventually COMMAND...: repeats the command until it succeeds, for about three minutes.
 scsi_eventually() {
     for _ in $(seq 180); do
@@ -89,7 +92,7 @@ scsi_copy() {
 
 # scsi_persist DEVICE OPTION...: sg_persist, once the unit attentions have been fetched.
 scsi_persist() {
-    scsi_eventually sg_turs "$1"
+    scsi_eventually sg_raw "$1" "${TEST_UNIT_READY[@]}"
     scsi_attentive sg_persist --no-inquiry "${@:2}" "$1"
 }
 
@@ -129,7 +132,7 @@ scsi_is_fenced() {
 scsi_kernel_reserves() {
     local device
     device=$(scsi_path "$1" "$2")
-    scsi_eventually sg_turs "$device"
+    scsi_eventually sg_raw "$device" "${TEST_UNIT_READY[@]}"
     scsi_ioctl "$device" 401870c8 0 12 0
     same c "$(scsi_keys "$device")"
     scsi_ioctl "$device" 401070cd 12 0
@@ -159,7 +162,7 @@ scsi_is_warned() {
     device=$(scsi_path "$1" "$2")
     same 0 "$(dmesg | grep -c "$warning" || true)"
     dd if=/dev/urandom of="$device" bs=1M count=12 oflag=direct status=none
-    scsi_eventually bash -c "sg_turs $device; dmesg | grep '$warning'"
+    scsi_eventually bash -c "sg_raw $device ${TEST_UNIT_READY[*]}; dmesg | grep '$warning'"
 }
 
 # scsi_has_one_identity DISK HOST HOST: the serial number and the unit's designators are equal.
@@ -200,7 +203,8 @@ scsi_copies_by_reference() {
 
 # scsi_is_gone DISK HOST
 scsi_is_gone() {
-    scsi_eventually refused 'Logical unit not supported' sg_turs -v "$(scsi_path "$1" "$2")"
+    scsi_eventually refused 'Logical unit not supported' \
+        sg_raw "$(scsi_path "$1" "$2")" "${TEST_UNIT_READY[@]}"
 }
 
 # scsi_map DISK HOST: the multipath device of a disk.

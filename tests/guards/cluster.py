@@ -18,6 +18,7 @@ import host as nvme
 import swiftclient
 from botocore.config import Config
 from botocore.exceptions import ClientError
+from dhchap import Rejected
 
 # Only bounds a hang: nothing here depends on how fast the cluster is.
 TIMEOUT_SECONDS = 120
@@ -97,9 +98,11 @@ class Cluster:
     s3: str
     swift: str
     api: str
+    credential: str
 
     def cli(self, line):
-        done = run(os.environ["HEDGEROW"], *line.split(), "--json", "--connect", self.rpc)
+        where = ["--connect", self.rpc, "--credential", self.credential]
+        done = run(os.environ["HEDGEROW"], *line.split(), "--json", *where)
         if done.returncode != 0:
             raise Refused((done.stdout + done.stderr).decode())
         return json.loads(done.stdout)
@@ -124,6 +127,29 @@ class Cluster:
         server = f"server.type=inet,server.host={host},server.port={port}"
         self.qemu(f"driver=nbd,{server},export={disk}", command)
 
+    def certify(self, host, flags=""):
+        """Returns the folder of a new certificate."""
+        folder = tempfile.mkdtemp(dir=Path.cwd())
+        self.cli(f"cluster host-certificate create {host} --output {folder} {flags}")
+        return folder
+
+    def trusting(self):
+        """Returns a folder with the authority's certificate alone."""
+        folder = tempfile.mkdtemp(dir=Path.cwd())
+        Path(folder, "ca-cert.pem").symlink_to(Path(self.credential).with_name("ca.pem"))
+        return folder
+
+    def qemu_over_tls(self, disk, folder):
+        host, port = self.nbd.split(":")
+        server = f"server.type=inet,server.host={host},server.port={port},tls-creds=tls"
+        credentials = f"tls-creds-x509,id=tls,endpoint=client,dir={folder}"
+        options = f"driver=nbd,{server},export={disk}"
+        return ["qemu-io", "--object", credentials, "--image-opts", options]
+
+    def over_nbds(self, disk, command, folder):
+        done = run(*self.qemu_over_tls(disk, folder), "-c", command)
+        checked(done, "export not available", "TLS")
+
     def subsystem(self, disk):
         """The NQN in the disk's NVMe URL."""
         urls = self.cli(f"disk show {disk}")["disk"]["urls"]
@@ -131,14 +157,16 @@ class Cluster:
         assert names, urls
         return names[0]
 
-    def over_nvme(self, subsystem, host=nvme.HOST):
+    def over_nvme(self, subsystem, host=nvme.HOST, login=None):
         """A controller that serves I/O. Discovery must list just the subsystems that connect."""
         is_listed = nvme.Record(self.nvme, subsystem) in nvme.discover(self.nvme, host)
         try:
-            controller = nvme.Controller(self.nvme, subsystem, host)
+            controller = nvme.Controller(self.nvme, subsystem, host, login=login)
+        except Rejected as failure:
+            raise Refused(failure) from failure
         except nvme.Failed as failure:
             assert failure.is_final == (failure.status == nvme.INVALID_HOST), failure
-            assert not is_listed or failure.status == nvme.INVALID_HOST, failure
+            assert not is_listed or failure.status != nvme.NO_SUBSYSTEM, failure
             raise Refused(failure) from failure
         controller.await_optimized()
         if not is_listed:

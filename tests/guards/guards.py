@@ -5,7 +5,9 @@ import time
 from pathlib import Path
 
 import host as nvme
-from cluster import Caller, Refused, eventually, refused
+import nfs4
+from cluster import Caller, Refused, checked, eventually, refused, run
+from dhchap import Login, new_secret
 from subjects import DATA, PATTERN
 from webhook import Webhook
 
@@ -393,6 +395,75 @@ class Chap(Guard):
         # No URL names a copy's NQN, so only the original's is known.
         if f":{subject.name}:" in self.subsystem:
             refused(subject.cluster.over_nvme, self.subsystem, because="0x191")
+
+
+def write_secret(name, secret):
+    Path(name).touch(0o600)
+    Path(name).write_text(f"{secret}\n")
+    return name
+
+
+class NvmeSecret(Guard):
+    def set(self, subject):
+        self.login = Login(new_secret())
+        subject.cli(f"disk set NAME --nvme-secret-file {write_secret(subject.name, self.login.secret)}")
+
+    def check(self, subject):
+        cluster, name = subject.cluster, subject.name
+        eventually(lambda: refused(subject.read_over_nvme, because="0x191"))
+        refused(subject.read_over_nvme, login=Login(new_secret()), because="00f1")
+        if name.endswith("-copy"):
+            # A backup has no secret.
+            refused(subject.read_over_nvme, login=self.login, because="00f1")
+        else:
+            eventually(lambda: subject.read_over_nvme(login=self.login))
+        refused(subject.read)
+        refused(cluster.over_nbd, name, READ)
+        refused(cluster.over_nbds, name, READ, cluster.certify("a", f"--tenant {subject.owner.tenant}"))
+
+
+def outsiders(subject):
+    """The folders of TLS clients that must not get in, though the rules name the host `listed`."""
+    cluster, tenant = subject.cluster, subject.people.tenant
+    return [
+        cluster.trusting(),
+        cluster.certify("other", f"--tenant {tenant(subject.role)}"),
+        cluster.certify("listed", f"--tenant {tenant('stranger')}"),
+    ]
+
+
+class NbdTls(Guard):
+    def set(self, subject):
+        subject.cli("disk set NAME --allow-host listed")
+
+    def check(self, subject):
+        cluster, name = subject.cluster, subject.name
+        own = cluster.certify("listed", f"--tenant {subject.people.tenant(subject.role)}")
+        eventually(lambda: cluster.over_nbds(name, READ, own))
+        refused(cluster.over_nbd, name, READ)
+        assert f'"{name}"'.encode() not in listed_over_nbd(f"nbd://{cluster.nbd}")
+        for folder in outsiders(subject):
+            refused(cluster.over_nbds, name, READ, folder, because="export not available")
+        refused(subject.read)
+        assert not [it for it in nvme.discover(cluster.nvme) if f":{name}:" in it.subsystem]
+
+
+def listed_over_nbd(url):
+    # Other rows delete their disks meanwhile, on which nbdinfo gives up.
+    return eventually(lambda: checked(run("nbdinfo", "--list", "--no-content", url)))
+
+
+class ExportTls(Guard):
+    def set(self, subject):
+        subject.cli("disk set NAME --export 127.0.0.0/8,no-root-squash,host=listed --export any")
+
+    def check(self, subject):
+        cluster, path = subject.cluster, f"{subject.name}/data"
+        own = cluster.certify("listed", f"--tenant {subject.people.tenant(subject.role)}")
+        eventually(lambda: nfs4.look_up(cluster, path, own))
+        for folder in [None, *outsiders(subject)]:
+            eventually(lambda it=folder: refused(nfs4.look_up, cluster, path, it, because="status"))
+        refused(subject.read)
 
 
 class Exports(Guard):

@@ -12,6 +12,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Self
 
+from dhchap import Login, Rejected
+
 # Only bounds a hang. It is also the keep-alive time-out, so the host sends no keep-alives.
 TIMEOUT_SECONDS = 120
 DISCOVERY = "nqn.2014-08.org.nvmexpress.discovery"
@@ -32,6 +34,8 @@ NAMESPACE_CHANGED, ANA_CHANGED = 0x04_00_02, 0x0C_03_02
 ANA_STATES = {1: "optimized", 2: "non-optimized", 3: "inaccessible", 4: "lost", 15: "changing"}
 
 FABRICS = 0x7F
+# The bit ATR in the result of Connect, and dword 10 of the commands that authenticate.
+AUTHENTICATE, SECURITY_PROTOCOL = 1 << 17, 0xE9_01_01_00
 EVENT_ID = 0xFFFE
 # What every admin queue and every Connect takes in a capsule.
 ADMIN_CAPSULE_BYTES = 8192
@@ -83,7 +87,8 @@ def text(field: bytes) -> str:
 class Queue:
     """One TCP connection, after the exchange of ICReq and ICResp."""
 
-    def __init__(self, portal: str, digests: bool = False) -> None:
+    def __init__(self, portal: str, digests: bool = False, login: Login | None = None) -> None:
+        self.login = login
         host, port = portal.rsplit(":", 1)
         self.socket = socket.create_connection((host, int(port)), TIMEOUT_SECONDS)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -205,10 +210,20 @@ class Queue:
         data = struct.pack("<16sH238x256s256s256x", identity, controller, *names)
         keep_alive_ms = 0 if queue else TIMEOUT_SECONDS * 1000
         try:
-            return self.execute(entry(FABRICS, 1, queue << 16, 31, keep_alive_ms), data)[0] & 0xFFFF
-        except Failed:
+            result = self.execute(entry(FABRICS, 1, queue << 16, 31, keep_alive_ms), data)[0]
+            # Without a login it goes on as if it had not been asked for one.
+            if result & AUTHENTICATE and self.login:
+                self.login.run(host, subsystem, self._send_message, self._get_message)
+        except (Failed, Rejected):
             self.socket.close()
             raise
+        return result & 0xFFFF
+
+    def _send_message(self, message: bytes) -> None:
+        self.execute(entry(FABRICS, 5, SECURITY_PROTOCOL, len(message)), message)
+
+    def _get_message(self) -> bytes:
+        return self.execute(entry(FABRICS, 6, SECURITY_PROTOCOL, 4096), size=4096)[1]
 
 
 @dataclass(frozen=True)
@@ -223,9 +238,14 @@ class Controller:
     """An admin queue and, unless it is for discovery, one I/O queue."""
 
     def __init__(
-        self, portal: str, subsystem: str, host: str = HOST, digests: bool = False
+        self,
+        portal: str,
+        subsystem: str,
+        host: str = HOST,
+        digests: bool = False,
+        login: Login | None = None,
     ) -> None:
-        self.portal, self.admin = portal, Queue(portal, digests)
+        self.portal, self.admin = portal, Queue(portal, digests, login)
         self.queues = [self.admin]
         self.id = self.admin.connect(subsystem, host)
         self._configure(0x46_0001, ready=0x1)
@@ -237,7 +257,7 @@ class Controller:
         # The number of queues, and notices of namespace and ANA changes.
         self.admin.execute(entry(0x09, 0, 0x07, 0))
         self.admin.execute(entry(0x09, 0, 0x0B, 1 << 8 | 1 << 11))
-        self.io = Queue(portal, digests)
+        self.io = Queue(portal, digests, login)
         self.queues.append(self.io)
         self.io.connect(subsystem, host, 1, self.id)
         self.io.capsule_bytes = struct.unpack_from("<I", identity, 1792)[0] * 16 - 64

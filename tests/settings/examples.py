@@ -15,6 +15,12 @@ SECRET_FLAGS = {
     "--mutual-chap-user": "--mutual-chap-secret-file",
 }
 
+# The files that the examples of NVMe's flags name.
+NVME_SECRETS = {
+    "host.key": "DHHC-1:00:AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQHMnzFi:",
+    "controller.key": "DHHC-1:00:AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgJvwX3v:",
+}
+
 
 @dataclass(frozen=True)
 class Example:
@@ -175,6 +181,9 @@ def write_secrets():
         file = Path(flag.lstrip("-"))
         file.touch(0o600)
         file.write_text(f"example{flag}\n")
+    for name, secret in NVME_SECRETS.items():
+        Path(name).touch(0o600)
+        Path(name).write_text(f"{secret}\n")
 
 
 def values(disk, rows):

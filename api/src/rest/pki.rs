@@ -1,4 +1,4 @@
-//! `/join-tokens`, `/credentials` and `/authority`.
+//! `/join-tokens`, `/credentials`, `/host-certificates` and `/authority`.
 //!
 //! Does not: see a private key. A credential is issued for a signing request.
 
@@ -6,7 +6,8 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
 use hedgerow_admin::{
-    CertificateAuthority, CreatedCredential, Credential, JoinToken, NewCredential, NewJoinToken,
+    CertificateAuthority, CreatedCredential, CreatedHostCertificate, Credential, HostCertificate,
+    JoinToken, NewCredential, NewHostCertificate, NewJoinToken,
 };
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -26,6 +27,8 @@ pub(super) fn routes() -> OpenApiRouter {
         .routes(routes!(get_join_token, revoke_join_token))
         .routes(routes!(list_credentials, create_credential))
         .routes(routes!(get_credential, revoke_credential))
+        .routes(routes!(list_host_certificates, create_host_certificate))
+        .routes(routes!(get_host_certificate, revoke_host_certificate))
         .routes(routes!(get_authority))
 }
 
@@ -191,6 +194,77 @@ async fn revoke_credential(
     _: Query<Empty>,
 ) -> Result<StatusCode, Problem> {
     caller.client.revoke_credential(&serial).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+list_of!(HostCertificateList, HostCertificate);
+
+/// List the hosts' certificates
+#[utoipa::path(
+    get, path = "/host-certificates", tag = "certificates", params(Paging),
+    responses(
+        (status = 200, description = "A page of certificates, by serial number.",
+            body = HostCertificateList),
+    )
+)]
+async fn list_host_certificates(
+    caller: Caller,
+    Query(paging): Query<Paging>,
+) -> Result<Json<HostCertificateList>, Problem> {
+    let all = caller.client.host_certificates().await?;
+    Ok(HostCertificateList::of(
+        paging.cut(all, |one| one.serial.clone())?,
+    ))
+}
+
+/// Issue a certificate with which a host uses NBD and NFS over TLS
+#[utoipa::path(
+    post, path = "/host-certificates", tag = "certificates", params(IdempotencyKey),
+    request_body = NewHostCertificate,
+    responses(
+        (status = 201, description = "The certificate.", body = CreatedHostCertificate),
+        (status = 422, description = "The cluster does not use TLS, or a value is not allowed."),
+    )
+)]
+async fn create_host_certificate(
+    caller: Caller,
+    request: Keyed<NewHostCertificate>,
+) -> Result<Response, Problem> {
+    let creating = request.once(caller, |attempt| async move {
+        let created = attempt.client.create_host_certificate(attempt.body).await?;
+        let serial = &created.host_certificate.serial;
+        Ok(Located::created("host-certificates", serial, &created))
+    });
+    creating.await
+}
+
+/// Show a host's certificate
+#[utoipa::path(
+    get, path = "/host-certificates/{serial}", tag = "certificates",
+    params(("serial" = String, Path, description = "Its serial number.")),
+    responses((status = 200, description = "What is listed of it.", body = HostCertificate))
+)]
+async fn get_host_certificate(
+    caller: Caller,
+    Path(serial): Path<String>,
+) -> Result<Json<HostCertificate>, Problem> {
+    let mut all = caller.client.host_certificates().await?.into_iter();
+    let found = all.find(|one| one.serial == serial).map(Json);
+    found.ok_or_else(|| Problem::not_found("no host's certificate has this serial number"))
+}
+
+/// Revoke a host's certificate, and end its connections
+#[utoipa::path(
+    delete, path = "/host-certificates/{serial}", tag = "certificates",
+    params(("serial" = String, Path, description = "Its serial number, or a host's name.")),
+    responses((status = 204, description = "It no longer works, and is listed as revoked."))
+)]
+async fn revoke_host_certificate(
+    caller: Caller,
+    Path(serial): Path<String>,
+    _: Query<Empty>,
+) -> Result<StatusCode, Problem> {
+    caller.client.revoke_host_certificate(&serial).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

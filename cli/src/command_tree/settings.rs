@@ -13,7 +13,9 @@ const COMMANDS: [&str; 6] = [
 ];
 
 /// Flags that have no row, since they are no setting or another way to give one.
-const WITHOUT_ROW: [&str; 10] = [
+const WITHOUT_ROW: [&str; 12] = [
+    "--no-nvme-secret",
+    "--no-nvme-controller-secret",
     "--yes",
     "--size",
     "--encryption",

@@ -8,7 +8,7 @@ use toml::Spanned;
 
 use super::Places;
 use crate::pki::{LIFETIME_DEFAULT, parse_lifetime};
-use crate::tls::{NODE_CREDENTIAL, TlsConfig};
+use crate::tls::{NODE_CREDENTIAL, OutsideFiles, TlsConfig};
 
 /// Leaves room in the certificate for the node's name and its three addresses.
 const HOSTS_MAX: usize = CERTIFICATE_HOSTS_MAX - 4;
@@ -21,6 +21,9 @@ pub(super) struct TlsTable {
     lifetime: Option<Spanned<String>>,
     #[serde(default)]
     hosts: Vec<Spanned<String>>,
+    host_authorities: Option<Spanned<String>>,
+    gateway_certificate: Option<Spanned<String>>,
+    gateway_key: Option<Spanned<String>>,
 }
 
 /// `None` if TLS is off. `directory` holds the configuration file.
@@ -45,12 +48,31 @@ pub(super) fn resolve(
         .map_or(Ok(LIFETIME_DEFAULT), parse_lifetime);
     let lifetime = lifetime.map_err(|problem| places.wrong("tls.lifetime", 0, &problem))?;
     let hosts = hosts(places, table.hosts)?;
+    let mut file = |key, path: Option<Spanned<String>>| match path.map(|it| places.take(key, 0, it))
+    {
+        Some(path) if path.is_empty() => Err(places.wrong(key, 0, "it needs a path")),
+        path => Ok(path.map(|path| directory.join(path))),
+    };
+    let authorities = file("tls.host_authorities", table.host_authorities)?;
+    let (certificate, key) = ("tls.gateway_certificate", "tls.gateway_key");
+    let server = match (
+        file(certificate, table.gateway_certificate)?,
+        file(key, table.gateway_key)?,
+    ) {
+        (Some(_), None) => return Err(places.wrong(certificate, 0, "it needs tls.gateway_key")),
+        (None, Some(_)) => return Err(places.wrong(key, 0, "it needs tls.gateway_certificate")),
+        (certificate, key) => certificate.zip(key),
+    };
     let mode = table.mode.unwrap_or(TlsMode::Required);
     Ok((mode != TlsMode::Off).then_some(TlsConfig {
         mode,
         credential,
         lifetime,
         hosts,
+        outside: OutsideFiles {
+            authorities,
+            server,
+        },
     }))
 }
 
@@ -98,6 +120,11 @@ mod tests {
         assert!(error.contains("`permissive`"), "{error}");
         let error = check("[tls]\ncredential = ''").unwrap_err();
         assert!(error.contains("tls.credential: it needs a path"), "{error}");
+        let error = check("[tls]\ngateway_key = 'k.pem'").unwrap_err();
+        assert!(
+            error.contains("it needs tls.gateway_certificate"),
+            "{error}"
+        );
         let error = check("[tls]\nlifetime = '29s'").unwrap_err();
         assert!(error.contains("tls.lifetime: 30s to 730d"), "{error}");
         let error = check("[tls]\nhosts = ['a', 'b:443']").unwrap_err();

@@ -3,12 +3,13 @@
 //! Invariant: a secret comes from a file or standard input. Other users can read a process's
 //! arguments, and shells keep them.
 
-use std::io::{BufRead, BufReader, IsTerminal as _};
+use std::io::{BufRead, BufReader, IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
 use hedgerow_admin::{AdminError, ChapLogin, DiskAccessChange, ErrorCode, Export};
+use hedgerow_protocol::NvmeSecret;
 
 use super::trimmed;
 use crate::{render, secret_file};
@@ -20,7 +21,7 @@ const SECRET_LINE_BYTES_MAX: u64 = 1024;
 #[derive(Args, Debug)]
 pub(super) struct AccessFlags {
     /// Only these iSCSI initiator names and NVMe host NQNs may see and use the disk, or `any`.
-    /// Repeat the flag or separate them by commas. Such a disk is not served over NBD
+    /// Repeat the flag or separate them by commas. NBD then needs --allow-host too
     #[arg(
         long,
         value_name = "IQN|NQN",
@@ -32,7 +33,7 @@ pub(super) struct AccessFlags {
     /// With --allow-initiator, a host must match both. `any` also opens a closed disk or share
     #[arg(long, value_name = "RANGE", value_delimiter = ',', alias = "allow-ips")]
     allow_ip: Option<Vec<String>>,
-    /// Initiators must log in with CHAP as this user. Such a disk is served only over iSCSI
+    /// Initiators must log in with CHAP as this user. Other protocols then need a login too
     #[arg(long, value_name = "USER", requires = "chap_secret_file")]
     chap_user: Option<String>,
     /// The file whose first line is the CHAP secret, 12 to 255 bytes; `-` for standard input
@@ -45,8 +46,30 @@ pub(super) struct AccessFlags {
     /// of standard input
     #[arg(long, value_name = "FILE", requires = "mutual_chap_user")]
     mutual_chap_secret_file: Option<PathBuf>,
+    /// NBD clients need TLS with a host's certificate. Other protocols then need a login too
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new())]
+    require_tls: Option<bool>,
+    /// Only the certificates of these hosts may use NBD, or with `any` those of the disk's tenant.
+    /// Implies --require-tls
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_delimiter = ',',
+        alias = "allow-hosts"
+    )]
+    allow_host: Option<Vec<String>>,
+    /// NVMe hosts must prove the secret in this file, from `nvme gen-dhchap-key`; `-` for standard
+    /// input. Other protocols then need a login too
+    #[arg(long, value_name = "FILE")]
+    nvme_secret_file: Option<PathBuf>,
+    /// The controller proves the secret in this file to NVMe hosts that ask. It must differ from
+    /// the other; `-` for the next line of standard input
+    #[arg(long, value_name = "FILE")]
+    nvme_controller_secret_file: Option<PathBuf>,
     /// For a share, who may mount it: an address, a range, or `*` or `any`, with options after
-    /// commas (ro, no-root-squash, all-squash, anon-uid=N, anon-gid=N). Repeat the flag; together
+    /// commas (ro, no-root-squash, all-squash, anon-uid=N, anon-gid=N, tls, mtls, host=NAME).
+    /// Repeat the flag; together
     /// they replace all exports. A share without exports is open to every address, also as root,
     /// unless it is closed
     #[arg(long, value_name = "EXPORT")]
@@ -55,7 +78,11 @@ pub(super) struct AccessFlags {
 
 impl AccessFlags {
     /// The ids of the flags that are a setting, for a group of a command.
-    pub(super) const IDS: [&str; 5] = [
+    pub(super) const IDS: [&str; 9] = [
+        "require_tls",
+        "allow_host",
+        "nvme_secret_file",
+        "nvme_controller_secret_file",
         "allow_initiator",
         "allow_ip",
         "chap_user",
@@ -65,7 +92,12 @@ impl AccessFlags {
 
     /// The files that [`Self::into_change`] reads.
     pub(super) fn secret_files(&self) -> impl Iterator<Item = &Path> {
-        let files = [&self.chap_secret_file, &self.mutual_chap_secret_file];
+        let files = [
+            &self.chap_secret_file,
+            &self.mutual_chap_secret_file,
+            &self.nvme_secret_file,
+            &self.nvme_controller_secret_file,
+        ];
         files.into_iter().filter_map(Option::as_deref)
     }
 
@@ -75,17 +107,64 @@ impl AccessFlags {
             let Some((user, file)) = user.zip(file) else {
                 return anyhow::Ok(None);
             };
-            let secret = read_secret(&user, &file)
+            let secret = read_secret(&format!("CHAP secret of {user}"), &file)
                 .with_context(|| format!("cannot read the CHAP secret from {}", file.display()))?;
             Ok(Some(Some(ChapLogin { user, secret })))
+        };
+        let nvme = |what: &str, file: Option<PathBuf>| {
+            let Some(file) = file else {
+                return anyhow::Ok(None);
+            };
+            Ok(Some(Some(read_nvme_secret(what, &file)?)))
         };
         Ok(DiskAccessChange {
             initiators: self.allow_initiator.as_deref().map(list).transpose()?,
             ip_ranges: self.allow_ip.as_deref().map(list).transpose()?,
             chap: login(self.chap_user, self.chap_secret_file)?,
             mutual_chap: login(self.mutual_chap_user, self.mutual_chap_secret_file)?,
+            nvme_secret: nvme("NVMe secret", self.nvme_secret_file)?,
+            nvme_controller_secret: nvme(
+                "NVMe controller secret",
+                self.nvme_controller_secret_file,
+            )?,
+            require_tls: self.require_tls,
+            hosts: self.allow_host.as_deref().map(list).transpose()?,
             exports: self.export,
         })
+    }
+}
+
+/// Its text is ASCII without blanks, so a byte order mark, UTF-16 and white space change nothing.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the user's file is no part of a node's disk"
+)]
+fn read_nvme_secret(what: &str, path: &Path) -> anyhow::Result<NvmeSecret> {
+    if path.to_string_lossy().starts_with("DHHC-") {
+        let text = format!("give the name of a file that holds the {what}, not the secret");
+        return Err(AdminError::new(ErrorCode::Invalid, text).into());
+    }
+    let read = || {
+        if !path.is_file() {
+            return read_secret(what, path).map(String::into_bytes);
+        }
+        if let Some(warning) = secret_file::warning(path) {
+            eprintln!("{}", render::warnings(&[warning]).trim_start());
+        }
+        let (file, mut bytes) = (std::fs::File::open(path)?, Vec::new());
+        file.take(SECRET_LINE_BYTES_MAX).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    };
+    let mut bytes =
+        read().with_context(|| format!("cannot read the {what} from {}", path.display()))?;
+    bytes.retain(|byte| byte.is_ascii() && *byte != 0);
+    let text = String::from_utf8_lossy(&bytes);
+    match text.split_whitespace().next() {
+        Some(secret) => Ok(NvmeSecret(secret.to_owned())),
+        None => {
+            let text = format!("{} is empty, and so has no {what}", path.display());
+            Err(AdminError::new(ErrorCode::Invalid, text).into())
+        }
     }
 }
 
@@ -106,10 +185,10 @@ fn list(items: &[String]) -> Result<Vec<String>, AdminError> {
     clippy::disallowed_methods,
     reason = "the user's file is no part of a node's disk"
 )]
-fn read_secret(user: &str, path: &Path) -> std::io::Result<String> {
+fn read_secret(prompt: &str, path: &Path) -> std::io::Result<String> {
     if path == Path::new("-") {
         if std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
-            eprint!("CHAP secret of {}: ", render::printable(user));
+            eprint!("{}: ", render::printable(prompt));
             return console::Term::stderr().read_secure_line();
         }
         return first_line(std::io::stdin().lock());

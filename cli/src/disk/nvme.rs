@@ -3,7 +3,7 @@
 //! Invariant: they work with nvme-cli 2.3 and later. It has no option for `fast_io_fail_tmo` before
 //! 2.9, so that time-out is set through sysfs.
 
-use hedgerow_admin::{DiskDetails, DiskKind};
+use hedgerow_admin::{DiskAccess, DiskDetails, DiskKind};
 
 use crate::client::shell_word;
 use crate::render::printable;
@@ -62,6 +62,19 @@ fn script(urls: &[String]) -> Option<Vec<String>> {
     Some(lines)
 }
 
+/// `lines`, with the options for the secrets that the disk has.
+fn with_secrets(mut lines: Vec<String>, access: &DiskAccess) -> Vec<String> {
+    for line in lines.iter_mut().filter(|it| it.starts_with("nvme connect")) {
+        if access.has_nvme_secret {
+            line.push_str(" --dhchap-secret=$(cat host.key)");
+        }
+        if access.has_nvme_controller_secret {
+            line.push_str(" --dhchap-ctrl-secret=$(cat controller.key)");
+        }
+    }
+    lines
+}
+
 /// The commands `lines` and the hosts that may run them, or why the access rules admit no NVMe host.
 fn for_admitted(
     lines: &[String],
@@ -98,11 +111,17 @@ pub(super) fn advice(details: &DiskDetails) -> String {
     if let Some(lines) = script(&details.disk.urls) {
         let access = &details.access;
         let hosts = (&access.initiators[..], &access.ip_ranges[..]);
-        return format!("\n\n{}", for_admitted(&lines, hosts, details.closed));
+        let text = for_admitted(&with_secrets(lines, access), hosts, details.closed);
+        return format!("\n\n{text}");
     }
     let obstacle = match &details.disk.policy {
         _ if details.kind != DiskKind::Block => return String::new(),
-        _ if details.access.chap_user.is_some() => "demands CHAP",
+        _ if details.access.chap_user.is_some() && !details.access.has_nvme_secret => {
+            "demands CHAP and has no NVMe secret"
+        }
+        _ if details.access.require_tls && !details.access.has_nvme_secret => {
+            "demands TLS and has no NVMe secret"
+        }
         policy if policy.clustered => "is clustered",
         policy if policy.block_size > BLOCK_BYTES_MAX => "has blocks of 64 KiB",
         _ => return String::new(),

@@ -67,6 +67,17 @@ pub(crate) struct SetDisk {
     /// Turn the disk's mutual CHAP off
     #[arg(long, group = "setting", conflicts_with = "mutual_chap_user")]
     no_mutual_chap: bool,
+    /// Remove both of the disk's NVMe secrets
+    #[arg(long, group = "setting")]
+    #[arg(conflicts_with_all = ["nvme_secret_file", "nvme_controller_secret_file"])]
+    no_nvme_secret: bool,
+    /// Remove the disk's NVMe controller secret
+    #[arg(
+        long,
+        group = "setting",
+        conflicts_with = "nvme_controller_secret_file"
+    )]
+    no_nvme_controller_secret: bool,
     #[command(flatten)]
     qos: QosFlags,
     #[command(flatten)]
@@ -86,6 +97,9 @@ impl SetDisk {
         let mut access = self.access.into_change()?;
         access.chap = access.chap.or(self.no_chap.then_some(None));
         access.mutual_chap = access.mutual_chap.or(self.no_mutual_chap.then_some(None));
+        access.nvme_secret = access.nvme_secret.or(self.no_nvme_secret.then_some(None));
+        let without = self.no_nvme_controller_secret.then_some(None);
+        access.nvme_controller_secret = access.nvme_controller_secret.or(without);
         Ok(DiskChange {
             tenant: self.tenant.map(unless_none),
             class: self.class.map(unless_none),

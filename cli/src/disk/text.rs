@@ -14,8 +14,10 @@ use crate::render::Column::{Left, Right};
 use crate::render::{self, printable, size, word};
 
 /// The lines of `disk show` that concern hosts, of which a bucket has none.
-const HOST_FIELDS: [&str; 6] = [
+const HOST_FIELDS: [&str; 8] = [
     "URLs",
+    "NVMe secrets",
+    "NBD over TLS",
     "clients",
     "initiators",
     "IP ranges",
@@ -26,8 +28,14 @@ const HOST_FIELDS: [&str; 6] = [
 /// Unhealthy disks that are named below a list; the others are counted.
 const UNHEALTHY_MAX: usize = 10;
 
-/// The lines that concern iSCSI, and so no share.
-const ISCSI_FIELDS: [&str; 3] = ["initiators", "CHAP user", "mutual CHAP user"];
+/// The lines that concern block protocols, and so no share.
+const ISCSI_FIELDS: [&str; 5] = [
+    "NVMe secrets",
+    "NBD over TLS",
+    "initiators",
+    "CHAP user",
+    "mutual CHAP user",
+];
 
 /// One row for each disk, none of which is a bucket.
 pub(super) fn table<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> String {
@@ -128,6 +136,8 @@ fn access_summary(access: &DiskAccess) -> String {
         (!access.initiators.is_empty(), "initiator"),
         (!access.ip_ranges.is_empty(), "ip"),
         (access.chap_user.is_some(), "chap"),
+        (access.has_nvme_secret, "nvme"),
+        (access.require_tls, "tls"),
         (!access.exports.is_empty(), "exports"),
     ];
     let set: Vec<&str> = kinds.iter().filter(|one| one.0).map(|one| one.1).collect();
@@ -138,8 +148,18 @@ fn access_summary(access: &DiskAccess) -> String {
 }
 
 /// The disk's owner, class, access rules and limits.
-fn tenancy_fields(details: &DiskDetails) -> [(&'static str, String); 7] {
+fn tenancy_fields(details: &DiskDetails) -> [(&'static str, String); 9] {
     let access = &details.access;
+    let nvme = match (access.has_nvme_secret, access.has_nvme_controller_secret) {
+        (true, true) => "host and controller",
+        (true, false) => "host",
+        (false, _) => "none",
+    };
+    let tls = match (access.require_tls, &access.hosts[..]) {
+        (false, _) => "optional".to_owned(),
+        (true, []) => "required, with a host's certificate".to_owned(),
+        (true, hosts) => format!("required, for {}", hosts.join(", ")),
+    };
     let or_any = |items: &[String]| match items {
         [] if details.closed => "none (closed)".into(),
         [] => "any".into(),
@@ -155,6 +175,8 @@ fn tenancy_fields(details: &DiskDetails) -> [(&'static str, String); 7] {
             "mutual CHAP user",
             or_none(access.mutual_chap_user.as_ref()),
         ),
+        ("NVMe secrets", nvme.into()),
+        ("NBD over TLS", tls),
         ("limits", qos_text(&details.qos)),
     ]
 }

@@ -144,16 +144,14 @@ fn seeds(file: &NodeFile, members: &[String]) -> Vec<Finding> {
 }
 
 fn certificates(file: &NodeFile, now: WallTime) -> Vec<Finding> {
+    const REPLACE: &str = "replace it; the node reads it again by itself";
     let servers = file
         .api
         .iter()
         .map(|api| &api.https)
         .chain(file.gateways.iter().map(|it| &it.https));
     let own = servers.filter_map(|https| match https {
-        Https::Own(files) => Some((
-            files.clone(),
-            "replace it; the node reads it again by itself",
-        )),
+        Https::Own(files) => Some((files.clone(), REPLACE)),
         _ => None,
     });
     let credential = file.tls.as_ref().map(|tls| {
@@ -166,8 +164,16 @@ fn certificates(file: &NodeFile, now: WallTime) -> Vec<Finding> {
             "the node's log says why it is not renewed; `hedgerow cluster join` gets a new one",
         )
     });
-    let mut findings = Vec::new();
-    for (files, cure) in credential.into_iter().chain(own) {
+    let outside = file.tls.as_ref().map(|tls| &tls.outside);
+    let gateway = outside.and_then(|files| files.server.clone());
+    let gateway =
+        gateway.map(|(certificate, key)| (CertificateFiles { certificate, key }, REPLACE));
+    let authorities = outside.and_then(|files| files.authorities.as_deref());
+    let authorities = authorities.filter(|path| !is_forbidden(path));
+    let error = authorities.and_then(|path| hedgerow_pki::read_authorities(path).err());
+    let error = error.map(|error| broken("certificates", error.to_string(), REPLACE));
+    let mut findings = Vec::from_iter(error);
+    for (files, cure) in credential.into_iter().chain(own).chain(gateway) {
         let path = files.certificate.display();
         findings.extend(private(file, "certificates", &files.key));
         findings.extend(match files.load() {

@@ -7,6 +7,7 @@
 mod config_text;
 mod credentials;
 mod enrolment;
+mod hosts;
 mod inherit;
 mod join;
 mod layout;
@@ -99,6 +100,11 @@ pub(crate) enum AuthorityCommand {
         #[command(subcommand)]
         command: credentials::CredentialCommand,
     },
+    /// Create, list or revoke the certificates with which hosts use NBD and NFS over TLS
+    HostCertificate {
+        #[command(subcommand)]
+        command: hosts::HostCommand,
+    },
     /// Show the cluster's certificate authority
     Authority {
         /// Print only its certificate, for browsers and `curl --cacert`
@@ -158,6 +164,7 @@ pub(crate) async fn run(session: &Session, command: AuthorityCommand) -> anyhow:
             credentials::create_join_token(session, expires).await
         }
         AuthorityCommand::Credential { command } => credentials::run(session, command).await,
+        AuthorityCommand::HostCertificate { command } => hosts::run(session, command).await,
         AuthorityCommand::Authority { pem } => credentials::show_authority(session, pem).await,
     }
 }

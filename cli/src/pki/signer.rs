@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use hedgerow_env::{CertificateSubject, Env, WallTime, event};
-use hedgerow_node::{CertificateOrder, LocalAuthority, Signer, TrustedAuthority};
+use hedgerow_node::{CertificateOrder, HostOrder, LocalAuthority, Signer, TrustedAuthority};
 use hedgerow_pki::{Authority, Certificate, Order, PublicKey, read_pem};
 use hedgerow_protocol::{
     AuthorityRecord, CredentialRecord, Extensions, JoinSecret, RevocationList, Role,
@@ -21,7 +21,7 @@ pub(super) struct NodeSigner {
     local: Option<LocalAuthority>,
     address: String,
     lifetime: Duration,
-    /// Only grows, so that a poll that began before a revocation does not undo it.
+    /// Only grows, also across restarts, so that no late or partial poll undoes a revocation.
     revoked: Mutex<BTreeSet<u128>>,
 }
 
@@ -30,6 +30,10 @@ impl NodeSigner {
         let path = site.authority_key();
         if let Some(warning) = crate::secret_file::warning(&path) {
             event!(env, Warn, "pki", "{warning}");
+        }
+        if !site.uncertified_hosts.is_empty() {
+            let left = site.uncertified_hosts.join(", ");
+            event!(env, Warn, "pki", "this node's certificate has no room for {left}: shorten tls.hosts");
         }
         let local = path
             .exists()
@@ -45,12 +49,12 @@ impl NodeSigner {
             None
         });
         Self {
+            revoked: Mutex::new(tls.revoked()),
             tls,
             trusted,
             local,
             address: site.node.advertise.clone(),
             lifetime: site.lifetime,
-            revoked: Mutex::default(),
         }
     }
 }
@@ -153,6 +157,19 @@ impl Signer for NodeSigner {
             .issue(&signed, order.now)
             .map_err(|error| error.to_string())?;
         Ok((certificate.to_pem(), certificate.expires))
+    }
+
+    fn sign_host(
+        &self,
+        authority: &AuthorityRecord,
+        order: &HostOrder<'_>,
+    ) -> Result<String, String> {
+        let (key, period) = (
+            public_key(order.signing_request)?,
+            (order.now, order.lifetime),
+        );
+        let issued = authority_of(authority)?.issue_to_host(order.host, &key, order.serial, period);
+        Ok(issued.map_err(|error| error.to_string())?.to_pem())
     }
 
     fn refuse(&self, revoked: &RevocationList) {

@@ -42,6 +42,8 @@ pub(crate) struct Site {
     pub(super) lifetime: Duration,
     /// What its certificate names.
     pub(super) hosts: Vec<String>,
+    /// What does not fit its certificate.
+    pub(super) uncertified_hosts: Vec<String>,
     /// Where its API listens.
     pub(super) api: Option<String>,
 }
@@ -55,7 +57,7 @@ fn certifiable<'a>(candidates: impl Iterator<Item = &'a str>) -> Vec<String> {
             Ok(address) => address.to_string(),
             Err(_) => candidate.trim_end_matches('.').to_ascii_lowercase(),
         };
-        if hosts.len() < CERTIFICATE_HOSTS_MAX && !hosts.contains(&host) {
+        if !hosts.contains(&host) {
             hosts.push(host);
         }
     }
@@ -68,11 +70,35 @@ impl Site {
         let api = file.api.as_ref().map(|api| api.listen.clone());
         let addresses = [&node.advertise, &node.listen].into_iter().chain(&api);
         let gateways = file.gateways.iter().map(|gateway| &gateway.listen);
+        // Hosts check the name by which they reach NBD and NFS, which may be a pair's address.
+        let pair = file
+            .options
+            .pair
+            .as_ref()
+            .map(|it| it.address.ip.to_string());
+        let nbd = node.nbd.iter().map(|it| (&it.listen, &it.advertise));
+        let nfs = file
+            .options
+            .nfs
+            .iter()
+            .map(|it| (&it.listen, &it.advertise));
+        let for_hosts = nbd
+            .chain(nfs)
+            .map(|it| host_of(it.1.as_ref().unwrap_or(it.0)));
         let named = tls
             .iter()
             .flat_map(|tls| &tls.hosts)
             .chain([&node.name])
             .map(String::as_str);
+        let mut hosts = certifiable(
+            addresses
+                .map(|address| host_of(address))
+                .chain(named)
+                .chain(gateways.map(|address| host_of(address)))
+                .chain(pair.as_deref())
+                .chain(for_hosts),
+        );
+        let uncertified_hosts = hosts.split_off(hosts.len().min(CERTIFICATE_HOSTS_MAX));
         Self {
             config: config.to_owned(),
             data_directory: file.data_directory.clone(),
@@ -83,12 +109,8 @@ impl Site {
                 |tls| tls.credential.clone(),
             ),
             lifetime: tls.map_or(LIFETIME_DEFAULT, |tls| tls.lifetime),
-            hosts: certifiable(
-                addresses
-                    .map(|address| host_of(address))
-                    .chain(named)
-                    .chain(gateways.map(|address| host_of(address))),
-            ),
+            hosts,
+            uncertified_hosts,
             api,
         }
     }

@@ -6,6 +6,7 @@ mod client;
 mod deny_file;
 mod dialer;
 mod node;
+mod outside;
 
 use std::io::Read as _;
 use std::path::Path;
@@ -16,6 +17,7 @@ use hedgerow_net::tls::Credential;
 
 pub(crate) use self::client::{credential_env, pinned_env, session_env};
 pub(crate) use self::node::{NODE_CREDENTIAL, NodeTls, TlsConfig, report};
+pub(crate) use self::outside::OutsideFiles;
 
 /// A key and a few certificates take a few KiB.
 const CREDENTIAL_BYTES_MAX: u64 = 64 << 10;

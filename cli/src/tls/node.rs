@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use hedgerow_env::{CertificateInfo, CertificateSubject, Env, NodeId, WallTime, event};
-use hedgerow_net::tls::{Credential, DenyList, Plaintext, Tls};
+use hedgerow_net::tls::{
+    Credential, DenyList, HostAcceptor, HostIdentifiers, OutsidePki, Plaintext, Tls,
+};
 use hedgerow_node::Node;
 use hedgerow_protocol::TlsMode;
 
-use super::deny_file;
 use super::dialer::TlsDialer;
+use super::{OutsideFiles, deny_file};
 use crate::secret_file;
 
 /// A node's credential, below its data directory, unless its configuration names another file.
@@ -33,6 +35,7 @@ pub(crate) struct TlsConfig {
     pub(crate) lifetime: Duration,
     /// Further host names and addresses for its certificate.
     pub(crate) hosts: Vec<String>,
+    pub(crate) outside: OutsideFiles,
 }
 
 /// The TLS of a running node. Clones share it.
@@ -43,6 +46,9 @@ struct Inner {
     env: Env,
     config: TlsConfig,
     tls: Tls,
+    hosts: HostAcceptor,
+    /// What the gateways use of `config.outside`. Lock it after `loaded`.
+    outside: Mutex<OutsidePki>,
     loaded: Mutex<Loaded>,
     denied: Mutex<DenyList>,
 }
@@ -106,10 +112,22 @@ impl NodeTls {
             format!("{path} cannot be read (if it is deleted, the node fetches it again)")
         })?;
         tls.set_deny_list(denied.clone());
+        let (own, outside) = (hedgerow_pki::identify_host, hedgerow_pki::outside_host_name);
+        let hosts = HostAcceptor::new(env, HostIdentifiers { own, outside });
+        let outside = config.outside.read()?;
+        (hosts.configure(&loaded.credential, &outside))
+            .map_err(|it| anyhow::anyhow!("[tls]: {it}"))?;
+        hosts.set_revoked(&denied.revoked);
+        if let Some((_, key)) = &config.outside.server {
+            secret_file::warn_if_readable(env, key);
+        }
+        env.set_host_tls(Arc::new(hosts.clone()));
         Ok(Self(Arc::new(Inner {
             env: env.clone(),
             config,
             tls,
+            hosts,
+            outside: Mutex::new(outside),
             loaded: Mutex::new(loaded),
             denied: Mutex::new(denied),
         })))
@@ -163,6 +181,10 @@ impl NodeTls {
         }
         self.0.tls.replace(&new.credential).with_context(context)?;
         if new.certificate != loaded.certificate {
+            let configured = (self.0.hosts).configure(&new.credential, &locked(&self.0.outside));
+            configured
+                .map_err(anyhow::Error::msg)
+                .with_context(context)?;
             let (env, until) = (&self.0.env, new.certificate.expires);
             event!(env, Info, "security", "new certificate, valid to {until}");
         }
@@ -170,8 +192,13 @@ impl NodeTls {
         Ok(())
     }
 
+    pub(crate) fn revoked(&self) -> BTreeSet<u128> {
+        locked(&self.0.denied).revoked.clone()
+    }
+
     /// Refuses the certificates with these serial numbers, in place of those given before.
     pub(crate) fn set_revoked(&self, serials: BTreeSet<u128>) {
+        self.0.hosts.set_revoked(&serials);
         self.change_denied(|list| list.revoked = serials);
     }
 
@@ -185,7 +212,7 @@ impl NodeTls {
     async fn maintain(self, node: Node) {
         let env = &self.0.env;
         let mut saved = locked(&self.0.denied).clone();
-        let mut content = None;
+        let (mut content, mut problem) = (None, None);
         loop {
             env.sleep(PERIOD).await;
             let state = node.groups().directory().view().state;
@@ -196,10 +223,14 @@ impl NodeTls {
             let files = env.blocking("tls-files", move || {
                 this.save_denied(&mut saved);
                 this.reload_if_changed(&mut content);
-                (saved, content)
+                this.reload_outside(&mut problem);
+                (saved, content, problem)
             });
-            (saved, content) = files.await;
+            (saved, content, problem) = files.await;
             self.publish(&node);
+            let server = locked(&self.0.outside).server.clone();
+            let expires = server.and_then(|(chain, _)| hedgerow_pki::pem_expiry(&chain).ok());
+            node.update_security(|report| report.set_gateways(expires, problem.as_deref()));
         }
     }
 
@@ -226,6 +257,34 @@ impl NodeTls {
             event!(env, Warn, "security", "keeping the certificate: {error:#}");
         }
         *content = current;
+    }
+
+    /// Follows the files of an outside authority. `problem` is the last one that was logged.
+    fn reload_outside(&self, problem: &mut Option<String>) {
+        let reloaded = self.0.config.outside.read().and_then(|new| {
+            let (loaded, mut present) = (locked(&self.0.loaded), locked(&self.0.outside));
+            if new != *present {
+                (self.0.hosts.configure(&loaded.credential, &new)).map_err(anyhow::Error::msg)?;
+                event!(
+                    self.0.env,
+                    Info,
+                    "security",
+                    "read the changed files of [tls]"
+                );
+                *present = new;
+            }
+            Ok(())
+        });
+        let new = reloaded.err().map(|error| format!("{error:#}"));
+        if let Some(text) = new.as_ref().filter(|_| new != *problem) {
+            event!(
+                self.0.env,
+                Warn,
+                "security",
+                "keeping the gateways' former TLS: {text}"
+            );
+        }
+        *problem = new;
     }
 
     fn publish(&self, node: &Node) {

@@ -210,6 +210,11 @@ fn certificates(status: &ClusterStatus, now: WallTime) -> Vec<Alert> {
         for (kind, name, expires) in [
             ("node", "certificate", report.certificate_expires),
             ("api", "API certificate", report.api_certificate_expires),
+            (
+                "gateway",
+                "gateway certificate",
+                report.gateway_certificate_expires(),
+            ),
         ] {
             let (subject, name) = (
                 format!("{node}/{kind}"),

@@ -208,7 +208,11 @@ impl From<DiskReport> for DiskDetails {
         let (bucket, share) = (report.bucket(), report.share());
         let mut access = DiskAccess::from(&tenancy);
         let exports = share.iter().flat_map(|summary| &summary.exports);
-        access.exports = exports.map(|&rule| rule.into()).collect();
+        let logins = tenancy.logins();
+        let export = |rule: &hedgerow_protocol::ExportRule| {
+            crate::Export::from(*rule).demanding(&logins.of_export(rule.range))
+        };
+        access.exports = exports.map(export).collect();
         let scsi = tenancy.scsi();
         let condition = crate::DiskCondition::attached_to(&report.extensions);
         let blocked = condition.as_ref().map(|condition| condition.health);
@@ -218,7 +222,8 @@ impl From<DiskReport> for DiskDetails {
         let clients = clients.map(|(node, name)| ConnectedClient { name, node });
         let mut details = Self {
             kind: kind_of(bucket.is_some(), share.is_some()),
-            share: share.map(|summary| ShareDetails::new(&summary, &report.view.urls)),
+            share: share
+                .map(|summary| ShareDetails::new(&summary, &report.view.urls, &access.exports)),
             disk: report.view.into(),
             bucket: bucket.and_then(|summary| summary.usage).map(Into::into),
             protected: report.protected,

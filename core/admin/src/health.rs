@@ -64,6 +64,7 @@ pub(crate) fn assess(
     findings.extend(crate::erasure::alerts(status).map(|alert| (Health::Ok, alert.message)));
     findings.extend(healing.and_then(unreported_shards));
     findings.extend(plaintext(&status.nodes));
+    findings.extend(status.nodes.iter().filter_map(gateway_files));
     findings.extend(lacking_gateways(&status.nodes));
     findings.extend(status.nodes.iter().filter_map(client_cache));
     findings.extend(level(report.feature_level));
@@ -305,6 +306,16 @@ fn plaintext(nodes: &[Node]) -> Option<Finding> {
         names.join(", ")
     );
     (!names.is_empty()).then_some((Health::Ok, text))
+}
+
+/// A revocation list that a node has rejected revokes nothing.
+fn gateway_files(node: &Node) -> Option<Finding> {
+    let problem = node.security.as_ref()?.gateway_problem()?;
+    let text = format!(
+        "node {} keeps its gateways' former TLS files, and could not restart: {problem}",
+        node.name
+    );
+    Some((Health::Ok, text))
 }
 
 /// No data depends on a client cache, so the cluster stays healthy.

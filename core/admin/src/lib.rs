@@ -28,6 +28,7 @@ mod healing;
 mod health;
 mod history;
 mod host;
+mod host_certificates;
 mod kms;
 mod last_known;
 mod lifecycle;
@@ -82,6 +83,7 @@ pub use healing::{DiskHealth, NamedDiskHealth, Progress};
 pub use health::{Health, USED_PERCENT_WARNING};
 pub use history::{History, HistorySeries, Period};
 pub use host::NodeHost;
+pub use host_certificates::*;
 pub use kms::{
     KeyRotation, KmsNode, KmsNodeState, KmsSecrets, KmsStatus, METADATA_BACKUP,
     METADATA_KEY_SUFFIX, MasterKeyUse, RotationSpec,
@@ -107,7 +109,7 @@ pub use scrub::{Scrub, ScrubCounts, ScrubState, ScrubbedMetadata, ScrubbedPool, 
 pub use setting_values::{DiskSettings, StandbySettings};
 pub use settings::{ClusterSettings, SettingValues};
 pub use shard::{Shard, ShardSummary, Shards, Split, SplitStage};
-pub use shares::{DiskType, Export, ShareDetails, Squash, mount_command};
+pub use shares::{DiskType, Export, ExportTls, ShareDetails, Squash, mount_command};
 pub use snapshots::*;
 pub use sources::{FaultySource, SourceRelation};
 pub use space::PoolSpace;

@@ -81,7 +81,7 @@ pub enum Validity {
 }
 
 impl Validity {
-    fn of(revoked: bool, expires: WallTime, now: WallTime) -> Self {
+    pub(crate) fn of(revoked: bool, expires: WallTime, now: WallTime) -> Self {
         if revoked {
             Self::Revoked
         } else if expires <= now {
@@ -276,12 +276,12 @@ pub struct NodeCertificate {
     pub seeds: Vec<String>,
 }
 
-fn unexpected(reply: PkiReply) -> AdminError {
+pub(crate) fn unexpected(reply: PkiReply) -> AdminError {
     AdminError::unexpected(&AdminReply::Pki(Box::new(reply)))
 }
 
 impl AdminClient {
-    async fn call_pki(&self, request: PkiRequest) -> Result<PkiReply, AdminError> {
+    pub(crate) async fn call_pki(&self, request: PkiRequest) -> Result<PkiReply, AdminError> {
         match self.call(AdminRequest::Pki(request)).await? {
             AdminReply::Pki(reply) => Ok(*reply),
             other => Err(AdminError::unexpected(&other)),

@@ -7,7 +7,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use hedgerow_protocol::{
-    ANONYMOUS_ID, DiskEdit, ExportRule, ExportRules, IpRange, ShareEdit, ShareSummary,
+    ANONYMOUS_ID, DiskEdit, ExportDemands, ExportRule, ExportRules, IpRange, ShareEdit,
+    ShareSummary, TlsDemand,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -88,6 +89,48 @@ pub struct Export {
     #[serde(default = "anonymous_id")]
     #[schema(format = Int64, maximum = 4294967294_u64)]
     pub anonymous_gid: u32,
+    /// What their connections need. An export that needs TLS is served over NFSv4 only.
+    #[serde(default, skip_serializing_if = "ExportTls::is_optional")]
+    pub tls: ExportTls,
+    /// With `mutual`, the hosts whose certificates may use it; empty for any of the share's tenant.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub hosts: Vec<String>,
+}
+
+/// Whether an export needs TLS: `optional` (the default), `required`, or `mutual` with a host's
+/// certificate.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ExportTls {
+    /// A client may use it or not.
+    #[default]
+    Optional,
+    /// `xprtsec=tls` or `xprtsec=mtls`.
+    Required,
+    /// `xprtsec=mtls`.
+    Mutual,
+}
+
+impl ExportTls {
+    #[expect(
+        clippy::trivially_copy_pass_by_ref,
+        reason = "serde passes a reference"
+    )]
+    fn is_optional(&self) -> bool {
+        *self == Self::Optional
+    }
+
+    /// The option of an export that asks for it, which is also Linux's value of `xprtsec`.
+    #[must_use]
+    pub const fn option(self) -> Option<&'static str> {
+        match self {
+            Self::Optional => None,
+            Self::Required => Some("tls"),
+            Self::Mutual => Some("mtls"),
+        }
+    }
 }
 
 const fn anonymous_id() -> u32 {
@@ -121,6 +164,38 @@ impl Export {
         })
     }
 
+    /// This export with `demand`.
+    pub(crate) fn demanding(self, demand: &TlsDemand) -> Self {
+        let tls = match demand {
+            TlsDemand::None => ExportTls::Optional,
+            TlsDemand::Tls => ExportTls::Required,
+            TlsDemand::Mutual(_) => ExportTls::Mutual,
+        };
+        let hosts = demand.hosts().to_vec();
+        Self { tls, hosts, ..self }
+    }
+
+    fn demand(&self) -> Result<TlsDemand, String> {
+        (self.hosts.iter()).try_for_each(|name| hedgerow_protocol::check_host_name(name))?;
+        match (self.tls, self.hosts.is_empty()) {
+            (ExportTls::Optional, true) => Ok(TlsDemand::None),
+            (ExportTls::Required, true) => Ok(TlsDemand::Tls),
+            (ExportTls::Required, false) => {
+                Err("an export that names hosts needs mutual TLS".into())
+            }
+            (ExportTls::Optional | ExportTls::Mutual, _) => Ok(TlsDemand::mutual(&self.hosts)),
+        }
+    }
+
+    /// What those of `exports` demand that need TLS.
+    pub(crate) fn demands(exports: &[Self]) -> Result<ExportDemands, AdminError> {
+        let demand = |one: &Self| Ok((range(&one.clients)?, one.demand()?));
+        let demands: Result<ExportDemands, String> = exports.iter().map(demand).collect();
+        let mut demands = demands.map_err(invalid)?;
+        demands.retain(|(_, demand)| *demand != TlsDemand::None);
+        Ok(demands)
+    }
+
     /// The part of a request that replaces a share's exports by `exports`.
     pub(crate) fn edit(exports: &[Self]) -> Result<ShareEdit, AdminError> {
         let rules: Result<_, _> = exports.iter().map(Self::rule).collect();
@@ -145,25 +220,60 @@ impl From<ExportRule> for Export {
             },
             anonymous_uid: rule.anonymous_uid,
             anonymous_gid: rule.anonymous_gid,
+            tls: ExportTls::Optional,
+            hosts: Vec::new(),
         }
     }
 }
 
-/// Reads the text of an [`ExportRule`], such as `10.0.0.0/24,ro`.
+/// Reads the text of an [`ExportRule`], such as `10.0.0.0/24,ro`, with the further options `tls`,
+/// `mtls` and `host=NAME`.
 impl FromStr for Export {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        text.parse::<ExportRule>().map(Into::into)
+        let (mut tls, mut hosts, mut others) = (None, Vec::new(), Vec::new());
+        for (position, part) in text.split(',').map(str::trim).enumerate() {
+            // The spelling of exports(5) is accepted too.
+            let mode = part.strip_prefix("xprtsec=").unwrap_or(part);
+            let mut modes = [ExportTls::Required, ExportTls::Mutual].into_iter();
+            match (
+                modes.find(|it| it.option() == Some(mode)),
+                part.strip_prefix("host="),
+            ) {
+                _ if position == 0 => others.push(part),
+                (Some(_), _) if tls.is_some() => {
+                    return Err("an export gives tls or mtls twice".into());
+                }
+                (Some(mode), _) => tls = Some(mode),
+                (None, Some(name)) => hosts.push(name.to_owned()),
+                (None, None) => others.push(part),
+            }
+        }
+        let (tls, rule) = (
+            tls.unwrap_or_default(),
+            others.join(",").parse::<ExportRule>()?,
+        );
+        let demand = Self {
+            tls,
+            hosts,
+            ..rule.into()
+        }
+        .demand()?;
+        Ok(Self::from(rule).demanding(&demand))
     }
 }
 
 impl fmt::Display for Export {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.rule() {
-            Ok(rule) => rule.fmt(formatter),
-            Err(_) => self.clients.fmt(formatter),
+            Ok(rule) => rule.fmt(formatter)?,
+            Err(_) => self.clients.fmt(formatter)?,
         }
+        if let Some(option) = self.tls.option() {
+            write!(formatter, ",{option}")?;
+        }
+        (self.hosts.iter()).try_for_each(|name| write!(formatter, ",host={name}"))
     }
 }
 
@@ -182,12 +292,16 @@ pub struct ShareDetails {
 }
 
 impl ShareDetails {
-    pub(crate) fn new(summary: &ShareSummary, urls: &[String]) -> Self {
+    pub(crate) fn new(summary: &ShareSummary, urls: &[String], exports: &[Export]) -> Self {
+        let needs = |tls| exports.iter().any(|one| one.tls == tls);
+        let modes = [ExportTls::Mutual, ExportTls::Required];
+        // The strongest demand passes every export.
+        let tls = modes.into_iter().find(|it| needs(*it)).unwrap_or_default();
         Self {
             used_bytes: summary.usage.map(|usage| usage.used_bytes),
             files: summary.usage.map(|usage| usage.files),
             restoring: summary.is_restoring,
-            mount_command: urls.iter().find_map(|url| mount_command(url)),
+            mount_command: urls.iter().find_map(|url| mount_command_over(url, tls)),
         }
     }
 }
@@ -195,11 +309,19 @@ impl ShareDetails {
 /// The shell command with which Linux mounts `nfs://HOST:PORT/NAME`; `None` for any other URL.
 #[must_use]
 pub fn mount_command(url: &str) -> Option<String> {
+    mount_command_over(url, ExportTls::Optional)
+}
+
+fn mount_command_over(url: &str, tls: ExportTls) -> Option<String> {
     let (address, name) = url.strip_prefix("nfs://")?.split_once('/')?;
     let (host, port) = address.rsplit_once(':')?;
-    let options = match port {
-        NFS_PORT => String::new(),
-        _ => format!(" -o port={}", port.parse::<u16>().ok()?),
+    let mut options = Vec::from_iter(tls.option().map(|it| format!("xprtsec={it}")));
+    if port != NFS_PORT {
+        options.push(format!("port={}", port.parse::<u16>().ok()?));
+    }
+    let options = match options.is_empty() {
+        true => String::new(),
+        false => format!(" -o {}", options.join(",")),
     };
     let [source, target] = [format!("{host}:/{name}"), format!("/mnt/{name}")].map(quoted);
     Some(format!("mount -t nfs{options} {source} {target}"))

@@ -230,7 +230,8 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
         "codec": "snappy", "erasure": null, "erasure_after_seconds": null, "coding": null,
         "access": {
             "initiators": [], "ip_ranges": [], "chap_user": null, "mutual_chap_user": null,
-            "exports": [],
+            "exports": [], "require_tls": false, "hosts": [], "has_nvme_secret": false,
+            "has_nvme_controller_secret": false,
         },
         "snapshots": 0, "schedule": null, "parent": null, "flattening": "none",
         "reverting": false, "read_only": false, "kind": "block", "bucket": null,

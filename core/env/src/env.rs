@@ -7,9 +7,9 @@ use std::time::Duration;
 use crate::clock::WithLooks;
 use crate::metrics::{Counter, Metrics, Unit};
 use crate::{
-    BoxFuture, ClientMemory, Clock, ClockReading, ClusterTime, Disk, Events, HaltReason, InPhase,
-    Instant, KeyError, KeyService, MemoryShare, Network, Phase, Random, Seeds, TaskHandle, Tasks,
-    Tuning, WallTime, with_current_env,
+    BoxFuture, ClientMemory, Clock, ClockReading, ClusterTime, Disk, Events, HaltReason, HostTls,
+    InPhase, Instant, KeyError, KeyService, MemoryShare, Network, Phase, Random, Seeds, TaskHandle,
+    Tasks, Tuning, WallTime, with_current_env,
 };
 
 /// The parts of an [`Env`].
@@ -37,6 +37,7 @@ struct Shared {
     metrics: Metrics,
     /// See [`Env::set_clock_readings`].
     readings: Mutex<Option<Vec<ClockReading>>>,
+    host_tls: OnceLock<Arc<dyn HostTls>>,
 }
 
 struct Inner {
@@ -61,6 +62,7 @@ impl Env {
         let shared = Shared {
             metrics: Metrics::default(),
             readings: Mutex::new(Some(Vec::new())),
+            host_tls: OnceLock::new(),
         };
         Self::tuned(parts, Arc::new(shared), Tuning::default(), None)
     }
@@ -154,6 +156,17 @@ impl Env {
             Some(service) => Ok(&**service),
             None => Err(KeyError::NotConfigured),
         }
+    }
+
+    /// Gives TLS to the gateways of every [`Env`] of this node. Only the first call has an effect.
+    pub fn set_host_tls(&self, tls: Arc<dyn HostTls>) {
+        self.0.shared.host_tls.get_or_init(|| tls);
+    }
+
+    /// The seam for TLS with hosts; `None` on a node without a certificate.
+    #[must_use]
+    pub fn host_tls(&self) -> Option<&dyn HostTls> {
+        self.0.shared.host_tls.get().map(Arc::as_ref)
     }
 
     /// This node's settings for speed and memory.

@@ -18,6 +18,7 @@ mod disk;
 mod drain;
 mod env;
 mod events;
+mod host_tls;
 mod ids;
 mod key_service;
 mod knobs;
@@ -46,6 +47,7 @@ pub use disk::{BlockingFile, DIRECT_ALIGNMENT, Disk, DiskError, File, OpenMode, 
 pub use drain::{Drain, InFlight};
 pub use env::{Elapsed, Env, EnvParts};
 pub use events::{Escaped, Events, Field, Level};
+pub use host_tls::{HOST_NAME_BYTES_MAX, HostCertificate, HostProtocol, HostSecurity, HostTls};
 pub use ids::*;
 pub use key_service::{
     KeyError, KeyService, MASTER_KEY_NAME_BYTES_MAX, SECRET_BYTES_MAX, Secret, WRAPPED_BYTES_MAX,

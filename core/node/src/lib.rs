@@ -40,7 +40,9 @@ mod tests;
 mod watch;
 
 pub use admin::peers::dialer::PeerDialer;
-pub use admin::pki::signer::{CertificateOrder, LocalAuthority, Signer, TrustedAuthority};
+pub use admin::pki::signer::{
+    CertificateOrder, HostOrder, LocalAuthority, Signer, TrustedAuthority,
+};
 pub use bootstrap::decision::{Seed, Step, decide};
 pub use bootstrap::marker::{MARKER_FILE, MARKER_OF_JOINED};
 pub use conditions::drives::{DriveReporter, PartLocation};

@@ -577,8 +577,10 @@ impl Node {
     fn load_revocations_boxed(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Some((admin, signer)) = self.0.admin_state.with_signer()
-                && let Ok(revoked) = admin.pki().revocations().await
+                && let Ok(mut revoked) = admin.pki().revocations().await
             {
+                let of_hosts = admin.pki().host_revocations().await;
+                revoked.certificates.extend(of_hosts.unwrap_or_default());
                 signer.refuse(&revoked);
             }
         })

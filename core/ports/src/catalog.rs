@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use hedgerow_env::HostSecurity;
 use thiserror::Error;
 
 use crate::BlockDevice;
@@ -34,6 +35,31 @@ pub trait BlockCatalog: Send + Sync {
     /// [`OpenError`].
     fn open(&self, name: &str, client: &str)
     -> BoxFuture<'static, Result<BlockSession, OpenError>>;
+
+    /// As [`BlockCatalog::list_for`], for a client whose connection has this `security`.
+    ///
+    /// # Errors
+    /// As [`BlockCatalog::list`].
+    fn list_over(
+        &self,
+        client: &str,
+        _security: &HostSecurity,
+    ) -> BoxFuture<'static, Result<Vec<DiskInfo>, OpenError>> {
+        self.list_for(client)
+    }
+
+    /// As [`BlockCatalog::open`], for a client whose connection has this `security`.
+    ///
+    /// # Errors
+    /// [`OpenError`].
+    fn open_over(
+        &self,
+        name: &str,
+        client: &str,
+        _security: &HostSecurity,
+    ) -> BoxFuture<'static, Result<BlockSession, OpenError>> {
+        self.open(name, client)
+    }
 }
 
 /// What a catalog shows of a disk without opening it.

@@ -319,6 +319,11 @@ impl AdminRequest {
             | Self::ReportNode { .. }
             | Self::SetMaintenance { .. }
             | Self::RemoveNode { .. } => 5,
+            Self::Pki(
+                crate::PkiRequest::CreateHostCertificate { .. }
+                | crate::PkiRequest::ListHostCertificates
+                | crate::PkiRequest::RevokeHostCertificate { .. },
+            ) => 27,
             Self::Access(_)
             | Self::Tenancy(_)
             | Self::Pki(_)

@@ -47,10 +47,11 @@ impl AccessRules {
         set_flag(&mut self.extensions, TAG_CLOSED, is_closed);
     }
 
-    /// Whether they have an initiator name, an IP range, CHAP or an export.
+    /// Whether they have an initiator name, an IP range, a login or an export.
     #[must_use]
     pub fn names_hosts(&self) -> bool {
         self.needs_iscsi()
+            || self.has_logins()
             || !self.ip_ranges.is_empty()
             || self.extensions.get(TAG_EXPORTS).is_some()
     }

@@ -56,22 +56,28 @@ pub struct AccessRules {
     pub mutual_chap: Option<DiskChap>,
     /// How fast the disk may be used.
     pub qos: QosLimits,
-    /// Later fields: [`TAG_EXPORTS`](crate::TAG_EXPORTS), [`TAG_CLOSED`](crate::TAG_CLOSED).
+    /// Later fields: [`TAG_EXPORTS`](crate::TAG_EXPORTS), [`TAG_CLOSED`](crate::TAG_CLOSED),
+    /// [`TAG_HOST_LOGINS`](crate::TAG_HOST_LOGINS).
     pub extensions: Extensions,
 }
 
 impl AccessRules {
-    /// Whether a host may see and open the disk. An iSCSI initiator must still pass CHAP.
-    /// `initiator` is `None` for a protocol that has neither names nor CHAP.
+    /// Whether a host may see and open the disk. A named host must still pass its protocol's login.
+    /// `initiator` is `None` for a client that has neither a name nor a login.
     #[must_use]
     pub fn allows(&self, initiator: Option<&str>, address: IpAddr) -> bool {
-        let (names, ranges) = (&self.initiators, &self.ip_ranges);
+        let names = &self.initiators;
         let is_named = match initiator {
             Some(name) => names.is_empty() || names.iter().any(|n| n.eq_ignore_ascii_case(name)),
-            None => !self.needs_iscsi(),
+            None => !self.needs_iscsi() && !self.has_logins(),
         };
+        is_named && self.allows_address(address)
+    }
+
+    pub(crate) fn allows_address(&self, address: IpAddr) -> bool {
+        let ranges = &self.ip_ranges;
         let is_in_range = ranges.is_empty() || ranges.iter().any(|range| range.contains(address));
-        is_named && is_in_range && !self.is_closed()
+        is_in_range && !self.is_closed()
     }
 
     /// Whether the rules demand an initiator name or CHAP. NBD and NFS have neither.
@@ -123,6 +129,8 @@ impl AccessRules {
             return Err("the access rules have fields that this release does not know".into());
         }
         self.check_scsi()?;
+        self.logins().unwrap_or_default().check_for_disk()?;
+        self.check_size()?;
         self.qos.check()
     }
 }

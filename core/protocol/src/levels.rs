@@ -93,6 +93,8 @@ pub const LEVEL_MIRROR_MEMBERS: u16 = 24;
 pub const LEVEL_SOLE_HOLDER: u16 = 24;
 /// The feature level at which one request reads from many blobs, and stores align large payloads.
 pub const LEVEL_READ_MANY: u16 = 24;
+/// The feature level at which hosts get certificates, and disks can demand TLS or an NVMe secret.
+pub const LEVEL_HOST_LOGINS: u16 = 24;
 
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \

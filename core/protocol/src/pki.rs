@@ -105,6 +105,24 @@ pub enum PkiRequest {
     },
     /// Returns the authority's certificate.
     ShowAuthority,
+    /// Issues a host's certificate. A retry with the same key succeeds. Protocol version 27.
+    CreateHostCertificate {
+        /// The host's name.
+        name: String,
+        /// The tenant whose disks it is for.
+        tenant: Option<String>,
+        /// From now on.
+        lifetime_seconds: u64,
+        /// A PKCS #10 request. Only its public key is used.
+        signing_request: String,
+    },
+    /// Lists the hosts' certificates. Protocol version 27.
+    ListHostCertificates,
+    /// Revokes certificates of hosts. Idempotent. Protocol version 27.
+    RevokeHostCertificate {
+        /// A serial number, or a host's name for all its certificates.
+        certificate: String,
+    },
 }
 
 impl PkiRequest {
@@ -113,7 +131,10 @@ impl PkiRequest {
     pub const fn is_read_only(&self) -> bool {
         matches!(
             self,
-            Self::ListJoinTokens | Self::ListCredentials | Self::ShowAuthority
+            Self::ListJoinTokens
+                | Self::ListCredentials
+                | Self::ShowAuthority
+                | Self::ListHostCertificates
         )
     }
 
@@ -130,6 +151,11 @@ impl PkiRequest {
             Self::ListCredentials => ("credential.list", String::new()),
             Self::RevokeCredential { credential } => ("credential.revoke", credential.clone()),
             Self::ShowAuthority => ("authority.show", String::new()),
+            Self::CreateHostCertificate { name, .. } => ("host-certificate.create", name.clone()),
+            Self::ListHostCertificates => ("host-certificate.list", String::new()),
+            Self::RevokeHostCertificate { certificate } => {
+                ("host-certificate.revoke", certificate.clone())
+            }
         }
     }
 }
@@ -177,6 +203,17 @@ pub enum PkiReply {
         /// Whether the root holds its key, so that every node can sign.
         replicated: bool,
     },
+    /// To `CreateHostCertificate`.
+    HostCertificateCreated {
+        /// What is recorded of it.
+        record: crate::HostCertificateRecord,
+        /// The certificate.
+        certificate: String,
+        /// The authority's certificate.
+        authority: String,
+    },
+    /// To `ListHostCertificates`, and to `RevokeHostCertificate` with those that it named.
+    HostCertificates(Vec<crate::HostCertificateRecord>),
 }
 
 /// What is reported of a join token.

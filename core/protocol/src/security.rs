@@ -9,6 +9,11 @@ use serde::{Deserialize, Serialize};
 use crate::codec::envelope;
 use crate::{Extensions, PoolReport, decode, encode};
 
+/// The fields of a [`SecurityReport`] about the files with which its gateways use another authority.
+const TAG_GATEWAY_EXPIRY: u16 = 284;
+const TAG_GATEWAY_PROBLEM: u16 = 285;
+const PROBLEM_CHARACTERS_MAX: usize = 200;
+
 /// The field of a node's first [`PoolReport`] that holds its [`SecurityReport`].
 pub const TAG_SECURITY: u16 = 32;
 
@@ -50,7 +55,7 @@ pub struct SecurityReport {
     pub authority_expires: Option<WallTime>,
     /// When the certificate of its REST API expires, if that has one of its own.
     pub api_certificate_expires: Option<WallTime>,
-    /// Later fields; none is defined.
+    /// Later fields: [`SecurityReport::set_gateways`].
     pub extensions: Extensions,
 }
 
@@ -59,6 +64,35 @@ impl SecurityReport {
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.exposed && self.mode != TlsMode::Required
+    }
+
+    /// Sets when the gateways' own certificate expires, and why their changed files are not used.
+    pub fn set_gateways(&mut self, expires: Option<WallTime>, problem: Option<&str>) {
+        let expires = expires.map(|time| time.0.to_le_bytes().to_vec());
+        let problem = problem.map(|text| text.chars().take(PROBLEM_CHARACTERS_MAX));
+        let problem = problem.map(|text| String::from_iter(text).into_bytes());
+        for (tag, value) in [
+            (TAG_GATEWAY_EXPIRY, expires),
+            (TAG_GATEWAY_PROBLEM, problem),
+        ] {
+            match value {
+                Some(value) => self.extensions.set(tag, value),
+                None => self.extensions.remove(tag),
+            }
+        }
+    }
+
+    /// When the certificate of its NBD and NFS gateways expires, if they have one of their own.
+    #[must_use]
+    pub fn gateway_certificate_expires(&self) -> Option<WallTime> {
+        let field = self.extensions.get(TAG_GATEWAY_EXPIRY)?;
+        Some(WallTime(u64::from_le_bytes(field.try_into().ok()?)))
+    }
+
+    /// Why its gateways do not use their changed files.
+    #[must_use]
+    pub fn gateway_problem(&self) -> Option<&str> {
+        std::str::from_utf8(self.extensions.get(TAG_GATEWAY_PROBLEM)?).ok()
     }
 
     /// Adds the report to a node's `pools`.

@@ -14,6 +14,8 @@ pub(crate) enum Ending {
     Stopping,
     #[error("protocol violation: {0}")]
     Malformed(String),
+    #[error("TLS handshake: {0}")]
+    Tls(NetworkError),
     #[error("the handshake timed out")]
     HandshakeTimeout,
     #[error("{0}")]

@@ -5,6 +5,7 @@
 //! Does not: look up disks; it tells the driver what to ask of the catalog.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_ports::{DiskInfo, Geometry, OpenError};
 
 use crate::ending::Ending;
@@ -28,6 +29,16 @@ pub(crate) struct Handshake {
     structured: bool,
     /// The export for which `base:allocation` was selected.
     allocation_of: Option<Bytes>,
+    pub(crate) tls: TlsState,
+}
+
+/// Whether a connection has TLS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TlsState {
+    /// The node has no certificate.
+    Unavailable,
+    Offered,
+    Started,
 }
 
 /// What the driver does about an option.
@@ -37,6 +48,8 @@ pub(crate) enum Action {
     Reply(Vec<Bytes>),
     /// Send this and close.
     Abort(Bytes),
+    /// Send this and run the TLS handshake.
+    StartTls(Bytes),
     /// List the disks, for [`Handshake::listed`].
     List,
     /// Look the disk up, for [`Handshake::describe`] or [`Choice::refuse`].
@@ -65,6 +78,7 @@ impl Handshake {
             no_zeroes: flags & u32::from(handshake_flag::NO_ZEROES) != 0,
             structured: false,
             allocation_of: None,
+            tls: TlsState::Unavailable,
         })
     }
 
@@ -103,7 +117,20 @@ impl Handshake {
                 let replies = self.meta_context(option, data);
                 replies.map_or_else(malformed, Action::Reply)
             }
-            option::STARTTLS => error(reply::ERR_UNSUP, "this server does not support TLS"),
+            option::STARTTLS => match self.tls {
+                TlsState::Unavailable => {
+                    error(reply::ERR_UNSUP, "this server does not support TLS")
+                }
+                TlsState::Started => error(reply::ERR_INVALID, "TLS has been started already"),
+                TlsState::Offered if !data.is_empty() => malformed(),
+                TlsState::Offered => {
+                    // Anybody may have sent the earlier options ("TLS support").
+                    self.structured &= active(Mutant::NbdOptionOutlivesTls);
+                    self.allocation_of = None;
+                    self.tls = TlsState::Started;
+                    Action::StartTls(ack(option))
+                }
+            },
             _ => error(reply::ERR_UNSUP, "unknown option"),
         }
     }

@@ -22,6 +22,11 @@ impl Input {
         Self { reader, ahead }
     }
 
+    /// The stream's half, unless bytes were read ahead.
+    pub(crate) fn into_reader(self) -> Option<Box<dyn StreamReader>> {
+        self.ahead.is_empty().then_some(self.reader)
+    }
+
     /// Exactly `length` bytes. Memory grows with what arrives. Not cancel-safe.
     pub(crate) async fn take(&mut self, length: usize) -> Result<Bytes, NetworkError> {
         self.gather(BytesMut::new(), length, |_| {}).await

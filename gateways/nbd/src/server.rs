@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use hedgerow_env::{
-    Account, BoxFuture, Env, Latch, Listener, NetworkError, Stream, StreamKind, StreamWriter,
-    TaskHandle, event,
+    Account, BoxFuture, Env, HostProtocol, HostSecurity, Latch, Listener, NetworkError, Stream,
+    StreamKind, StreamWriter, TaskHandle, event,
 };
 use hedgerow_ports::{BlockCatalog, BlockSession, DiskInfo, OpenError};
 use thiserror::Error;
@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use crate::connection::{BUDGET_BYTES, Connection, STOP_DRAIN_TIMEOUT};
 use crate::ending::Ending;
 use crate::execute::Executor;
-use crate::handshake::{Action, Choice, Handshake};
+use crate::handshake::{Action, Choice, Handshake, TlsState};
 use crate::input::Input;
 use crate::order::DiskOrder;
 use crate::transmission::Export;
@@ -61,8 +61,60 @@ struct Service {
     stopping: Latch<()>,
 }
 
+/// A client's connection during its handshake.
+struct Channel {
+    input: Input,
+    writer: Box<dyn StreamWriter>,
+    local_address: String,
+    peer_address: String,
+    security: HostSecurity,
+}
+
+impl Channel {
+    fn new(stream: Stream, security: HostSecurity) -> Self {
+        Self {
+            input: Input::new(stream.reader),
+            writer: stream.writer,
+            local_address: stream.local_address,
+            peer_address: stream.peer_address,
+            security,
+        }
+    }
+
+    /// Sends `ack`, and runs the TLS handshake.
+    async fn secured(mut self, env: &Env, ack: bytes::Bytes) -> Result<Self, Ending> {
+        let tls = env.host_tls().expect("TLS was offered");
+        // They would pass for bytes that came within TLS.
+        let early = || Ending::Malformed("bytes in the clear after NBD_OPT_STARTTLS".into());
+        let reader = self.input.into_reader().ok_or_else(early)?;
+        self.writer.write(vec![ack]).await?;
+        let stream = Stream {
+            reader,
+            writer: self.writer,
+            local_address: self.local_address,
+            peer_address: self.peer_address,
+        };
+        let accepted = tls.accept(env, stream, HostProtocol::Nbd).await;
+        let (stream, security) = accepted.map_err(Ending::Tls)?;
+        Ok(Self::new(stream, security))
+    }
+}
+
+/// How a client is connected, for the log.
+fn manner(security: &HostSecurity) -> String {
+    match security {
+        HostSecurity::Plaintext => String::new(),
+        HostSecurity::Encrypted => " over TLS without a certificate".to_owned(),
+        HostSecurity::Certified(host) => format!(" over TLS as {:?}", host.name),
+    }
+}
+
+/// A client's IP address, and how its connection is protected.
+type Client<'a> = (&'a str, &'a HostSecurity);
+
 /// The result of a handshake.
 struct Opened {
+    channel: Channel,
     name: String,
     session: BlockSession,
     export: Export,
@@ -184,18 +236,20 @@ impl Service {
 
     /// `Err` if the connection ended in its handshake.
     async fn serve(&self, stream: Stream, account: Account) -> Result<Ending, Ending> {
-        let (mut input, mut writer) = (Input::new(stream.reader), stream.writer);
-        let peer = &stream.peer_address;
-        let handshake = self.negotiate(&mut input, &mut *writer, peer);
+        let peer = &stream.peer_address.clone();
+        let handshake = self.negotiate(Channel::new(stream, HostSecurity::Plaintext), peer);
         let handshake = self.env.timeout(HANDSHAKE_TIMEOUT, handshake);
         let opened = self.stopping.unless_set(handshake).await;
         let opened = opened.map_err(|()| Ending::Stopping)?;
         let Opened {
+            channel,
             name,
             session,
             export,
         } = opened.map_err(|_| Ending::HandshakeTimeout)??;
-        event!(self.env, Info, "nbd", "{peer} opened {name:?}");
+        let (input, mut writer) = (channel.input, channel.writer);
+        let how = manner(&channel.security);
+        event!(self.env, Info, "nbd", "{peer} opened {name:?}{how}");
         let watched = (writer.peer_probe()).and_then(|host| session.device.for_host(host));
         let device = watched.unwrap_or(session.device);
         let closed = Latch::new();
@@ -215,16 +269,16 @@ impl Service {
         Ok(self.env.repolling(Box::pin(running)).await)
     }
 
-    async fn negotiate(
-        &self,
-        input: &mut Input,
-        writer: &mut dyn StreamWriter,
-        peer: &str,
-    ) -> Result<Opened, Ending> {
-        writer.write(vec![wire::greeting()]).await?;
-        let mut handshake = Handshake::new(&input.take(size_of::<u32>()).await?)?;
-        let (client, mut warned) = (host_of(peer), false);
+    async fn negotiate(&self, mut channel: Channel, peer: &str) -> Result<Opened, Ending> {
+        channel.writer.write(vec![wire::greeting()]).await?;
+        let mut handshake = Handshake::new(&channel.input.take(size_of::<u32>()).await?)?;
+        if self.env.host_tls().is_some() {
+            handshake.tls = TlsState::Offered;
+        }
+        let mut warned = false;
         loop {
+            let (input, writer) = (&mut channel.input, &mut channel.writer);
+            let client = (host_of(peer), &channel.security);
             let (option, length) = Handshake::header(&input.take(OPTION_HEADER_BYTES).await?)?;
             let replies = match handshake.option(option, input.take(length).await?) {
                 Action::Reply(replies) => replies,
@@ -232,7 +286,11 @@ impl Service {
                     writer.write(vec![reply]).await?;
                     return Err(Ending::Disconnected);
                 }
-                Action::List => Handshake::listed(self.ask(|| self.catalog.list_for(client)).await),
+                Action::StartTls(ack) => {
+                    channel = channel.secured(&self.env, ack).await?;
+                    continue;
+                }
+                Action::List => Handshake::listed(self.list(client).await),
                 Action::Describe(choice) => match self.find(&choice.name, client).await {
                     Ok(disk) => handshake.describe(&choice, &disk),
                     Err(error) => choice.refuse(&error)?,
@@ -243,6 +301,7 @@ impl Service {
                         writer.write(replies).await?;
                         let name = choice.name;
                         return Ok(Opened {
+                            channel,
                             name,
                             session,
                             export,
@@ -251,7 +310,8 @@ impl Service {
                     Err(error) => {
                         let replies = choice.refuse(&error)?;
                         if !std::mem::replace(&mut warned, true) {
-                            event!(self.env, Warn, "nbd", "{peer}: {}", choice.refusal(&error));
+                            let (how, refusal) = (manner(client.1), choice.refusal(&error));
+                            event!(self.env, Warn, "nbd", "{peer}{how}: {refusal}");
                         }
                         replies
                     }
@@ -264,9 +324,10 @@ impl Service {
     async fn open(
         &self,
         choice: &Choice,
-        client: &str,
+        client: Client<'_>,
     ) -> Result<(BlockSession, DiskInfo), OpenError> {
-        let session = self.ask(|| self.catalog.open(&choice.name, client)).await?;
+        let open = || self.catalog.open_over(&choice.name, client.0, client.1);
+        let session = self.ask(open).await?;
         let description = match choice.wants_description {
             true => self.find(&choice.name, client).await?.description,
             false => String::new(),
@@ -279,8 +340,12 @@ impl Service {
         Ok((session, disk))
     }
 
-    async fn find(&self, name: &str, client: &str) -> Result<DiskInfo, OpenError> {
-        let disks = self.ask(|| self.catalog.list_for(client)).await?;
+    async fn list(&self, (address, security): Client<'_>) -> Result<Vec<DiskInfo>, OpenError> {
+        self.ask(|| self.catalog.list_over(address, security)).await
+    }
+
+    async fn find(&self, name: &str, client: Client<'_>) -> Result<DiskInfo, OpenError> {
+        let disks = self.list(client).await?;
         let disk = disks.into_iter().find(|disk| disk.name == name);
         disk.ok_or(OpenError::NotFound)
     }

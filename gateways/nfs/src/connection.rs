@@ -98,10 +98,11 @@ impl Connection {
         }
     }
 
-    /// Serves calls until the connection ends, and returns once none of them is running.
+    /// Serves calls until the connection ends, and returns once none of them is running. `received`
+    /// has been read from the stream.
     pub(crate) async fn run(
         self: Arc<Self>,
-        stream: Stream,
+        (stream, received): (Stream, Bytes),
         stopping: impl Future<Output = ()>,
     ) -> Ending {
         let (jobs, job_queue) = mpsc::unbounded_channel();
@@ -113,7 +114,7 @@ impl Connection {
                 let stopping = stopping.map(|()| Ending::Stopping);
                 let evicted = self.account.evicted().map(|()| Ending::Evicted);
                 let sending = self.send(stream.writer, reply_queue);
-                let receiving = self.receive(Input::new(stream.reader), &queues);
+                let receiving = self.receive(Input::after(received, stream.reader), &queues);
                 let limits = first(first(stopping, evicted), self.watch());
                 first(limits, first(sending, receiving)).await
             };

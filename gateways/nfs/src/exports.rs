@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 
+use hedgerow_env::HostSecurity;
 use hedgerow_namespace::files::{Caller, FileError, Share, Squash};
 
 use crate::rpc::User;
@@ -17,13 +18,24 @@ pub(crate) struct Admitted {
     pub(crate) is_read_only: bool,
 }
 
-/// Fails with [`FileError::AccessDenied`] if no export covers `client`.
+/// As [`admit_over`], for NFSv3, MOUNT and NLM. Linux sends the last two in the clear whatever its
+/// mount options, so an export that demands TLS admits none of the three.
 pub(crate) fn admit(
     share: &Share,
     client: IpAddr,
     user: Option<&User>,
 ) -> Result<Admitted, FileError> {
-    let export = share.export_for(client).ok_or(FileError::AccessDenied)?;
+    admit_over(share, (client, &HostSecurity::Plaintext), user)
+}
+
+/// Fails with [`FileError::AccessDenied`] if no export admits `client` with this `security`.
+pub(crate) fn admit_over(
+    share: &Share,
+    (client, security): (IpAddr, &HostSecurity),
+    user: Option<&User>,
+) -> Result<Admitted, FileError> {
+    let export = share.export_over(client, security);
+    let export = export.ok_or(FileError::AccessDenied)?;
     let (anonymous_uid, anonymous_gid) = (export.anonymous_uid, export.anonymous_gid);
     // To chown(2), -1 means "unchanged", so no file may have it as its owner.
     let squashed = |id, anonymous| match (id, export.squash) {

@@ -1,6 +1,7 @@
 //! Calls for a share that another node holds: the gateway's side, and the holder's.
 //!
-//! Invariants: the holder checks the exports again, with the client's address. It never waits for a
+//! Invariants: the holder checks the exports again, with the client's address and certificate.
+//! It never waits for a
 //! share or forwards a call further; the client's gateway does the waiting.
 
 use std::sync::Arc;
@@ -146,7 +147,7 @@ impl ForwardedService for Dispatcher {
             let grant = self.account.take(reply_bytes_max as u64).await;
             let (mut summary, mut results) = (Encoder::default(), Encoder::new());
             if (call.program, call.version) == (program::NFS, 4) {
-                let serving = (self.v4).serve_forwarded((&peer, &call), context, &mut results);
+                let serving = (self.v4).serve_forwarded((&mut peer, &call), context, &mut results);
                 summary = serving.await.map_err(malformed)?;
             } else {
                 let running = self.call(&peer, &call, reply_bytes_max, &mut results);

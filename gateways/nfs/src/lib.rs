@@ -19,6 +19,7 @@ mod portmap;
 mod record;
 pub mod rpc;
 mod server;
+mod starttls;
 #[cfg(test)]
 mod tests;
 mod v3;

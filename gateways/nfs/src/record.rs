@@ -41,7 +41,11 @@ pub(crate) struct Input {
 
 impl Input {
     pub(crate) fn new(reader: Box<dyn StreamReader>) -> Self {
-        let ahead = Bytes::new();
+        Self::after(Bytes::new(), reader)
+    }
+
+    /// For a stream of which `ahead` has been read.
+    pub(crate) fn after(ahead: Bytes, reader: Box<dyn StreamReader>) -> Self {
         Self { reader, ahead }
     }
 

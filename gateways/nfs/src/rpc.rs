@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{Env, PeerProbe, PeerState};
+use hedgerow_env::{Env, HostSecurity, PeerProbe, PeerState};
 use hedgerow_namespace::files::FileSystem;
 
 use crate::admission::Admission;
@@ -77,6 +77,8 @@ pub(crate) struct Peer {
     pub(crate) gateway: u64,
     /// If that node has forwarded the call: the attachment that it is for.
     pub(crate) held: Option<FileSystem>,
+    /// How the client's connection is protected. Only NFSv4 gets more for it.
+    pub(crate) security: HostSecurity,
 }
 
 impl Peer {
@@ -92,6 +94,7 @@ impl Peer {
             admission: Arc::default(),
             gateway,
             held: None,
+            security: HostSecurity::Plaintext,
         }
     }
 

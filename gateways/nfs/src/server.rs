@@ -3,13 +3,15 @@
 //! Does not: decide anything about a protocol.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use hedgerow_env::{
-    BoxFuture, Env, Instant, Listener, NetworkError, Stream, StreamKind, TaskHandle, VirtualDiskId,
-    event,
+    Account, BoxFuture, Env, Instant, Listener, NetworkError, Stream, StreamKind, TaskHandle,
+    VirtualDiskId, event,
 };
 use hedgerow_namespace::files::ShareService;
 use tokio::sync::Semaphore;
@@ -18,6 +20,7 @@ use crate::connection::Connection;
 use crate::dispatch::Dispatcher;
 use crate::portmap::Registration;
 use crate::rpc::Peer;
+use crate::starttls;
 
 /// The most connections at a time; further ones are closed at once.
 pub const CONNECTIONS_MAX: u32 = 1024;
@@ -232,21 +235,32 @@ impl Service {
         }
         // Memory is shared fairly among hosts, however many connections each has.
         let account = account.in_group(&format!("nfs:{address}"));
-        let dispatcher = Arc::clone(&self.dispatcher);
-        let connection = Connection::new(self.env.clone(), dispatcher, peer, account);
         let this = Arc::clone(self);
         self.dispatcher.metrics.connected();
         self.env.spawn("nfs-connection", async move {
-            this.serve(connection, stream).await;
+            this.serve(peer, account, stream).await;
             drop(place);
         });
         Ok(())
     }
 
-    async fn serve(&self, connection: Connection, stream: Stream) {
+    async fn serve(&self, mut client: Peer, account: Account, stream: Stream) {
         let peer = stream.peer_address.clone();
-        let stopping = async { drop(self.stopping.acquire().await) };
-        let running = Arc::new(connection).run(stream, stopping);
+        let mut stopping = pin!(async { drop(self.stopping.acquire().await) });
+        let opening = Box::pin(starttls::open(&self.env, stream));
+        let opened = match select(opening, stopping.as_mut()).await {
+            Either::Left((Ok(opened), _)) => opened,
+            Either::Left((Err(error), _)) => {
+                self.dispatcher.metrics.closed("tls");
+                self.warn(format_args!("{peer}: TLS handshake: {error}"));
+                return self.dispatcher.disconnected(&client);
+            }
+            Either::Right(_) => return self.dispatcher.disconnected(&client),
+        };
+        client.security = opened.security;
+        let dispatcher = Arc::clone(&self.dispatcher);
+        let connection = Connection::new(self.env.clone(), dispatcher, client, account);
+        let running = Arc::new(connection).run((opened.stream, opened.received), stopping);
         let ending = self.env.repolling(Box::pin(running)).await;
         if let Some(reason) = ending.reason() {
             self.dispatcher.metrics.closed(reason);

@@ -15,6 +15,7 @@ use hedgerow_env::{BoxFuture, Env, Instant, Latch, event};
 use hedgerow_ports::{BlockError, BlockSession, Claim, ClaimState};
 use tokio::sync::{Notify, OwnedMutexGuard};
 
+use crate::auth::Secrets;
 use crate::catalog::Subsystem;
 use crate::command::{Answer, Status};
 use crate::controller::Controller;
@@ -41,6 +42,8 @@ pub(crate) struct Association {
     /// The host and the disk, for the log.
     pub(crate) label: String,
     pub(crate) route: Route,
+    /// What its host has proved, and must prove again on each I/O queue.
+    pub(crate) proven: Option<Secrets>,
     /// `None` for discovery.
     subsystem: Option<Arc<dyn Subsystem>>,
     state: Mutex<State>,
@@ -71,6 +74,7 @@ impl Association {
             env,
             label,
             route,
+            proven: None,
             subsystem,
             state: Mutex::new(State { controller, path }),
             changed: Notify::new(),
@@ -322,6 +326,9 @@ impl Association {
     fn tick(&self) {
         if !self.is_allowed() {
             self.stop(Ending::Withdrawn);
+        } else if (self.subsystem.as_ref()).is_some_and(|it| it.has_new_secrets()) {
+            // A host that has the new secret comes back without having lost its namespace.
+            self.close(Ending::NewSecrets);
         }
         let geometry = self.subsystem.as_ref().map(|it| it.geometry());
         let health = self.state().path.as_ref().map(ActivePath::health);

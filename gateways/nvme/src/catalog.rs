@@ -9,6 +9,8 @@ use hedgerow_env::BoxFuture;
 use hedgerow_ports::{BlockError, BlockSession, Claim, Geometry, OpenError, Peer};
 use thiserror::Error;
 
+use crate::auth::Secrets;
+
 /// What the name of every subsystem begins with.
 const NQN_PREFIX: &str = "nqn.2026-11.io.hedgerow:";
 /// The well-known name of the discovery subsystem.
@@ -42,6 +44,34 @@ pub trait Catalog: Send + Sync {
         identity: [u8; 16],
         host: &'a Peer,
     ) -> BoxFuture<'a, Result<Opened, Refusal>>;
+
+    /// What `host` must prove for a disk whose [`Catalog::open`] needs authentication, and the number
+    /// of this node's port. It opens no session.
+    ///
+    /// # Errors
+    /// [`Refusal::NeedsAuthentication`] if the disk has only the login of another protocol.
+    fn secrets<'a>(
+        &'a self,
+        _disk: &'a str,
+        _identity: [u8; 16],
+        _host: &'a Peer,
+    ) -> BoxFuture<'a, Result<(Secrets, u16), Refusal>> {
+        Box::pin(std::future::ready(Err(Refusal::NeedsAuthentication)))
+    }
+
+    /// As [`Catalog::open`], for a host that has proved these secrets.
+    ///
+    /// # Errors
+    /// [`Refusal::NeedsAuthentication`] if they are no longer the disk's.
+    fn open_proven<'a>(
+        &'a self,
+        _disk: &'a str,
+        _identity: [u8; 16],
+        _host: &'a Peer,
+        _proven: &'a Secrets,
+    ) -> BoxFuture<'a, Result<Opened, Refusal>> {
+        Box::pin(std::future::ready(Err(Refusal::NeedsAuthentication)))
+    }
 
     /// The subsystems that `host` may open.
     ///
@@ -77,6 +107,11 @@ pub trait Subsystem: Send + Sync {
 
     /// Whether the host may still use the disk at this node.
     fn is_allowed(&self) -> bool;
+
+    /// Whether the disk has other secrets than those that the host has proved, if any.
+    fn has_new_secrets(&self) -> bool {
+        false
+    }
 
     /// Whether the disk was last known to be in use at another node.
     fn is_standby(&self) -> bool;
@@ -120,8 +155,8 @@ pub enum Refusal {
     /// The host gets the answer for a disk that does not exist; only the log differs.
     #[error("the disk's access rules do not allow this host NQN and address")]
     Masked,
-    /// Use iSCSI.
-    #[error("the disk demands CHAP, and NVMe/TCP has no authentication")]
+    /// Prove the disk's NVMe secret, or give it one.
+    #[error("the disk demands a login, and has no NVMe secret or has just got a new one")]
     NeedsAuthentication,
     /// Use iSCSI. The text names the kind of disk.
     #[error("NVMe/TCP does not serve {0}")]

@@ -24,7 +24,7 @@ pub(crate) enum Ending {
     QueueOverflow,
     #[error("the host reported the fatal transport error {0}")]
     Terminated(u16),
-    #[error("no Connect command succeeded in time")]
+    #[error("no Connect command or authentication succeeded in time")]
     ConnectTimeout,
     #[error("the keep-alive timer expired")]
     KeepAliveTimeout,
@@ -32,6 +32,8 @@ pub(crate) enum Ending {
     Evicted,
     #[error("the disk is no longer exported to this host")]
     Withdrawn,
+    #[error("the disk's NVMe secrets have changed, so the host must connect again")]
+    NewSecrets,
     #[error("this node no longer holds the disk")]
     ClaimEnded,
     #[error("this node has lost its lease, and commands get no answer")]

@@ -1,12 +1,13 @@
 //! An NVMe/TCP target: each disk is a subsystem with one namespace, and each node offers a path to it.
 //!
-//! `pdu`, `queue`, `connect`, `io`, `discovery` and `controller` decide, and do no I/O. `server`,
+//! `pdu`, `queue`, `connect`, `auth`, `io`, `discovery` and `controller` decide, and do no I/O. `server`,
 //! `connection`, `target`, `association`, `turn` and `path` drive them through `Env`.
 //! docs/protocol/nvme.md has the rules that keep an abandoned write from landing after its retry.
 //!
-//! Does not: authenticate, encrypt, or keep reservations.
+//! Does not: encrypt, or keep reservations.
 
 mod association;
+mod auth;
 mod catalog;
 mod command;
 mod connect;
@@ -25,5 +26,6 @@ mod target;
 mod tests;
 mod turn;
 
+pub use auth::{Secret, Secrets};
 pub use catalog::{Catalog, DISCOVERY_NQN, Listing, Opened, Refusal, Subsystem, subsystem_nqn};
 pub use server::NvmeServer;

@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Account, Env, Instant, Latch, event};
 use hedgerow_ports::{OpenError, Peer};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::association::Association;
-use crate::catalog::{Catalog, DISCOVERY_NQN, Refusal, Subsystem, parse_nqn};
+use crate::auth::Secrets;
+use crate::catalog::{Catalog, DISCOVERY_NQN, Refusal, parse_nqn};
 use crate::command::{Answer, index};
 use crate::connect::{Connect, Parameter};
 use crate::controller::{Controller, IO_QUEUES_MAX, Namespace};
@@ -34,6 +36,21 @@ const WARNING_PERIOD: Duration = Duration::from_secs(60);
 /// The most different warnings in that period.
 const WARNINGS_MAX: usize = 256;
 
+/// The authentications that compute at a time. Anybody can begin one, and each takes milliseconds.
+const AUTHENTICATIONS_MAX: usize = 1;
+
+/// What becomes of a Connect.
+pub(crate) enum Admission {
+    /// The queue belongs to this controller, which has this id.
+    Bound(u16, Arc<Association>),
+    /// The host must first prove these secrets, and is told this controller id. Nothing is reserved
+    /// for it, so a host without the secret can keep no other from the disk.
+    Challenged(u16, Secrets),
+}
+
+/// The controller id that a host was told, and the secrets that it has proved since.
+pub(crate) type Proof<'a> = Option<(u16, &'a Secrets)>;
+
 /// What the connections of a gateway share.
 pub(crate) struct Target {
     pub(crate) env: Env,
@@ -41,6 +58,8 @@ pub(crate) struct Target {
     pub(crate) stopping: Latch<()>,
     /// A permit for each connection.
     pub(crate) places: Arc<Semaphore>,
+    /// A permit for each authentication that computes.
+    pub(crate) authentications: Semaphore,
     state: Mutex<State>,
 }
 
@@ -69,6 +88,7 @@ impl Target {
             catalog,
             stopping: Latch::new(),
             places: Arc::new(Semaphore::new(index(CONNECTIONS_MAX))),
+            authentications: Semaphore::new(AUTHENTICATIONS_MAX),
             state: Mutex::new(state),
         }
     }
@@ -94,19 +114,20 @@ impl Target {
         Some((place, self.env.client_memory().connect(open)?))
     }
 
-    /// The controller for a Connect from `address` to `portal`, with its id: a new one for an admin
-    /// queue.
+    /// The controller for a Connect from `address` to `portal`: a new one for an admin queue. After a
+    /// challenge, call it again with the `proof`.
     pub(crate) async fn connect(
         self: &Arc<Self>,
         connect: &Connect,
         (address, portal): (&str, &str),
-    ) -> Result<(u16, Arc<Association>), Answer> {
+        proof: Proof<'_>,
+    ) -> Result<Admission, Answer> {
         let host = HostIdentity {
             peer: Peer::at(address).named(&connect.host_nqn),
             id: connect.host_id,
         };
         if connect.queue_id != 0 {
-            return Ok((connect.controller_id, self.add_queue(connect, &host)?));
+            return self.add_queue(connect, &host, proof);
         }
         let who = match host.peer.address {
             Some(ip) => format!("{:?} at {ip}", connect.host_nqn),
@@ -123,13 +144,15 @@ impl Target {
                 "nvme-discovery",
                 async move { running.run_discovery().await },
             );
-            return Ok((id, association));
+            return Ok(Admission::Bound(id, association));
         }
-        self.open(connect, &who, route).await.map_err(|refusal| {
-            let nqn = &connect.subsystem_nqn;
-            self.warn(format!("{who}: refused {nqn:?}: {refusal}"));
-            Answer::from(&refusal)
-        })
+        self.open(connect, &who, route, proof)
+            .await
+            .map_err(|refusal| {
+                let nqn = &connect.subsystem_nqn;
+                self.warn(format!("{who}: refused {nqn:?}: {refusal}"));
+                Answer::from(&refusal)
+            })
     }
 
     async fn open(
@@ -137,23 +160,41 @@ impl Target {
         connect: &Connect,
         who: &str,
         route: Route,
-    ) -> Result<(u16, Arc<Association>), Refusal> {
+        proof: Proof<'_>,
+    ) -> Result<Admission, Refusal> {
         let nqn = connect.subsystem_nqn.clone();
         let (disk, identity) = parse_nqn(&nqn).ok_or(OpenError::NotFound)?;
         // A controller whose I/O queues are refused would take the disk, and serve nothing.
         let queues = self.io_queues().ok_or(Refusal::NoConnections)?;
-        let (subsystem, session) = self.catalog.open(disk, identity, &route.host.peer).await?;
+        let (catalog, host) = (&self.catalog, &route.host.peer);
+        let opened = match proof {
+            Some((_, proven)) => catalog.open_proven(disk, identity, host, proven).await,
+            None => catalog.open(disk, identity, host).await,
+        };
+        if matches!((&opened, proof), (Err(Refusal::NeedsAuthentication), None)) {
+            let (secrets, port) = catalog.secrets(disk, identity, host).await?;
+            return Ok(Admission::Challenged(
+                self.state().free_id(&nqn, port)?,
+                secrets,
+            ));
+        }
+        let (subsystem, session) = opened?;
         let geometry = subsystem.geometry();
         let env = self.env.clone();
         let (id, association, turn) = {
             let mut state = self.state();
-            let id = state.free_id(&nqn, &*subsystem)?;
+            let id = match proof {
+                Some((id, _)) if state.is_used(&nqn, id) => return Err(Refusal::NoControllerId),
+                Some((id, _)) => id,
+                None => state.free_id(&nqn, subsystem.port())?,
+            };
             let namespace = Some(Namespace { identity, geometry });
             let controller = Controller::new(id, connect, namespace, queues, env.now());
             let turn = state.of_host(&nqn, &route.host.peer).next();
             let turn = turn.map_or_else(Arc::default, |(_, turn)| Arc::clone(turn));
             let names = (format!("{who} on {disk:?}, controller {id}"), route);
-            let association = Association::new(env, names, Some(subsystem.clone()), controller);
+            let mut association = Association::new(env, names, Some(subsystem.clone()), controller);
+            association.proven = proof.map(|(_, proven)| proven.clone());
             let association = Arc::new(association);
             let entry = (Arc::clone(&association), Arc::clone(&turn));
             (state.controllers.entry(nqn.clone()).or_default()).insert(id, entry);
@@ -170,7 +211,7 @@ impl Target {
             running.run((subsystem, session), &turn, is_replaced).await;
             this.state().remove(&nqn, id);
         });
-        Ok((id, association))
+        Ok(Admission::Bound(id, association))
     }
 
     /// An I/O queue must come from the same host and address as its admin queue, so the masking of
@@ -179,7 +220,8 @@ impl Target {
         &self,
         connect: &Connect,
         host: &HostIdentity,
-    ) -> Result<Arc<Association>, Answer> {
+        proof: Proof<'_>,
+    ) -> Result<Admission, Answer> {
         let association = {
             let state = self.state();
             let controllers = state.controllers.get(&connect.subsystem_nqn);
@@ -193,8 +235,17 @@ impl Target {
         if !association.is_allowed() {
             return Err(Parameter::SubsystemNqn.retryable());
         }
+        if let Some(secrets) = &association.proven
+            && proof.is_none_or(|(_, proven)| proven != secrets)
+            && !active(Mutant::NvmeIoQueueUnauthenticated)
+        {
+            return Ok(Admission::Challenged(
+                connect.controller_id,
+                secrets.clone(),
+            ));
+        }
         association.step(|controller, now| controller.add_queue(connect.queue_id, now))?;
-        Ok(association)
+        Ok(Admission::Bound(connect.controller_id, association))
     }
 
     /// How many I/O queues a new controller gets. `None` if there is no room for one.
@@ -209,15 +260,19 @@ impl Target {
 }
 
 impl State {
-    fn free_id(&mut self, nqn: &str, subsystem: &dyn Subsystem) -> Result<u16, Refusal> {
-        if subsystem.port() > PORT_MAX {
+    fn is_used(&self, nqn: &str, id: u16) -> bool {
+        (self.controllers.get(nqn)).is_some_and(|used| used.contains_key(&id))
+    }
+
+    fn free_id(&mut self, nqn: &str, port: u16) -> Result<u16, Refusal> {
+        if port > PORT_MAX {
             return Err(Refusal::Unsupported("ports with a number above 1,022"));
         }
-        let (first, used) = (subsystem.port() * IDS_PER_PORT, self.controllers.get(nqn));
         for _ in 0..IDS_PER_PORT {
             self.last_id = (self.last_id + 1) % IDS_PER_PORT;
-            if used.is_none_or(|used| !used.contains_key(&(first + self.last_id))) {
-                return Ok(first + self.last_id);
+            let id = port * IDS_PER_PORT + self.last_id;
+            if !self.is_used(nqn, id) {
+                return Ok(id);
             }
         }
         Err(Refusal::NoControllerId)

@@ -26,6 +26,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use crate::error::{Error, Kind, Result};
+use crate::nvme_secrets::SecretFile;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longer than a node takes to answer that it has no quorum.
@@ -60,6 +61,8 @@ pub(crate) struct Access {
         value_delimiter = ','
     )]
     virtual_address: Vec<IpAddr>,
+    #[command(flatten)]
+    pub(crate) nvme_secrets: SecretFile,
 }
 
 pub(crate) struct Api {
@@ -70,6 +73,7 @@ pub(crate) struct Api {
     tls: TlsConnector,
     /// Those that were given on the command line.
     pub(crate) virtual_addresses: Vec<IpAddr>,
+    pub(crate) nvme_secrets: SecretFile,
 }
 
 struct Node {
@@ -90,6 +94,7 @@ impl Api {
             token_file: access.token_file,
             tls: connector(access.ca_file).await?,
             virtual_addresses: access.virtual_address,
+            nvme_secrets: access.nvme_secrets,
         };
         api.token().await?;
         Ok(api)

@@ -46,6 +46,9 @@ pub(crate) struct Disk {
 pub(crate) struct Rules {
     pub(crate) initiators: Vec<String>,
     pub(crate) chap_user: Option<String>,
+    /// Older clusters do not say.
+    #[serde(default)]
+    pub(crate) has_nvme_secret: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -202,7 +205,7 @@ impl Disk {
         protocol: Protocol,
         virtual_addresses: &[IpAddr],
     ) -> Result<Vec<String>> {
-        let has_chap = self.access.chap_user.is_some();
+        let has_chap = self.access.chap_user.is_some() && !self.access.has_nvme_secret;
         protocol.check(self.shape(), self.block_bytes(), has_chap)?;
         let scheme = if self.is_share() {
             "nfs"
@@ -219,7 +222,9 @@ impl Disk {
         });
         if urls.is_empty() {
             let mut message = format!("no node that is up serves {} over {scheme}", self.name);
-            if protocol == Protocol::Nvme {
+            if protocol == Protocol::Iscsi && self.access.has_nvme_secret {
+                message.push_str("; it has an NVMe secret, and so needs protocol=nvme");
+            } else if protocol == Protocol::Nvme {
                 message.push_str("; the nodes' configuration needs the section [nvme]");
             }
             return Err(Kind::Unavailable.because(message));
@@ -281,7 +286,7 @@ mod tests {
         Disk {
             access: Rules {
                 initiators,
-                chap_user: None,
+                ..Rules::default()
             },
             clients: clients.map(|names| names.iter().map(client).collect()),
             ..Disk::default()

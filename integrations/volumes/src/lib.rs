@@ -14,6 +14,7 @@ mod error;
 mod host;
 mod locks;
 mod names;
+mod nvme_secrets;
 mod options;
 mod protocol;
 mod service;

@@ -61,7 +61,7 @@ impl Protocol {
         } else if block_bytes > Some(BLOCK_BYTES_MAX) {
             "a disk with a block-size above 4096"
         } else if has_chap {
-            "a disk with CHAP"
+            "a disk with CHAP and without an NVMe secret"
         } else {
             return Ok(());
         };

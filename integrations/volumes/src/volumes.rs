@@ -132,6 +132,9 @@ impl Volumes {
         if !is_share {
             body["access"]["initiators"] = json!([NOBODY]);
         }
+        if label.protocol == Protocol::Nvme {
+            (self.0.nvme_secrets.read().await?).add_to(&mut body["access"]);
+        }
         match self.0.call(Method::POST, &path, &body).await {
             Ok(disk) => {
                 let disk = self.keep_if_served(disk).await?;

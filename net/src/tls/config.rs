@@ -88,7 +88,7 @@ impl Configs {
     deprecated,
     reason = "ring lacks post-quantum key exchange, but needs only `cc` to build"
 )]
-fn provider() -> Arc<CryptoProvider> {
+pub(super) fn provider() -> Arc<CryptoProvider> {
     use ring::cipher_suite as suite;
     Arc::new(CryptoProvider {
         // In both lists the fastest comes first.
@@ -133,6 +133,12 @@ pub(super) fn problem(error: &Error) -> String {
         }
         Error::InvalidCertificate(Bad::InvalidPurpose | Bad::InvalidPurposeContext { .. }) => {
             "was issued for another purpose"
+        }
+        Error::InvalidCertificate(Bad::Revoked) => "was revoked",
+        Error::InvalidCertificate(Bad::Other(other))
+            if other.to_string().contains("CertVersion") =>
+        {
+            "is not of X.509 version 3"
         }
         Error::InconsistentKeys(_) => "does not match the private key",
         other => return format!("cannot be used: {other}"),

@@ -95,7 +95,7 @@ pub(super) async fn accept(tls: &Tls, mut stream: Stream) -> Result<Option<Strea
 }
 
 /// Runs the handshake from the bytes `received`, and returns those that it did not need.
-async fn complete(
+pub(super) async fn complete(
     connection: &mut Connection,
     stream: &mut Stream,
     mut received: Bytes,
@@ -128,7 +128,7 @@ fn authenticate(tls: &Tls, connection: &Connection) -> Result<Authentication, Ne
 }
 
 async fn flush(connection: &mut Connection, stream: &mut Stream) -> Result<(), NetworkError> {
-    let records = take_records(connection, &mut BytesMut::new());
+    let records = take_records(connection, &mut BytesMut::new(), 0);
     if records.is_empty() {
         return Ok(());
     }
@@ -146,7 +146,7 @@ async fn read(stream: &mut Stream) -> Result<Bytes, NetworkError> {
 }
 
 /// Lets a refused client read the alert: closing a socket with unread data would reset it.
-async fn drain(mut stream: Stream) {
+pub(super) async fn drain(mut stream: Stream) {
     drop(stream.writer.shutdown().await);
     let mut total = 0;
     while total < HANDSHAKE_BYTES_MAX

@@ -3,12 +3,13 @@
 //! Invariants: a stream's [`Authentication`](hedgerow_env::Authentication) comes from a certificate
 //! that the cluster's authority signed; only a node's certificate is accepted from a server; with
 //! [`Plaintext::Refused`] no connection falls back to plaintext.
-//! Does not: decide what a peer may do (`trust.rs` does), touch streams of gateways, or run in the
-//! simulator, whose RPC streams lose writes.
+//! Does not: decide what a peer may do (`trust.rs` does), or run in the simulator, whose RPC streams
+//! lose writes. Gateways start TLS on their own streams, through [`HostAcceptor`].
 
 mod config;
 mod credential;
 mod handshake;
+mod hosts;
 mod listener;
 mod stream;
 mod validity;
@@ -24,6 +25,7 @@ use hedgerow_env::{
 use self::config::Configs;
 pub use self::credential::{Credential, CredentialError};
 use self::handshake::Failure;
+pub use self::hosts::{HostAcceptor, HostIdentifiers, OutsideAuthority, OutsidePki};
 use self::listener::TlsListener;
 use self::validity::Validity;
 

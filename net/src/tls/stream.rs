@@ -3,14 +3,16 @@
 //! Invariants: the halves share the connection's state under a lock that is never held across I/O,
 //! so a blocked write does not stop reading; whatever a read has received is in its buffer before
 //! it next suspends, so it is cancel-safe.
-//! Does not: require `close_notify`. RPC frames carry their length, so truncation is detected there.
+//! Does not: require `close_notify`. Every protocol within carries its lengths, and detects truncation.
 
 use std::io::{self, BufRead as _, IoSlice, Write as _};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use bytes::{Buf as _, BufMut, Bytes, BytesMut};
-use hedgerow_env::{Authentication, BoxFuture, NetworkError, Stream, StreamReader, StreamWriter};
+use hedgerow_env::{
+    Authentication, BoxFuture, NetworkError, PeerProbe, Stream, StreamReader, StreamWriter,
+};
 use rustls::{AlertDescription, Connection, Error};
 
 use super::{NO_PANIC, config};
@@ -24,9 +26,27 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// `stream` with `connection` applied to it. `received` followed the handshake.
 pub(super) fn encrypted(
     stream: Stream,
-    mut connection: Connection,
+    connection: Connection,
     received: Bytes,
     authentication: Authentication,
+) -> Stream {
+    apply(stream, connection, received, (authentication, BUFFER_BYTES))
+}
+
+/// As [`encrypted`], for one of the many connections of hosts: it keeps no buffer while it is idle.
+pub(super) fn encrypted_for_host(
+    stream: Stream,
+    connection: Connection,
+    received: Bytes,
+) -> Stream {
+    apply(stream, connection, received, (Authentication::Anonymous, 0))
+}
+
+fn apply(
+    stream: Stream,
+    mut connection: Connection,
+    received: Bytes,
+    (authentication, buffer_bytes): (Authentication, usize),
 ) -> Stream {
     // A write is bounded by `BATCH_BYTES` instead.
     connection.set_buffer_limit(None);
@@ -35,6 +55,7 @@ pub(super) fn encrypted(
         inner: stream.reader,
         connection: Arc::clone(&connection),
         plaintext: BytesMut::new(),
+        buffer_bytes,
         end: None,
         authentication,
     };
@@ -43,6 +64,7 @@ pub(super) fn encrypted(
         inner: stream.writer,
         connection,
         records: BytesMut::new(),
+        buffer_bytes,
     };
     Stream {
         reader: Box::new(reader),
@@ -74,12 +96,19 @@ pub(super) fn feed(connection: &mut Connection, received: &mut Bytes) -> Result<
 }
 
 /// The records that `connection` has to send, collected through `buffer`.
-pub(super) fn take_records(connection: &mut Connection, buffer: &mut BytesMut) -> Bytes {
+pub(super) fn take_records(
+    connection: &mut Connection,
+    buffer: &mut BytesMut,
+    allocation_bytes_min: usize,
+) -> Bytes {
     while connection.wants_write() {
-        let written = connection.write_tls(&mut Append(buffer));
+        let written = connection.write_tls(&mut Append(buffer, allocation_bytes_min));
         written.expect("writing to memory does not fail");
     }
-    buffer.split().freeze()
+    match allocation_bytes_min {
+        0 => std::mem::take(buffer).freeze(),
+        _ => buffer.split().freeze(),
+    }
 }
 
 /// A TLS error in an operator's terms.
@@ -109,13 +138,14 @@ pub(super) fn broken(error: &Error) -> NetworkError {
 }
 
 /// Makes room for `bytes` more. `reserve` reuses the allocation once no slice of it is held.
-fn make_room(buffer: &mut BytesMut, bytes: usize) {
+fn make_room(buffer: &mut BytesMut, bytes: usize, allocation_bytes_min: usize) {
     if buffer.capacity() - buffer.len() < bytes {
-        buffer.reserve(bytes.max(BUFFER_BYTES));
+        buffer.reserve(bytes.max(allocation_bytes_min));
     }
 }
 
-struct Append<'a>(&'a mut BytesMut);
+/// A buffer, and its smallest allocation.
+struct Append<'a>(&'a mut BytesMut, usize);
 
 impl io::Write for Append<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -124,7 +154,7 @@ impl io::Write for Append<'_> {
 
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let total = slices.iter().map(|slice| slice.len()).sum();
-        make_room(self.0, total);
+        make_room(self.0, total, self.1);
         for slice in slices {
             self.0.extend_from_slice(slice);
         }
@@ -141,6 +171,8 @@ struct TlsReader {
     connection: Arc<Mutex<Connection>>,
     /// Decrypted and not returned yet.
     plaintext: BytesMut,
+    /// Its smallest allocation. With 0, it is freed when it is empty.
+    buffer_bytes: usize,
     /// How the stream ends after that.
     end: Option<Result<(), NetworkError>>,
     authentication: Authentication,
@@ -158,7 +190,11 @@ impl TlsReader {
                     self.end = Some(Ok(()));
                     return;
                 }
-                make_room(&mut self.plaintext, length + received.len());
+                make_room(
+                    &mut self.plaintext,
+                    length + received.len(),
+                    self.buffer_bytes,
+                );
                 self.plaintext.extend_from_slice(chunk);
                 reader.consume(length);
             }
@@ -186,6 +222,9 @@ impl StreamReader for TlsReader {
                 }
             }
             let length = maximum.min(self.plaintext.len());
+            if length == self.plaintext.len() && self.buffer_bytes == 0 {
+                return Ok(std::mem::take(&mut self.plaintext).freeze());
+            }
             Ok(self.plaintext.split_to(length).freeze())
         })
     }
@@ -199,6 +238,8 @@ struct TlsWriter {
     inner: Box<dyn StreamWriter>,
     connection: Arc<Mutex<Connection>>,
     records: BytesMut,
+    /// Their smallest allocation. With 0, none is kept between writes.
+    buffer_bytes: usize,
 }
 
 impl TlsWriter {
@@ -222,7 +263,11 @@ impl TlsWriter {
             part.advance(length);
             taken -= length;
         }
-        Ok(take_records(&mut connection, &mut self.records))
+        Ok(take_records(
+            &mut connection,
+            &mut self.records,
+            self.buffer_bytes,
+        ))
     }
 }
 
@@ -242,7 +287,7 @@ impl StreamWriter for TlsWriter {
             let records = {
                 let mut connection = self.connection.lock().expect(NO_PANIC);
                 connection.send_close_notify();
-                take_records(&mut connection, &mut self.records)
+                take_records(&mut connection, &mut self.records, self.buffer_bytes)
             };
             self.inner.write(vec![records]).await?;
             self.inner.shutdown().await
@@ -257,6 +302,10 @@ impl StreamWriter for TlsWriter {
         /// A record's header, content type and tag (RFC 8446 5.2).
         const RECORD_BYTES: u32 = 5 + 1 + 16;
         self.inner.segment_bytes()?.checked_sub(RECORD_BYTES)
+    }
+
+    fn peer_probe(&mut self) -> Option<Arc<dyn PeerProbe>> {
+        self.inner.peer_probe()
     }
 }
 

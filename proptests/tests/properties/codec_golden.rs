@@ -76,7 +76,9 @@ macro_rules! for_each_kind {
             hedgerow_protocol::KeyLimits, hedgerow_protocol::DestinationRecord,
             hedgerow_protocol::MemberSettings, hedgerow_protocol::Membership,
             hedgerow_protocol::MemberIdentity,
-            hedgerow_protocol::AlertRecord, hedgerow_protocol::SilenceRecord)
+            hedgerow_protocol::AlertRecord, hedgerow_protocol::SilenceRecord,
+            hedgerow_protocol::HostLogins, hedgerow_protocol::HostLoginsEdit,
+            hedgerow_protocol::HostCertificateRecord)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {
         $(for_each_kind!(# $action $arguments $type);)+

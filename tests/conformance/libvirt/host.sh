@@ -27,8 +27,6 @@ umount --lazy /machine
 
 hostname "$name"
 ip link set lo up
-# The package libvirt-daemon-system would add these, and start libvirtd in every other job's guest.
-useradd --system --user-group libvirt-qemu
 cat > /etc/libvirt/qemu.conf <<CONF
 cgroup_controllers = []
 namespaces = []

@@ -86,6 +86,13 @@ impl Cluster {
         Plan::new(folder)
     }
 
+    /// Gets `node` its certificate.
+    fn join(&self, node: &Node) -> anyhow::Result<()> {
+        let token = self.wait_for("cluster join-token", |made| text(made, "/token").ok())?;
+        let mut join = self.command(&format!("cluster join {token}"));
+        expected(join.arg("--config").arg(&node.config_file)).map(drop)
+    }
+
     /// Configures and starts one more node, on loopback or on cables of its own.
     pub(crate) fn add_node(&mut self, configure: impl FnOnce(&mut Config)) -> anyhow::Result<()> {
         let mut config = Config::new(self.nodes.len());
@@ -93,6 +100,9 @@ impl Cluster {
         configure(&mut config);
         config.assign_ports()?;
         let mut node = Node::create(&self.folder, config, &self.program, None)?;
+        if self.credential.is_some() {
+            self.join(&node)?;
+        }
         node.start()?;
         self.nodes.push(node);
         Ok(())

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::accounts::{Account, PublicPaths};
 use super::status::has_leaders;
-use super::{Cluster, Config, Gateway, Node, Switch, isolated, program, text, wait_until, whole};
+use super::{Cluster, Config, Gateway, Node, Switch, isolated, program, wait_until, whole};
 use crate::run::{expected, set_up};
 
 /// The master keys of [`Plan::key_file`], in the cluster's folder.
@@ -184,9 +184,7 @@ fn start_secured(cluster: &mut Cluster) -> anyhow::Result<()> {
     )?;
     cluster.nodes[0].start()?;
     for index in 1..cluster.nodes.len() {
-        let token = cluster.wait_for("cluster join-token", |made| text(made, "/token").ok())?;
-        let mut join = cluster.command(&format!("cluster join {token}"));
-        expected(join.arg("--config").arg(&cluster.nodes[index].config_file))?;
+        cluster.join(&cluster.nodes[index])?;
         cluster.nodes[index].start()?;
     }
     Ok(())

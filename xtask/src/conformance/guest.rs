@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::root;
+use super::root::{self, Release};
 use crate::e2e::step;
 use crate::run::Background;
 
@@ -25,21 +25,35 @@ pub(super) struct Guest(Background);
 
 impl Guest {
     /// Boots with the tar file `payload` unpacked in `/job`, and its changed blocks in `folder`.
-    pub(super) fn boot(folder: &Path, payload: &Path, cpus: u8, tap: &str) -> anyhow::Result<Self> {
+    pub(super) fn boot(
+        (release, folder): (Release, &Path),
+        payload: &Path,
+        cpus: u8,
+        tap: &str,
+    ) -> anyhow::Result<Self> {
         let root = "file=root.img,if=virtio,format=raw,snapshot=on";
         let network = format!("tap,id=lab,ifname={tap},script=no,downscript=no");
         let cpus = cpus.to_string();
         let devices = ["-smp", &cpus, "-drive", root, "-netdev", &network].map(String::from);
         step("the guest boots", || {
-            Self::start(folder, payload, &devices)?.booted()
+            Self::start_in(release, folder, payload, &devices)?.booted()
         })
     }
 
     /// Starts the emulator. `devices` are its arguments for a root disk, the network `lab`, and more.
     pub(super) fn start(folder: &Path, payload: &Path, devices: &[String]) -> anyhow::Result<Self> {
+        Self::start_in(Release::Debian13, folder, payload, devices)
+    }
+
+    fn start_in(
+        release: Release,
+        folder: &Path,
+        payload: &Path,
+        devices: &[String],
+    ) -> anyhow::Result<Self> {
         let payload = quoted(payload);
         let mut command = root::emulator();
-        command.current_dir(root::folder()).env("TMPDIR", folder);
+        command.current_dir(release.folder()).env("TMPDIR", folder);
         command.args(MACHINE.split_whitespace()).args(devices);
         command.args(["-append", KERNEL, "-drive"]);
         command.arg(format!("file={payload},if=virtio,format=raw,readonly=on"));

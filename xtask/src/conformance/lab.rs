@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use serde_json::{Value, json};
 
 use super::guest::Guest;
-use super::root;
+use super::root::{self, Release};
 use crate::cluster::Gateway::{Api, Iscsi, Nbd, Nfs, Nvme};
 use crate::cluster::{Cluster, Switch, ip};
 use crate::e2e::step;
@@ -49,10 +49,12 @@ pub(super) struct Lab {
     pub(super) cluster: Cluster,
     /// Of the guests that boot from now on.
     pub(super) cpus: u8,
+    /// Of the guests that boot from now on.
+    pub(super) release: Release,
 }
 
 impl Lab {
-    pub(super) fn start(folder: &Path) -> anyhow::Result<Self> {
+    pub(super) fn start(folder: &Path, is_secured: bool) -> anyhow::Result<Self> {
         let plan = Cluster::plan(folder).configure(.., |config| {
             let host = HOSTS[config.index];
             config.host = Some(host.to_owned());
@@ -60,10 +62,12 @@ impl Lab {
             let discovery = format!("{host}:{DISCOVERY_PORT}");
             config.set(json!({ "nvme": { "discovery_listen": discovery } }));
         });
+        let plan = if is_secured { plan.secured() } else { plan };
         let lab = Self {
             folder: folder.to_owned(),
             cluster: step("three nodes start", || plan.start())?,
             cpus: 1,
+            release: Release::Debian13,
         };
         lab.give(&root::scripts(), "")?;
         Ok(lab)
@@ -79,12 +83,22 @@ impl Lab {
     }
 
     pub(super) fn boot(&self) -> anyhow::Result<Guest> {
-        Guest::boot(&self.folder, &self.payload()?, self.cpus, TAPS[0])
+        Guest::boot(
+            (self.release, &self.folder),
+            &self.payload()?,
+            self.cpus,
+            TAPS[0],
+        )
     }
 
     /// Every guest boots with the same addresses, so the second boots first and changes its own.
     pub(super) fn boot_two(&self) -> anyhow::Result<[Guest; 2]> {
-        let mut second = Guest::boot(&self.folder, &self.payload()?, self.cpus, TAPS[1])?;
+        let mut second = Guest::boot(
+            (self.release, &self.folder),
+            &self.payload()?,
+            self.cpus,
+            TAPS[1],
+        )?;
         second.run("two_hosts_become_second")?;
         Ok([self.boot()?, second])
     }

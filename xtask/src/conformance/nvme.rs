@@ -4,6 +4,7 @@
 //! Invariant: the guest connects with the commands that `hedgerow disk show` prints. Pauses of I/O
 //! are printed and never asserted, because they depend on the machine.
 
+use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
@@ -18,6 +19,12 @@ use crate::run::expected;
 
 const GUEST: &str = "nqn.2026-01.test:guest";
 const OTHER: &str = "nqn.2026-01.test:other";
+/// A host's secret, a controller's, and a third.
+pub(super) const SECRETS: [&str; 3] = [
+    "DHHC-1:00:AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQHMnzFi:",
+    "DHHC-1:01:AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgJvwX3v:",
+    "DHHC-1:01:AwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMOC0aU:",
+];
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 
@@ -235,6 +242,43 @@ pub(super) fn guards(lab: &mut Lab) -> anyhow::Result<()> {
     lab.ask("disk delete guarded --yes")?;
     guest.run("nvme_load_fails")?;
     guest.run("nvme_disconnect guarded")
+}
+
+/// Both sides prove their secrets, on every path and after a failover. A new secret costs no error.
+pub(super) fn secrets(lab: &mut Lab) -> anyhow::Result<()> {
+    let names = ["host.key", "controller.key", "next.key"];
+    for (name, secret) in names.into_iter().zip(SECRETS) {
+        std::fs::write(lab.folder.join(name), secret)?;
+        std::fs::set_permissions(lab.folder.join(name), PermissionsExt::from_mode(0o600))?;
+        lab.give(&lab.folder.join(name), name)?;
+    }
+    let flags = "--nvme-secret-file host.key --nvme-controller-secret-file controller.key";
+    let disk = Disk::create(lab, "secret", flags)?;
+    let mut guest = boot(lab)?;
+    let command = disk.command(HOSTS[0])?;
+    let without = command.split(" --dhchap").next().unwrap_or_default();
+    for refused in [
+        without,
+        &command.replace("host.key", "next.key"),
+        &command.replace("controller.key", "next.key"),
+    ] {
+        guest.run(&format!("refused 'could not add new controller' {refused}"))?;
+    }
+    disk.connect(&mut guest, &HOSTS, "")?;
+    guest.run("dmesg | grep 'authenticated with hash hmac(sha256) dhgroup ffdhe2048'")?;
+    guest.run("dmesg | grep 'controller authenticated'; nvme_start_load /tmp/secret")?;
+    Failure::Kill.begin(lab, &mut guest, 0)?;
+    Failure::Kill.end(lab, 0)?;
+    disk.await_paths(&mut guest, HOSTS.len(), "")?;
+
+    guest.run("for f in /sys/class/nvme/*/dhchap_secret; do printf %s $(< next.key) > $f; done")?;
+    guest.run("nvme_pause 'new secret on the host'")?;
+    lab.ask("disk set secret --nvme-secret-file next.key")?;
+    for node in &lab.cluster.nodes {
+        node.wait_for_log("NVMe secrets have changed")?;
+    }
+    disk.await_paths(&mut guest, HOSTS.len(), "")?;
+    guest.run("nvme_pause 'new secret on the disk'; nvme_stop_load")
 }
 
 /// How a node is lost.

@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use serde_json::Value;
 
 use super::lab::Lab;
+use super::root::Release;
 use crate::cluster::{ask_node, program, wait_within};
 use crate::dist;
 use crate::e2e::{qemu, step};
@@ -20,6 +21,7 @@ pub(super) fn service(lab: &mut Lab) -> anyhow::Result<()> {
     let (programs, out) = (program().with_file_name(""), lab.folder.join("dist"));
     let packages = step("make the packages", || dist::make(&programs, &out))?;
     lab.give(&packages.deb, "hedgerow.deb")?;
+    lab.release = Release::Debian12;
     let mut guest = lab.boot()?;
     guest.run("package_start_systemd")?;
     guest.run("package_inside package_install")?;

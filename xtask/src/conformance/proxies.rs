@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::lab::{Lab, SWITCH};
-use crate::cluster::Gateway::{Iscsi, Nfs, Nvme};
+use crate::cluster::Gateway::{Iscsi, Nbd, Nfs, Nvme};
 use crate::e2e::step;
 
 /// The pair's virtual address.
@@ -16,7 +16,7 @@ pub(super) fn start(lab: &mut Lab) -> anyhow::Result<()> {
                 config.roles = &["proxy"];
                 config.connect(SWITCH);
                 config.gateway_host = Some("0.0.0.0");
-                config.serve(&[Iscsi, Nfs, Nvme]);
+                config.serve(&[Iscsi, Nbd, Nfs, Nvme]);
                 config.set(json!({ "pair": {
                     "name": "front",
                     "address": format!("{ADDRESS}/24"),

@@ -8,11 +8,39 @@ use crate::e2e::empty_folder;
 use crate::repository;
 use crate::run::shown;
 
-/// Below the target folder.
-const FOLDER: &str = "conformance/guest";
+/// The Debian release that a guest runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Release {
+    /// The oldest one that the Debian package supports.
+    Debian12,
+    /// Its kernel has NFS over TLS, and NVMe's authentication.
+    Debian13,
+}
 
+impl Release {
+    const fn suite(self) -> &'static str {
+        match self {
+            Self::Debian12 => "bookworm",
+            Self::Debian13 => "trixie",
+        }
+    }
+
+    /// Its folder's path below the target folder.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Debian12 => "conformance/guest-bookworm",
+            Self::Debian13 => "conformance/guest",
+        }
+    }
+
+    pub(super) fn folder(self) -> PathBuf {
+        repository::target().join(self.name())
+    }
+}
+
+/// The folder of the usual guest, which also has the emulator.
 pub(super) fn folder() -> PathBuf {
-    repository::target().join(FOLDER)
+    Release::Debian13.folder()
 }
 
 /// The scripts that build the guest and run in it.
@@ -21,11 +49,12 @@ pub(super) fn scripts() -> PathBuf {
 }
 
 /// Builds it, unless it was built from the present script and list of packages.
-pub(super) fn build() -> anyhow::Result<()> {
+pub(super) fn build(release: Release) -> anyhow::Result<()> {
     let script = scripts().join("guest/build.sh");
     let mut recipe = std::fs::read(&script)?;
-    recipe.extend(std::fs::read(scripts().join("guest/packages"))?);
-    let built_from = folder().join("recipe");
+    let packages = scripts().join(format!("guest/{}.packages", release.suite()));
+    recipe.extend(std::fs::read(packages)?);
+    let built_from = release.folder().join("recipe");
     if std::fs::read(&built_from).is_ok_and(|built| built == recipe) {
         return Ok(());
     }
@@ -34,7 +63,11 @@ pub(super) fn build() -> anyhow::Result<()> {
     // An interrupted build must leave no mount in a folder that the next one removes.
     let mut command = Command::new("unshare");
     command.args(["--mount", "bash"]).arg(script);
-    shown(command.arg(empty_folder(FOLDER)?))?;
+    shown(
+        command
+            .arg(release.suite())
+            .arg(empty_folder(release.name())?),
+    )?;
     Ok(std::fs::write(built_from, recipe)?)
 }
 

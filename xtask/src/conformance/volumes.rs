@@ -27,10 +27,17 @@ impl Protocol {
         }
     }
 
-    /// Sets `VOLUMES_PROTOCOL` in the guests that boot from now on.
+    /// Sets `VOLUMES_PROTOCOL` in the guests that boot from now on, and the drivers' NVMe secrets.
     pub(super) fn give(self, lab: &Lab) -> anyhow::Result<()> {
         let file = lab.folder.join("protocol.sh");
-        std::fs::write(&file, format!("VOLUMES_PROTOCOL={}\n", self.name()))?;
+        let mut text = format!("VOLUMES_PROTOCOL={}\n", self.name());
+        if self == Self::Nvme {
+            let secrets = lab.folder.join("nvme.secrets");
+            std::fs::write(&secrets, super::nvme::SECRETS[..2].join("\n"))?;
+            lab.give(&secrets, "nvme.secrets")?;
+            text.push_str("export HEDGEROW_NVME_SECRET_FILE=/job/nvme.secrets\n");
+        }
+        std::fs::write(&file, text)?;
         lab.give(&file, "protocol.sh")
     }
 }

@@ -80,7 +80,8 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("guards", guards::tell)
         .claims("each guard holds through clone, revert, restore and a new owner, in every protocol")
         .covers("xtask/src/e2e/guards.rs tests/guards/ core/node/src/admin/ core/node/src/gateways/ \
-             core/namespace/src/grants/ backup/src/access tests/nvme/host.py core/iam/ \
+             core/namespace/src/grants/ backup/src/access tests/nvme/ core/iam/ \
+             net/src/tls/hosts/ gateways/nvme/src/auth/ gateways/nfs/src/starttls.rs \
              tests/applications/webhook.py").heavy(),
     Scenario::new("settings", settings::tell)
         .claims("clone, revert, restore, mirror, rename and a new tenant treat each setting as documented")

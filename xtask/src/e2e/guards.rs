@@ -1,6 +1,6 @@
 //! Every guard through every path (the table in `tests/guards`), with a client of each protocol.
 //!
-//! Two clusters of one node each: the second is where backups are restored among strangers.
+//! Two secured clusters of one node each: the second is where backups are restored among strangers.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::step;
 use crate::ci::packages::object_clients;
 use crate::cluster::Gateway::{Api, Iscsi, Nbd, Nfs, Nvme, S3, Swift};
-use crate::cluster::{Cluster, Gateway, Node, isolated, program};
+use crate::cluster::{Cluster, Gateway, isolated, program};
 use crate::repository;
 use crate::run::expected;
 
@@ -26,7 +26,17 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         let plan = Cluster::plan(&folder.join(name))
             .nodes(1)
             .serve(0, &GATEWAYS);
-        let plan = plan.configure(0, |it| it.set(json!({ "kms": { "file": keys } })));
+        let http = json!({ "https": false });
+        let keys = json!({ "kms": { "file": keys }, "api": http, "s3": http, "swift": http });
+        let mut plan = plan.secured().configure(0, |it| it.set(keys.clone()));
+        if name == "away" {
+            // A test replaces it with that of an outside authority.
+            let file = folder.join("host-authorities.pem");
+            std::fs::copy(folder.join("home/ca.pem"), &file)?;
+            plan = plan.configure(0, |it| {
+                it.set(json!({ "tls": { "host_authorities": file } }))
+            });
+        }
         clusters.push(step("start a cluster", || plan.start())?);
     }
     let mut pytest = isolated(folder, &python);
@@ -35,7 +45,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let modules = ["tests/nvme", "tests/applications"].map(|path| repository::root().join(path));
     pytest.env("PYTHONPATH", std::env::join_paths(modules)?);
     pytest.env("HEDGEROW", program());
-    let described = clusters.iter().map(|cluster| describe(&cluster.nodes[0]));
+    let described = clusters.iter().map(describe);
     pytest.env("CLUSTERS", Value::from_iter(described).to_string());
     let output = step("the table", || {
         std::thread::scope(|scope| {
@@ -80,7 +90,13 @@ fn recover_on_request(
 }
 
 /// The node's addresses, as `tests/guards/cluster.py` reads them.
-fn describe(node: &Node) -> Value {
+fn describe(cluster: &Cluster) -> Value {
+    let (node, credential) = (&cluster.nodes[0], cluster.folder.join("credential.pem"));
+    let credential = ("credential", credential.display().to_string());
     let gateways = GATEWAYS.map(|gateway| (gateway.table(), node.endpoint(gateway)));
-    Value::from_iter(gateways.into_iter().chain([("rpc", node.address.clone())]))
+    Value::from_iter(
+        gateways
+            .into_iter()
+            .chain([("rpc", node.address.clone()), credential]),
+    )
 }

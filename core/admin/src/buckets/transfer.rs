@@ -24,7 +24,7 @@ fn reference(bucket: &Disk) -> BucketRef {
 /// The bucket that `spec` describes. Its size is that of every bucket.
 fn bucket_spec(spec: DiskSpec, partitions: u16) -> Result<BucketSpec, AdminError> {
     if spec.access != DiskAccessChange::default() {
-        let text = "a bucket cannot have initiators, IP ranges, CHAP or exports";
+        let text = "a bucket cannot have initiators, IP ranges, CHAP or exports, or another login";
         return Err(AdminError::new(ErrorCode::Invalid, text));
     }
     let policy = spec.policy();

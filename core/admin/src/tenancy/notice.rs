@@ -23,11 +23,12 @@ fn is_everybody(range: &str) -> bool {
 fn is_writable_by_all(details: &DiskDetails) -> bool {
     let access = &details.access;
     let (ranges, exports) = (&access.ip_ranges, &access.exports);
-    let is_exported_to_all =
-        (exports.iter()).any(|one| is_everybody(&one.clients) && !one.read_only);
+    let is_exported_to_all = (exports.iter()).any(|one| {
+        is_everybody(&one.clients) && !one.read_only && one.tls != crate::ExportTls::Mutual
+    });
     !details.read_only
         && access.initiators.is_empty()
-        && access.chap_user.is_none()
+        && !access.has_login()
         && (ranges.is_empty() || ranges.iter().any(|range| is_everybody(range)))
         && (exports.is_empty() || is_exported_to_all)
 }

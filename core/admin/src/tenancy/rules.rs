@@ -2,15 +2,19 @@
 
 use std::fmt;
 
-use hedgerow_protocol::{DiskChap, DiskEdit, IpRange, QosEdit, QosLimits, TenancyReport};
+use hedgerow_protocol::{
+    DiskChap, DiskEdit, HostLoginsEdit, IpRange, NvmeSecret, QosEdit, QosLimits, TenancyReport,
+    TlsDemand,
+};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{invalid, nullable};
 use crate::{AdminError, Export};
 
-/// Who may use a disk. A host must pass every rule that is set. A disk with initiator names or CHAP
-/// cannot be opened over NBD, and a disk with CHAP cannot be opened over NVMe/TCP.
+/// Who may use a disk. A host must pass every rule that is set. A disk that has a login for one
+/// protocol is served over another only with a login for that one: CHAP for iSCSI, a secret for
+/// NVMe/TCP, and TLS for NBD. Initiator names rule NBD out, unless the disk names its hosts too.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct DiskAccess {
     /// The iSCSI initiator names and NVMe host NQNs that may use it; empty for any.
@@ -23,19 +27,38 @@ pub struct DiskAccess {
     pub mutual_chap_user: Option<String>,
     /// A share's exports. Without any, every address may read and write, also as root.
     pub exports: Vec<Export>,
+    /// Whether NBD clients need TLS with a host's certificate.
+    pub require_tls: bool,
+    /// The hosts whose certificates may use NBD; empty for any host of the disk's tenant.
+    pub hosts: Vec<String>,
+    /// Whether NVMe hosts must prove a secret.
+    pub has_nvme_secret: bool,
+    /// Whether the controller can prove a secret to NVMe hosts.
+    pub has_nvme_controller_secret: bool,
 }
 
 impl DiskAccess {
-    /// Whether it has an initiator name, an IP range, CHAP or an export.
+    /// Whether it has CHAP or an NVMe secret, or demands TLS.
+    #[must_use]
+    pub const fn has_login(&self) -> bool {
+        self.chap_user.is_some() || self.has_nvme_secret || self.require_tls
+    }
+
+    /// Whether it has an initiator name, an IP range, a login or an export.
     pub(crate) fn has_rule(&self) -> bool {
         let has_list = !self.initiators.is_empty() || !self.ip_ranges.is_empty();
-        has_list || self.chap_user.is_some() || !self.exports.is_empty()
+        has_list || self.has_login() || !self.exports.is_empty()
     }
 }
 
 impl From<&TenancyReport> for DiskAccess {
     fn from(report: &TenancyReport) -> Self {
+        let logins = report.logins();
         Self {
+            require_tls: logins.nbd != TlsDemand::None,
+            hosts: logins.nbd.hosts().to_vec(),
+            has_nvme_secret: logins.nvme_secret.is_some(),
+            has_nvme_controller_secret: logins.nvme_controller_secret.is_some(),
             initiators: report.initiators.clone(),
             ip_ranges: report.ip_ranges.iter().map(IpRange::to_string).collect(),
             chap_user: report.chap_user.clone(),
@@ -70,6 +93,21 @@ pub struct DiskAccessChange {
     /// share is closed.
     #[schema(max_items = 32)]
     pub exports: Option<Vec<Export>>,
+    /// Whether NBD clients need TLS with a host's certificate. `false` removes the hosts too.
+    pub require_tls: Option<bool>,
+    /// The hosts whose certificates may use NBD; `["any"]` for any host of the disk's tenant. A name
+    /// turns `require_tls` on, and so does `any`.
+    #[schema(max_items = 64)]
+    pub hosts: Option<Vec<String>>,
+    /// What NVMe hosts must prove, as `nvme gen-dhchap-key` prints it; `null` removes both NVMe
+    /// secrets. No answer shows it.
+    #[serde(default, deserialize_with = "nullable")]
+    #[schema(value_type = Option<String>, max_length = 255, write_only)]
+    pub nvme_secret: Option<Option<NvmeSecret>>,
+    /// What the controller proves to NVMe hosts, in the same form; `null` removes it.
+    #[serde(default, deserialize_with = "nullable")]
+    #[schema(value_type = Option<String>, max_length = 255, write_only)]
+    pub nvme_controller_secret: Option<Option<NvmeSecret>>,
 }
 
 fn is_empty<T>(list: Option<&Vec<T>>) -> bool {
@@ -104,6 +142,12 @@ impl DiskAccessChange {
                 is_empty(self.exports.as_ref()) && !present.exports.is_empty(),
                 "exports",
             ),
+            (
+                is_empty(self.hosts.as_ref())
+                    && !present.hosts.is_empty()
+                    && self.require_tls != Some(false),
+                "hosts",
+            ),
         ];
         Vec::from_iter(
             lists
@@ -112,8 +156,30 @@ impl DiskAccessChange {
         )
     }
 
+    /// Takes out the logins beyond CHAP.
+    fn take_logins(&mut self) -> Result<HostLoginsEdit, AdminError> {
+        let mut logins = HostLoginsEdit::default();
+        (logins.require_tls, logins.hosts) = (self.require_tls, self.hosts.take());
+        if let Some(hosts) = logins.hosts.as_mut().filter(|hosts| !hosts.is_empty()) {
+            if self.require_tls == Some(false) {
+                return Err(invalid(
+                    "hosts are known by their certificates, so they need TLS",
+                ));
+            }
+            logins.require_tls = Some(true);
+            if says_any(hosts) {
+                hosts.clear();
+            }
+        }
+        logins.nvme_secret = self.nvme_secret.take().into();
+        logins.nvme_controller_secret = self.nvme_controller_secret.take().into();
+        logins.exports = Export::demands(self.exports.as_deref().unwrap_or_default())?;
+        Ok(logins)
+    }
+
     /// An edit that sets these rules and nothing else.
     pub(crate) fn into_edit(mut self) -> Result<DiskEdit, AdminError> {
+        let logins = self.take_logins()?;
         let mut opens = false;
         for list in [&mut self.initiators, &mut self.ip_ranges]
             .into_iter()
@@ -141,6 +207,7 @@ impl DiskAccessChange {
         if let Some(exports) = &self.exports {
             edit.set_share(&Export::edit(exports)?);
         }
+        edit.set_logins(&logins);
         Ok(edit)
     }
 }

@@ -789,4 +789,12 @@ catalogue! {
     UncachedNameIsAbsent = "uncached-name-is-absent",
     /// The blob index forgets that an entry's payload is aligned.
     AlignmentNotIndexed = "alignment-not-indexed",
+    /// An NVMe host that answers a challenge with Success2 counts as authenticated.
+    NvmeReplySkipped = "nvme-reply-skipped",
+    /// An I/O queue joins an authenticated NVMe controller without proving the secret.
+    NvmeIoQueueUnauthenticated = "nvme-io-queue-unauthenticated",
+    /// An NFS session that was created over TLS can be used without it.
+    NfsSessionIgnoresTls = "nfs-session-ignores-tls",
+    /// An NBD option that came in the clear still holds after the TLS handshake.
+    NbdOptionOutlivesTls = "nbd-option-outlives-tls",
 }

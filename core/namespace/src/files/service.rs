@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, NodeId, VirtualDiskId};
+use hedgerow_env::{BoxFuture, HostSecurity, NodeId, TenantId, VirtualDiskId};
+use hedgerow_protocol::TlsDemand;
 
 use super::{FileError, FileHandle, FileSystem};
 
@@ -148,14 +149,36 @@ pub struct Share {
     pub name: String,
     /// Who may mount it; nobody if there is none.
     pub exports: Vec<Export>,
+    /// What those exports demand of a connection.
+    pub tls: ShareTls,
+}
+
+/// What the exports of a share demand of a connection.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShareTls {
+    /// The share's tenant.
+    pub owner: TenantId,
+    /// The demand of each export, by its position; none where the list has ended.
+    pub demands: Vec<TlsDemand>,
 }
 
 impl Share {
-    /// The export with the longest prefix that covers `client`; of several, the first.
+    /// As [`Share::export_over`], for a connection without TLS.
     #[must_use]
     pub fn export_for(&self, client: IpAddr) -> Option<&Export> {
-        let covering = self.exports.iter().filter(|export| export.covers(client));
-        covering.min_by_key(|export| std::cmp::Reverse(export.prefix_bits))
+        self.export_over(client, &HostSecurity::Plaintext)
+    }
+
+    /// The export with the longest prefix that covers `client`; of several, the first. `None` if
+    /// that one demands more than `security`, whatever wider exports allow.
+    #[must_use]
+    pub fn export_over(&self, client: IpAddr, security: &HostSecurity) -> Option<&Export> {
+        let covering = (self.exports.iter().enumerate()).filter(|(_, it)| it.covers(client));
+        let (position, export) =
+            covering.min_by_key(|(_, export)| std::cmp::Reverse(export.prefix_bits))?;
+        let demand = self.tls.demands.get(position);
+        (demand.is_none_or(|it| it.admits(security, self.tls.owner))).then_some(export)
     }
 }
 

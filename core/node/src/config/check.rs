@@ -110,7 +110,7 @@ impl NodeConfig {
             return Vec::new();
         }
         vec![format!(
-            "NBD has no authentication: anyone who can reach {} can read and write disks that \
+            "NBD has no CHAP: anyone who can reach {} can read and write disks that \
              iSCSI protects with CHAP; restrict nbd.listen or nbd.exports",
             nbd.listen
         )]
@@ -289,7 +289,7 @@ impl super::nvme::NvmeConfig {
             return Err(wrong(LISTEN, 0, problem));
         };
         if iscsi.chap.is_some() {
-            let problem = "NVMe/TCP has no authentication, and `iscsi.chap_secret` demands CHAP \
+            let problem = "NVMe/TCP cannot use it, and `iscsi.chap_secret` demands CHAP \
                            for every disk: remove [nvme], or set CHAP on single disks instead";
             return Err(wrong(LISTEN, 0, problem));
         }
@@ -633,7 +633,7 @@ mod tests {
         let mut config = sound();
         assert!(config.warnings().is_empty());
         config.iscsi.as_mut().unwrap().chap = Some(("user".into(), "a long secret".into()));
-        assert!(config.warnings()[0].starts_with("NBD has no authentication"));
+        assert!(config.warnings()[0].starts_with("NBD has no CHAP"));
         for (name, warnings) in [("b", 1), ("c", 0)] {
             config.nbd.as_mut().unwrap().exports = Exports::Names(vec![name.into()]);
             assert_eq!(config.warnings().len(), warnings, "{name}");

@@ -13,7 +13,7 @@ use hedgerow_iscsi::{
     TargetCatalog, TargetDescription, target_name,
 };
 use hedgerow_ports::{OpenError, Peer};
-use hedgerow_protocol::{DiskChap, DiskRecord, is_wrapped_secret};
+use hedgerow_protocol::{AccessRules, DiskChap, DiskRecord, is_wrapped_secret};
 use hedgerow_proxy::{SecretKeys, VolumeCatalog, Volumes};
 
 use super::{Gateway, catalog, reachable};
@@ -84,7 +84,8 @@ impl Gateway for Portal {
 
     fn exports(&self, names: Option<&[String]>) -> Vec<(DiskRecord, String)> {
         let records = self.catalog.narrowed(names).records().into_iter();
-        let exports = records.filter_map(|record| {
+        let served = records.filter(|record| is_served(&self.catalog, &record.name));
+        let exports = served.filter_map(|record| {
             let target = target_name(&record.name).ok()?;
             Some((record, format!("{SERVICE}://{}/{target}/0", self.address)))
         });
@@ -107,6 +108,13 @@ struct Targets {
     portals: Vec<String>,
 }
 
+/// Whether the disk has CHAP, or no login for another protocol either.
+fn is_served(catalog: &VolumeCatalog, disk: &str) -> bool {
+    catalog
+        .rules(disk)
+        .is_some_and(|rules| rules.serves_iscsi())
+}
+
 fn account(chap: DiskChap) -> ChapAccount {
     if is_wrapped_secret(&chap.secret) {
         return ChapAccount::unavailable(chap.user);
@@ -119,14 +127,16 @@ fn account(chap: DiskChap) -> ChapAccount {
 
 impl TargetCatalog for Targets {
     fn target_names(&self) -> Vec<String> {
-        let records = self.catalog.records();
+        let mut records = self.catalog.records();
+        records.retain(|record| is_served(&self.catalog, &record.name));
         let names = records.iter().map(|record| target_name(&record.name));
         names.flatten().collect()
     }
 
     fn find(&self, name: &str) -> Option<TargetDescription> {
         let listed = self.catalog.find(name.strip_prefix(TARGET_NAME_PREFIX)?)?;
-        let mut rules = self.catalog.rules(&listed.record.name)?;
+        let rules = self.catalog.rules(&listed.record.name);
+        let mut rules = rules.filter(AccessRules::serves_iscsi)?;
         self.secret_keys.unwrap_held(&mut rules);
         let own = rules.chap.map(|chap| ChapCredentials {
             initiator: account(chap),
@@ -173,7 +183,9 @@ impl TargetCatalog for Targets {
 
     fn is_visible(&self, name: &str, peer: &Peer) -> bool {
         let disk = name.strip_prefix(TARGET_NAME_PREFIX);
-        disk.is_some_and(|disk| self.catalog.is_visible(disk, peer))
+        disk.is_some_and(|disk| {
+            self.catalog.is_visible(disk, peer) && is_served(&self.catalog, disk)
+        })
     }
 
     fn admit(&self, target: &TargetDescription, initiator: &str) -> Result<Admission, OpenError> {

@@ -1,13 +1,14 @@
 //! The NBD gateway: each exported disk is an export under its own name.
 //!
-//! NBD has no login, so a disk that demands an initiator name or CHAP is not exported.
+//! NBD's only login is a certificate. A disk that demands one has a URL of the scheme `nbds`, and
+//! another disk is not exported if it demands an initiator name or a login.
 
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use hedgerow_env::{Env, event};
 use hedgerow_nbd::NbdServer;
-use hedgerow_protocol::DiskRecord;
+use hedgerow_protocol::{DiskRecord, TlsDemand};
 use hedgerow_proxy::{VolumeCatalog, Volumes};
 
 use super::{Gateway, catalog, reachable};
@@ -33,6 +34,7 @@ pub(crate) async fn start(
         address: config.advertise.clone().unwrap_or_else(own),
         server,
         catalog,
+        has_tls: env.host_tls().is_some(),
     }))
 }
 
@@ -40,6 +42,7 @@ struct NbdGateway {
     server: NbdServer,
     address: String,
     catalog: VolumeCatalog,
+    has_tls: bool,
 }
 
 impl Gateway for NbdGateway {
@@ -53,15 +56,16 @@ impl Gateway for NbdGateway {
 
     fn exports(&self, names: Option<&[String]>) -> Vec<(DiskRecord, String)> {
         let export = |record: DiskRecord| {
-            let url = format!("{SERVICE}://{}/{}", self.address, record.name);
-            (record, url)
+            let scheme = match self.catalog.rules(&record.name)?.nbd_demand()? {
+                TlsDemand::None => SERVICE,
+                _ if self.has_tls => "nbds",
+                _ => return None,
+            };
+            let url = format!("{scheme}://{}/{}", self.address, record.name);
+            Some((record, url))
         };
-        self.catalog
-            .narrowed(names)
-            .records_without_login()
-            .into_iter()
-            .map(export)
-            .collect()
+        let records = self.catalog.narrowed(names).records();
+        records.into_iter().filter_map(export).collect()
     }
 
     fn stop(&self) -> BoxFuture<'_, ()> {

@@ -1,7 +1,8 @@
 //! The NVMe/TCP gateway: each exported disk is a subsystem with one namespace.
 //!
 //! It shares the port number, the exports and the standby state of the node's iSCSI portal.
-//! Invariant: it has no authentication, so a disk that demands CHAP is neither listed nor opened.
+//! Invariants: a disk that has only another protocol's login is neither listed nor opened; a disk with
+//! an NVMe secret is opened only for a host that has proved it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -10,9 +11,11 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use hedgerow_env::{Env, event};
 use hedgerow_net::GroupClient;
-use hedgerow_nvme::{Catalog, Listing, NvmeServer, Opened, Refusal, Subsystem, subsystem_nqn};
+use hedgerow_nvme::{
+    Catalog, Listing, NvmeServer, Opened, Refusal, Secret, Secrets, Subsystem, subsystem_nqn,
+};
 use hedgerow_ports::{AccessState, BlockDevice, BlockError, Claim, Geometry, OpenError, Peer};
-use hedgerow_protocol::DiskRecord;
+use hedgerow_protocol::{DiskRecord, HostLogins, NvmeKey, NvmeSecret};
 use hedgerow_proxy::{Listed, VolumeCatalog, Volumes};
 
 use super::{Gateway, catalog, reachable};
@@ -111,7 +114,7 @@ impl Disks {
         let listed = self.catalog.find(name).ok_or(OpenError::NotFound)?;
         let rules = self.catalog.rules(name).ok_or(OpenError::NotFound)?;
         let policy = &listed.record.policy;
-        if rules.chap.is_some() {
+        if !rules.serves_nvme() {
             Err(Refusal::NeedsAuthentication)
         } else if policy.clustered {
             Err(Refusal::Unsupported("clustered disks"))
@@ -138,6 +141,62 @@ impl Disks {
         self.served(name)
     }
 
+    /// The logins of the disk `name` as the root stores them, with nothing but its NVMe secrets.
+    fn stored_secrets(&self, name: &str) -> HostLogins {
+        let rules = self.catalog.rules(name).unwrap_or_default();
+        let (all, mut stored) = (rules.logins().unwrap_or_default(), HostLogins::default());
+        stored.nvme_secret = all.nvme_secret;
+        stored.nvme_controller_secret = all.nvme_controller_secret;
+        stored
+    }
+
+    /// `None` if there is no secret, or this node does not hold the key that unwraps it.
+    fn unwrapped(&self, mut stored: HostLogins) -> Option<Secrets> {
+        self.volumes.secret_keys().unwrap_held(&mut stored);
+        let parse = |secret: NvmeSecret| {
+            let key = NvmeKey::parse(&secret.0).ok()?;
+            Some(Secret::new(key.transform, key.bytes))
+        };
+        let controller = match stored.nvme_controller_secret {
+            Some(secret) => Some(parse(secret)?),
+            None => None,
+        };
+        Some(Secrets::new(parse(stored.nvme_secret?)?, controller))
+    }
+
+    /// Opens a session on the disk of the last list, if `proven` are its secrets.
+    fn admit(
+        &self,
+        (disk, identity): (&str, [u8; 16]),
+        host: &Peer,
+        proven: Option<&Secrets>,
+    ) -> Result<Opened, Refusal> {
+        // Before the rules are checked, so that a secret which comes in between ends the session.
+        let stored = self.stored_secrets(disk);
+        let device = self.allowed(disk, identity, host)?.device;
+        let is_proven = match proven {
+            Some(_) => self.unwrapped(stored.clone()).as_ref() == proven,
+            None => stored.nvme_secret.is_none() && self.stored_secrets(disk) == stored,
+        };
+        if !is_proven {
+            return Err(Refusal::NeedsAuthentication);
+        }
+        let port = device.paths().ok_or(Refusal::NoControllerId)?.own.id;
+        let client = host.initiator.as_deref().ok_or(OpenError::NotFound)?;
+        let session = self.catalog.admit(disk, identity, client)?;
+        let subsystem: Arc<dyn Subsystem> = Arc::new(OpenDisk {
+            disks: self.clone(),
+            name: disk.to_owned(),
+            identity,
+            host: host.clone(),
+            login: (stored, proven.cloned()),
+            device,
+            port,
+            claims: AtomicU32::new(0),
+        });
+        Ok((subsystem, session))
+    }
+
     /// The subsystems in the last list of disks that `host` may use.
     fn listings(&self, host: &Peer) -> Vec<Listing> {
         let mut records = self.catalog.records();
@@ -159,21 +218,34 @@ impl Catalog for Disks {
     ) -> BoxFuture<'a, Result<Opened, Refusal>> {
         Box::pin(async move {
             self.catalog.refresh_for(Some(disk), host).await?;
+            self.admit((disk, identity), host, None)
+        })
+    }
+
+    fn secrets<'a>(
+        &'a self,
+        disk: &'a str,
+        identity: [u8; 16],
+        host: &'a Peer,
+    ) -> BoxFuture<'a, Result<(Secrets, u16), Refusal>> {
+        Box::pin(async move {
             let device = self.allowed(disk, identity, host)?.device;
             let port = device.paths().ok_or(Refusal::NoControllerId)?.own.id;
-            let client = host.initiator.as_deref().ok_or(OpenError::NotFound)?;
-            let session = self.catalog.admit(disk, identity, client)?;
-            let subsystem: Arc<dyn Subsystem> = Arc::new(OpenDisk {
-                disks: self.clone(),
-                name: disk.to_owned(),
-                identity,
-                host: host.clone(),
-                device,
-                port,
-                claims: AtomicU32::new(0),
-            });
-            Ok((subsystem, session))
+            let mut stored = self.stored_secrets(disk);
+            // Without their key, the host is told to retry.
+            self.volumes.secret_keys().unwrap(&mut stored).await.ok();
+            Ok((self.unwrapped(stored).ok_or(OpenError::Unavailable)?, port))
         })
+    }
+
+    fn open_proven<'a>(
+        &'a self,
+        disk: &'a str,
+        identity: [u8; 16],
+        host: &'a Peer,
+        proven: &'a Secrets,
+    ) -> BoxFuture<'a, Result<Opened, Refusal>> {
+        Box::pin(async move { self.admit((disk, identity), host, Some(proven)) })
     }
 
     fn discover<'a>(&'a self, host: &'a Peer) -> BoxFuture<'a, Result<Vec<Listing>, OpenError>> {
@@ -194,6 +266,8 @@ struct OpenDisk {
     name: String,
     identity: [u8; 16],
     host: Peer,
+    /// The secrets as they were stored when the host connected, and as it proved them.
+    login: (HostLogins, Option<Secrets>),
     /// The port's handle, for the disk's shape and paths. I/O goes through a claim.
     device: Arc<dyn BlockDevice>,
     port: u16,
@@ -228,6 +302,15 @@ impl Subsystem for OpenDisk {
 
     fn is_allowed(&self) -> bool {
         (self.disks.allowed(&self.name, self.identity, &self.host)).is_ok()
+    }
+
+    fn has_new_secrets(&self) -> bool {
+        let (stored, (former, proven)) = (self.disks.stored_secrets(&self.name), &self.login);
+        // The same secret is stored in another form once it has been wrapped. A host may stay on a
+        // disk that no longer has a secret.
+        stored != *former
+            && stored.nvme_secret.is_some()
+            && (proven.is_none() || self.disks.unwrapped(stored) != *proven)
     }
 
     fn is_standby(&self) -> bool {

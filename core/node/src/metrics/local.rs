@@ -43,6 +43,7 @@ pub(super) fn certificates(page: &mut Exposition, node: &str, security: &Securit
         ("node", security.certificate_expires),
         ("authority", security.authority_expires),
         ("api", security.api_certificate_expires),
+        ("gateway", security.gateway_certificate_expires()),
     ] {
         let Some(expires) = expires else { continue };
         let name = "hedgerow_certificate_expiry_timestamp_seconds";

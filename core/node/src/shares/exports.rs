@@ -6,16 +6,18 @@
 use std::cmp::Reverse;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use hedgerow_namespace::files::{Export, Squash};
+use hedgerow_env::TenantId;
+use hedgerow_namespace::files::{Export, ShareTls, Squash};
 use hedgerow_protocol::{self as protocol, AccessRules, ExportRule, ExportRules, IpRange};
 
-/// The exports of a share with these rules; none if they are closed or cannot be read.
-pub(super) fn of(access: &AccessRules) -> Vec<Export> {
-    let Ok(ExportRules(mut rules)) = access.exports() else {
-        return Vec::new();
+/// The exports of a share with these rules and this tenant, and what they demand; none if the rules
+/// are closed or cannot be read.
+pub(super) fn of(access: &AccessRules, owner: TenantId) -> (Vec<Export>, ShareTls) {
+    let (Ok(ExportRules(mut rules)), Ok(logins)) = (access.exports(), access.logins()) else {
+        return Default::default();
     };
     if access.is_closed() {
-        return Vec::new();
+        return Default::default();
     }
     if rules.is_empty() {
         rules.push(ExportRule::OPEN);
@@ -26,13 +28,15 @@ pub(super) fn of(access: &AccessRules) -> Vec<Export> {
     if masks.is_empty() {
         masks.push(None);
     }
-    let mut exports = Vec::new();
+    let (mut exports, mut tls) = (Vec::new(), ShareTls::default());
+    tls.owner = owner;
     for rule in &rules {
         for range in masks.iter().filter_map(|mask| overlap(rule.range, *mask)) {
             exports.extend(prefixes(range).into_iter().map(|one| export(rule, one)));
         }
+        (tls.demands).resize(exports.len(), logins.of_export(rule.range));
     }
-    exports
+    (exports, tls)
 }
 
 /// All addresses, or those of one range.
@@ -111,6 +115,26 @@ mod tests {
     }
 
     #[test]
+    fn an_export_that_demands_tls_is_not_bypassed_by_a_wider_one() {
+        use hedgerow_env::HostSecurity::Encrypted;
+        let narrow = "10.1.0.0/16".parse().ok();
+        let (mut access, mut logins) = (AccessRules::default(), protocol::HostLogins::default());
+        access.set_exports(&ExportRules([None, narrow].map(ExportRule::new).into()));
+        logins.exports = vec![(narrow, protocol::TlsDemand::Tls)];
+        access.set_logins(&logins);
+        let ((exports, tls), id) = (of(&access, TenantId(0)), VirtualDiskId(1));
+        let share = Share {
+            id,
+            name: String::new(),
+            exports,
+            tls,
+        };
+        let (inside, outside) = ([10, 1, 0, 1].into(), [10, 2, 0, 1].into());
+        assert!(share.export_for(inside).is_none() && share.export_for(outside).is_some());
+        assert!(share.export_over(inside, &Encrypted).is_some());
+    }
+
+    #[test]
     fn a_gateway_decides_as_the_rules_do_for_every_choice_of_exports_and_ip_ranges() {
         let marked = |anonymous_uid, range| ExportRule {
             anonymous_uid,
@@ -125,10 +149,12 @@ mod tests {
                 ..AccessRules::default()
             };
             access.set_exports(&rules);
+            let (exports, tls) = of(&access, TenantId(0));
             let share = Share {
                 id: VirtualDiskId(1),
                 name: String::new(),
-                exports: of(&access),
+                exports,
+                tls,
             };
             for address in ADDRESSES.map(|text| text.parse().unwrap()) {
                 let wanted = rules.rule_for(address);

@@ -240,12 +240,15 @@ impl Listing {
         let is_named = (self.names.as_ref()).is_none_or(|names| names.contains(&record.name));
         let rules = entry.access_rules().ok();
         let is_exported = is_served && is_named && !shape.is_restoring;
-        let exports = rules.as_ref().filter(|_| is_exported).map(exports::of);
+        let exported = rules.as_ref().filter(|_| is_exported);
+        let exports = exported.map(|rules| exports::of(rules, record.tenant));
+        let (exports, tls) = exports.unwrap_or_default();
         Some(Known {
             share: Arc::new(Share {
                 id: record.disk,
                 name: record.name.clone(),
-                exports: exports.unwrap_or_default(),
+                exports,
+                tls,
             }),
             record: record.clone(),
             root: FileHandle::root_in(record.disk, shape.epoch()),

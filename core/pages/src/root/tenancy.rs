@@ -116,6 +116,11 @@ fn check(view: &dyn View, tenancy: &DiskTenancy, is_share: bool) -> Result<(), S
     if tenancy.rules.has_host_nqn() && committed < needed {
         return Err(RootRefusal::FeatureLevel { needed, committed }.into());
     }
+    // Older replicas refuse these too, as a field that they do not know.
+    let needed = hedgerow_protocol::LEVEL_HOST_LOGINS;
+    if tenancy.rules.has_logins() && committed < needed {
+        return Err(RootRefusal::FeatureLevel { needed, committed }.into());
+    }
     if let Some(class) = &tenancy.class {
         check_label("class", class, "").map_err(invalid)?;
     }

@@ -167,6 +167,24 @@ pub const DISK_SETTINGS: &[DiskSetting] = settings! {
     usage: "--mutual-chap-user storage", kinds: Disks, stored: Tenancy, can_change: true,
     clone: Kept, revert: Kept, restore: Dropped, mirror: Dropped, rename: Kept, tenant: Kept;
 
+    "access.require_tls", shown: "access.require_tls",
+    usage: "--require-tls", kinds: Disks, stored: Tenancy, can_change: true,
+    clone: Kept, revert: Kept, restore: Kept, mirror: Dropped, rename: Kept, tenant: Kept;
+
+    "access.hosts", shown: "access.hosts",
+    usage: "--allow-host kvm-1", kinds: Disks, stored: Tenancy, can_change: true,
+    clone: Kept, revert: Kept, restore: Kept, mirror: Dropped, rename: Kept, tenant: Kept;
+
+    "access.nvme_secret", shown: "access.has_nvme_secret",
+    usage: "--nvme-secret-file host.key", kinds: Disks, stored: Tenancy, can_change: true,
+    clone: Kept, revert: Kept, restore: Narrowed, mirror: Dropped, rename: Kept, tenant: Kept,
+    note: "As with CHAP, a restored disk needs a new secret.";
+
+    "access.nvme_controller_secret", shown: "access.has_nvme_controller_secret",
+    usage: "--nvme-controller-secret-file controller.key", kinds: Disks,
+    stored: Tenancy, can_change: true,
+    clone: Kept, revert: Kept, restore: Dropped, mirror: Dropped, rename: Kept, tenant: Kept;
+
     "access.exports", shown: "access.exports",
     usage: "--export 10.0.0.0/24,ro", kinds: Shares, stored: Tenancy, can_change: true,
     clone: Kept, revert: Kept, restore: Kept, mirror: Dropped, rename: Kept, tenant: Kept;

@@ -78,6 +78,7 @@ impl AccessRules {
         let mut known = Self::default();
         known.set_scsi(self.scsi());
         known.set_closed(self.is_closed());
+        known.set_logins(&self.logins().unwrap_or_default());
         self.extensions != known.extensions
     }
 

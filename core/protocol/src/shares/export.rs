@@ -120,7 +120,7 @@ impl FromStr for ExportRule {
                 let option: String = option.chars().take(64).collect();
                 return Err(format!(
                     "export option {option:?}: use ro, rw, root-squash, no-root-squash, \
-                     all-squash, anon-uid=N or anon-gid=N"
+                     all-squash, anon-uid=N, anon-gid=N, tls, mtls or host=NAME"
                 ));
             };
             if given.contains(&setting) {
@@ -221,10 +221,14 @@ impl AccessRules {
                           mount it";
             return Err(reason.into());
         }
-        let exports = self.exports();
-        (exports.map_err(|error| format!("the exports cannot be read: {error}"))?).check()?;
+        let unreadable = |error| format!("the exports cannot be read: {error}");
+        let exports = self.exports().map_err(unreadable)?;
+        exports.check()?;
+        (self.logins().map_err(unreadable)?).check_for_share(&exports.0)?;
+        self.check_size()?;
         let mut extensions: Extensions = self.extensions.clone();
         extensions.remove(TAG_EXPORTS);
+        extensions.remove(crate::TAG_HOST_LOGINS);
         let others = Self {
             extensions,
             ..self.clone()

@@ -86,6 +86,7 @@ impl DiskEdit {
         if let Some(edit) = self.scsi() {
             rules.set_scsi(edit.applied_to(rules.scsi()));
         }
+        self.apply_logins(&mut rules);
         if rules.names_hosts() || self.opens_on_purpose() {
             rules.set_closed(false);
         }
@@ -156,6 +157,7 @@ impl DiskEntry {
     pub fn report_tenancy(&self, extensions: &mut Extensions) {
         let rules = self.access_rules().unwrap_or_default();
         let (scsi, is_closed) = (rules.scsi(), rules.is_closed());
+        let logins = rules.logins().unwrap_or_default();
         let mut report = TenancyReport {
             labels: self.labels(),
             initiators: rules.initiators,
@@ -167,6 +169,7 @@ impl DiskEntry {
         };
         report.set_scsi(scsi);
         report.set_closed(is_closed);
+        report.set_logins(logins);
         if report != TenancyReport::default() {
             extensions.set(TAG_DISK_TENANCY, encode(&report).to_vec());
         }

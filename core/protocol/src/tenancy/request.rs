@@ -270,8 +270,29 @@ impl Parameters {
             .list("data_centres", edit.data_centres.as_deref())
             .list("ip_ranges", edit.ip_ranges.as_deref())
             .given("exports", exports.map(|texts| texts.join(" ")))
+            .logins(&edit.logins().unwrap_or_default())
             .list("initiators", edit.initiators.as_deref())
             .given("description", edit.description.as_ref())
+    }
+
+    fn logins(self, edit: &crate::HostLoginsEdit) -> Self {
+        let demand = |(range, demand): &(Option<crate::IpRange>, crate::TlsDemand)| {
+            let range = range.map_or_else(|| "*".into(), |range| range.to_string());
+            let hosts = String::from_iter(demand.hosts().iter().map(|it| format!(",host={it}")));
+            let mode = if *demand == crate::TlsDemand::Tls {
+                "tls"
+            } else {
+                "mtls"
+            };
+            format!("{range},{mode}{hosts}")
+        };
+        let demands = Vec::from_iter(edit.exports.iter().map(demand)).join(" ");
+        let controller = &edit.nvme_controller_secret;
+        self.given("require_tls", edit.require_tls)
+            .list("hosts", edit.hosts.as_deref())
+            .edited("nvme_secret", &edit.nvme_secret, |_| "set".into())
+            .edited("nvme_controller_secret", controller, |_| "set".into())
+            .given("exports_tls", Some(demands).filter(|it| !it.is_empty()))
     }
 
     fn options(self, request: &crate::Extensions) -> Self {

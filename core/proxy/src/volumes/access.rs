@@ -4,7 +4,7 @@
 
 use std::net::Ipv4Addr;
 
-use hedgerow_env::NodeId;
+use hedgerow_env::{HostSecurity, NodeId, TenantId};
 use hedgerow_ports::Peer;
 use hedgerow_protocol::{AccessRules, DedicatedProxies, DiskEntry};
 use thiserror::Error;
@@ -20,8 +20,11 @@ pub(super) enum Unserved {
     Standby,
 }
 
-/// The rules under which this node serves a disk.
-pub(super) type Access = Result<AccessRules, Unserved>;
+/// The rules under which this node serves a disk, and the disk's tenant.
+pub(super) type Access = Result<(AccessRules, TenantId), Unserved>;
+
+/// A client, and how its connection is protected. Only NBD's clients have TLS, and no name.
+pub(super) type Client = (Peer, HostSecurity);
 
 /// `proxies` is `None` if that part of the list could not be read.
 pub(super) fn of(entry: &DiskEntry, proxies: Option<&DedicatedProxies>, node: NodeId) -> Access {
@@ -36,14 +39,18 @@ pub(super) fn of(entry: &DiskEntry, proxies: Option<&DedicatedProxies>, node: No
     }
     let rules = entry.access_rules().ok();
     let known = rules.filter(|rules| !rules.has_unknown_fields());
-    known.ok_or(Unserved::Unreadable)
+    Ok((known.ok_or(Unserved::Unreadable)?, entry.record.tenant))
 }
 
-/// Whether `peer` may see and open the disk; an iSCSI initiator still has to pass CHAP.
-pub(super) fn allows(access: &Access, peer: &Peer) -> bool {
-    access.as_ref().is_ok_and(|rules| {
+/// Whether `peer` may see and open the disk; a named host still has to pass its protocol's login.
+pub(super) fn allows(access: &Access, peer: &Peer, security: &HostSecurity) -> bool {
+    access.as_ref().is_ok_and(|(rules, owner)| {
         let is_decidable = peer.address.is_some() || rules.ip_ranges.is_empty();
         let address = peer.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-        is_decidable && rules.allows(peer.initiator.as_deref(), address)
+        is_decidable
+            && match &peer.initiator {
+                Some(name) => rules.allows(Some(name), address),
+                None => rules.allows_nbd(address, security, *owner),
+            }
     })
 }

@@ -11,13 +11,14 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BoxFuture, event};
+use hedgerow_env::{BoxFuture, HostSecurity, event};
 use hedgerow_ports::{
     BlockCatalog, BlockDevice, BlockError, BlockSession, Claim, DiskInfo, OpenError, Peer,
 };
 use hedgerow_protocol::{AccessRules, DiskRecord};
 
 use super::Volumes;
+use super::access::Client;
 use super::cut_off::{ISCSI_WAIT_MAX, NBD_WAIT_MAX, Progress};
 use super::device::Device;
 use super::proof::Proof;
@@ -80,11 +81,11 @@ impl VolumeCatalog {
         }
     }
 
-    /// Those of [`VolumeCatalog::records`] that demand neither an initiator name nor CHAP.
+    /// Those of [`VolumeCatalog::records`] that demand neither an initiator name nor a login.
     #[must_use]
     pub fn records_without_login(&self) -> Vec<DiskRecord> {
-        let is_open =
-            |volume: &Arc<Volume>| volume.rules().is_some_and(|rules| !rules.needs_iscsi());
+        let has_no_login = |rules: AccessRules| !rules.needs_iscsi() && !rules.has_logins();
+        let is_open = |volume: &Arc<Volume>| volume.rules().is_some_and(has_no_login);
         self.exported()
             .filter(is_open)
             .map(|volume| volume.record())
@@ -100,7 +101,11 @@ impl VolumeCatalog {
     /// Whether the disk `name` is exported, and not masked from `peer`.
     #[must_use]
     pub fn is_visible(&self, name: &str, peer: &Peer) -> bool {
-        self.volume(name).is_some_and(|volume| volume.allows(peer))
+        self.visible(name, peer, &HostSecurity::Plaintext).is_some()
+    }
+
+    fn visible(&self, name: &str, peer: &Peer, security: &HostSecurity) -> Option<Arc<Volume>> {
+        self.volume(name).filter(|it| it.allows(peer, security))
     }
 
     /// The exported disk called `name` in the last list.
@@ -301,7 +306,7 @@ impl VolumeCatalog {
         &self,
         volume: Arc<Volume>,
         session: &Arc<SessionGuard>,
-        (client, peer): (String, Option<Peer>),
+        (client, peer): (String, Option<Client>),
         (progress, limit): (Arc<Progress>, Duration),
     ) -> BoxFuture<'static, ()> {
         let (volumes, session) = (self.volumes.clone(), Arc::downgrade(session));
@@ -320,7 +325,7 @@ impl VolumeCatalog {
         &self,
         volume: Arc<Volume>,
         client: String,
-        peer: Peer,
+        peer: Client,
     ) -> Result<BlockSession, OpenError> {
         if volume.refuses_sessions() {
             return Err(OpenError::Unavailable);
@@ -372,14 +377,22 @@ async fn attach_at_open(volume: &Arc<Volume>) -> Result<VirtualDisk, OpenError> 
     })
 }
 
-/// Clients of this port prove no name, so only their address counts for masking.
+/// Clients of this port have no initiator name, so their address and their certificate count.
 impl BlockCatalog for VolumeCatalog {
     fn list(&self) -> BoxFuture<'static, Result<Vec<DiskInfo>, OpenError>> {
         self.list_for("")
     }
 
     fn list_for(&self, client: &str) -> BoxFuture<'static, Result<Vec<DiskInfo>, OpenError>> {
-        let (this, peer) = (self.clone(), Peer::at(client));
+        self.list_over(client, &HostSecurity::Plaintext)
+    }
+
+    fn list_over(
+        &self,
+        client: &str,
+        security: &HostSecurity,
+    ) -> BoxFuture<'static, Result<Vec<DiskInfo>, OpenError>> {
+        let (this, peer, security) = (self.clone(), Peer::at(client), security.clone());
         Box::pin(async move {
             this.refresh(None).await?;
             let info = |volume: Arc<Volume>| DiskInfo {
@@ -387,7 +400,7 @@ impl BlockCatalog for VolumeCatalog {
                 description: volume.record().description,
                 geometry: volume.geometry(),
             };
-            let visible = this.exported().filter(|volume| volume.allows(&peer));
+            let visible = this.exported().filter(|it| it.allows(&peer, &security));
             Ok(visible.map(info).collect())
         })
     }
@@ -397,14 +410,24 @@ impl BlockCatalog for VolumeCatalog {
         name: &str,
         client: &str,
     ) -> BoxFuture<'static, Result<BlockSession, OpenError>> {
+        self.open_over(name, client, &HostSecurity::Plaintext)
+    }
+
+    fn open_over(
+        &self,
+        name: &str,
+        client: &str,
+        security: &HostSecurity,
+    ) -> BoxFuture<'static, Result<BlockSession, OpenError>> {
         let (this, name, client) = (self.clone(), name.to_owned(), client.to_owned());
+        let security = security.clone();
         Box::pin(async move {
             let peer = Peer::at(&client);
-            this.refresh_for(Some(&name), &peer).await?;
-            let volume = this.volume(&name).filter(|volume| volume.allows(&peer));
-            let volume = volume.ok_or(OpenError::NotFound)?;
+            let visible = |name: &str| this.visible(name, &peer, &security);
+            (this.refresh_unless(Some(&name), |name| visible(name).is_some())).await?;
+            let volume = visible(&name).ok_or(OpenError::NotFound)?;
             volume.check_keys().await?;
-            (this.connect(volume, client.to_ascii_lowercase(), peer)).await
+            (this.connect(volume, client.to_ascii_lowercase(), (peer, security))).await
         })
     }
 }

@@ -16,7 +16,7 @@ use hedgerow_protocol::{AccessRules, ClientReport, DiskEntry, DiskRecord};
 use tokio::sync::{Notify, oneshot};
 
 use super::LIST_TIMEOUT;
-use super::access::{self, Access, Unserved};
+use super::access::{self, Access, Client, Unserved};
 use super::access_state::Ports;
 use super::bars::Bars;
 use super::clients::Clients;
@@ -215,16 +215,16 @@ impl Volume {
     }
 
     pub(super) fn rules(&self) -> Option<AccessRules> {
-        self.with(|state| state.access.clone().ok())
+        self.with(|state| state.access.clone().ok().map(|(rules, _)| rules))
     }
 
-    pub(super) fn allows(&self, peer: &Peer) -> bool {
-        self.with(|state| access::allows(&state.access, peer))
+    pub(super) fn allows(&self, peer: &Peer, security: &hedgerow_env::HostSecurity) -> bool {
+        self.with(|state| access::allows(&state.access, peer, security))
     }
 
     /// Takes in the disk's rules from a list. Until the first call it is not served.
     pub(super) fn set_access(&self, access: Access) {
-        if let Ok(rules) = &access {
+        if let Ok((rules, _)) = &access {
             self.throttle.set_limits(rules.qos, self.env().now());
             (self.threshold).set_percent(rules.scsi().space_threshold_percent);
         }
@@ -358,10 +358,10 @@ impl Volume {
     /// Resolves once the disk is withdrawn, no longer served here, masked from `peer`, or reverted
     /// under a session of `client`. A session of a SCSI port has no `peer`, and ends only at a revert:
     /// its gateway follows the disk list itself, and tells the host of a deletion before it closes.
-    pub(super) async fn withdrawn(&self, client: &str, peer: Option<Peer>) {
+    pub(super) async fn withdrawn(&self, client: &str, peer: Option<Client>) {
         loop {
             let changed = self.withdrawal.notified();
-            let is_masked = peer.as_ref().is_some_and(|peer| !self.allows(peer));
+            let is_masked = peer.as_ref().is_some_and(|it| !self.allows(&it.0, &it.1));
             let is_ousted = self.with(|state| state.bars.is_ousted(client));
             let is_unserved = self.with(|state| state.withdrawn || state.access.is_err());
             if is_masked || is_ousted || (is_unserved && peer.is_some()) {

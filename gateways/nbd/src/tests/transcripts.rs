@@ -247,3 +247,20 @@ async fn a_malformed_message_ends_its_connection_only() {
         assert_eq!(super::read(&mut bystander, 0, 1).await, [0][..]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn nothing_from_before_the_tls_handshake_counts_after_it() {
+    let stage = Stage::new(512, 16).await;
+    let tls = hedgerow_net::testing::PretendedTls(hedgerow_env::HostSecurity::Encrypted);
+    stage.env.set_host_tls(std::sync::Arc::new(tls));
+    let start = "
+        > 'IHAVEOPT' 00000005 00000000
+        < 0003e889045565a9 00000005 00000001 00000000
+        > 'IHAVEOPT' 00000005 00000000
+        < 0003e889045565a9 00000005 80000003 message";
+    play(&stage, &[HELLO, STRUCTURED, SELECT, start, SIMPLE]).await;
+    let smuggled = "
+        > 'IHAVEOPT' 00000005 00000000 'IHAVEOPT' 00000001 00000001 'd'
+        closed";
+    play(&stage, &[HELLO, smuggled]).await;
+}

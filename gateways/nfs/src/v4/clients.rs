@@ -1,6 +1,7 @@
 //! [`Clients`]: the client ids of a server and their sessions (RFC 8881 18.35 and 18.36).
 //!
-//! Invariant: an owner has at most one confirmed and one unconfirmed client id.
+//! Invariants: an owner has at most one confirmed and one unconfirmed client id; a client id and its
+//! sessions are known only to connections with the TLS and the host name that created it.
 //! Does not: hold opens or locks. The caller drops those of the leases in [`Clients::take_ended`].
 
 use std::collections::BTreeMap;
@@ -8,7 +9,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::Instant;
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{HostSecurity, Instant};
 
 use super::budget::Budget;
 use super::lease::Lease;
@@ -27,8 +29,9 @@ pub(super) const CLIENT_SESSIONS_MAX: usize = 8;
 pub(super) const COURTESY: Duration = Duration::from_mins(5);
 
 /// Who sent a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Principal {
+    pub(super) security: HostSecurity,
     pub(super) address: IpAddr,
     /// This node's `gateway_id`.
     pub(super) gateway: u64,
@@ -110,9 +113,23 @@ impl Clients {
         }
     }
 
+    /// Whether the client id exists, and was created with this `security`.
+    fn is_known(&self, id: ClientId, security: &HostSecurity) -> bool {
+        (self.clients.get(&id)).is_some_and(|client| client.principal.security == *security)
+            || active(Mutant::NfsSessionIgnoresTls)
+    }
+
+    fn session(&self, (id, security): (SessionId, &HostSecurity)) -> Option<&Arc<Session>> {
+        (self.sessions.get(&id)).filter(|session| self.is_known(session.lease.client, security))
+    }
+
     /// Finds a session, and renews its client's lease.
-    pub(super) fn renew(&self, id: SessionId, now: Instant) -> Option<Arc<Session>> {
-        let session = self.sessions.get(&id).filter(|it| !it.lease.has_ended())?;
+    pub(super) fn renew(
+        &self,
+        id: (SessionId, &HostSecurity),
+        now: Instant,
+    ) -> Option<Arc<Session>> {
+        let session = self.session(id).filter(|it| !it.lease.has_ended())?;
         session.lease.renew(now);
         Some(Arc::clone(session))
     }
@@ -219,7 +236,9 @@ impl Clients {
         fresh: SessionId,
         now: Instant,
     ) -> Outcome<NewSession> {
-        let client = (self.clients.get_mut(&request.client)).ok_or(Status::STALE_CLIENTID)?;
+        let client = (self.clients.get_mut(&request.client))
+            .filter(|client| client.principal.security == principal.security)
+            .ok_or(Status::STALE_CLIENTID)?;
         match client.last_session {
             Some(last) if last.sequence == request.sequence => return Ok(last),
             None if client.principal.uid != principal.uid => return Err(Status::CLID_INUSE),
@@ -258,7 +277,8 @@ impl Clients {
     }
 
     /// DESTROY_SESSION.
-    pub(super) fn destroy_session(&mut self, id: SessionId) -> Outcome {
+    pub(super) fn destroy_session(&mut self, id: SessionId, security: &HostSecurity) -> Outcome {
+        self.session((id, security)).ok_or(Status::BADSESSION)?;
         let session = self.sessions.remove(&id).ok_or(Status::BADSESSION)?;
         let client = self.clients.get_mut(&session.lease.client);
         let client = client.expect("a session ends with its client");
@@ -267,8 +287,12 @@ impl Clients {
     }
 
     /// DESTROY_CLIENTID.
-    pub(super) fn destroy(&mut self, id: ClientId) -> Outcome {
-        match self.clients.get(&id).map(Client::is_busy) {
+    pub(super) fn destroy(&mut self, id: ClientId, security: &HostSecurity) -> Outcome {
+        let client = self
+            .clients
+            .get(&id)
+            .filter(|_| self.is_known(id, security));
+        match client.map(Client::is_busy) {
             None => Err(Status::STALE_CLIENTID),
             Some(true) => Err(Status::CLIENTID_BUSY),
             Some(false) => {

@@ -260,10 +260,10 @@ impl<'a> Compound<'a> {
         request: &Request,
         sequence: &Sequence,
     ) -> Outcome<(Arc<Session>, Admission)> {
-        let session = self
-            .server
-            .clients()
-            .renew(sequence.session, self.server.env.now());
+        let session = self.server.clients().renew(
+            (sequence.session, &self.peer.security),
+            self.server.env.now(),
+        );
         let Some(session) = session else {
             self.expect_repetition(request, sequence);
             return Err(Status::BADSESSION);
@@ -487,10 +487,11 @@ impl<'a> Compound<'a> {
         let share = Wait::new(env, self.peer)
             .retry(|| shares.share_of(file))
             .await?;
+        let client = (self.peer.address, &self.peer.security);
         let Admitted {
             mut caller,
             is_read_only,
-        } = exports::admit(&share, self.peer.address, self.call.user.as_ref())?;
+        } = exports::admit_over(&share, client, self.call.user.as_ref())?;
         self.peer.uses.record(file.share, env.now());
         caller.request = self.change_id;
         Ok(Target {

@@ -96,7 +96,7 @@ impl Server {
     /// Runs what another gateway has forwarded. Appends the results, and returns the summary.
     pub(crate) async fn serve_forwarded(
         &self,
-        (peer, call): (&Peer, &Call),
+        (peer, call): (&mut Peer, &Call),
         mut context: Decoder,
         output: &mut Encoder,
     ) -> Result<Encoder, XdrError> {
@@ -110,6 +110,8 @@ impl Server {
             return Ok(Encoder::default());
         }
         let context = Context::decode(&mut context)?;
+        peer.security = context.security.clone();
+        let peer = &*peer;
         let (minor_version, encoded) = (context.minor_version, call.arguments.clone());
         let request = Request::of(Bytes::new(), minor_version, context.count, encoded)?;
         // An attachment that was lost ends its leases now, and not in the middle of this run.

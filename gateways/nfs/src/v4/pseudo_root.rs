@@ -2,7 +2,6 @@
 //!
 //! Invariant: looking at it attaches no share, so a listing takes none from another node.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use hedgerow_env::VirtualDiskId;
@@ -10,6 +9,7 @@ use hedgerow_namespace::files::{FileHandle, FileKind, RequestId, Share, ShareSer
 
 use super::attributes::Described;
 use super::wire::Outcome;
+use crate::rpc::Peer;
 
 /// Its file handle, the same on every node. No file's has this length.
 pub(super) const HANDLE: &[u8] = b"hedgerow";
@@ -25,9 +25,13 @@ pub(super) fn entry_number(share: VirtualDiskId) -> u64 {
 }
 
 /// The shares that `client` may mount, by ascending cookie.
-pub(super) async fn entries(shares: &dyn ShareService, client: IpAddr) -> Outcome<Vec<Arc<Share>>> {
+pub(super) async fn entries(shares: &dyn ShareService, client: &Peer) -> Outcome<Vec<Arc<Share>>> {
     let mut entries = shares.shares().await?;
-    entries.retain(|share| share.export_for(client).is_some());
+    entries.retain(|share| {
+        share
+            .export_over(client.address, &client.security)
+            .is_some()
+    });
     entries.sort_by_key(|share| share.id);
     Ok(entries)
 }

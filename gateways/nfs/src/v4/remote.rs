@@ -6,7 +6,7 @@
 //! believes to have.
 
 use bytes::Bytes;
-use hedgerow_env::VirtualDiskId;
+use hedgerow_env::{HostSecurity, VirtualDiskId};
 use hedgerow_namespace::files::{FileError, FileHandle, RemoteHolder, RequestId, Route};
 
 use super::compound::{Compound, Place, Position};
@@ -18,6 +18,7 @@ use super::retries::NameChange;
 use super::wire::{ClientOwner, Opcode, Outcome, Stateid, Status};
 use crate::forward::{Answer, forward};
 use crate::rpc::Call;
+use crate::starttls::{decode_security, encode_security};
 use crate::wait::Wait;
 use crate::xdr::{Decoder, Encoder, XdrError};
 
@@ -34,6 +35,8 @@ pub(super) struct Context {
     pub(super) limit: (usize, Status),
     /// The session's token, if the run changes files.
     pub(super) token: Option<Token>,
+    /// Of the client's connection. A node of an earlier release neither sends nor reads it.
+    pub(super) security: HostSecurity,
 }
 
 impl Context {
@@ -46,6 +49,7 @@ impl Context {
         output.optional(self.change_id, |output, id| _ = output.fixed(&id.0));
         output.count(self.limit.0).u32(self.limit.1.0);
         encode_token(&mut output, self.token);
+        encode_security(&self.security, &mut output);
         output
     }
 
@@ -60,6 +64,7 @@ impl Context {
             change_id: input.optional(Decoder::fixed)?.map(RequestId),
             limit: (input.u32()? as usize, Status(input.u32()?)),
             token: decode_token(input)?,
+            security: decode_security(input)?,
         })
     }
 }
@@ -300,6 +305,7 @@ impl Compound<'_> {
             change_id: self.change_id,
             limit: self.limit_of_rest(),
             token: (run.tokens).map(|it| it.get(holder.share, Some(holder.attachment))),
+            security: self.peer.security.clone(),
         };
         let call = Call {
             arguments: run.encoded,

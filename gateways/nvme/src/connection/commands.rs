@@ -11,14 +11,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::{Account, Grant, Instant};
 
+use super::login::{AUTHENTICATE, Login};
 use super::{Binding, Connection, Jobs, locked};
 use crate::association::Association;
+use crate::auth;
 use crate::command::{Answer, Command, Status, TRANSFER_BYTES_MAX};
 use crate::connect::{CONNECT, CONNECT_DATA_BYTES, Connect};
 use crate::controller::Step;
 use crate::discovery::ENTRIES_MAX;
 use crate::io::{self, Io};
 use crate::path::{ActivePath, COMMAND_TIMEOUT};
+use crate::target::Admission;
 
 /// A larger read gets a task of its own, so that other cores can verify its digests.
 const INLINE_READ_BYTES_MAX: u32 = 128 << 10;
@@ -54,6 +57,12 @@ impl Connection {
             _ if is_connect && !self.has_tried_connect.swap(true, SeqCst) => {
                 return self.start_control(command, data, jobs);
             }
+            _ if matches!(command.fabrics_type(), Some(auth::SEND | auth::RECEIVE))
+                && self.login.get().is_some() =>
+            {
+                return self.start_control(command, data, jobs);
+            }
+            None if self.login.get().is_some() => Status::AUTHENTICATION_REQUIRED,
             None => Status::COMMAND_SEQUENCE_ERROR,
             Some(_) if is_connect => Status::COMMAND_SEQUENCE_ERROR,
             Some(binding) if binding.is_admin => {
@@ -72,9 +81,13 @@ impl Connection {
         let this = Arc::clone(self);
         drop(jobs.send(Box::pin(async move {
             let executing = async {
-                match this.binding.get() {
-                    Some(binding) => this.administer(binding, &command).await,
-                    None => (this.connect(&command, &data).await, None),
+                match (command.fabrics_type(), this.login.get(), this.binding.get()) {
+                    (Some(auth::SEND | auth::RECEIVE), Some(login), _) => {
+                        let answer = Box::pin(this.authenticate(login, &command, &data)).await;
+                        (answer.unwrap_or_else(Answer::from), None)
+                    }
+                    (_, _, Some(binding)) => this.administer(binding, &command).await,
+                    (_, _, None) => (this.connect(&command, &data).await, None),
                 }
             };
             if let Ok((answer, memory)) = this.ended.unless_set(executing).await {
@@ -94,21 +107,34 @@ impl Connection {
             };
             let connect = Connect::parse(command, &data)?;
             let addresses = (&*self.peer_address, &*self.local_address);
-            let (id, association) = self.target.connect(&connect, addresses).await?;
-            let is_admin = connect.queue_id == 0;
+            let admission = self.target.connect(&connect, addresses, None).await?;
             locked(&self.queue).connect(connect.queue_id, connect.entries);
-            self.binding.set(Binding {
-                association: Arc::clone(&association),
-                is_admin,
-                account: self.account.in_group(&connect.subsystem_nqn),
-            });
-            if is_admin {
-                association.connect().await;
-            }
-            Ok(Answer::result(id))
+            Ok(match admission {
+                Admission::Bound(id, association) => {
+                    self.bind(&connect, association).await;
+                    Answer::result(id)
+                }
+                Admission::Challenged(id, secrets) => {
+                    self.login.set(Arc::new(Login::new(connect, id, secrets)));
+                    Answer::result(AUTHENTICATE | u32::from(id))
+                }
+            })
         };
         let (Ok(answer) | Err(answer)) = connecting.await;
         answer
+    }
+
+    /// Makes the connection a queue of `association`, and waits until the host may be told so.
+    pub(super) async fn bind(&self, connect: &Connect, association: Arc<Association>) {
+        let is_admin = connect.queue_id == 0;
+        self.binding.set(Binding {
+            association: Arc::clone(&association),
+            is_admin,
+            account: self.account.in_group(&connect.subsystem_nqn),
+        });
+        if is_admin {
+            association.connect().await;
+        }
     }
 
     async fn administer(&self, binding: &Binding, command: &Command) -> (Answer, Option<Grant>) {

@@ -5,6 +5,7 @@
 //! memory while a command waits for data behind it; a keep-alive waits for neither memory nor I/O.
 
 mod commands;
+mod login;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -73,6 +74,8 @@ pub(crate) struct Connection {
     soliciting: AtomicUsize,
     outgoing: mpsc::UnboundedSender<Outgoing>,
     has_tried_connect: AtomicBool,
+    /// Set if the host was told to authenticate.
+    login: Latch<Arc<login::Login>>,
     binding: Latch<Binding>,
     /// With the memory that it takes.
     discovery_log: Mutex<(DiscoveryLog, Option<Grant>)>,
@@ -102,6 +105,7 @@ impl Connection {
             soliciting: AtomicUsize::new(0),
             outgoing,
             has_tried_connect: AtomicBool::new(false),
+            login: Latch::new(),
             binding: Latch::new(),
             discovery_log: Mutex::default(),
             ended: Latch::new(),

@@ -28,6 +28,7 @@ pub(super) struct State {
     pub(super) geometry: Geometry,
     pub(super) bytes: Vec<u8>,
     pub(super) refusal: Option<Refusal>,
+    pub(super) secrets: Option<crate::Secrets>,
     pub(super) is_allowed: bool,
     pub(super) is_list_fresh: bool,
     pub(super) used_bytes: Option<u64>,
@@ -57,6 +58,7 @@ impl Disk {
             geometry: Geometry::new(512, BLOCKS),
             bytes: vec![0; at(BLOCKS * 512)],
             refusal: None,
+            secrets: None,
             is_allowed: true,
             is_list_fresh: true,
             used_bytes: None,
@@ -102,7 +104,32 @@ impl Catalog for Disks {
         &'a self,
         disk: &'a str,
         identity: [u8; 16],
+        host: &'a Peer,
+    ) -> BoxFuture<'a, Result<Opened, Refusal>> {
+        static UNUSED: std::sync::LazyLock<crate::Secrets> =
+            std::sync::LazyLock::new(|| crate::auth::tests::secrets(0, None));
+        match self.0.state().secrets {
+            Some(_) => Box::pin(async { Err(Refusal::NeedsAuthentication) }),
+            None => self.open_proven(disk, identity, host, &UNUSED),
+        }
+    }
+
+    fn secrets<'a>(
+        &'a self,
+        _: &'a str,
+        _: [u8; 16],
+        _: &'a Peer,
+    ) -> BoxFuture<'a, Result<(crate::Secrets, u16), Refusal>> {
+        let secrets = self.0.state().secrets.clone();
+        Box::pin(async { Ok((secrets.ok_or(Refusal::NeedsAuthentication)?, PORT)) })
+    }
+
+    fn open_proven<'a>(
+        &'a self,
+        disk: &'a str,
+        identity: [u8; 16],
         _host: &'a Peer,
+        _proven: &'a crate::Secrets,
     ) -> BoxFuture<'a, Result<Opened, Refusal>> {
         Box::pin(async move {
             self.0.state().refusal.clone().map_or(Ok(()), Err)?;

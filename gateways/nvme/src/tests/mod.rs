@@ -3,6 +3,7 @@
 mod admin;
 mod discovery;
 mod disk;
+mod login;
 mod memory;
 mod paths;
 mod properties;

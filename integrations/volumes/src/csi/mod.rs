@@ -94,6 +94,8 @@ async fn serve(arguments: Arguments) -> anyhow::Result<()> {
     let has_topology = arguments.topology || arguments.data_centre.is_some();
     let identity = IdentityServer::new(Identity { has_topology });
     let mut router = Router::new().route_service("/csi.v1.Identity/{call}", identity);
+    let secrets = arguments.access.nvme_secrets.clone();
+    secrets.read().await?;
     if arguments.controller {
         let controller = ControllerServer::new(Controller {
             volumes: Volumes(Api::new(arguments.access).await?),
@@ -110,7 +112,7 @@ async fn serve(arguments: Arguments) -> anyhow::Result<()> {
             modprobe: &arguments.modprobe,
         };
         let node = Arc::new(Node {
-            host: Host::new(name, tools)?,
+            host: Host::new(name, tools, secrets)?,
             data_centre: arguments.data_centre,
             locks: Locks::default(),
         });

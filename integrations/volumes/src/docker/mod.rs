@@ -88,7 +88,13 @@ async fn serve(arguments: Arguments) -> anyhow::Result<()> {
         multipath_prefix: "",
         modprobe: "modprobe",
     };
-    let host = Host::new(&arguments.host_name.map_or_else(host_name, Ok)?, tools)?;
+    let secrets = volumes.0.nvme_secrets.clone();
+    secrets.read().await?;
+    let host = Host::new(
+        &arguments.host_name.map_or_else(host_name, Ok)?,
+        tools,
+        secrets,
+    )?;
     let plugin = Plugin::new(volumes, host, prefix, &arguments.state)
         .with_context(|| arguments.state.display().to_string())?;
     let plugin = Arc::new(plugin);

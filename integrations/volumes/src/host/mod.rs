@@ -33,6 +33,7 @@ use crate::disk::Shape;
 use crate::error::{Kind, Result, on};
 use crate::locks::Locks;
 use crate::names;
+use crate::nvme_secrets::SecretFile;
 use crate::protocol::Protocol;
 use crate::service::Patience;
 
@@ -70,7 +71,7 @@ pub(crate) struct Tools<'a> {
 }
 
 impl Host {
-    pub(crate) fn new(name: &str, tools: Tools<'_>) -> anyhow::Result<Self> {
+    pub(crate) fn new(name: &str, tools: Tools<'_>, secrets: SecretFile) -> anyhow::Result<Self> {
         anyhow::ensure!(!name.is_empty(), "the name of this host is empty");
         anyhow::ensure!(!tools.iscsiadm.trim().is_empty(), "--iscsiadm is empty");
         anyhow::ensure!(!tools.modprobe.trim().is_empty(), "--modprobe is empty");
@@ -80,7 +81,7 @@ impl Host {
         );
         Ok(Self {
             iscsi: Iscsi::new(id.clone(), Tool::new(tools.iscsiadm), multipath),
-            nvme: Nvme::new(&id, Tool::new(tools.modprobe)),
+            nvme: Nvme::new(&id, Tool::new(tools.modprobe), secrets),
             id,
         })
     }

@@ -1,5 +1,6 @@
 //! RPC over TLS, with real certificates. [`Authority`] issues them.
 
+mod hosts;
 mod peers;
 mod streams;
 mod validity;

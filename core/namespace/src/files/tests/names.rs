@@ -274,6 +274,7 @@ fn the_narrowest_export_that_covers_a_client_applies() {
         id: VirtualDiskId(1),
         name: "s".into(),
         exports: vec![Export::EVERYONE, narrow],
+        tls: Default::default(),
     };
     let export = |client: &str| share.export_for(client.parse().unwrap()).copied();
     assert_eq!(export("::ffff:10.1.2.3"), Some(narrow));

@@ -605,6 +605,14 @@ fn describe_pki(request: &PkiRequest) -> Option<Description> {
         PkiRequest::CreateJoinToken {
             lifetime_seconds, ..
         } => description.with("lifetime_seconds", lifetime_seconds),
+        PkiRequest::CreateHostCertificate {
+            tenant,
+            lifetime_seconds,
+            ..
+        } => {
+            let tenant = tenant.as_deref().unwrap_or("none");
+            (description.with("tenant", tenant)).with("lifetime_seconds", lifetime_seconds)
+        }
         PkiRequest::Join { id, .. } => description.with("join_token", format!("{id:016x}")),
         _ => description,
     })

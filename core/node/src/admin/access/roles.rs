@@ -312,6 +312,10 @@ fn allowed_pki(request: &PkiRequest) -> Allowed {
     match request {
         // The join token in the request authenticates it.
         R::Join { .. } | R::ShowAuthority => Allowed::Everyone,
+        // An operator can change any disk's rules, so a host's certificate gives it nothing more.
+        R::CreateHostCertificate { .. }
+        | R::ListHostCertificates
+        | R::RevokeHostCertificate { .. } => Allowed::Operators,
         R::CreateJoinToken { .. }
         | R::ListJoinTokens
         | R::RevokeJoinToken { .. }
@@ -372,6 +376,7 @@ mod tests {
             ("a   ", R::Access(AccessRequest::RevokeToken { name: name(), id: 1 })),
             ("a   ", R::Tenancy(TenancyRequest::DeleteClass { name: name(), nonce: 1 })),
             ("a   ", R::Pki(PkiRequest::ListJoinTokens)),
+            ("ao  ", R::Pki(PkiRequest::ListHostCertificates)),
             ("a   ", R::Pki(PkiRequest::RevokeCredential { credential: name() })),
             ("a   ", R::Alerts(AlertsRequest::SetWebhook(None))),
             ("aov ", R::Backup(BackupRequest::ListTargets)),

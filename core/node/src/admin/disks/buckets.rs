@@ -39,8 +39,7 @@ pub(in crate::admin) fn check_no_access_rules(
     if rules == only_limits {
         return Ok(());
     }
-    let what =
-        "have initiators, IP ranges or CHAP: access keys and its policy decide who may use it";
+    let what = "have initiators, IP ranges or CHAP, or another login: access keys and its policy decide who may use it";
     Err(not_for_buckets(name, what))
 }
 

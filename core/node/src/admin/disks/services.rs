@@ -16,7 +16,7 @@ pub(in crate::admin) fn check_fields(extensions: &Extensions) -> Result<(), Admi
     checked.map_err(|error| AdminError::Refused(RefusalKind::NEEDS_UPGRADE, error.to_string()))
 }
 
-/// As [`check_fields`], for the edit of a disk, which may speak of shares or SCSI options.
+/// As [`check_fields`], for the edit of a disk, which may speak of shares, SCSI options or logins.
 pub(super) fn check_disk_fields(edit: &DiskEdit) -> Result<(), AdminError> {
     let mut others = edit.extensions.clone();
     if edit.share().is_some() {
@@ -24,6 +24,9 @@ pub(super) fn check_disk_fields(edit: &DiskEdit) -> Result<(), AdminError> {
     }
     if edit.scsi().is_some() {
         others.remove(TAG_SCSI_EDIT);
+    }
+    if edit.logins().is_some() {
+        others.remove(hedgerow_protocol::TAG_HOST_LOGINS_EDIT);
     }
     check_fields(&others)
 }

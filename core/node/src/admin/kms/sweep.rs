@@ -72,7 +72,11 @@ impl Kms {
             (self.sweep_table::<PeerRecord>(RecordTable::PEERS, pass)).await?;
         }
         for entry in self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries {
-            if (entry.access_rules()).is_ok_and(|mut rules| has_clear_secret(&mut rules))
+            let is_clear = |mut rules: hedgerow_protocol::AccessRules| {
+                has_clear_secret(&mut rules)
+                    || (rules.logins()).is_ok_and(|mut logins| has_clear_secret(&mut logins))
+            };
+            if entry.access_rules().is_ok_and(is_clear)
                 && let Some(present) = self
                     .lookup
                     .entries_by_id(entry.record.disk)
@@ -118,10 +122,11 @@ impl Kms {
         pass: &mut SweepProgress,
     ) -> Result<(), AdminError> {
         let mut rules = entry.access_rules().map_err(AdminError::invalid)?;
-        if !has_clear_secret(&mut rules) {
+        let mut logins = rules.logins().map_err(AdminError::invalid)?;
+        if !has_clear_secret(&mut rules) && !has_clear_secret(&mut logins) {
             return Ok(());
         }
-        self.secrets.wrap_secrets(&mut rules).await?;
+        self.secrets.wrap_rules(&mut rules).await?;
         let command = TenancyCommand::ChangeDisk {
             disk: entry.record.disk,
             revision: entry.revision,

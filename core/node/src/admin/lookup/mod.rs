@@ -21,7 +21,7 @@ pub(super) use self::classes::{CLASSES, no_such_class, own_class_key};
 pub(super) use self::disks::{BACKUP_SCHEDULES, no_such_disk, owns, refuse_standby, schedule_key};
 pub(super) use self::shares::{not_for_shares, shown_disk_size};
 pub(super) use self::snapshots::no_such_snapshot;
-pub(super) use self::tenants::no_such_tenant;
+pub(super) use self::tenants::{as_invalid, no_such_tenant};
 use crate::admin::cluster::ClusterClient;
 
 /// Finds what the root records, by name or id.

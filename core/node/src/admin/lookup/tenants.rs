@@ -17,7 +17,7 @@ pub(in crate::admin) fn no_such_tenant(name: &str) -> AdminError {
 }
 
 /// A tenant or class that a request refers to is part of its input.
-pub(super) fn as_invalid(error: AdminError) -> AdminError {
+pub(in crate::admin) fn as_invalid(error: AdminError) -> AdminError {
     match error {
         AdminError::Refused(RefusalKind::NOT_FOUND, text) => AdminError::invalid(text),
         other => other,

@@ -7,6 +7,7 @@
 //! plaintext caller gets no token and no certificate, since they would outlive the plaintext.
 
 mod credentials;
+mod hosts;
 mod nodes;
 mod rules;
 pub(crate) mod signer;
@@ -23,6 +24,7 @@ use hedgerow_protocol::{
 
 use self::signer::Signer;
 use crate::admin::cluster::ClusterClient;
+use crate::admin::lookup::Lookup;
 use crate::control::AdminError;
 
 const AUTHORITY_KEY: &[u8] = b"authority";
@@ -36,6 +38,7 @@ pub(crate) struct Pki {
     env: Env,
     groups: GroupClient,
     cluster: Arc<ClusterClient>,
+    lookup: Arc<Lookup>,
     /// Set on a node that has a certificate.
     signer: SignerSlot,
 }
@@ -43,12 +46,37 @@ pub(crate) struct Pki {
 /// The signer of a node, once its process has installed one.
 pub(super) type SignerSlot = Arc<OnceLock<Arc<dyn Signer>>>;
 
+fn answer_without_authority(request: &PkiRequest) -> Result<PkiReply, AdminError> {
+    match request {
+        PkiRequest::ListJoinTokens => Ok(PkiReply::JoinTokens(Vec::new())),
+        PkiRequest::ListCredentials => Ok(PkiReply::Credentials(Vec::new())),
+        PkiRequest::ListHostCertificates => Ok(PkiReply::HostCertificates(Vec::new())),
+        PkiRequest::ShowAuthority
+        | PkiRequest::RevokeJoinToken { .. }
+        | PkiRequest::RevokeCredential { .. }
+        | PkiRequest::RevokeHostCertificate { .. } => Err(AdminError::Refused(
+            RefusalKind::NOT_FOUND,
+            NO_AUTHORITY.into(),
+        )),
+        PkiRequest::CreateJoinToken { .. }
+        | PkiRequest::Join { .. }
+        | PkiRequest::Renew(_)
+        | PkiRequest::CreateCredential { .. }
+        | PkiRequest::CreateHostCertificate { .. } => Err(AdminError::invalid(NO_AUTHORITY)),
+    }
+}
+
 impl Pki {
-    pub(super) fn new(cluster: &Arc<ClusterClient>, signer: SignerSlot) -> Arc<Self> {
+    pub(super) fn new(
+        cluster: &Arc<ClusterClient>,
+        lookup: &Arc<Lookup>,
+        signer: SignerSlot,
+    ) -> Arc<Self> {
         Arc::new(Self {
             env: cluster.env().clone(),
             groups: cluster.groups().clone(),
             cluster: Arc::clone(cluster),
+            lookup: Arc::clone(lookup),
             signer,
         })
     }
@@ -59,18 +87,7 @@ impl Pki {
         request: PkiRequest,
     ) -> Result<PkiReply, AdminError> {
         let Some(signer) = self.signer.get().map(Arc::as_ref) else {
-            let not_found = AdminError::Refused(RefusalKind::NOT_FOUND, NO_AUTHORITY.into());
-            return match request {
-                PkiRequest::ListJoinTokens => Ok(PkiReply::JoinTokens(Vec::new())),
-                PkiRequest::ListCredentials => Ok(PkiReply::Credentials(Vec::new())),
-                PkiRequest::ShowAuthority
-                | PkiRequest::RevokeJoinToken { .. }
-                | PkiRequest::RevokeCredential { .. } => Err(not_found),
-                PkiRequest::CreateJoinToken { .. }
-                | PkiRequest::Join { .. }
-                | PkiRequest::Renew(_)
-                | PkiRequest::CreateCredential { .. } => Err(AdminError::invalid(NO_AUTHORITY)),
-            };
+            return answer_without_authority(&request);
         };
         if !request.is_read_only() && principal.name == Principal::anonymous(String::new()).name {
             return Err(rules::forbidden(
@@ -108,6 +125,21 @@ impl Pki {
             }
             PkiRequest::RevokeCredential { credential } => {
                 self.revoke_credential(signer, &credential).await
+            }
+            PkiRequest::CreateHostCertificate {
+                name,
+                tenant,
+                lifetime_seconds,
+                signing_request,
+            } => {
+                let order = (lifetime_seconds, signing_request.as_str());
+                self.certify_host(signer, (&name, tenant), order).await
+            }
+            PkiRequest::ListHostCertificates => Ok(PkiReply::HostCertificates(
+                self.host_certificates(signer).await?,
+            )),
+            PkiRequest::RevokeHostCertificate { certificate } => {
+                self.revoke_host(signer, &certificate).await
             }
             PkiRequest::ShowAuthority => {
                 let trusted = signer.trusted();

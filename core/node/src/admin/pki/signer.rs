@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use hedgerow_env::{CertificateSubject, WallTime};
+use hedgerow_env::{CertificateSubject, HostCertificate, WallTime};
 use hedgerow_protocol::{AuthorityRecord, CredentialRecord, JoinSecret, RevocationList};
 
 /// The authority that a node trusts.
@@ -35,6 +35,22 @@ pub struct CertificateOrder<'a> {
     pub name: &'a str,
     /// A node's host names and IP addresses.
     pub hosts: &'a [String],
+    /// The holder's signing request, in PEM.
+    pub signing_request: &'a str,
+    /// The serial number, below 2^127.
+    pub serial: u128,
+    /// The time of issue.
+    pub now: WallTime,
+    /// How long it is valid.
+    pub lifetime: Duration,
+}
+
+/// A host to certify.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HostOrder<'a> {
+    /// The holder.
+    pub host: &'a HostCertificate,
     /// The holder's signing request, in PEM.
     pub signing_request: &'a str,
     /// The serial number, below 2^127.
@@ -83,6 +99,18 @@ pub trait Signer: Send + Sync {
         authority: &AuthorityRecord,
         order: &CertificateOrder<'_>,
     ) -> Result<(String, WallTime), String>;
+
+    /// Returns a host's certificate in PEM.
+    ///
+    /// # Errors
+    /// The order cannot be put into a certificate.
+    fn sign_host(
+        &self,
+        _authority: &AuthorityRecord,
+        _order: &HostOrder<'_>,
+    ) -> Result<String, String> {
+        Err("this node certifies no hosts".into())
+    }
 
     /// Refuses these certificates on this node from now on.
     fn refuse(&self, revoked: &RevocationList);

@@ -132,6 +132,11 @@ impl Secrets {
         for entry in self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries {
             let mut rules = entry.access_rules().map_err(AdminError::invalid)?;
             census.count(&mut rules, &format!("CHAP of disk {}", entry.record.name));
+            let mut logins = rules.logins().map_err(AdminError::invalid)?;
+            census.count(
+                &mut logins,
+                &format!("NVMe secret of disk {}", entry.record.name),
+            );
         }
         // After the secrets, so that the key of each is among them.
         let mut keys = self.secrets_keys().await?;

@@ -101,11 +101,26 @@ impl Secrets {
                 is_given = true;
             }
         }
+        let logins = edit.logins().unwrap_or_default();
+        for secret in [&logins.nvme_secret, &logins.nvme_controller_secret] {
+            if let Edit::Set(secret) = secret {
+                check_clear(&secret.0)?;
+                is_given = true;
+            }
+        }
         if is_given {
-            self.wrap_secrets(rules).await?;
+            self.wrap_rules(rules).await?;
             // Only now can a new secret be compared with a wrapped one that stays.
             rules.check().map_err(AdminError::invalid)?;
         }
         Ok(())
+    }
+
+    /// Wraps the secrets of CHAP and of NVMe in `rules` that are in the clear.
+    pub(super) async fn wrap_rules(&self, rules: &mut AccessRules) -> Result<(), AdminError> {
+        let mut logins = rules.logins().map_err(AdminError::invalid)?;
+        self.wrap_secrets(&mut logins).await?;
+        rules.set_logins(&logins);
+        self.wrap_secrets(rules).await
     }
 }

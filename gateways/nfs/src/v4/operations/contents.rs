@@ -59,7 +59,7 @@ impl Compound<'_> {
 
     async fn describe(&self, mask: Bitmap) -> Outcome<Described> {
         if self.current.place == Place::PseudoRoot {
-            let shares = pseudo_root::entries(&*self.server.shares, self.peer.address).await?;
+            let shares = pseudo_root::entries(&*self.server.shares, self.peer).await?;
             return Ok(pseudo_root::describe(&shares));
         }
         let target = self.target(Status::INVAL).await?;

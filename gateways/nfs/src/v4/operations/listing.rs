@@ -23,7 +23,7 @@ struct Entry<'a> {
 impl Compound<'_> {
     pub(super) async fn read_directory(&mut self, request: &ReadDirectory) -> Outcome {
         if self.current.place == Place::PseudoRoot {
-            let shares = pseudo_root::entries(&*self.server.shares, self.peer.address).await?;
+            let shares = pseudo_root::entries(&*self.server.shares, self.peer).await?;
             let entries = shares.iter().map(|share| Entry {
                 cookie: pseudo_root::entry_number(share.id),
                 name: share.name.as_bytes(),

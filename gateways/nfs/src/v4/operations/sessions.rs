@@ -1,9 +1,14 @@
 //! The operations on client ids and sessions, apart from SEQUENCE.
 
+use hedgerow_env::HostSecurity;
+use hedgerow_namespace::files::RequestId;
+
+use crate::starttls::encode_security;
 use crate::v4::clients::Principal;
 use crate::v4::compound::{Compound, Place};
 use crate::v4::request::{CreateSession, ExchangeId};
-use crate::v4::wire::{ClientId, Outcome, SessionId, Status};
+use crate::v4::wire::{ClientId, ClientOwner, Outcome, SessionId, Status};
+use crate::xdr::Encoder;
 
 /// The server's owner and scope. They are the same on every node, so that a client reclaims after
 /// a move. It does not take two nodes for one, since they give it different client ids.
@@ -17,6 +22,7 @@ const FORE_CHANNEL: u32 = 1;
 impl Compound<'_> {
     fn principal(&self) -> Principal {
         Principal {
+            security: self.peer.security.clone(),
             address: self.peer.address,
             gateway: self.peer.gateway,
             tenure: self.server.shares.tenure(),
@@ -24,7 +30,21 @@ impl Compound<'_> {
         }
     }
 
+    /// A host is one owner for each kind of connection. Linux would take equal client ids for one
+    /// server, and send the calls of a mount with TLS over that of a mount without. Nor can a host
+    /// end another's client id by using its name.
+    fn owner_over_connection(&self, owner: ClientOwner) -> ClientOwner {
+        if self.peer.security == HostSecurity::Plaintext {
+            return owner;
+        }
+        let mut security = Encoder::new();
+        encode_security(&self.peer.security, &mut security);
+        ClientOwner(RequestId::of(&[&owner.0, &security.into_bytes()]).0)
+    }
+
     pub(super) fn exchange_id(&mut self, request: &ExchangeId) -> Outcome {
+        let owner = self.owner_over_connection(request.owner);
+        let request = &ExchangeId { owner, ..*request };
         let (server, principal) = (self.server, self.principal());
         let fresh = ClientId(u64::from_be_bytes(server.unique()));
         server.remove_outdated();
@@ -62,13 +82,14 @@ impl Compound<'_> {
     }
 
     pub(super) fn destroy_session(&self, id: SessionId) -> Outcome {
-        self.server
-            .change_clients(false, |clients| clients.destroy_session(id))
+        self.server.change_clients(false, |clients| {
+            clients.destroy_session(id, &self.peer.security)
+        })
     }
 
     pub(super) async fn destroy_client(&self, id: ClientId) -> Outcome {
         self.server
-            .change_clients(false, |clients| clients.destroy(id))?;
+            .change_clients(false, |clients| clients.destroy(id, &self.peer.security))?;
         // So that a restart just after an unmount waits for nobody. The sweep retries errors.
         for share in self.server.all_attached() {
             if !share.change(|state| state.records.is_saved()) {
@@ -82,7 +103,10 @@ impl Compound<'_> {
         if self.lease.is_some() {
             return Err(Status::NOT_ONLY_OP);
         }
-        let session = self.server.clients().renew(id, self.server.env.now());
+        let session = self
+            .server
+            .clients()
+            .renew((id, &self.peer.security), self.server.env.now());
         self.output.fixed(&session.ok_or(Status::BADSESSION)?.id.0);
         self.output.u32(FORE_CHANNEL).bool(false);
         Ok(())

@@ -191,6 +191,7 @@ impl Reply {
 pub(super) struct Client {
     pub(super) server: Arc<Server>,
     pub(super) address: IpAddr,
+    pub(super) security: hedgerow_env::HostSecurity,
     pub(super) user: User,
     pub(super) name: String,
     pub(super) verifier: u64,
@@ -210,6 +211,7 @@ impl Client {
         Self {
             server: Arc::clone(server),
             address: Ipv4Addr::new(192, 0, 2, 1).into(),
+            security: hedgerow_env::HostSecurity::Plaintext,
             user: User::default(),
             name: name.to_owned(),
             verifier: 1,
@@ -227,6 +229,7 @@ impl Client {
     pub(super) async fn call(&self, arguments: Bytes) -> Option<Reply> {
         let mut peer = Peer::new(self.address, self.server.shares.gateway_id());
         peer.probe.clone_from(&self.probe);
+        peer.security = self.security.clone();
         (peer.is_closed).store(self.has_gone, std::sync::atomic::Ordering::Relaxed);
         let (program, user) = (program::NFS, Some(self.user.clone()));
         let call = Call {

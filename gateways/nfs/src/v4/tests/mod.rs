@@ -9,6 +9,7 @@ mod locks;
 mod nlm;
 mod recovery;
 mod sessions;
+mod tls;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,10 +6,13 @@ use std::io::{ErrorKind, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use rustix::io::Errno;
+
 use crate::error::{Kind, Result, on};
 use crate::host::command::Tool;
 use crate::host::sysfs::{self, attribute, children, file_name};
 use crate::names;
+use crate::nvme_secrets::Secrets;
 
 const FABRICS: &str = "/dev/nvme-fabrics";
 const CONTROLLERS: &str = "/sys/class/nvme";
@@ -109,9 +112,20 @@ impl Subsystem {
     }
 
     /// Creates a controller. The kernel creates one at a time, so check first that `portal` is up.
-    pub(super) async fn connect(&self, host: &Identity, portal: SocketAddr) -> Result<()> {
-        let written = write(FABRICS.into(), self.request(host, portal)).await;
-        written.map_err(on(format!("{portal} (see the kernel's log)")))
+    pub(super) async fn connect(
+        &self,
+        host: &Identity,
+        portal: SocketAddr,
+        secrets: &Secrets,
+    ) -> Result<()> {
+        let request = self.request(host, portal) + &secrets.options();
+        write(FABRICS.into(), request).await.map_err(|error| {
+            let advice = match Errno::from_io_error(&error) {
+                Some(Errno::NOKEY | Errno::KEYREJECTED) => "check --nvme-secret-file",
+                _ => "see the kernel's log",
+            };
+            on(format!("{portal} ({advice})"))(error)
+        })
     }
 
     fn request(&self, host: &Identity, portal: SocketAddr) -> String {

@@ -21,6 +21,7 @@ use super::initiator::{DEVICE_TIMEOUT, Initiator};
 use super::{Url, reach, sysfs};
 use crate::error::{Kind, Result};
 use crate::names;
+use crate::nvme_secrets::SecretFile;
 use crate::service::Patience;
 
 /// One discovery log serves all disks in a round of updates, and is too old for the next round.
@@ -29,6 +30,7 @@ const LOG_LIFETIME: Duration = Duration::from_secs(10);
 pub(super) struct Nvme {
     host: Identity,
     modprobe: Tool,
+    secrets: SecretFile,
     /// The last discovery log, and when it was read.
     log: Mutex<Option<(Instant, Vec<Entry>)>>,
 }
@@ -133,12 +135,13 @@ impl Initiator for Nvme {
 
 impl Nvme {
     /// `node` is the host's id, and `modprobe` loads a module into its kernel.
-    pub(super) fn new(node: &str, modprobe: Tool) -> Self {
+    pub(super) fn new(node: &str, modprobe: Tool, secrets: SecretFile) -> Self {
         let nqn = names::host_nqn(node);
         let id = names::host_id(&nqn);
         Self {
             host: Identity { nqn, id },
             modprobe,
+            secrets,
             log: Mutex::default(),
         }
     }
@@ -158,7 +161,7 @@ impl Nvme {
                     return Ok(());
                 }
                 let (_, portal) = reach(std::slice::from_ref(url)).await?;
-                subsystem.connect(&self.host, portal).await
+                (subsystem.connect(&self.host, portal, &self.secrets.read().await?)).await
             };
             causes.extend(adding.await.err().map(|error| error.message));
         }

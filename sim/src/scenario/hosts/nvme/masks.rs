@@ -43,6 +43,15 @@ pub(super) async fn drill(workload: Arc<Workload>) {
 async fn restrict(workload: &Workload, addresses: &[IpAddr]) {
     let range = |address: &IpAddr| address.to_string().parse().expect("an address is a range");
     let ranges: Vec<IpRange> = addresses.iter().map(range).collect();
+    let edit = DiskEdit {
+        ip_ranges: Some(ranges),
+        ..DiskEdit::default()
+    };
+    change_disk(workload, edit).await;
+}
+
+/// Returns once the disk has taken `edit`.
+pub(super) async fn change_disk(workload: &Workload, edit: DiskEdit) {
     loop {
         let report = AdminRequest::ReportDisk { name: DISK.into() };
         if let Some(AdminReply::DiskReport(report)) = workload.console.ask(&report).await.done() {
@@ -50,10 +59,7 @@ async fn restrict(workload: &Workload, addresses: &[IpAddr]) {
                 name: DISK.into(),
                 disk: report.view.record.disk,
                 revision: report.revision,
-                edit: Box::new(DiskEdit {
-                    ip_ranges: Some(ranges.clone()),
-                    ..DiskEdit::default()
-                }),
+                edit: Box::new(edit.clone()),
             });
             if workload.console.ask(&request).await.done().is_some() {
                 return;

@@ -18,6 +18,7 @@
 
 mod host;
 mod link_loss;
+mod logins;
 mod masks;
 mod mishap;
 pub(in crate::scenario) mod valve;
@@ -95,6 +96,8 @@ pub(super) async fn finish(workload: &Arc<Workload>) -> Result<(), Failure> {
     if workload.has_wide_draws() {
         workload.spawn(masks::drill(Arc::clone(workload)));
         await_idle(workload, masks::ORACLE).await?;
+        workload.spawn(logins::drill(Arc::clone(workload)));
+        await_idle(workload, logins::ORACLE).await?;
     }
     let counts = workload.with(|state| format!("NVMe workload: {:?}", state.counts));
     workload.console.note(counts);

@@ -1,0 +1,226 @@
+"""Hosts' certificates and NVMe secrets: what they open, and what ends their connections."""
+
+import json
+import shutil
+import socket
+import ssl
+import subprocess
+from dataclasses import replace
+from pathlib import Path
+
+import host as nvme
+import nfs4
+import pytest
+from cluster import AWAY, Refused, checked, eventually, refused, run
+from dhchap import Login, new_secret
+from subjects import People, Subject
+
+from guards import READ, listed_over_nbd, write_secret
+
+# The node's `tls.host_authorities`.
+AUTHORITIES = Path("host-authorities.pem")
+
+
+def filled(kind, name, rules):
+    subject = Subject(kind, name, People(AWAY, name))
+    subject.create()
+    subject.fill()
+    subject.cli(f"disk set NAME {rules}")
+    return subject
+
+
+class Qemu:
+    """One connection of qemu-io."""
+
+    def __init__(self, disk, folder):
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        self.process = subprocess.Popen(AWAY.qemu_over_tls(disk, folder), text=True, **pipes)
+
+    def read(self):
+        print(READ, file=self.process.stdin, flush=True)
+        line = self.process.stdout.readline()
+        if "read 65536/65536" not in line:
+            raise Refused(line)
+        self.process.stdout.readline()
+
+    def close(self):
+        self.process.communicate()
+
+
+def test_a_revocation_ends_its_connections_and_a_renewal_ends_none():
+    disk = filled("disk", "revoked", "--allow-host kvm")
+    share = filled("share", "revoked-share", "--export any,host=kvm")
+    folder = AWAY.certify("kvm")
+    former = shutil.copytree(folder, "former-kvm")
+    eventually(lambda: AWAY.over_nbds(disk.name, READ, folder))
+    assert b'"revoked"' in listed_over_nbd(f"nbds://{AWAY.nbd}?tls-certificates={folder}")
+    qemu, mount = Qemu(disk.name, folder), nfs4.Client(AWAY.nfs, nfs4.context_of(folder))
+    qemu.read()
+    create = f"cluster host-certificate create kvm --output {folder}"
+    refused(AWAY.cli, create, because="--renew")
+    renewed = AWAY.cli(f"{create} --renew")["host_certificate"]["serial"]
+    AWAY.over_nbds(disk.name, READ, folder)
+
+    AWAY.cli(f"cluster host-certificate revoke {renewed}")
+    refused(AWAY.over_nbds, disk.name, READ, folder)
+    qemu.read()
+    eventually(lambda: mount.look_up(share.name, "data"))
+
+    AWAY.cli("cluster host-certificate revoke kvm")
+    refused(qemu.read)
+    refused(mount.look_up, share.name)
+    refused(nfs4.look_up, AWAY, share.name, former, because="REVOKED")
+    qemu.close()
+
+
+def test_neither_a_renewal_nor_a_restore_loses_the_tenant_of_a_certificate():
+    disk = filled("disk", "owned", "--require-tls")
+    tenant = disk.people.tenant(disk.role)
+    folder, stranger = AWAY.certify("owned", f"--tenant {tenant}"), AWAY.certify("unowned")
+    AWAY.cli(f"cluster host-certificate create owned --output {folder} --renew")
+    eventually(lambda: AWAY.over_nbds(disk.name, READ, folder))
+    disk.cli(f"backup create NAME {disk.repository()}")
+    assert AWAY.cli(f"backup restore {disk.repository()} {disk.name} owned-copy")
+    copy = AWAY.cli("disk show owned-copy")["disk"]
+    assert (copy["tenant"], copy["access"]["ip_ranges"]) == (None, ["0.0.0.0/32"])
+    refused(AWAY.over_nbds, "owned-copy", READ, stranger)
+
+
+def test_a_hosts_certificate_is_no_credential_and_a_credential_is_no_hosts():
+    disk, folder = filled("disk", "roles", "--allow-host admin"), Path(AWAY.certify("admin"))
+    parts = [(folder / name).read_text() for name in ["client-key.pem", "client-cert.pem", "ca-cert.pem"]]
+    as_host = replace(AWAY, credential=write_secret("host-credential.pem", "".join(parts)))
+    refused(as_host.cli, "disk list", because="does not name one node or client")
+    # The command refuses it by itself, so this asks the node.
+    host, port = AWAY.rpc.split(":")
+    with socket.create_connection((host, int(port))) as plain:
+        context = nfs4.context_of(folder)
+        with context.wrap_socket(plain, server_hostname=host) as secured:
+            secured.settimeout(60)
+            assert secured.recv(1) == b""
+
+    shutil.copy(AWAY.credential, folder / "client-key.pem")
+    shutil.copy(AWAY.credential, folder / "client-cert.pem")
+    refused(nfs4.look_up, AWAY, disk.name, folder, because="alert")
+
+
+def test_an_old_version_of_tls_is_refused_and_tls_alone_needs_no_certificate():
+    share, folder = filled("share", "downgrade", "--export any,tls"), AWAY.trusting()
+    eventually(lambda: refused(nfs4.look_up, AWAY, share.name))
+    nfs4.look_up(AWAY, "downgrade/data", folder)
+    context = nfs4.context_of(folder)
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    refused(nfs4.Client, AWAY.nfs, context, because="PROTOCOL_VERSION")
+
+
+def openssl(line):
+    checked(run("openssl", *line.split()))
+
+
+def test_an_outside_authority_names_hosts_and_revokes_them():
+    disk, folder = filled("disk", "outside", "--allow-host web.example"), AWAY.trusting()
+    new = "req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -x509"
+    openssl(f"{new} -subj /CN=outside -keyout outside.key -out outside.pem")
+    openssl(
+        f"{new} -subj /CN=unused -CA outside.pem -CAkey outside.key "
+        "-addext subjectAltName=DNS:Web.example -addext basicConstraints=CA:FALSE "
+        f"-keyout {folder}/client-key.pem -out {folder}/client-cert.pem"
+    )
+    refused(nfs4.Client, AWAY.nfs, nfs4.context_of(folder), because="UNKNOWN_CA")
+    AUTHORITIES.write_text(Path("outside.pem").read_text())
+    eventually(lambda: nfs4.Client(AWAY.nfs, nfs4.context_of(folder)))
+    with open(f"{folder}/ca-cert.pem", "a") as trusted:
+        trusted.write(Path("outside.pem").read_text())
+    qemu = Qemu(disk.name, folder)
+    qemu.read()
+
+    Path("index").touch()
+    Path("number").write_text("01\n")
+    Path("ca.conf").write_text("[ca]\ndefault_ca=it\n[it]\ndatabase=index\ncrlnumber=number\n")
+    authority = "ca -config ca.conf -md sha256 -cert outside.pem -keyfile outside.key"
+    openssl(f"{authority} -gencrl -crldays 1 -out earlier.pem")
+    openssl(f"{authority} -revoke {folder}/client-cert.pem")
+    openssl(f"{authority} -gencrl -crldays 1 -out revoked.pem")
+    files = "outside.pem", "earlier.pem", "revoked.pem"
+    AUTHORITIES.write_text("".join(Path(name).read_text() for name in files))
+    eventually(lambda: refused(qemu.read))
+    refused(nfs4.Client, AWAY.nfs, nfs4.context_of(folder), because="REVOKED")
+    qemu.close()
+
+
+def test_a_root_revokes_its_intermediate_and_a_rejected_list_is_reported():
+    new = "req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -x509"
+    # Two roots have one name, as after a change of key.
+    for root in "old", "new":
+        openssl(f"{new} -subj /CN=root -keyout {root}.key -out {root}.pem")
+    openssl(f"{new} -subj /CN=middle -CA old.pem -CAkey old.key -keyout middle.key -out middle.pem")
+    hosts = {issuer: AWAY.trusting() for issuer in ["middle", "new"]}
+    for issuer, folder in hosts.items():
+        openssl(
+            f"{new} -subj /CN=host -CA {issuer}.pem -CAkey {issuer}.key "
+            "-addext basicConstraints=CA:FALSE "
+            f"-keyout {folder}/client-key.pem -out {folder}/client-cert.pem"
+        )
+
+    def connect(issuer):
+        return nfs4.Client(AWAY.nfs, nfs4.context_of(hosts[issuer]))
+
+    bundle = b"".join(Path(f"{name}.pem").read_bytes() for name in ["middle", "old", "new"])
+    AUTHORITIES.write_bytes(bundle)
+    eventually(lambda: connect("middle"))
+    Path("root-index").touch()
+    Path("root-number").write_text("01\n")
+    Path("root.conf").write_text("[ca]\ndefault_ca=it\n[it]\ndatabase=root-index\ncrlnumber=root-number\n")
+    authority = "ca -config root.conf -md sha256 -cert old.pem -keyfile old.key"
+    openssl(f"{authority} -revoke middle.pem")
+    openssl(f"{authority} -gencrl -crldays 1 -out list.pem")
+    openssl("crl -in list.pem -outform DER -out list.der")
+
+    def check_warned():
+        assert "has binary data" in json.dumps(AWAY.cli("status"))
+
+    AUTHORITIES.write_bytes(bundle + Path("list.der").read_bytes())
+    eventually(check_warned)
+    AUTHORITIES.write_bytes(bundle + Path("list.pem").read_bytes())
+    eventually(lambda: refused(connect, "middle", because="REVOKED"))
+    connect("new")
+
+
+@pytest.mark.parametrize("number", [1, 2, 3])
+def test_both_sides_prove_their_secrets_with_each_hash_and_group(number):
+    login = Login(new_secret(number), new_secret(), hash=number, group=number)
+    name = f"mutual-{number}"
+    files = write_secret(name, login.secret), write_secret(f"{name}-b", login.controller_secret)
+    disk = filled("disk", name, "--nvme-secret-file {} --nvme-controller-secret-file {}".format(*files))
+    eventually(lambda: refused(disk.read_over_nvme, because="0x191"))
+    disk.read_over_nvme(login=login)
+    disk.read_over_nvme(login=replace(login, controller_secret=None, group=0))
+    refused(disk.read_over_nvme, login=replace(login, controller_secret=new_secret()))
+    shown = json.dumps([disk.cli("disk show NAME"), AWAY.cli("audit")])
+    assert login.secret[10:30] not in shown
+    assert run("grep", "-rqF", "--", login.secret[10:30], "away").returncode == 1
+
+
+def test_chap_and_an_nvme_secret_open_one_protocol_each_and_a_new_secret_ends_a_controller():
+    chap = f"--chap-user vm --chap-secret-file {write_secret('both-chap', 'a-long-chap-secret')}"
+    disk, first, second = filled("disk", "both", chap), Login(new_secret()), Login(new_secret())
+    assert not [url for url in disk.cli("disk show NAME")["disk"]["urls"] if url.startswith("nvme")]
+    disk.cli(f"disk set NAME --nvme-secret-file {write_secret('both', first.secret)}")
+    eventually(lambda: disk.read(secret="a-long-chap-secret"))
+    refused(disk.read)
+    subsystem = eventually(lambda: AWAY.subsystem(disk.name))
+    with eventually(lambda: AWAY.over_nvme(subsystem, login=first)) as controller:
+        disk.cli(f"disk set NAME --nvme-secret-file {write_secret('both', second.secret)}")
+
+        def check_closed():
+            try:
+                controller.read(0, 4096)
+            except ConnectionError:
+                return
+            raise AssertionError("it still serves")
+
+        eventually(check_closed)
+    refused(disk.read_over_nvme, login=first)
+    eventually(lambda: disk.read_over_nvme(login=second))
+    refused(disk.cli, f"disk set NAME --nvme-secret-file {write_secret('both', 'DHHC-1:00:a:')}")
+    assert nvme.status_of(nvme.Controller, AWAY.nvme, subsystem) == nvme.AUTHENTICATION_REQUIRED
