@@ -17,6 +17,7 @@ Json = dict[str, Any]
 COLLECTION = Path(__file__).parents[2] / "integrations/ansible"
 DRIVE_BYTES = 40 << 30
 CHAP_SECRET = "chap-secret-0451"
+NVME_SECRET = "DHHC-1:00:AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh+KfiaR:"
 
 
 @dataclass

@@ -14,7 +14,7 @@ from functools import partial
 from http.server import HTTPServer, SimpleHTTPRequestHandler
 from pathlib import Path
 
-from controller import CHAP_SECRET, COLLECTION, Controller, Json
+from controller import CHAP_SECRET, COLLECTION, NVME_SECRET, Controller, Json
 
 DISK_URL = "iscsi://10.0.0.10{}:3260/iqn.2026-11.io.hedgerow:db/0"
 SMALL_BYTES = 64 << 20
@@ -196,6 +196,8 @@ def test_a_new_host_joins_and_a_new_drive_becomes_a_pool(controller: Controller)
 def objects(folder: Path) -> list[tuple[str, Json, Json]]:
     """For each module: the options of a creation, and those of a change."""
     access = {"ip_ranges": ["10.0.0.9"], "chap_user": "ann", "chap_secret": CHAP_SECRET}
+    access |= {"nvme_secret": NVME_SECRET, "allowed_hosts": ["Web-2", "web-1"]}
+    export = {"clients": "10.0.0.9", "read_only": True, "squash": "all", "hosts": ["b", "a"]}
     key = {"name": "app", "tenant": "acme", "buckets": ["any"], "secret_file": f"{folder}/key.json"}
     return [
         ("tenant", {"name": "acme", "quota": "1.5T"}, {"quota": "0", "description": "Acme"}),
@@ -203,12 +205,12 @@ def objects(folder: Path) -> list[tuple[str, Json, Json]]:
         (
             "disk",
             {"name": "vm", "size": "2.1G", "tenant": "acme", "max_iops": 50, **access},
-            {"size": "3GiB", "class": "fast", "ip_ranges": ["any"]},
+            {"size": "3GiB", "class": "fast", "ip_ranges": ["any"], "allowed_hosts": ["any"]},
         ),
         (
             "share",
             {"name": "files", "size": "1.1G", "exports": [{"clients": "any"}]},
-            {"exports": [{"clients": "10.0.0.9", "read_only": True, "squash": "all"}]},
+            {"exports": [export]},
         ),
         (
             "bucket",
@@ -342,7 +344,7 @@ def test_no_secret_was_logged(controller: Controller) -> None:
     def lines(name: str) -> list[str]:
         return (controller.secrets / name).read_text().splitlines()
 
-    secrets = ["hrj1_", "hrt_", "PRIVATE KEY", CHAP_SECRET]
+    secrets = ["hrj1_", "hrt_", "PRIVATE KEY", CHAP_SECRET, NVME_SECRET]
     secrets.append(json.loads((controller.folder / "key.json").read_text())["secret"])
     secrets += [lines(name)[1] for name in ("credential.pem", "authority.pem")]
     keys = [line.split()[-1] for line in lines("master.keys") if line and line[0] != "#"]

@@ -191,6 +191,19 @@ def test_any_is_sent_with_the_removal_of_chap(api):
     assert api.sent == [{"access": {"chap": None, "ip_ranges": ["any"]}}]
 
 
+def test_an_export_keeps_its_demand_for_tls_unless_the_task_names_another(api):
+    stored = {"clients": "*", "read_only": False, "tls": "mutual", "hosts": ["a"]}
+    api.objects["/disks/files"] = {"kind": "share", "access": {"exports": [stored]}}
+    for export in ({"read_only": True}, {"tls": "required"}, {"tls": "mutual"}):
+        assert api.run(Share, name="files", exports=[{"clients": "any", **export}]) == ""
+    weaker = {"clients": "*", "read_only": False, "tls": "required"}
+    assert [one["access"]["exports"] for one in api.sent] == [
+        [stored | {"read_only": True}],
+        [weaker],
+    ]
+    assert "is empty" in api.run(Share, name="files", exports=[{"clients": "any", "hosts": []}])
+
+
 def test_the_warnings_of_the_api_are_passed_on(api):
     api.warning_headers = [r'299 - "disk \"db\" is open, caf\u{e9}"', '299 - "second"']
     api.run(Disk, **DISK)

@@ -27,6 +27,10 @@ const OPEN = {
   chap_user: null,
   mutual_chap_user: null,
   exports: [],
+  require_tls: false,
+  hosts: [],
+  has_nvme_secret: false,
+  has_nvme_controller_secret: false,
 };
 
 test("a shell passes a CHAP user to iscsiadm unchanged, whatever its characters", () => {
@@ -81,6 +85,26 @@ test("editing other access rules keeps the stored CHAP secrets", () => {
   assert.deepEqual(change({ chap: "one-way" }), { mutual_chap: null });
 });
 
+test("editing other access rules keeps the NVMe secrets and every demand for TLS", () => {
+  const exports = [{ clients: "*", tls: "mutual", hosts: ["a", "b"] }];
+  const secrets = { has_nvme_secret: true, has_nvme_controller_secret: true };
+  const before = accessValues({ ...OPEN, ...secrets, require_tls: true, hosts: ["a"], exports });
+  const change = (/** @type {object} */ edit) => accessChange(before, { ...before, ...edit });
+  assert.deepEqual(change({ ranges: "::1" }), { ip_ranges: ["::1"] });
+  assert.deepEqual(change({ nvme: "one-way" }), { nvme_controller_secret: null });
+  assert.deepEqual(change({ nvmeSecret: "DHHC-1:a: " }), { nvme_secret: "DHHC-1:a:" });
+  assert.deepEqual(change({ hosts: "" }), { hosts: ["any"] });
+  const [{ tls, hosts }] = change({ exports: [{ ...before.exports[0], access: "ro" }] }).exports;
+  assert.deepEqual([tls, hosts], ["mutual", ["a", "b"]]);
+});
+
+test("a share that needs TLS is offered only over NFSv4", () => {
+  const commands = mountCommands("nfs://node-1:3049/a", [{ clients: "*", tls: "mutual" }]);
+  assert.deepEqual(commands, [
+    ["Linux", "mkdir -p /mnt/a\nmount -t nfs -o xprtsec=mtls,port=3049 node-1:/a /mnt/a"],
+  ]);
+});
+
 test("removing the last rule of any kind asks first, and then says any", () => {
   const all = { clients: "*", read_only: false, squash: "none" };
   const exports = [{ ...all, anonymous_uid: 65_534, anonymous_gid: 65_534 }];
@@ -89,6 +113,8 @@ test("removing the last rule of any kind asks first, and then says any", () => {
     [{ initiators: ["iqn.x:a"] }, { initiators: "" }, { initiators: ["any"] }],
     [{ initiators: ["iqn.x:a"] }, { initiators: "", ranges: "ANY" }, { initiators: ["any"] }],
     [{ chap_user: "host" }, { chap: "off" }, { chap: null }],
+    [{ has_nvme_secret: true }, { nvme: "off" }, { nvme_secret: null }],
+    [{ require_tls: true, hosts: ["a"] }, { tls: "optional" }, { require_tls: false }],
     [{ exports: [{ clients: "10.0.0.0/8" }] }, { exports: [] }, { exports }],
     [{ exports: [{ clients: "*", read_only: true }] }, { exports: [] }, { exports }],
   ]) {

@@ -1,10 +1,11 @@
-// The fields of a disk's access rules: LUN masking and CHAP, or a share's exports.
+// The fields of a disk's access rules: LUN masking and logins, or a share's exports.
 
 import { Disclosure, Segments, TextField } from "../components/fields.js";
 import { changes } from "../lib/changes.js";
 import { plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { ExportFields, exportOf, exportRow, exportsSummary } from "./export-fields.js";
+import { LoginFields, hasLogin, loginChange, loginSummary, loginValues } from "./login-fields.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { Form } from "../components/fields.js" */
@@ -26,6 +27,7 @@ export function accessValues(access) {
     targetUser: access?.mutual_chap_user ?? "",
     targetSecret: "",
     exports: access?.exports.map(exportRow) ?? [],
+    ...loginValues(access),
   };
 }
 
@@ -45,16 +47,21 @@ function hostsIn(text) {
 }
 
 /** @param {AccessValues} values */
-function hasRule({ initiators, ranges, chap, exports }) {
-  return hostsIn(initiators).length + hostsIn(ranges).length + exports.length > 0 || chap !== "off";
+function hasRule(values) {
+  const { initiators, ranges, chap, exports } = values;
+  const entries = hostsIn(initiators).length + hostsIn(ranges).length + exports.length;
+  return entries > 0 || chap !== "off" || hasLogin(values);
 }
 
 /** @param {AccessValues} values */
-function admitsAll({ initiators, ranges, chap, exports }) {
+function admitsAll(values) {
+  const { initiators, ranges, chap, exports } = values;
   const coversAll = (/** @type {string[]} */ list) =>
     list.length === 0 || list.some((range) => /^(\*|any)$|\/0$/i.test(range.trim()));
-  const lists = [hostsIn(ranges), exports.map(({ clients }) => clients)];
-  return hostsIn(initiators).length === 0 && chap === "off" && lists.every(coversAll);
+  const unproven = exports.map(({ clients, tls }) => (tls === "mutual" ? "" : clients));
+  const lists = [hostsIn(ranges), unproven];
+  const needsProof = chap !== "off" || hasLogin(values);
+  return hostsIn(initiators).length === 0 && !needsProof && lists.every(coversAll);
 }
 
 /**
@@ -97,7 +104,7 @@ function rulesOf({ initiators, ranges, chap, user, secret, targetUser, targetSec
  * @returns {Api.DiskAccessChange}
  */
 export function accessChange(before, after) {
-  const change = changes(rulesOf(before), rulesOf(after));
+  const change = { ...changes(rulesOf(before), rulesOf(after)), ...loginChange(before, after) };
   if (!hasRule(before) || hasRule(after)) return change;
   return {
     ...change,
@@ -123,18 +130,21 @@ export function AccessRules({ form, kind, stored }) {
 }
 
 /** @param {AccessValues} values */
-function accessSummary({ initiators, ranges, chap }) {
+function accessSummary(values) {
+  const { initiators, ranges, chap } = values;
   const [names, addresses] = [hostsIn(initiators).length, hostsIn(ranges).length];
   const rules = [
     names > 0 && plural(names, "initiator"),
     addresses > 0 && plural(addresses, "IP range"),
     chap !== "off" && `${chap} CHAP`,
+    ...loginSummary(values),
   ];
   return rules.filter(Boolean).join(" · ") || "Any host";
 }
 
 /** @param {{ form: Form<AccessValues>, stored?: Api.DiskAccess }} props */
-function AccessFields({ form: { values, bind }, stored }) {
+function AccessFields({ form, stored }) {
+  const { values, bind } = form;
   /**
    * @param {string} side
    * @param {"user" | "targetUser"} user
@@ -156,12 +166,13 @@ function AccessFields({ form: { values, bind }, stored }) {
         ...${bind("ranges")} />
     </div>
     <${Segments} label="CHAP" options=${Object.entries(MODES)} ...${bind("chap")}
-      hint="CHAP leaves only iSCSI. A list of initiators rules out NBD." />
+      hint="For iSCSI. Once one protocol has a login, those without one are off." />
     ${values.chap !== "off" && login("Initiator", "user", "secret", stored?.chap_user)}
     ${
       values.chap === "mutual" &&
       login("Target", "targetUser", "targetSecret", stored?.mutual_chap_user)
     }
+    <${LoginFields} form=${form} stored=${stored} />
   `;
 }
 

@@ -12,6 +12,7 @@ const EXPORTS_MAX = 32;
 const ANONYMOUS_ID = 65_534;
 const ACCESS = Object.entries({ rw: "Read-write", ro: "Read-only" });
 const SQUASHES = Object.entries({ root: "Root", all: "All users", none: "Off" });
+const TLS_MODES = Object.entries({ optional: "Optional", required: "Required", mutual: "Mutual" });
 
 /** @param {Api.Export} one */
 export function exportRow(one) {
@@ -20,6 +21,8 @@ export function exportRow(one) {
     access: one.read_only ? "ro" : "rw",
     squash: one.squash ?? "root",
     anonymous: `${one.anonymous_uid ?? ANONYMOUS_ID}:${one.anonymous_gid ?? ANONYMOUS_ID}`,
+    tls: one.tls ?? "optional",
+    hosts: one.hosts?.join(", ") ?? "",
   };
 }
 
@@ -27,7 +30,8 @@ export function exportRow(one) {
  * @param {ExportRow} row
  * @returns {Api.Export}
  */
-export function exportOf({ clients, access, squash, anonymous }) {
+export function exportOf({ clients, access, squash, anonymous, tls, hosts }) {
+  const names = tls === "mutual" ? hosts.split(/[\s,]+/).filter(Boolean) : [];
   const [uid, gid] = anonymous.split(":").map(Number);
   return {
     clients: clients.trim(),
@@ -35,6 +39,8 @@ export function exportOf({ clients, access, squash, anonymous }) {
     squash,
     anonymous_uid: uid,
     anonymous_gid: gid,
+    ...(tls !== "optional" && { tls }),
+    ...(names.length > 0 && { hosts: names }),
   };
 }
 
@@ -58,6 +64,11 @@ export function ExportFields({ value: rows, onValue }) {
         <${SelectField} label="Squash" options=${SQUASHES} ...${bind("squash")} />
         <${TextField} label="Anonymous" required pattern="[0-9]{1,10}:[0-9]{1,10}" title="UID:GID"
           ...${bind("anonymous")} />
+        <${SelectField} label="TLS" options=${TLS_MODES} ...${bind("tls")} />
+        ${
+          row.tls === "mutual" &&
+          html`<${TextField} label="Hosts" placeholder="Any of the tenant" ...${bind("hosts")} />`
+        }
       </div>
       <${Button} kind="quiet" icon="trash" label="Remove export ${at + 1}"
         onClick=${() => onValue(rows.filter((one) => one !== row))} />
@@ -69,7 +80,8 @@ export function ExportFields({ value: rows, onValue }) {
       rows.length > 0
         ? html`<p class="hint">
             Clients are an address, a range, or * for all. The narrowest range applies, and other
-            addresses are refused. Squashed users act as the anonymous UID:GID.
+            addresses are refused. Squashed users act as the anonymous UID:GID. An export that needs
+            TLS is served over NFSv4 only. Mutual TLS needs a host's certificate.
           </p>`
         : html`<${Notice} tone="info">
             Without exports, every address may read and write, also as root, unless the cluster

@@ -1,5 +1,5 @@
 // The shell commands that connect a host to a disk or a share (docs/operations/connecting.md,
-// nvme.md and files.md).
+// nvme.md, files.md and hosts.md).
 //
 // Invariant: every value from the cluster is quoted for the shell. Secrets are never known here:
 // the commands take them from variables.
@@ -11,6 +11,8 @@ import { shellQuote as quote } from "./format.js";
 
 /** Each path costs its node up to five connections, and four outlive the loss of three nodes. */
 const NVME_PATHS_MAX = 4;
+/** Where the manual puts a host's certificate. */
+export const CERTIFICATE_FOLDER = "/etc/pki/hedgerow";
 
 /**
  * @param {string} url `iscsi://HOST:PORT/TARGET/0`, or `SCHEME://HOST:PORT/NAME` for the others
@@ -31,7 +33,9 @@ const isHostNqn = (name) => /^nqn\./i.test(name);
  * @param {Api.DiskAccess} access
  */
 export function admittedUrls(urls, { initiators }) {
+  // The cluster lists NBD beside initiators only if the disk names its hosts.
   const admits = (/** @type {string} */ url) =>
+    url.startsWith("nbds:") ||
     initiators.some((name) => isHostNqn(name) === url.startsWith("nvme:"));
   return initiators.length === 0 ? urls : urls.filter(admits);
 }
@@ -77,6 +81,27 @@ function qemu(url, { initiators, chap_user: user, mutual_chap_user: target }) {
 }
 
 /**
+ * @param {Endpoint} endpoint
+ * @returns {[client: string, commands: string][]}
+ */
+function nbdOverTls({ portal, host, port, name }) {
+  const server = `server.type=inet,server.host=${host},server.port=${port}`;
+  const source = `driver=nbd,${server},export=${name},tls-creds=tls`;
+  const url = `nbds://${portal}/${name}?tls-certificates=${CERTIFICATE_FOLDER}`;
+  return [
+    ["Linux", `nbdinfo ${quote(url)}`],
+    [
+      "QEMU",
+      [
+        "qemu-system-x86_64",
+        `-object tls-creds-x509,id=tls,endpoint=client,dir=${CERTIFICATE_FOLDER}`,
+        `-drive ${quote(`if=virtio,cache=none,discard=unmap,${source}`)}`,
+      ].join(" \\\n  "),
+    ],
+  ];
+}
+
+/**
  * The commands for each client that can use `url`, by the client's name.
  * @param {string} url
  * @param {Api.DiskAccess} access
@@ -85,6 +110,7 @@ function qemu(url, { initiators, chap_user: user, mutual_chap_user: target }) {
 export function hostCommands(url, access) {
   const endpoint = endpointOf(url);
   const { scheme, host, port, name } = endpoint;
+  if (scheme === "nbds") return nbdOverTls(endpoint);
   const script = (/** @type {unknown[]} */ lines) => lines.flat().filter(Boolean).join("\n");
   const nbd = ["modprobe nbd", `nbd-client ${quote(host)} ${port} /dev/nbd0 -name ${quote(name)}`];
   return [
@@ -111,14 +137,17 @@ function nvmePaths(urls) {
  * The commands that connect Linux to a disk at its NVMe/TCP portals. nvme-cli has no option for
  * `fast_io_fail_tmo` before 2.9, so they set that time-out through sysfs.
  * @param {string[]} urls at least one
+ * @param {Api.DiskAccess} [access]
  */
-export function nvmeCommands(urls) {
+export function nvmeCommands(urls, access) {
   // Debian's nvme-cli resolves no names.
   const address = (/** @type {string} */ host) =>
     /^[\d.]+$|:/.test(host) ? quote(host) : `$(getent ahosts ${quote(host)} | sed 's/ .*//;q')`;
   const connect = (/** @type {Endpoint} */ { host, port }) =>
     `nvme connect --transport=tcp --traddr=${address(host)} --trsvcid=${port} --nqn="$N"` +
-    " --reconnect-delay=1 --keep-alive-tmo=3 --ctrl-loss-tmo=-1";
+    " --reconnect-delay=1 --keep-alive-tmo=3 --ctrl-loss-tmo=-1" +
+    (access?.has_nvme_secret ? ' --dhchap-secret="$SECRET"' : "") +
+    (access?.has_nvme_controller_secret ? ' --dhchap-ctrl-secret="$CONTROLLER_SECRET"' : "");
   return [
     `N=${quote(endpointOf(urls[0]).name)}`,
     "modprobe nvme-tcp",
@@ -132,9 +161,10 @@ export function nvmeCommands(urls) {
 /**
  * The commands for each client that can use the share at `url`, by the client's name.
  * @param {string} url
+ * @param {Api.Export[]} [exports]
  * @returns {[client: string, commands: string][]}
  */
-export function mountCommands(url) {
+export function mountCommands(url, exports = []) {
   const { portal, port, name } = endpointOf(url);
   // An IPv6 address keeps its brackets.
   const host = portal.slice(0, portal.lastIndexOf(":"));
@@ -142,8 +172,15 @@ export function mountCommands(url) {
   const mount = (/** @type {string} */ options) =>
     `mkdir -p ${target}\nmount -t nfs ${options && `-o ${options} `}${source} ${target}`;
   const ports = `port=${port},mountport=${port}`;
+  const modes = exports.map(({ tls }) => tls ?? "optional");
+  // The strongest demand passes every export.
+  const security = modes.includes("mutual") ? "mtls" : modes.includes("required") && "tls";
+  const options = [security && `xprtsec=${security}`, port !== "2049" && `port=${port}`];
+  /** @type {[string, string]} */
+  const linux = ["Linux", mount(options.filter(Boolean).join())];
+  if (security && !modes.includes("optional")) return [linux];
   return [
-    ["Linux", mount(port === "2049" ? "" : `port=${port}`)],
+    linux,
     ["Linux, NFSv3", mount(port === "2049" ? "vers=3" : `vers=3,tcp,nolock,${ports}`)],
     ["QEMU", `qemu-img create -f qcow2 ${quote(`nfs://${host}/${name}/vm.qcow2`)} 20G`],
   ];

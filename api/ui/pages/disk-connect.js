@@ -5,7 +5,13 @@ import { Segments, SelectField, useForm } from "../components/fields.js";
 import { Card } from "../components/layout.js";
 import { Empty } from "../components/states.js";
 import { path } from "../lib/api.js";
-import { admittedUrls, endpointOf, hostCommands, nvmeCommands } from "../lib/host-commands.js";
+import {
+  CERTIFICATE_FOLDER,
+  admittedUrls,
+  endpointOf,
+  hostCommands,
+  nvmeCommands,
+} from "../lib/host-commands.js";
 import { html } from "../lib/html.js";
 import { useResource } from "../lib/resource.js";
 
@@ -16,6 +22,7 @@ const PROTOCOLS = [
   ["iscsi", "iSCSI"],
   ["nvme", "NVMe/TCP"],
   ["nbd", "NBD"],
+  ["nbds", "NBD over TLS"],
 ];
 
 /**
@@ -51,18 +58,24 @@ export function Connect({ disk: { name, policy, urls, access } }) {
   const protocol = html`<${Segments} label="Protocol" options=${protocols} ...${bind("scheme")}
     value=${scheme} />`;
   if (scheme === "nvme") {
+    const secrets = access.has_nvme_controller_secret ? "SECRET and CONTROLLER_SECRET" : "SECRET";
     return html`<${Card} title="Connect a host">
       ${protocol}
-      <${Copyable} label="the commands" text=${nvmeCommands(choices)} />
+      <${Copyable} label="the commands" text=${nvmeCommands(choices, access)} />
       <p class="muted small">
         Run them as root on Linux, with nvme-cli. The kernel joins the paths into one device.
         ${access.initiators.length > 0 && " The host's NQN must be among the allowed initiators."}
+        ${access.has_nvme_secret && ` Set ${secrets} in the shell first.`}
       </p>
     <//>`;
   }
   const url = choices.includes(values.url) ? values.url : preferredUrl(choices, paths.data);
   const commands = new Map(hostCommands(url, access));
   const secrets = access.mutual_chap_user ? "SECRET and TARGET_SECRET" : "SECRET";
+  const step =
+    scheme === "nbds"
+      ? `Put the host's certificate in ${CERTIFICATE_FOLDER} first.`
+      : access.chap_user && `Set ${secrets} in the shell first.`;
   return html`<${Card} title="Connect a host">
     <div class="columns stats">
       ${protocol}
@@ -77,6 +90,6 @@ export function Connect({ disk: { name, policy, urls, access } }) {
     }
     <${Copyable} label="the URL" text=${url} />
     <${Copyable} label="the commands" text=${commands.get(values.client)} />
-    ${access.chap_user && html`<p class="muted small">Set ${secrets} in the shell first.</p>`}
+    ${step && html`<p class="muted small">${step}</p>`}
   <//>`;
 }

@@ -14,7 +14,7 @@ import { may } from "../lib/session.js";
 /** @import * as Api from "hedgerow-api" */
 
 /** @param {{ disk: Api.DiskDetails }} props */
-export function Mount({ disk: { urls, share } }) {
+export function Mount({ disk: { urls, share, access } }) {
   const { values, bind } = useForm({ url: "", client: "Linux" });
   if (share?.restoring || urls.length === 0) {
     const reason = share?.restoring
@@ -25,7 +25,7 @@ export function Mount({ disk: { urls, share } }) {
     <//>`;
   }
   const url = urls.includes(values.url) ? values.url : urls[0];
-  const commands = new Map(mountCommands(url));
+  const commands = new Map(mountCommands(url, access.exports));
   return html`<${Card} title="Mount">
     <${Segments} label="Client" options=${[...commands.keys()].map((name) => [name, name])}
       ...${bind("client")} />
@@ -52,7 +52,10 @@ export function Exports({ disk }) {
   const edit = html`<${Button} kind="small" icon="edit"
     onClick=${() => openDialog(EditExports, { disk })}>Edit exports<//>`;
   const row = (/** @type {Api.Export} */ { clients, squash, ...one }) => {
-    const access = one.read_only || disk.read_only ? "Read-only" : "Read-write";
+    const mode = one.read_only || disk.read_only ? "Read-only" : "Read-write";
+    const hosts = one.hosts?.length ? `, for ${one.hosts.join(", ")}` : "";
+    const demands = { optional: "", required: ", over TLS", mutual: `, over mutual TLS${hosts}` };
+    const access = mode + demands[one.tls ?? "optional"];
     const anonymous = `${one.anonymous_uid}:${one.anonymous_gid}`;
     const users = {
       none: "Root is not squashed",

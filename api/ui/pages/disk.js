@@ -281,6 +281,7 @@ function tierSummary({ moving_to_flash_bytes: up, moving_to_hdd_bytes: down, ...
 function settings({ policy, access, qos, clients, ...disk }) {
   const lines = (/** @type {string[]} */ list) => list.map((line) => html`<div>${line}</div>`);
   const chap = access.mutual_chap_user ? "Mutual" : "One-way";
+  const nvme = access.has_nvme_controller_secret ? "Mutual" : "One-way";
   const isMasked = access.ip_ranges.length > 0;
   const unnamed = disk.closed ? "None (closed)" : "Any";
   const ranges = ["Allowed IP ranges", isMasked ? lines(access.ip_ranges) : unnamed];
@@ -288,6 +289,9 @@ function settings({ policy, access, qos, clients, ...disk }) {
     ["Allowed initiators", access.initiators.length > 0 ? lines(access.initiators) : unnamed],
     ranges,
     ["CHAP", access.chap_user ? `${chap}, as ${access.chap_user}` : "Off"],
+    ["NVMe authentication", access.has_nvme_secret ? nvme : "Off"],
+    ["TLS for NBD", access.require_tls ? "Required" : "Optional"],
+    access.hosts.length > 0 && ["Allowed hosts", lines(access.hosts)],
   ];
   return html`<${Card} title="Settings">
     <${Facts} rows=${[

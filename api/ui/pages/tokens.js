@@ -1,4 +1,5 @@
-// What gives access to the cluster: access tokens, the CLI's credentials, and join tokens.
+// What gives access to the cluster: access tokens, the CLI's credentials, hosts' certificates, and
+// join tokens.
 
 import { confirmAction, openDialog } from "../components/dialog.js";
 import { Ago, Badge, Button, Card, Page, statusBadge } from "../components/layout.js";
@@ -75,6 +76,25 @@ function credentialTable(credentials) {
   ]);
 }
 
+/** @param {List<Api.HostCertificate>} certificates */
+function hostTable({ items }) {
+  if (items.length === 0) {
+    return html`<${Empty} icon="key" title="No host certificates">
+      <code>hedgerow cluster host-certificate create NAME</code> writes a host's files.
+    <//>`;
+  }
+  const revoke = (/** @type {Api.HostCertificate} */ { name, serial, state }) =>
+    state !== "revoked" &&
+    revokeButton(name, path`/host-certificates/${serial}`, "Its connections end at once.");
+  return table("Host certificates", items, ({ serial }) => serial, [
+    { title: "Host", cell: ({ name, serial }) => twoLines(name, serial) },
+    { title: "Tenant", cell: ({ tenant }) => tenant ?? "None" },
+    { title: "State", cell: validity },
+    { title: "Expires", cell: ({ expires }) => html`<${Ago} time=${expires} />` },
+    { title: "Actions", kind: "actions", cell: revoke },
+  ]);
+}
+
 /** @param {Api.JoinToken[]} tokens */
 function joinTable(tokens) {
   const revoke = (/** @type {Api.JoinToken} */ { id, state }) =>
@@ -105,6 +125,8 @@ export function Tokens() {
 export function Credentials() {
   /** @type {Pages<Api.Credential>} */
   const credentials = usePages("/credentials", {}, SLOW_POLL_MS);
+  /** @type {Pages<Api.HostCertificate>} */
+  const hosts = usePages("/host-certificates", {}, SLOW_POLL_MS);
   /** @type {Pages<Api.JoinToken>} */
   const joins = usePages("/join-tokens", {}, SLOW_POLL_MS);
   const add = html`<${Button} kind="primary" icon="plus"
@@ -117,9 +139,12 @@ export function Credentials() {
       : html`<${Empty} icon="key" title="No credentials">
           They need a cluster with TLS: see <code>hedgerow cluster secure --help</code>.
         <//>`;
-  return html`<${Page} title="Credentials" summary="The client certificates of the command line."
+  return html`<${Page} title="Credentials" summary="Certificates for the CLI and for hosts."
     actions=${add}>
     <${Card}><${Loaded} resource=${credentials}>${list}<//>${credentials.pager}<//>
+    <${Card} title="Host certificates" summary="For NBD and NFS over TLS. They grant nothing else.">
+      <${Loaded} resource=${hosts}>${hostTable}<//>${hosts.pager}
+    <//>
     ${
       !!joins.data?.items.length &&
       html`<${Card} title="Join tokens" summary="Each lets one server join the cluster.">

@@ -13,6 +13,10 @@ api:
   # Whether that Secret also has the key `ca.pem`, the authority of the API's certificate.
   ownAuthority: false
 
+# The Secret with the key `secret`: what new NVMe volumes demand of a worker, from
+# `nvme gen-dhchap-key`. A second line is what the controller proves.
+nvmeSecret: ""
+
 # What the names of the disks begin with. Each Kubernetes cluster needs its own.
 prefix: csi
 

@@ -14,7 +14,7 @@ from ..module_utils.errors import Failure
 from ..plugin_utils.spelling import check_text
 
 TEXT_OPTIONS = ("name", "description", "tenant", "class", "target", "chap_user", "secret_file")
-TEXT_LISTS = ("buckets", "initiators", "ip_ranges")
+TEXT_LISTS = ("buckets", "initiators", "ip_ranges", "allowed_hosts")
 
 
 class ActionModule(normal.ActionModule):

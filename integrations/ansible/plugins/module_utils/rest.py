@@ -38,7 +38,7 @@ QUANTITIES: dict[str, tuple[str, Callable[[str, str], int]]] = {
     "keep_within": ("keep_within_seconds", units.duration),
 }
 SECRETS = ("api_token", "chap_secret")
-ACCESS_LISTS = ("ip_ranges", "initiators", "exports", "buckets")
+ACCESS_LISTS = ("ip_ranges", "initiators", "allowed_hosts", "exports", "buckets")
 # In Ansible, null means that an option is left out. So 0 or "" stands for the API's null.
 NULLABLE = {"tenant", "class", "chap_user", "keep_last", "keep_within_seconds"}
 NULLABLE |= {"quota_bytes", "quota_objects", "max_iops", "max_bytes_per_second"}

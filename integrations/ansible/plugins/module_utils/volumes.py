@@ -33,7 +33,10 @@ SIZE_CONTROLS: Json = {"force": FLAG, "allow_shrink": FLAG, "keep_larger": FLAG}
 # The fields that the API nests, by the object that holds them.
 NESTED = {
     "qos": ("max_iops", "max_bytes_per_second"),
-    "access": ("initiators", "ip_ranges", "exports", "chap"),
+    "access": (
+        *("initiators", "ip_ranges", "exports", "chap"),
+        *("require_tls", "hosts", "nvme_secret", "nvme_controller_secret"),
+    ),
 }
 
 

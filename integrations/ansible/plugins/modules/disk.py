@@ -36,6 +36,25 @@ options:
     description: Set the secret in any case. The API does not show it, so this always changes.
     type: bool
     default: false
+  require_tls: {description: Whether NBD clients need TLS with a host's certificate., type: bool}
+  allowed_hosts:
+    description:
+      - The hosts whose certificates may use NBD. It turns O(require_tls) on.
+      - C([any]) admits every host of the disk's tenant. C([]) is refused.
+    type: list
+    elements: str
+  nvme_secret:
+    description:
+      - What NVMe hosts must prove, from C(nvme gen-dhchap-key). It is set if the disk has none.
+      - An empty string removes both NVMe secrets.
+    type: str
+  nvme_controller_secret:
+    description: What the controller proves to NVMe hosts. An empty string removes it.
+    type: str
+  update_nvme_secrets:
+    description: Set the secrets in any case. The API does not show them, so this always changes.
+    type: bool
+    default: false
 """
 
 EXAMPLES = """
@@ -45,6 +64,9 @@ EXAMPLES = """
     size: 10GiB
     ip_ranges: [10.0.0.9]
 """
+
+# By the field that says whether a disk has it. A diff shows only that field.
+NVME_SECRETS = {f"has_{name}": name for name in ("nvme_secret", "nvme_controller_secret")}
 
 
 class Disk(Volume):
@@ -58,16 +80,28 @@ class Disk(Volume):
         "ip_ranges": {"type": "list", "elements": "str"},
         "initiators": {"type": "list", "elements": "str"},
         "chap_user": {},
+        "require_tls": {"type": "bool"},
+        "allowed_hosts": {"type": "list", "elements": "str"},
     }
     controls: ClassVar[Json] = {
         **SIZE_CONTROLS,
         "chap_secret": {"no_log": True},
         "update_chap_secret": {**FLAG, "no_log": False},
+        "nvme_secret": {"no_log": True},
+        "nvme_controller_secret": {"no_log": True},
+        "update_nvme_secrets": {**FLAG, "no_log": False},
     }
 
     def reconcile(self) -> Json:
         if bool(self.params["chap_user"]) != bool(self.params["chap_secret"]):
             raise Failure("chap_user and chap_secret must be given together")
+        if "allowed_hosts" in self.wanted:
+            if self.params["require_tls"] is False:
+                raise Failure("allowed_hosts needs TLS, so require_tls cannot be false")
+            self.wanted["hosts"] = self.wanted.pop("allowed_hosts")
+        for field, option in NVME_SECRETS.items():
+            if self.params[option] is not None:
+                self.wanted[field] = bool(self.params[option])
         return super().reconcile()
 
     def check(self, changes: Json, current: Json) -> None:
@@ -76,7 +110,7 @@ class Disk(Volume):
             raise Failure(f"{self.name} is clustered, and that cannot be turned off")
 
     def update(self, changes: Json, current: Json) -> None:
-        if "chap_user" in changes:
+        if changes.keys() & {"chap_user", "require_tls", "has_nvme_secret"}:
             # Without the word `any`, the cluster may close a disk that loses its last rule.
             lists = ("ip_ranges", "initiators")
             changes.update({key: ["any"] for key in lists if self.wanted.get(key) == ["any"]})
@@ -87,6 +121,9 @@ class Disk(Volume):
         if "chap_user" in fields:
             user = fields.pop("chap_user")
             fields["chap"] = user and {"user": user, "secret": self.params["chap_secret"]}
+        for field, option in NVME_SECRETS.items():
+            if field in fields:
+                fields[option] = self.params[option].strip() if fields.pop(field) else None
         return super().body(fields)
 
     def differs(self, field: str, current: Json) -> bool:
@@ -95,6 +132,11 @@ class Disk(Volume):
                 return bool(current[field] or current["closed"])
             wanted, present = self.wanted[field], current[field]
             return {network(x).lower() for x in wanted} != {network(x).lower() for x in present}
+        if field == "hosts":
+            names = {name.lower() for name in self.wanted[field]} - {"any"}
+            return names != set(current[field]) or not current["require_tls"]
+        if field in NVME_SECRETS and self.wanted[field] and self.params["update_nvme_secrets"]:
+            return True
         if field == "chap_user" and self.params["update_chap_secret"]:
             return True
         return super().differs(field, current)

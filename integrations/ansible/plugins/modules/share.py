@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from ..module_utils.access import ANY
+from ..module_utils.access import ANY, entries
 from ..module_utils.errors import Failure
 from ..module_utils.rest import Json
 from ..module_utils.volumes import SIZE_CONTROLS, VOLUME_OPTIONS, Volume, network
@@ -32,6 +32,16 @@ options:
       squash: {description: Which users are anonymous., type: str, choices: [none, root, all]}
       anonymous_uid: {description: The anonymous user., type: int}
       anonymous_gid: {description: The anonymous group., type: int}
+      tls:
+        description: What their connections need. C(mutual) is TLS with a host's certificate.
+        type: str
+        choices: [optional, required, mutual]
+      hosts:
+        description:
+          - The hosts whose certificates may use it. It makes O(exports[].tls) C(mutual).
+          - C([any]) admits every host of the share's tenant. C([]) is refused.
+        type: list
+        elements: str
 """
 
 EXAMPLES = """
@@ -44,6 +54,7 @@ EXAMPLES = """
 
 # As on the command line.
 SHARE_UNIT_BYTES = 65536
+NO_TLS: list[tuple[str, object]] = [("tls", "optional"), ("hosts", [])]
 
 
 class Share(Volume):
@@ -62,6 +73,8 @@ class Share(Volume):
                 "squash": {"choices": ["none", "root", "all"]},
                 "anonymous_uid": {"type": "int"},
                 "anonymous_gid": {"type": "int"},
+                "tls": {"choices": ["optional", "required", "mutual"]},
+                "hosts": {"type": "list", "elements": "str"},
             },
         },
     }
@@ -73,6 +86,7 @@ class Share(Volume):
             if not clients:
                 raise Failure("exports: clients is empty. Write an address or a range, or any")
             export["clients"] = "*" if clients.lower() == ANY else clients
+            _settle_tls(export)
         return super().reconcile()
 
     def size_unit(self, current: Json | None) -> int:
@@ -89,18 +103,37 @@ class Share(Volume):
     def body(self, fields: Json) -> Json:
         if "exports" in fields:
             exports = [{"read_only": False, **_given(export)} for export in fields["exports"]]
+            # A cluster of an earlier release refuses these keys, even at their defaults.
+            exports = [dict(it for it in one.items() if it not in NO_TLS) for one in exports]
             fields = {**fields, "exports": exports}
         return super().body(fields)
 
     def differs(self, field: str, current: Json) -> bool:
         if field == "exports":
-            return self._merged(current) != _by_clients(current["exports"])
+            return self._merged(current) != _present(current)
         return super().differs(field, current)
 
     def _merged(self, current: Json) -> dict[str, Json]:
         """The wanted exports, with the current value of each setting that is left out."""
-        present, wanted = _by_clients(current["exports"]), _by_clients(self.wanted["exports"])
+        present, wanted = _present(current), _by_clients(self.wanted["exports"])
         return {key: {**present.get(key, {}), **export} for key, export in wanted.items()}
+
+
+def _settle_tls(export: Json) -> None:
+    """Makes `tls` and `hosts` agree, so that a merge with the present export cannot mix them."""
+    if export["hosts"] is None:
+        if export["tls"] in ("optional", "required"):
+            export["hosts"] = []
+    elif export["tls"] in (None, "mutual"):
+        names = {name.lower() for name in entries("hosts", export["hosts"])}
+        export.update(tls="mutual", hosts=sorted(names - {ANY}))
+    else:
+        raise Failure("exports: hosts need tls: mutual")
+
+
+def _present(current: Json) -> dict[str, Json]:
+    """The share's exports, with the settings that the API leaves out at their defaults."""
+    return _by_clients([dict(NO_TLS) | one for one in current["exports"]])
 
 
 def _given(export: Json) -> Json:

@@ -17,3 +17,4 @@ storageClasses:
 snapshots:
   enabled: true
 virtualAddresses: [10.0.0.50]
+nvmeSecret: hedgerow-nvme

@@ -62,6 +62,9 @@ spec:
             {{- with .Values.virtualAddresses }}
             - {{ print "--virtual-address=" (join "," .) | quote }}
             {{- end }}
+            {{- with .Values.nvmeSecret }}
+            - --nvme-secret-file=/nvme/secret
+            {{- end }}
             {{- if .Values.dataCentres }}
             - --topology
             {{- end }}
@@ -70,6 +73,9 @@ spec:
           volumeMounts:
             - {name: socket, mountPath: /csi}
             - {name: secret, mountPath: /secret, readOnly: true}
+            {{- with .Values.nvmeSecret }}
+            - {name: nvme, mountPath: /nvme, readOnly: true}
+            {{- end }}
         {{- range $name, $arguments := $sidecars }}
         - name: {{ $name }}
           image: {{ get $.Values.sidecars $name | quote }}
@@ -82,3 +88,6 @@ spec:
       volumes:
         - {name: socket, emptyDir: {}}
         - {name: secret, secret: {secretName: {{ .Values.api.secret | quote }}}}
+        {{- with .Values.nvmeSecret }}
+        - {name: nvme, secret: {secretName: {{ quote . }}}}
+        {{- end }}

@@ -45,6 +45,9 @@ spec:
             {{- with $.Values.node.modprobe }}
             - {{ print "--modprobe=" . | quote }}
             {{- end }}
+            {{- with $.Values.nvmeSecret }}
+            - --nvme-secret-file=/nvme/secret
+            {{- end }}
             {{- with $dataCentre }}
             - {{ print "--data-centre=" . | quote }}
             {{- end }}
@@ -56,6 +59,9 @@ spec:
             - {name: socket, mountPath: /csi}
             - {name: kubelet, mountPath: {{ quote $kubelet }}, mountPropagation: Bidirectional}
             - {name: devices, mountPath: /dev}
+            {{- with $.Values.nvmeSecret }}
+            - {name: nvme, mountPath: /nvme, readOnly: true}
+            {{- end }}
         - name: registrar
           image: {{ $.Values.sidecars.registrar | quote }}
           args:
@@ -72,4 +78,7 @@ spec:
         - {name: registry, hostPath: {path: {{ print $kubelet "/plugins_registry" | quote }}, type: Directory}}
         - {name: kubelet, hostPath: {path: {{ quote $kubelet }}, type: Directory}}
         - {name: devices, hostPath: {path: /dev, type: Directory}}
+        {{- with $.Values.nvmeSecret }}
+        - {name: nvme, secret: {secretName: {{ quote . }}}}
+        {{- end }}
 {{- end }}
