@@ -37,6 +37,7 @@ mod scale;
 mod scenarios;
 mod seaweedfs;
 mod table;
+mod tls;
 mod workload;
 
 use std::path::{Path, PathBuf};

@@ -30,6 +30,11 @@ pub(super) fn check_programs(options: &Options, plan: &Plan) -> anyhow::Result<(
         (true, "qemu-io", QEMU),
         (has_images, "qemu-img", QEMU),
         (has_images, "ss", "iproute2"),
+        (
+            options.scenario.contains(&Scenario::Tls),
+            "nbdcopy",
+            "libnbd-bin",
+        ),
         (has_s3, "wrk", "wrk"),
         (has_s3 || has_objects, "curl", "curl"),
         (options.perf_file().is_some(), "perf", "linux-perf"),

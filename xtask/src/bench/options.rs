@@ -156,6 +156,8 @@ pub(super) enum Scenario {
     Objects,
     /// Exclusive and shared clustered disks beside an ordinary disk, and the waits when holders change
     Clustered,
+    /// NBD with TLS beside NBD without
+    Tls,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

@@ -111,6 +111,7 @@ fn scenario_plot(finding: &Finding) -> String {
         | Outcome::Rebuild(_)
         | Outcome::Mirror(_)
         | Outcome::Clustered(_)
+        | Outcome::Tls { .. }
         | Outcome::Objects(_)
         | Outcome::Erasure(_) => String::new(),
     }

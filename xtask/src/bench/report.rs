@@ -361,6 +361,10 @@ pub(super) fn scenario_table(finding: &Finding) -> Table {
             rows = run.rows();
             "Mirroring to a second cluster".into()
         }
+        Outcome::Tls { rates } => {
+            rows = super::tls::rows(rates);
+            "NBD with and without TLS".into()
+        }
         Outcome::Clustered(run) => {
             rows = run.rows();
             "Clustered disks beside an ordinary disk".into()

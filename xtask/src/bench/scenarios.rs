@@ -59,6 +59,7 @@ pub(super) enum Outcome {
     Mirror(Box<Mirror>),
     Objects(Box<Objects>),
     Clustered(Clustered),
+    Tls { rates: Vec<super::tls::Rates> },
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -88,7 +89,7 @@ pub(super) fn nodes(scenario: Scenario, options: &Options) -> u8 {
 pub(super) fn pool_bytes(scenario: Scenario, options: &Options) -> u64 {
     let data_bytes = match scenario {
         Scenario::Overwrite => return overwrite::pool_bytes(options),
-        Scenario::AgedRead => options.size_bytes() * 4,
+        Scenario::AgedRead | Scenario::Tls => options.size_bytes() * 4,
         Scenario::Restart => options.size_bytes() * (GROWTH + 1),
         Scenario::Rebuild => options.image_bytes() * 2,
         Scenario::Duplicates => options.image_bytes() * 3,
@@ -156,6 +157,9 @@ pub(super) fn run(
             let found = clustered::run(parent, build, capacity_bytes, options, report)?;
             Outcome::Clustered(found)
         }
+        Scenario::Tls => Outcome::Tls {
+            rates: super::tls::run(parent, build, options, report)?,
+        },
         Scenario::Restart => {
             let cluster = &mut start()?;
             cluster.create_disk(size_bytes * GROWTH)?;
