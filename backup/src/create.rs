@@ -18,8 +18,9 @@ use crate::copy::{Run, Transferred};
 use crate::keys::{self, MaybeCipher};
 use crate::lock::{Lock, Mode};
 use crate::manifest::{
-    EXTENDED_VERSION, FORMAT_VERSION, HOST_LOGINS_VERSION, MANIFEST_BYTES_MAX, Manifest, OPTIONS_VERSION, SHARE_VERSION,
-    SourceBucket, SourceDisk, SourceShare, SourceSnapshot, Unfinished, backup_id, image_bytes,
+    EXTENDED_VERSION, FORMAT_VERSION, HOST_LOGINS_VERSION, MANIFEST_BYTES_MAX, Manifest,
+    OPTIONS_VERSION, SHARE_VERSION, SourceBucket, SourceDisk, SourceShare, SourceSnapshot,
+    Unfinished, backup_id, image_bytes,
 };
 use crate::repository::{MARKS_MAX, Marks};
 use crate::settings::settings_of;

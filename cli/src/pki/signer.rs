@@ -33,7 +33,12 @@ impl NodeSigner {
         }
         if !site.uncertified_hosts.is_empty() {
             let left = site.uncertified_hosts.join(", ");
-            event!(env, Warn, "pki", "this node's certificate has no room for {left}: shorten tls.hosts");
+            event!(
+                env,
+                Warn,
+                "pki",
+                "this node's certificate has no room for {left}: shorten tls.hosts"
+            );
         }
         let local = path
             .exists()
