@@ -170,7 +170,7 @@ pub(super) fn commands(lab: &mut Lab) -> anyhow::Result<()> {
     Disk::create(lab, "mine", "")?.connect(&mut guest, &HOSTS[..1], "")?;
 
     let command = other.command(HOSTS[0])?;
-    guest.run(&format!("refused 'Failed to write' {command}"))?;
+    guest.run(&format!("refused 'could not add new controller' {command}"))?;
     guest.run("dmesg | grep 'Connect Invalid Data Parameter, subsysnqn'")?;
 
     guest.run(&format!("nvme connect-all -t tcp -a {}", HOSTS[0]))?;
