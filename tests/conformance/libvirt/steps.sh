@@ -15,7 +15,6 @@ make_image() {
     mkdir -p /tmp/image/{bin,sbin,dev,proc,run,sys,tmp,data}
     cd /tmp/image
     ldd /usr/sbin/qemu-ga | grep -o '/[^ ]*' | xargs cp --parents -t . /usr/sbin/qemu-ga
-    cp /lib/modules/*/kernel/drivers/char/virtio_console.ko .
     cp /bin/busybox bin
     chroot . /bin/busybox --install -s /bin
     install /job/libvirt/vm.sh sbin/vm

@@ -10,7 +10,6 @@ boot() {
     mount -t tmpfs tmp /tmp
     # No timer writes dirty pages back, so a snapshot has them only if the freeze works.
     echo 0 > /proc/sys/vm/dirty_writeback_centisecs
-    insmod /virtio_console.ko
     until [ -e /dev/vport*p1 ]; do sleep 1; done
     qemu-ga --path /dev/vport*p1 --statedir /run --pidfile /run/agent.pid
 }
