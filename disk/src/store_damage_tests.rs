@@ -288,6 +288,70 @@ fn what_is_read_wrong_at_the_start_is_not_written_back() {
     }
 }
 
+#[test]
+fn a_footer_that_reads_differently_each_time_is_not_taken_for_lost() {
+    let world = World::new(4);
+    let (env, disk) = (world.env(), world.disk().clone());
+    world.run(async move {
+        drop(well_filled(&env).await);
+        disk.restart();
+        let path = disk.paths("pool/extents/")[0].clone();
+        let length = u64::try_from(disk.content(&path).len()).unwrap();
+        disk.misread_in_turn(&path, length - 8, 8);
+        let (_, recovery) = open(&env).await;
+        assert!(!recovery.names_lost);
+    });
+}
+
+/// The scan's new footer would overwrite an entry that it has overlooked.
+#[test]
+fn the_last_entry_before_a_damaged_footer_outlasts_a_wrong_read() {
+    let world = World::new(4);
+    let (env, disk) = (world.env(), world.disk().clone());
+    world.run(async move {
+        drop(well_filled(&env).await);
+        disk.restart();
+        let path = disk.paths("pool/extents/")[0].clone();
+        let headers = (0..100).map(|sequence| find(&disk, "pool/extents/", &header(sequence, 0)));
+        let (_, last) = headers.filter(|(file, _)| *file == path).max().unwrap();
+        let trailer = u64::try_from(disk.content(&path).len()).unwrap() - 1;
+        disk.rot(&path, trailer, 1);
+        disk.misread(&path, last, 1);
+        let (store, _) = open(&env).await;
+        for sequence in 0..100 {
+            check(&store, sequence, 0).await;
+        }
+    });
+}
+
+#[test]
+fn a_pool_opens_on_a_full_disk_although_several_segments_lack_their_footers() {
+    let world = World::new(4);
+    let (env, disk) = (world.env(), world.disk().clone());
+    world.run(async move {
+        drop(well_filled(&env).await);
+        disk.restart();
+        for path in &disk.paths("pool/extents/")[..2] {
+            let file = env.disk().open(path, OpenMode::Existing).await.unwrap();
+            let footer_at = (file.length().await.unwrap() - 1) / 4096 * 4096;
+            file.resize(footer_at).await.unwrap();
+            file.sync().await.unwrap();
+        }
+        disk.limit(disk.used());
+        for _ in 0..2 {
+            let (store, _) = open(&env).await;
+            disk.limit(u64::MAX);
+            store.observe_room(crate::Others::default()).await.unwrap();
+            store.flush().await.unwrap();
+            for sequence in 0..100 {
+                check(&store, sequence, 0).await;
+            }
+            drop(store);
+            disk.restart();
+        }
+    });
+}
+
 /// Three small blobs lie in one block, and the second reads wrong at every look.
 #[test]
 fn a_block_is_written_back_without_its_part_of_an_entry_that_read_wrong() {

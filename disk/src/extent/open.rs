@@ -1,6 +1,6 @@
 //! Opens segments that the index does not list: reads footers, scans the one that has none, and finishes that.
 //!
-//! Where there is no room for its footer, that segment stays the one being written.
+//! Without room for its footer, the last segment stays the one being written, and any other is left to compaction.
 //!
 //! Invariants: an entry without a footer is verified whole before it is believed, because its sync
 //! may never have happened; a file that never had an entry is removed; where entries are gone and not
@@ -222,8 +222,15 @@ impl Extents {
             .into_iter()
             .flat_map(|found| encode_flagged(self.store, found.place, &found.meta, found.bad))
             .collect();
+        let is_last = number + 1 == self.state().next_number;
         match self.finish(number, end, &encoded).await {
-            Err(DiskError::NoSpace { .. }) if self.state().open.is_none() => {
+            Err(DiskError::NoSpace { .. }) if !is_last => {
+                let mark =
+                    |segment: &mut Segment| (segment.writer, segment.is_unsound) = (None, true);
+                self.state().change(number, mark);
+                Ok(())
+            }
+            Err(DiskError::NoSpace { .. }) => {
                 // What follows is appended as if nothing had happened since it was written.
                 self.state().open = Some(Open {
                     number,
@@ -287,6 +294,12 @@ impl Scanned {
         }
         let data = self.bytes.get(narrow(DATA_AT)..).unwrap_or_default();
         (self.found.is_empty() && data.iter().any(|byte| *byte != 0)).then_some(0)
+    }
+
+    /// Whether anything follows the last entry. That may be a further entry whose header was read wrong.
+    fn has_tail(&self) -> bool {
+        let tail = self.bytes.get(narrow(self.end)..).unwrap_or_default();
+        tail.iter().any(|byte| *byte != 0)
     }
 
     /// Takes over what another look read better.
@@ -361,10 +374,11 @@ pub(super) async fn read_scanned(
     let mut said = BTreeSet::from([xxh3_64(&look.0)]);
     let mut scanned = Scanned::of(store, number, look);
     for looks in 1..UNSTEADY_LOOKS {
-        let is_short = number == noted.segment && progress(number, &scanned.found) < noted;
+        let is_short = progress(number, &scanned.found) < noted;
         let is_bad = scanned.found.iter().any(|entry| entry.bad);
         let is_steady = looks >= LOOKS && said.len() < looks;
-        if is_steady || !(is_short || is_bad || scanned.first_unnamed().is_some()) {
+        let has_gap = scanned.first_unnamed().is_some();
+        if is_steady || !(is_short || is_bad || has_gap || scanned.has_tail()) {
             break;
         }
         let look = around.read_telling(0, length).await?;
@@ -395,45 +409,54 @@ fn sound_runs(entries: &[&Found], end: u64) -> Vec<Range<u64>> {
     runs
 }
 
-/// The entries that a footer names, if there is one.
+/// The entries that a footer names, if there is one. There is none only if [`LOOKS`] reads in a row
+/// agree: taking a misread footer for lost would make the store unsure of all that it holds.
 pub(super) async fn read_footer(
     around: Around<'_>,
     store: StoreId,
     number: u64,
     length: u64,
 ) -> Result<Option<Footer>, DiskError> {
-    for _ in 0..LOOKS {
-        let entries = look_for_footer(around, store, number, length).await?;
-        if entries.is_some() {
-            return Ok(entries);
+    let (mut last, mut agreeing) = (None, 0);
+    for _ in 0..UNSTEADY_LOOKS {
+        let read = match look_for_footer(around, store, number, length).await? {
+            Ok(footer) => return Ok(Some(footer)),
+            Err(read) => read,
+        };
+        agreeing = if last == Some(read) { agreeing + 1 } else { 1 };
+        last = Some(read);
+        if agreeing == LOOKS {
+            break;
         }
     }
     Ok(None)
 }
 
+/// The footer, or a hash of the bytes that are none.
 async fn look_for_footer(
     around: Around<'_>,
     store: StoreId,
     number: u64,
     length: u64,
-) -> Result<Option<Footer>, DiskError> {
+) -> Result<Result<Footer, u64>, DiskError> {
     let Some(trailer_at) = length.checked_sub(wide(TRAILER_BYTES)) else {
-        return Ok(None);
+        return Ok(Err(0));
     };
     let trailer = around.read(trailer_at, TRAILER_BYTES).await?;
-    let Some((at, bytes)) = decode_trailer(store, number, &trailer) else {
-        return Ok(None);
+    let fits = |(at, bytes): &(u64, u64)| at.checked_add(*bytes).is_some_and(|end| end <= length);
+    let Some((at, bytes)) = decode_trailer(store, number, &trailer).filter(fits) else {
+        return Ok(Err(xxh3_64(&trailer)));
     };
-    if at.checked_add(bytes).is_none_or(|end| end > length) {
-        return Ok(None);
-    }
     let entries = around.read(at, narrow(bytes)).await?;
-    Ok(verify_footer(&entries, &trailer).map(|checksum| Footer {
-        store,
-        segment: number,
-        bytes: entries,
-        checksum,
-    }))
+    Ok(match verify_footer(&entries, &trailer) {
+        Some(checksum) => Ok(Footer {
+            store,
+            segment: number,
+            bytes: entries,
+            checksum,
+        }),
+        None => Err(xxh3_64(&trailer) ^ xxh3_64(&entries)),
+    })
 }
 
 pub(super) async fn read_dead(

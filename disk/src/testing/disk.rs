@@ -210,6 +210,18 @@ impl FaultDisk {
         }];
     }
 
+    /// Each of the next `reads` reads of the bytes from `offset` on has another one of them wrong.
+    pub fn misread_in_turn(&self, path: &str, offset: u64, reads: usize) {
+        let mut state = self.state();
+        let node = state.names[path];
+        let once = |offset| Misread {
+            node,
+            offset,
+            times: 1,
+        };
+        state.misreads = (narrow(offset)..).take(reads).map(once).collect();
+    }
+
     /// The page of 4 KiB that holds this byte cannot be read until it is written.
     pub fn lose_page(&self, path: &str, offset: u64) {
         let mut state = self.state();
