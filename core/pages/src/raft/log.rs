@@ -463,14 +463,14 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 impl Log {
-    /// [`Self::entries`] for Raft, which never runs again after a failed read. A damaged record
-    /// therefore stops the node, whose next start repairs the log or retires the replica.
+    /// [`Self::entries`] for Raft, which never runs again after a failed read. Such a read therefore
+    /// stops the node, whose next start reads the log again, repairs it or retires the replica.
     async fn read_or_halt(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let entries = self.entries(from, to, bytes_max).await;
-        if let Err(error) = &entries
-            && is_damage(error)
-        {
+        if let Err(error) = &entries {
             let reason = format!("the log of {}: {error}", self.group);
+            // A replica that fails to start beside a working journal would be retired.
+            self.journal.stop(&reason);
             self.env.halt(HaltReason::DiskFailed(reason));
         }
         entries

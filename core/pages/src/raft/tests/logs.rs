@@ -376,6 +376,27 @@ fn a_long_read_ends_although_its_records_move_whenever_it_waits() {
     });
 }
 
+#[test]
+fn a_log_that_the_drive_cannot_read_stops_the_journal() {
+    let world = World::new(1);
+    let (env, disk) = (world.env(), world.disk().clone());
+    world.run(async move {
+        let mut config = StoreConfig::small();
+        config.journal.memory_bytes = 0;
+        let (store, _) = Store::open(&env, "pool", config).await.unwrap();
+        let (journal, core) = (store.journal(), LogCore::new(0));
+        let log = Log::start(&env, journal.clone(), GROUP, REPLICA, core, None, 0);
+        let mut storage = LogHandle(log.clone());
+        let appending = storage.append([entry(1, 0), entry(1, 1)], IOFlushed::noop());
+        appending.await.unwrap();
+        log.settled().await.unwrap();
+        disk.fail_reads(Some("journal"));
+        assert!(storage.try_get_log_entries(..).await.is_err());
+        let reason = journal.is_stopped().unwrap().to_string();
+        assert!(reason.contains("the log of"), "{reason}");
+    });
+}
+
 /// A log of a vote, entries 0 to 4 and a purge mark at 0, of which the records in `lost` are
 /// damaged, beside a state that is durable up to `applied`.
 fn with_damage(lost: &[u64], applied: Option<LogId>) -> Result<Judged, LogDamage> {
