@@ -79,7 +79,7 @@ pub(crate) struct Reader {
     /// Rung by a hint, and when the comparison has ended.
     bell: Arc<Notify>,
     feed: Feed,
-    /// The last pull was part of a full listing.
+    /// The last pull was part of a full listing, and more of that follows.
     listing: bool,
     /// Set when the store was compared with what the shard counts it for; at once when it reads on
     /// where it was.
@@ -255,7 +255,12 @@ impl Reader {
             );
             self.local.sweep_soon();
         }
-        self.listing = full;
+        let is_unfinished = full && more;
+        if self.listing && !is_unfinished {
+            // The shard does not say which rows it has dropped during the listing.
+            self.local.sweep_soon();
+        }
+        self.listing = is_unfinished;
         let count = changes.len();
         let mut page = Page::default();
         for change in changes {

@@ -64,7 +64,7 @@ impl FakeShard {
             .extend(names);
     }
 
-    /// Pulls are answered as parts of a full listing.
+    /// Pulls are answered as parts of a full listing, which lasts until this is called with `false`.
     pub(crate) fn set_full(&self, full: bool) {
         self.board().full = full;
     }
@@ -181,7 +181,9 @@ impl FakeShard {
         ShardReply::Changes {
             changes,
             next: u64::try_from(next).unwrap(),
-            more: next < feed.len() || board.hidden.iter().any(|(of, _)| *of == store),
+            more: board.full
+                || next < feed.len()
+                || board.hidden.iter().any(|(of, _)| *of == store),
             full: board.full,
         }
     }

@@ -739,6 +739,12 @@ async fn a_full_listing_asks_after_every_name_that_is_held() {
             cluster.store(1).held() == vec![name(1)]
         })
         .await;
+    // The shard collects the other, and drops the row that says so.
+    cluster.sleep(1_000).await;
+    cluster.shard.set_state(name(1), NameState::Collected);
+    cluster.shard.set_full(false);
+    cluster.sleep(2_000).await;
+    assert_eq!(cluster.store(1).held(), [], "after the listing's end");
 }
 
 #[tokio::test(start_paused = true)]
