@@ -185,12 +185,16 @@ fn assemble(header: &BlobHeader, units: &[Unit]) -> Option<Blob> {
         *record = *found;
     }
     let mut payload = Vec::from_iter(units.iter().map(|it| &it.1[..])).concat();
-    if assembled.is_trimmed() && assembled != *header {
+    if (header.is_trimmed() || assembled.is_trimmed()) && assembled != *header {
         // A copy that lacks grains lists the ranges that it keeps.
         assembled.moved = Some(header.ranges())
             .filter(|it| it.len() <= MOVED_MAX)
             .unwrap_or_default();
-        (assembled, payload) = assembled.trim(&payload, &[])?;
+        // A source may have grains that this copy has dropped. With them it would pass for the
+        // original, whose header it no longer has.
+        let dropped = (assembled.stored_grains())
+            .map(|(unit, grain)| !header.units[usize::from(unit)].holds(grain.mask));
+        (assembled, payload) = assembled.trim(&payload, &Vec::from_iter(dropped))?;
     }
     let payload = Bytes::from(payload);
     let is_intact = !payload.is_empty() && verify_blob(&assembled, &payload).is_ok();
@@ -209,5 +213,28 @@ async fn live_grains(context: &Context, local: &LocalStore, name: BlobName) -> O
     {
         Ok(ShardReply::LiveGrains(mut found)) => found.pop().map(|blob| blob.grains),
         Ok(_) | Err(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_protocol::UnitEncoding;
+
+    use super::*;
+    use crate::testing::blob;
+
+    #[test]
+    fn a_trimmed_copy_that_takes_a_whole_unit_still_agrees_with_the_original() {
+        let payload = Bytes::from([[1; 4096], [2; 4096]].concat());
+        let (mut original, absent) = (blob(1, 1).0, GrainMask::NONE);
+        let unit = &mut original.units[0];
+        (unit.logical_bytes, unit.stored_bytes) = (8192, 8192);
+        unit.encoding = UnitEncoding::Grains { absent };
+        unit.digest = unit.digest_of(&payload);
+        let (trimmed, _) = original.trim(&payload, &[true, false]).unwrap();
+
+        let (salvaged, _) = assemble(&trimmed, &[(original.units[0], payload)]).unwrap();
+        assert!(salvaged.agrees_with(&original));
+        assert_eq!(salvaged, trimmed);
     }
 }
