@@ -2,8 +2,8 @@
 //! spread and balance. Pure.
 //!
 //! A replacement and a move are the same steps: add a learner, promote it once it is in sync, record
-//! the voters, remove the voter that is one too many. The steps follow from the membership alone, so
-//! any leader continues what another began.
+//! the voters, remove the voter that is one too many. A dead voter goes with the promotion. The steps
+//! follow from the membership alone, so any leader continues what another began.
 //!
 //! Invariants: voters change only if those in sync are a majority before and after; a voter that is
 //! in sync is removed only if the wanted number in sync remain; the root's table follows each change
@@ -88,10 +88,22 @@ impl Situation<'_> {
         if is_down || !hosts.stays(learner) || !self.may_join(learner.node) {
             return Some(Step::RemoveLearner(learner.member));
         }
+        let replaced = self.dead_voter();
         let voters = self.leadership.voters.iter().copied();
-        let promoted = voters.chain([learner.member]).collect();
+        let kept = voters.filter(|voter| Some(*voter) != replaced);
+        let promoted = kept.chain([learner.member]).collect();
         let has_log = self.is_in_sync(learner) || active(Mutant::LaggingLearnerPromoted);
         has_log.then_some(Step::Promote(promoted))
+    }
+
+    /// The voter that leaves in the same change in which a learner is promoted. As a fourth voter it
+    /// would raise the quorum, and the loss of any of the other three would stop the group for good.
+    fn dead_voter(&self) -> Option<MemberId> {
+        let (hosts, voters) = (&self.plan.hosts, self.voters());
+        let is_surplus = voters.len() >= hosts.wanted(voters.len() + 1) && self.is_in_table();
+        let is_dead = |one: &&GroupMember| !hosts.stays(one) && !self.is_in_sync(one);
+        let dead = voters.iter().find(is_dead).filter(|_| is_surplus)?;
+        Some(dead.member)
     }
 
     /// Removes a voter if there are too many: one that leaves, lags or may stop, or else the one that

@@ -265,15 +265,12 @@ impl Model {
 }
 
 #[test]
-fn a_failed_voter_is_replaced_and_removed_last() {
+fn a_failed_voter_is_replaced_in_one_change() {
     let mut model = Model::new("aaa", 1, 3);
     model.fail(3);
     assert_eq!(model.settle(), "", "there is no spare node");
     model.join("a");
-    assert_eq!(
-        model.settle(),
-        "add 4; voters [1, 2, 3, 4]; record; voters [1, 2, 4]; record"
-    );
+    assert_eq!(model.settle(), "add 4; voters [1, 2, 4]; record");
 }
 
 #[test]
@@ -332,10 +329,7 @@ fn a_node_in_maintenance_gains_no_vote_that_raises_the_quorum() {
     model.status(4).maintenance = Some(Maintenance::default());
     assert_eq!(model.settle(), "");
     model.status(4).maintenance = None;
-    assert_eq!(
-        model.settle(),
-        "add 4; voters [1, 2, 3, 4]; record; voters [1, 2, 4]; record"
-    );
+    assert_eq!(model.settle(), "add 4; voters [1, 2, 4]; record");
 }
 
 #[test]
