@@ -342,6 +342,17 @@ pub struct RecoveredDisk {
     pub has_damaged_snapshots: bool,
 }
 
+impl RecoveredDisk {
+    /// A report's warning that the write log of the disk `name` may restore some of its lost ranges.
+    #[must_use]
+    pub fn log_warning(name: &str) -> String {
+        format!(
+            "The write log of {name} is replayed when the cluster runs again, and may restore some \
+             of its lost ranges. `hedgerow disk damage {name}` then lists those that remain."
+        )
+    }
+}
+
 /// The outcome of a plan or of an apply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryReport {

@@ -1,13 +1,13 @@
 //! Compares every block and object with its history, and each difference with what the operator was told.
 //!
 //! Invariants: no read shows what was never written to its place; a disk's block is lost if and only if
-//! the report says so; an older value needs the verdict *possibly stale*; survivors that had caught up
+//! the report says so, unless it warns that a write log may restore the block; an older value needs the verdict *possibly stale*; survivors that had caught up
 //! lose nothing that they have a copy or enough fragments of.
 
 use std::collections::BTreeMap;
 
 use hedgerow_admin::ErrorCode;
-use hedgerow_protocol::{DamagedBytes, RecoveryReport};
+use hedgerow_protocol::{DamagedBytes, RecoveredDisk, RecoveryReport};
 
 use super::Site;
 use super::volume::{LOST, NOTHING, Volume};
@@ -42,6 +42,7 @@ struct Claim {
     lost: Vec<DamagedBytes>,
     is_possibly_stale: bool,
     has_damaged_snapshots: bool,
+    may_be_restored_by_log: bool,
 }
 
 /// What the operator was told, by disk or snapshot. Of one that is not named, nothing has changed.
@@ -64,7 +65,9 @@ impl Claims {
 
     pub(super) fn of_report(report: RecoveryReport, proof: Proof) -> Self {
         let claims = report.disks.into_iter().map(|disk| {
+            let warning = RecoveredDisk::log_warning(&disk.name);
             let claim = Claim {
+                may_be_restored_by_log: report.warnings.contains(&warning),
                 lost: disk.lost,
                 is_possibly_stale: disk.is_possibly_stale,
                 has_damaged_snapshots: disk.has_damaged_snapshots,
@@ -112,8 +115,9 @@ impl Claims {
             }
             _ => is_listed,
         };
+        let may_be_back = volume.has_names() || claim.is_some_and(|it| it.may_be_restored_by_log);
         match tag {
-            _ if tag != LOST && is_listed && !volume.has_names() => Some("it is listed as lost"),
+            _ if tag != LOST && is_listed && !may_be_back => Some("it is listed as lost"),
             _ if is_possible => None,
             _ if self.has_survived(volume, cell) => {
                 Some("a survivor has the blob of its last write")

@@ -1,6 +1,7 @@
 //! Members for a new container, and substitutes for members that do not answer.
 //!
-//! Invariants: a new container names as many members as its policy asks for, of which W are on
+//! Invariants: unless a recovery has left too few nodes, a new container names as many members
+//! as its policy asks for, of which W are on
 //! nodes that are up, or that drain where there are too few others; a substitution leaves W members
 //! that take new blobs on nodes that are not down and were not complained about; a resting member
 //! that is up is taken back before anyone new is named; nobody on a node that an operator empties is
@@ -11,7 +12,7 @@ use std::collections::BTreeSet;
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerId, NodeId, StoreId};
-use hedgerow_protocol::{MemberState, Placement, PlacementMember, Policy, Topology};
+use hedgerow_protocol::{MemberState, Placement, PlacementMember, Policy, RemovedNode, Topology};
 
 use super::MEMBERS_MAX;
 use super::stores::{Fitness, Rules, Store, Stores};
@@ -170,6 +171,35 @@ pub(crate) fn place_among(
     });
     let copies = rules.policy.replication_factor;
     place_on(staying.copied().collect(), rules, copies).or_else(|_| place_on(all, rules, fewest))
+}
+
+/// Members for a new container in a recovered cluster that has fewer nodes than a write quorum.
+///
+/// Stores of `removed` nodes make up the quorum, as in the containers from before the disaster. So
+/// writes wait for new nodes, while the replay of a write log, which excuses such members, can finish.
+pub(crate) fn place_on_survivors(
+    container: ContainerId,
+    stores: &Stores,
+    rules: &Rules,
+    removed: &[RemovedNode],
+) -> Option<Decision> {
+    let quorum = usize::from(rules.policy.write_quorum());
+    let pool = candidates(container, stores, rules);
+    let picked = pick(pool, rules, Vec::new(), quorum, Store::rank);
+    let survivors = picked.iter().map(|it| member_of(it, MemberState::Active));
+    let placeholders = removed.iter().filter_map(|gone| {
+        Some(PlacementMember {
+            store: *gone.stores.first()?,
+            node: gone.node,
+            state: MemberState::Active,
+        })
+    });
+    let members = Vec::from_iter(survivors.chain(placeholders).take(quorum));
+    let is_needed = (1..quorum).contains(&picked.len());
+    (is_needed && members.len() == quorum).then(|| Decision {
+        members,
+        notes: vec!["too few nodes are left for a write quorum".to_owned()],
+    })
 }
 
 fn place_on(pool: Vec<Candidate<'_>>, rules: &Rules, fewest: u8) -> Result<Decision, Unplaceable> {

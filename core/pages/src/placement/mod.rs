@@ -22,7 +22,8 @@ pub use location::location_of_name;
 pub use watchers::{WATCHERS, WatchRing};
 
 pub(crate) use choose::{
-    Candidate, candidates, dependable_nodes, pick, place_among, substitute_among,
+    Candidate, candidates, dependable_nodes, pick, place_among, place_on_survivors,
+    substitute_among,
 };
 pub(crate) use protection::Protection;
 pub(crate) use stores::{Fitness, Misfit, Rules, Store, Stores};

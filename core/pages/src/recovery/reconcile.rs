@@ -43,6 +43,8 @@ pub(super) struct Work<'a> {
     pub(super) traces: Traces,
     /// The disks that may lack staged writes.
     pub(super) unsure: BTreeSet<VirtualDiskId>,
+    /// The disks with surviving blobs of a write log, which their next holder replays.
+    pub(super) with_logs: BTreeSet<VirtualDiskId>,
     /// The containers with a surviving blob whose header does not say where it belongs.
     pub(super) unplaced: BTreeSet<ContainerId>,
     /// The containers in which older data may show for a write that cannot be decoded.
@@ -88,6 +90,7 @@ impl<'a> Work<'a> {
             disks: Refounded::default(),
             traces: Traces::default(),
             unsure: BTreeSet::new(),
+            with_logs: BTreeSet::new(),
             unplaced: BTreeSet::new(),
             undecoded: BTreeSet::new(),
             histories: BTreeSet::new(),
@@ -272,6 +275,7 @@ impl<'a> Work<'a> {
         let mut names = backlog.names;
         let is_log = container.index == hedgerow_protocol::LOG_INDEX;
         let logged = Vec::from_iter(names.extract_if(.., |_| is_log));
+        (self.with_logs).extend((!logged.is_empty()).then_some(container.disk));
         // A survivor that was cut off may hold a log that was drained, and overwritten, long ago.
         (self.unsure).extend((!is_complete && !logged.is_empty()).then_some(container.disk));
         if names.iter().any(|name| !headers_at.contains_key(name)) {

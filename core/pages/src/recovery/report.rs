@@ -26,7 +26,7 @@ pub(super) async fn write(
     lost_nodes: Vec<String>,
 ) -> Result<RecoveryReport, RecoveryError> {
     let (mut disks, mut changed, mut room) = (Vec::new(), Vec::new(), RANGES_MAX);
-    let index = work.next_index();
+    let (index, mut warnings) = (work.next_index(), warnings(work));
     for disk in work.disks.disks.values() {
         let record = &disk.rules.record;
         (work.at.progress)(format!("checking {}", record.name));
@@ -39,6 +39,10 @@ pub(super) async fn write(
         }
         let mut lost = lost_ranges(work, disk, &disk.chain).await?;
         let lost_bytes = lost.iter().map(|range| range.length).sum();
+        // Log blobs may be encrypted, so only a proxy can tell which ranges they cover.
+        if lost_bytes > 0 && work.with_logs.contains(&record.disk) {
+            warnings.push(RecoveredDisk::log_warning(&record.name));
+        }
         lost.truncate(room.min(DISK_RANGES_MAX));
         room -= lost.len();
         changed.extend(is_possibly_stale.then(|| record.clone()));
@@ -75,7 +79,7 @@ pub(super) async fn write(
             .chain(shards)
             .collect(),
         disks,
-        warnings: warnings(work),
+        warnings,
         extensions: Extensions::default(),
     })
 }

@@ -11,7 +11,8 @@ use hedgerow_protocol::{
 
 use super::{Asked, Failure, reads};
 use crate::placement::{
-    Decision, Stores, Unplaceable, place_among, place_tiered, stripes, substitute_among,
+    Decision, Stores, Unplaceable, place_among, place_on_survivors, place_tiered, stripes,
+    substitute_among,
 };
 use crate::shard::{ShardMachine, moving, query};
 
@@ -80,6 +81,12 @@ impl Asked<'_> {
         } else {
             place_among(container, &stores, &rules, fewest)
         };
+        let decided = decided.or_else(|error| match view.state.settings.settings.is_held() {
+            true => {
+                place_on_survivors(container, &stores, &rules, &view.state.removed).ok_or(error)
+            }
+            false => Err(error),
+        });
         let decision = match decided {
             Ok(decision) => decision,
             Err(error) => return Ok(unplaceable(error)),
