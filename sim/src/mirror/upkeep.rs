@@ -72,6 +72,8 @@ impl Operator<'_> {
     pub(super) async fn guard(&mut self) -> Result<(), Failure> {
         let (sites, primary, secondary) = (self.sites, self.primary, 1 - self.primary);
         let disk = self.any_disk();
+        // An earlier shrink must reach the standby before the protection does.
+        sites.catch_up(primary).await?;
         for is_protected in [true, false] {
             sites.protect(primary, disk, is_protected).await?;
             sites.catch_up(primary).await?;

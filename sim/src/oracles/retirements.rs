@@ -74,7 +74,16 @@ impl Retirements {
         let is_shared = cluster.plan().policy.deduplication;
         let fewest =
             |blob: &Held| (cluster.asked_copies()).of(blob.name.container.family, is_shared);
-        for (_, now) in held(cluster.world(), cluster).await {
+        let tables = cluster.nodes().into_iter();
+        let tables = tables.map(|(_, node)| node.groups().directory().table());
+        let table = tables.max_by_key(|table| table.epoch).unwrap_or_default();
+        for (group, now) in held(cluster.world(), cluster).await {
+            // During a split, the other shard has a copy of the row that may be out of date.
+            let container = now.name.container;
+            let owner = table.shard_of(container.family, container.index);
+            if owner.is_some_and(|owner| owner.group != group) {
+                continue;
+            }
             let earlier = before.blobs.get(&now.name);
             if let Some(earlier) = earlier
                 && now.name.container.scheme().is_none()

@@ -68,7 +68,11 @@ pub(super) fn forbidden_shrink(
             "--protect false --rdm false",
         ),
     };
-    let (name, from, to) = (&record.name, ByteCount(from_bytes), ByteCount(to_bytes));
+    let [from, to] = match [from_bytes, to_bytes].map(|bytes| ByteCount(bytes).to_string()) {
+        [from, to] if from == to => [from_bytes, to_bytes].map(|bytes| format!("{bytes} bytes")),
+        rounded => rounded,
+    };
+    let name = &record.name;
     Ok(Some(ForbiddenShrink {
         cause: format!("shrink {name} from {from} to {to}, but it is {state}"),
         remedy: format!("`hedgerow disk set {name} {flags}`"),

@@ -45,6 +45,8 @@ const DISCOVERY_LOG: u8 = 0x70;
 /// The host's own limit of a transfer, as a power of two of the smallest page, 4 KiB.
 const TRANSFER_SHIFT_MAX: u8 = 8;
 const DISCOVERY_ENTRY_BYTES: usize = 1024;
+/// Entries of the discovery log that one request reads. Each request costs a round trip.
+const DISCOVERY_PAGE_ENTRIES: usize = 32;
 /// The statuses that say that a path has another ANA state.
 const ANA_ERRORS: std::ops::RangeInclusive<u16> = 0x301..=0x303;
 
@@ -269,17 +271,17 @@ impl Admin {
 pub async fn discover(env: &Env, address: &str, host_nqn: &str) -> Result<Vec<String>, HostError> {
     let config = HostConfig::new(host_nqn, DISCOVERY_NQN);
     let (_transport, admin, _) = enable(env, address, &config).await?;
-    let read = |index: usize| {
-        let offset = index * DISCOVERY_ENTRY_BYTES;
-        admin.call(Request::get_log(
-            DISCOVERY_LOG,
-            offset,
-            DISCOVERY_ENTRY_BYTES,
-        ))
+    let read = |first: usize, count: usize| {
+        let (offset, bytes) = (first * DISCOVERY_ENTRY_BYTES, count * DISCOVERY_ENTRY_BYTES);
+        admin.call(Request::get_log(DISCOVERY_LOG, offset, bytes))
     };
+    // The header is as long as an entry.
+    let end = 1 + dword(&read(0, 1).await?.data, 8) as usize;
     let mut names = Vec::new();
-    for index in 1..=dword(&read(0).await?.data, 8) as usize {
-        names.push(name_at(&read(index).await?.data, 256));
+    for first in (1..end).step_by(DISCOVERY_PAGE_ENTRIES) {
+        let page = read(first, DISCOVERY_PAGE_ENTRIES.min(end - first)).await?;
+        let entries = page.data.chunks_exact(DISCOVERY_ENTRY_BYTES);
+        names.extend(entries.map(|entry| name_at(entry, 256)));
     }
     Ok(names)
 }
