@@ -171,7 +171,8 @@ struct DevFile {
 
 fn default_directory() -> anyhow::Result<PathBuf> {
     let data = std::env::var_os("XDG_DATA_HOME").map(PathBuf::from);
-    let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".local/share"));
+    let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
+    let home = || Some(PathBuf::from(home?).join(".local/share"));
     let data = data.filter(|path| path.is_absolute()).or_else(home);
     let data = data.context("neither XDG_DATA_HOME nor HOME is set: use --dir DIR")?;
     Ok(data.join("hedgerow/dev"))
@@ -311,6 +312,11 @@ async fn start_nodes(
             }
             Err(error) => return Err(error),
         };
+        let is_taken = |error: std::io::Error| error.kind() == std::io::ErrorKind::AddrInUse;
+        if number == 0 && TcpListener::bind(&file.iscsi).is_err_and(is_taken) {
+            let portal = &file.iscsi;
+            note(&format!("{portal} is in use: choose another with --iscsi"));
+        }
         crate::production::log_erasure_kernel(&env);
         let env = env.with_disk(Arc::new(drive::DriveShare(env.disk_handle())));
         let env = with_keys(&env, directory, number == 0);

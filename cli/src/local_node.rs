@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
+use std::sync::Once;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -53,6 +54,13 @@ pub(crate) fn is_meant(options: &ClientOptions) -> Result<bool, AdminError> {
         .filter_map(|address| address.parse().ok())
         .any(is_open)
     {
+        static NOTICE: Once = Once::new();
+        NOTICE.call_once(|| {
+            eprintln!(
+                "note: this command goes to your `hedgerow dev`. For this server's cluster, set \
+                 HEDGEROW_CONFIG={CONFIG_DEFAULT}"
+            );
+        });
         return Ok(false);
     }
     let text = format!(

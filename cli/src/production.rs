@@ -74,11 +74,30 @@ pub(crate) fn production_env(
     let disk = open_disk(root, performance)?;
     let backend = disk.backend().clone();
     let env = node_env(name, logging, Arc::new(BootClock), disk);
+    if let Some(user) = owner_other_than_root(root) {
+        let root = root.display();
+        event!(
+            env,
+            Warn,
+            "node",
+            "this node runs as root, but {root} belongs to user {user}. That user cannot start it \
+             again before `chown -R {user}` of the directory and its pools"
+        );
+    }
     if backend != Backend::Threads {
         static LOGGED: Once = Once::new();
         LOGGED.call_once(|| event!(env, Info, "disk", "file I/O uses {backend}"));
     }
     Ok(env.with_tuning(performance.tuning))
+}
+
+/// The user to whom `directory` belongs, if this process runs as root and that user is another.
+pub(crate) fn owner_other_than_root(directory: &Path) -> Option<u32> {
+    use std::os::unix::fs::MetadataExt as _;
+
+    let owner = |path: &Path| path.metadata().map(|found| found.uid()).ok();
+    let is_root = owner(Path::new("/proc/self")) == Some(0);
+    owner(directory).filter(|user| is_root && *user != 0)
 }
 
 /// Runs the self-test of the erasure kernel before a node serves, and logs the result once for the process.

@@ -107,7 +107,11 @@ pub(crate) async fn roll(session: &Session, options: &RollOptions) -> anyhow::Re
             let skips: String = done.iter().map(skip).collect();
             let with = if done.is_empty() { "" } else { " with" };
             let name = &node.name;
-            bail!("the roll stopped at {name}: {error:#}; to go on, run it again{with}{skips}");
+            let word = shell_word(name);
+            bail!(
+                "the roll stopped at {name}: {error:#}; to go on, run it again{with}{skips}\n\
+                 If you give up instead, end its maintenance with `hedgerow cluster maintenance {word} --off`"
+            );
         }
         done.push(node.name.clone());
     }

@@ -468,6 +468,13 @@ fn failure(path: &str, operation: &'static str, error: &io::Error) -> DiskError 
         io::ErrorKind::NotFound => DiskError::NotFound { path },
         io::ErrorKind::AlreadyExists => DiskError::AlreadyExists { path },
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => DiskError::NoSpace { path },
+        io::ErrorKind::PermissionDenied => DiskError::Device {
+            path,
+            operation,
+            reason: format!(
+                "{error}; if the directory or its files have the wrong owner, use `chown -R`"
+            ),
+        },
         _ => DiskError::Device {
             path,
             operation,

@@ -295,6 +295,12 @@ fn a_released_root_keeps_only_the_drive_with_a_call_in_flight() {
 }
 
 #[test]
+fn a_refused_permission_names_the_usual_cure() {
+    let refused = failure("a", "open", &io::Error::from_raw_os_error(libc::EACCES));
+    assert!(refused.to_string().contains("`chown -R`"), "{refused}");
+}
+
+#[test]
 fn emfile_and_enfile_are_no_failures_of_the_device() {
     for code in [libc::EMFILE, libc::ENFILE] {
         let error = failure("file", "open", &io::Error::from_raw_os_error(code));

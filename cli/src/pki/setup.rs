@@ -95,7 +95,7 @@ impl Outcome {
     pub(super) fn then_start(self) -> Self {
         let command = format!("hedgerow node --config {}", shell_word(&self.config));
         self.then(
-            "Start the node unless it runs, by its service or with:",
+            "Start the node unless it runs, by its service, or as the owner of its data with:",
             Some(command),
         )
     }

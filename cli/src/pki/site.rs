@@ -155,14 +155,13 @@ impl Site {
 
     /// Files that root made in another user's data directory would keep the node from starting.
     fn check_owner(&self) -> anyhow::Result<()> {
-        let owner = |path: &Path| path.metadata().map(|found| found.uid()).ok();
-        match (owner(&self.data_directory), owner(Path::new("/proc/self"))) {
-            (Some(user), Some(0)) if user != 0 => bail!(
+        match crate::production::owner_other_than_root(&self.data_directory) {
+            Some(user) => bail!(
                 "{} belongs to user {user}, who could not read root's files: run this command \
                  with `sudo -u '#{user}'`",
                 self.data_directory.display()
             ),
-            _ => Ok(()),
+            None => Ok(()),
         }
     }
 

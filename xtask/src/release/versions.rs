@@ -67,7 +67,24 @@ pub(super) fn notes(changelog: &str, version: &str) -> anyhow::Result<String> {
         section.iter().any(|line| line.starts_with("- ")),
         "the section {version} of CHANGELOG.md lists no change"
     );
-    Ok(format!("{}\n", section.join("\n").trim()))
+    let mut notes = without_links(section.join("\n").trim()) + "\n";
+    if notes.contains('†') {
+        notes += "\n† On an upgraded cluster, this waits for `hedgerow cluster upgrade`.\n";
+    }
+    Ok(notes)
+}
+
+/// Replaces each Markdown link by its text. The targets are relative, and the notes are read outside the repository.
+fn without_links(markdown: &str) -> String {
+    let (mut plain, mut rest) = (String::new(), markdown);
+    while let Some((before, after)) = rest.split_once("](")
+        && let Some((head, text)) = before.rsplit_once('[')
+        && let Some((_target, tail)) = after.split_once(')')
+    {
+        plain.extend([head, text]);
+        rest = tail;
+    }
+    plain + rest
 }
 
 #[cfg(test)]
@@ -95,6 +112,8 @@ mod tests {
     fn the_notes_are_the_first_section_of_the_changelog() {
         let text = "# Log\r\n\r\n## 1.1.0 (May)\r\n\r\n### New\r\n- a\r\n\r\n## 1.0.0\r\n- b\r\n";
         assert_eq!(notes(text, "1.1.0").unwrap(), "### New\n- a\n");
+        let linked = notes("## 2\n- [a](b.md)† [c] and [d](e.md#f).", "2").unwrap();
+        assert!(linked.starts_with("- a† [c] and d.\n\n† On an"), "{linked}");
         for (text, cause) in [
             ("", "has no section"),
             ("## Unreleased\n- a\n## 1.1.0\n- b\n", "is \"Unreleased\""),
