@@ -390,8 +390,12 @@ fn a_log_that_the_drive_cannot_read_stops_the_journal() {
         let appending = storage.append([entry(1, 0), entry(1, 1)], IOFlushed::noop());
         appending.await.unwrap();
         log.settled().await.unwrap();
-        disk.fail_reads(Some("journal"));
-        assert!(storage.try_get_log_entries(..).await.is_err());
+        for path in disk.paths("pool/journal/") {
+            let pages = (0..).step_by(4096).take(disk.content(&path).len() / 4096);
+            pages.for_each(|offset| disk.lose_page(&path, offset));
+        }
+        let error = storage.try_get_log_entries(..).await.unwrap_err();
+        assert!(!error.to_string().contains("damaged"), "{error}");
         let reason = journal.is_stopped().unwrap().to_string();
         assert!(reason.contains("the log of"), "{reason}");
     });
