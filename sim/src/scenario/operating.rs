@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use hedgerow_env::NodeId;
 use hedgerow_jepsen::check::Outcome;
@@ -51,6 +51,8 @@ struct Inner {
     console: Console,
     /// What an operator found that he had not asked for.
     wrong: Mutex<Option<String>>,
+    /// The machine and the node of each drain. After an exchange of disks a node may be drained on two machines.
+    drains: Mutex<Vec<(NodeIndex, NodeId)>>,
 }
 
 impl Operators {
@@ -73,6 +75,7 @@ impl Operators {
             cluster: cluster.clone(),
             agents: Arc::clone(agents),
             plan: plan.clone(),
+            drains: Mutex::default(),
             began_ns: world.now_ns(),
             at_work: AtomicUsize::new(subjects.len()),
             doing: Mutex::default(),
@@ -164,6 +167,7 @@ impl Operators {
             OperatorOp::Drain { node, until_ns } => {
                 let until_ns = began_ns + until_ns;
                 if let Some((id, name)) = self.name_of(*node, until_ns).await {
+                    self.drains().push((*node, id));
                     let mut asked = self.set_draining(&name, true).await;
                     while !asked && world.now_ns() < until_ns {
                         world.sleep(LOOK_PAUSE).await;
@@ -273,13 +277,19 @@ impl Operators {
         let record = nodes.into_iter().find(|one| one.node == id);
         let is_replaced =
             |one: &NodeRecord| one.state == NodeState::Down && self.0.cluster.has_lost_disks(index);
+        // Another machine's operator may have cancelled it.
+        let is_shared = (self.drains().iter()).any(|drain| drain.1 == id && drain.0 != index);
         if let Some(record) =
-            record.filter(|one| one.state != NodeState::Draining && !is_replaced(one))
+            record.filter(|one| one.state != NodeState::Draining && !is_replaced(one) && !is_shared)
         {
             let text =
                 format!("a node stopped draining, though its drain was not cancelled: {record:?}");
             self.complain(text);
         }
+    }
+
+    fn drains(&self) -> MutexGuard<'_, Vec<(NodeIndex, NodeId)>> {
+        self.0.drains.lock().expect("no panic under this lock")
     }
 
     /// Notes that something came out otherwise than asked.
