@@ -50,6 +50,12 @@ pub async fn check(
         if Duration::from_nanos(world.now_ns() - began_ns) >= patience {
             return Err(wrong.failure);
         }
+        // A crash that was armed after the healing may have struck only now.
+        for index in cluster.indexes() {
+            if !cluster.is_gone(index) {
+                cluster.start_again(index);
+            }
+        }
         world.sleep(LOOK_PAUSE).await;
     }
 }

@@ -190,7 +190,10 @@ fn compare_work(census: &Census, reports: &[ReplicationReport]) -> Result<(), St
         let has_only_fragments = disk
             .coded()
             .is_some_and(|it| it.coded_bytes + it.dead_bytes == disk.stored_bytes);
-        if lacks_nodes(disk.disk) && !has_only_fragments && disk.blocked_reason.is_none() {
+        // Health adds the shards' reports up, and one shard may have only an empty companion.
+        let mut parts = reports.iter().flat_map(|report| &report.disks);
+        let is_reported = parts.any(|it| it.disk == disk.disk && it.blocked_reason.is_some());
+        if lacks_nodes(disk.disk) && !has_only_fragments && !is_reported {
             return Err(format!(
                 "too few nodes run for a disk's policy, but it is not reported as blocked: \
                  {disk:?}"

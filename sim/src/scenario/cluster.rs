@@ -447,7 +447,7 @@ impl Cluster {
 
     /// Starts a node that is down. One that refused a damaged store gets empty disks before, as its
     /// message advises.
-    pub(super) fn start_again(&self, index: NodeIndex) {
+    pub(crate) fn start_again(&self, index: NodeIndex) {
         if self.damage().kept_down == Some(index) {
             return;
         }

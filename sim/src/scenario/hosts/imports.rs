@@ -305,7 +305,9 @@ impl Round {
     ) -> T {
         let cluster = &self.workload.cluster;
         loop {
-            let (node, work) = (cluster.node(self.others[0]), work.clone());
+            // An operator may have removed the first of them meanwhile.
+            let mut running = self.others.iter().filter_map(|index| cluster.node(*index));
+            let (node, work) = (running.next(), work.clone());
             if let Some((node, proxy)) = node.and_then(|node| node.proxy().map(|it| (node, it))) {
                 let attempt = async move {
                     let disk = proxy.attach(DISK).await.ok()?;
