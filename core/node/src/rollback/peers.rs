@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use hedgerow_disk::Store;
 use hedgerow_disk::superblock::PeerKnowledge;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Env, HaltReason, NodeId, StoreId, event};
@@ -142,6 +143,7 @@ impl PeerObserver for Peers {
 
     fn judged(&self, by: NodeId, known: &[StoreStamp]) {
         let stores = self.stores.all();
+        let mut found = Vec::new();
         for stamp in known {
             let own = stores.iter().find(|store| store.id() == stamp.store);
             let Some(store) = own else { continue };
@@ -172,20 +174,27 @@ impl PeerObserver for Peers {
             if self.stores.refuse_arrival(store, &text) {
                 continue;
             }
-            let (env, store) = (self.env.clone(), store.clone());
-            self.env.spawn("rolled-back", async move {
-                let marked = store
-                    .superblock()
-                    .update(|content| content.rolled_back = true)
-                    .await;
-                let text = match marked {
-                    Ok(()) => text,
-                    Err(error) => format!("{text} (not marked: {error})"),
-                };
-                env.halt(HaltReason::RolledBack(text));
-            });
+            found.push((store.clone(), text));
+        }
+        if !found.is_empty() {
+            let marking = mark_and_halt(self.env.clone(), found);
+            self.env.spawn("rolled-back", marking);
         }
     }
+}
+
+/// Marks every store before the halt. One without its mark would run at a start that reaches no peer.
+async fn mark_and_halt(env: Env, stores: Vec<(Store, String)>) {
+    let mut reason = None;
+    for (store, text) in stores {
+        let superblock = store.superblock();
+        let text = match superblock.update(|it| it.rolled_back = true).await {
+            Ok(()) => text,
+            Err(error) => format!("{text} (not marked: {error})"),
+        };
+        reason.get_or_insert(text);
+    }
+    env.halt(HaltReason::RolledBack(reason.unwrap_or_default()));
 }
 
 #[cfg(test)]
