@@ -215,6 +215,8 @@ fn halt(name: &str, reason: &HaltReason) {
     let line = format!("{name}: stopped itself: {reason}");
     log::note(Level::Error, name, &line);
     std::process::exit(match reason {
+        // Restarts would fail in the same way, and then another drive would take over.
+        HaltReason::DiskFailed(cause) if hedgerow_node::is_access_denied(cause) => EXIT_HALTED,
         HaltReason::DiskFailed(_) => return crate::exit::after_drive_failure(),
         HaltReason::Removed(_) => EXIT_REMOVED,
         _ => EXIT_HALTED,

@@ -8,6 +8,7 @@ mod bundle;
 mod cluster;
 mod delivery;
 mod inspector;
+mod ownership;
 mod redact;
 mod server;
 mod survey;

@@ -11,7 +11,7 @@ use hedgerow_env::{ByteCount, Env, WallTime};
 use hedgerow_kms::Provider;
 use hedgerow_protocol::{InspectionFinding as Finding, TlsMode};
 
-use super::{broken, redact, warning};
+use super::{broken, ownership, redact, warning};
 use crate::api::{CertificateFiles, Https, is_loopback};
 use crate::config_file::{self, NodeFile};
 use crate::secret_file;
@@ -51,7 +51,7 @@ pub(super) async fn check(
     let (now, shown) = (env.wall(), config.display().to_string());
     let checking = env.blocking("doctor", move || {
         match config_file::read_without_snitch(&config) {
-            Ok(file) => all(&file, &members, now),
+            Ok(file) => all(&file, &members, now, checker),
             Err(error) => vec![unreadable(&error, checker)],
         }
     });
@@ -77,8 +77,7 @@ fn unreadable(error: &anyhow::Error, checker: Checker) -> Finding {
     let message = redact::log(std::iter::once(line.as_str()));
     let message = message.trim_end();
     // The errors of files that the configuration names are only text.
-    let denied = std::io::Error::from(rustix::io::Errno::ACCESS).to_string();
-    if checker == Checker::Command && line.contains(&denied) {
+    if checker == Checker::Command && hedgerow_node::is_access_denied(&line) {
         let cure = "this account cannot check it: run this as the node's user";
         return warning("configuration", message, cure);
     }
@@ -89,7 +88,7 @@ fn unreadable(error: &anyhow::Error, checker: Checker) -> Finding {
     )
 }
 
-fn all(file: &NodeFile, members: &[String], now: WallTime) -> Vec<Finding> {
+fn all(file: &NodeFile, members: &[String], now: WallTime, checker: Checker) -> Vec<Finding> {
     let mut findings = [
         seeds(file, members),
         certificates(file, now),
@@ -98,6 +97,9 @@ fn all(file: &NodeFile, members: &[String], now: WallTime) -> Vec<Finding> {
         listeners(file),
     ]
     .concat();
+    if checker == Checker::Command {
+        findings.extend(ownership::check(file));
+    }
     for finding in &mut findings {
         finding.message = format!("{}: {}", file.node.name, finding.message);
     }

@@ -92,6 +92,15 @@ fn is_failure(error: &DiskError) -> bool {
     matches!(error, DiskError::Device { .. })
 }
 
+/// Whether `message` is of a call that a file's owner or mode refused (EACCES). Its drive works.
+///
+/// It reads the text, because stores and replicas pass on their causes as text.
+#[must_use]
+pub fn is_access_denied(message: &str) -> bool {
+    const EACCES: i32 = 13;
+    message.contains(&std::io::Error::from_raw_os_error(EACCES).to_string())
+}
+
 /// Whether a superblock's call failed because its disk did.
 pub(crate) fn superblock_failed(error: &SuperblockError) -> bool {
     match error {

@@ -60,7 +60,7 @@ pub use config::{
     Exports, Extremes, GroupTiming, IscsiConfig, NbdConfig, NodeConfig, POOLS_MAX, PoolConfig,
     StoreScale,
 };
-pub use error::NodeError;
+pub use error::{NodeError, is_access_denied};
 pub use hedgerow_pages::placement::location_of_name;
 pub use hedgerow_proxy::{ClientCacheConfig, OperationTag, VirtualDisk};
 pub use inspector::Inspector;

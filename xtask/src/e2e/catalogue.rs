@@ -4,8 +4,9 @@ use super::{
     Scenario, admin, alerts, ansible, api, applications, backup, cache, chap, checks, corruption,
     counter, dead_host, dev, doctor, drivers, drives, erasure, guards, install, kms, late_import,
     late_writes, lifecycle, loss, memory, metrics, mirror, nbd, nfs, nodes, nvme, old_store,
-    overwrite, pair, paths, pools, process, proxmox, rack, rot, s3, scrub, secure, services,
-    settings, snapshots, sole_holder, space, suites, swift, tenants, tiers, ui, unsynced, volumes,
+    overwrite, ownership, pair, paths, pools, process, proxmox, rack, rot, s3, scrub, secure,
+    services, settings, snapshots, sole_holder, space, suites, swift, tenants, tiers, ui, unsynced,
+    volumes,
 };
 use crate::ci::Tool;
 use crate::jepsen;
@@ -175,6 +176,9 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("doctor", doctor::tell)
         .claims("`doctor` and `support-bundle` work with every node, without a quorum, and with none")
         .covers("xtask/src/e2e/doctor.rs cli/src/doctor"),
+    Scenario::new("ownership", ownership::tell)
+        .claims("a node that may not open its first pool's files exits, and no other drive takes over")
+        .covers("xtask/src/e2e/ownership.rs cli/src/doctor/ownership.rs core/node/src/stores/takeover.rs"),
     Scenario::new("paths", paths::tell)
         .claims("two portals report their states, and reservations outlive a restart")
         .covers("xtask/src/e2e/paths.rs gateways/iscsi/ tests/iscsi/"),

@@ -41,6 +41,7 @@ mod nodes;
 mod nvme;
 mod old_store;
 mod overwrite;
+mod ownership;
 mod pair;
 mod paths;
 mod pools;

@@ -235,7 +235,9 @@ fn check_data_pool(
         (true, _) if content.rolled_back && !active(Mutant::RolledBackStarts) => {
             return Err(NodeError::RolledBack(directory.to_owned()));
         }
-        (true, 0) => "a first pool that this node no longer uses".to_owned(),
+        (true, 0) => "a first pool that this node no longer uses, which may have the only copy of \
+                      some data (docs/operations/drives.md, \"The first drive\")"
+            .to_owned(),
         (true, _) => return Ok(()),
         (false, _) => format!("a pool that belongs to another node, {}", content.node),
     };

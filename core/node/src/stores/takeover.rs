@@ -289,7 +289,7 @@ async fn nested_pools(env: &Env, drive: &str) -> Vec<(String, SuperblockContent)
     found
 }
 
-/// A full drive is not lost.
+/// A drive that is full, or whose files belong to another user, is not lost.
 fn is_lost(error: &NodeError) -> bool {
     use hedgerow_disk::superblock::SuperblockError::Disk;
     use hedgerow_env::DiskError::NoSpace;
@@ -301,7 +301,7 @@ fn is_lost(error: &NodeError) -> bool {
                 | StoreError::Superblock(Disk(NoSpace { .. }))
         )
     );
-    error::is_of_one_pool(error) && !is_full
+    error::is_of_one_pool(error) && !is_full && !error::is_access_denied(&error.to_string())
 }
 
 /// The number of the takeover that created the nested first pool at `path`, if it is one.
