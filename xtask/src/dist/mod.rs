@@ -4,6 +4,7 @@
 //! Invariant: each package of the workspace is built by its own cargo command. Built together, the
 //! simulator's feature `mutants` would be turned on in the node.
 
+mod links;
 mod manual;
 pub(crate) mod proxmox;
 
@@ -31,6 +32,9 @@ const NEEDRESTART_SOURCE: &str = "packaging/needrestart.conf";
 /// Where the Debian package installs that file. needrestart reads no directory below `/usr`.
 const NEEDRESTART_CONFFILE: &str = "etc/needrestart/conf.d/hedgerow.conf";
 
+/// The installed manual, below the prefix.
+const MANUAL: &str = "share/doc/hedgerow/";
+
 /// (a file or folder of the repository, its place below the prefix).
 const COPIED: &[(&str, &str)] = &[
     ("packaging/sysusers.conf", "lib/sysusers.d/hedgerow.conf"),
@@ -46,6 +50,7 @@ const COPIED: &[(&str, &str)] = &[
     ("CONTRIBUTING.md", "share/doc/hedgerow/CONTRIBUTING.md"),
     ("LICENSE", "share/doc/hedgerow/LICENSE"),
     ("docs/", "share/doc/hedgerow/docs/"),
+    ("integrations/ansible/", "share/hedgerow/ansible/"),
     ("integrations/cinder/", "share/hedgerow/cinder/"),
     ("integrations/monitoring/", "share/hedgerow/monitoring/"),
     (
@@ -205,10 +210,11 @@ fn stage_common(programs: &Path, prefix: &Path) -> anyhow::Result<()> {
     for file in repository::files(&root)? {
         for (from, to) in COPIED {
             if let Some(rest) = file.strip_prefix(from) {
-                write(
-                    &prefix.join(format!("{to}{rest}")),
-                    fs::read(root.join(&file))?,
-                )?;
+                let mut content = fs::read(root.join(&file))?;
+                if to.starts_with(MANUAL) && file.rsplit('.').next() == Some("md") {
+                    content = links::within_manual(&file, str::from_utf8(&content)?).into();
+                }
+                write(&prefix.join(format!("{to}{rest}")), content)?;
             }
         }
     }
