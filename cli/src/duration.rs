@@ -15,7 +15,7 @@ const UNITS: [Unit; 5] = [
     (1_000, &["s", "sec", "secs", "second", "seconds"]),
     (1, &["ms"]),
 ];
-/// For how long things are kept. A month is 30 days, and a year 365.
+/// Read, but never printed. A month is 30 days, and a year 365.
 const LONG_UNITS: [Unit; 3] = [
     (365 * 86_400_000, &["y", "year", "years"]),
     (30 * 86_400_000, &["mo", "month", "months"]),
@@ -26,14 +26,14 @@ const DECIMALS_MAX: usize = 9;
 
 /// Parses one or more numbers with a unit each. A bare number is refused: it could be any unit.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    parse_with(text, &[])
+    sum_of_parts(text)
         .ok_or_else(|| format!("{text:?} is not a duration such as 30s, 5m, 1.5h or 2d"))
 }
 
-/// As [`parse`], also with weeks, months and years, and in whole seconds from 1 up.
+/// As [`parse`], in whole seconds from 1 up, and without the ambiguous `M`.
 pub(crate) fn parse_long(text: &str) -> Result<Duration, String> {
     let wrong = || format!("{text:?} is not a time such as 30s, 15m, 12h, 7d, 2w, 6mo or 1y");
-    let time = parse_with(text, &LONG_UNITS).ok_or_else(wrong)?;
+    let time = sum_of_parts(text).ok_or_else(wrong)?;
     // Other programs read a capital M as months, and the difference would expire backups.
     let mut units = text.split(|c: char| !c.is_ascii_alphabetic());
     if units.any(|unit| unit == "M") {
@@ -47,7 +47,7 @@ pub(crate) fn parse_long(text: &str) -> Result<Duration, String> {
     Ok(time)
 }
 
-fn parse_with(text: &str, more_units: &[Unit]) -> Option<Duration> {
+fn sum_of_parts(text: &str) -> Option<Duration> {
     let lower = text.to_ascii_lowercase();
     let (mut rest, mut total_ms) = (lower.trim(), 0_u64);
     loop {
@@ -55,7 +55,7 @@ fn parse_with(text: &str, more_units: &[Unit]) -> Option<Duration> {
         let (unit, tail) = split(tail.trim_start(), |c| c.is_ascii_alphabetic());
         let found = UNITS
             .iter()
-            .chain(more_units)
+            .chain(&LONG_UNITS)
             .find(|(_, names)| names.contains(&unit));
         let part_ms = found.and_then(|(unit_ms, _)| scaled(number, *unit_ms));
         total_ms = total_ms.saturating_add(part_ms?);
@@ -114,6 +114,7 @@ mod tests {
             ("90 s", 90_000, "1m30s"),
             (".5d", 43_200_000, "12h"),
             ("1500ms", 1_500, "1s500ms"),
+            ("6mo", 15_552_000_000, "180d"),
             ("0s", 0, "0s"),
         ] {
             assert_eq!(parse(typed), Ok(Duration::from_millis(ms)), "{typed}");
@@ -134,7 +135,7 @@ mod tests {
     #[test]
     fn anything_else_is_refused() {
         for typed in [
-            "", "10", "s", "-5s", "1,5h", "1.2.3s", "5 weeks", "1h30", ".s", "5µs",
+            "", "10", "s", "-5s", "1,5h", "1.2.3s", "5 ages", "1h30", ".s", "5µs",
         ] {
             assert!(parse(typed).unwrap_err().contains("such as 30s"), "{typed}");
         }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use super::{Credentials, DISK, Endpoints, default_directory, files, key_file, web};
+use crate::client::shell_word;
 use crate::disk::nvme::connect_command;
 
 /// What a person, or a script, needs next. Scripts take the one `ready` URL to be iSCSI's.
@@ -30,9 +31,10 @@ pub(super) fn announcement(
         });
         return line.to_string();
     }
+    let own = shell_word(&own);
     let at = match default_directory() {
         Ok(default) if default == directory => String::new(),
-        _ => format!(" --dir {}", directory.display()),
+        _ => format!(" --dir {}", shell_word(&directory.to_string_lossy())),
     };
     let too_old = format!("needs a newer feature level: {own} cluster upgrade{at}");
     let objects = match key {
