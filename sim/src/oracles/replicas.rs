@@ -1,7 +1,7 @@
 //! After quiescence every Raft group has as many members as the cluster has room for, and every member of
 //! every group runs, has caught up, and holds the same contents as the others: key by key, value by value. No group stays
-//! amid a change of its voters, where it bears fewer losses. At no time is a replica given up for lost where the disk is
-//! sound.
+//! amid a change of its voters, where it bears fewer losses. At no time is a replica given up for lost, or its state
+//! found damaged, where the disk is sound.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -25,6 +25,11 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(487);
 /// Pairs read at once.
 const PAGE: usize = 512;
+/// What a replica logs when it finds its state damaged: at its start, and while it runs.
+const REPAIR_REASONS: [&str; 2] = [
+    " does not run: state damaged: ",
+    " does not run: its state is damaged",
+];
 
 pub(super) type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -55,7 +60,7 @@ pub(super) async fn contents(replica: &dyn GroupReplica) -> Option<(u64, Content
 /// Judges what nodes have logged as errors.
 ///
 /// # Errors
-/// A replica was given up for lost though nothing had happened to its disk.
+/// A replica was given up for lost, or its state was damaged, though nothing had happened to its disk.
 pub fn check_losses(errors: &[(NodeIndex, String)], cluster: &Cluster) -> Result<(), Failure> {
     let is_lost = |(node, text): &&(NodeIndex, String)| {
         // A disk that fails reads for a minute is not sound, whatever it holds.
@@ -63,15 +68,18 @@ pub fn check_losses(errors: &[(NodeIndex, String)], cluster: &Cluster) -> Result
         let excused = is_unreadable && cluster.may_look_damaged(*node);
         text.contains(" is lost: ") && !excused && !cluster.is_deeply_damaged(*node)
     };
-    match errors.iter().find(is_lost) {
-        Some((node, text)) => {
-            let text = format!(
-                "node {node} gave up a Raft replica, though no fault damaged its disk: {text}"
-            );
-            Err(Failure::correctness(ORACLE, text))
-        }
-        None => Ok(()),
-    }
+    // The replica repairs its state from its log or a peer, which would hide the bug behind the damage.
+    let is_damaged = |(node, text): &&(NodeIndex, String)| {
+        let is_repaired = REPAIR_REASONS.iter().any(|reason| text.contains(reason));
+        is_repaired && !cluster.may_look_damaged(*node)
+    };
+    let (what, (node, text)) = match (errors.iter().find(is_lost), errors.iter().find(is_damaged)) {
+        (Some(error), _) => ("gave up a Raft replica", error),
+        (None, Some(error)) => ("found a Raft replica's state damaged", error),
+        (None, None) => return Ok(()),
+    };
+    let text = format!("node {node} {what}, though no fault damaged its disk: {text}");
+    Err(Failure::correctness(ORACLE, text))
 }
 
 /// Waits until every member of every group runs, whole, at one index with the others, and compares
