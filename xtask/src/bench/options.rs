@@ -79,7 +79,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=1000))]
     rounds: Option<u16>,
     /// The size of the disk, such as 1GiB [default: 256MiB; 2GiB for overwrite; 1GiB for
-    /// duplicates]
+    /// duplicates and rebuild]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     size: Option<u64>,
     /// After which writing runs to wait 10 s for the nodes' flush [default: all; large in a

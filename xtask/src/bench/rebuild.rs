@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use serde::Serialize;
 
 use super::cluster::Cluster;
@@ -85,7 +85,12 @@ pub(super) fn run(cluster: &mut Cluster, bytes: u64, report: &Report) -> anyhow:
 fn lose_node(cluster: &mut Cluster, bytes: u64) -> anyhow::Result<u64> {
     cluster.replace_last_node()?;
     await_missing(cluster, |left| left > bytes / 2)?;
-    await_missing(cluster, |left| left < bytes / 20 * 19)
+    let left = await_missing(cluster, |left| left < bytes / 20 * 19)?;
+    ensure!(
+        left > bytes / 2,
+        "the rebuild was too quick to time: use a larger --size"
+    );
+    Ok(left)
 }
 
 /// The rate from `left` bytes down to the last twentieth, which includes the client's writes in flight.
