@@ -39,7 +39,8 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
             servers.wait_until_whole()?;
             keep_log_open(servers)?;
             // The disk's node goes first, or it would drain its log as far as it can.
-            (1..=3).try_for_each(|server| servers.kill(server))
+            (1..=3).try_for_each(|server| servers.kill(server))?;
+            stop_writer(servers)
         })?;
         step("the runbook recovers the cluster", || recover(servers))?;
         step("the survivor alone serves all data", || {
@@ -72,7 +73,9 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
             compare(servers)?;
             servers.run(
                 1,
-                &format!("qemu-io -f raw -c 'write -P 7 0 1M' -c 'read -P 7 0 1M' {DISK}"),
+                &format!(
+                    "qemu-io -f raw -c 'write -P 7 0 1M' -c 'sleep 200' -c 'read -P 7 0 1M' {DISK}"
+                ),
             )?;
             servers
                 .run(
@@ -114,15 +117,21 @@ fn fill(servers: &mut Servers) -> anyhow::Result<()> {
     servers.wait_until_whole().map(drop)
 }
 
-/// Has a host write the disk's first block again and again, for the next seconds.
+/// Has a host write the disk's first block again and again, until `stop_writer`.
 fn keep_log_open(servers: &Servers) -> anyhow::Result<()> {
-    let host = format!("timeout -s KILL 10 qemu-io -f raw {DISK}");
     let script = format!(
         ": >writes
-        (yes 'write -s /srv/test/noise 0 4k' | {host}) </dev/null >writes 2>&1 &
+        (yes 'write -s /srv/test/noise 0 4k' | qemu-io -f raw {DISK}) </dev/null >writes 2>&1 &
         until [ $(grep -c wrote writes) -ge 100 ]; do kill -0 $! || {{ head writes; false; }}; sleep 0.1; done"
     );
     servers.run(1, &script).map(drop)
+}
+
+/// The host of `keep_log_open` would reconnect after the recovery, and overwrite what later steps check.
+fn stop_writer(servers: &Servers) -> anyhow::Result<()> {
+    let script = "pkill -KILL -x qemu-io
+        while pgrep -x qemu-io; do sleep 0.1; done";
+    servers.run(1, script).map(drop)
 }
 
 fn recover(servers: &mut Servers) -> anyhow::Result<()> {
