@@ -88,7 +88,9 @@ fn import(cluster: &Cluster, source: &Path) -> anyhow::Result<()> {
 
     let peers = format!("ip saddr {}-{}", SWITCH.host(0), SWITCH.host(1));
     cut.host()?.drop_incoming(&peers)?;
+    let sent = link.bytes();
     signal_group(import.pid(), "CONT")?;
+    wait_until(|| Ok(link.bytes() - sent > QUIET_BYTES_MAX)).context("the import did not go on")?;
     await_quiet(&link)?;
     cut.signal("STOP")?;
     link.cut_after(0);

@@ -343,7 +343,7 @@ mod tests {
     #[test]
     fn a_flush_that_the_cut_overtakes_has_no_effect() {
         let (power, folder) = device("overtaken");
-        power.set_flush_delay(Duration::from_millis(200));
+        power.set_flush_delay(Duration::from_secs(2));
         power.shared.write(0, &[1; 512], false).unwrap();
         std::thread::scope(|scope| {
             scope.spawn(|| power.shared.flush(None).unwrap());

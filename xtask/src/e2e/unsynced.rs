@@ -99,8 +99,9 @@ fn cut(folder: &Path, mutant: Option<&str>) -> anyhow::Result<Outcome> {
     let mut dev = start.start()?;
 
     power.set_flush_delay(FLUSH_DELAY);
-    write_one_by_one(&dev.url)?;
+    let client = write_one_by_one(&dev.url)?;
     let unflushed = power.cut();
+    drop(client);
     dev.process.kill()?;
     let url = dev.url.clone();
     drop(dev);
@@ -125,8 +126,9 @@ fn cut(folder: &Path, mutant: Option<&str>) -> anyhow::Result<Outcome> {
 }
 
 /// Each write has its own pattern and place, and follows the answer to the one before. It never asks
-/// for a flush: an answer is a promise. Returns in the instant of the last answer.
-fn write_one_by_one(url: &str) -> anyhow::Result<()> {
+/// for a flush: an answer is a promise. Returns in the instant of the last answer, with the client still
+/// running: stopping it could take longer than the pending flush.
+fn write_one_by_one(url: &str) -> anyhow::Result<Background> {
     let mut command = Command::new("qemu-io");
     let mut client = Background::start_talking("qemu-io", command.args(["-f", "raw", url]))?;
     for number in 0..WRITES {
@@ -142,7 +144,7 @@ fn write_one_by_one(url: &str) -> anyhow::Result<()> {
             bail!("write {number}: {rest}");
         }
     }
-    Ok(())
+    Ok(client)
 }
 
 fn pattern(number: u32) -> u32 {
