@@ -313,7 +313,11 @@ def test_long_work_is_a_task():
 
     shards = admin.get("/shards")["shards"]
     split = ("POST", f"/shards/{shards[0]['shard']}/split", None, {"Idempotency-Key": "k-3"})
-    task = admin.finish(admin.expect(202, *split))
+    admin.create("/disks", name="undamaged", size_bytes=GIB, replication_factor=1)
+    begun = admin.expect(202, *split)
+    # This needs every shard's answer, so it waits for the split.
+    assert admin.get("/disks/undamaged/damage")["ranges"] == []
+    task = admin.finish(begun)
     assert task["state"] == "succeeded" and admin.expect(202, *split).body["id"] == task["id"]
     assert len(admin.get("/shards")["shards"]) == len(shards) + 1
 

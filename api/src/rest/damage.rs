@@ -12,6 +12,7 @@ use utoipa_axum::routes;
 
 use super::disks::DiskPath;
 use super::extract::{Body, Path, Query};
+use super::split::retry_after_split;
 use crate::problem::Problem;
 use crate::{Caller, damaged_names};
 
@@ -80,7 +81,7 @@ async fn get_damage(
         Some(snapshot) => format!("{}@{snapshot}", path.name),
         None => path.name,
     };
-    let ranges = caller.client.damaged_ranges(&source).await?;
+    let ranges = retry_after_split(&caller, || caller.client.damaged_ranges(&source)).await?;
     let (mut names, error) = match kind {
         DiskKind::Block => (None, None),
         _ if ranges.is_empty() => (Some(Vec::new()), None),
@@ -175,9 +176,10 @@ async fn accept_loss(
             "this cannot be undone: confirm with \"force\": true",
         ));
     }
-    caller.client.accept_loss(&loss.nodes, drop).await?;
+    retry_after_split(&caller, || caller.client.accept_loss(&loss.nodes, drop)).await?;
     if loss.corrupt {
-        let accepted = caller.client.accept_corruption(&loss.nodes, drop).await?;
+        let accept = || caller.client.accept_corruption(&loss.nodes, drop);
+        let accepted = retry_after_split(&caller, accept).await?;
         if !accepted.awaited.is_empty() {
             let text = format!(
                 "corrupt data that may be intact on {} is not marked as lost, unlike the rest: start \

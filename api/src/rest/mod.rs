@@ -35,6 +35,7 @@ mod reply;
 mod reservation;
 mod schedule;
 mod snapshots;
+mod split;
 mod strict;
 mod tasks;
 mod tenancy;

@@ -11,6 +11,7 @@ use utoipa_axum::routes;
 
 use super::extract::{Body, Empty, Path, Query};
 use super::nodes::NodePath;
+use super::split::retry_after_split;
 use crate::Caller;
 use crate::problem::Problem;
 
@@ -142,7 +143,8 @@ async fn remove_pool(
     Path(path): Path<PoolPath>,
     _: Query<Empty>,
 ) -> Result<StatusCode, Problem> {
-    path.change(&caller, PoolChange::Remove).await?;
+    let remove = || (caller.client).change_pool(&path.node, &path.pool, PoolChange::Remove);
+    retry_after_split(&caller, remove).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

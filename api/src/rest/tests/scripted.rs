@@ -10,9 +10,10 @@ use hedgerow_env::{
 };
 use hedgerow_net::testing::MemoryNetwork;
 use hedgerow_protocol::{
-    AccessReply, AdminReply, AdminRequest, DiskRecord, DiskState, DiskView, Extensions, NodeReport,
-    NodeStatus, Policy, Principal, RefusalKind, Role, ShardList, SnapshotId, SnapshotRecord,
-    SnapshotReply, SnapshotReport, SplitView, TaskPhase, TaskRecord, TaskWork, TokenView,
+    AccessReply, AdminReply, AdminRequest, DamageReply, DiskRecord, DiskState, DiskView,
+    Extensions, NodeReport, NodeStatus, Policy, Principal, RefusalKind, Role, ShardList,
+    SnapshotId, SnapshotRecord, SnapshotReply, SnapshotReport, SplitView, TaskPhase, TaskRecord,
+    TaskWork, TokenView,
 };
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
@@ -188,6 +189,45 @@ async fn maintenance_during_a_split_is_a_conflict_and_during_an_outage_is_not() 
             .0,
         503
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_for_every_shard_waits_for_a_split_but_not_for_ever() {
+    let shards = |is_splitting: bool| {
+        Some(AdminReply::Shards(ShardList {
+            epoch: MapEpoch(1),
+            shards: Vec::new(),
+            split: is_splitting.then_some(SplitView {
+                from: GroupId(1),
+                to: GroupId(2),
+                opened: false,
+            }),
+        }))
+    };
+    let answer = |reply| Some(AdminReply::Damage(Box::new(reply)));
+    let accepted = || answer(DamageReply::Accepted(None));
+    let no_corruption = answer(DamageReply::AcceptedCorrupt {
+        awaited: Vec::new(),
+        logs: Vec::new(),
+        next: None,
+    });
+    let after_split = |reply| vec![try_again(), shards(true), shards(false), reply];
+    let (accept, body) = (
+        "POST /damage/accept",
+        json!({ "force": true, "corrupt": true }),
+    );
+    let replies = [after_split(accepted()), after_split(no_corruption)].concat();
+    assert_eq!(exchange(accept, body.clone(), replies).await.0, 204);
+
+    let replies = after_split(Some(AdminReply::Done));
+    let removed = exchange("DELETE /nodes/a/pools/pool-1", json!({}), replies);
+    assert_eq!(removed.await.0, 204);
+
+    let outage = vec![try_again(), try_again()];
+    assert_eq!(check(accept, body.clone(), outage).await.0, 503);
+    // One look at once, and four in each of 30 seconds.
+    let long_split = [vec![try_again()], vec![shards(true); 121]].concat();
+    assert_eq!(check(accept, body, long_split).await.0, 503);
 }
 
 #[tokio::test(start_paused = true)]
