@@ -48,9 +48,10 @@ impl VersionRange {
     /// - 25: it knows feature level 22, and answers requests on buckets' settings and destinations.
     /// - 26: it knows feature level 23, and reports its drives.
     /// - 27: it knows feature level 24, and keeps abandoned writes from taking effect late.
+    /// - 28: it knows feature level 25.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 27,
+        newest: 28,
     };
 }
 

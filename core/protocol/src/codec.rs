@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 /// The feature level that this build speaks. None above the level committed in a group's own log is
 /// ever proposed there.
-pub const FEATURE_LEVEL: u16 = 24;
+pub const FEATURE_LEVEL: u16 = 25;
 
 /// No encoded value may be larger: what exceeds it is refused before memory is set aside.
 /// Bulk bytes travel beside the encoded head, so that heads stay small.

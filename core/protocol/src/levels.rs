@@ -95,6 +95,8 @@ pub const LEVEL_SOLE_HOLDER: u16 = 24;
 pub const LEVEL_READ_MANY: u16 = 24;
 /// The feature level at which hosts get certificates, and disks can demand TLS or an NVMe secret.
 pub const LEVEL_HOST_LOGINS: u16 = 24;
+/// The feature level from which a cluster with no option set admits nobody.
+pub const LEVEL_SAFE_DEFAULTS: u16 = 25;
 
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
@@ -128,7 +130,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         21 => 24,
         22 => 25,
         23 => 26,
-        24.. => 27,
+        24 => 27,
+        25.. => 28,
     }
 }
 

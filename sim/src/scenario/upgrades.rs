@@ -29,9 +29,9 @@ const ONE_UPGRADES_OF: u64 = 3;
 /// Of so many of those one begins at feature level 1, and so without the newer features.
 const ONE_IS_FIRST_OF: u64 = 4;
 /// The feature levels of the releases after the first, ascending: commits 0377011, 8905c1a4,
-/// 90c38a77.
+/// 90c38a77, 99a7f394.
 /// No cluster runs the levels in between. An entry is drawn once [`FEATURE_LEVEL`] is above it.
-const RELEASED_LEVELS: [u16; 3] = [10, 16, 23];
+const RELEASED_LEVELS: [u16; 4] = [10, 16, 23, 24];
 /// Most clusters upgrade from the previous release. One upgrade in this many skips a release.
 const ONE_SKIPS_OF: u64 = 6;
 
