@@ -34,12 +34,17 @@ pub(crate) struct SourceAccess {
     hosts: Vec<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_nvme_secret: bool,
+    /// The clients of the exports that are `insecure`. Release 1.0.0 refuses that key in an export.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    insecure_exports: Vec<String>,
 }
 
 impl SourceAccess {
     pub(crate) fn of(disk: &DiskDetails) -> Self {
-        let access = disk.access.clone();
+        let mut access = disk.access.named();
+        let insecure = |one: &mut Export| one.insecure.take()?.then(|| one.clients.clone());
         Self {
+            insecure_exports: access.exports.iter_mut().filter_map(insecure).collect(),
             tenant: disk.tenant.clone(),
             initiators: access.initiators,
             ip_ranges: access.ip_ranges,
@@ -116,6 +121,9 @@ impl SourceAccess {
         spec.access.hosts = given(self.hosts);
         spec.access.initiators = given(self.initiators);
         spec.access.ip_ranges = given(self.ip_ranges);
+        for export in &mut self.exports {
+            export.insecure = (self.insecure_exports.contains(&export.clients)).then_some(true);
+        }
         spec.access.exports = given(self.exports);
         warnings
     }

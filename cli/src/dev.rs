@@ -5,6 +5,7 @@
 //! The addresses are chosen at the first start and kept in `dev.toml`, so that the nodes find each
 //! other, and the initiators the disk, at every later start.
 
+mod access;
 mod address;
 mod admin;
 mod announcement;
@@ -610,7 +611,9 @@ async fn make_ready(
             .unwrap_or_else(|| "making the disk".into())
     };
     let work = async {
+        access::follow_addresses(first).await?;
         let endpoints = make_disk(first, size_bytes).await?;
+        access::note_if_closed(first, DISK).await;
         let token = web::token(first).await?;
         let key = Key::store(first, directory).await?;
         Ok((endpoints, Credentials { token, key }))

@@ -158,7 +158,7 @@ impl Key {
             Self::TierHotRequests => tiers.hot_requests = wanted.hot_requests,
             Self::TierColdAfter => tiers.cold_after_ms = wanted.cold_after_ms,
             Self::TierFlashLimit => tiers.flash_limit_percent = wanted.flash_limit_percent,
-            Self::NewDisks => to.set_closes_new_disks(from.closes_new_disks()),
+            Self::NewDisks => to.set_closes_new_disks(from.chosen_closing()),
             Self::LockOverride => to.set_lock_override(from.lock_override()),
         }
         if tiers != to.tiers() {
@@ -299,7 +299,10 @@ mod tests {
         };
         key.copy(&key.read(value)?, &mut settings);
         assert!(key == Key::RebuildAfter || settings.rebuild_after_ms == 7_000);
-        Ok(key.show(&(&settings).into()))
+        Ok(key.show(&SettingValues::at_level(
+            &settings,
+            hedgerow_protocol::FEATURE_LEVEL,
+        )))
     }
 
     #[test]
@@ -319,7 +322,8 @@ mod tests {
             ("tier-hot-requests", "2k", "2000"),
             ("tier-cold-after", "2h", "2h"),
             ("tier-flash-limit", "60", "60%"),
-            ("new-disks", "Closed", "closed"),
+            ("new-disks", "Open", "open"),
+            ("new-disks", "default", "closed"),
             ("lock-override", "no", "off"),
         ] {
             assert_eq!(check(key, value).as_deref(), Ok(shown), "{key} {value}");

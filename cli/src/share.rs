@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{AdminError, DiskDetails, DiskFilter, Export, FileLock};
+use hedgerow_admin::{AdminError, DiskDetails, DiskFilter, Export, ExportTls, FileLock};
 use serde_json::json;
 
 use crate::client::Session;
@@ -11,8 +11,8 @@ use crate::out::say;
 use crate::render::Column::{Left, Right};
 use crate::render::{self, size, word};
 
-/// What a share without exports allows.
-const OPEN: &str = "none: every address may read and write, also as root";
+/// The exports of a closed share.
+const CLOSED: &str = "none: it is closed, so no address may mount it";
 
 /// `hedgerow share ...`
 #[derive(Subcommand, Debug)]
@@ -53,17 +53,17 @@ pub(crate) enum ShareCommand {
         /// The share's name
         name: String,
     },
-    /// Add exports, or replace those for the same ranges. Once a share has one, other addresses are
-    /// refused
+    /// Add exports, or replace those for the same ranges. A share's first export ends the access of
+    /// all other addresses
     Export {
         /// The share's name
         name: String,
         /// An address, a range or `*`, with options after commas: ro, no-root-squash, all-squash,
-        /// anon-uid=N, anon-gid=N
+        /// anon-uid=N, anon-gid=N, insecure or secure, tls, mtls, host=NAME
         #[arg(value_name = "EXPORT", required = true)]
         exports: Vec<Export>,
     },
-    /// Remove exports. The last one cannot be removed
+    /// Remove exports. Removing the last one closes the share
     Unexport {
         /// The share's name
         name: String,
@@ -206,8 +206,8 @@ fn table(shares: &[DiskDetails]) -> String {
             size(share.used_bytes),
             files(share.files),
             match details.access.exports.len() {
-                0 if details.closed => "closed".into(),
-                0 => "open".into(),
+                0 => "closed".into(),
+                _ if !details.access.has_rule() => "open".into(),
                 count => count.to_string(),
             },
             mount_text(details),
@@ -222,6 +222,7 @@ fn exports_table(details: &DiskDetails) -> String {
         Left("ACCESS", 10),
         Left("SQUASH", 6),
         Left("ANONYMOUS", 11),
+        Left("PORTS", 10),
         Left("TLS", 0),
     ];
     let row = |export: &Export| {
@@ -233,6 +234,10 @@ fn exports_table(details: &DiskDetails) -> String {
             },
             word(export.squash),
             format!("{}:{}", export.anonymous_uid, export.anonymous_gid),
+            match export.insecure == Some(true) || export.tls == ExportTls::Mutual {
+                true => "any".into(),
+                false => "below 1024".into(),
+            },
             match &export.hosts[..] {
                 [] => word(export.tls),
                 hosts => format!("{}, for {}", word(export.tls), hosts.join(", ")),
@@ -240,7 +245,7 @@ fn exports_table(details: &DiskDetails) -> String {
         ]
     };
     let mut text = match details.access.exports.as_slice() {
-        [] => open_text(details).to_owned(),
+        [] => CLOSED.to_owned(),
         exports => render::table(columns, exports.iter().map(row)),
     };
     if !details.access.ip_ranges.is_empty() {
@@ -248,14 +253,6 @@ fn exports_table(details: &DiskDetails) -> String {
         text += &format!("\nClients must also be in the disk's IP ranges: {ranges}");
     }
     text
-}
-
-fn open_text(details: &DiskDetails) -> &'static str {
-    match details.read_only {
-        _ if details.closed => "none: it is closed, so no address may mount it",
-        true => "none: every address may read, also as root",
-        false => OPEN,
-    }
 }
 
 fn files(count: Option<u64>) -> String {
@@ -279,7 +276,7 @@ pub(crate) fn fields(details: &DiskDetails) -> Vec<(&'static str, String)> {
     };
     let mut fields = vec![("kind", "share".into()), ("mount", mount_text(details))];
     match details.access.exports.as_slice() {
-        [] => fields.push(("exports", open_text(details).into())),
+        [] => fields.push(("exports", CLOSED.into())),
         exports => fields.extend(exports.iter().map(|one| ("export", one.to_string()))),
     }
     fields.push(("files", files(share.files)));

@@ -68,10 +68,9 @@ pub(super) struct AccessFlags {
     #[arg(long, value_name = "FILE")]
     nvme_controller_secret_file: Option<PathBuf>,
     /// For a share, who may mount it: an address, a range, or `*` or `any`, with options after
-    /// commas (ro, no-root-squash, all-squash, anon-uid=N, anon-gid=N, tls, mtls, host=NAME).
-    /// Repeat the flag; together
-    /// they replace all exports. A share without exports is open to every address, also as root,
-    /// unless it is closed
+    /// commas (ro, no-root-squash, all-squash, anon-uid=N, anon-gid=N, insecure, tls, mtls,
+    /// host=NAME). Repeat the flag; together they replace all exports. By default root is squashed,
+    /// and clients need a source port below 1024
     #[arg(long, value_name = "EXPORT")]
     export: Option<Vec<Export>>,
 }

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use hedgerow_admin::{AdminError, Disk, DiskDetails, DiskFilter, ErrorCode};
-use hedgerow_protocol::DISK_PAGE_MAX;
 use serde_json::json;
 
 use super::text;
@@ -99,16 +98,7 @@ fn unless_too_long<T>(result: Result<T, AdminError>) -> Result<Option<T>, AdminE
 /// Every disk that passes `filter`.
 pub(crate) async fn all_pages(
     session: &Session,
-    mut filter: DiskFilter,
+    filter: DiskFilter,
 ) -> Result<Vec<DiskDetails>, AdminError> {
-    filter.limit = Some(DISK_PAGE_MAX);
-    let mut disks = Vec::new();
-    loop {
-        let page = session.client.page_disks(filter.clone()).await?;
-        disks.extend(page.disks);
-        filter.after = page.next;
-        if filter.after.is_none() {
-            return Ok(disks);
-        }
-    }
+    session.client.all_disks(filter).await
 }

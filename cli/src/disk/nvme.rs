@@ -109,7 +109,7 @@ fn for_admitted(
 /// have any.
 pub(super) fn advice(details: &DiskDetails) -> String {
     if let Some(lines) = script(&details.disk.urls) {
-        let access = &details.access;
+        let access = &details.access.named();
         let hosts = (&access.initiators[..], &access.ip_ranges[..]);
         let text = for_admitted(&with_secrets(lines, access), hosts, details.closed);
         return format!("\n\n{text}");

@@ -138,12 +138,12 @@ fn access_summary(access: &DiskAccess) -> String {
         (access.chap_user.is_some(), "chap"),
         (access.has_nvme_secret, "nvme"),
         (access.require_tls, "tls"),
-        (!access.exports.is_empty(), "exports"),
+        (!access.exports.is_empty() && !access.is_implied, "exports"),
     ];
     let set: Vec<&str> = kinds.iter().filter(|one| one.0).map(|one| one.1).collect();
-    match set.is_empty() {
-        true => "open".into(),
-        false => set.join("+"),
+    match access.has_rule() {
+        true => set.join("+"),
+        false => "open".into(),
     }
 }
 

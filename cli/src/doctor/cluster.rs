@@ -15,8 +15,12 @@ const SKEW_WARNING_MS: u64 = 5000;
 const NAMES_MAX: usize = 5;
 
 fn some_of(names: &[&str]) -> String {
-    let shown = names[..names.len().min(NAMES_MAX)].join(", ");
-    match names.len().saturating_sub(NAMES_MAX) {
+    first_of(names, NAMES_MAX)
+}
+
+pub(super) fn first_of(names: &[&str], most: usize) -> String {
+    let shown = names[..names.len().min(most)].join(", ");
+    match names.len().saturating_sub(most) {
         0 => shown,
         more => format!("{shown} and {more} more"),
     }
@@ -208,18 +212,7 @@ pub(super) fn of_status(status: &ClusterStatus, disks: &[DiskDetails]) -> Vec<Fi
     };
     let alerts = status.alerts.iter().filter(|alert| !is_cut_off(alert));
     let mut findings = Vec::from_iter(alerts.map(of_alert));
-    let open = disks
-        .iter()
-        .filter(|it| it.access_notice.is_some() && !it.closed);
-    let open = Vec::from_iter(open.map(|it| &*it.disk.name));
-    if !open.is_empty() {
-        let message = format!(
-            "every host that reaches a gateway may write {}",
-            some_of(&open)
-        );
-        let cure = "name the hosts with `hedgerow disk set NAME --allow-ip RANGE`, or --export for a share";
-        findings.push(warning("exports", message, cure));
-    }
+    findings.extend(super::access::of_disks(disks));
     let backups = &status.backups;
     if !disks.is_empty() && backups.ok + backups.pending + backups.failed + backups.overdue == 0 {
         let cure = "add a target and a schedule: `hedgerow backup schedule --help`";

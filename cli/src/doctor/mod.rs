@@ -4,6 +4,7 @@
 //! answers (`cluster`).
 //! Invariant: both work with whatever answers, down to no node at all.
 
+mod access;
 mod bundle;
 mod cluster;
 mod delivery;

@@ -206,13 +206,8 @@ impl From<DiskReport> for DiskDetails {
         let replication = copies.map(crate::DiskHealth::from);
         let (tenancy, ancestry) = (report.tenancy(), report.ancestry());
         let (bucket, share) = (report.bucket(), report.share());
-        let mut access = DiskAccess::from(&tenancy);
-        let exports = share.iter().flat_map(|summary| &summary.exports);
-        let logins = tenancy.logins();
-        let export = |rule: &hedgerow_protocol::ExportRule| {
-            crate::Export::from(*rule).demanding(&logins.of_export(rule.range))
-        };
-        access.exports = exports.map(export).collect();
+        let kind = kind_of(bucket.is_some(), share.is_some());
+        let access = DiskAccess::of(&tenancy, share.as_ref(), kind);
         let scsi = tenancy.scsi();
         let condition = crate::DiskCondition::attached_to(&report.extensions);
         let blocked = condition.as_ref().map(|condition| condition.health);
@@ -221,7 +216,7 @@ impl From<DiskReport> for DiskDetails {
         let clients = report.clients.into_iter();
         let clients = clients.map(|(node, name)| ConnectedClient { name, node });
         let mut details = Self {
-            kind: kind_of(bucket.is_some(), share.is_some()),
+            kind,
             share: share
                 .map(|summary| ShareDetails::new(&summary, &report.view.urls, &access.exports)),
             disk: report.view.into(),

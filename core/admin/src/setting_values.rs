@@ -149,7 +149,11 @@ impl DiskSettings {
 
 impl From<&DiskDetails> for DiskSettings {
     fn from(details: &DiskDetails) -> Self {
-        Self::from_shown(&json!(details))
+        let mut shown = json!(details);
+        if details.access.is_implied {
+            shown["access"] = json!(details.access.named());
+        }
+        Self::from_shown(&shown)
     }
 }
 
@@ -171,6 +175,7 @@ impl From<&DiskEntry> for DiskSettings {
             warnings: Vec::new(),
             extensions: entry.reported_settings(),
         });
+        details.access = details.access.named();
         let exports = entry.access_rules().ok().and_then(|it| it.exports().ok());
         let exports = exports.into_iter().flat_map(|rules| rules.0);
         details.access.exports = exports.map(Into::into).collect();

@@ -38,8 +38,10 @@ pub struct SettingValues {
     pub new_disks_closed: bool,
 }
 
-impl From<&Settings> for SettingValues {
-    fn from(settings: &Settings) -> Self {
+impl SettingValues {
+    /// What `settings` mean in a cluster at `feature_level`.
+    #[must_use]
+    pub fn at_level(settings: &Settings, feature_level: u16) -> Self {
         let tiers = settings.tiers();
         Self {
             tier_window_ms: tiers.window_ms,
@@ -49,7 +51,7 @@ impl From<&Settings> for SettingValues {
             rebuild_after_ms: settings.rebuild_after_ms,
             background_bytes_per_second: settings.background_bytes_per_second,
             rebalance: settings.rebalance,
-            new_disks_closed: settings.closes_new_disks(),
+            new_disks_closed: settings.closes_new_disks(feature_level),
             split_after_blobs: settings.split_after_blobs,
             lock_override: settings.lock_override(),
         }
@@ -61,7 +63,7 @@ impl From<&Settings> for SettingValues {
 pub struct ClusterSettings {
     /// The values in force.
     pub settings: SettingValues,
-    /// The values of a new cluster.
+    /// The values that hold unless somebody sets others.
     pub defaults: SettingValues,
     /// Counts the changes.
     pub revision: u64,
@@ -72,11 +74,17 @@ pub struct ClusterSettings {
 }
 
 impl ClusterSettings {
+    /// The settings as the root has them.
+    #[must_use]
+    pub const fn stored(&self) -> &Settings {
+        &self.stored
+    }
+
     fn of(reply: AdminReply) -> Result<Self, AdminError> {
         match reply {
             AdminReply::Settings { row, feature_level } => Ok(Self {
-                settings: (&row.settings).into(),
-                defaults: (&Settings::default()).into(),
+                settings: SettingValues::at_level(&row.settings, feature_level),
+                defaults: SettingValues::at_level(&Settings::default(), feature_level),
                 revision: row.revision,
                 feature_level,
                 stored: row.settings,

@@ -1,16 +1,16 @@
 //! File shares: their JSON forms, and changes to their exports. Needs feature level 9.
 //!
 //! A share is created and changed as a disk is. Invariants: exports never turn a new block disk into
-//! a share; removing exports never opens a share to more clients than the remaining ones admit.
+//! a share; a share's first export replaces the implied one; removing the last export closes it.
 
 use std::fmt;
 use std::str::FromStr;
 
 use hedgerow_protocol::{
-    ANONYMOUS_ID, DiskEdit, ExportDemands, ExportRule, ExportRules, IpRange, ShareEdit,
-    ShareSummary, TlsDemand,
+    ANONYMOUS_ID, DiskEdit, ExportDemands, ExportRanges, ExportRule, ExportRules, IpRange,
+    ShareEdit, ShareSummary, TAG_INSECURE_EXPORTS, TAG_SECURE_EXPORTS, TlsDemand,
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
 use crate::{
@@ -89,13 +89,35 @@ pub struct Export {
     #[serde(default = "anonymous_id")]
     #[schema(format = Int64, maximum = 4294967294_u64)]
     pub anonymous_gid: u32,
+    /// Whether they may call from source ports above 1023, as every user of a host can. If a request
+    /// leaves it out, an export for the same range keeps its value, and a new export is not insecure.
+    /// An export with `mutual` TLS takes any port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub insecure: Option<bool>,
     /// What their connections need. An export that needs TLS is served over NFSv4 only.
     #[serde(default, skip_serializing_if = "ExportTls::is_optional")]
     pub tls: ExportTls,
-    /// With `mutual`, the hosts whose certificates may use it; empty for any of the share's tenant.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schema(max_items = 64)]
+    /// With `mutual`, the hosts whose certificates may use it. Leave it out for any host of the
+    /// share's tenant.
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "some_hosts"
+    )]
+    #[schema(min_items = 1, max_items = 64)]
     pub hosts: Vec<String>,
+}
+
+/// Refuses an empty list, which would admit more hosts than a list of one.
+fn some_hosts<'de, D: Deserializer<'de>>(field: D) -> Result<Vec<String>, D::Error> {
+    let hosts = Vec::<String>::deserialize(field)?;
+    match hosts.is_empty() {
+        true => Err(serde::de::Error::custom(
+            "an export's list of hosts is empty: name the hosts, or leave the list out",
+        )),
+        false => Ok(hosts),
+    }
 }
 
 /// Whether an export needs TLS: `optional` (the default), `required`, or `mutual` with a host's
@@ -196,15 +218,30 @@ impl Export {
         Ok(demands)
     }
 
-    /// The part of a request that replaces a share's exports by `exports`.
-    pub(crate) fn edit(exports: &[Self]) -> Result<ShareEdit, AdminError> {
+    /// Makes `edit` replace a share's exports by `exports`.
+    pub(crate) fn replace_all(edit: &mut DiskEdit, exports: &[Self]) -> Result<(), AdminError> {
         let rules: Result<_, _> = exports.iter().map(Self::rule).collect();
         let rules = ExportRules(rules.map_err(invalid)?);
         rules.check().map_err(invalid)?;
-        Ok(ShareEdit {
+        for (tag, insecure) in [(TAG_SECURE_EXPORTS, false), (TAG_INSECURE_EXPORTS, true)] {
+            let all = exports.iter().zip(&rules.0);
+            let said = all.filter(|(export, _)| export.insecure == Some(insecure));
+            let ranges = ExportRanges(said.map(|(_, rule)| rule.range).collect());
+            if !ranges.0.is_empty() {
+                ranges.write(&mut edit.extensions, tag);
+            }
+        }
+        edit.set_share(&ShareEdit {
             exports: Some(rules.0),
             ..ShareEdit::default()
-        })
+        });
+        Ok(())
+    }
+
+    /// Whether every user of its hosts can claim to be any other user.
+    #[must_use]
+    pub fn trusts_any_account(&self) -> bool {
+        self.insecure == Some(true) && self.tls != ExportTls::Mutual
     }
 }
 
@@ -220,19 +257,21 @@ impl From<ExportRule> for Export {
             },
             anonymous_uid: rule.anonymous_uid,
             anonymous_gid: rule.anonymous_gid,
+            insecure: None,
             tls: ExportTls::Optional,
             hosts: Vec::new(),
         }
     }
 }
 
-/// Reads the text of an [`ExportRule`], such as `10.0.0.0/24,ro`, with the further options `tls`,
-/// `mtls` and `host=NAME`.
+/// Reads the text of an [`ExportRule`], such as `10.0.0.0/24,ro`, with the further options `secure`,
+/// `insecure`, `tls`, `mtls` and `host=NAME`.
 impl FromStr for Export {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (mut tls, mut hosts, mut others) = (None, Vec::new(), Vec::new());
+        let mut insecure = None;
         for (position, part) in text.split(',').map(str::trim).enumerate() {
             // The spelling of exports(5) is accepted too.
             let mode = part.strip_prefix("xprtsec=").unwrap_or(part);
@@ -242,6 +281,11 @@ impl FromStr for Export {
                 part.strip_prefix("host="),
             ) {
                 _ if position == 0 => others.push(part),
+                _ if part == "secure" || part == "insecure" => {
+                    if insecure.replace(part == "insecure").is_some() {
+                        return Err("an export gives secure or insecure twice".into());
+                    }
+                }
                 (Some(_), _) if tls.is_some() => {
                     return Err("an export gives tls or mtls twice".into());
                 }
@@ -260,7 +304,10 @@ impl FromStr for Export {
             ..rule.into()
         }
         .demand()?;
-        Ok(Self::from(rule).demanding(&demand))
+        Ok(Self {
+            insecure,
+            ..Self::from(rule).demanding(&demand)
+        })
     }
 }
 
@@ -269,6 +316,9 @@ impl fmt::Display for Export {
         match self.rule() {
             Ok(rule) => rule.fmt(formatter)?,
             Err(_) => self.clients.fmt(formatter)?,
+        }
+        if self.insecure == Some(true) {
+            formatter.write_str(",insecure")?;
         }
         if let Some(option) = self.tls.option() {
             write!(formatter, ",{option}")?;
@@ -381,7 +431,8 @@ impl AdminClient {
         Ok(())
     }
 
-    /// Adds exports to a share. Each replaces the one for the same range, if there is one.
+    /// Adds exports to a share. Each replaces the one for the same range, and the first replaces the
+    /// implied one.
     ///
     /// # Errors
     /// As [`AdminClient::change_disk`].
@@ -394,16 +445,15 @@ impl AdminClient {
         let is_replaced =
             |old: &Export| (added.iter()).any(|new| range(&new.clients) == range(&old.clients));
         let mut exports = seen.access.exports.clone();
-        exports.retain(|old| !is_replaced(old));
+        exports.retain(|old| !is_replaced(old) && !seen.access.is_implied);
         exports.extend(added);
         self.set_exports(seen, exports).await
     }
 
-    /// Removes the exports for these `clients` from a share.
+    /// Removes the exports for these `clients` from a share. Removing the last one closes it.
     ///
     /// # Errors
-    /// `NotFound` if one is not there; `Invalid` if none would be left, since that would open the
-    /// share to everybody; or as [`AdminClient::change_disk`].
+    /// `NotFound` if one is not there, or as [`AdminClient::change_disk`].
     pub async fn remove_exports(
         &self,
         seen: &DiskDetails,
@@ -419,11 +469,6 @@ impl AdminClient {
                 return Err(AdminError::new(ErrorCode::NotFound, message));
             }
             exports.retain(|export| !is_removed(export));
-        }
-        if exports.is_empty() {
-            return Err(invalid(format!(
-                "without exports {name} would be open to every address: add another one first"
-            )));
         }
         self.set_exports(seen, exports).await
     }

@@ -1,19 +1,25 @@
 //! Closed disks: those that no host may use until their rules name one. Feature level 11.
 //!
 //! Invariants: a disk is closed at its creation, or when it loses its last rule; closed rules name
-//! no host.
+//! no host, except that a share keeps its IP ranges when its exports are removed.
 
 use crate::{
-    AccessRules, CRITICAL_TAG, DiskEdit, Extensions, Settings, TAG_EXPORTS, TenancyReport,
+    AccessRules, CRITICAL_TAG, DiskEdit, Extensions, LEVEL_SAFE_DEFAULTS, Settings, TAG_EXPORTS,
+    TenancyReport,
 };
 
-/// The field of [`Settings`], without a value, that closes new disks and shares.
+/// The field of [`Settings`], without a value, that closes new disks and shares at any level.
 pub const TAG_NEW_DISKS_CLOSED: u16 = 141;
 /// The field of [`AccessRules`] and of a [`TenancyReport`], without a value, that admits no host.
+/// A [`DiskEdit`] with an empty list has it too, so that a node that would open the disk refuses it.
 pub const TAG_CLOSED: u16 = CRITICAL_TAG | 142;
 /// The field of a [`DiskEdit`], without a value, that admits every host on purpose. The rules of a
 /// new disk carry it to the root, which does not store it.
 pub const TAG_OPEN_ON_PURPOSE: u16 = 143;
+/// The field of [`Settings`], without a value, that leaves new disks and shares open.
+pub const TAG_NEW_DISKS_OPEN: u16 = 293;
+/// The field of [`Settings`], without a value, that makes new exports `insecure` by default.
+pub const TAG_NEW_EXPORTS_INSECURE: u16 = 294;
 
 fn set_flag(extensions: &mut Extensions, tag: u16, is_set: bool) {
     match is_set {
@@ -23,15 +29,36 @@ fn set_flag(extensions: &mut Extensions, tag: u16, is_set: bool) {
 }
 
 impl Settings {
-    /// Whether a new disk or share is closed unless its request says who may use it.
+    /// What an operator has chosen for [`Settings::closes_new_disks`]; `None` if nobody has.
     #[must_use]
-    pub fn closes_new_disks(&self) -> bool {
-        self.extensions.get(TAG_NEW_DISKS_CLOSED).is_some()
+    pub fn chosen_closing(&self) -> Option<bool> {
+        let has = |tag| self.extensions.get(tag).is_some();
+        (has(TAG_NEW_DISKS_CLOSED) || has(TAG_NEW_DISKS_OPEN)).then(|| has(TAG_NEW_DISKS_CLOSED))
     }
 
-    /// Sets [`Settings::closes_new_disks`].
-    pub fn set_closes_new_disks(&mut self, closes: bool) {
-        set_flag(&mut self.extensions, TAG_NEW_DISKS_CLOSED, closes);
+    /// Whether a new disk or share is closed unless its request says who may use it.
+    #[must_use]
+    pub fn closes_new_disks(&self, feature_level: u16) -> bool {
+        (self.chosen_closing()).unwrap_or(feature_level >= LEVEL_SAFE_DEFAULTS)
+    }
+
+    /// Sets [`Settings::chosen_closing`].
+    pub fn set_closes_new_disks(&mut self, closes: impl Into<Option<bool>>) {
+        let (closes, extensions) = (closes.into(), &mut self.extensions);
+        set_flag(extensions, TAG_NEW_DISKS_CLOSED, closes == Some(true));
+        set_flag(extensions, TAG_NEW_DISKS_OPEN, closes == Some(false));
+    }
+
+    /// Whether a new export takes any source port unless it says `secure`. `hedgerow dev` sets this
+    /// while it listens on loopback.
+    #[must_use]
+    pub fn new_exports_are_insecure(&self) -> bool {
+        self.extensions.get(TAG_NEW_EXPORTS_INSECURE).is_some()
+    }
+
+    /// Sets [`Settings::new_exports_are_insecure`].
+    pub fn set_new_exports_insecure(&mut self, are_insecure: bool) {
+        set_flag(&mut self.extensions, TAG_NEW_EXPORTS_INSECURE, are_insecure);
     }
 }
 
@@ -58,7 +85,7 @@ impl AccessRules {
 }
 
 impl DiskEdit {
-    /// Whether it says `any` host. An empty list does not, since forms send those by default.
+    /// Whether it says `any` host. Without this, an empty list of the edit admits nobody.
     #[must_use]
     pub fn opens_on_purpose(&self) -> bool {
         self.extensions.get(TAG_OPEN_ON_PURPOSE).is_some()

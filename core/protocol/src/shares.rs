@@ -8,6 +8,7 @@ mod admin;
 mod export;
 mod forward;
 mod locks;
+mod ports;
 mod root;
 mod shape;
 
@@ -15,5 +16,6 @@ pub use self::admin::*;
 pub use self::export::*;
 pub use self::forward::*;
 pub use self::locks::*;
+pub use self::ports::*;
 pub use self::root::*;
 pub use self::shape::*;

@@ -3,12 +3,14 @@
 //! Invariant: a handle is no capability. Every call is checked against the present exports, before
 //! its share is attached.
 
-use std::net::IpAddr;
-
 use hedgerow_env::HostSecurity;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_namespace::files::{Caller, FileError, Share, Squash};
 
-use crate::rpc::User;
+use crate::rpc::{Peer, User};
+
+/// The ports that only root can bind.
+const PRIVILEGED_PORTS: std::ops::Range<u16> = 1..1024;
 
 /// A call that an export covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +24,7 @@ pub(crate) struct Admitted {
 /// mount options, so an export that demands TLS admits none of the three.
 pub(crate) fn admit(
     share: &Share,
-    client: IpAddr,
+    client: &Peer,
     user: Option<&User>,
 ) -> Result<Admitted, FileError> {
     admit_over(share, (client, &HostSecurity::Plaintext), user)
@@ -31,11 +33,16 @@ pub(crate) fn admit(
 /// Fails with [`FileError::AccessDenied`] if no export admits `client` with this `security`.
 pub(crate) fn admit_over(
     share: &Share,
-    (client, security): (IpAddr, &HostSecurity),
+    (client, security): (&Peer, &HostSecurity),
     user: Option<&User>,
 ) -> Result<Admitted, FileError> {
-    let export = share.export_over(client, security);
+    let export = share.export_over(client.address, security);
     let export = export.ok_or(FileError::AccessDenied)?;
+    let is_privileged = PRIVILEGED_PORTS.contains(&client.port);
+    if export.is_secure && !is_privileged && !active(Mutant::UnprivilegedPortAdmitted) {
+        client.refused_for_port.get_or_init(|| share.name.clone());
+        return Err(FileError::AccessDenied);
+    }
     let (anonymous_uid, anonymous_gid) = (export.anonymous_uid, export.anonymous_gid);
     // To chown(2), -1 means "unchanged", so no file may have it as its owner.
     let squashed = |id, anonymous| match (id, export.squash) {

@@ -1,12 +1,13 @@
 //! Calls for a share that another node holds: the gateway's side, and the holder's.
 //!
-//! Invariants: the holder checks the exports again, with the client's address and certificate.
-//! It never waits for a
-//! share or forwards a call further; the client's gateway does the waiting.
+//! Invariants: the holder checks the exports again, with the client's address, port and certificate.
+//! It never waits for a share or forwards a call further; the client's gateway does the waiting.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, VirtualDiskId};
 use hedgerow_namespace::files::{
     FileError, FileSystem, Forwarded, ForwardedService, RemoteHolder, Route, ShareLock,
@@ -19,6 +20,8 @@ use crate::xdr::{Decoder, Encoder, XdrError};
 
 /// The longest text of an IP address.
 pub(crate) const ADDRESS_BYTES_MAX: usize = 45;
+/// The same in brackets, with a port.
+const SOURCE_BYTES_MAX: usize = ADDRESS_BYTES_MAX + "[]:65535".len();
 
 /// Where the calls of `peer` for `share` are executed.
 pub(crate) async fn route(
@@ -95,7 +98,11 @@ pub(crate) async fn forward(
     context: Encoder,
 ) -> Result<Answer, FileError> {
     let mut head = Encoder::new();
-    head.opaque(peer.address.to_string().as_bytes());
+    let source = match shares.forwards_ports() && !active(Mutant::ForwardLosesPort) {
+        true => SocketAddr::new(peer.address, peer.port).to_string(),
+        false => peer.address.to_string(),
+    };
+    head.opaque(source.as_bytes());
     head.u64(peer.gateway).u32(call.xid).u32(call.program);
     head.u32(call.version).u32(call.procedure);
     head.optional(call.user.as_ref(), |head, user| user.encode(head));
@@ -108,9 +115,21 @@ pub(crate) async fn forward(
     Answer::decode(reply).map_err(|_| FileError::Unknown)
 }
 
+/// The client's address and port. Below feature level 25 a gateway sends no port.
+fn decode_source(head: &mut Decoder) -> Result<SocketAddr, XdrError> {
+    let text = head.opaque(SOURCE_BYTES_MAX)?;
+    let text = str::from_utf8(&text).map_err(|_| XdrError::Undefined)?;
+    let without_port = |_| text.parse().map(|address| SocketAddr::new(address, 0));
+    (text.parse().or_else(without_port)).map_err(|_| XdrError::Undefined)
+}
+
 /// Leaves the context in `head`.
 fn decode_call(head: &mut Decoder, arguments: Bytes) -> Result<(Peer, Call, usize), XdrError> {
-    let peer = Peer::new(decode_address(head)?, head.u64()?);
+    let source = decode_source(head)?;
+    let peer = Peer {
+        port: source.port(),
+        ..Peer::new(source.ip(), head.u64()?)
+    };
     let call = Call {
         xid: head.u32()?,
         program: head.u32()?,

@@ -133,7 +133,7 @@ impl Server {
         path: &[u8],
     ) -> Result<(VirtualDiskId, Decoder), FileError> {
         let share = self.share_of(path).await?;
-        let caller = admit(&share, peer.address, call.user.as_ref())?.caller;
+        let caller = admit(&share, peer, call.user.as_ref())?.caller;
         let mut directory = self.shares.root(share.id).await?;
         for name in components(path).into_iter().skip(1) {
             let files = match route(&*self.shares, peer, share.id).await? {

@@ -61,6 +61,10 @@ const PROBE_POLL: Duration = Duration::from_millis(20);
 pub(crate) struct Peer {
     /// The client's address; IPv4 even if a dual-stack socket accepted it.
     pub(crate) address: IpAddr,
+    /// The client's source port; 0 if it is not known.
+    pub(crate) port: u16,
+    /// The first share that has refused the client for that port.
+    pub(crate) refused_for_port: Arc<std::sync::OnceLock<String>>,
     /// Unique among the connections of one server.
     pub(crate) connection: u64,
     /// The server's end of the connection, as `host:port`.
@@ -86,6 +90,8 @@ impl Peer {
     pub(crate) fn new(address: IpAddr, gateway: u64) -> Self {
         Self {
             address,
+            port: 0,
+            refused_for_port: Arc::default(),
             connection: 0,
             local_address: String::new(),
             uses: Uses::default(),

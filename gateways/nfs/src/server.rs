@@ -225,6 +225,7 @@ impl Service {
         let account = account.ok_or("the node's `memory` allows no more connections")?;
         let address = ip_of(&stream.peer_address).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         let peer = Peer {
+            port: port_of(&stream.peer_address),
             connection: self.next_connection.fetch_add(1, Relaxed),
             local_address: stream.local_address.clone(),
             probe: stream.writer.peer_probe(),
@@ -258,10 +259,17 @@ impl Service {
             Either::Right(_) => return self.dispatcher.disconnected(&client),
         };
         client.security = opened.security;
+        let refused_for_port = Arc::clone(&client.refused_for_port);
         let dispatcher = Arc::clone(&self.dispatcher);
         let connection = Connection::new(self.env.clone(), dispatcher, client, account);
         let running = Arc::new(connection).run((opened.stream, opened.received), stopping);
         let ending = self.env.repolling(Box::pin(running)).await;
+        if let Some(share) = refused_for_port.get() {
+            self.warn(format_args!(
+                "{peer}: the share {share} refused a source port above 1023: connect as root, or \
+                 give the export the option `insecure`"
+            ));
+        }
         if let Some(reason) = ending.reason() {
             self.dispatcher.metrics.closed(reason);
             if reason != "idle" {

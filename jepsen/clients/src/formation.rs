@@ -8,8 +8,8 @@ use hedgerow_jepsen::run::workload::BlockPlan;
 use hedgerow_net::admin::{self, AskError};
 use hedgerow_net::{CallError, Rpc};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskEdit, NodeState, PlacementRule, Policy, PolicyChange, SetPolicy,
-    ShareEdit, TenancyReply, TenancyRequest,
+    AdminReply, AdminRequest, DiskEdit, ExportRule, NodeState, PlacementRule, Policy, PolicyChange,
+    SetPolicy, ShareEdit, TenancyReply, TenancyRequest,
 };
 
 /// A cluster forms within seconds; a busy machine takes longer.
@@ -51,6 +51,32 @@ impl Formation<'_> {
         Err(TargetError(format!(
             "the cluster did not form in {seconds} s: {last}"
         )))
+    }
+
+    /// Opens new disks and shares to the test's clients, whatever their addresses and ports.
+    pub(crate) async fn open_new_disks(&self) -> Result<(), TargetError> {
+        let give_up = self.env.now() + FORM_TIMEOUT;
+        loop {
+            let mut answer =
+                admin::ask(self.rpc, self.address, &AdminRequest::ReportSettings).await;
+            if let Ok(AdminReply::Settings { row, .. }) = &answer {
+                let (revision, mut settings) = (row.revision, row.settings.clone());
+                settings.set_closes_new_disks(false);
+                settings.set_new_exports_insecure(true);
+                let request = AdminRequest::SetSettings { revision, settings };
+                answer = admin::ask(self.rpc, self.address, &request).await;
+            }
+            match answer {
+                // A cluster without settings closes no disk.
+                Ok(AdminReply::Settings { .. }) | Err(AskError::Call(CallError::Older { .. })) => {
+                    return Ok(());
+                }
+                other if self.env.now() >= give_up => {
+                    return Err(TargetError(format!("opening new disks: {other:?}")));
+                }
+                _ => self.env.sleep(ASK_PAUSE).await,
+            }
+        }
     }
 
     /// Creates the disk of a workload.
@@ -98,7 +124,11 @@ impl Formation<'_> {
         edit.policy.replication_factor = Some(replication_factor);
         edit.data_centres = Some(Vec::new());
         edit.set_services(&services.edit());
-        edit.set_share(&ShareEdit::default());
+        // The clients act as root.
+        edit.set_share(&ShareEdit {
+            exports: Some(vec![ExportRule::OPEN]),
+            ..ShareEdit::default()
+        });
         let request = AdminRequest::Tenancy(TenancyRequest::CreateDisk {
             nonce: self.env.random("share-nonce").bits(),
             name: name.into(),

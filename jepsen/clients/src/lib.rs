@@ -131,6 +131,7 @@ impl Clients {
             address: &first.rpc,
         };
         formation.wait(nodes).await?;
+        formation.open_new_disks().await?;
         let formation = &formation;
         let blocks = |block: BlockPlan, has_registers: bool| async move {
             formation

@@ -53,6 +53,7 @@ macro_rules! for_each_kind {
             hedgerow_protocol::SharedCopies, hedgerow_protocol::FaultySources,
             hedgerow_protocol::PairRecord, hedgerow_protocol::PairConnections,
             hedgerow_protocol::ShareShape, hedgerow_protocol::ShareTotals,
+            hedgerow_protocol::ExportRanges,
             hedgerow_protocol::ExportRules, hedgerow_protocol::ShareEdit,
             hedgerow_protocol::ShareSummary,
             hedgerow_protocol::ReservationStatus, hedgerow_protocol::ReservationRow,

@@ -332,7 +332,11 @@ impl Disaster {
         };
         let (answer, result) = tokio::sync::oneshot::channel();
         env.spawn("operator", async move {
-            drop(answer.send(Box::pin(scenario(site)).await));
+            let opened = crate::scenario::open_new_disks(&site.cluster).await;
+            drop(answer.send(match opened {
+                Ok(()) => Box::pin(scenario(site)).await,
+                Err(failure) => Err(failure),
+            }));
         });
         let verdict = result.await.expect("nothing ends the operator");
         stuck::explained(&cluster, verdict).await

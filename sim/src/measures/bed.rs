@@ -49,6 +49,8 @@ where
         prepare();
         let cluster = Cluster::start_alone(&world, &plan, 0, false);
         let bed = Bed { world, cluster };
+        let opening = crate::scenario::open_new_disks(&bed.cluster);
+        opening.await.map_err(|failure| failure.text)?;
         bed.settle().await?;
         measure(bed).await
     });

@@ -141,6 +141,9 @@ impl Mirroring {
         stages: Stages,
     ) -> Result<(), Failure> {
         let clusters = Cluster::start_two(world, plan, self.nodes[0]);
+        for cluster in &clusters {
+            crate::scenario::open_new_disks(cluster).await?;
+        }
         let sites = Sites {
             world: world.clone(),
             env: world.env(clusters[0].machine()).expect("it never fails"),

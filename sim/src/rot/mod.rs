@@ -45,6 +45,7 @@ impl Rotting {
     pub(crate) async fn run(self, world: &World, plan: &Plan) -> Result<(), Failure> {
         let site = Site::start(world, plan, self);
         let cluster = site.cluster.clone();
+        crate::scenario::open_new_disks(&cluster).await?;
         let verdict = Box::pin(self.take_steps(site, plan.seed)).await;
         stuck::explained(&cluster, verdict).await
     }

@@ -9,8 +9,8 @@
 use hedgerow_env::VirtualDiskId;
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    DiskEntries, DiskOptions, DiskRecord, FEATURE_LEVEL, LEVEL_DISK_OPTIONS, RootCommand,
-    RootOutcome, RootRefusal,
+    DiskEntries, DiskOptions, DiskRecord, FEATURE_LEVEL, LEVEL_DISK_OPTIONS, LEVEL_SAFE_DEFAULTS,
+    RootCommand, RootOutcome, RootRefusal,
 };
 
 use crate::world::World;
@@ -71,10 +71,18 @@ impl LevelOperator<'_> {
         if self.plan.release == Release::Newest || !self.cluster.is_upgraded() {
             return;
         }
+        let console = Console::new(self.cluster);
+        // Other operators go on creating disks, which must be open on both sides of the upgrade. The
+        // first release has no setting for that, so its cluster stops at the level before.
+        if self.plan.release == Release::Earlier {
+            let level = LEVEL_SAFE_DEFAULTS - 1;
+            self.until(|groups| async move { groups.finalise(level, ASK_TIMEOUT).await.ok() })
+                .await;
+            (console.configure(|settings| settings.set_closes_new_disks(false))).await;
+        }
         self.until(|groups| async move { groups.finalise(FEATURE_LEVEL, ASK_TIMEOUT).await.ok() })
             .await;
         // A node that was wiped below level 3 is not known to be replaced.
-        let console = Console::new(self.cluster);
         console.set_rebuild_after(REBUILD_AFTER_MS).await;
     }
 

@@ -121,6 +121,7 @@ pub(crate) use convergence::converge;
 pub(crate) use erasure::CODED;
 pub use failure::{Failure, FailureKind};
 pub use features::FeatureCounts;
+pub(crate) use formation::open_new_disks;
 pub use incidents::{Incident, Incidents, NO_INCIDENTS};
 pub(crate) use invariants::check_invariants;
 pub(crate) use large_io::{JOURNAL_SEGMENT_PAGES, with_large_blobs};

@@ -186,6 +186,8 @@ impl Cluster {
     /// Waits for the cluster, creates the empty disk and attaches it.
     pub(super) fn create_disk(&mut self, bytes: u64) -> anyhow::Result<()> {
         self.await_health()?;
+        // A baseline that lacks this setting closes no disk.
+        drop(self.ask(&["cluster", "set", "new-disks", "open"]));
         self.create(DISK, bytes)?;
         self.attach()
     }

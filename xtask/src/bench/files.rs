@@ -108,8 +108,11 @@ pub(super) fn run(
     cluster.create_disk(options.size_bytes())?;
     Disk::nbd(&cluster.nbd_url()).fill(&cluster.folder, options.size_bytes())?;
     let create = ["disk", "create", SHARE, SHARE_SIZE, "--type=nfs"];
-    let export = ["--export=127.0.0.1,no_root_squash"];
-    cluster.ask(&[&create[..], &export, &cluster.policy_flags()].concat())?;
+    let exporting =
+        |export| cluster.ask(&[&create[..], &[export], &cluster.policy_flags()].concat());
+    // A baseline that lacks the option takes any port.
+    exporting("--export=127.0.0.1,no_root_squash,insecure")
+        .or_else(|_| exporting("--export=127.0.0.1,no_root_squash"))?;
     let mut client = Client::connect(&cluster.nfs_address(0)?)?;
     let root = client.mount(SHARE)?;
     let mut run = Run {

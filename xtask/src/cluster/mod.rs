@@ -155,6 +155,11 @@ impl Cluster {
         command
     }
 
+    /// Lets every host use the disks and shares that the test creates.
+    pub(crate) fn open_new_disks(&self) -> anyhow::Result<()> {
+        (self.wait_until("cluster set new-disks open", |_| true)).map(drop)
+    }
+
     /// What `hedgerow LINE --json` prints.
     pub(crate) fn ask(&self, line: &str) -> anyhow::Result<Value> {
         json(&mut self.command(line))

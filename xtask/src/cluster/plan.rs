@@ -51,6 +51,7 @@ pub(crate) struct Plan {
     has_key_file: bool,
     has_accounts: bool,
     is_secured: bool,
+    opens_new_disks: bool,
 }
 
 impl Plan {
@@ -62,6 +63,7 @@ impl Plan {
             has_key_file: false,
             has_accounts: false,
             is_secured: false,
+            opens_new_disks: true,
         }
     }
 
@@ -110,6 +112,12 @@ impl Plan {
         })
     }
 
+    /// Changes no setting of the cluster. Otherwise [`Plan::start`] opens new disks to every host.
+    pub(crate) fn default_settings(mut self) -> Self {
+        self.opens_new_disks = false;
+        self
+    }
+
     /// Starts the nodes with another build of `hedgerow`.
     pub(crate) fn program(mut self, program: &Path) -> Self {
         self.program = program.to_owned();
@@ -119,13 +127,18 @@ impl Plan {
     /// Starts the nodes. It returns when all are up, every shard has a leader, and every gateway
     /// accepts connections.
     pub(crate) fn start(self) -> anyhow::Result<Cluster> {
+        let opens_new_disks = self.opens_new_disks;
         let mut cluster = self.prepare()?;
         set_up("the cluster's first start", || {
             match cluster.credential {
                 Some(_) => start_secured(&mut cluster)?,
                 None => cluster.nodes.iter_mut().try_for_each(Node::start)?,
             }
-            wait_until_serving(&cluster)
+            wait_until_serving(&cluster)?;
+            match opens_new_disks {
+                true => cluster.open_new_disks(),
+                false => Ok(()),
+            }
         })?;
         Ok(cluster)
     }

@@ -60,7 +60,9 @@ fn source(node: usize, share: &str) -> String {
 
 /// Returns what to mount.
 pub(super) fn create_share(lab: &Lab) -> anyhow::Result<String> {
-    lab.ask(&format!("disk create {SHARE} {SHARE_BYTES} --type nfs"))?;
+    lab.ask(&format!(
+        "share create {SHARE} {SHARE_BYTES} --export any,no-root-squash"
+    ))?;
     Ok(source(0, SHARE))
 }
 

@@ -1,12 +1,12 @@
 //! Every process test: what it shows, which files it covers, and what it needs.
 
 use super::{
-    Scenario, admin, alerts, ansible, api, applications, backup, cache, chap, checks, corruption,
-    counter, dead_host, dev, doctor, drivers, drives, erasure, guards, install, kms, late_import,
-    late_writes, lifecycle, loss, memory, metrics, mirror, nbd, nfs, nodes, nvme, old_store,
-    overwrite, ownership, pair, paths, pools, process, proxmox, rack, rot, s3, scrub, secure,
-    services, settings, snapshots, sole_holder, space, suites, swift, tenants, tiers, ui, unsynced,
-    volumes,
+    Scenario, admin, alerts, ansible, api, applications, backup, cache, chap, checks, closed,
+    corruption, counter, dead_host, dev, doctor, drivers, drives, erasure, guards, install, kms,
+    late_import, late_writes, lifecycle, loss, memory, metrics, mirror, nbd, nfs, nodes, nvme,
+    old_store, overwrite, ownership, pair, paths, pools, process, proxmox, rack, rot, s3, scrub,
+    secure, services, settings, snapshots, sole_holder, space, suites, swift, tenants, tiers, ui,
+    unsynced, volumes,
 };
 use crate::ci::Tool;
 use crate::jepsen;
@@ -140,6 +140,10 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("nfs", nfs::tell)
         .claims("libnfs and qemu keep files in a share through kill -9, snapshots, a clone and a backup")
         .covers("xtask/src/e2e/nfs/ gateways/nfs/ core/namespace/src/files/ core/node/src/shares/"),
+    Scenario::new("closed", closed::tell)
+        .claims("with no option set, only admitted hosts get in, and NFS trusts neither root nor any port")
+        .covers("xtask/src/e2e/closed.rs core/node/src/admin/disks/ core/node/src/shares/ \
+             core/pages/src/root/tenancy gateways/nfs/src/exports.rs gateways/nfs/src/forward.rs"),
     Scenario::new("admin", admin::tell)
         .claims("operators' commands show space and health, and guard against mistakes")
         .covers("xtask/src/e2e/admin.rs cli/ core/admin/ core/node/"),

@@ -81,7 +81,8 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
 
 fn write_files_at_paused_node(cluster: &Cluster) -> anyhow::Result<()> {
     let url = |node: usize, file: &str| format!("nfs://{}/files/{file}", SWITCH.host(node));
-    cluster.ask("disk create files 1GiB --type nfs --export 10.77.0.0/24,no-root-squash")?;
+    cluster
+        .ask("disk create files 1GiB --type nfs --export 10.77.0.0/24,no-root-squash,insecure")?;
     for file in ["dead", "live"] {
         let create = ["create", "-f", "raw", &url(0, file), "64M"];
         expected(limited(CONVERGE_TIMEOUT, "qemu-img").args(create))?;

@@ -73,7 +73,7 @@ impl Site {
         self.cluster
             .ask(&format!("disk create thin 4MiB {EXPOSED}"))?;
         self.cluster.ask(&format!(
-            "disk create files 1GiB --type nfs --export 127.0.0.1,no-root-squash {EXPOSED}"
+            "disk create files 1GiB --type nfs --export 127.0.0.1,no-root-squash,insecure {EXPOSED}"
         ))?;
         self.cluster
             .ask(&format!("bucket create photos {EXPOSED}"))?;

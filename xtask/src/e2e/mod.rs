@@ -13,6 +13,7 @@ mod cache;
 mod catalogue;
 mod chap;
 mod checks;
+mod closed;
 mod corruption;
 mod counter;
 mod dead_host;

@@ -14,8 +14,9 @@ use super::model::{Contents, Model};
 use super::release::Release;
 use super::script::Action::{
     self, AddPools, Await, AwaitFlush, Backup, BackupMetadata, CloneOf, Create, CreateBucket,
-    CreateLimitedKey, CreateShare, Delete, DeleteObject, Discard, Duplicate, KillDuringWrites,
-    PutFile, PutObject, Rename, Resize, Restart, Restore, SetXattr, Snapshot, SplitShard, Write,
+    CreateLimitedKey, CreateOpenShare, CreateShare, Delete, DeleteObject, Discard, Duplicate,
+    KillDuringWrites, PutFile, PutObject, Rename, Resize, Restart, Restore, SetXattr, Snapshot,
+    SplitShard, Write,
 };
 use super::script::{COMPRESSIBLE, STAGED_WRITE_BYTES};
 use crate::cluster::{CONVERGE_TIMEOUT, Dev, DevStart, free_ports, wait_for};
@@ -129,6 +130,7 @@ impl DevCluster {
                 let share = ["--type=nfs", "--export=127.0.0.1,no-root-squash"];
                 ask(&[&["disk", "create", name, "1GiB"], &share[..], options].concat())
             }
+            CreateOpenShare(name) => ask(&["share", "create", name, "1GiB"]),
             PutFile(share, name, length) => self.clients.put_file(share, name, &model.body(length)),
             SetXattr(share, file, name, length) => {
                 self.clients

@@ -14,6 +14,7 @@ pub(crate) mod model;
 pub(crate) mod release;
 mod rolling;
 pub(crate) mod script;
+mod shares;
 mod states;
 mod xattrs;
 

@@ -9,8 +9,9 @@ use anyhow::{Context as _, bail};
 
 use super::script::Action::{
     AddPools, Await, AwaitFlush, Backup, BackupMetadata, CloneOf, Create, CreateBucket,
-    CreateLimitedKey, CreateShare, Delete, DeleteObject, Discard, Duplicate, KillDuringWrites,
-    PutFile, PutObject, Rename, Resize, Restart, Restore, SetXattr, Snapshot, SplitShard, Write,
+    CreateLimitedKey, CreateOpenShare, CreateShare, Delete, DeleteObject, Discard, Duplicate,
+    KillDuringWrites, PutFile, PutObject, Rename, Resize, Restart, Restore, SetXattr, Snapshot,
+    SplitShard, Write,
 };
 use super::script::{Action, COMPRESSIBLE, STAGED_WRITE_BYTES};
 use super::xattrs::Xattrs;
@@ -113,7 +114,7 @@ impl Model {
                 self.copy(disk, new)?;
                 self.apply(Delete(disk))?;
             }
-            CreateShare(name, _) => {
+            CreateShare(name, _) | CreateOpenShare(name) => {
                 self.contents
                     .insert(name.into(), Contents::Share(Files::new()));
             }

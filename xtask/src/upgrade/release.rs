@@ -38,6 +38,12 @@ pub(crate) const RELEASES: &[Release] = &[
         level: 23,
         script: script::CODING_AND_LOGS,
     },
+    Release {
+        name: "99a7f394",
+        commit: "99a7f3949b9a22d6130fea3fa27b022c4755bcb6",
+        level: 24,
+        script: script::OPEN_AND_CLUSTERED,
+    },
 ];
 
 pub(crate) struct Release {

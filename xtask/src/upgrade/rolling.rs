@@ -1,7 +1,8 @@
 //! The rolling upgrade: three nodes of an earlier release become this build one at a time.
 //!
 //! Each node's portal serves one disk under [`Load`], so every restart cuts a client's connection.
-//! Behind the load's region each disk holds data that only the release ever wrote.
+//! Behind the load's region each disk holds data that only the release ever wrote. From release
+//! 1.0.0 on, hosts also have [`Shares`] mounted.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,7 +11,8 @@ use anyhow::{Context as _, ensure};
 
 use super::cli::Cli;
 use super::identity;
-use crate::cluster::Gateway::Iscsi;
+use super::shares::{self, Shares};
+use crate::cluster::Gateway::{Iscsi, Nfs};
 use crate::cluster::{Cluster, Node, program};
 use crate::e2e::image::noise;
 use crate::e2e::load::{Load, REGION_BYTES};
@@ -48,6 +50,7 @@ struct Upgrade {
     new: PathBuf,
     /// Before the cluster, so that the clients stop while they still get answers.
     disks: Vec<Disk>,
+    shares: Shares,
     cluster: Cluster,
 }
 
@@ -56,7 +59,7 @@ struct Upgrade {
 pub(super) fn run(old: &Path, old_level: Option<u64>, folder: &Path) -> anyhow::Result<String> {
     eprintln!("-- upgrading from {} under load", old.display());
     let mut upgrade = step("start three old nodes, write data, start the load", || {
-        Upgrade::start(old, folder)
+        Upgrade::start(old, old_level >= Some(shares::LEVEL), folder)
     })?;
     step("new CLI, old nodes", || upgrade.administer(Build::New, 0))?;
     upgrade.roll(0, Build::New)?;
@@ -108,6 +111,7 @@ fn roll_and_finalise(upgrade: &mut Upgrade) -> anyhow::Result<u64> {
         let level = upgrade.cli(Build::New, 1).finalise()?;
         upgrade.check().map(|()| level)
     })?;
+    step("only new disks are closed", || upgrade.check_access())?;
     step("old CLI, finalised cluster", || {
         upgrade.administer(Build::Old, 2)
     })?;
@@ -122,18 +126,26 @@ fn roll_and_finalise(upgrade: &mut Upgrade) -> anyhow::Result<u64> {
 }
 
 impl Upgrade {
-    fn start(old: &Path, folder: &Path) -> anyhow::Result<Self> {
-        let plan = Cluster::plan(folder).program(old).serve(.., &[Iscsi]);
+    fn start(old: &Path, has_shares: bool, folder: &Path) -> anyhow::Result<Self> {
+        let gateways: &[_] = if has_shares { &[Iscsi, Nfs] } else { &[Iscsi] };
+        let plan = Cluster::plan(folder)
+            .program(old)
+            .default_settings()
+            .serve(.., gateways);
         let mut upgrade = Self {
             old: old.to_owned(),
             new: program(),
             disks: Vec::new(),
+            shares: Shares::default(),
             cluster: plan.start()?,
         };
         for index in 0..DISKS.len() {
             let portal = upgrade.cluster.nodes[index].endpoint(Iscsi);
             let disk = upgrade.create_disk(index, &portal, folder)?;
             upgrade.disks.push(disk);
+        }
+        if has_shares {
+            upgrade.shares = Shares::mount(&upgrade.cluster)?;
         }
         upgrade.check()?;
         Ok(upgrade)
@@ -213,16 +225,31 @@ impl Upgrade {
             disk.load.advance(OPERATIONS_PER_STAGE)?;
             identity::check(&disk.url, &disk.identity)?;
         }
+        self.shares.use_all(&self.cluster)?;
         self.cluster.nodes.iter().try_for_each(Node::must_run)
+    }
+
+    /// What was open stays open and is listed by `doctor`, and a new disk is closed.
+    fn check_access(&self) -> anyhow::Result<()> {
+        let cli = self.cli(Build::New, 1);
+        let shown = cli.ask(&["disk", "show", "plain"])?;
+        ensure!(shown["disk"]["access"]["ip_ranges"][0] == "any", "{shown}");
+        let findings = cli.attempt(&["doctor"])?.text;
+        ensure!(findings.contains("may write compressed, "), "{findings}");
+        self.shares.check_rules(&cli, &findings)?;
+        let created = cli.ask(&["disk", "create", "new", "64MiB"])?;
+        ensure!(created["disk"]["closed"] == true, "{created}");
+        cli.ask(&["disk", "delete", "new"]).map(drop)
     }
 
     /// Runs the release's commands with the CLI of `build` against `node`.
     fn administer(&self, build: Build, node: usize) -> anyhow::Result<()> {
         let cli = self.cli(build, node);
         let status = cli.ask(&["status"])?;
-        ensure!(status["disks"] == DISKS.len(), "status: {status}");
+        let count = DISKS.len() + self.shares.len();
+        ensure!(status["disks"] == count, "status: {status}");
         let before = cli.disks()?;
-        ensure!(before.len() == DISKS.len(), "disk list: {before:?}");
+        ensure!(before.len() == count, "disk list: {before:?}");
         cli.ask(&["shard", "list"])?;
         cli.ask(&["disk", "create", "scratch", "2GiB"])?;
         cli.ask(&["disk", "resize", "scratch", "1GiB"])?;

@@ -38,6 +38,8 @@ pub(crate) enum Action {
     Rename(&'static str, &'static str),
     /// Name, options of `disk create`.
     CreateShare(&'static str, &'static [&'static str]),
+    /// Name of a share that has no export.
+    CreateOpenShare(&'static str),
     /// Share, name of a new file, length.
     PutFile(&'static str, &'static str, usize),
     /// Share, file, name of an extended attribute, length of its value.
@@ -77,8 +79,9 @@ pub(crate) enum Action {
 
 use Action::{
     AddPools, Await, AwaitFlush, Backup, BackupMetadata, CloneOf, Create, CreateBucket,
-    CreateLimitedKey, CreateShare, Delete, DeleteObject, Discard, Duplicate, KillDuringWrites,
-    PutFile, PutObject, Rename, Resize, Restart, Restore, SetXattr, Snapshot, SplitShard, Write,
+    CreateLimitedKey, CreateOpenShare, CreateShare, Delete, DeleteObject, Discard, Duplicate,
+    KillDuringWrites, PutFile, PutObject, Rename, Resize, Restart, Restore, SetXattr, Snapshot,
+    SplitShard, Write,
 };
 
 pub(crate) struct Script {
@@ -350,5 +353,67 @@ pub(super) const CODING_AND_LOGS: Script = Script {
         // It finds the changes since the release's backup in the release's index of changed blocks.
         Backup("demo"),
         Restore("demo", "demo-restored"),
+    ],
+};
+
+/// Disks and shares with and without access rules, a clustered disk, aligned entries, a write log and
+/// wrapped secrets.
+pub(super) const OPEN_AND_CLUSTERED: Script = Script {
+    written: &[
+        Create("demo", 4 * MIB, &[]),
+        Write("demo", 0, MIB, INCOMPRESSIBLE),
+        Snapshot("demo@old"),
+        Backup("demo"),
+        Create("masked", 4 * MIB, &["--allow-ip=127.0.0.1", XCHACHA]),
+        Write("masked", 0, 8 * KIB, COMPRESSIBLE),
+        Backup("masked"),
+        Create("clustered", 4 * MIB, &["--clustered"]),
+        Write("clustered", 0, 256 * KIB, COMPRESSIBLE),
+        Create("coded", 4 * MIB, CODE),
+        Write("coded", 0, 512 * KIB, COMPRESSIBLE),
+        CreateShare("exported", &[]),
+        PutFile("exported", "large", 70_001),
+        Backup("exported"),
+        CreateOpenShare("open"),
+        PutFile("open", "tagged", 5000),
+        SetXattr("open", "tagged", "short", 30),
+        Snapshot("open@old"),
+        CreateBucket("objects", &[]),
+        PutObject("objects", "shared/key", 70_001),
+        PutObject("objects", "sse-s3/key", 5000),
+        PutObject("objects", "private", 100),
+        CreateLimitedKey("objects"),
+        Backup("objects"),
+        Await(Coded("disk", "coded")),
+        SplitShard,
+        Restart,
+        Discard("demo", 512 * KIB, 64 * KIB),
+        Write("demo", 2 * MIB, 256 * KIB, COMPRESSIBLE),
+        AwaitFlush,
+        BackupMetadata,
+        KillDuringWrites("demo", 128 * KIB, 64),
+    ],
+    states: &[
+        SortedFiles,
+        Coded("disk", "coded"),
+        LimitedKey("objects"),
+        Shards(3),
+    ],
+    continued: &[
+        Write("demo", 130 * KIB, 8 * KIB, COMPRESSIBLE),
+        Write("masked", 512, 4 * KIB, COMPRESSIBLE),
+        Write("clustered", 16 * KIB + 512, 8 * KIB, COMPRESSIBLE),
+        // Root still changes its own files, from any port.
+        SetXattr("open", "tagged", "short", 100),
+        PutFile("open", "new", 9000),
+        PutFile("exported", "new", 9000),
+        PutObject("objects", "sse-s3/key", 9000),
+        CloneOf("demo@old", "demo-then"),
+        CloneOf("open@old", "open-then"),
+        Restore("demo", "demo-restored"),
+        Restore("masked", "masked-restored"),
+        Restore("exported", "exported-restored"),
+        Restore("objects", "objects-restored"),
+        BackupMetadata,
     ],
 };

@@ -174,7 +174,6 @@ impl AdminClient {
     ) -> Result<DiskDetails, AdminError> {
         let policy = spec.policy();
         policy.check()?;
-        let lists_nobody = spec.access.lists_nobody();
         let edit = policy.added_to(DiskEdit {
             tenant: spec.tenant.into(),
             class: spec.class.into(),
@@ -194,9 +193,7 @@ impl AdminClient {
             edit,
             extensions: Extensions::default(),
         }));
-        let clone = one_disk(self.call_snapshots(request).await?)?;
-        let is_open_by_accident = lists_nobody && !clone.closed;
-        Ok(clone.warned_of_missing_rule(is_open_by_accident))
+        one_disk(self.call_snapshots(request).await?)
     }
 
     /// Begins to copy what a clone inherits into the clone, in the background.

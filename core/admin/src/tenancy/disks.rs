@@ -66,7 +66,7 @@ with_policy_fields! {
         /// iSCSI hosts are warned when this share of its size is mapped.
         #[schema(minimum = 1, maximum = 100)]
         pub space_threshold_percent: Option<u8>,
-        /// Who may use it. By default everybody, or nobody if the cluster closes new disks.
+        /// Who may use it. By default nobody, unless the cluster's `new_disks_closed` is false.
         #[serde(default)]
         pub access: DiskAccessChange,
         /// Its limits.
@@ -243,10 +243,7 @@ impl AdminClient {
         spec: DiskSpec,
         nonce: Option<u64>,
     ) -> Result<DiskDetails, AdminError> {
-        let lists_nobody = spec.access.lists_nobody();
-        let created = self.provision(spec, nonce, false).await?;
-        let is_open_by_accident = lists_nobody && !created.closed;
-        Ok(created.warned_of_missing_rule(is_open_by_accident))
+        self.provision(spec, nonce, false).await
     }
 
     /// With `awaits_restore`, a share is not served until its restore has finished.
@@ -302,27 +299,20 @@ impl AdminClient {
         if clustered == Some(seen.disk.policy.clustered) && change == DiskChange::default() {
             return Ok(seen.clone());
         }
-        let emptied = change.access.emptied_lists(&seen.access);
         let mut edit = change.to_edit()?;
         let mut scsi = edit.scsi().unwrap_or_default();
         scsi.clustered = clustered == Some(true) && !seen.disk.policy.clustered;
         edit.set_scsi(&scsi);
-        // The word `any` in one list does not say that another list was emptied on purpose.
-        edit.set_opens_on_purpose(edit.opens_on_purpose() && emptied.is_empty());
         let filled = Box::pin(self.end_fills(seen, edit.description.as_deref())).await?;
         let seen = filled.as_ref().unwrap_or(seen);
         if edit.touches_tenancy() || edit.share().is_some() {
-            let may_lose_rules = seen.access.has_rule() && !edit.opens_on_purpose();
             let request = TenancyRequest::ChangeDisk {
                 name: seen.disk.name.clone(),
                 disk: VirtualDiskId(seen.disk.id),
                 revision: seen.revision,
                 edit: Box::new(edit),
             };
-            let changed = self.one_disk(request).await?;
-            return Ok(changed
-                .warned_of_emptied_lists(&emptied)
-                .warned_of_missing_rule(may_lose_rules));
+            return Ok(self.one_disk(request).await?.warned_of_closing(seen));
         }
         let policy = PolicyChange {
             replication_factor: change.replication_factor,
@@ -381,6 +371,23 @@ impl AdminClient {
                 Ok(DiskPage { disks, total, next })
             }
             other => Err(unexpected(other)),
+        }
+    }
+
+    /// Every disk that passes `filter`, from as many pages as it takes.
+    ///
+    /// # Errors
+    /// As [`AdminClient::page_disks`].
+    pub async fn all_disks(&self, mut filter: DiskFilter) -> Result<Vec<DiskDetails>, AdminError> {
+        filter.limit = Some(hedgerow_protocol::DISK_PAGE_MAX);
+        let mut disks = Vec::new();
+        loop {
+            let page = self.page_disks(filter.clone()).await?;
+            disks.extend(page.disks);
+            filter.after = page.next;
+            if filter.after.is_none() {
+                return Ok(disks);
+            }
         }
     }
 

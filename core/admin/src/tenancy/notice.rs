@@ -17,7 +17,7 @@ pub struct AccessNotice {
 
 /// Whether a range, or an export's clients, are all addresses of a family.
 fn is_everybody(range: &str) -> bool {
-    range == "*" || range.ends_with("/0")
+    range == "*" || range == "any" || range.ends_with("/0")
 }
 
 fn is_writable_by_all(details: &DiskDetails) -> bool {
@@ -67,32 +67,12 @@ impl DiskDetails {
         self
     }
 
-    /// Adds a warning that these lists no longer limit its hosts, if it still has another rule.
-    pub(crate) fn warned_of_emptied_lists(mut self, keys: &[&str]) -> Self {
-        if !keys.is_empty() && self.access.has_rule() {
-            let (name, keys) = (&self.disk.name, keys.join(" and "));
-            self.warnings.push(format!(
-                "an empty list has removed the {keys} of {name}, so only its other rules limit who \
-                 may read and write it"
-            ));
-        }
-        self
-    }
-
-    /// Adds a warning if `applies`, and the disk has no access rule. For the answer to a request
-    /// that emptied a list or removed a rule, and did not say `any`.
-    pub(crate) fn warned_of_missing_rule(mut self, applies: bool) -> Self {
-        let applies = applies && !self.access.has_rule();
-        if let Some((kind, flag)) = noun_and_flag(self.kind).filter(|_| applies) {
+    /// Adds a warning if the change that this answers has closed the disk.
+    pub(crate) fn warned_of_closing(mut self, before: &Self) -> Self {
+        let is_newly_closed = self.closed && !before.closed;
+        if let Some(notice) = self.access_notice.as_ref().filter(|_| is_newly_closed) {
             let name = &self.disk.name;
-            let effect = match self.closed {
-                true => "it is closed, and no host may use it",
-                false => "every host that reaches a gateway may use it",
-            };
-            self.warnings.push(format!(
-                "{kind} {name} is left without an access rule, so {effect}; `hedgerow disk set \
-                 {name} {flag} RANGE` says who may, and `--allow-ip any` opens it on purpose"
-            ));
+            (self.warnings).push(format!("this change has closed {name}: {notice}"));
         }
         self
     }

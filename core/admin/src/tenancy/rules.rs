@@ -3,29 +3,34 @@
 use std::fmt;
 
 use hedgerow_protocol::{
-    DiskChap, DiskEdit, HostLoginsEdit, IpRange, NvmeSecret, QosEdit, QosLimits, TenancyReport,
-    TlsDemand,
+    DiskChap, DiskEdit, EffectiveExport, HostLoginsEdit, IpRange, NvmeSecret, QosEdit, QosLimits,
+    ShareSummary, TenancyReport, TlsDemand,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{invalid, nullable};
-use crate::{AdminError, Export};
+use crate::{AdminError, DiskKind, Export};
+
+/// The only item of a list that limits nothing.
+const ANY: &str = "any";
 
 /// Who may use a disk. A host must pass every rule that is set. A disk that has a login for one
 /// protocol is served over another only with a login for that one: CHAP for iSCSI, a secret for
 /// NVMe/TCP, and TLS for NBD. Initiator names rule NBD out, unless the disk names its hosts too.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct DiskAccess {
-    /// The iSCSI initiator names and NVMe host NQNs that may use it; empty for any.
+    /// The iSCSI initiator names and NVMe host NQNs that may use it; empty if only its other rules
+    /// decide.
     pub initiators: Vec<String>,
-    /// The IP ranges that may use it; empty for any.
+    /// The IP ranges that may use it; empty if only its other rules decide. A disk that is open to
+    /// every host has `["any"]`.
     pub ip_ranges: Vec<String>,
     /// The user that initiators log in as with CHAP.
     pub chap_user: Option<String>,
     /// The user that the target answers as in mutual CHAP.
     pub mutual_chap_user: Option<String>,
-    /// A share's exports. Without any, every address may read and write, also as root.
+    /// A share's exports; empty if it is closed.
     pub exports: Vec<Export>,
     /// Whether NBD clients need TLS with a host's certificate.
     pub require_tls: bool,
@@ -35,6 +40,9 @@ pub struct DiskAccess {
     pub has_nvme_secret: bool,
     /// Whether the controller can prove a secret to NVMe hosts.
     pub has_nvme_controller_secret: bool,
+    /// The disk has no IP range, or the share no export, and the list shows what that amounts to.
+    #[serde(skip)]
+    pub is_implied: bool,
 }
 
 impl DiskAccess {
@@ -45,9 +53,44 @@ impl DiskAccess {
     }
 
     /// Whether it has an initiator name, an IP range, a login or an export.
-    pub(crate) fn has_rule(&self) -> bool {
-        let has_list = !self.initiators.is_empty() || !self.ip_ranges.is_empty();
-        has_list || self.has_login() || !self.exports.is_empty()
+    #[must_use]
+    pub fn has_rule(&self) -> bool {
+        let has_ranges = !self.ip_ranges.is_empty() && !says_any(&self.ip_ranges);
+        let has_exports = !self.exports.is_empty() && !self.is_implied;
+        !self.initiators.is_empty() || has_ranges || self.has_login() || has_exports
+    }
+
+    /// The rules of a disk that has this report, or of a share that has this summary too.
+    pub(crate) fn of(report: &TenancyReport, share: Option<&ShareSummary>, kind: DiskKind) -> Self {
+        let mut access = Self::from(report);
+        match share {
+            _ if report.is_closed() => {}
+            Some(share) => {
+                let logins = report.logins();
+                let exports = EffectiveExport::all_of(&share.exports, &share.extensions);
+                let export = |one: EffectiveExport| Export {
+                    insecure: Some(!one.is_secure),
+                    ..Export::from(one.rule).demanding(&logins.of_export(one.rule.range))
+                };
+                access.exports = exports.into_iter().flatten().map(export).collect();
+                access.is_implied = share.exports.is_empty();
+            }
+            None if kind == DiskKind::Block && !access.has_rule() => {
+                (access.ip_ranges, access.is_implied) = (vec![ANY.into()], true);
+            }
+            None => {}
+        }
+        access
+    }
+
+    /// These rules without what is only implied: those that a copy inherits. A share that has IP
+    /// ranges keeps its implied export, which says what those hosts may do.
+    #[must_use]
+    pub fn named(&self) -> Self {
+        match self.has_rule() {
+            true => self.clone(),
+            false => Self::default(),
+        }
     }
 }
 
@@ -64,13 +107,14 @@ impl From<&TenancyReport> for DiskAccess {
             chap_user: report.chap_user.clone(),
             mutual_chap_user: report.mutual_chap_user.clone(),
             exports: Vec::new(),
+            is_implied: false,
         }
     }
 }
 
-/// The access rules of a disk that are to be set. A list replaces the present one, and an empty list
-/// clears it. A disk that is left without a rule is closed if the cluster closes new disks. Otherwise
-/// it is open to every host, and the answer warns.
+/// The access rules of a disk that are to be set. A list replaces the present one, and `["any"]`
+/// lifts its limit. An empty list admits no host: it closes the disk, or is refused if another rule
+/// would remain. A disk that loses its last rule or login is closed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DiskAccessChange {
@@ -78,7 +122,6 @@ pub struct DiskAccessChange {
     #[schema(max_items = 64)]
     pub initiators: Option<Vec<String>>,
     /// The addresses or ranges that may use it, such as `10.0.0.0/24`; `["any"]` for any.
-    /// Only `any` opens a closed disk, or a new one in a cluster that closes those.
     #[schema(max_items = 32)]
     pub ip_ranges: Option<Vec<String>>,
     /// What initiators must prove; `null` turns CHAP and mutual CHAP off.
@@ -89,8 +132,7 @@ pub struct DiskAccessChange {
     #[serde(default, deserialize_with = "nullable")]
     #[schema(value_type = Option<ChapLogin>)]
     pub mutual_chap: Option<Option<ChapLogin>>,
-    /// A share's exports. Without any, every address may read and write, also as root, unless the
-    /// share is closed.
+    /// A share's exports. An empty list closes the share.
     #[schema(max_items = 32)]
     pub exports: Option<Vec<Export>>,
     /// Whether NBD clients need TLS with a host's certificate. `false` removes the hosts too.
@@ -115,45 +157,33 @@ fn is_empty<T>(list: Option<&Vec<T>>) -> bool {
 }
 
 fn says_any(list: &[String]) -> bool {
-    matches!(list, [only] if only.eq_ignore_ascii_case("any"))
+    matches!(list, [only] if only.eq_ignore_ascii_case(ANY))
 }
 
 impl DiskAccessChange {
-    /// Whether it gives a list without items, as a template does for an empty group of hosts, and
-    /// no list says `any`.
-    pub(crate) fn lists_nobody(&self) -> bool {
-        let lists = [self.initiators.as_ref(), self.ip_ranges.as_ref()];
-        (lists.into_iter().any(is_empty) || is_empty(self.exports.as_ref()))
-            && !lists.into_iter().flatten().any(|list| says_any(list))
-    }
-
-    /// The keys of the lists that it empties of a disk that has the rules `present`.
-    pub(crate) fn emptied_lists(&self, present: &DiskAccess) -> Vec<&'static str> {
+    /// Refuses an empty list that the same request contradicts. A template makes such a list of an
+    /// empty group of hosts. Returns whether there is one.
+    fn check_empty_lists(&self) -> Result<bool, AdminError> {
+        if is_empty(self.hosts.as_ref()) && self.require_tls != Some(false) {
+            return Err(invalid(
+                "the list of hosts is empty, which admits no host: name the hosts, or say `any` \
+                 for every host of the disk's tenant",
+            ));
+        }
         let lists = [
-            (
-                is_empty(self.initiators.as_ref()) && !present.initiators.is_empty(),
-                "initiators",
-            ),
-            (
-                is_empty(self.ip_ranges.as_ref()) && !present.ip_ranges.is_empty(),
-                "ip_ranges",
-            ),
-            (
-                is_empty(self.exports.as_ref()) && !present.exports.is_empty(),
-                "exports",
-            ),
-            (
-                is_empty(self.hosts.as_ref())
-                    && !present.hosts.is_empty()
-                    && self.require_tls != Some(false),
-                "hosts",
-            ),
+            ("initiators", self.initiators.as_ref().map(Vec::len)),
+            ("ip_ranges", self.ip_ranges.as_ref().map(Vec::len)),
+            ("exports", self.exports.as_ref().map(Vec::len)),
         ];
-        Vec::from_iter(
-            lists
-                .into_iter()
-                .filter_map(|(is_emptied, key)| is_emptied.then_some(key)),
-        )
+        let empty = lists.iter().find(|(_, length)| *length == Some(0));
+        let filled = lists.iter().find(|(_, length)| *length > Some(0));
+        match empty.zip(filled) {
+            Some(((empty, _), (filled, _))) => Err(invalid(format!(
+                "the list of {empty} is empty, which admits no host, but that of {filled} admits \
+                 some: fill the empty list, or leave it out"
+            ))),
+            None => Ok(empty.is_some()),
+        }
     }
 
     /// Takes out the logins beyond CHAP.
@@ -179,6 +209,7 @@ impl DiskAccessChange {
 
     /// An edit that sets these rules and nothing else.
     pub(crate) fn into_edit(mut self) -> Result<DiskEdit, AdminError> {
+        let has_empty_list = self.check_empty_lists()?;
         let logins = self.take_logins()?;
         let mut opens = false;
         for list in [&mut self.initiators, &mut self.ip_ranges]
@@ -204,8 +235,11 @@ impl DiskAccessChange {
             ..DiskEdit::default()
         };
         edit.set_opens_on_purpose(opens);
+        if has_empty_list {
+            (edit.extensions).set(hedgerow_protocol::TAG_CLOSED, Vec::new());
+        }
         if let Some(exports) = &self.exports {
-            edit.set_share(&Export::edit(exports)?);
+            Export::replace_all(&mut edit, exports)?;
         }
         edit.set_logins(&logins);
         Ok(edit)

@@ -62,6 +62,12 @@ pub trait ShareService: Send + Sync {
         true
     }
 
+    /// Whether the cluster is at feature level 25, so that every holder takes a forwarded call with
+    /// its client's source port.
+    fn forwards_ports(&self) -> bool {
+        true
+    }
+
     /// Names the gateway across its restarts. The members of a pair have the same. Never 0.
     fn gateway_id(&self) -> u64 {
         1
@@ -191,6 +197,8 @@ pub struct Export {
     pub prefix_bits: u8,
     /// They change nothing.
     pub is_read_only: bool,
+    /// They must call from a source port below 1024.
+    pub is_secure: bool,
     /// Which of their users become the anonymous one.
     pub squash: Squash,
     /// The anonymous user.
@@ -205,6 +213,7 @@ impl Export {
         network: IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED),
         prefix_bits: 0,
         is_read_only: false,
+        is_secure: false,
         squash: Squash::None,
         anonymous_uid: 65_534,
         anonymous_gid: 65_534,

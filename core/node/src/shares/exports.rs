@@ -1,40 +1,45 @@
 //! Turns a share's rules into the exports that a gateway applies. Pure.
 //!
-//! Invariant: an address gets what [`ExportRules::rule_for`] gives it, if the disk's IP ranges allow
-//! it, and otherwise nothing.
+//! Invariant: an address gets the narrowest effective export that covers it, if the disk's IP ranges
+//! allow it, and otherwise nothing.
 
 use std::cmp::Reverse;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use hedgerow_env::TenantId;
 use hedgerow_namespace::files::{Export, ShareTls, Squash};
-use hedgerow_protocol::{self as protocol, AccessRules, ExportRule, ExportRules, IpRange};
+use hedgerow_protocol::{self as protocol, AccessRules, EffectiveExport, IpRange};
 
 /// The exports of a share with these rules and this tenant, and what they demand; none if the rules
 /// are closed or cannot be read.
 pub(super) fn of(access: &AccessRules, owner: TenantId) -> (Vec<Export>, ShareTls) {
-    let (Ok(ExportRules(mut rules)), Ok(logins)) = (access.exports(), access.logins()) else {
+    let (Ok(mut rules), Ok(logins)) = (access.effective_exports(), access.logins()) else {
         return Default::default();
     };
-    if access.is_closed() {
-        return Default::default();
-    }
-    if rules.is_empty() {
-        rules.push(ExportRule::OPEN);
-    }
     // Cut down to one IP range, several rules have the same prefix, and the first of those decides.
-    rules.sort_by_key(|rule| Reverse(rule.range.map(|range| range.prefix_bits())));
+    rules.sort_by_key(|export| Reverse(export.rule.range.map(|range| range.prefix_bits())));
     let mut masks: Vec<_> = access.ip_ranges.iter().copied().map(Some).collect();
     if masks.is_empty() {
         masks.push(None);
     }
     let (mut exports, mut tls) = (Vec::new(), ShareTls::default());
     tls.owner = owner;
-    for rule in &rules {
-        for range in masks.iter().filter_map(|mask| overlap(rule.range, *mask)) {
-            exports.extend(prefixes(range).into_iter().map(|one| export(rule, one)));
+    for effective in &rules {
+        let (own, demand) = (effective.rule.range, logins.of_export(effective.rule.range));
+        // A certificate proves that the caller could read the host's key, which says more than a port.
+        let is_secure = effective.is_secure && !matches!(demand, protocol::TlsDemand::Mutual(_));
+        let effective = EffectiveExport {
+            is_secure,
+            ..*effective
+        };
+        for range in masks.iter().filter_map(|mask| overlap(own, *mask)) {
+            exports.extend(
+                prefixes(range)
+                    .into_iter()
+                    .map(|one| export(effective, one)),
+            );
         }
-        (tls.demands).resize(exports.len(), logins.of_export(rule.range));
+        (tls.demands).resize(exports.len(), demand);
     }
     (exports, tls)
 }
@@ -67,8 +72,10 @@ fn prefixes(addresses: Addresses) -> Vec<(IpAddr, u8)> {
     vec![(range.network(), 1), (upper, 1)]
 }
 
-fn export(rule: &ExportRule, (network, prefix_bits): (IpAddr, u8)) -> Export {
+fn export(effective: EffectiveExport, (network, prefix_bits): (IpAddr, u8)) -> Export {
+    let EffectiveExport { rule, is_secure } = effective;
     Export {
+        is_secure,
         network,
         prefix_bits,
         is_read_only: rule.is_read_only,
@@ -86,6 +93,7 @@ fn export(rule: &ExportRule, (network, prefix_bits): (IpAddr, u8)) -> Export {
 mod tests {
     use hedgerow_env::VirtualDiskId;
     use hedgerow_namespace::files::Share;
+    use hedgerow_protocol::{ExportRule, ExportRules};
 
     use super::*;
 

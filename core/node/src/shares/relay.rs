@@ -75,7 +75,11 @@ impl Relay {
 
     /// Whether the cluster's feature level allows forwarding.
     pub(super) fn is_allowed(&self) -> bool {
-        self.directory.view().state.feature_level >= LEVEL_FORWARDING
+        self.feature_level() >= LEVEL_FORWARDING
+    }
+
+    pub(super) fn feature_level(&self) -> u16 {
+        self.directory.view().state.feature_level
     }
 
     fn hints(&self) -> MutexGuard<'_, BTreeMap<VirtualDiskId, (RemoteHolder, Arc<Semaphore>)>> {

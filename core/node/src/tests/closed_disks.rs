@@ -1,4 +1,4 @@
-//! New disks and shares that every host may write, and the setting that closes them.
+//! Closed disks and shares, the changes that close them, and the defaults of exports.
 
 use hedgerow_admin::{AdminClient, DiskDetails};
 use hedgerow_ports::BlockCatalog as _;
@@ -40,14 +40,14 @@ async fn is_mountable(machine: &Machine, name: &str) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn under_the_setting_no_new_disk_is_open_unless_its_request_says_so() {
+async fn by_default_no_new_disk_is_open_unless_its_request_says_so() {
     let (_cluster, [n1, n2, _n3]) = Cluster::of_three().await;
     let admin = n1.admin();
     assert_eq!(
         state(&create(&admin, "old", "block", json!({})).await),
         "open"
     );
-    let closing = admin.change_settings(|settings| settings.set_closes_new_disks(true));
+    let closing = admin.change_settings(|settings| settings.set_closes_new_disks(None));
     assert!(closing.await.unwrap().settings.new_disks_closed);
 
     let everybody = |read_only| json!({"exports": [{"clients": "*", "read_only": read_only}]});
@@ -90,44 +90,123 @@ async fn under_the_setting_no_new_disk_is_open_unless_its_request_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_disk_that_loses_its_last_rule_is_closed_under_the_setting_and_has_a_warning() {
+async fn a_disk_that_loses_its_last_rule_is_closed_even_if_new_disks_are_open() {
     let (_cluster, [n1, n2, _n3]) = Cluster::of_three().await;
     let admin = n1.admin();
-    let warns = |details: &DiskDetails| {
-        (details.warnings.iter()).any(|text| text.contains("without an access rule"))
-    };
     let emptied = create(&admin, "new", "block", json!({"ip_ranges": []})).await;
-    assert_eq!((state(&emptied), warns(&emptied)), ("open", true));
-    assert!(!warns(&create(&admin, "db", "block", json!({})).await));
+    assert_eq!(state(&emptied), "closed");
+    let open = create(&admin, "db", "block", json!({})).await;
+    assert_eq!(open.access.ip_ranges, ["any"]);
     create(&admin, "home", "nfs", json!({})).await;
 
     let chap = json!({"chap": {"user": "host", "secret": "a long secret"}});
     let ranges = json!({"ip_ranges": ["192.0.2.9"]});
     let exports = json!({"exports": [{"clients": "10.0.0.1"}]});
-    let any_name = json!({"ip_ranges": [], "initiators": ["any"]});
-    for without_rule in ["open", "closed"] {
-        let closes = without_rule == "closed";
-        let setting = admin.change_settings(|settings| settings.set_closes_new_disks(closes));
-        setting.await.unwrap();
-        for (name, rule, removal, is_on_purpose) in [
-            ("db", &ranges, json!({"ip_ranges": []}), false),
-            ("db", &ranges, any_name.clone(), false),
-            ("db", &ranges, json!({"ip_ranges": ["any"]}), true),
-            ("db", &chap, json!({"chap": null}), false),
-            ("home", &exports, json!({"exports": []}), false),
-        ] {
-            let restricted = change(&admin, name, json!({"access": rule})).await;
-            assert_eq!(state(&restricted), "restricted");
-            let after = change(&admin, name, json!({"access": removal})).await;
-            let wanted = if is_on_purpose { "open" } else { without_rule };
-            assert_eq!((state(&after), warns(&after)), (wanted, !is_on_purpose));
-        }
-        assert_eq!(is_mountable(&n2, "home").await, !closes);
-    }
     let both = json!({"ip_ranges": ["10.0.0.0/8"], "exports": [{"clients": "10.0.0.1"}]});
-    change(&admin, "home", json!({"access": both})).await;
-    let widened = change(&admin, "home", json!({"access": {"exports": []}})).await;
-    assert!((widened.warnings.iter()).any(|text| text.contains("removed the exports of home")));
-    let untouched = change(&admin, "new", json!({"access": {"ip_ranges": []}})).await;
-    assert_eq!((state(&untouched), warns(&untouched)), ("open", false));
+    for (name, rule, removal, wanted) in [
+        ("db", &ranges, json!({"ip_ranges": []}), "closed"),
+        ("db", &ranges, json!({"ip_ranges": ["any"]}), "open"),
+        ("db", &chap, json!({"chap": null}), "closed"),
+        (
+            "db",
+            &json!({"require_tls": true}),
+            json!({"require_tls": false}),
+            "closed",
+        ),
+        ("home", &exports, json!({"exports": []}), "closed"),
+        ("home", &both, json!({"exports": []}), "closed"),
+    ] {
+        let restricted = change(&admin, name, json!({"access": rule})).await;
+        assert_eq!(state(&restricted), "restricted");
+        let after = change(&admin, name, json!({"access": removal})).await;
+        let warns = (after.warnings.iter()).any(|text| text.contains("has closed"));
+        assert_eq!(
+            (state(&after), warns),
+            (wanted, wanted == "closed"),
+            "{removal}"
+        );
+    }
+    let limited = change(&admin, "home", json!({"qos": {"max_iops": 100}})).await;
+    assert_eq!(
+        (state(&limited), limited.access.ip_ranges.len()),
+        ("closed", 1)
+    );
+    assert!(!is_mountable(&n2, "home").await);
+
+    change(&admin, "db", json!({"access": chap})).await;
+    let without_login = json!({"name": "copy", "access": {"chap": null}});
+    let clone = admin.clone_disk("db", form(without_login), None).await;
+    assert_eq!(state(&clone.unwrap()), "closed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_list_beside_another_rule_is_refused() {
+    let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    let rules = json!({"ip_ranges": ["10.0.0.0/8"], "initiators": ["iqn.a"], "hosts": ["a"]});
+    let seen = create(&admin, "db", "block", rules).await;
+    for access in [
+        json!({"ip_ranges": []}),
+        json!({"initiators": []}),
+        json!({"hosts": []}),
+        json!({"ip_ranges": [], "initiators": ["any"]}),
+        json!({"ip_ranges": ["10.0.0.0/8"], "initiators": []}),
+    ] {
+        let changing = admin.change_disk(&seen, form(json!({"access": access})));
+        let error = changing.await.unwrap_err();
+        assert!(error.to_string().contains("is empty"), "{access}: {error}");
+    }
+    assert_eq!(admin.show_disk("db").await.unwrap().access, seen.access);
+    let export = json!({"clients": "*", "tls": "mutual", "hosts": []});
+    assert!(from_value::<hedgerow_admin::Export>(export).is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_export_squashes_root_and_demands_a_privileged_port() {
+    let (_cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    // What the operator sees, and whether the gateway demands a privileged port of 10.0.0.1.
+    let exports = async |details: DiskDetails| {
+        let share = n2
+            .node
+            .shares()
+            .unwrap()
+            .find(&details.disk.name)
+            .await
+            .unwrap();
+        let applied = share
+            .exports
+            .iter()
+            .rfind(|it| it.covers([10, 0, 0, 1].into()));
+        let shown = Vec::from_iter(details.access.exports.iter().map(ToString::to_string));
+        (shown.join(" "), applied.unwrap().is_secure)
+    };
+    let listed = create(&admin, "home", "nfs", json!({"ip_ranges": ["10.0.0.0/8"]})).await;
+    assert_eq!(exports(listed).await, ("*,rw,root-squash".into(), true));
+    let host = "10.0.0.1/32";
+    for (added, shown, is_secure) in [
+        ("", "rw,root-squash", true),
+        (",insecure", "rw,root-squash,insecure", false),
+        (",ro", "ro,root-squash,insecure", false),
+        (",secure,mtls", "rw,root-squash,mtls", false),
+        (",tls", "rw,root-squash,tls", true),
+    ] {
+        let seen = admin.show_disk("home").await.unwrap();
+        let export = format!("{host}{added}").parse().unwrap();
+        let changed = admin.add_exports(&seen, vec![export]).await.unwrap();
+        assert_eq!(
+            exports(changed).await,
+            (format!("{host},{shown}"), is_secure)
+        );
+    }
+    let clone = admin.clone_disk("home", form(json!({"name": "copy"})), None);
+    assert!(exports(clone.await.unwrap()).await.1);
+
+    let as_in_dev = admin.change_settings(|settings| settings.set_new_exports_insecure(true));
+    as_in_dev.await.unwrap();
+    let open = create(&admin, "trial", "nfs", json!({})).await;
+    assert_eq!(
+        exports(open).await,
+        ("*,rw,root-squash,insecure".into(), false)
+    );
 }

@@ -109,6 +109,19 @@ impl Machine {
     }
 
     /// A service of its own on this node's groups.
+    /// Lets every host use the disks that a test creates. An older cluster does so unasked.
+    pub(super) async fn open_new_disks(&self) {
+        let admin = self.admin();
+        if admin
+            .settings()
+            .await
+            .is_ok_and(|it| it.settings.new_disks_closed)
+        {
+            let opening = admin.change_settings(|settings| settings.set_closes_new_disks(false));
+            opening.await.unwrap();
+        }
+    }
+
     pub(super) fn service(&self) -> AdminService {
         let (env, groups) = (self.node.env().clone(), self.node.groups().clone());
         AdminService::new(AdminParts::new(env, self.node.rpc().clone(), groups))
@@ -216,6 +229,7 @@ impl Cluster {
 
     pub(super) async fn with_three(self) -> (Self, [Machine; 3]) {
         let machines = [self.add(1).await, self.add(2).await, self.add(3).await];
+        machines[0].open_new_disks().await;
         (self, machines)
     }
 

@@ -121,6 +121,11 @@ fn check(view: &dyn View, tenancy: &DiskTenancy, is_share: bool) -> Result<(), S
     if tenancy.rules.has_logins() && committed < needed {
         return Err(RootRefusal::FeatureLevel { needed, committed }.into());
     }
+    let needed = hedgerow_protocol::LEVEL_SAFE_DEFAULTS;
+    let secure = (tenancy.rules.extensions).get(hedgerow_protocol::TAG_SECURE_EXPORTS);
+    if secure.is_some() && committed < needed {
+        return Err(RootRefusal::FeatureLevel { needed, committed }.into());
+    }
     if let Some(class) = &tenancy.class {
         check_label("class", class, "").map_err(invalid)?;
     }

@@ -19,7 +19,7 @@ pub const TAG_DISK_SHARE: u16 = 73;
 /// for a share, and may be left out.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareEdit {
-    /// Replaces all exports; `None` keeps them. Without any, the share is open to every address.
+    /// Replaces all exports; `None` keeps them. An empty list closes the share.
     pub exports: Option<Vec<ExportRule>>,
     /// The new share is to be filled by [`crate::BucketTransfer::Restore`]. Not for tenants.
     pub awaits_restore: bool,
@@ -43,11 +43,11 @@ impl DiskEdit {
 pub struct ShareSummary {
     /// As its holder last reported it, up to a few seconds ago; `None` if the root did not answer.
     pub usage: Option<ShareUsage>,
-    /// Its exports; empty if it is open to every address.
+    /// Its own exports, without the [implied one](crate::EffectiveExport).
     pub exports: Vec<ExportRule>,
     /// Its restore from a backup has not finished.
     pub is_restoring: bool,
-    /// Later fields; none is defined.
+    /// Later fields: [`TAG_SECURE_EXPORTS`](crate::TAG_SECURE_EXPORTS).
     pub extensions: Extensions,
 }
 

@@ -1,7 +1,7 @@
 //! Who may mount a share, and as whom. The exports are a field of the disk's [`AccessRules`].
 //!
-//! Invariants: a share without exports is open as a disk without masking is; once it has one, an
-//! address that none covers is refused; the disk's IP ranges must hold as well.
+//! Invariants: a share without exports has an [implied one](crate::EffectiveExport) unless it is
+//! closed; an address that no export covers is refused; the disk's IP ranges must hold as well.
 //! Does not: enforce anything. The gateway does, for each call.
 
 use std::fmt;
@@ -51,7 +51,7 @@ pub struct ExportRule {
 }
 
 impl ExportRule {
-    /// What holds for a share without exports: everybody reads and writes, as whom they claim.
+    /// Everybody reads and writes, as whom they claim.
     pub const OPEN: Self = Self {
         squash: Squash::None,
         ..Self::new(None)
@@ -120,7 +120,7 @@ impl FromStr for ExportRule {
                 let option: String = option.chars().take(64).collect();
                 return Err(format!(
                     "export option {option:?}: use ro, rw, root-squash, no-root-squash, \
-                     all-squash, anon-uid=N, anon-gid=N, tls, mtls or host=NAME"
+                     all-squash, anon-uid=N, anon-gid=N, secure, insecure, tls, mtls or host=NAME"
                 ));
             };
             if given.contains(&setting) {
@@ -159,9 +159,6 @@ impl ExportRules {
     /// The rule with the narrowest range that covers `address`; `None` if that is refused.
     #[must_use]
     pub fn rule_for(&self, address: IpAddr) -> Option<ExportRule> {
-        if self.0.is_empty() {
-            return Some(ExportRule::OPEN);
-        }
         let covers = |rule: &&ExportRule| rule.range.is_none_or(|range| range.contains(address));
         let narrowness = |rule: &&ExportRule| rule.range.map(|range| range.prefix_bits());
         self.0.iter().filter(covers).max_by_key(narrowness).copied()
@@ -224,10 +221,12 @@ impl AccessRules {
         let unreadable = |error| format!("the exports cannot be read: {error}");
         let exports = self.exports().map_err(unreadable)?;
         exports.check()?;
+        self.effective_exports().map_err(unreadable)?;
         (self.logins().map_err(unreadable)?).check_for_share(&exports.0)?;
         self.check_size()?;
         let mut extensions: Extensions = self.extensions.clone();
         extensions.remove(TAG_EXPORTS);
+        extensions.remove(crate::TAG_SECURE_EXPORTS);
         extensions.remove(crate::TAG_HOST_LOGINS);
         let others = Self {
             extensions,
@@ -264,8 +263,6 @@ mod tests {
         let others = "*,rw,all-squash,anon-uid=36";
         assert_eq!(rule(&listed, "fd00::1").unwrap(), others);
         assert_eq!(rule(&listed, "10.0.0.8").unwrap(), network);
-        let open = "*,rw,no-root-squash";
-        assert_eq!(rule(&rules(&[]), "192.0.2.1").unwrap(), open);
     }
 
     #[test]

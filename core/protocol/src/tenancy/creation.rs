@@ -71,10 +71,8 @@ impl DiskEdit {
     /// release rules that out, so no setting has to be listed here.
     #[must_use]
     pub fn fits_older_creation(&self) -> bool {
-        // A form's empty lists and `null` limits ask for nothing.
+        // A form's `null` logins and limits ask for nothing.
         let mut rest = Self {
-            initiators: None,
-            ip_ranges: None,
             chap: Edit::Keep,
             mutual_chap: Edit::Keep,
             qos: QosEdit::default(),

@@ -35,9 +35,10 @@ pub struct DiskEdit {
     pub data_centres: Option<Vec<String>>,
     /// Whether it refuses deletion and shrinking.
     pub protected: Option<bool>,
-    /// The initiator names that may use it; empty for any.
+    /// The initiator names that may use it. Empty means any only if the edit
+    /// [opens on purpose](Self::opens_on_purpose).
     pub initiators: Option<Vec<String>>,
-    /// The addresses that may use it; empty for any.
+    /// The addresses that may use it, likewise.
     pub ip_ranges: Option<Vec<IpRange>>,
     /// What initiators must prove. Clearing it clears mutual CHAP too.
     pub chap: Edit<DiskChap>,
@@ -63,9 +64,17 @@ impl DiskEdit {
         *self != older
     }
 
-    /// `rules` after this change.
+    /// `rules` after this change. Closed rules are opened only by a change that admits some host.
     #[must_use]
-    pub fn applied_to(&self, mut rules: AccessRules) -> AccessRules {
+    pub fn applied_to(&self, rules: AccessRules) -> AccessRules {
+        let mut rules = self.replace_fields(rules);
+        if self.replace_fields(AccessRules::default()).names_hosts() || self.opens_on_purpose() {
+            rules.set_closed(false);
+        }
+        rules
+    }
+
+    fn replace_fields(&self, mut rules: AccessRules) -> AccessRules {
         if let Some(names) = &self.initiators {
             rules.initiators = names.iter().map(|name| name.to_ascii_lowercase()).collect();
             rules.initiators.sort();
@@ -87,9 +96,6 @@ impl DiskEdit {
             rules.set_scsi(edit.applied_to(rules.scsi()));
         }
         self.apply_logins(&mut rules);
-        if rules.names_hosts() || self.opens_on_purpose() {
-            rules.set_closed(false);
-        }
         rules
     }
 }

@@ -217,7 +217,7 @@ impl Server {
         (file, range): (FileHandle, ByteLock),
     ) -> Result<Bytes, FileError> {
         let share = self.shares.share_of(file).await?;
-        let admitted = admit(&share, peer.address, call.user.as_ref())?;
+        let admitted = admit(&share, peer, call.user.as_ref())?;
         let route = route(&*self.shares, peer, file.share).await?;
         // The client may have sent it to another node since, and then a newer call.
         if peer.is_closed.load(Relaxed) {

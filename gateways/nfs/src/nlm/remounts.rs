@@ -59,7 +59,11 @@ impl Remounts {
         let turn = Arc::<Turn>::default();
         pending.insert(key, Arc::downgrade(&turn));
         let turn = turn.try_lock_owned().expect("it is new");
-        let (this, peer) = (Arc::clone(self), Peer::new(peer.address, peer.gateway));
+        let (this, port) = (Arc::clone(self), peer.port);
+        let peer = Peer {
+            port,
+            ..Peer::new(peer.address, peer.gateway)
+        };
         self.env.spawn("nlm-mounted", async move {
             let telling = Wait::new(&this.env, &peer).retry(|| this.tell_holder(&peer, share));
             // After a failure the locks stay, until the host mounts once more.

@@ -487,7 +487,7 @@ impl<'a> Compound<'a> {
         let share = Wait::new(env, self.peer)
             .retry(|| shares.share_of(file))
             .await?;
-        let client = (self.peer.address, &self.peer.security);
+        let client = (self.peer, &self.peer.security);
         let Admitted {
             mut caller,
             is_read_only,

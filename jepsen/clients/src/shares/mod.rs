@@ -107,6 +107,7 @@ impl ShareClients {
     ) -> Result<Self, TargetError> {
         let formation = Formation { env, rpc, address };
         formation.wait(plan.nodes).await?;
+        formation.open_new_disks().await?;
         let copies = u8::try_from(plan.nodes.min(REPLICATION_FACTOR)).expect("few copies");
         formation.create_share(DISK, copies, services).await?;
         let mut gateways = Vec::new();

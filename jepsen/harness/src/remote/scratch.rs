@@ -27,7 +27,7 @@ const REPLICATION_FACTOR: usize = 3;
 /// Gateways learn of a new disk or key within seconds.
 const EXPORT_TIME: Duration = Duration::from_secs(15);
 const EXPORT_POLL: Duration = Duration::from_millis(500);
-/// No connection comes from this address. An empty list of addresses would admit every host.
+/// No connection comes from this address.
 pub(super) const NO_HOST: &str = "0.0.0.0/32";
 
 pub(super) struct Scratch {

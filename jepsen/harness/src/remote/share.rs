@@ -75,9 +75,10 @@ impl Scratch {
     }
 }
 
-/// Access rules that let only these addresses in.
+/// Access rules that let only these addresses in, from any port, so that the tester needs no root.
 fn exports<'a>(addresses: impl IntoIterator<Item = &'a str>) -> Json {
-    let exports = (addresses.into_iter()).map(|address| json!({ "clients": address }));
+    let exports =
+        (addresses.into_iter()).map(|address| json!({ "clients": address, "insecure": true }));
     json!({ "exports": Vec::from_iter(exports) })
 }
 

@@ -10,8 +10,9 @@ use hedgerow_namespace::files::{FileKind, NewFile};
 use hedgerow_nfs::client::Status;
 use hedgerow_node::Node;
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskRecord, Extensions, NewClone, ShareEdit, SnapshotRecord,
-    SnapshotReply, SnapshotRequest, TenancyReply, TenancyRequest,
+    AdminReply, AdminRequest, DiskRecord, ExportRanges, ExportRule, Extensions, NewClone,
+    ShareEdit, SnapshotRecord, SnapshotReply, SnapshotRequest, TAG_INSECURE_EXPORTS, TenancyReply,
+    TenancyRequest,
 };
 
 use super::CLIENTS;
@@ -144,7 +145,12 @@ pub(super) fn add(
 /// Creates a share with the clients' directories and their shared file.
 pub(super) async fn create(workload: &Workload, random: &mut Random) -> Option<()> {
     let mut edit = any_settings(workload.cluster.plan(), random);
-    edit.set_share(&ShareEdit::default());
+    // The clients act as root, and connect from any port.
+    edit.set_share(&ShareEdit {
+        exports: Some(vec![ExportRule::OPEN]),
+        ..ShareEdit::default()
+    });
+    ExportRanges(vec![None]).write(&mut edit.extensions, TAG_INSECURE_EXPORTS);
     let request = AdminRequest::Tenancy(TenancyRequest::CreateDisk {
         nonce: workload.nonce(),
         name: format!("{PREFIX}{}", workload.number()),

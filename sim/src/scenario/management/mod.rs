@@ -1,6 +1,6 @@
 //! The management workload: tenants, tokens and access rules under the faults of a run.
 //!
-//! `tenants`, `tokens`, `records` and `rules` each have their actors and oracles. All make their requests
+//! `tenants`, `tokens`, `records`, `rules` and `closing` each have their actors and oracles. All make their requests
 //! through `caller`, whose record of answers `audit` compares with the audit log.
 //!
 //! Invariants: what the actors do is a function of the seed, so a tape needs one flag for it; a
@@ -8,6 +8,7 @@
 
 mod audit;
 mod caller;
+mod closing;
 mod records;
 mod rules;
 mod tenants;
@@ -16,7 +17,7 @@ mod tokens;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures_util::future::{join_all, join4};
+use futures_util::future::{join_all, join5};
 use hedgerow_env::Random;
 
 use self::caller::Caller;
@@ -68,11 +69,12 @@ impl Management {
     async fn run(&self) {
         let caller = &self.caller;
         let tenants = join_all([0, 1].map(|number| Tenant::create(caller, number))).await;
-        let (revoked, (), (), ()) = join4(
+        let (revoked, (), (), (), ()) = join5(
             tokens::work(caller),
             records::work(caller),
             tenants::work(caller, &tenants),
             rules::work(caller, &tenants),
+            closing::work(caller),
         )
         .await;
         while !self.is_healed.load(Ordering::Relaxed) {
@@ -81,6 +83,7 @@ impl Management {
         tokens::check(caller, &revoked).await;
         rules::check(caller, &tenants).await;
         join_all(tenants.iter().map(|tenant| tenant.check_and_delete(caller))).await;
+        closing::finish(caller).await;
         audit::check(caller).await;
     }
 

@@ -39,10 +39,10 @@ pub(super) async fn work(caller: &Caller, tenants: &[Tenant]) {
         let mut random = caller.random("rules", 0);
         while may_change_rules(caller) && caller.next_step(&mut random).await {
             if random.chance(1, 4) {
-                change(caller, draw_rules(&mut random)).await;
+                change(caller, DISK, draw_rules(&mut random)).await;
             }
         }
-        while may_change_rules(caller) && !change(caller, no_rules()).await {
+        while may_change_rules(caller) && !change(caller, DISK, no_rules()).await {
             caller.pause().await;
         }
     };
@@ -60,6 +60,7 @@ fn no_rules() -> DiskEdit {
         initiators: Some(Vec::new()),
         ..DiskEdit::default()
     };
+    edit.set_opens_on_purpose(true);
     (edit.qos.iops, edit.qos.bytes_per_second) = (Edit::Clear, Edit::Clear);
     edit
 }
@@ -79,13 +80,13 @@ fn draw_rules(random: &mut Random) -> DiskEdit {
 }
 
 /// Whether the change is known to be made.
-async fn change(caller: &Caller, edit: DiskEdit) -> bool {
-    let shown = caller.call(Role::Admin, AdminRequest::ReportDisk { name: DISK.into() });
+pub(super) async fn change(caller: &Caller, name: &str, edit: DiskEdit) -> bool {
+    let shown = caller.call(Role::Admin, AdminRequest::ReportDisk { name: name.into() });
     let Some(Ok(AdminReply::DiskReport(report))) = shown.await else {
         return false;
     };
     let request = AdminRequest::Tenancy(TenancyRequest::ChangeDisk {
-        name: DISK.into(),
+        name: name.into(),
         disk: report.view.record.disk,
         revision: report.revision,
         edit: Box::new(edit),
@@ -94,7 +95,12 @@ async fn change(caller: &Caller, edit: DiskEdit) -> bool {
 }
 
 /// Tries the portal of some node.
-async fn logs_in(caller: &Caller, initiator: &str, disk: &str, random: &mut Random) -> bool {
+pub(super) async fn logs_in(
+    caller: &Caller,
+    initiator: &str,
+    disk: &str,
+    random: &mut Random,
+) -> bool {
     let (cluster, indexes) = (&caller.cluster, caller.cluster.indexes());
     let portal = cluster.portal(indexes[random.index(indexes.len())]);
     let env = cluster.world().env(cluster.machine());

@@ -130,7 +130,8 @@ fn shares(site: &Site<'_>) -> anyhow::Result<()> {
         test.stop("INT", CONVERGE_TIMEOUT)?;
         site.is_as_before().with_context(|| test.tail())
     })?;
-    site.cluster.ask("disk create files 64MiB --type nfs")?;
+    site.cluster
+        .ask("disk create files 64MiB --type nfs --export any,no-root-squash,insecure")?;
     let url = format!("nfs://{}/files", site.cluster.nodes[0].endpoint(Nfs));
     step("a share is valid as anybody's NFSv4.1 export", || {
         let mut test = run(site.folder, &format!("{short} --target {url}?version=4"));

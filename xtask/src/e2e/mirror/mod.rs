@@ -187,7 +187,9 @@ impl Story {
         // At this rate kill -9 strikes a round that still runs, and has recorded its cursor.
         fra.ask("peer set ams --class local --bandwidth 2MiB")?;
         ams.ask("disk create db 128MiB --class local --encryption")?;
-        ams.ask("disk create files 1GiB --class local --type nfs")?;
+        ams.ask(
+            "disk create files 1GiB --class local --type nfs --export any,no-root-squash,insecure",
+        )?;
         ams.ask("bucket create photos --class local --partitions 2")?;
         let disk = self.ams.mount("db", true)?;
         self.ams.await_share("")?;

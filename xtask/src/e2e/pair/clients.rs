@@ -55,7 +55,8 @@ pub(super) fn nbd(host: IpAddr, disk: &str, patience: Duration) -> String {
 
 /// Makes a file of zeros in a new share.
 fn nfs_file(site: &Site) -> anyhow::Result<String> {
-    site.cluster.ask("disk create files 1GiB --type nfs")?;
+    site.cluster
+        .ask("disk create files 1GiB --type nfs --export any,no-root-squash,insecure")?;
     let (url, bytes) = (format!("nfs://{}/files/image", site.address), REGION_BYTES);
     let create = ["create", "-f", "raw", &url, &bytes.to_string()];
     expected(limited(CONVERGE_TIMEOUT, "qemu-img").args(create))?;

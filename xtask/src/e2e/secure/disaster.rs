@@ -100,8 +100,9 @@ fn fill(servers: &mut Servers) -> anyhow::Result<()> {
     servers.follow("Further nodes", 3)?;
     servers.wait_until_whole()?;
     wait_for_key(servers)?;
-    servers.ask("disk create db 8MiB --encryption")?;
-    servers.ask("disk create files 1GiB --type nfs --export 10.0.0.0/24,no-root-squash")?;
+    servers.ask("disk create db 8MiB --encryption --allow-ip 10.0.0.0/24")?;
+    servers
+        .ask("disk create files 1GiB --type nfs --export 10.0.0.0/24,no-root-squash,insecure")?;
     servers.ask("bucket create photos")?;
     servers.run_as(User::Root, 1, "chown hedgerow /mnt/backups")?;
     let key = servers.ask("key create test")?;

@@ -200,7 +200,8 @@ fn leave(servers: &mut Servers) -> anyhow::Result<()> {
     join_fourth(servers)?;
 
     // Its containers are spread over all nodes, and not put on the one drive that was added as an HDD.
-    servers.ask("disk create single 32GiB --replication-factor 1 --residence flash")?;
+    servers
+        .ask("disk create single 32GiB --replication-factor 1 --residence flash --allow-ip any")?;
     let writes = Vec::from_iter((0..32).map(|gib| format!("write {gib}G 4k")));
     qemu::io(
         &url(1, "single"),

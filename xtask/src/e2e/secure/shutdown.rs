@@ -24,7 +24,7 @@ const MISSED_BYTES: u64 = 1 << 20;
 const KEY_FILE: &str = "/etc/hedgerow/master.keys";
 
 pub(super) fn tell(servers: &mut Servers, host: &Host) -> anyhow::Result<()> {
-    servers.ask("disk create twice 32GiB --replication-factor 2")?;
+    servers.ask("disk create twice 32GiB --replication-factor 2 --allow-ip any")?;
     use_every_gibibyte(host, "write")?;
     servers.ask(SHORT_DELAY)?;
     step("the runbook names a host that is still connected", || {

@@ -119,10 +119,7 @@ impl Description {
                 "lock_override",
                 (!settings.lock_override()).then_some("off"),
             )
-            .given(
-                "new_disks_closed",
-                settings.closes_new_disks().then_some(true),
-            )
+            .given("new_disks_closed", settings.chosen_closing())
             .given("tier_window_ms", tiers.map(|tiers| tiers.window_ms))
             .given("tier_hot_requests", tiers.map(|tiers| tiers.hot_requests))
             .given("tier_cold_after_ms", tiers.map(|tiers| tiers.cold_after_ms))

@@ -36,7 +36,8 @@ pub(in crate::admin) fn check_no_access_rules(
         qos: rules.qos,
         ..AccessRules::default()
     };
-    if rules == only_limits {
+    let has_list = edit.initiators.is_some() || edit.ip_ranges.is_some();
+    if rules == only_limits && (!has_list || edit.opens_on_purpose()) {
         return Ok(());
     }
     let what = "have initiators, IP ranges or CHAP, or another login: access keys and its policy decide who may use it";

@@ -50,8 +50,10 @@ impl Disks {
         let mut tenancy = DiskTenancy {
             tenant: self.lookup.tenant_of(edit, record.tenant, owner).await?,
             class: edit.class.applied_to(parent.labels().class),
-            rules: settings::rules(edit, class.as_ref(), rules, owner.is_some())?,
+            rules: settings::rules(edit, class.as_ref(), rules.clone(), owner.is_some())?,
         };
+        let before = Some((&rules, &parent.options));
+        self.settle_rules(edit, before, &mut tenancy.rules).await?;
         self.secrets.wrap_chap(edit, &mut tenancy.rules).await?;
         let policy = settings::clone_policy(edit, class.as_ref(), &record.policy)?;
         let data_centres = match &edit.data_centres {

@@ -5,6 +5,7 @@
 
 mod buckets;
 mod clones;
+mod closing;
 mod container_size;
 mod create;
 mod erasure;

@@ -19,8 +19,10 @@ pub(in crate::admin) fn check_fields(extensions: &Extensions) -> Result<(), Admi
 /// As [`check_fields`], for the edit of a disk, which may speak of shares, SCSI options or logins.
 pub(super) fn check_disk_fields(edit: &DiskEdit) -> Result<(), AdminError> {
     let mut others = edit.extensions.clone();
+    others.remove(hedgerow_protocol::TAG_CLOSED);
     if edit.share().is_some() {
         others.remove(TAG_SHARE_EDIT);
+        others.remove(hedgerow_protocol::TAG_SECURE_EXPORTS);
     }
     if edit.scsi().is_some() {
         others.remove(TAG_SCSI_EDIT);

@@ -4,7 +4,7 @@
 
 use hedgerow_protocol::{
     AccessRules, ClassRecord, DiskEdit, Extensions, NodeRecord, Policy, PolicyChange, QosLimits,
-    RefusalKind, Residence, ServicesEdit, TAG_EXPORTS, Topology,
+    RefusalKind, Residence, ServicesEdit, TAG_EXPORTS, TAG_SECURE_EXPORTS, Topology,
 };
 
 use super::services;
@@ -124,7 +124,8 @@ pub(super) fn rules(
         ..present
     });
     // The root knows whether the disk is a share, and refuses what only the other kind may have.
-    let checked = match edit.share().is_some() || rules.extensions.get(TAG_EXPORTS).is_some() {
+    let has = |tag| rules.extensions.get(tag).is_some();
+    let checked = match edit.share().is_some() || has(TAG_EXPORTS) || has(TAG_SECURE_EXPORTS) {
         true => rules.check_for_share(),
         false => rules.check(),
     };

@@ -10,7 +10,7 @@ use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     AdminReply, DiskEdit, DiskEntry, DiskRecord, LEVEL_FILES, NewDisk, RefusalKind,
     SHARE_ADDRESS_BYTES, ShareEdit, ShareQuery, ShareShape, ShareStatus, ShareSummary,
-    check_share_size,
+    TAG_SECURE_EXPORTS, check_share_size,
 };
 
 use super::Disks;
@@ -126,13 +126,16 @@ impl Disks {
         let disks = shares().map(|entry| entry.record.disk).collect();
         let statuses = self.shares_among(disks).await.unwrap_or_default();
         let summary = |entry: &DiskEntry| {
-            let exports = entry.access_rules().and_then(|rules| rules.exports());
-            let summary = ShareSummary {
+            let rules = entry.access_rules().unwrap_or_default();
+            let mut summary = ShareSummary {
                 usage: statuses.get(&entry.record.disk).map(|one| one.usage),
-                exports: exports.unwrap_or_default().0,
+                exports: rules.exports().unwrap_or_default().0,
                 is_restoring: entry.options.share().is_some_and(|one| one.is_restoring),
                 ..ShareSummary::default()
             };
+            if let Some(secure) = rules.extensions.get(TAG_SECURE_EXPORTS) {
+                summary.extensions.set(TAG_SECURE_EXPORTS, secure.to_vec());
+            }
             (entry.record.disk, (shown_disk_size(entry), summary))
         };
         shares().map(summary).collect()

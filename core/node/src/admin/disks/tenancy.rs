@@ -70,6 +70,7 @@ impl Disks {
             class: class.map(|class| class.name.clone()),
             rules: settings::rules(edit, class, none, owner.is_some())?,
         };
+        self.settle_rules(edit, None, &mut tenancy.rules).await?;
         self.secrets.wrap_chap(edit, &mut tenancy.rules).await?;
         self.pass_on_opening(edit, &mut tenancy).await?;
         let policy = settings::new_policy(edit, class);
@@ -103,15 +104,6 @@ impl Disks {
                 Err(AdminError::Refused(..)) => {}
                 Err(error) => return Err(error),
             }
-        }
-        Ok(())
-    }
-
-    /// Closes a disk that has lost its last rule, if the cluster closes new disks.
-    async fn close_if_without_rule(&self, rules: &mut AccessRules) -> Result<(), AdminError> {
-        if !rules.names_hosts() {
-            let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
-            rules.set_closed(view.state.settings.settings.closes_new_disks());
         }
         Ok(())
     }
@@ -160,9 +152,8 @@ impl Disks {
             class: edit.class.applied_to(entry.labels().class),
             rules: settings::rules(edit, class.as_ref(), present, owner.is_some())?,
         };
-        if former.1.names_hosts() && !edit.opens_on_purpose() {
-            self.close_if_without_rule(&mut tenancy.rules).await?;
-        }
+        let before = Some((&former.1, &entry.options));
+        self.settle_rules(edit, before, &mut tenancy.rules).await?;
         let is_moved = tenancy.tenant != entry.record.tenant && !entry.options.is_bucket();
         let kept = kept_rules_warning(name, former, &tenancy.rules).filter(|_| is_moved);
         self.secrets.wrap_chap(edit, &mut tenancy.rules).await?;

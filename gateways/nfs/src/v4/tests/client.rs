@@ -191,6 +191,7 @@ impl Reply {
 pub(super) struct Client {
     pub(super) server: Arc<Server>,
     pub(super) address: IpAddr,
+    pub(super) port: u16,
     pub(super) security: hedgerow_env::HostSecurity,
     pub(super) user: User,
     pub(super) name: String,
@@ -219,6 +220,7 @@ impl Client {
             session: [0; 16],
             sequence: 0,
             must_cache: false,
+            port: 700,
             has_gone: false,
             probe: None,
             minor_version: 1,
@@ -228,6 +230,7 @@ impl Client {
     /// `None` if the call is rejected. No reply may exceed what was reserved for it.
     pub(super) async fn call(&self, arguments: Bytes) -> Option<Reply> {
         let mut peer = Peer::new(self.address, self.server.shares.gateway_id());
+        peer.port = self.port;
         peer.probe.clone_from(&self.probe);
         peer.security = self.security.clone();
         (peer.is_closed).store(self.has_gone, std::sync::atomic::Ordering::Relaxed);

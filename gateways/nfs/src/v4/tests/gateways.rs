@@ -10,8 +10,9 @@ use hedgerow_namespace::files::{
 };
 
 use super::World;
-use super::client::Client;
+use super::client::{Client, bare, named};
 use crate::dispatch::Dispatcher;
+use crate::v4::wire::{Opcode, Status};
 
 #[derive(Default)]
 pub(super) struct Cluster {
@@ -177,5 +178,35 @@ impl Gateways {
     pub(super) fn move_to(&self, node: u64) {
         self.world.shares.crash(self.world.share);
         self.cluster.lock().unwrap().holder = node;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_secure_export_takes_only_privileged_ports_at_the_holder_and_through_another_node() {
+    let gateways = Gateways::new();
+    let secure = hedgerow_namespace::files::Export {
+        is_secure: true,
+        ..hedgerow_namespace::files::Export::EVERYONE
+    };
+    (gateways.world.shares).set_exports(gateways.world.share, vec![secure]);
+    for node in 0..2 {
+        let mut client = gateways.mount(node, &format!("host-{node}")).await;
+        let path = [
+            bare(Opcode::PUTROOTFH),
+            named(Opcode::LOOKUP, "home"),
+            named(Opcode::LOOKUP, "none"),
+        ];
+        for (port, status) in [
+            (1023, Status::NOENT),
+            (1024, Status::ACCESS),
+            (0, Status::ACCESS),
+        ] {
+            client.port = port;
+            assert_eq!(
+                client.run(&path).await.status,
+                status,
+                "node {node}, port {port}"
+            );
+        }
     }
 }

@@ -1,0 +1,85 @@
+//! Which hosts may use the new disks and shares of `hedgerow dev`.
+//!
+//! Invariant: what `dev` has opened for this machine is not open to the network at a later start.
+
+use hedgerow_admin::{
+    AdminClient, AdminError, DiskAccessChange, DiskChange, DiskDetails, DiskFilter,
+};
+use hedgerow_node::Node;
+use hedgerow_protocol::Settings;
+
+use super::admin::{client, persist};
+
+/// The addresses of this machine's clients.
+const LOOPBACK: [&str; 2] = ["127.0.0.0/8", "::1"];
+
+/// Whether only this machine reaches the gateways of disks and shares.
+fn is_on_loopback(node: &Node) -> bool {
+    let endpoints = node.endpoints();
+    let gateways = ["iscsi", "nbd", "nvme", "nfs"].into_iter();
+    let mut urls = gateways.filter_map(|name| endpoints.get(name)?.split_once("://"));
+    urls.all(|(_, address)| crate::api::is_loopback(address))
+}
+
+/// On loopback, opens new disks and shares unless the user has closed them, and lets new exports
+/// take any source port. Elsewhere, undoes that.
+pub(super) async fn follow_addresses(node: &Node) -> Result<(), AdminError> {
+    let (client, is_local) = (client(node), is_on_loopback(node));
+    let change = |settings: &mut Settings| {
+        let chosen = settings.chosen_closing();
+        if is_local {
+            settings.set_closes_new_disks(chosen.unwrap_or(false));
+        } else if settings.new_exports_are_insecure() && chosen == Some(false) {
+            settings.set_closes_new_disks(None);
+        }
+        settings.set_new_exports_insecure(is_local);
+    };
+    let follow = || async {
+        let present = client.settings().await?;
+        let mut wanted = present.stored().clone();
+        change(&mut wanted);
+        if wanted == *present.stored() {
+            return Ok(());
+        }
+        if !is_local {
+            keep_to_loopback(&client).await?;
+        }
+        client.change_settings(change).await.map(drop)
+    };
+    persist(follow).await.map(drop)
+}
+
+/// Limits the disks and shares that name no host to this machine.
+async fn keep_to_loopback(client: &AdminClient) -> Result<(), AdminError> {
+    let is_open = |it: &&DiskDetails| it.access.is_implied && !it.access.has_rule();
+    for open in client
+        .all_disks(DiskFilter::default())
+        .await?
+        .iter()
+        .filter(is_open)
+    {
+        let access = DiskAccessChange {
+            ip_ranges: Some(LOOPBACK.map(String::from).into()),
+            ..DiskAccessChange::default()
+        };
+        let change = DiskChange {
+            access,
+            ..DiskChange::default()
+        };
+        client.change_disk(open, change).await?;
+        let name = &open.disk.name;
+        super::note(&format!(
+            "{name} now admits only this machine; `hedgerow disk set {name} --allow-ip RANGE` \
+             admits other hosts"
+        ));
+    }
+    Ok(())
+}
+
+/// Says so if no host may use the disk `name`.
+pub(super) async fn note_if_closed(node: &Node, name: &str) {
+    let shown = client(node).show_disk(name).await.ok();
+    if let Some(notice) = shown.filter(|it| it.closed).and_then(|it| it.access_notice) {
+        super::note(&notice.to_string());
+    }
+}
