@@ -4,6 +4,7 @@ import { useId, useLayoutEffect, useRef, useState } from "../vendor/preact-hooks
 import { html } from "../lib/html.js";
 import { whileChanging } from "../lib/resource.js";
 import { route } from "../lib/router.js";
+import { session } from "../lib/session.js";
 import { Store, useStore } from "../lib/store.js";
 import { Checkbox } from "./fields.js";
 import { Button, Notice } from "./layout.js";
@@ -15,6 +16,8 @@ import { toast } from "./toasts.js";
 
 const current = new Store(/** @type {View} */ (null));
 route.subscribe(closeDialog);
+// Work that a sign-out has ended may open a dialog with its results.
+session.subscribe(closeDialog);
 
 /**
  * Shows a dialog in place of the open one.
@@ -31,7 +34,6 @@ export function closeDialog() {
 }
 
 export function DialogHost() {
-  useLayoutEffect(() => closeDialog, []);
   return useStore(current);
 }
 
@@ -60,12 +62,15 @@ export function Dialog({ title, wide, children }) {
 }
 
 /**
- * `ask` is set while the question has not been shown. A question that goes away is forgotten.
+ * `ask` is set while the question has not been shown. One that goes or changes is forgotten.
  * @param {Question | false} [question]
  */
 function useConsent(question) {
-  const [state, setState] = useState("unasked");
-  if (!question && state !== "unasked") setState("unasked");
+  const [last, setLast] = useState({ warning: "", state: "unasked" });
+  const warning = question ? question.warning : "";
+  const setState = (/** @type {string} */ state) => setLast({ warning, state });
+  const state = last.warning === warning ? last.state : "unasked";
+  if (last.warning !== warning) setState("unasked");
   if (!question) return {};
   if (state === "unasked") return { ask: () => setState("asked") };
   const onValue = (/** @type {boolean} */ isGiven) => setState(isGiven ? "given" : "asked");

@@ -3,6 +3,7 @@
 import { warnings } from "../lib/api.js";
 import { html } from "../lib/html.js";
 import { reloadAll } from "../lib/resource.js";
+import { session } from "../lib/session.js";
 import { Store, useStore } from "../lib/store.js";
 import { Icon } from "./icon.js";
 import { Button } from "./layout.js";
@@ -17,6 +18,8 @@ const TOASTS_MAX = 3;
 
 const toasts = new Store(/** @type {Toast[]} */ ([]));
 let lastId = 0;
+// The next user must not see the last one's messages.
+session.subscribe(() => toasts.set([]));
 
 /** @param {number} id */
 function dismiss(id) {

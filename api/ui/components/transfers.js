@@ -27,6 +27,7 @@ token.subscribe(() => transfers.value.forEach(({ stop }) => stop.abort()));
 export async function runTransfer(title, total, work) {
   const transfer = { title, done: 0, total, stop: new AbortController() };
   const { signal } = transfer.stop;
+  const user = token.value;
   const askBeforeLeaving = (/** @type {Event} */ event) => event.preventDefault();
   const timer = setInterval(() => transfers.set([...transfers.value]), REDRAW_MS);
   addEventListener("beforeunload", askBeforeLeaving);
@@ -36,7 +37,8 @@ export async function runTransfer(title, total, work) {
     toast(`${title} is complete.`);
   } catch (error) {
     const reason = error === signal.reason ? "" : /** @type {Error} */ (error).message;
-    toast(`${title} ${signal.aborted ? "was cancelled" : "failed"}. ${reason}`, "bad");
+    const outcome = signal.aborted ? "was cancelled" : "failed";
+    if (token.value === user) toast(`${title} ${outcome}. ${reason}`, "bad");
   }
   clearInterval(timer);
   removeEventListener("beforeunload", askBeforeLeaving);

@@ -14,6 +14,13 @@ export const API = new URL("../../api/v1", import.meta.url).href;
 /** The bearer token; null when nobody is signed in. */
 export const token = new Store(/** @type {string | null} */ (null));
 
+/** Ends the requests of a user who leaves, so that the next one sees none of their answers. */
+let leaving = new AbortController();
+token.subscribe(() => {
+  leaving.abort();
+  leaving = new AbortController();
+});
+
 /** Set each time the server refuses the token. */
 export const rejection = new Store(/** @type {ApiError | null} */ (null));
 
@@ -120,7 +127,8 @@ export async function request(method, target, content, signal) {
  * @returns {Promise<{ json: any, warnings: string[] }>}
  */
 export async function exchange(method, target, body, cancel) {
-  const signal = AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), ...(cancel ? [cancel] : [])]);
+  const limits = [AbortSignal.timeout(TIMEOUT_MS), leaving.signal];
+  const signal = AbortSignal.any(cancel ? [...limits, cancel] : limits);
   const response = await request(method, target, body, signal);
   try {
     const json = JSON.parse((await response.text()) || "null");

@@ -1,6 +1,7 @@
 // Who is signed in, and which controls their role gets. The server checks every request itself.
 //
-// Invariant: a token from a login link leaves the address and the history before any request.
+// Invariants: a token from a login link leaves the address and the history before any request; no
+// tab uses a token that it got before the browser's last sign-out, even if it was not loaded then.
 
 import { get, hasCode, rejection, token } from "./api.js";
 import { failureText, logOut } from "./oidc.js";
@@ -39,14 +40,38 @@ export function may(right) {
   return ROLES[right].includes(session.value.identity?.role ?? "");
 }
 
-/** @param {string} [error] shown on the login page */
-export function signOut(error) {
+/** Whether the browser was signed out, in any tab, after this tab signed in. */
+function isOutdated() {
+  return load("sessionStorage", "signed-out") !== load("localStorage", "signed-out");
+}
+
+/**
+ * Signs this tab out.
+ * @param {string} [error] shown on the login page
+ */
+function leave(error) {
   const isLogin = session.value.identity?.name.startsWith("oidc.");
   if (isLogin && !error && token.value) void logOut(token.value);
   save("sessionStorage", "token", null);
-  if (load("localStorage", "token") === token.value) save("localStorage", "token", null);
   token.set(null);
   session.set({ error });
+}
+
+/** Signs every tab out, and forgets the token of "Stay signed in", whoever's it is. */
+export function signOut() {
+  save("localStorage", "token", null);
+  save("localStorage", "signed-out", String(Date.now()));
+  leave();
+}
+
+/** @param {Error | null} error why the server refuses this tab's token */
+function onRejection(error) {
+  const wasSignedIn = session.value.identity !== undefined;
+  // Who reads "You were signed out" must not leave a browser that a reload signs in.
+  if (wasSignedIn || load("localStorage", "token") === token.value) {
+    save("localStorage", "token", null);
+  }
+  leave(`${wasSignedIn ? "You were signed out. " : ""}${error?.message}`);
 }
 
 /**
@@ -55,7 +80,9 @@ export function signOut(error) {
  */
 export async function signIn(secret, remember = false) {
   // Anything else cannot be sent in a header.
-  if (!/^[!-~]+$/.test(secret)) return signOut("That is not a token.");
+  if (!/^[!-~]+$/.test(secret)) return leave("That is not a token.");
+  if (load("sessionStorage", "token") !== secret) save("sessionStorage", "token", null);
+  save("sessionStorage", "signed-out", load("localStorage", "signed-out"));
   token.set(secret);
   session.set({ checking: true });
   await checkToken(secret, remember);
@@ -92,10 +119,13 @@ function followLoginLink() {
 }
 
 export function startSession() {
-  rejection.subscribe((error) => {
-    signOut(`${session.value.identity ? "You were signed out. " : ""}${error?.message}`);
-  });
+  rejection.subscribe(onRejection);
+  // A page that returns from the back-forward cache has missed the storage events.
+  for (const event of ["storage", "pageshow"]) {
+    addEventListener(event, () => token.value !== null && isOutdated() && leave());
+  }
   addEventListener("hashchange", followLoginLink);
+  if (isOutdated()) save("sessionStorage", "token", null);
   const stored = load("sessionStorage", "token") ?? load("localStorage", "token");
   if (!followLoginLink() && stored) void signIn(stored);
 }
