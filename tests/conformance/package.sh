@@ -63,6 +63,7 @@ package_start_plugin() {
 HEDGEROW_API=https://10.0.2.15:7480
 HEDGEROW_CA_FILE=/etc/hedgerow/ca.pem
 HEDGEROW_TOKEN_FILE=/etc/hedgerow/docker.token
+HEDGEROW_ALLOW_IP=10.0.2.0/24
 END
     systemctl enable --now hedgerow-docker
 }

@@ -37,7 +37,8 @@ volumes_until() {
 # volumes_start NAME PROGRAM...: runs a driver, and waits until it listens.
 volumes_start() {
     : > "/tmp/$1.out"
-    HEDGEROW_API=$VOLUMES_API HEDGEROW_TOKEN_FILE=/job/token "${@:2}" >> "/tmp/$1.out" 2>&1 &
+    HEDGEROW_API=$VOLUMES_API HEDGEROW_TOKEN_FILE=/job/token HEDGEROW_ALLOW_IP=10.0.2.0/24 \
+        "${@:2}" >> "/tmp/$1.out" 2>&1 &
     echo $! > "/tmp/$1.pid"
     volumes_until grep -q '^ready' "/tmp/$1.out"
 }

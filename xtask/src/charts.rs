@@ -158,6 +158,9 @@ fn check_settings(server: &Server) -> anyhow::Result<()> {
     let options = "--set api.urls={a},storageClasses.hedgerow.parameters.allow-ip={::1,::2}";
     let field = ("StorageClass", "/parameters/allow-ip");
     expect("hedgerow-csi", options, field, "::1,::2")?;
+    let options = "--set api.urls={a},allowIp={::1,::2}";
+    let field = ("Deployment", "/spec/template/spec/containers/0/args/5");
+    expect("hedgerow-csi", options, field, "--allow-ip=::1,::2")?;
     let probe = "/spec/template/spec/containers/0/readinessProbe/httpGet";
     for (secret, field, wanted) in [
         ("", "path", "/readyz"),

@@ -20,6 +20,10 @@ nvmeSecret: ""
 # What the names of the disks begin with. Each Kubernetes cluster needs its own.
 prefix: csi
 
+# The addresses or ranges of the workers, such as [10.0.0.0/24], or [any]. New volumes admit only
+# these, unless their class has the parameter `allow-ip`. With neither, no share is created.
+allowIp: []
+
 # The virtual addresses of pairs, at which workers prefer to mount. Only a tenant's token needs them.
 virtualAddresses: []
 

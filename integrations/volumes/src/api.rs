@@ -27,6 +27,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::error::{Error, Kind, Result};
 use crate::nvme_secrets::SecretFile;
+use crate::rules::HostRanges;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longer than a node takes to answer that it has no quorum.
@@ -62,6 +63,8 @@ pub(crate) struct Access {
     )]
     virtual_address: Vec<IpAddr>,
     #[command(flatten)]
+    host_ranges: HostRanges,
+    #[command(flatten)]
     pub(crate) nvme_secrets: SecretFile,
 }
 
@@ -73,6 +76,7 @@ pub(crate) struct Api {
     tls: TlsConnector,
     /// Those that were given on the command line.
     pub(crate) virtual_addresses: Vec<IpAddr>,
+    pub(crate) host_ranges: HostRanges,
     pub(crate) nvme_secrets: SecretFile,
 }
 
@@ -94,6 +98,7 @@ impl Api {
             token_file: access.token_file,
             tls: connector(access.ca_file).await?,
             virtual_addresses: access.virtual_address,
+            host_ranges: access.host_ranges,
             nvme_secrets: access.nvme_secrets,
         };
         api.token().await?;

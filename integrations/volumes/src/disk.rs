@@ -23,6 +23,7 @@ pub(crate) struct Disk {
     pub(crate) size_bytes: u64,
     pub(crate) kind: String,
     pub(crate) description: String,
+    pub(crate) tenant: Option<String>,
     pub(crate) policy: Value,
     pub(crate) data_centres: Vec<String>,
     pub(crate) schedule: Option<Value>,
@@ -45,6 +46,10 @@ pub(crate) struct Disk {
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct Rules {
     pub(crate) initiators: Vec<String>,
+    #[serde(default)]
+    pub(crate) ip_ranges: Vec<String>,
+    #[serde(default)]
+    pub(crate) exports: Vec<Value>,
     pub(crate) chap_user: Option<String>,
     /// Older clusters do not say.
     #[serde(default)]
@@ -163,6 +168,18 @@ impl Disk {
         self.kind == "bucket"
     }
 
+    /// Whether its IP ranges or its exports admit some addresses, but not all.
+    pub(crate) fn limits_addresses(&self) -> bool {
+        let limits = |ranges: Vec<&str>| {
+            let is_all = |range: &&str| matches!(*range, "any" | "*") || range.ends_with("/0");
+            !ranges.is_empty() && !ranges.iter().any(is_all)
+        };
+        let exports = self.access.exports.iter();
+        let clients = exports.filter_map(|one| one["clients"].as_str()).collect();
+        let ranges = self.access.ip_ranges.iter().map(String::as_str).collect();
+        !self.closed && (limits(ranges) || limits(clients))
+    }
+
     /// The initiators that it is reserved for.
     pub(crate) fn holders(&self) -> Vec<&str> {
         let initiators = self.access.initiators.iter().map(String::as_str);
@@ -201,7 +218,8 @@ impl Disk {
             return Ok(());
         }
         Err(Kind::Refused.because(format!(
-            "{0} is closed to all hosts; admit them with `hedgerow disk set {0} --allow-ip RANGE`",
+            "{0} is closed to all hosts; admit them with `hedgerow disk set {0} --export \
+             RANGE,no-root-squash`",
             self.name
         )))
     }

@@ -17,5 +17,6 @@ mod names;
 mod nvme_secrets;
 mod options;
 mod protocol;
+mod rules;
 mod service;
 mod volumes;

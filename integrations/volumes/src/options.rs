@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
+use crate::disk::Disk;
 use crate::error::{Kind, Result};
 use crate::protocol::Protocol;
 
@@ -60,6 +61,8 @@ const OPTIONS: &[(&str, &str, Form)] = &[
     ("clustered", "clustered", Form::Switch),
     ("protect", "protected", Form::Switch),
     ("allow-ip", "access/ip_ranges", Form::List),
+    // A key of each of a share's exports.
+    ("insecure", "insecure", Form::Switch),
     ("max-iops", "qos/max_iops", Form::Number),
     ("max-bandwidth", "qos/max_bytes_per_second", Form::Rate),
     ("snapshot-every", "schedule/every_seconds", Form::Duration),
@@ -110,6 +113,11 @@ impl Options {
 
     pub(crate) fn is_share(&self) -> bool {
         self.text("type") == Some("nfs")
+    }
+
+    /// Whether they give `disk`, or its clone, another tenant.
+    pub(crate) fn moves(&self, disk: &Disk) -> bool {
+        (self.text("tenant")).is_some_and(|name| Some(name) != disk.tenant.as_deref())
     }
 
     /// `None` if it was not given.

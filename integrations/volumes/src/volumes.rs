@@ -123,6 +123,11 @@ impl Volumes {
                 .check(Shape::of(&options), block_bytes, false)?;
             "/disks".to_owned()
         };
+        if let Err(refusal) = self.0.host_ranges.admit(&mut options, new.source) {
+            // A volume that exists has its rules already.
+            let earlier = self.created(new.name, &label.request, &new.options).await?;
+            return earlier.ok_or(refusal);
+        }
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         label.created_seconds = now.unwrap_or_default().as_secs();
         let mut body = Value::Object(options.0);
@@ -138,7 +143,6 @@ impl Volumes {
         match self.0.call(Method::POST, &path, &body).await {
             Ok(disk) => {
                 let disk = self.keep_if_served(disk).await?;
-                let disk = self.keep_if_open(disk).await?;
                 self.complete(disk, &new.options).await
             }
             Err(error) if error.kind == Kind::Exists => {
@@ -166,19 +170,6 @@ impl Volumes {
             disk = self.get(&disk.name).await?;
         }
         Ok(disk)
-    }
-
-    /// Deletes a share that was just created, and fails, if the cluster has closed it: no host could
-    /// mount it. A snapshot, which is a read-only clone, is only ever cloned.
-    async fn keep_if_open(&self, disk: Disk) -> Result<Disk> {
-        if !disk.closed || disk.read_only {
-            return Ok(disk);
-        }
-        self.delete(&disk.name).await?;
-        Err(Kind::Invalid.because(
-            "the cluster closes new shares (new-disks): give the option allow-ip, with the hosts' \
-             addresses or `any`",
-        ))
     }
 
     /// The cluster sets a schedule in a second step, and for a clone not at all.
@@ -516,15 +507,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_share_that_was_just_created_is_deleted_for_being_closed() {
+    async fn a_closed_share_is_not_published() {
         let methods = Arc::default();
         let volumes = cluster(closed("share"), Arc::clone(&methods)).await;
-        let share = || serde_json::from_value(closed("share")).unwrap();
-        let published = volumes.publish(share(), ("a", Protocol::Iscsi), true).await;
+        let share = serde_json::from_value(closed("share")).unwrap();
+        let published = volumes.publish(share, ("a", Protocol::Iscsi), true).await;
         assert!(published.is_err_and(|error| error.message.contains("db is closed")));
         assert!(methods.lock().unwrap().is_empty());
-        let kept = volumes.keep_if_open(share()).await;
-        assert!(kept.unwrap_err().message.contains("allow-ip"));
-        assert_eq!(*methods.lock().unwrap(), [Method::GET, Method::DELETE]);
     }
 }

@@ -34,6 +34,7 @@ impl<'a> Sidecars<'a> {
         let mut command = Command::new(program().with_file_name("hedgerow-csi"));
         command.current_dir(folder).args(["--api", &urls]);
         command.args("--controller --endpoint socket --token-file token".split(' '));
+        command.args(["--allow-ip", "10.0.2.0/24"]);
         let mut controller = Background::start("hedgerow-csi", &mut command)?;
         controller.wait_line("ready", TIMEOUT)?;
         let id = |node: &Value| node.pointer("/spec/drivers/0/nodeID").cloned();

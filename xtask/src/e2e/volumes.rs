@@ -2,6 +2,7 @@
 //! the CSI controller, and curl the Docker plugin. `cargo xtask conformance` has the mounts.
 
 mod groups;
+mod shares;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -50,6 +51,14 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         two_hosts(&plugin, &other, &saved)
     })?;
     step("Docker: create, list, remove", || docker(&plugin, &cluster))?;
+    step("shares are exported to their hosts alone", || {
+        let ranged = [
+            start("csi-ranged", &urls, &saved)?,
+            start("docker-ranged", &urls, &saved)?,
+        ];
+        shares::check_csi(&csi[0], &ranged[0], &cluster)?;
+        shares::check_docker(&plugin, &ranged[1], &cluster)
+    })?;
     for (urls, token, code, cause) in [
         (&closed, &*saved, "Unavailable", "cluster is unreachable"),
         (&urls, "wrong", "Unauthenticated", "refuses the token"),
@@ -372,6 +381,13 @@ impl Cluster {
         expected(curl().args(["-X", method, "-H", &header, &url]))
     }
 
+    fn send(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<String> {
+        let header = format!("Authorization: Bearer {}", self.token);
+        let url = format!("{}/api/v1{path}", self.url);
+        let body = body.to_string();
+        expected(curl().args(["-X", method, "-H", &header, "--json", &body, &url]))
+    }
+
     fn disks(&self) -> anyhow::Result<Value> {
         let list = self.get("/disks")?;
         let disks = list["items"].as_array().context("no items")?.iter();
@@ -387,7 +403,7 @@ struct Driver {
 }
 
 impl Driver {
-    /// The folder's name begins with `csi` or `docker`.
+    /// The folder's name begins with `csi` or `docker`. With `ranged` it has the hosts' range.
     fn start(folder: &Path, urls: &str, token: &str) -> anyhow::Result<Self> {
         std::fs::create_dir(folder)?;
         std::fs::write(folder.join("token"), token)?;
@@ -400,6 +416,9 @@ impl Driver {
         command.current_dir(folder).args(arguments.split(' '));
         command.args(["--api", urls, "--token-file", "token"]);
         command.env("HEDGEROW_HOST_NAME", &*name);
+        if name.ends_with("ranged") {
+            command.env("HEDGEROW_ALLOW_IP", shares::CONFIGURED);
+        }
         let mut process = Background::start(driver, &mut command)?;
         process.wait_line("ready", START_TIMEOUT)?;
         Ok(Self {

@@ -17,5 +17,6 @@ storageClasses:
 snapshots:
   enabled: true
   groups: true
+allowIp: [10.0.0.0/24, "fd00::/64"]
 virtualAddresses: [10.0.0.50]
 nvmeSecret: hedgerow-nvme

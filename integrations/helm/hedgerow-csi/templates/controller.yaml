@@ -64,6 +64,9 @@ spec:
             {{- if .Values.api.ownAuthority }}
             - --ca-file=/secret/ca.pem
             {{- end }}
+            {{- with .Values.allowIp }}
+            - {{ print "--allow-ip=" (join "," .) | quote }}
+            {{- end }}
             {{- with .Values.virtualAddresses }}
             - {{ print "--virtual-address=" (join "," .) | quote }}
             {{- end }}

@@ -15,6 +15,7 @@ use crate::locks::Locks;
 use crate::names::{self, Prefix};
 use crate::options::Options;
 use crate::protocol::Protocol;
+use crate::rules;
 use crate::volumes::Volumes;
 
 const CAPABILITIES: [Type; 9] = [
@@ -260,6 +261,11 @@ impl controller_server::Controller for Controller {
         if (options.take_protocol()?).is_some_and(|wanted| wanted != disk.protocol()) {
             let message = format!("{id} keeps its protocol; a clone can have another");
             return Err(Kind::Invalid.because(message).into());
+        }
+        rules::export(&mut options, disk.is_share(), Some(&disk))?;
+        if options.moves(&disk) {
+            // The same workers go on using the volume, and its initiators are its lock.
+            options.0.insert("keep_access".into(), true.into());
         }
         if !options.0.is_empty() {
             self.volumes.change(&disk, options.0.into()).await?;
