@@ -210,7 +210,7 @@ def objects(folder: Path) -> list[tuple[str, Json, Json]]:
         (
             "share",
             {"name": "files", "size": "1.1G", "exports": [{"clients": "any"}]},
-            {"exports": [export]},
+            {"exports": [export, {"clients": "any", "insecure": True}]},
         ),
         (
             "bucket",

@@ -191,6 +191,57 @@ def test_any_is_sent_with_the_removal_of_chap(api):
     assert api.sent == [{"access": {"chap": None, "ip_ranges": ["any"]}}]
 
 
+def test_any_is_no_range_of_a_disk_that_is_open(api):
+    access = {"ip_ranges": ["any"], "initiators": []}
+    api.objects["/disks/db"] = {"closed": False, "block_size": 512, "access": access}
+    assert api.run(Disk, name="db", ip_ranges=["any"], initiators=["any"]) == ""
+    assert api.sent == []
+
+
+def test_an_export_keeps_its_source_ports_unless_the_task_names_them(api):
+    stored = {"clients": "*", "read_only": False, "squash": "none", "insecure": True}
+    api.objects["/disks/files"] = {"kind": "share", "access": {"exports": [stored]}}
+    for export in ({}, {"insecure": True}, {"insecure": False}):
+        assert api.run(Share, name="files", exports=[{"clients": "any", **export}]) == ""
+    assert api.sent == [{"access": {"exports": [stored | {"insecure": False}]}}]
+
+
+def test_keep_access_goes_only_with_another_tenant(api):
+    api.objects["/disks/db"] = {"block_size": 512, "tenant": "acme"}
+    for options in ({"tenant": "acme", "protected": True}, {"tenant": ""}):
+        assert api.run(Disk, name="db", keep_access=True, **options) == ""
+    assert api.sent == [{"protected": True}, {"tenant": None, "keep_access": True}]
+
+
+def test_another_tenant_needs_other_rules_and_then_gets_all_of_the_task(api):
+    access = {"ip_ranges": ["::1/128"], "chap_user": "ann"}
+    api.objects["/disks/db"] = {"closed": False, "block_size": 512, "access": access}
+    task = {"name": "db", "tenant": "acme", "chap_user": "ann", "chap_secret": "a secret"}
+    assert "keep_access: true" in api.run(Disk, **task, ip_ranges="::1", _ansible_check_mode=True)
+    assert api.run(Disk, **task, ip_ranges="::2") == ""
+    assert api.run(Disk, **task, drop_access=True) == ""
+    chap = {"chap": {"user": "ann", "secret": "a secret"}}
+    assert api.sent == [
+        {"tenant": "acme", "access": {"ip_ranges": ["::2"], **chap}},
+        {"tenant": "acme", "access": chap, "drop_access": True},
+    ]
+
+
+def test_files_may_have_a_byte_order_mark(api, tmp_path):
+    token, key = tmp_path / "token", tmp_path / "key.json"
+    token.write_text("a-token\r\n", "utf-8-sig")
+    key.write_text('{"id": "OLD", "secret": "old secret"}', "utf-8-sig")
+    api.objects["/keys"] = {"items": [{"id": "OLD", "name": "app"}], "next_cursor": None}
+    assert api.run(AccessKey, name="app", api_token_file=str(token), secret_file=str(key)) == ""
+    # The lookup `file` keeps the mark.
+    secret = "\ufeffchap-secret-0451"
+    options = {"api_token": "\ufeffa-token", "chap_user": "ann", "chap_secret": secret}
+    assert api.run(Disk, **DISK, **options, nvme_secret="\ufeffDHHC-1:00:a:") == ""
+    chap = {"user": "ann", "secret": secret[1:]}
+    assert [body["access"] for body in api.sent] == [{"chap": chap, "nvme_secret": "DHHC-1:00:a:"}]
+    assert api.warnings == []
+
+
 def test_an_export_keeps_its_demand_for_tls_unless_the_task_names_another(api):
     stored = {"clients": "*", "read_only": False, "tls": "mutual", "hosts": ["a"]}
     api.objects["/disks/files"] = {"kind": "share", "access": {"exports": [stored]}}

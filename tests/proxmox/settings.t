@@ -45,6 +45,8 @@ subtest 'the token is in a private file, and only a working token replaces it' =
     like(error_of { $update->('hrt_' . '1' x 64) }, qr/unauthenticated/);
     like(error_of { $update->(undef) },             qr/not deleted/);
     is_deeply($storage->volnames, [], 'the former token still works');
+    PVE::Tools::file_set_contents("$PRIVATE/settings.pw", "\xEF\xBB\xBF$ENV{HEDGEROW_TOKEN}\r\n");
+    is_deeply($storage->volnames, [], 'also with a byte order mark');
 };
 
 subtest 'space is that of one copy of the class' => sub {
@@ -78,6 +80,11 @@ subtest "a disk admits only the Proxmox cluster's hosts" => sub {
     is($ranges->(), '127.0.0.1/32 192.0.2.2/32', 'a host joins');
     delete $PVE::Cluster::MEMBERS->{'pve-2'};
     is($ranges->(), '127.0.0.1/32', 'a host leaves');
+    my $stop_guest = $storage->guest($volume);
+    my $path       = '/disks/' . $storage->disk_name($volume);
+    $storage->api('PATCH', $path, json => { access => { ip_ranges => ['any'] } });
+    is($ranges->(), '127.0.0.1/32', 'a disk in use that was opened to all');
+    $stop_guest->();
     local $storage->{scfg}{'hedgerow-ip-ranges'} = '192.0.2.0/24';
     is($ranges->(), '192.0.2.0/24', 'configured ranges');
     ok(!$storage->io($volume, 'read 0 4k'), 'which keep this host out');

@@ -111,6 +111,11 @@ def test_the_plug_in_is_registered_with_the_nodes_certificate(site: Site) -> Non
 
 def test_a_share_is_mounted_once_on_each_host(site: Site) -> None:
     hedgerow("disk create files 1GiB --type nfs --replication-factor 1")
+    site.run(f"add-datastore files --host {CLUSTER}", "--export RANGE,no-root-squash")
+    hedgerow("disk set files --export 127.0.0.0/8")
+    site.run(f"add-datastore files --host {CLUSTER}", "ESXi needs root")
+    assert not site.datastores("files")
+    hedgerow("disk set files --export 127.0.0.0/8,no-root-squash")
     # The simulator takes a datastore's name for a folder.
     Path("vms").mkdir()
     site.run(f"add-datastore files --name vms --host {CLUSTER_HOSTS[0]}")
@@ -131,7 +136,7 @@ def test_a_masked_disk_with_chap_is_formatted_once(site: Site) -> None:
     site.run(line, "lun needs CHAP", HEDGEROW_CHAP_SECRET="")
     site.run(line, "does not see iqn.", HEDGEROW_CHAP_SECRET="not-the-right-secret")
     # A host that is logged in keeps its secret; otherwise the last run would cut it off.
-    for secret in (CHAP_SECRET, CHAP_SECRET, "a-mistyped-secret"):
+    for secret in (f"\ufeff{CHAP_SECRET}\r", CHAP_SECRET, "a-mistyped-secret"):
         site.run(line, HEDGEROW_CHAP_SECRET=secret)
     mounted = site.datastores("lun")
     assert sorted(mounted) == CLUSTER_HOSTS

@@ -49,6 +49,16 @@ options:
 options:
   class: {description: The class of service. An empty string removes it., type: str}
   tenant: {description: The owner. An empty string removes it., type: str}
+  keep_access:
+    description:
+      - Let the hosts and grants that it admits keep their access when O(tenant) changes.
+      - Without it or O(drop_access), the task must change a rule too. Its rules then replace all.
+    type: bool
+    default: false
+  drop_access:
+    description: When O(tenant) changes, remove the grants, and the rules that the task lacks.
+    type: bool
+    default: false
   protected: {description: Whether deletion is refused., type: bool}
   force:
     description: Delete it even if a host uses it, or if it is a bucket with objects.

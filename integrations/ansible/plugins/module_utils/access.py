@@ -1,7 +1,7 @@
 """The lists that say who may use something.
 
-To the API an empty list is no restriction, and a template gives one for an empty group of hosts.
-So the modules refuse an empty list, and only the word `any` admits everybody.
+A template gives an empty list for an empty or misspelt group of hosts, and to the API that can
+close a disk that is in use. So the modules refuse it. Only the word `any` admits everybody.
 """
 
 from __future__ import annotations

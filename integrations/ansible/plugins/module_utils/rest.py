@@ -37,7 +37,8 @@ QUANTITIES: dict[str, tuple[str, Callable[[str, str], int]]] = {
     "keep": ("keep_seconds", units.duration),
     "keep_within": ("keep_within_seconds", units.duration),
 }
-SECRETS = ("api_token", "chap_secret")
+SECRETS = ("api_token", "chap_secret", "nvme_secret", "nvme_controller_secret")
+BYTE_ORDER_MARK = "\ufeff"
 ACCESS_LISTS = ("ip_ranges", "initiators", "allowed_hosts", "exports", "buckets")
 # In Ansible, null means that an option is left out. So 0 or "" stands for the API's null.
 NULLABLE = {"tenant", "class", "chap_user", "keep_last", "keep_within_seconds"}
@@ -160,6 +161,11 @@ class Resource:
             # `params` has the number as text, which may not be the text that was written.
             if option in SECRETS and isinstance(value, (int, float)):
                 raise Failure(f"{option}: YAML has not read the secret as text. Write it in quotes")
+        for option in SECRETS:
+            # The lookup `file` keeps a file's byte order mark.
+            if (self.params.get(option) or "").startswith(BYTE_ORDER_MARK):
+                self.params[option] = self.params[option].removeprefix(BYTE_ORDER_MARK)
+                module.no_log_values.add(self.params[option])
         self.api = Api(self.params, module.warn)
         self.name: str = self.params["name"]
         if self.name in ("", ".", ".."):
@@ -210,6 +216,10 @@ class Resource:
     def differs(self, field: str, current: Json) -> bool:
         return bool(self.wanted[field] != current.get(field))
 
+    def changes(self, current: Json) -> Json:
+        """The wanted fields that an update must send."""
+        return {key: value for key, value in self.wanted.items() if self.differs(key, current)}
+
     def check_creation(self) -> None:
         """Refuses a creation that must not be made. It runs in check mode too."""
         for option in self.required:
@@ -244,7 +254,7 @@ class Resource:
             if is_real:
                 self.create()
         else:
-            after = {key: value for key, value in self.wanted.items() if self.differs(key, current)}
+            after = self.changes(current)
             before = {key: current.get(key) for key in after}
             self.check(after, current)
             if after and is_real:

@@ -29,7 +29,13 @@ POLICY_OPTIONS: Json = {
 }
 VOLUME_OPTIONS: Json = {**POLICY_OPTIONS, "class": {}, "tenant": {}, "protected": {"type": "bool"}}
 FLAG: Json = {"type": "bool", "default": False}
-SIZE_CONTROLS: Json = {"force": FLAG, "allow_shrink": FLAG, "keep_larger": FLAG}
+VOLUME_CONTROLS: Json = {"force": FLAG, "keep_access": FLAG, "drop_access": FLAG}
+SIZE_CONTROLS: Json = {**VOLUME_CONTROLS, "allow_shrink": FLAG, "keep_larger": FLAG}
+# What becomes of the present access rules or grants when the tenant changes.
+HANDOVER = ("keep_access", "drop_access")
+# The fields that say who may use a disk or share, as the modules compare them.
+RULES = {"initiators", "ip_ranges", "exports", "chap_user", "require_tls", "hosts"}
+RULES |= {"has_nvme_secret", "has_nvme_controller_secret"}
 # The fields that the API nests, by the object that holds them.
 NESTED = {
     "qos": ("max_iops", "max_bytes_per_second"),
@@ -106,6 +112,20 @@ class Volume(WithPolicy):
             unit = self.size_unit(current)
             self.wanted["size_bytes"] = units.size("size", self.params["size"], unit)
 
+    def changes(self, current: Json) -> Json:
+        changes = super().changes(current)
+        if "tenant" not in changes or self.params["keep_access"]:
+            return changes
+        if self.params["drop_access"] or RULES & changes.keys():
+            # The cluster removes every former rule, so the task's unchanged ones are sent too.
+            return changes | {key: value for key, value in self.wanted.items() if key in RULES}
+        if self.kind != "bucket" and not current["closed"]:
+            raise Failure(
+                f"{self.name} gets another tenant, but would admit the same hosts. Change its "
+                "access rules too, or set keep_access: true or drop_access: true"
+            )
+        return changes
+
     def differs(self, field: str, current: Json) -> bool:
         if field == "size_bytes" and self.params["keep_larger"]:
             return bool(self.wanted[field] > current[field])
@@ -129,6 +149,8 @@ class Volume(WithPolicy):
             # A new class replaces the policy, so the task's own settings are sent again.
             kept = {*POLICY_OPTIONS, *NESTED["qos"]} - set(self.fixed)
             changes.update({key: value for key, value in self.wanted.items() if key in kept})
+        if "tenant" in changes:
+            changes.update({flag: True for flag in HANDOVER if self.params[flag]})
         if changes:
             self.api.request("PATCH", path, self.body(changes))
         if size:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from ..module_utils.rest import Json
-from ..module_utils.volumes import FLAG, VOLUME_OPTIONS, Volume, take
+from ..module_utils.volumes import VOLUME_CONTROLS, VOLUME_OPTIONS, Volume, take
 
 DOCUMENTATION = """
 module: bucket
@@ -40,7 +40,7 @@ class Bucket(Volume):
         "quota_objects": {"type": "int"},
         "versioning": {"type": "bool"},
     }
-    controls: ClassVar[Json] = {"force": FLAG}
+    controls: ClassVar[Json] = VOLUME_CONTROLS
 
     def read(self) -> Json | None:
         found = super().read()

@@ -11,7 +11,7 @@ from ..module_utils.volumes import FLAG, SIZE_CONTROLS, VOLUME_OPTIONS, Volume, 
 DOCUMENTATION = """
 module: disk
 short_description: Manage a virtual disk
-description: Manage a virtual disk.
+description: Manage a virtual disk. No host can use a new one unless the task gives a rule.
 author: The Hedgerow authors
 extends_documentation_fragment:
   - hedgerow.storage.common
@@ -111,7 +111,7 @@ class Disk(Volume):
 
     def update(self, changes: Json, current: Json) -> None:
         if changes.keys() & {"chap_user", "require_tls", "has_nvme_secret"}:
-            # Without the word `any`, the cluster may close a disk that loses its last rule.
+            # Without the word `any`, the cluster closes a disk that loses its last rule.
             lists = ("ip_ranges", "initiators")
             changes.update({key: ["any"] for key in lists if self.wanted.get(key) == ["any"]})
         super().update(changes, current)
@@ -129,7 +129,7 @@ class Disk(Volume):
     def differs(self, field: str, current: Json) -> bool:
         if field in ("ip_ranges", "initiators"):
             if self.wanted[field] == ["any"]:
-                return bool(current[field] or current["closed"])
+                return bool(set(current[field]) - {"any"} or current["closed"])
             wanted, present = self.wanted[field], current[field]
             return {network(x).lower() for x in wanted} != {network(x).lower() for x in present}
         if field == "hosts":

@@ -12,7 +12,7 @@ from ..module_utils.volumes import SIZE_CONTROLS, VOLUME_OPTIONS, Volume, networ
 DOCUMENTATION = """
 module: share
 short_description: Manage an NFS share
-description: Manage an NFS share.
+description: Manage an NFS share. No host can mount a new one unless the task gives an export.
 author: The Hedgerow authors
 extends_documentation_fragment:
   - hedgerow.storage.common
@@ -29,7 +29,13 @@ options:
     suboptions:
       clients: {description: "An address, a range, or C(any) or C(*).", type: str, required: true}
       read_only: {description: Whether they may only read. False for a new export., type: bool}
-      squash: {description: Which users are anonymous., type: str, choices: [none, root, all]}
+      squash:
+        description: Which users are anonymous. C(root) for a new export.
+        type: str
+        choices: [none, root, all]
+      insecure:
+        description: Whether source ports above 1023 may be used. False for a new export.
+        type: bool
       anonymous_uid: {description: The anonymous user., type: int}
       anonymous_gid: {description: The anonymous group., type: int}
       tls:
@@ -71,6 +77,7 @@ class Share(Volume):
                 "clients": {"required": True},
                 "read_only": {"type": "bool"},
                 "squash": {"choices": ["none", "root", "all"]},
+                "insecure": {"type": "bool"},
                 "anonymous_uid": {"type": "int"},
                 "anonymous_gid": {"type": "int"},
                 "tls": {"choices": ["optional", "required", "mutual"]},

@@ -52,6 +52,8 @@ class Client:
             is_node = parts.hostname and parts.port != 0 and parts.path in ("", "/")
             if parts.scheme not in ("http", "https") or not is_node:
                 raise ValueError(f"{url!r} is not a URL such as https://node-1:7480")
+        # A token that was pasted from a file may have that file's byte order mark.
+        token = token.removeprefix("\ufeff")
         if not (token.isascii() and token.isprintable()):
             raise ValueError("the token has characters that no token has")
         self._urls = list(urls)

@@ -24,7 +24,7 @@ from hedgerow_cinder.client import PAUSE_SECONDS, ApiError, Client, Json
 LOG = log.getLogger(__name__)
 
 GIB = 1 << 30
-# An empty list of initiators admits everybody, so a detached disk lists a name that nobody has.
+# The API refuses an empty list beside CHAP, so a detached disk lists a name that nobody has.
 NOBODY = "iqn.2026-11.io.hedgerow:detached-"
 # Followed by a volume's id; held while its list of initiators is changed.
 LOCK = "hedgerow-"

@@ -48,6 +48,12 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
+def _secret(variable: str) -> str | None:
+    """Without the byte order mark and the carriage return that `$(cat FILE)` keeps."""
+    value = os.environ.get(variable)
+    return value and value.removeprefix("\ufeff").removesuffix("\r")
+
+
 def _tls(ca_file: str | None) -> ssl.SSLContext:
     try:
         return ssl.create_default_context(cafile=ca_file)
@@ -58,7 +64,7 @@ def _tls(ca_file: str | None) -> ssl.SSLContext:
 @contextlib.contextmanager
 def _session(arguments: argparse.Namespace) -> Iterator[Any]:
     """vCenter's service content. Its faults become failures."""
-    password = os.environ.get("VSPHERE_PASSWORD")
+    password = _secret("VSPHERE_PASSWORD")
     if password is None and not sys.stdin.isatty():
         raise Failure("set VSPHERE_PASSWORD")
     password = password or getpass.getpass(f"Password of {arguments.user}: ")
@@ -91,7 +97,7 @@ def _run(arguments: argparse.Namespace) -> None:
         if arguments.command == "register":
             plugin.register(content, node)
             return
-        token = os.environ.get("HEDGEROW_TOKEN", "").strip()
+        token = (_secret("HEDGEROW_TOKEN") or "").strip()
         if not (token and token.isascii() and token.isprintable()):
             raise Failure("set HEDGEROW_TOKEN to a token")
         request = datastore.Request(
@@ -99,7 +105,7 @@ def _run(arguments: argparse.Namespace) -> None:
             name=arguments.name or arguments.disk,
             hosts=arguments.host,
             server=arguments.server,
-            chap_secret=os.environ.get("HEDGEROW_CHAP_SECRET"),
+            chap_secret=_secret("HEDGEROW_CHAP_SECRET"),
         )
         datastore.add(content, node, token, request)
 

@@ -36,6 +36,7 @@ def add(content: Any, node: Node, token: str, request: Request) -> None:
     disk = node.request("GET", path, token)
     hosts = _find_hosts(content, request.hosts)
     if disk["kind"] == "share":
+        _check_root(disk)
         url = _url(disk, "nfs", request.server)
         for host in hosts:
             _report(host, request, _mount_share(host, url, request.name, disk["read_only"]))
@@ -85,6 +86,17 @@ def _url(disk: Json, scheme: str, server: str | None) -> SplitResult:
         addresses = ", ".join(url.netloc for url in urls)
         raise Failure(f"choose with --server which of these serves every host: {addresses}")
     return chosen[0]
+
+
+def _check_root(share: Json) -> None:
+    """ESXi acts as root. If that is squashed, it mounts the share but cannot create a machine."""
+    exports = share["access"]["exports"]
+    squash = [one["squash"] != "none" and one["anonymous_uid"] != 0 for one in exports]
+    if share["closed"] or (squash and all(squash)):
+        raise Failure(
+            f"ESXi needs root on {share['name']}, and no export allows that. Run: hedgerow disk "
+            f"set {share['name']} --export RANGE,no-root-squash"
+        )
 
 
 def _mount_share(host: Any, url: SplitResult, name: str, read_only: bool) -> Any:

@@ -32,7 +32,7 @@ sub new ($class, $settings, $api) {
     return bless { settings => $settings, api => $api }, $class;
 }
 
-# The rules of a new disk. The list is never empty, which would open the disk to every host.
+# The rules of a new disk. The list is never empty, which would admit no host.
 sub initial_rules ($self) {
     my $settings = $self->{settings};
     my @ranges   = $settings->ip_ranges;
@@ -88,7 +88,9 @@ sub _wanted ($self, $disk, @present) {
     my @ranges = $self->{settings}->ip_ranges;
     if (!@ranges) {
         my $is_in_use = ($disk->{clients} // [])->@* || ($disk->{attached_to} // [])->@*;
-        @ranges = ($self->_recorded, $is_in_use ? @present : ());
+
+        # The cluster shows `any` for a disk that is open to all. That is no address to keep.
+        @ranges = ($self->_recorded, $is_in_use ? grep { $_ ne 'any' } @present : ());
     }
     return $self->_limited(@ranges);
 }

@@ -112,7 +112,9 @@ sub token ($self) {
         $self->fail("it has no token: give --password, or write it to $file") if !-e $file;
         $self->{token} = PVE::Tools::file_get_contents($file);
     }
-    my ($token) = $self->{token} =~ /\A\s*([!-~]+)\s*\z/a
+
+    # An editor may have added a byte order mark, which is bytes in a file and may be decoded here.
+    my ($token) = $self->{token} =~ /\A(?:\xEF\xBB\xBF|\x{FEFF})?\s*([!-~]+)\s*\z/a
         or $self->fail('the token is empty, or has characters that no token has');
     return $token;
 }
