@@ -1,5 +1,6 @@
 // Starts Chromium for a test, and records what a page must never do.
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { chromium } from "playwright-core";
 
 /** Long enough for a debug build on a busy machine. Nothing waits this long when it passes. */
@@ -27,6 +28,20 @@ export async function openBrowser(...origins) {
     if (!origins.includes(new URL(url).origin)) problems.push(`request to ${url}`);
   });
   return { browser, page, problems };
+}
+
+/**
+ * Polls for two minutes at most, and returns the first result that is true.
+ * @template T
+ * @param {() => T | Promise<T>} condition
+ */
+export async function until(condition) {
+  for (let tries = 0; tries < 240; tries += 1) {
+    const result = await condition();
+    if (result) return result;
+    await sleep(500);
+  }
+  throw new Error(`not so: ${condition}`);
 }
 
 /**

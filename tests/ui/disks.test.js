@@ -1,8 +1,10 @@
 // Access rules and actions on several disks, against `hedgerow dev`. The tests build on each other.
 
 import assert from "node:assert/strict";
+import { mkdir } from "node:fs/promises";
+import { join } from "node:path";
 import { after, test } from "node:test";
-import { loaded, openBrowser, overflow } from "./browser.js";
+import { loaded, openBrowser, overflow, until } from "./browser.js";
 
 const { origin } = new URL(process.env.HEDGEROW_API ?? "");
 const token = process.env.HEDGEROW_TOKEN;
@@ -61,21 +63,98 @@ test("a new disk has the default policy, whose fields are folded away", async ()
   assert.equal(await page.getByText("Saved by").count(), 0);
 });
 
-test("removing a disk's last address asks first, and then sends any", async () => {
+/** Answers the question that saving leads to, and returns the request that follows. */
+async function consent(label) {
+  await button("Save").click();
+  const answer = dialog.getByRole("checkbox", { name: label });
+  await answer.waitFor();
+  assert.ok(await button("Save").isDisabled());
+  await answer.check();
+  const sent = page.waitForRequest((request) => request.method() === "PATCH");
+  await button("Save").click();
+  await dialog.waitFor({ state: "detached" });
+  return (await sent).postDataJSON();
+}
+
+test("removing a disk's last address closes it, and only the word any opens it", async () => {
   await button("Edit").click();
   await dialog.getByText("Access", { exact: true }).click();
   await dialog.getByLabel("Allowed IP ranges").fill("");
-  await button("Save").click();
-  await dialog.getByText("every host that reaches the cluster").waitFor();
-  assert.ok(await button("Save").isDisabled());
-  assert.deepEqual((await api("GET", "/disks/many-a")).access.ip_ranges, ["10.0.0.0/8"]);
-  await page.keyboard.press("Space");
-  const sent = page.waitForRequest((request) => request.method() === "PATCH");
-  await button("Save").click();
-  assert.deepEqual((await sent).postDataJSON().access, { ip_ranges: ["any"] });
-  await dialog.waitFor({ state: "detached" });
+  await consent("Close it to every host");
+  assert.equal((await api("GET", "/disks/many-a")).closed, true);
+  await button("Admit hosts").click();
+  await dialog.getByLabel("Allowed IP ranges").fill("any");
+  await consent("Open it to every host");
   const { access, closed } = await api("GET", "/disks/many-a");
-  assert.deepEqual([access.ip_ranges, closed], [[], false]);
+  assert.deepEqual([access.ip_ranges, closed], [["any"], false]);
+});
+
+test("by default a new disk or share is closed, and its page admits a host", async () => {
+  await api("PATCH", "/settings", { new_disks_closed: true });
+  for (const noun of ["disk", "share"]) {
+    await visit(`${noun}s`, noun === "disk" ? "Disks" : "Shares");
+    await button(`Add ${noun}`).first().click();
+    await dialog.getByLabel("Name", { exact: true }).fill(`new-${noun}`);
+    await button(`Create ${noun}`).click();
+    await page.getByText(`Created new-${noun}. No host may use it yet.`).waitFor();
+    await page.getByText(`hedgerow disk set new-${noun} --`).waitFor();
+  }
+  await button("Admit hosts").click();
+  await button("Add export").click();
+  await dialog.getByLabel("Clients").fill("10.0.0.7");
+  await dialog.getByLabel("Source ports").selectOption("secure");
+  await button("Save").click();
+  await page.getByText("Root acts as 65534:65534 · Ports below 1024").waitFor();
+  await button("Edit exports").click();
+  await button("Remove export 1").click();
+  await consent("Close it to every host");
+  assert.equal((await api("GET", "/disks/new-share")).closed, true);
+  await visit("settings", "Settings");
+  await button("Edit").click();
+  await dialog.getByLabel("Open new disks and shares to every host").check();
+  assert.deepEqual(await consent(/^Open new disks and shares$/), { new_disks_closed: false });
+});
+
+test("a disk gets another tenant only with consent to the access that it keeps", async () => {
+  await visit("tenants", "Tenants");
+  await button("Add tenant").first().click();
+  await dialog.getByLabel("Name", { exact: true }).fill("heir");
+  await button("Create tenant").click();
+  await page.getByText("Saved heir.").waitFor();
+  await api("PATCH", "/disks/new-disk", { access: { ip_ranges: ["10.0.0.7"] } });
+  await visit("disks/new-disk", "new-disk");
+  await button("Edit").click();
+  await dialog.getByLabel("Tenant").selectOption("heir");
+  await consent("Keep this access");
+  const { access, tenant } = await api("GET", "/disks/new-disk");
+  assert.deepEqual([access.ip_ranges, tenant], [["10.0.0.7/32"], "heir"]);
+});
+
+test("a restore keeps its tenant and rules, and another tenant needs a choice", async () => {
+  const url = join(process.env.HEDGEROW_FOLDER, "restores");
+  await mkdir(url);
+  await api("POST", "/backup-targets", { name: "near", url });
+  await api("POST", "/backup-targets/near/backups", { disk: "new-disk" });
+  await visit("backups/near", "near");
+  for (const [name, tenant] of [
+    ["same", "heir"],
+    ["freed", null],
+  ]) {
+    await page.getByRole("button", { name: /^Restore/ }).click();
+    await dialog.getByLabel("Name of the new disk").fill(name);
+    if (tenant === null) {
+      await dialog.getByLabel("Tenant", { exact: true }).selectOption("None");
+      await button("Restore", dialog).click();
+      await dialog.getByText("Give it rules, or choose to keep or remove").waitFor();
+      await dialog.getByLabel("The original's access").selectOption("keep");
+    }
+    await button("Restore", dialog).click();
+    await dialog.waitFor({ state: "detached" });
+    const find = async () => (await api("GET", `/disks?search=${name}`)).items[0];
+    const disk = await until(find);
+    assert.deepEqual([disk.tenant, disk.access.ip_ranges], [tenant, ["10.0.0.7/32"]]);
+  }
+  await visit("disks/many-a", "many-a");
 });
 
 test("a Warning header is shown as text", async () => {

@@ -5,8 +5,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { chmodSync } from "node:fs";
 import { after, test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
-import { loaded, openBrowser, overflow } from "./browser.js";
+import { loaded, openBrowser, overflow, until } from "./browser.js";
 import * as servers from "./servers.js";
 
 const { file, hedgerow, host, origin } = servers;
@@ -23,13 +22,6 @@ after(async () => {
   await browser.close();
   nodes.forEach((node) => node.kill("SIGKILL"));
 });
-
-async function until(condition) {
-  for (let tries = 0; !condition(); tries += 1) {
-    assert.ok(tries < 240, `not so: ${condition}`);
-    await sleep(500);
-  }
-}
 
 async function visit(route, heading) {
   await page.goto(`${origin}/#/${route}`);

@@ -4,7 +4,13 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 import { SIZE_UNITS, quantity, valueOf } from "../../api/ui/components/quantity.js";
-import { accessChange, accessValues, openingQuestion } from "../../api/ui/dialogs/access-fields.js";
+import {
+  accessChange,
+  accessQuestion,
+  accessValues,
+  handover,
+} from "../../api/ui/dialogs/access-fields.js";
+import { exportRow } from "../../api/ui/dialogs/export-fields.js";
 import { scheduleOf, scheduleValues } from "../../api/ui/dialogs/schedule-fields.js";
 import { path, warningsOf } from "../../api/ui/lib/api.js";
 import { withRule } from "../../api/ui/lib/bucket-rules.js";
@@ -105,38 +111,77 @@ test("a share that needs TLS is offered only over NFSv4", () => {
   ]);
 });
 
-test("removing the last rule of any kind asks first, and then says any", () => {
-  const all = { clients: "*", read_only: false, squash: "none" };
-  const exports = [{ ...all, anonymous_uid: 65_534, anonymous_gid: 65_534 }];
-  for (const [rule, edit, expected] of [
-    [{ ip_ranges: ["10.0.0.0/8"] }, { ranges: " \n," }, {}],
-    [{ initiators: ["iqn.x:a"] }, { initiators: "" }, { initiators: ["any"] }],
-    [{ initiators: ["iqn.x:a"] }, { initiators: "", ranges: "ANY" }, { initiators: ["any"] }],
+/** The label of the question that an edit of these rules leads to, and the request. */
+function edited(rules, edit) {
+  const before = accessValues({ ...OPEN, ...rules });
+  const after = { ...before, ...edit };
+  return [accessQuestion("block", before, after).label, accessChange(before, after)];
+}
+
+test("removing the last rule of any kind asks first, and then closes", () => {
+  const masked = { ip_ranges: ["10.0.0.0/8"] };
+  for (const [rules, edit, expected] of [
+    [masked, { ranges: " \n," }, { ip_ranges: [] }],
+    [{ ip_ranges: ["any"] }, { ranges: "" }, { ip_ranges: [] }],
+    [{ initiators: ["iqn.x:a"] }, { initiators: "" }, { initiators: [] }],
     [{ chap_user: "host" }, { chap: "off" }, { chap: null }],
     [{ has_nvme_secret: true }, { nvme: "off" }, { nvme_secret: null }],
     [{ require_tls: true, hosts: ["a"] }, { tls: "optional" }, { require_tls: false }],
-    [{ exports: [{ clients: "10.0.0.0/8" }] }, { exports: [] }, { exports }],
-    [{ exports: [{ clients: "*", read_only: true }] }, { exports: [] }, { exports }],
+    [{ exports: [{ clients: "*" }] }, { exports: [] }, { exports: [] }],
+    [{ ...masked, exports: [{ clients: "*" }] }, { exports: [] }, { exports: [] }],
   ]) {
-    const before = accessValues({ ...OPEN, ...rule });
-    const after = { ...before, ...edit };
-    assert.match(openingQuestion({ kind: "block" }, before, after).warning, /every host/);
-    assert.deepEqual(accessChange(before, after), { ip_ranges: ["any"], ...expected });
+    assert.deepEqual(edited(rules, edit), ["Close it to every host", expected]);
   }
 });
 
-test("only a change that opens a disk asks", () => {
-  const asks = (rules, edit, closed = false) => {
-    const before = accessValues({ ...OPEN, ...rules });
-    return Boolean(openingQuestion({ kind: "block", closed }, before, { ...before, ...edit }));
+test("emptying a list beside other rules asks first, and then says any", () => {
+  const both = { ip_ranges: ["10.0.0.0/8"], initiators: ["iqn.x:a"] };
+  for (const [rules, edit, expected] of [
+    [both, { ranges: "" }, { ip_ranges: ["any"] }],
+    [both, { initiators: "" }, { initiators: ["any"] }],
+    [{ require_tls: true, hosts: ["a"] }, { hosts: "" }, { hosts: ["any"] }],
+  ]) {
+    assert.deepEqual(edited(rules, edit), ["Admit more hosts", expected]);
+  }
+  const named = { clients: "::1", tls: "mutual", hosts: ["a"] };
+  const exports = [{ ...exportRow(named), hosts: "" }];
+  assert.equal(edited({ exports: [named] }, { exports })[0], "Admit more hosts");
+});
+
+test("opening a disk to every host asks, and narrowing it does not", () => {
+  const [masked, open] = [{ ip_ranges: ["10.0.0.0/8"] }, { ip_ranges: ["any"] }];
+  for (const [rules, edit] of [
+    [{}, { ranges: "any" }],
+    [{}, { exports: [exportRow({ clients: "*" })] }],
+    [masked, { ranges: "0.0.0.0/0" }],
+    [{ initiators: ["iqn.x:a"] }, { initiators: "", ranges: "ANY" }],
+    [{ ...masked, exports: [{ clients: "*" }] }, { ranges: "" }],
+  ]) {
+    assert.equal(edited(rules, edit)[0], "Open it to every host");
+  }
+  for (const rules of [{}, open]) {
+    assert.deepEqual(edited(rules, {}), [undefined, {}]);
+    assert.deepEqual(edited(rules, { ranges: "::1" }), [undefined, { ip_ranges: ["::1"] }]);
+  }
+});
+
+test("an export keeps its source ports, and a new one leaves them to the cluster", () => {
+  const rows = [true, false, undefined].map((insecure) => exportRow({ clients: "::1", insecure }));
+  const sent = edited({}, { exports: rows })[1].exports.map(({ insecure }) => insecure);
+  assert.deepEqual(sent, [true, false, undefined]);
+});
+
+test("a change of tenant says what becomes of the present access", () => {
+  const says = (kind, rules, edit) => {
+    const before = { ...accessValues({ ...OPEN, ...rules }), tenant: "acme" };
+    return Object.keys(handover(kind, before, { ...before, tenant: "", ...edit })).join();
   };
-  const masked = { ip_ranges: ["10.0.0.0/8"] };
-  assert.ok(!asks({}, {}) && !asks({}, { ranges: "any" }) && !asks({}, {}, true));
-  assert.ok(!asks({ ...masked, chap_user: "host" }, { ranges: "" }));
-  assert.ok(!asks({}, { ranges: "10.0.0.1" }, true) && asks({}, { ranges: "any" }, true));
-  assert.ok(asks(masked, { ranges: "0.0.0.0/0" }));
-  assert.ok(asks({ ...masked, exports: [{ clients: "*" }] }, { ranges: "" }));
-  assert.ok(asks({ ...masked, exports: [{ clients: "any" }] }, { ranges: "" }));
+  const masked = { ip_ranges: ["::1"] };
+  assert.equal(says("block", masked), "keep_access");
+  assert.equal(says("block", masked, { ranges: "" }), "drop_access");
+  assert.equal(says("bucket", {}), "keep_access");
+  assert.equal(says("bucket", {}, { dropsGrants: true }), "drop_access");
+  assert.equal(says("block", {}) + says("block", masked, { tenant: "acme" }), "");
 });
 
 test("each Warning header is one text, whatever it quotes", () => {

@@ -4,23 +4,33 @@ import { Disclosure, Segments, TextField } from "../components/fields.js";
 import { changes } from "../lib/changes.js";
 import { plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
-import { ExportFields, exportOf, exportRow, exportsSummary } from "./export-fields.js";
+import { ExportFields, exportOf, exportRow, hostsOf } from "./export-fields.js";
 import { LoginFields, hasLogin, loginChange, loginSummary, loginValues } from "./login-fields.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { Form } from "../components/fields.js" */
 /** @import { Question } from "../components/dialog.js" */
 /** @typedef {ReturnType<typeof accessValues>} AccessValues */
+/** @typedef {AccessValues & { tenant: string, dropsGrants: boolean }} OwnerValues */
+/**
+ * @typedef {object} RuleProps
+ * @property {Form<AccessValues>} form
+ * @property {Api.DiskKind} kind
+ * @property {Api.DiskAccess} [stored]
+ * @property {string} [hint] what a form without rules leads to, if not to a closed disk
+ */
 
 const MODES = { off: "Off", "one-way": "One-way", mutual: "Mutual" };
-/** What a share without exports allows, as an export. */
-const EXPORT_TO_ALL = exportOf(exportRow({ clients: "*", squash: "none" }));
+const NO_RULE = "No host is named";
+const KEEP_HINT = "Change the rules if the former tenant's hosts are to lose it.";
 
 /** @param {Api.DiskAccess} [access] */
 export function accessValues(access) {
+  const ranges = access?.ip_ranges.join("\n") ?? "";
   return {
     initiators: access?.initiators.join("\n") ?? "",
-    ranges: access?.ip_ranges.join("\n") ?? "",
+    // A share's exports say who may use it, so it needs no `any` to be open.
+    ranges: access?.exports.length && saysAny(ranges) ? "" : ranges,
     chap: access?.mutual_chap_user ? "mutual" : access?.chap_user ? "one-way" : "off",
     user: access?.chap_user ?? "",
     secret: "",
@@ -53,8 +63,27 @@ function hasRule(values) {
   return entries > 0 || chap !== "off" || hasLogin(values);
 }
 
+/**
+ * Whether they admit some host. A disk with other values is closed.
+ * @param {AccessValues} values
+ */
+function admitsSome(values) {
+  return hasRule(values) || saysAny(values.initiators) || saysAny(values.ranges);
+}
+
+/**
+ * Whether they close a disk that had the rules `before`. A share's ranges admit nobody alone.
+ * @param {AccessValues} before
+ * @param {AccessValues} after
+ */
+function closes(before, after) {
+  if (before.exports.length > 0) return after.exports.length === 0;
+  return admitsSome(before) && !admitsSome(after);
+}
+
 /** @param {AccessValues} values */
 function admitsAll(values) {
+  if (!admitsSome(values)) return false;
   const { initiators, ranges, chap, exports } = values;
   const coversAll = (/** @type {string[]} */ list) =>
     list.length === 0 || list.some((range) => /^(\*|any)$|\/0$/i.test(range.trim()));
@@ -65,24 +94,78 @@ function admitsAll(values) {
 }
 
 /**
- * The question to ask before a change opens a restricted or closed disk to every host.
- * @param {Pick<Api.DiskDetails, "kind" | "closed">} disk
+ * What the lists that limited the hosts `before` no longer limit, in words.
+ * @param {AccessValues} before
+ * @param {AccessValues} after
+ */
+function liftedLimits(before, after) {
+  const isLifted = (/** @type {"initiators" | "ranges" | "hosts"} */ key) =>
+    hostsIn(before[key]).length > 0 && hostsIn(after[key]).length === 0;
+  const losesHosts = (/** @type {AccessValues["exports"][number]} */ row) =>
+    hostsOf(row).length === 0 &&
+    before.exports.some((old) => old.clients === row.clients.trim() && hostsOf(old).length > 0);
+  return [
+    isLifted("initiators") && "any initiator name",
+    isLifted("ranges") && "any address",
+    ((after.tls === "required" && isLifted("hosts")) || after.exports.some(losesHosts)) &&
+      "hosts of any name",
+  ].filter(Boolean);
+}
+
+/**
+ * The question to ask before a change closes a disk, opens it to every host, or lifts a limit.
+ * @param {Api.DiskKind} kind
  * @param {AccessValues} before
  * @param {AccessValues} after
  * @returns {Question | false}
  */
-export function openingQuestion({ kind, closed }, before, after) {
-  const staysClosed = !hasRule(after) && ![after.initiators, after.ranges].some(saysAny);
-  const wasRestricted = closed ? !staysClosed : !admitsAll(before);
-  const losesRules = hasRule(before) && !hasRule(after);
-  if (!losesRules && !(wasRestricted && admitsAll(after))) return false;
+export function accessQuestion(kind, before, after) {
   const noun = kind === "share" ? "share" : "disk";
-  const asRoot = kind === "share" && after.exports.length === 0 ? ", also as root" : "";
-  const use = after.exports.length > 0 ? `use the ${noun}` : `read and overwrite the ${noun}`;
-  return {
-    warning: `With these rules, every host that reaches the cluster can ${use}${asRoot}.`,
-    label: "Open it to every host",
-  };
+  if (closes(before, after)) {
+    const warning = `No host can use the ${noun} then, not even one that is connected now.`;
+    return { warning, label: "Close it to every host" };
+  }
+  if (!admitsAll(before) && admitsAll(after)) {
+    const use = kind === "share" ? "use the share" : "read and overwrite the disk";
+    const warning = `With these rules, every host that reaches the cluster can ${use}.`;
+    return { warning, label: "Open it to every host" };
+  }
+  const lifted = liftedLimits(before, after).join(" and ");
+  const warning = `The ${noun} then admits ${lifted}, as far as its other rules allow.`;
+  return lifted !== "" && { warning, label: "Admit more hosts" };
+}
+
+/**
+ * What a request that gives a disk another tenant says about its present rules or grants. A form
+ * shows all rules, so those that it still has are kept.
+ * @param {Api.DiskKind} kind
+ * @param {OwnerValues} before
+ * @param {OwnerValues} after
+ * @returns {{ keep_access?: true, drop_access?: true }}
+ */
+export function handover(kind, before, after) {
+  if (before.tenant === after.tenant) return {};
+  if (kind === "bucket" ? after.dropsGrants : closes(before, after)) return { drop_access: true };
+  return kind === "bucket" || admitsSome(before) ? { keep_access: true } : {};
+}
+
+/**
+ * As `accessQuestion`, for a form that can also change the tenant.
+ * @param {Api.DiskKind} kind
+ * @param {OwnerValues} before
+ * @param {OwnerValues} after
+ * @returns {Question | false}
+ */
+export function ownerQuestion(kind, before, after) {
+  const question = accessQuestion(kind, before, after);
+  if (!handover(kind, before, after).keep_access) return question;
+  const owner = after.tenant ? `belongs to ${after.tenant}` : "has no tenant";
+  const kept =
+    kind === "bucket"
+      ? `Whoever its policy and ACLs admit keeps access when it ${owner}.`
+      : `Every host that these rules admit has access when it ${owner}. ${KEEP_HINT}`;
+  if (!question) return { warning: kept, label: "Keep this access" };
+  return { warning: `${question.warning} ${kept}`, label: question.label };
 }
 
 /** @param {AccessValues} values */
@@ -97,36 +180,43 @@ function rulesOf({ initiators, ranges, chap, user, secret, targetUser, targetSec
 }
 
 /**
- * A login whose user is unchanged and whose secret is left empty is kept. Removing the last rule
- * opens the disk explicitly, so a form must ask the `openingQuestion` first.
+ * A login whose user is unchanged and whose secret is left empty is kept. An empty list is sent
+ * only to close the disk. Beside other rules it becomes `any`, so ask the `accessQuestion` first.
  * @param {AccessValues} before
  * @param {AccessValues} after
  * @returns {Api.DiskAccessChange}
  */
 export function accessChange(before, after) {
   const change = { ...changes(rulesOf(before), rulesOf(after)), ...loginChange(before, after) };
-  if (!hasRule(before) || hasRule(after)) return change;
-  return {
-    ...change,
-    ip_ranges: ["any"],
-    ...(change.initiators && { initiators: ["any"] }),
-    ...(change.exports && { exports: [EXPORT_TO_ALL] }),
-  };
+  if (closes(before, after)) return before.exports.length > 0 ? { exports: [] } : change;
+  if (change.initiators?.length === 0) change.initiators = ["any"];
+  if (change.ip_ranges?.length === 0) change.ip_ranges = ["any"];
+  return change;
 }
 
 /**
  * The rules that a disk of this kind has, folded away. A bucket has none.
- * @param {{ form: Form<AccessValues>, kind: Api.DiskKind, stored?: Api.DiskAccess }} props
+ * @param {RuleProps & { none?: string }} props `none` is the summary of a form without rules
  */
-export function AccessRules({ form, kind, stored }) {
-  if (kind === "bucket") return null;
-  const [title, summary, Fields] =
-    kind === "share"
-      ? ["Exports", shareAccessSummary(form.values), ShareAccessFields]
-      : ["Access", accessSummary(form.values), AccessFields];
-  return html`<${Disclosure} title=${title} summary=${summary}>
-    <${Fields} form=${form} stored=${stored} />
+export function AccessRules({ none = NO_RULE, ...props }) {
+  if (props.kind === "bucket") return null;
+  const [title, summaryOf] =
+    props.kind === "share" ? ["Exports", shareAccessSummary] : ["Access", accessSummary];
+  return html`<${Disclosure} title=${title} summary=${summaryOf(props.form.values) || none}>
+    <${RuleFields} ...${props} />
   <//>`;
+}
+
+/** @param {RuleProps} props */
+export function RuleFields({ form, kind, stored, hint }) {
+  const [rule, Fields] =
+    kind === "share" ? ["an export", ShareAccessFields] : ["a rule", AccessFields];
+  const unless = stored ? "" : ", unless the cluster's settings open new disks";
+  const effect = hint ?? `Without ${rule}, no host can use it${unless}.`;
+  return html`
+    <p class="hint">${effect}</p>
+    <${Fields} form=${form} stored=${stored} />
+  `;
 }
 
 /** @param {AccessValues} values */
@@ -139,7 +229,7 @@ function accessSummary(values) {
     chap !== "off" && `${chap} CHAP`,
     ...loginSummary(values),
   ];
-  return rules.filter(Boolean).join(" · ") || "Any host";
+  return rules.filter(Boolean).join(" · ") || (admitsSome(values) ? "Every host" : "");
 }
 
 /** @param {{ form: Form<AccessValues>, stored?: Api.DiskAccess }} props */
@@ -160,10 +250,9 @@ function AccessFields({ form, stored }) {
   return html`
     <div class="columns fields">
       <${TextField} label="Allowed initiators" rows="2" placeholder="iqn.2026-01.org.example:vm1"
-        hint="IQNs and NVMe host NQNs, one a line; empty for any." ...${bind("initiators")} />
+        hint="IQNs and NVMe host NQNs, one a line." ...${bind("initiators")} />
       <${TextField} label="Allowed IP ranges" rows="2" placeholder="10.0.0.0/24"
-        hint="One a line; empty for any. Only the word any opens a closed disk to all."
-        ...${bind("ranges")} />
+        hint="One a line, or the word any for all addresses." ...${bind("ranges")} />
     </div>
     <${Segments} label="CHAP" options=${Object.entries(MODES)} ...${bind("chap")}
       hint="For iSCSI. Once one protocol has a login, those without one are off." />
@@ -179,7 +268,7 @@ function AccessFields({ form, stored }) {
 /** @param {AccessValues} values */
 function shareAccessSummary({ exports, ranges }) {
   const addresses = hostsIn(ranges).length;
-  if (addresses === 0) return exportsSummary(exports);
+  if (addresses === 0) return exports.length > 0 ? plural(exports.length, "export") : "";
   return `${plural(exports.length, "export")} · ${plural(addresses, "IP range")}`;
 }
 
@@ -191,9 +280,9 @@ function ShareAccessFields({ form: { bind }, stored }) {
   return html`
     <${ExportFields} ...${bind("exports")} />
     ${
-      !!stored?.ip_ranges.length &&
+      accessValues(stored).ranges !== "" &&
       html`<${TextField} label="Allowed IP ranges" rows="2" ...${bind("ranges")}
-        hint="A client must also be in one of these. One a line; empty for any." />`
+        hint="A client must also be in one of these. One a line." />`
     }
   `;
 }

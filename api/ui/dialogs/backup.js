@@ -1,25 +1,14 @@
-// The dialogs that back a disk up, restore a backup, and expire old ones. Each starts a task.
+// The dialogs that back a disk up, and expire old backups. Each starts a task.
 
 import { FormDialog } from "../components/dialog.js";
-import {
-  Checkbox,
-  NameField,
-  SelectField,
-  TextField,
-  useForm,
-} from "../components/fields.js";
+import { Checkbox, TextField, useForm } from "../components/fields.js";
 import { Notice } from "../components/layout.js";
 import { NameChoice } from "../components/name-choice.js";
 import { useList } from "../components/pager.js";
 import { QuantityField, TIME_UNITS, valueOf } from "../components/quantity.js";
 import { path, send } from "../lib/api.js";
-import { absoluteTime, bytes } from "../lib/format.js";
 import { html } from "../lib/html.js";
-import { policySummary } from "../lib/labels.js";
 import { link, navigate } from "../lib/router.js";
-import { asDiskName } from "../lib/snapshots.js";
-import { AccessRules, accessChange, accessValues } from "./access-fields.js";
-import { SCHEMES } from "./policy-fields.js";
 
 /** @import * as Api from "hedgerow-api" */
 
@@ -56,53 +45,6 @@ export function BackUp({ target = "", disk = "", snapshot = "" }) {
     <${Checkbox} label="Full backup" ...${bind("full")}
       hint="Reads and sends all data, not only what the target lacks." />
     <${Checkbox} label="Encrypt" hint=${ENCRYPT_HINT} ...${bind("encrypt")} />
-  <//>`;
-}
-
-/** @param {{ target: string, backup: Api.Backup }} props */
-export function Restore({ target, backup }) {
-  const name = asDiskName(`${backup.disk}-restored`);
-  const form = useForm({ name, className: "", tenant: "", erasure: "", ...accessValues() });
-  const { values, bind } = form;
-  /** @type {(list: string, none: string) => string[][]} */
-  const useOptions = (list, none) => [
-    ["", none],
-    ...(useList(list).data?.items ?? []).map((one) => [one.name, one.name]),
-  ];
-  const classes = useOptions("/classes", "The policy in the backup");
-  const tenants = useOptions("/tenants", "None");
-  const erasure = /** @type {Api.ErasureSetting | null} */ (values.erasure || null);
-  const scheme = erasure === "off" ? null : (erasure ?? backup.erasure);
-  const schemes = [["", values.className ? "As in the class" : "As in the backup"], ...SCHEMES];
-  const start = async () => {
-    /** @type {Api.RestoreSpec} */
-    const spec = {
-      name: values.name,
-      class: values.className || null,
-      tenant: values.tenant || null,
-      erasure,
-      access: accessChange(accessValues(), values),
-    };
-    await send("POST", path`/backup-targets/${target}/backups/${backup.id}/restore`, spec);
-    return `Restoring into ${values.name}.`;
-  };
-  const kind = backup.bucket ? "bucket" : backup.share ? "share" : "block";
-  const time = backup.taken_at ? ` as it was on ${absoluteTime(backup.taken_at)}` : "";
-  const made = kind === "block" ? `disk of ${bytes(backup.size_bytes)}` : kind;
-  return html`<${FormDialog} title="Restore ${backup.disk}" action="Restore" wide onSubmit=${start}>
-    <p class="muted">Makes a new ${made} from ${backup.disk}${time}.</p>
-    <${NameField} label="Name of the new disk" maxlength="128" ...${bind("name")} />
-    <div class="columns fields">
-      <${SelectField} label="Class of service" options=${classes} ...${bind("className")}
-        hint=${!values.className && backup.policy && policySummary(backup.policy, scheme)} />
-      <${SelectField} label="Erasure coding" options=${schemes} ...${bind("erasure")} />
-      ${
-        tenants.length > 1 &&
-        html`<${SelectField} label="Tenant" options=${tenants} ...${bind("tenant")} />`
-      }
-    </div>
-    <${AccessRules} form=${form} kind=${kind} />
-    <p class="hint">The original's tenant, access rules, limits and schedule are not restored.</p>
   <//>`;
 }
 

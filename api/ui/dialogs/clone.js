@@ -8,7 +8,7 @@ import { bytes } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { link, navigate } from "../lib/router.js";
 import { asDiskName, snapshotLabel } from "../lib/snapshots.js";
-import { openingQuestion } from "./access-fields.js";
+import { ownerQuestion } from "./access-fields.js";
 import { DiskFields, diskChange, diskValues } from "./disk-fields.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -31,7 +31,7 @@ export function CloneDisk({ disk, snapshot }) {
   const { values, bind } = form;
   const clone = () =>
     createClone(disk.name, {
-      ...diskChange(before, values),
+      ...diskChange(disk.kind, before, values),
       name: values.name,
       description: values.description,
       snapshot: snapshot?.name,
@@ -40,7 +40,7 @@ export function CloneDisk({ disk, snapshot }) {
   const note = "Copies nothing. The policy applies to what is written to the clone.";
   return html`<${FormDialog} title="Clone ${snapshot ? snapshotLabel(snapshot) : disk.name}" wide
     action="Create clone" note=${note} onSubmit=${clone}
-    question=${openingQuestion(disk, before, values)}>
+    question=${ownerQuestion(disk.kind, before, values)}>
     <div class="columns fields">
       <${NameField} maxlength="128" ...${bind("name")} />
       ${

@@ -13,7 +13,7 @@ import {
   qosSummary,
 } from "../lib/labels.js";
 import { may } from "../lib/session.js";
-import { AccessRules, accessChange, accessValues } from "./access-fields.js";
+import { AccessRules, accessChange, accessValues, handover } from "./access-fields.js";
 import { PolicyFields, QosFields, policyOf, policyValues, qosOf } from "./policy-fields.js";
 import { scheduleOf, scheduleValues } from "./schedule-fields.js";
 
@@ -44,6 +44,7 @@ export function diskValues(disk) {
   return {
     description: disk?.description ?? "",
     tenant: disk?.tenant ?? "",
+    dropsGrants: false,
     className: disk?.class ?? "",
     sites: disk?.data_centres ?? [],
     isProtected: disk?.protected ?? false,
@@ -86,14 +87,16 @@ export function diskSpec(name, size, values) {
 }
 
 /**
- * What the user changed, without the schedule.
+ * What the user changed, without the schedule. A form asks the `ownerQuestion` first.
+ * @param {Api.DiskKind} kind
  * @param {DiskValues} before
  * @param {DiskValues} after
  */
-export function diskChange(before, after) {
+export function diskChange(kind, before, after) {
   const change = {
     ...changes(settingsOf(before), settingsOf(after)),
     access: accessChange(before, after),
+    ...handover(kind, before, after),
     qos: changes(qosOf(before), qosOf(after)),
   };
   // Another placement would discard the data centres, and a class would replace the limits.
@@ -219,6 +222,12 @@ export function DiskFields({ form, disk, kind = disk?.kind ?? "block", sections,
         options=${[["", "None"], ...tenants.map(({ name }) => [name, name])]} />`
       }
     </div>
+    ${
+      disk?.kind === "bucket" &&
+      values.tenant !== (disk.tenant ?? "") &&
+      html`<${Checkbox} label="Make it private for its new owner" ...${bind("dropsGrants")}
+        hint="Removes what its policy and ACLs grant, and its notification rules." />`
+    }
     <div class="stack tight"><${StoragePolicy} form=${form} disk=${disk} kind=${kind} /></div>
     ${children}
     <${Checkbox} label="Protect against deleting${kind === "bucket" ? "" : " and shrinking"}"

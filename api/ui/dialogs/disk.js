@@ -18,9 +18,14 @@ import { changes, isUnchanged } from "../lib/changes.js";
 import { bytes, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { link, navigate } from "../lib/router.js";
-import { accessChange, accessValues, openingQuestion } from "./access-fields.js";
+import {
+  RuleFields,
+  accessChange,
+  accessQuestion,
+  accessValues,
+  ownerQuestion,
+} from "./access-fields.js";
 import { DiskFields, diskChange, diskSpec, diskValues } from "./disk-fields.js";
-import { ExportFields } from "./export-fields.js";
 import { ScheduleFields, scheduleOf } from "./schedule-fields.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -52,9 +57,9 @@ export function CreateDisk({ type }) {
     const spec = diskSpec(values.name, size, own);
     const { clustered, csv, rdm } = values;
     const ofType = isShare ? { type: "nfs", block_size: undefined } : { clustered, csv, rdm };
-    await send("POST", "/disks", { ...spec, ...ofType });
+    const { closed } = await send("POST", "/disks", { ...spec, ...ofType });
     navigate(link(isShare ? "shares" : "disks", values.name));
-    return `Created ${values.name}.`;
+    return `Created ${values.name}.${closed ? " No host may use it yet." : ""}`;
   };
   const raw = size * Number(values.copies);
   const note = raw > 0 && `Takes up to ${bytes(raw)} of raw space, as it is written.`;
@@ -96,7 +101,7 @@ export function EditDisk({ disk }) {
   const save = async () => {
     /** @type {Api.DiskChange} */
     const change = {
-      ...diskChange(before, values),
+      ...diskChange(disk.kind, before, values),
       ...changes({ schedule: scheduleOf(before) }, { schedule: scheduleOf(values) }),
       ...changes({ clustered: before.clustered }, { clustered: values.clustered }),
     };
@@ -110,7 +115,7 @@ export function EditDisk({ disk }) {
         hint="Several proxies serve it at once, but not over NVMe/TCP. It cannot be turned off." />
     <//>`;
   return html`<${FormDialog} title="Edit ${disk.name}" action="Save" wide onSubmit=${save}
-    disabled=${isUnchanged(before, values)} question=${openingQuestion(disk, before, values)}>
+    disabled=${isUnchanged(before, values)} question=${ownerQuestion(disk.kind, before, values)}>
     <${DiskFields} form=${form} disk=${disk} sections=${clustering}>
       <${ScheduleFields} form=${form} />
     <//>
@@ -118,19 +123,21 @@ export function EditDisk({ disk }) {
 }
 
 /** @param {{ disk: Api.DiskDetails }} props */
-export function EditExports({ disk }) {
+export function EditAccess({ disk }) {
   const before = accessValues(disk.access);
-  const { values, bind } = useForm(before);
+  const form = useForm(before);
+  const { values } = form;
+  const [title, rules] = disk.kind === "share" ? ["Exports of", "exports"] : ["Access to", "rules"];
   const save = async () => {
     /** @type {Api.DiskChange} */
     const change = { access: accessChange(before, values) };
     await send("PATCH", path`/disks/${disk.name}`, change);
-    return `Saved the exports of ${disk.name}.`;
+    return `Saved the ${rules} of ${disk.name}.`;
   };
-  return html`<${FormDialog} title="Exports of ${disk.name}" action="Save" wide onSubmit=${save}
-    note="They also apply to hosts that have it mounted." disabled=${isUnchanged(before, values)}
-    question=${openingQuestion(disk, before, values)}>
-    <${ExportFields} ...${bind("exports")} />
+  return html`<${FormDialog} title="${title} ${disk.name}" action="Save" wide onSubmit=${save}
+    note="They also apply to hosts that are connected." disabled=${isUnchanged(before, values)}
+    question=${accessQuestion(disk.kind, before, values)}>
+    <${RuleFields} form=${form} kind=${disk.kind} stored=${disk.access} />
   <//>`;
 }
 

@@ -1,8 +1,7 @@
 // The fields of a share's exports: one row for each range of clients.
 
 import { SelectField, TextField } from "../components/fields.js";
-import { Button, Notice } from "../components/layout.js";
-import { plural } from "../lib/format.js";
+import { Button } from "../components/layout.js";
 import { html } from "../lib/html.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -12,7 +11,13 @@ const EXPORTS_MAX = 32;
 const ANONYMOUS_ID = 65_534;
 const ACCESS = Object.entries({ rw: "Read-write", ro: "Read-only" });
 const SQUASHES = Object.entries({ root: "Root", all: "All users", none: "Off" });
+const PORTS = Object.entries({ secure: "Below 1024", insecure: "Any (insecure)" });
 const TLS_MODES = Object.entries({ optional: "Optional", required: "Required", mutual: "Mutual" });
+const HINT =
+  "Clients are an address, a range, or * for all. The narrowest range applies, and other " +
+  "addresses are refused. Squashed users act as the anonymous UID:GID. Only root has source " +
+  "ports below 1024; with any port, each account of a client can claim to be any user. An " +
+  "export that needs TLS is served over NFSv4 only. Mutual TLS needs a host's certificate.";
 
 /** @param {Api.Export} one */
 export function exportRow(one) {
@@ -21,17 +26,29 @@ export function exportRow(one) {
     access: one.read_only ? "ro" : "rw",
     squash: one.squash ?? "root",
     anonymous: `${one.anonymous_uid ?? ANONYMOUS_ID}:${one.anonymous_gid ?? ANONYMOUS_ID}`,
+    // A new row leaves the choice to the cluster.
+    ports: one.insecure == null ? "" : one.insecure ? "insecure" : "secure",
     tls: one.tls ?? "optional",
     hosts: one.hosts?.join(", ") ?? "",
   };
 }
 
 /**
+ * The only hosts whose certificates it admits; none if it does not limit them.
+ * @param {ExportRow} row
+ */
+export function hostsOf({ tls, hosts }) {
+  const names = tls === "mutual" ? hosts.split(/[\s,]+/).filter(Boolean) : [];
+  return names.join().toLowerCase() === "any" ? [] : names;
+}
+
+/**
  * @param {ExportRow} row
  * @returns {Api.Export}
  */
-export function exportOf({ clients, access, squash, anonymous, tls, hosts }) {
-  const names = tls === "mutual" ? hosts.split(/[\s,]+/).filter(Boolean) : [];
+export function exportOf(row) {
+  const { clients, access, squash, anonymous, ports, tls } = row;
+  const names = hostsOf(row);
   const [uid, gid] = anonymous.split(":").map(Number);
   return {
     clients: clients.trim(),
@@ -39,14 +56,10 @@ export function exportOf({ clients, access, squash, anonymous, tls, hosts }) {
     squash,
     anonymous_uid: uid,
     anonymous_gid: gid,
+    ...(ports !== "" && { insecure: ports === "insecure" }),
     ...(tls !== "optional" && { tls }),
     ...(names.length > 0 && { hosts: names }),
   };
-}
-
-/** @param {ExportRow[]} rows */
-export function exportsSummary(rows) {
-  return rows.length > 0 ? plural(rows.length, "export") : "Any host, also as root";
 }
 
 /** @param {{ value: ExportRow[], onValue: (rows: ExportRow[]) => void }} props */
@@ -66,8 +79,11 @@ export function ExportFields({ value: rows, onValue }) {
           ...${bind("anonymous")} />
         <${SelectField} label="TLS" options=${TLS_MODES} ...${bind("tls")} />
         ${
-          row.tls === "mutual" &&
-          html`<${TextField} label="Hosts" placeholder="Any of the tenant" ...${bind("hosts")} />`
+          row.tls === "mutual"
+            ? html`<${TextField} label="Hosts" placeholder="Any of the tenant"
+                ...${bind("hosts")} />`
+            : html`<${SelectField} label="Source ports" ...${bind("ports")}
+                options=${row.ports === "" ? [["", "Default"], ...PORTS] : PORTS} />`
         }
       </div>
       <${Button} kind="quiet" icon="trash" label="Remove export ${at + 1}"
@@ -76,18 +92,7 @@ export function ExportFields({ value: rows, onValue }) {
   };
   return html`
     ${rows.map(fields)}
-    ${
-      rows.length > 0
-        ? html`<p class="hint">
-            Clients are an address, a range, or * for all. The narrowest range applies, and other
-            addresses are refused. Squashed users act as the anonymous UID:GID. An export that needs
-            TLS is served over NFSv4 only. Mutual TLS needs a host's certificate.
-          </p>`
-        : html`<${Notice} tone="info">
-            Without exports, every address may read and write, also as root, unless the cluster
-            ${" "}closes new shares.
-          <//>`
-    }
+    ${rows.length > 0 && html`<p class="hint">${HINT}</p>`}
     <div class="row">
       <${Button} kind="small" icon="plus" disabled=${rows.length >= EXPORTS_MAX}
         onClick=${() => onValue([...rows, exportRow({ clients: "" })])}>Add export<//>

@@ -81,7 +81,7 @@ export function CreateKey() {
       expires: endOf(values.lifetime),
       policy: policy || null,
       issuer: issuer || null,
-      subjects,
+      subjects: subjects.length > 0 ? subjects : undefined,
     };
     showCreated(await send("POST", "/keys", key));
   };

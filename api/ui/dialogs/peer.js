@@ -100,7 +100,8 @@ export function EditPeer({ peer }) {
     <${TextField} label="Its addresses" hint=${ADDRESS_HINT} ...${bind("addresses")} />
     <p>For standby disks that are created here from now on:</p>
     <${NameChoice} label="Class" list=${classes} none="None" ...${bind("class")} />
-    <${NameChoice} label="Tenant" list=${tenants} none="None" ...${bind("tenant")} />
+    <${NameChoice} label="Tenant" list=${tenants} none="None" ...${bind("tenant")}
+      hint="Existing standbys of the former tenant follow too, and lose their access rules." />
     <${TextField} label="Name prefix" ...${bind("prefix")} />
   <//>`;
 }

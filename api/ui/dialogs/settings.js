@@ -17,6 +17,11 @@ import { html } from "../lib/html.js";
 
 /** @import * as Api from "hedgerow-api" */
 
+const OPEN = {
+  warning: "Every host that reaches the cluster can then overwrite a new disk that has no rule.",
+  label: "Open new disks and shares",
+};
+
 /**
  * Each setting as text.
  * @param {Api.SettingValues} values
@@ -45,7 +50,7 @@ export function EditSettings({ settings, defaults }) {
     rebuild: quantity(settings.rebuild_after_ms / 1000, TIME_UNITS),
     rate: quantity(settings.background_bytes_per_second, RATE_UNITS),
     rebalance: settings.rebalance,
-    isClosing: settings.new_disks_closed,
+    opensNew: !settings.new_disks_closed,
     split: String(settings.split_after_blobs ?? ""),
     window: quantity(settings.tier_window_ms / 1000, TIME_UNITS),
     hot: String(settings.tier_hot_requests),
@@ -54,11 +59,11 @@ export function EditSettings({ settings, defaults }) {
   };
   const { values, bind } = useForm(before);
   /** @type {(values: typeof before) => Partial<Api.SettingValues>} */
-  const body = ({ rebuild, rate, rebalance, isClosing, split, ...tiers }) => ({
+  const body = ({ rebuild, rate, rebalance, opensNew, split, ...tiers }) => ({
     rebuild_after_ms: (valueOf(rebuild) ?? 0) * 1000,
     background_bytes_per_second: valueOf(rate),
     rebalance,
-    new_disks_closed: isClosing,
+    new_disks_closed: !opensNew,
     split_after_blobs: split === "" ? null : Number(split),
     tier_window_ms: (valueOf(tiers.window) ?? 0) * 1000,
     tier_hot_requests: Number(tiers.hot),
@@ -71,7 +76,7 @@ export function EditSettings({ settings, defaults }) {
     );
   const usual = settingTexts(defaults);
   return html`<${FormDialog} title="Edit the settings" action="Save" onSubmit=${save}
-    disabled=${isUnchanged(before, values)}>
+    disabled=${isUnchanged(before, values)} question=${values.opensNew && !before.opensNew && OPEN}>
     <${QuantityField} label="Rebuild a node that is down after" required ...${bind("rebuild")}
       hint="Default: ${usual.rebuild}." />
     <${QuantityField} label="Background work on each node" placeholder="Unlimited"
@@ -82,8 +87,8 @@ export function EditSettings({ settings, defaults }) {
       placeholder="Never" hint="Default: ${usual.split}." ...${bind("split")} />
     <${Checkbox} label="Rebalance" hint="Moves data to even out the pools."
       ...${bind("rebalance")} />
-    <${Checkbox} label="Close new disks and shares" ...${bind("isClosing")}
-      hint="No host may use one until its access rules or exports say who may." />
+    <${Checkbox} label="Open new disks and shares to every host" ...${bind("opensNew")}
+      hint="By default, no host may use one until its access rules or exports say who may." />
     <${Disclosure} title="Residence Auto" summary="When data moves between flash and HDD">
       <${TextField} label="Move to flash after this many requests" inputmode="numeric" required
         pattern="[0-9]{1,15}" hint="Default: ${usual.hot}." ...${bind("hot")} />

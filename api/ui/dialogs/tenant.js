@@ -10,6 +10,11 @@ import { html } from "../lib/html.js";
 
 /** @import * as Api from "hedgerow-api" */
 
+const SHARED = {
+  warning: "Every shared proxy then exports its disks, and its own proxies export other disks too.",
+  label: "Use the shared proxies",
+};
+
 /** @param {{ tenant?: Api.Tenant }} props */
 export function EditTenant({ tenant }) {
   const before = {
@@ -23,7 +28,12 @@ export function EditTenant({ tenant }) {
   /** @type {Api.Proxy[]} */
   const proxies = useList("/proxies").data?.items ?? [];
   /** @type {(values: typeof before) => Api.NewTenant} */
-  const body = ({ quota, ...rest }) => ({ ...rest, quota_bytes: valueOf(quota) });
+  const body = ({ quota, proxies: names, ...rest }) => ({
+    ...rest,
+    quota_bytes: valueOf(quota),
+    proxies: names.length > 0 ? names : ["any"],
+  });
+  const losesProxies = before.proxies.length > 0 && values.proxies.length === 0;
   const save = async () => {
     if (tenant)
       await send("PATCH", path`/tenants/${tenant.name}`, changes(body(before), body(values)));
@@ -31,7 +41,7 @@ export function EditTenant({ tenant }) {
     return `Saved ${values.name}.`;
   };
   return html`<${FormDialog} title=${tenant ? `Edit ${tenant.name}` : "Add a tenant"}
-    action=${tenant ? "Save" : "Create tenant"} onSubmit=${save}
+    action=${tenant ? "Save" : "Create tenant"} onSubmit=${save} question=${losesProxies && SHARED}
     disabled=${tenant && isUnchanged(before, values)}>
     ${!tenant && html`<${NameField} maxlength="63" ...${bind("name")} />`}
     <${TextField} label="Description" maxlength="1024" placeholder="Optional"

@@ -38,13 +38,18 @@ function preferredUrl(urls, paths) {
 }
 
 /** @param {{ disk: Api.DiskDetails }} props */
-export function Connect({ disk: { name, policy, urls, access } }) {
+export function Connect({ disk: { name, policy, urls, access, closed } }) {
   /** @type {Resource<Api.DiskPaths>} */
   const paths = useResource(policy.clustered ? path`/disks/${name}/paths` : null);
   const { values, bind } = useForm({ scheme: "iscsi", url: "", client: "Linux" });
   const urlsOf = (/** @type {string} */ scheme) =>
     admittedUrls(urls, access).filter((url) => url.startsWith(`${scheme}:`));
   const protocols = PROTOCOLS.filter(([scheme]) => urlsOf(scheme).length > 0);
+  if (closed) {
+    return html`<${Card} title="Connect a host">
+      <${Empty} icon="lock" title="This disk is closed">Admit its hosts first.<//>
+    <//>`;
+  }
   if (protocols.length === 0) {
     return html`<${Card} title="Connect a host">
       <${Empty} icon="proxy" tone="warn" title="No proxy exports this disk">

@@ -3,10 +3,10 @@
 import { Copyable } from "../components/copy.js";
 import { openDialog } from "../components/dialog.js";
 import { Segments, SelectField, useForm } from "../components/fields.js";
-import { Button, Card, Facts, Notice } from "../components/layout.js";
+import { Button, Card, Facts } from "../components/layout.js";
 import { Empty } from "../components/states.js";
 import { twoLines } from "../components/table.js";
-import { EditExports } from "../dialogs/disk.js";
+import { EditAccess } from "../dialogs/disk.js";
 import { endpointOf, mountCommands } from "../lib/host-commands.js";
 import { html } from "../lib/html.js";
 import { may } from "../lib/session.js";
@@ -14,8 +14,13 @@ import { may } from "../lib/session.js";
 /** @import * as Api from "hedgerow-api" */
 
 /** @param {{ disk: Api.DiskDetails }} props */
-export function Mount({ disk: { urls, share, access } }) {
+export function Mount({ disk: { urls, share, access, closed } }) {
   const { values, bind } = useForm({ url: "", client: "Linux" });
+  if (closed) {
+    return html`<${Card} title="Mount">
+      <${Empty} icon="lock" title="This share is closed">Add an export for its hosts first.<//>
+    <//>`;
+  }
   if (share?.restoring || urls.length === 0) {
     const reason = share?.restoring
       ? "It is served once its restore has finished."
@@ -50,7 +55,7 @@ export function Mount({ disk: { urls, share, access } }) {
 export function Exports({ disk }) {
   const { exports } = disk.access;
   const edit = html`<${Button} kind="small" icon="edit"
-    onClick=${() => openDialog(EditExports, { disk })}>Edit exports<//>`;
+    onClick=${() => openDialog(EditAccess, { disk })}>Edit exports<//>`;
   const row = (/** @type {Api.Export} */ { clients, squash, ...one }) => {
     const mode = one.read_only || disk.read_only ? "Read-only" : "Read-write";
     const hosts = one.hosts?.length ? `, for ${one.hosts.join(", ")}` : "";
@@ -62,14 +67,12 @@ export function Exports({ disk }) {
       root: `Root acts as ${anonymous}`,
       all: `All users act as ${anonymous}`,
     };
-    return [clients === "*" ? "Any address" : clients, twoLines(access, users[squash ?? "root"])];
+    const ports = one.insecure || one.tls === "mutual" ? "Any source port" : "Ports below 1024";
+    const details = `${users[squash ?? "root"]} · ${ports}`;
+    return [clients === "*" ? "Any address" : clients, twoLines(access, details)];
   };
-  const who = disk.access.ip_ranges.length > 0 ? "in its IP ranges" : "that reaches a proxy";
-  const effect = disk.closed ? "it stays closed" : `every host ${who} may use it, also as root`;
-  const open = html`<${Notice} tone="info">
-    This share has no exports, so ${effect}.
-  <//>`;
+  const none = html`<p class="muted">It has none, so no host can mount it.</p>`;
   return html`<${Card} title="Exports" actions=${may("provision") && edit}>
-    ${exports.length > 0 ? html`<${Facts} rows=${exports.map(row)} />` : open}
+    ${exports.length > 0 ? html`<${Facts} rows=${exports.map(row)} />` : none}
   <//>`;
 }

@@ -17,7 +17,7 @@ import { RateCharts, useRates } from "../components/rates.js";
 import { savingsFigures } from "../components/savings.js";
 import { Empty, Loaded } from "../components/states.js";
 import { CloneDisk } from "../dialogs/clone.js";
-import { DeleteDisk, EditDisk, RenameDisk, ResizeDisk } from "../dialogs/disk.js";
+import { DeleteDisk, EditAccess, EditDisk, RenameDisk, ResizeDisk } from "../dialogs/disk.js";
 import { TakeSnapshot } from "../dialogs/snapshot.js";
 import { hasCode, path, send } from "../lib/api.js";
 import { bytes, capitalise, count, plural } from "../lib/format.js";
@@ -149,7 +149,7 @@ function Overview({ disk }) {
   const savings = useResource(path`/disks/${disk.name}/savings`, SLOW_POLL_MS);
   return html`
     ${problemsOf(disk).map(([tone, text]) => html`<${Notice} tone=${tone}>${capitalise(text)}<//>`)}
-    ${disk.access_notice && accessNotice(disk.access_notice, disk.closed)}
+    ${disk.access_notice && accessNotice(disk, disk.access_notice)}
     ${disk.refused_clients.map((client) => refusedClient(disk, client))}
     ${figures(disk)}
     ${codingFigures(disk.coding)}
@@ -171,13 +171,15 @@ function Overview({ disk }) {
 }
 
 /**
+ * @param {Api.DiskDetails} disk
  * @param {Api.AccessNotice} notice
- * @param {boolean} isClosed
  */
-function accessNotice({ message, command }, isClosed) {
-  return html`<${Notice} tone="info">
-    ${capitalise(message)}. To ${isClosed ? "name them" : "restrict it"}, edit it or run
-    ${" "}<code>${command}</code>.
+function accessNotice(disk, { message, command }) {
+  const edit = () => openDialog(EditAccess, { disk });
+  const label = disk.closed ? "Admit hosts" : "Restrict access";
+  const action = may("provision") && html`<${Button} kind="small" onClick=${edit}>${label}<//>`;
+  return html`<${Notice} tone=${disk.closed ? "info" : "warn"} action=${action}>
+    ${capitalise(message)}. On the command line: <code>${command}</code>
   <//>`;
 }
 
@@ -282,7 +284,7 @@ function settings({ policy, access, qos, clients, ...disk }) {
   const lines = (/** @type {string[]} */ list) => list.map((line) => html`<div>${line}</div>`);
   const chap = access.mutual_chap_user ? "Mutual" : "One-way";
   const nvme = access.has_nvme_controller_secret ? "Mutual" : "One-way";
-  const isMasked = access.ip_ranges.length > 0;
+  const isMasked = access.ip_ranges.some((range) => range !== "any");
   const unnamed = disk.closed ? "None (closed)" : "Any";
   const ranges = ["Allowed IP ranges", isMasked ? lines(access.ip_ranges) : unnamed];
   const rules = [

@@ -22,6 +22,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let run = |file| {
         let mut command = node(file)?;
         command.env("HEDGEROW_API", &url);
+        command.env("HEDGEROW_FOLDER", folder);
         expected(command.env("HEDGEROW_TOKEN", &token))
     };
     let report = step("create, load and delete a disk in Chromium", || {
@@ -36,8 +37,12 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("configure a bucket, a key and a destination", || {
         run("buckets.test.js")
     })?;
-    step("open a disk, and change several at once", || {
-        run("disks.test.js")
+    step(
+        "close, open and restore a disk, and change several at once",
+        || run("disks.test.js"),
+    )?;
+    step("sign a browser with several tabs out", || {
+        run("session.test.js")
     })?;
     dev.interrupt()?;
     passed(&report)

@@ -1,0 +1,141 @@
+// The dialog that restores a backup. It stays open until the task has passed its checks, because
+// only the task knows whether the original's tenant, data centres and access can be kept.
+
+import { FormDialog } from "../components/dialog.js";
+import { Checkboxes, NameField, SelectField, useForm } from "../components/fields.js";
+import { useList } from "../components/pager.js";
+import { get, path, send } from "../lib/api.js";
+import { absoluteTime, bytes } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { policySummary } from "../lib/labels.js";
+import { asDiskName } from "../lib/snapshots.js";
+import { AccessRules, accessChange, accessValues } from "./access-fields.js";
+import { SCHEMES } from "./policy-fields.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @typedef {ReturnType<typeof restoreValues>} RestoreValues */
+
+const AS_ORIGINAL = "As the original";
+/** No tenant can have this name. */
+const NO_TENANT = "None";
+const WHERE = Object.entries({ "": AS_ORIGINAL, any: "Any", some: "Choose…" });
+const FORMER_ACCESS = Object.entries({
+  "": "Keep, if the tenant stays",
+  keep: "Keep, also for another tenant",
+  drop: "Remove",
+});
+/** The dialog's own words for a cure, by the first key that the cluster's refusal names. */
+const CURES = new Map([
+  ["tenant", "Choose a tenant, or None."],
+  ["data_centres", "Choose its data centres, or Any."],
+  ["access", "Give it rules, or choose to keep or remove the original's access."],
+  ["keep_access", "Choose to keep or remove the original's access."],
+]);
+/** The checks read the backup's manifest. After these polls, the list of tasks takes over. */
+const [POLLS_MAX, POLL_MS] = [40, 250];
+
+/** @param {Api.Backup} backup */
+function restoreValues(backup) {
+  return {
+    name: asDiskName(`${backup.disk}-restored`),
+    className: "",
+    erasure: /** @type {Api.ErasureSetting | ""} */ (""),
+    tenant: "",
+    where: "",
+    sites: /** @type {string[]} */ ([]),
+    former: "",
+    ...accessValues(),
+  };
+}
+
+/**
+ * What is left out is as in the original.
+ * @param {RestoreValues} values
+ * @returns {Api.RestoreSpec}
+ */
+function specOf(values) {
+  const { tenant, where, sites, former } = values;
+  if (where === "some" && sites.length === 0) throw new Error("Choose at least one data centre.");
+  return {
+    name: values.name,
+    class: values.className || null,
+    erasure: values.erasure || null,
+    access: accessChange(accessValues(), values),
+    ...(tenant && { tenant: tenant === NO_TENANT ? null : tenant }),
+    ...(where && { data_centres: where === "some" ? sites : ["any"] }),
+    ...(former && { keep_access: former === "keep", drop_access: former === "drop" }),
+  };
+}
+
+/**
+ * A task's failure, with this dialog's fields in place of flags.
+ * @param {string} message
+ */
+function refusalText(message) {
+  const [, cause, key] = /^(.*): (?:choose|give) .*\(REST: (\w+)/.exec(message) ?? [];
+  return CURES.has(key) ? `${cause}. ${CURES.get(key)}` : message;
+}
+
+/**
+ * Rejects if the task fails before it copies data.
+ * @param {Api.Task} task
+ */
+async function awaitChecks(task) {
+  const isChecking = () => task.state === "running" && !task.progress.total;
+  for (let polls = 0; polls < POLLS_MAX && isChecking(); polls += 1) {
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    task = await get(path`/tasks/${task.id}`);
+  }
+  if (task.state === "failed") throw new Error(refusalText(task.progress.message));
+}
+
+/**
+ * The names in a list, as options.
+ * @param {string} list
+ */
+function useNames(list) {
+  return (useList(list).data?.items ?? []).map(({ name }) => [name, name]);
+}
+
+/** @param {{ value: string[], onValue: (sites: string[]) => void }} props */
+function SiteChoice(props) {
+  /** @type {Api.Node[]} */
+  const nodes = useList("/nodes").data?.items ?? [];
+  const sites = nodes.map((node) => node.data_centre);
+  return html`<${Checkboxes} label="Keep copies in" options=${sites} ...${props} />`;
+}
+
+/** @param {{ target: string, backup: Api.Backup }} props */
+export function Restore({ target, backup }) {
+  const form = useForm(restoreValues(backup));
+  const { values, bind } = form;
+  const classes = [["", "The policy in the backup"], ...useNames("/classes")];
+  const tenants = [["", AS_ORIGINAL], [NO_TENANT, "None"], ...useNames("/tenants")];
+  const scheme = values.erasure === "off" ? null : values.erasure || backup.erasure;
+  const schemes = [["", values.className ? "As in the class" : "As in the backup"], ...SCHEMES];
+  const start = async () => {
+    const restore = path`/backup-targets/${target}/backups/${backup.id}/restore`;
+    await awaitChecks(await send("POST", restore, specOf(values)));
+    return `Restoring into ${values.name}.`;
+  };
+  const kind = backup.bucket ? "bucket" : backup.share ? "share" : "block";
+  const time = backup.taken_at ? ` as it was on ${absoluteTime(backup.taken_at)}` : "";
+  const made = kind === "block" ? `disk of ${bytes(backup.size_bytes)}` : kind;
+  return html`<${FormDialog} title="Restore ${backup.disk}" action="Restore" wide onSubmit=${start}>
+    <p class="muted">Makes a new ${made} from ${backup.disk}${time}.</p>
+    <${NameField} label="Name of the new disk" maxlength="128" ...${bind("name")} />
+    <div class="columns fields">
+      <${SelectField} label="Class of service" options=${classes} ...${bind("className")}
+        hint=${!values.className && backup.policy && policySummary(backup.policy, scheme)} />
+      <${SelectField} label="Erasure coding" options=${schemes} ...${bind("erasure")} />
+      <${SelectField} label="Tenant" options=${tenants} ...${bind("tenant")} />
+      <${SelectField} label="Data centres" options=${WHERE} ...${bind("where")} />
+      <${SelectField} label="The original's access" options=${FORMER_ACCESS} ...${bind("former")} />
+    </div>
+    ${values.where === "some" && html`<${SiteChoice} ...${bind("sites")} />`}
+    <${AccessRules} form=${form} kind=${kind}
+      none=${values.former === "drop" ? "Closed" : AS_ORIGINAL}
+      hint="Rules that you give here replace all of the original's." />
+    <p class="hint">The original's secrets, limits and schedule are not restored.</p>
+  <//>`;
+}
