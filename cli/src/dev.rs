@@ -16,7 +16,6 @@ mod objects;
 mod web;
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -279,7 +278,7 @@ fn prepare(directory: &Path, iscsi: Option<&str>) -> anyhow::Result<Prepared> {
 }
 
 fn keep(directory: &Path, file: &DevFile) -> anyhow::Result<()> {
-    write_durably(directory, &dev_file(directory), &toml_text(file))
+    write_durably(&dev_file(directory), &toml_text(file))
 }
 
 /// Starts the nodes, in order.
@@ -352,15 +351,12 @@ fn is_locked(error: &DiskError) -> bool {
 }
 
 /// The nodes' data is durable at once; without these addresses nobody would find it again.
-#[expect(clippy::disallowed_methods, reason = "written before there is a node")]
-fn write_durably(directory: &Path, path: &Path, text: &str) -> anyhow::Result<()> {
-    let temporary = path.with_extension("new");
-    let mut file = std::fs::File::create(&temporary)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    std::fs::rename(&temporary, path)?;
-    std::fs::File::open(directory)?.sync_all()?;
-    Ok(())
+fn write_durably(path: &Path, text: &str) -> anyhow::Result<()> {
+    Ok(hedgerow_pki::replace_file(
+        path,
+        text,
+        hedgerow_pki::MODE_SECRET,
+    )?)
 }
 
 fn toml_text(file: &DevFile) -> String {

@@ -1,12 +1,33 @@
-//! The warning for a file that holds a secret and that other users can read.
+//! Files that only their owner may read: creates them, and warns of one that others can read.
+//!
+//! Invariant: what a command writes for its user, data or secret, has mode 0600 before its first
+//! byte, whatever the umask and the mode of the file that it replaces.
 
-use std::os::unix::fs::PermissionsExt as _;
+use std::fs::{File, OpenOptions, Permissions};
+use std::io;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use hedgerow_env::{Env, event};
+use hedgerow_pki::MODE_SECRET;
 
 /// Read permission for the group and for others.
 const READABLE_BY_OTHERS: u32 = 0o044;
+
+/// Opens `path` with `options`, for its owner alone. A device or a pipe keeps its mode.
+pub(crate) fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+    let file = options.mode(MODE_SECRET).open(path)?;
+    let found = file.metadata()?;
+    if found.is_file() && found.permissions().mode() & READABLE_BY_OTHERS != 0 {
+        // The call fails on file systems without modes, such as FAT, and in another user's file.
+        file.set_permissions(Permissions::from_mode(MODE_SECRET))
+            .ok();
+        if let Some(warning) = warning(path) {
+            eprintln!("warning: {}", crate::render::printable(&warning));
+        }
+    }
+    Ok(file)
+}
 
 /// The warning, if users other than its owner can read the file at `path`.
 pub(crate) fn warning(path: &Path) -> Option<String> {

@@ -106,8 +106,23 @@ pub(crate) fn without_fence(text: &str) -> String {
     lines.join("\n")
 }
 
-/// Without a byte order mark and a code fence, and with LF for each line ending.
+/// As [`characters`], and without a code fence.
 fn decode(bytes: &[u8]) -> Result<String, &'static str> {
+    match without_fence(&characters(bytes)?) {
+        text if text.trim().is_empty() => Err("is empty"),
+        text => Ok(text),
+    }
+}
+
+/// All the text of `source`, as [`characters`] returns it. For secrets in which a space counts.
+pub(crate) fn read_exactly(source: impl Read) -> std::io::Result<String> {
+    let mut bytes = Vec::new();
+    source.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    characters(&bytes).map_err(|problem| std::io::Error::other(format!("it {problem}")))
+}
+
+/// UTF-8 or UTF-16, without a byte order mark, and with LF for each line ending.
+fn characters(bytes: &[u8]) -> Result<String, &'static str> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, odd) = rest.as_chunks();
         let units = Vec::from_iter(pairs.iter().copied().map(unit));
@@ -123,10 +138,7 @@ fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     let text = text.filter(|text| !text.contains('\0'));
     let text = text.ok_or("is not text: save it as UTF-8")?;
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-    match without_fence(&text.replace('\r', "\n")) {
-        text if text.trim().is_empty() => Err("is empty"),
-        text => Ok(text),
-    }
+    Ok(text.replace('\r', "\n"))
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 //!
 //! Invariant: S3 keys come from the environment alone, so that no list of processes shows them.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -10,9 +9,6 @@ use clap::Args;
 use hedgerow_admin::{AdminError, BackupTarget, ErrorCode};
 use hedgerow_backup::{S3_REGION_DEFAULT, Target};
 use hedgerow_protocol::{S3Access, S3Secret};
-
-/// A system's whole bundle of authorities has about 200 kB.
-const CA_FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// A target, and how to reach it if it is at S3.
 #[derive(Args, Debug)]
@@ -53,11 +49,9 @@ fn key(name: &str) -> Result<String, AdminError> {
 
 #[expect(clippy::disallowed_methods, reason = "a user's file, not a node's")]
 fn read_ca_file(path: &Path) -> anyhow::Result<String> {
-    let mut pem = String::new();
     let file = std::fs::File::open(path);
-    file.and_then(|file| file.take(CA_FILE_BYTES_MAX).read_to_string(&mut pem))
-        .with_context(|| format!("cannot read the CA file {}", path.display()))?;
-    Ok(pem)
+    file.and_then(crate::text_file::read_exactly)
+        .with_context(|| format!("cannot read the CA file {}", path.display()))
 }
 
 impl Location {

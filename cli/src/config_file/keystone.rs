@@ -1,7 +1,6 @@
 //! The section `[swift.keystone]` of a node's configuration file.
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
 use std::path::Path;
 
 use hedgerow_swift::KeystoneConfig;
@@ -80,14 +79,10 @@ impl KeystoneTable {
 /// The file's one line, without a byte order mark or its line ending.
 #[expect(clippy::disallowed_methods, reason = "read before there is a node")]
 pub(crate) fn read_password(path: &Path) -> Result<String, String> {
-    let mut text = String::new();
-    let file = std::fs::File::open(path);
-    file.and_then(|file| file.take(PASSWORD_BYTES_MAX + 1).read_to_string(&mut text))
-        .map_err(|error| error.to_string())?;
-    let line = text
-        .trim_start_matches('\u{feff}')
-        .trim_matches(['\r', '\n']);
-    if line.is_empty() || line.contains(char::is_control) || text.len() as u64 > PASSWORD_BYTES_MAX
+    let text = std::fs::File::open(path).and_then(crate::text_file::read_exactly);
+    let text = text.map_err(|error| error.to_string())?;
+    let line = text.trim_matches('\n');
+    if line.is_empty() || line.contains(char::is_control) || line.len() as u64 > PASSWORD_BYTES_MAX
     {
         return Err("it must hold the password alone, as one line of UTF-8".into());
     }

@@ -108,7 +108,7 @@ impl Address {
             return Ok(());
         }
         let text = format!("# Written by `hedgerow dev`.\nlisten = {listen:?}\n");
-        super::write_durably(directory, &path, &text).with_context(|| path.display().to_string())
+        super::write_durably(&path, &text)
     }
 }
 

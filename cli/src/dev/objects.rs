@@ -96,15 +96,15 @@ impl Key {
     /// Stores the key of `directory` in the cluster; `None` if its feature level is too low.
     pub(super) async fn store(node: &Node, directory: &Path) -> anyhow::Result<Option<Self>> {
         let path = directory.join(SECRET_FILE);
-        let secret = match std::fs::read_to_string(&path) {
-            Ok(text) => text.trim().to_owned(),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+        let is_there = path.try_exists();
+        let secret = match is_there.with_context(|| path.display().to_string())? {
+            true => crate::text_file::read(&path.display().to_string(), &path)?,
+            false => {
                 let secret = new_access_secret(node.env());
                 let text = format!("{secret}\n");
                 hedgerow_pki::replace_file(&path, &text, hedgerow_pki::MODE_SECRET)?;
                 secret
             }
-            Err(error) => return Err(error).with_context(|| path.display().to_string()),
         };
         let new = NewAccessKey {
             name: KEY_NAME.into(),

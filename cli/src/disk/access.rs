@@ -12,7 +12,7 @@ use hedgerow_admin::{AdminError, ChapLogin, DiskAccessChange, ErrorCode, Export}
 use hedgerow_protocol::NvmeSecret;
 
 use super::trimmed;
-use crate::{render, secret_file};
+use crate::{render, secret_file, text_file};
 
 /// Well above the longest secret, so that the cluster refuses one that was cut off here.
 const SECRET_LINE_BYTES_MAX: u64 = 1024;
@@ -193,17 +193,26 @@ fn read_secret(prompt: &str, path: &Path) -> std::io::Result<String> {
         return first_line(std::io::stdin().lock());
     }
     let file = std::fs::File::open(path)?;
-    // A pipe's permissions say nothing of who can read it.
-    if let Some(warning) = secret_file::warning(path).filter(|_| path.is_file()) {
+    // A pipe may never end, and its permissions say nothing of who can read it.
+    if !path.is_file() {
+        return first_line(BufReader::new(file));
+    }
+    if let Some(warning) = secret_file::warning(path) {
         eprintln!("{}", render::warnings(&[warning]).trim_start());
     }
-    first_line(BufReader::new(file))
+    first_line(text_file::read_exactly(file)?.as_bytes())
 }
 
+/// Leaves the next line in `input`, for the next secret.
 fn first_line(input: impl BufRead) -> std::io::Result<String> {
-    let mut line = String::new();
-    input.take(SECRET_LINE_BYTES_MAX).read_line(&mut line)?;
-    let secret = line.trim_end_matches(['\r', '\n']);
+    let (mut input, mut line) = (input.take(SECRET_LINE_BYTES_MAX), Vec::new());
+    input.read_until(b'\n', &mut line)?;
+    // In UTF-16 that byte may be half of any character.
+    if matches!(line[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+        input.read_to_end(&mut line)?;
+    }
+    let text = text_file::read_exactly(&line[..])?;
+    let secret = text.lines().next().unwrap_or_default();
     // An editor does not show it, so the host would be given another secret.
     if secret.ends_with(char::is_whitespace) {
         return Err(std::io::Error::other("it ends in white space: remove that"));
@@ -231,6 +240,28 @@ mod tests {
         ] {
             assert!(first_line(line.as_bytes()).is_err(), "{line:?}");
         }
+    }
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "the secret is in a real file")]
+    fn a_byte_order_mark_is_no_part_of_a_secret() {
+        let path = std::env::temp_dir().join(format!("hedgerow-chap-{}", std::process::id()));
+        let marked = "\u{feff}a long secr\u{e9}t\r\n";
+        for bytes in [
+            marked.into(),
+            Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes)),
+            Vec::from_iter(marked.encode_utf16().flat_map(u16::to_be_bytes)),
+        ] {
+            std::fs::write(&path, &bytes).unwrap();
+            for secret in [
+                read_secret("", &path).unwrap(),
+                first_line(&bytes[..]).unwrap(),
+                crate::config_file::read_password(&path).unwrap(),
+            ] {
+                assert_eq!(secret, "a long secr\u{e9}t", "{bytes:?}");
+            }
+        }
+        std::fs::remove_file(&path).unwrap();
     }
 
     #[test]

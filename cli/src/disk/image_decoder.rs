@@ -13,7 +13,7 @@ mod tests;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Read, Seek as _};
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::Mutex;
@@ -172,8 +172,8 @@ impl Decoder {
     fn temporary(&self) -> anyhow::Result<File> {
         let path = directory().join(format!("hedgerow-import-{:016x}", self.nonce));
         let mut options = OpenOptions::new();
-        options.read(true).write(true).create_new(true).mode(0o600);
-        let file = options.open(&path).with_context(cannot_write)?;
+        options.read(true).write(true).create_new(true);
+        let file = crate::secret_file::open(&mut options, &path).with_context(cannot_write)?;
         std::fs::remove_file(path).with_context(cannot_write)?;
         Ok(file)
     }

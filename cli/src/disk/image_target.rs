@@ -82,7 +82,7 @@ impl ImageTarget {
                 .custom_flags(flags)
                 .open(path)
         };
-        let old = match fs::metadata(path) {
+        match fs::metadata(path) {
             Ok(old) if old.is_dir() => bail!("it is a directory: name a file"),
             Ok(old) if old.file_type().is_block_device() => {
                 ensure!(force, "it is a block device: add --force to overwrite it");
@@ -90,10 +90,9 @@ impl ImageTarget {
                 return Ok(Self::of(in_place(libc::O_EXCL)?, Kind::BlockDevice));
             }
             Ok(old) if !old.is_file() => return Ok(Self::of(in_place(0)?, Kind::Stream)),
-            Ok(old) => Some(old),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(error.into()),
-        };
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
+            _ => {}
+        }
         ensure!(force || path.symlink_metadata().is_err(), EXISTS);
         let names_directory = path.as_os_str().as_encoded_bytes().ends_with(b"/");
         ensure!(!names_directory, "there is no such directory");
@@ -101,16 +100,14 @@ impl ImageTarget {
         let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
         let name = format!("hedgerow-export-{}.partial", std::process::id());
         let temporary = path.with_file_name(name);
-        let file = File::create_new(&temporary)
-            .with_context(|| format!("creating {}", temporary.display()))?;
+        let file =
+            crate::secret_file::open(File::options().write(true).create_new(true), &temporary)
+                .with_context(|| format!("creating {}", temporary.display()))?;
         let rename = Rename {
             temporary,
             path,
             may_replace: force,
         };
-        if let Some(old) = old {
-            file.set_permissions(old.permissions())?;
-        }
         Ok(Self::of(file, Kind::File(rename)))
     }
 
@@ -191,6 +188,8 @@ impl ImageTarget {
 #[cfg(test)]
 #[expect(clippy::disallowed_methods, reason = "it writes real files")]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
 
     #[test]
@@ -217,7 +216,9 @@ mod tests {
         assert!(ImageTarget::open(&path, false).is_err());
         assert_eq!(fs::read(&path).unwrap(), b"other");
 
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
         written(true).finish().unwrap();
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!((fs::read(&path).unwrap(), files()), (vec![0, 0, 7, 0], 1));
         fs::remove_dir_all(&folder).unwrap();
     }

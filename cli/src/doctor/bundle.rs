@@ -3,7 +3,6 @@
 //! Invariant: it has no secret, no contents, and no name of a file or an object.
 
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -132,7 +131,7 @@ pub(crate) fn run(session: &Session, path: PathBuf) -> LocalBoxFuture<'_, anyhow
         let is_taken = path.metadata().is_ok_and(|found| found.len() > 0);
         ensure!(!is_taken, "{shown} exists already, and is not overwritten");
         let mut options = std::fs::OpenOptions::new();
-        let file = options.create(true).append(true).mode(0o600).open(&path);
+        let file = crate::secret_file::open(options.create(true).append(true), &path);
         let mut file = file.with_context(|| format!("{shown} cannot be written"))?;
 
         let (mut survey, mut bundle) = (Survey::take(session, true).await, Bundle::default());

@@ -1,6 +1,7 @@
 //! One test from start to end: checks that it can run, makes its folder, and runs it on its target.
 
 use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -229,7 +230,8 @@ pub(crate) fn folder(host: &dyn Host, store: &Path, plan: &TestPlan) -> anyhow::
             format!("-{number}")
         };
         let folder = test.join(format!("{seconds}Z{suffix}"));
-        match std::fs::create_dir(&folder) {
+        // A run's folder has the logs and the key file of its cluster.
+        match std::fs::DirBuilder::new().mode(0o700).create(&folder) {
             Ok(()) => return Ok(folder),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error).with_context(|| refused(&folder)),
