@@ -36,6 +36,7 @@ use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
 pub(crate) use self::keystone::read_password;
+pub(crate) use self::kms::is_within;
 use self::location::LocationTable;
 pub(crate) use self::nvme::default_discovery;
 use self::tls::TlsTable;

@@ -164,8 +164,8 @@ fn secrets_text(secrets: &KmsSecrets) -> String {
         (0, 0) => "none".into(),
         (wrapped, 0) => format!("{wrapped} wrapped, none in the clear"),
         (wrapped, clear) => format!(
-            "{wrapped} wrapped, {clear} in the clear; a proxy node with [kms] wraps them at \
-             feature level 11"
+            "{wrapped} wrapped, {clear} in the clear; a proxy node with [kms] wraps them \
+             after `hedgerow cluster upgrade`"
         ),
     }
 }

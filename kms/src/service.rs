@@ -210,6 +210,16 @@ impl KeyService for Service {
         Box::pin(self.create(true))
     }
 
+    fn key_file(&self) -> BoxFuture<'_, Result<Option<Secret>, KeyError>> {
+        Box::pin(async move {
+            let Backend::File(file) = &self.backend else {
+                return Ok(None);
+            };
+            let (turn, file) = (self.turn().await?, file.clone());
+            turn.blocking(move |_, _| file.text()).await.map(Some)
+        })
+    }
+
     fn next_key<'a>(&'a self, current: &'a str) -> BoxFuture<'a, Result<String, KeyError>> {
         Box::pin(async move {
             let name = self.create(false).await?;

@@ -181,3 +181,26 @@ async fn a_command_that_is_late_is_killed_with_its_children() {
     };
     assert!(!is_asleep());
 }
+
+#[tokio::test]
+async fn a_key_file_is_installed_on_another_node_and_overwrites_none() {
+    let rig = Rig::new("install");
+    let (original, service) = rig.file("original");
+    let text = async || service.key_file().await.unwrap().unwrap();
+    let (first, copy) = (text().await, KeyFile::new(rig.directory.join("copy")));
+    for _ in 0..2 {
+        assert_eq!(copy.install(first.expose()), Ok(Vec::new()));
+    }
+    let bytes = fs::read(copy.path()).unwrap();
+    assert_eq!(bytes, fs::read(original.path()).unwrap());
+    assert_eq!(copy.path().metadata().unwrap().mode() & 0o777, 0o600);
+
+    let added = original.append(&rig.env).unwrap();
+    assert_eq!(copy.install(text().await.expose()), Ok(vec![added]));
+    assert_eq!(fs::read(copy.path()).unwrap(), bytes);
+    assert_eq!(original.install(first.expose()), Ok(Vec::new()));
+
+    let other = KeyFile::new(rig.directory.join("other"));
+    assert!(other.install(b"no key").is_err() && !other.path().exists());
+    assert!(rig.script("cat").key_file().await.unwrap().is_none());
+}

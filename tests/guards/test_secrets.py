@@ -80,10 +80,7 @@ def cluster():
     cluster, program, config = Secured(), os.environ["HEDGEROW"], FOLDER / "node.toml"
     init = f"cluster init --name n1 --listen {cluster.address} --iscsi {free_address()} --api off"
     places = f"--config {config} --data-directory {FOLDER}/node --pool pool:4GiB"
-    for line in [f"{init} {places}", f"kms keygen {FOLDER}/master.keys"]:
-        subprocess.run([program, *line.split()], capture_output=True, check=True)
-    with config.open("a") as text:
-        text.write('\n[kms]\nfile = "master.keys"\n')
+    subprocess.run([program, *f"{init} {places}".split()], capture_output=True, check=True)
     with (FOLDER / "node.log").open("w") as log:
         node = subprocess.Popen([program, "node", "--config", config], stdout=log, stderr=log)
     try:
@@ -180,7 +177,22 @@ def destinations(cluster):
     return cluster.operator("destination list --json") + cluster.operator("audit --json")
 
 
+def discarded_drive(cluster: Secured) -> bytes:
+    def is_replicated() -> None:
+        if not json.loads(cluster.cli("cluster authority --json"))["replicated"]:
+            raise Refused("the root does not hold the authority's key yet")
+
+    eventually(is_replicated)
+    # Most of a journal is zeros.
+    text = subprocess.check_output(
+        ["find", FOLDER / "node/pool", "-type", "f", "-exec", "strings", "-a", "-n16", "{}", "+"]
+    )
+    assert b"-----BEGIN CERTIFICATE-----" in text
+    return text
+
+
 WAYS = [
+    discarded_drive,
     recovery,
     metadata_backup,
     disk_backup,
@@ -196,3 +208,26 @@ WAYS = [
 def test_no_secret_leaves(cluster, way):
     got = way(cluster)
     assert [name for name, secret in cluster.secrets.items() if secret.encode() in got] == []
+
+
+def test_what_a_command_writes_is_private_whatever_the_umask(cluster: Secured) -> None:
+    folder = FOLDER / "written"
+    folder.mkdir()
+    umask = os.umask(0)
+    try:
+        for name in ["replaced.raw", "empty.tar.gz"]:
+            (folder / name).touch()
+        for line in [
+            f"disk export db {folder}/new.raw",
+            f"disk export db {folder}/replaced.raw --force",
+            f"support-bundle {folder}/new.tar.gz",
+            f"support-bundle {folder}/empty.tar.gz",
+            f"backup create db {folder}/backups",
+            f"cluster credential create bob --role viewer --output {folder}/bob.pem",
+        ]:
+            cluster.cli(line)
+    finally:
+        os.umask(umask)
+    written = [*folder.rglob("*"), FOLDER / "master.keys"]
+    assert len(written) > 7
+    assert [path for path in written if path.stat().st_mode & 0o077] == []

@@ -62,7 +62,7 @@ pub(super) fn resolve(
     }))
 }
 
-fn is_within(path: &Path, directory: &Path) -> bool {
+pub(crate) fn is_within(path: &Path, directory: &Path) -> bool {
     let real = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path));
     matches!((real(path), real(directory)), (Ok(path), Ok(directory)) if path.starts_with(&directory))
 }

@@ -265,11 +265,13 @@ pub(super) fn keys(kms: &KmsStatus) -> Vec<Finding> {
             "the drives hold {} in the clear",
             render::count(secrets.clear, "secret")
         );
-        findings.push(warning(
-            "keys",
-            message,
-            "run `hedgerow kms keygen FILE`, and name it in [kms] on each proxy node",
-        ));
+        let cure = match kms.nodes.iter().any(|node| node.service.is_some()) {
+            true => {
+                "run `hedgerow cluster upgrade`; after that, the log of a node with [kms] says why"
+            }
+            false => "run `hedgerow kms keygen FILE`, and name it in [kms] on each proxy node",
+        };
+        findings.push(warning("keys", message, cure));
     }
     findings
 }

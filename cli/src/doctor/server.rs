@@ -235,7 +235,14 @@ fn keys(file: &NodeFile) -> Vec<Finding> {
     let failure = error
         .filter(|_| !is_forbidden(path))
         .map(|it| broken("keys", it.to_string(), cure));
-    Vec::from_iter(failure.or_else(|| private(file, "keys", path)))
+    let mut findings = Vec::from_iter(failure.or_else(|| private(file, "keys", path)));
+    if let Some(pool) = crate::pki::pool_with(path, &file.data_directory, &file.node) {
+        let (path, pool) = (path.display(), pool.display());
+        let message = format!("{path} is on the same drive as the pool {pool}");
+        let cure = "move it to another drive, or erase that drive before you discard it";
+        findings.push(warning("keys", message, cure));
+    }
+    findings
 }
 
 fn pools(file: &NodeFile) -> Vec<Finding> {

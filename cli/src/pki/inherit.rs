@@ -61,7 +61,8 @@ pub(super) fn complete(
         };
         let node = model["name"].as_str().unwrap_or_default();
         let adapted = match name {
-            "kms" => missing_key_files(&table, directory).map(|missing| {
+            "kms" => missing_kmip_files(&table, directory).map(|missing| {
+                layout.inherited_key_file = table["file"].as_str().map(Into::into);
                 let copy = |files| format!("Copy {files} from {node}, with its owner and mode.");
                 advice.extend(missing.map(copy));
             }),
@@ -131,15 +132,12 @@ pub(super) fn is_loopback(host: &str) -> bool {
     host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
-/// Returns the files that the key service needs and this server lacks. A node starts without them,
+/// Returns the files that a KMIP client needs and this server lacks. A node starts without them,
 /// and raises an alert until they are there.
-fn missing_key_files(table: &Value, directory: &Path) -> Result<Option<String>, String> {
+fn missing_kmip_files(table: &Value, directory: &Path) -> Result<Option<String>, String> {
     check_secrets(table)?;
     let kmip = ["ca", "certificate", "private_key"].map(|key| &table["kmip"][key]);
-    let files = kmip
-        .into_iter()
-        .chain([&table["file"]])
-        .filter_map(Value::as_str);
+    let files = kmip.into_iter().filter_map(Value::as_str);
     let missing = files
         .map(|file| directory.join(file))
         .filter(|path| !path.exists());
@@ -346,6 +344,8 @@ mod tests {
         );
         assert_eq!(own["api"], json!({ "listen": "127.0.0.9:7480" }));
         assert_eq!(own["inherited"]["kms"], json!({ "file": "master.keys" }));
+        let key_file = layout.key_file(Path::new("/nowhere/node.toml")).unwrap();
+        assert_eq!(key_file, Some("/nowhere/master.keys".into()));
         assert!(
             own["iscsi"].is_null() && own["inherited"]["swift"].is_null(),
             "{text}"
@@ -353,13 +353,7 @@ mod tests {
         let overridden = text + "[nfs]\nlisten = '192.0.2.2:1'\n";
         let parsed = crate::config_file::parse_in(&overridden, Path::new("/nowhere"));
         assert!(parsed.is_ok_and(|file| file.options.nfs.unwrap().listen.ends_with(":1")));
-        let causes = [
-            "a secret",
-            "another network",
-            "/nowhere/own.pem",
-            "own.css",
-            "Copy /nowhere/master.keys",
-        ];
+        let causes = ["a secret", "another network", "/nowhere/own.pem", "own.css"];
         assert_eq!(advice.len(), causes.len());
         assert!(
             advice

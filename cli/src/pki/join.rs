@@ -2,7 +2,8 @@
 //!
 //! Invariants: the token's secret goes only to a node whose authority has the token's fingerprint;
 //! the key is on disk before the token is used, so a retry after any failure can use it again; a
-//! node gets its certificate only after it has lost the means to found a cluster.
+//! node gets its certificate only after it has lost the means to found a cluster; the configuration
+//! is written last.
 
 use std::fmt;
 use std::io::Read as _;
@@ -18,6 +19,7 @@ use hedgerow_protocol::TlsMode;
 
 use super::config_text::with_mode;
 use super::inherit;
+use super::key_file::{self, Sources};
 use super::layout::{Layout, host_of};
 use super::setup::Outcome;
 use super::site::{Site, mode_of, node_credential};
@@ -42,10 +44,9 @@ impl TokenText {
     fn ticket(&self) -> anyhow::Result<JoinTicket> {
         let mut text = self.0.clone();
         if text == "-" {
-            text.clear();
-            std::io::stdin()
-                .take(TOKEN_BYTES_MAX)
-                .read_to_string(&mut text)?;
+            let mut bytes = Vec::new();
+            (std::io::stdin().take(TOKEN_BYTES_MAX)).read_to_end(&mut bytes)?;
+            text = crate::snitch::text::decode(&bytes);
         }
         // The whole command may be pasted, and a terminal or a mail may have wrapped it.
         let text = text.rsplit("cluster join ").next().unwrap_or_default();
@@ -103,20 +104,61 @@ pub(super) async fn run(
         site.node.advertise
     );
     site.mode = cluster_mode(&ticket, &site, logging).await?;
-    let env = crate::tls::credential_env(logging, &site.pending_key())?;
-    let mut others = seeds.clone();
-    others.retain(|seed| *seed != site.node.advertise);
-    let models = inherit::configurations(&env, &others).await;
-    let directory = config.parent().unwrap_or(Path::new("."));
-    let route = |address: &str| local_address(&[address.to_owned()]);
-    let host = host_of(&site.node.listen);
-    let advice = inherit::complete(&mut layout, &models, (host, &route), directory);
+    let advice = take_over(&mut layout, &site, &seeds, logging).await?;
     site.mark_as_joined()?;
     replace_file(&site.credential, &credential, MODE_SECRET)?;
     let text = with_mode(&layout.render(&seeds, &capacities)?, site.mode)?;
     super::setup::create_config(config, &text)?;
     std::fs::remove_file(site.pending_key())?;
     Ok(Outcome::of(&site)?.then_each(advice).then_start())
+}
+
+/// Completes `layout` from the cluster at `seeds`, and gets its key file. Returns what the operator
+/// has yet to do.
+async fn take_over(
+    layout: &mut Layout,
+    site: &Site,
+    seeds: &[String],
+    logging: Logging,
+) -> anyhow::Result<Vec<String>> {
+    let env = crate::tls::credential_env(logging, &site.pending_key())?;
+    let mut others = seeds.to_vec();
+    others.retain(|seed| *seed != site.node.advertise);
+    let sources = match layout.has_no_key_service() {
+        true => Sources::default(),
+        false => Sources::find(&env, &others).await?,
+    };
+    let holder = sources.model().filter(|holder| !others.contains(holder));
+    others.extend(holder.cloned());
+    let models = inherit::configurations(&env, &others).await;
+    let directory = site.config.parent().unwrap_or(Path::new("."));
+    let route = |address: &str| local_address(&[address.to_owned()]);
+    let host = host_of(&site.node.listen);
+    let mut advice = inherit::complete(layout, &models, (host, &route), directory);
+    if let Some(path) = layout.key_file(&site.config)? {
+        key_file::check_place(&path, site)?;
+        advice.extend(sources.install(&env, &path, site).await?);
+    } else if sources.is_needed && layout.is_key_service_unknown() {
+        let text = "The cluster has a master key, and no node with a [kms] answers. Copy that table, \
+                    and any file that it names, from such a node or from your copy.";
+        advice.push(text.into());
+    }
+    Ok(advice)
+}
+
+/// Gets the key file of an existing node that has lost it. Returns what the operator has yet to do:
+/// no failure keeps the node from getting its certificate.
+async fn restore_key_file(site: &Site, contacts: &[String], logging: Logging) -> Option<String> {
+    let path = site.key_file.as_ref().filter(|path| !path.exists())?;
+    let restoring = async {
+        let env = crate::tls::credential_env(logging, &site.pending_key())?;
+        let sources = Sources::find(&env, contacts).await?;
+        sources.install(&env, path, site).await
+    };
+    restoring.await.unwrap_or_else(|error| {
+        let path = path.display();
+        Some(format!("Copy the key file to {path} by hand: {error:#}."))
+    })
 }
 
 /// Debian resolves a server's own name to 127.0.1.1, where no other server would reach the node.
@@ -144,10 +186,11 @@ async fn certify_existing(
         mode => mode,
     };
     let needs_restart = mode != site.mode;
+    let advice = restore_key_file(&site, &contacts, logging).await;
     replace_file(&site.credential, &credential, MODE_SECRET)?;
     site.write_mode(mode)?;
     std::fs::remove_file(site.pending_key())?;
-    let outcome = Outcome::of(&site)?;
+    let outcome = Outcome::of(&site)?.then_each(Vec::from_iter(advice));
     Ok(match (needs_restart, mode) {
         (false, _) => outcome.then_start(),
         (true, TlsMode::Permissive) => outcome.then_restart().then_require(),

@@ -9,6 +9,8 @@ use anyhow::Context as _;
 use clap::Args;
 use hedgerow_node::{NbdConfig, NfsConfig, NvmeConfig, check_address};
 
+use super::key_file::NAME_DEFAULT;
+
 pub(crate) const RPC_PORT: u16 = 7100;
 const ISCSI_PORT: u16 = 3260;
 const API_PORT: u16 = 7480;
@@ -62,7 +64,8 @@ pub(crate) struct Layout {
     /// Its Swift gateway, or `off`; the port is 7980 by default [default: as the other nodes]
     #[arg(long, value_name = "HOST[:PORT]")]
     swift: Option<String>,
-    /// Its file of master keys, or `off`; `init` creates a missing one [default: as the other nodes]
+    /// Its file of master keys, or `off`. `init` creates a missing one, and `join` gets it from the
+    /// cluster [default: master.keys beside the configuration, or as the other nodes]
     #[arg(long, value_name = "FILE")]
     kms: Option<PathBuf>,
     /// Its REST API and web UI, or `off` [default: port 7480 of --listen's host]
@@ -71,6 +74,9 @@ pub(crate) struct Layout {
     /// The tables that `join` has taken from other nodes, as TOML. An empty one is left out.
     #[arg(skip)]
     pub(super) inherited: BTreeMap<&'static str, String>,
+    /// The key file that `inherited` names, as it is written there.
+    #[arg(skip)]
+    pub(super) inherited_key_file: Option<PathBuf>,
 }
 
 /// One `--pool`.
@@ -145,9 +151,37 @@ impl Layout {
         }
     }
 
+    /// Gives the first node a key file, unless `--kms` is given. A `[kms]` that is added later
+    /// takes its place.
+    pub(super) fn default_to_key_file(&mut self) {
+        if self.is_key_service_unknown() {
+            let table = format!("[inherited.kms]\nfile = {}\n", quoted(NAME_DEFAULT));
+            self.inherited.insert("kms", table);
+            self.inherited_key_file = Some(NAME_DEFAULT.into());
+        }
+    }
+
+    /// Whether neither `--kms` nor another node has said which key service the node has.
+    pub(super) fn is_key_service_unknown(&self) -> bool {
+        self.kms.is_none() && !self.inherited.contains_key("kms")
+    }
+
+    /// Whether it was given `--kms off`.
+    pub(super) fn has_no_key_service(&self) -> bool {
+        self.kms.as_deref() == Some(Path::new("off"))
+    }
+
+    /// The key file of the node whose configuration is `config`.
+    pub(super) fn key_file(&self, config: &Path) -> anyhow::Result<Option<PathBuf>> {
+        match &self.inherited_key_file {
+            Some(file) => Ok(Some(std::path::absolute(config)?.with_file_name(file))),
+            None => self.given_key_file(),
+        }
+    }
+
     /// The key file that `--kms` names.
-    pub(super) fn key_file(&self) -> anyhow::Result<Option<PathBuf>> {
-        let file = self.kms.as_deref().filter(|file| *file != Path::new("off"));
+    fn given_key_file(&self) -> anyhow::Result<Option<PathBuf>> {
+        let file = self.kms.as_deref().filter(|_| !self.has_no_key_service());
         Ok(file.map(std::path::absolute).transpose()?)
     }
 
@@ -202,7 +236,7 @@ impl Layout {
                 );
             }
         }
-        if let Some(file) = self.key_file()? {
+        if let Some(file) = self.given_key_file()? {
             let file = file.to_str().context("--kms is not UTF-8")?;
             text += &format!("\n[kms]\nfile = {}\n", quoted(file));
         }
@@ -287,6 +321,29 @@ mod tests {
             assert!(text.contains(part), "{part} in {text}");
         }
         assert!(!text.contains("[nbd]"), "{text}");
+    }
+
+    #[test]
+    fn the_first_node_has_a_key_file_unless_it_is_told_otherwise() {
+        let key_file = |kms: Option<&str>, added: &str| {
+            let mut layout = layout("a:1");
+            layout.kms = kms.map(PathBuf::from);
+            layout.default_to_key_file();
+            let text = rendered(&layout, &[]) + added;
+            let file = crate::config_file::parse_in(&text, Path::new("/etc/h")).unwrap();
+            let created = layout.key_file(Path::new("/etc/h/node.toml")).unwrap();
+            (created, file.kms)
+        };
+        let file = |path| {
+            Some(hedgerow_kms::Provider::File(hedgerow_kms::KeyFile::new(
+                path,
+            )))
+        };
+        let default = "/etc/h/master.keys";
+        assert_eq!(key_file(None, ""), (Some(default.into()), file(default)));
+        assert_eq!(key_file(Some("/k"), ""), (Some("/k".into()), file("/k")));
+        assert_eq!(key_file(Some("off"), ""), (None, None));
+        assert_eq!(key_file(None, "[kms]\nfile = '/k'").1, file("/k"));
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod enrolment;
 mod hosts;
 mod inherit;
 mod join;
+mod key_file;
 mod layout;
 mod renewal;
 mod setup;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 pub(crate) use self::enrolment::enrolment;
+pub(crate) use self::key_file::pool_with;
 pub(crate) use self::layout::{RPC_PORT, host_name, host_of, with_port};
 pub(crate) use self::renewal::{LIFETIME_DEFAULT, check_mode, parse_lifetime, start};
 pub(crate) use self::site::Site;
@@ -35,16 +37,16 @@ const CONFIG_DEFAULT: &str = "/etc/hedgerow/node.toml";
 /// The commands that run on a server and write its files.
 #[derive(Subcommand, Debug)]
 pub(crate) enum SetupCommand {
-    /// Set up the first node of a new cluster: its configuration, the certificate authority and an
-    /// admin credential. Overwrites nothing
+    /// Set up the first node of a new cluster: its configuration, the certificate authority, an admin
+    /// credential and a key file. Overwrites nothing
     Init {
         #[command(flatten)]
         file: ConfigOption,
         #[command(flatten)]
         layout: Box<layout::Layout>,
     },
-    /// Add this server to a cluster: get a certificate and write a configuration. If the
-    /// configuration exists, only get a certificate and turn TLS on
+    /// Add this server to a cluster: get a certificate and the key file, and write a configuration.
+    /// If the configuration exists, only get a certificate and a missing key file, and turn TLS on
     Join {
         /// From `hedgerow cluster join-token`; `-` reads it from standard input
         #[arg(value_parser = |text: &str| Ok::<_, String>(join::TokenText(text.into())))]
@@ -120,7 +122,7 @@ pub(crate) async fn set_up(
     logging: Logging,
 ) -> anyhow::Result<()> {
     let outcome = match command {
-        SetupCommand::Init { file, layout } => setup::init(&file.config, &layout, logging).await,
+        SetupCommand::Init { file, layout } => setup::init(&file.config, *layout, logging).await,
         SetupCommand::Join {
             token,
             file,

@@ -17,6 +17,7 @@ use hedgerow_protocol::{CREDENTIAL_SECONDS_DEFAULT, LEVEL_MANAGEMENT, TlsMode};
 use serde::Serialize;
 
 use super::config_text::with_mode;
+use super::key_file;
 use super::layout::{Layout, host_of};
 use super::site::{Site, mode_of, node_credential};
 use crate::client::shell_word;
@@ -282,11 +283,14 @@ pub(super) fn create_config(path: &Path, text: &str) -> Result<(), PkiError> {
 
 pub(super) async fn init(
     config: &Path,
-    layout: &Layout,
+    mut layout: Layout,
     logging: Logging,
 ) -> anyhow::Result<Outcome> {
     check_absent([config.to_owned()])?;
-    let (mut site, capacities) = Site::plan(config, layout, logging).await?;
+    let (mut site, capacities) = Site::plan(config, &layout, logging).await?;
+    layout.default_to_key_file();
+    let keys = layout.key_file(config)?;
+    (keys.iter()).try_for_each(|path| key_file::check_place(path, &site))?;
     ensure!(
         !site.has_joined(),
         "{} has been part of a cluster: empty it, or use `hedgerow cluster secure` or `join`",
@@ -295,16 +299,8 @@ pub(super) async fn init(
     check_absent(founding_paths(&site))?;
     let text = with_mode(&layout.render(&[], &capacities)?, TlsMode::Required)?;
     let node = site.identify(logging).await?;
-    let mut advice = Vec::new();
-    if let Some(path) = layout.key_file()? {
-        let file = hedgerow_kms::KeyFile::new(&path);
-        (file.create(&client_env(logging)).and_then(|_| file.names()))
-            .map_err(crate::kms::file_failure)?;
-        advice.push(format!(
-            "Keep a copy of {} outside the cluster: without it, encrypted data and stored secrets are lost.",
-            path.display()
-        ));
-    }
+    let advice = keys.map(|path| key_file::create(&client_env(logging), &path, &site));
+    let advice = Vec::from_iter(advice.transpose()?);
     found(&site, node, || Ok(create_config(config, &text)?))?;
     let mut outcome = Outcome::of(&site)?
         .founded(&site)

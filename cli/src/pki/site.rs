@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use hedgerow_admin::{AdminClient, ClusterStatus};
 use hedgerow_env::{CertificateSubject, DiskError, NodeId, WallTime};
+use hedgerow_kms::Provider;
 use hedgerow_node::{MARKER_FILE, MARKER_OF_JOINED, Node, NodeConfig};
 use hedgerow_pki::{
     Certificate, MODE_PUBLIC, PrivateKey, create_file, is_host, read_pem, replace_file,
@@ -46,6 +47,8 @@ pub(crate) struct Site {
     pub(super) uncertified_hosts: Vec<String>,
     /// Where its API listens.
     pub(super) api: Option<String>,
+    /// Its file of master keys.
+    pub(super) key_file: Option<PathBuf>,
 }
 
 /// The hosts among `candidates` that a certificate can name, each once and in its usual spelling.
@@ -112,6 +115,10 @@ impl Site {
             hosts,
             uncertified_hosts,
             api,
+            key_file: match &file.kms {
+                Some(Provider::File(keys)) => Some(keys.path().to_owned()),
+                _ => None,
+            },
         }
     }
 

@@ -1,8 +1,8 @@
 //! Master keys: their state, their rotation, and the keys of backups. Feature level 8.
 
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, BackupKey, KmsReply, KmsReport, KmsRequest, ManifestProof, NodeKeys,
-    WrappedBackupKey,
+    AdminReply, AdminRequest, BackupKey, KeyFileText, KmsReply, KmsReport, KmsRequest,
+    ManifestProof, NodeKeys, WrappedBackupKey,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -25,13 +25,14 @@ pub struct KmsStatus {
     pub secrets: Option<KmsSecrets>,
 }
 
-/// The secrets in the metadata: of access keys, CHAP, backup targets, Swift accounts and the webhook.
+/// The secrets in the metadata: of access keys, CHAP, backup targets, Swift accounts, the webhook
+/// and the certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct KmsSecrets {
     /// How many are wrapped.
     pub wrapped: u64,
-    /// How many are in the clear. With a key service and feature level 11, this soon is 0.
+    /// How many are in the clear. With a key service and feature level 25, this soon is 0.
     pub clear: u64,
     /// The master keys that they need.
     pub master_keys: Vec<String>,
@@ -153,6 +154,39 @@ pub struct KeyRotation {
     pub left: Option<u64>,
 }
 
+/// The nodes that have a key service, by name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyHolders {
+    /// Those that can use every master key in use. The first is the one that has created the key of
+    /// an unfinished rotation, which the others may lack.
+    pub working: Vec<String>,
+    /// Those whose key service fails.
+    pub failing: Vec<String>,
+    /// Whether the cluster has a master key, and so needs a key service.
+    pub has_master_key: bool,
+}
+
+impl From<KmsReport> for KeyHolders {
+    fn from(report: KmsReport) -> Self {
+        let (mut working, mut failing) = (Vec::new(), Vec::new());
+        for (name, keys) in report.nodes {
+            match keys {
+                NodeKeys::Checked { probe: Ok(_), .. } => working.push(name),
+                NodeKeys::Checked { .. } => failing.push(name),
+                NodeKeys::NotConfigured | NodeKeys::Silent { .. } => {}
+            }
+        }
+        let creator = report.rotation.and_then(|rotation| rotation.created_by);
+        working.sort_by_key(|name| Some(name) != creator.as_ref());
+        Self {
+            working,
+            failing,
+            has_master_key: report.master.is_some(),
+        }
+    }
+}
+
 fn unexpected(reply: KmsReply) -> AdminError {
     AdminError::unexpected(&AdminReply::Kms(Box::new(reply)))
 }
@@ -178,6 +212,28 @@ impl AdminClient {
     pub async fn kms_status(&self) -> Result<KmsStatus, AdminError> {
         match self.call_kms(KmsRequest::Status).await? {
             KmsReply::Status(report) => Ok(report.into()),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Has every proxy node try its key service, and names those that have one.
+    ///
+    /// # Errors
+    /// As [`AdminClient::kms_status`].
+    pub async fn key_holders(&self) -> Result<KeyHolders, AdminError> {
+        match self.call_kms(KmsRequest::Status).await? {
+            KmsReply::Status(report) => Ok(report.into()),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// The key file of the node that answers; `None` if it has another kind of key service.
+    ///
+    /// # Errors
+    /// `Forbidden` without a node's certificate, `NeedsUpgrade`, `Unavailable`, or no answer.
+    pub async fn read_key_file(&self) -> Result<Option<KeyFileText>, AdminError> {
+        match self.call_kms(KmsRequest::ReadKeyFile).await? {
+            KmsReply::KeyFile(text) => Ok(text),
             other => Err(unexpected(other)),
         }
     }

@@ -85,7 +85,7 @@ pub use history::{History, HistorySeries, Period};
 pub use host::NodeHost;
 pub use host_certificates::*;
 pub use kms::{
-    KeyRotation, KmsNode, KmsNodeState, KmsSecrets, KmsStatus, METADATA_BACKUP,
+    KeyHolders, KeyRotation, KmsNode, KmsNodeState, KmsSecrets, KmsStatus, METADATA_BACKUP,
     METADATA_KEY_SUFFIX, MasterKeyUse, RotationSpec,
 };
 pub use last_known::{PoolDirectories, set_last_contact};

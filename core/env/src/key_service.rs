@@ -44,6 +44,11 @@ pub trait KeyService: Send + Sync {
         context: &'a [u8],
         wrapped: &'a [u8],
     ) -> BoxFuture<'a, Result<Secret, KeyError>>;
+
+    /// The text of its key file, for a node that joins. `None` from any other kind of service.
+    fn key_file(&self) -> BoxFuture<'_, Result<Option<Secret>, KeyError>> {
+        Box::pin(async { Ok(None) })
+    }
 }
 
 /// Why a key is not available. No text holds a secret.

@@ -335,6 +335,7 @@ impl AdminRequest {
                 | crate::SnapshotRequest::FindUnreadable { .. },
             ) => 27,
             Self::Snapshots(_) | Self::Backup(_) => 7,
+            Self::Kms(crate::KmsRequest::ReadKeyFile) => 28,
             Self::Kms(_) | Self::Buckets(crate::BucketRequest::Transfer(_)) => 10,
             Self::Buckets(
                 crate::BucketRequest::ShowConfig { .. }

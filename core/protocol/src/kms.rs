@@ -1,8 +1,8 @@
 //! Operators' requests on master keys, and the keys of backups. Feature level 8, RPC version 10;
 //! docs/operations/encryption.md describes them.
 //!
-//! Invariant: the only unwrapped key here is a backup's, which a node gives to the backup's job and
-//! never to another node.
+//! Invariant: the only unwrapped keys here are a backup's, which a node gives to the backup's job
+//! and never to another node, and those of a key file, which only a node's certificate can ask for.
 
 use std::fmt;
 
@@ -63,6 +63,8 @@ pub enum KmsRequest {
         /// The backup's id, for the audit log.
         backup: String,
     },
+    /// This node's key file, for a node that joins; answered [`KmsReply::KeyFile`]. RPC version 28.
+    ReadKeyFile,
 }
 
 /// The authenticated fields of a backup's manifest, and their MAC (docs/format/backup.md).
@@ -87,6 +89,7 @@ impl KmsRequest {
                 | Self::OpenBackupKey { .. }
                 | Self::OpenDiskBackupKey { rewrap: false, .. }
                 | Self::CheckBackupKey { .. }
+                | Self::ReadKeyFile
         )
     }
 }
@@ -104,6 +107,18 @@ pub enum KmsReply {
     BackupKey(BackupKey, WrappedBackupKey),
     /// The key can be unwrapped.
     KeyOpens,
+    /// `None` from a node with another kind of key service.
+    KeyFile(Option<KeyFileText>),
+}
+
+/// The text of a key file. `Debug` hides it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyFileText(#[serde(with = "crate::codec::byte_string")] pub Vec<u8>);
+
+impl fmt::Debug for KeyFileText {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("(secret)")
+    }
 }
 
 /// A rotation that has not finished, as [`crate::RecordTable::KMS`] stores it.

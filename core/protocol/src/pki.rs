@@ -284,10 +284,15 @@ pub struct CredentialRecord {
 pub struct AuthorityRecord {
     /// Its certificate.
     pub certificate: String,
-    /// Its private key.
+    /// Its private key, which the root may hold wrapped.
     pub key: String,
     /// Later additions.
     pub extensions: Extensions,
+}
+
+impl AuthorityRecord {
+    /// The record's key in its table.
+    pub const ROW: &[u8] = b"authority";
 }
 
 impl fmt::Debug for AuthorityRecord {

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
 use crate::{
-    AccessKeyRecord, AccessRules, AccountRecord, BackupTargetRecord, Extensions, KmsReport,
-    WebhookRecord, WrappedKeys, decode, encode,
+    AccessKeyRecord, AccessRules, AccountRecord, AuthorityRecord, BackupTargetRecord, Extensions,
+    KmsReport, WebhookRecord, WrappedKeys, decode, encode,
 };
 
 /// The field of a [`KmsReport`] that holds the envelope [`SecretsReport`].
@@ -68,6 +68,17 @@ impl HasSecrets for AccessRules {
     fn secrets_mut(&mut self) -> Vec<&mut String> {
         let accounts = self.chap.iter_mut().chain(&mut self.mutual_chap);
         accounts.map(|chap| &mut chap.secret).collect()
+    }
+}
+
+/// Wrapped only from feature level 25 on: older nodes would sign with the ciphertext.
+impl HasSecrets for AuthorityRecord {
+    fn secret_kind(&self) -> &'static str {
+        "authority"
+    }
+
+    fn secrets_mut(&mut self) -> Vec<&mut String> {
+        vec![&mut self.key]
     }
 }
 

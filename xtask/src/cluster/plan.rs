@@ -186,7 +186,7 @@ fn start_secured(cluster: &mut Cluster) -> anyhow::Result<()> {
     let (name, address, pool) = (&first.name, &first.address, &first.config().pools[0]);
     // `init` overwrites no configuration, so it writes one that is not used.
     let line = format!(
-        "cluster init --config init.toml --name {name} --listen {address} --pool {}:{}",
+        "cluster init --config init.toml --name {name} --listen {address} --pool {}:{} --kms off",
         pool.directory, pool.capacity
     );
     let mut init = isolated(&cluster.folder, &cluster.program);

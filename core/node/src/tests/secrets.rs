@@ -1,5 +1,7 @@
 //! Wrapped secrets through whole nodes: on their drives, in an outage, a rotation and an upgrade.
 
+mod authority;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -70,6 +72,10 @@ impl KeyService for Service {
 
     fn first_key(&self) -> BoxFuture<'_, Result<String, KeyError>> {
         Box::pin(async { Ok("a".into()) })
+    }
+
+    fn key_file(&self) -> BoxFuture<'_, Result<Option<Secret>, KeyError>> {
+        Box::pin(async { Ok(Some(Secret::new(b"keys".to_vec()))) })
     }
 
     fn next_key<'a>(&'a self, current: &'a str) -> BoxFuture<'a, Result<String, KeyError>> {
@@ -492,4 +498,36 @@ async fn the_secret_of_a_pair_is_wrapped_and_counted_in_both_clusters() {
         assert_eq!(status.secrets.unwrap().wrapped, 1);
         assert_eq!(only_peer(machine).await.incoming, Some(true));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_node_gets_the_key_file() {
+    use hedgerow_protocol::Principal;
+    let (_cluster, _stores, front, _service) = stage().await;
+    let read = async |name: &str| {
+        let mut principal = Principal::local();
+        principal.name = name.into();
+        let text = front.client(principal).read_key_file().await;
+        text.map(|text| text.unwrap().0).map_err(|error| error.code)
+    };
+    assert_eq!(read("node:00000000000000a1").await, Ok(b"keys".to_vec()));
+    let plaintext = Principal::anonymous(String::new()).name;
+    for name in ["credential:admin", "token:admin", &plaintext] {
+        assert_eq!(read(name).await, Err(ErrorCode::Forbidden), "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_node_with_the_key_of_an_unfinished_rotation_is_the_first_holder() {
+    let (mut cluster, [n1, _n2, _n3], _n4, _service) = stage().await;
+    put_key(&n1.admin(), KEY).await.unwrap();
+    let behind = Arc::new(Service::default());
+    behind.with(|it| it.lost = Some("ax"));
+    cluster.key_service = Some(behind);
+    let _n5 = cluster.add(5).await;
+    let refused = n1.admin().begin_rotation(RotationSpec::default()).await;
+    assert!(refused.unwrap_err().message.contains("created on n4"));
+    let _n0 = cluster.add(0).await;
+    let holders = n1.admin().key_holders().await.unwrap();
+    assert_eq!(holders.working, ["n4", "n0", "n5"]);
 }

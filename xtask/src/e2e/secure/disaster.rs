@@ -11,9 +11,8 @@ use super::{on_servers, wait_for_key};
 use crate::cluster::User;
 use crate::e2e::{image, step};
 
-/// The first server also serves NFS and S3 and has a key service, and so do those that join.
-const SECTIONS: &str = "hedgerow kms keygen /etc/hedgerow/master.keys
-printf '%s\\n' '[kms]' 'file = \"/etc/hedgerow/master.keys\"' '[nfs]' 'listen = \"10.0.0.1:12049\"' \\
+/// The first server also serves NFS and S3, and so do those that join.
+const SECTIONS: &str = "printf '%s\\n' '[nfs]' 'listen = \"10.0.0.1:12049\"' \\
     '[s3]' 'listen = \"10.0.0.1:19000\"' 'https = false' >> /etc/hedgerow/node.toml";
 const DISK: &str = "iscsi://10.0.0.1:3260/iqn.2026-11.io.hedgerow:db/0";
 const FILE: &str = "'nfs://10.0.0.1/files/report?nfsport=12049&mountport=12049'";
@@ -57,7 +56,7 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
             || {
                 for server in [2, 3] {
                     servers.erase(server, true)?;
-                    servers.run(server, "rm /etc/hedgerow/node.toml")?;
+                    servers.run(server, "rm /etc/hedgerow/{node.toml,master.keys}")?;
                     servers.follow("Further nodes", server)?;
                 }
                 let status = servers.wait_until_whole()?;
@@ -91,11 +90,6 @@ fn fill(servers: &mut Servers) -> anyhow::Result<()> {
     servers.follow("The first node", 2)?;
     servers.run(1, SECTIONS)?;
     servers.restart(1)?;
-    for server in [2, 3] {
-        let copy = "sudo install -m 600 -o hedgerow /dev/stdin /etc/hedgerow/master.keys";
-        let copy = format!("sudo cat /etc/hedgerow/master.keys | ssh node-{server} {copy}");
-        servers.run_as(User::Administrator, 1, &copy)?;
-    }
     servers.follow("Further nodes", 2)?;
     servers.follow("Further nodes", 3)?;
     servers.wait_until_whole()?;

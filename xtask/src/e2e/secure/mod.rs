@@ -19,6 +19,7 @@ use super::{qemu, step};
 use crate::cluster::{SHARED, url_of, wait_for};
 
 const JOIN: &str = "hedgerow cluster join --config /etc/hedgerow/node.toml";
+const KEY_FILE: &str = "/etc/hedgerow/master.keys";
 const NODE_CREDENTIAL: &str = "/var/lib/hedgerow/tls/node.pem";
 
 fn on_servers(

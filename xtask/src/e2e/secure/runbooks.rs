@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::manual::{SERVERS, Servers};
-use super::on_servers;
+use super::{KEY_FILE, on_servers};
 use crate::cluster::{CONVERGE_TIMEOUT, User, list, wait_for};
 use crate::e2e::{qemu, step};
 
@@ -59,25 +59,40 @@ fn wait_for_alert(servers: &Servers, kind: &str, subject: &str) -> anyhow::Resul
     wait_for(|| servers.ask("status"), is_raised).with_context(|| format!("no alert {kind}"))
 }
 
-fn copy_keys(servers: &mut Servers, server: usize) -> anyhow::Result<()> {
-    let lines = servers.lines("Set up a key file")?;
-    let copy = lines.iter().find(|line| line.text.contains(" ssh "));
-    servers
-        .follow_line(copy.context("no command copies the file")?, 1, server)
-        .map(drop)
+fn check_same_keys(servers: &Servers, server: usize, path: &str) -> anyhow::Result<()> {
+    let own = servers.run(server, &format!("stat -c %a {path}; sha256sum < {path}"))?;
+    let first = servers.run(1, &format!("echo 600; sha256sum < {KEY_FILE}"))?;
+    ensure!(own == first, "{path} on node-{server}: {own}");
+    Ok(())
+}
+
+/// A `cluster join` with a new token.
+fn join_command(servers: &Servers) -> anyhow::Result<String> {
+    let token = &servers.ask("cluster join-token")?["token"];
+    Ok(format!("hedgerow cluster join {token}"))
+}
+
+/// Only node-1 has the new key, and node-2 is asked.
+fn join_during_rotation(servers: &Servers) -> anyhow::Result<()> {
+    let site = "--listen 10.0.0.5 --name late --pool p:2GiB --data-directory late";
+    let join = join_command(servers)?;
+    let join = format!("{join} {site} --config late.toml --connect 10.0.0.2:7100");
+    servers.refused(2, &join, "is not overwritten")?;
+    let within = format!("{join} --kms late/keys");
+    servers.refused(2, &within, "within")?;
+    servers.run(2, &format!("{join} --kms late.keys"))?;
+    check_same_keys(servers, 2, "late.keys")
 }
 
 fn join(servers: &mut Servers) -> anyhow::Result<()> {
     servers.follow("The first node", 2)?;
     servers.run(1, GATEWAYS)?;
-    // This gives node-2 the key file, and node-3 none.
+    // So node-2 has the key file before it joins, and node-3 does not.
     servers.follow("Set up a key file", 2)?;
     servers.follow("Further nodes", 2)?;
-    let printed = servers.follow("Further nodes", 3)?;
-    ensure!(
-        printed.contains("Copy /etc/hedgerow/master.keys from node-"),
-        "{printed}"
-    );
+    servers.follow("Further nodes", 3)?;
+    check_same_keys(servers, 3, KEY_FILE)?;
+    servers.run(3, &format!("rm {KEY_FILE}"))?;
     for node in list(&servers.wait_until_whole()?, "nodes") {
         let gateways = &node["host"]["gateways"];
         ensure!(
@@ -91,7 +106,7 @@ fn join(servers: &mut Servers) -> anyhow::Result<()> {
     qemu::io(&url(1, "db-1"), &["write -P 7 0 1M"])?;
     wait_for_alert(servers, "key_unavailable", "node-3")?;
     ensure!(offered(servers)? == [1, 2]);
-    copy_keys(servers, 3)?;
+    servers.run(3, &join_command(servers)?)?;
     servers.wait_until_healthy()?;
     ensure!(offered(servers)? == SERVERS);
     servers.follow_lines(&lines[1..], 2)?;
@@ -111,6 +126,7 @@ fn rotate(servers: &mut Servers) -> anyhow::Result<()> {
         .err()
         .context("it was not refused")?;
     ensure!(format!("{error:#}").contains("node-3"), "{error:#}");
+    join_during_rotation(servers)?;
     servers.follow_line(copy, 1, 2)?;
     servers.follow_line(copy, 1, 3)?;
     servers.follow_line(repeated, 1, 2)?;
@@ -191,7 +207,6 @@ fn join_fourth(servers: &mut Servers) -> anyhow::Result<()> {
 
 fn leave(servers: &mut Servers) -> anyhow::Result<()> {
     servers.add(4)?;
-    copy_keys(servers, 4)?;
     join_fourth(servers)?;
     servers.follow("Drain and remove a node", 2)?;
     servers.wait_until_removed(4)?;

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::manual::{SERVERS, Servers};
 use super::networks::Host;
 use super::rejoin::POSTDATE;
-use super::{NODE_CREDENTIAL, share_authority};
+use super::{KEY_FILE, NODE_CREDENTIAL, share_authority};
 use crate::cluster::{User, list, wait_for, wait_until};
 use crate::e2e::step;
 
@@ -21,7 +21,6 @@ const SHORT_DELAY: &str = "cluster set rebuild-after 5s";
 const LATENESS: Duration = Duration::from_secs(15);
 /// What the host writes meanwhile. The late node's share of the disk with two copies is about 5 MiB.
 const MISSED_BYTES: u64 = 1 << 20;
-const KEY_FILE: &str = "/etc/hedgerow/master.keys";
 
 pub(super) fn tell(servers: &mut Servers, host: &Host) -> anyhow::Result<()> {
     servers.ask("disk create twice 32GiB --replication-factor 2 --allow-ip any")?;

@@ -527,6 +527,7 @@ fn describe_bucket_transfer(transfer: &BucketTransfer) -> Option<Description> {
 fn describe_kms(request: &KmsRequest) -> Option<Description> {
     Some(match request {
         KmsRequest::Status => return None,
+        KmsRequest::ReadKeyFile => Description::named("kms.key-file.read", ""),
         KmsRequest::Rotate { key, ignore_down } => Description::named("kms.rotate", "")
             .given("key", key.as_ref())
             .flag("ignore_down", *ignore_down),

@@ -166,7 +166,7 @@ fn allowed_mirrors(request: &MirrorRequest) -> Allowed {
 fn allowed_kms(request: &KmsRequest) -> Allowed {
     use KmsRequest as R;
     match request {
-        R::Status | R::Rotate { .. } | R::Rewrap { .. } => Allowed::Admins,
+        R::Status | R::Rotate { .. } | R::Rewrap { .. } | R::ReadKeyFile => Allowed::Admins,
         R::WrapBackupKey { disk, .. } if disk == hedgerow_admin::METADATA_BACKUP => Allowed::Admins,
         // Whoever may run a backup reads the disk's plaintext anyway.
         R::WrapBackupKey { earlier: None, .. }
@@ -396,6 +396,7 @@ mod tests {
             ("aov ", R::Peers(hedgerow_protocol::PeerRequest::List(None).into())),
             ("a   ", R::Peers(hedgerow_protocol::PeerRequest::Remove { name: name(), force: true }.into())),
             ("a   ", R::Kms(KmsRequest::Status)),
+            ("a   ", R::Kms(KmsRequest::ReadKeyFile)),
             ("a   ", R::Kms(KmsRequest::Rotate { key: None, ignore_down: false })),
             ("a   ", R::Kms(KmsRequest::Rewrap { master: name() })),
             ("ao  ", R::Kms(KmsRequest::WrapBackupKey { earlier: None, disk: name() })),

@@ -19,7 +19,10 @@ const RINGS_AT_ONCE: usize = 4;
 /// The context and the text of a probe.
 const PROBE: &[u8] = b"hedgerow master key probe";
 
-async fn in_time<T>(env: &Env, call: BoxFuture<'_, Result<T, KeyError>>) -> Result<T, KeyError> {
+pub(super) async fn in_time<T>(
+    env: &Env,
+    call: BoxFuture<'_, Result<T, KeyError>>,
+) -> Result<T, KeyError> {
     let late = format!("no answer within {} s", SERVICE_TIMEOUT.as_secs());
     let answer = env.timeout(SERVICE_TIMEOUT, call).await;
     answer.unwrap_or(Err(KeyError::Unavailable(late)))

@@ -1,4 +1,5 @@
-//! Wraps the secrets that were stored before the cluster had feature level 11 and a key service.
+//! Wraps the secrets that were stored before the cluster had feature level 11 and a key service,
+//! and from level 25 on the authority's key.
 //!
 //! Invariant: each change is a compare-and-set, so a pass may stop anywhere, run on several nodes at
 //! once, and never undoes a concurrent change. It keeps no state.
@@ -9,8 +10,8 @@ use std::time::Duration;
 use hedgerow_env::{Backoff, BoxFuture, event};
 use hedgerow_protocol::{
     AccessKeyRecord, AccountRecord, BackupTargetRecord, DestinationRecord, DiskEntry, DiskTenancy,
-    Envelope, HasSecrets, LEVEL_GUARDS, PeerRecord, RecordTable, RootCommand, RootOutcome,
-    RootRefusal, TenancyCommand, WebhookRecord, is_wrapped_secret,
+    Envelope, HasSecrets, LEVEL_GUARDS, LEVEL_SAFE_DEFAULTS, PeerRecord, RecordTable, RootCommand,
+    RootOutcome, RootRefusal, TenancyCommand, WebhookRecord, is_wrapped_secret,
 };
 
 use super::Kms;
@@ -41,12 +42,10 @@ impl Kms {
             if self.holders.proxy().is_none() || self.env.key_service().is_err() {
                 return;
             }
-            while self.groups.directory().view().state.feature_level < LEVEL_GUARDS {
-                self.env.sleep(LEVEL_PAUSE).await;
-            }
+            self.until_level(LEVEL_GUARDS).await;
             let (env, mut pauses) = (&self.env, PAUSES);
             loop {
-                let mut pass = SweepProgress::default();
+                let (level, mut pass) = (self.level(), SweepProgress::default());
                 if let Err(error) = self.sweep_once(&mut pass).await {
                     event!(env, Info, "kms", "wrapping secrets: {}", error.text());
                     pauses = PAUSES;
@@ -57,9 +56,24 @@ impl Kms {
                 if let Some(reason) = pass.refusal {
                     event!(env, Warn, "kms", "a secret is still in the clear: {reason}");
                 }
-                env.sleep(pauses.next_pause()).await;
+                if level < LEVEL_SAFE_DEFAULTS {
+                    let upgrade = self.until_level(LEVEL_SAFE_DEFAULTS);
+                    env.timeout(pauses.next_pause(), upgrade).await.ok();
+                } else {
+                    env.sleep(pauses.next_pause()).await;
+                }
             }
         })
+    }
+
+    fn level(&self) -> u16 {
+        self.groups.directory().view().state.feature_level
+    }
+
+    async fn until_level(&self, level: u16) {
+        while self.level() < level {
+            self.env.sleep(LEVEL_PAUSE).await;
+        }
     }
 
     async fn sweep_once(&self, pass: &mut SweepProgress) -> Result<(), AdminError> {
@@ -87,6 +101,7 @@ impl Kms {
                 self.sweep_disk(&present, pass).await?;
             }
         }
+        pass.wrapped += u64::from(self.pki.wrap_authority().await?);
         Ok(())
     }
 

@@ -4,7 +4,9 @@
 //! Once every node requires TLS the key is stored in the root, and every node can sign.
 //!
 //! Invariants: the key enters the root only after every node has reported that it requires TLS; a
-//! plaintext caller gets no token and no certificate, since they would outlive the plaintext.
+//! plaintext caller gets no token and no certificate, since they would outlive the plaintext; with a
+//! key service, from feature level 25 on, the key enters the root only wrapped, and only signing
+//! needs it unwrapped.
 
 mod credentials;
 mod hosts;
@@ -18,16 +20,19 @@ use futures_util::future::join_all;
 use hedgerow_env::Env;
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    AuthorityRecord, Envelope, NodeReply, NodeRequest, PkiReply, PkiRequest, Principal,
-    RecordTable, RefusalKind, SecurityReport, TlsMode,
+    AuthorityRecord, Envelope, LEVEL_SAFE_DEFAULTS, NodeReply, NodeRequest, PkiReply, PkiRequest,
+    Principal, RecordTable, RefusalKind, SecurityReport, TlsMode,
 };
 
 use self::signer::Signer;
-use crate::admin::cluster::ClusterClient;
+use crate::admin::cluster::{ClusterClient, GROUP_TIMEOUT};
 use crate::admin::lookup::Lookup;
+use crate::admin::secrets::Secrets;
 use crate::control::AdminError;
 
-const AUTHORITY_KEY: &[u8] = b"authority";
+/// It gives no cause, since the caller of a join is not authenticated yet.
+const NO_KEY: &str = "the authority's key is stored wrapped, and this node cannot unwrap it: see \
+    `hedgerow kms status`, or sign with `hedgerow cluster reissue`";
 const NO_AUTHORITY: &str = "this node has no certificate: set the cluster up with `hedgerow cluster \
     init`, or secure it with `hedgerow cluster secure`";
 /// Obsolete records that one creation deletes: more than it adds, and few enough to be quick.
@@ -39,6 +44,7 @@ pub(crate) struct Pki {
     groups: GroupClient,
     cluster: Arc<ClusterClient>,
     lookup: Arc<Lookup>,
+    secrets: Arc<Secrets>,
     /// Set on a node that has a certificate.
     signer: SignerSlot,
 }
@@ -70,6 +76,7 @@ impl Pki {
     pub(super) fn new(
         cluster: &Arc<ClusterClient>,
         lookup: &Arc<Lookup>,
+        secrets: &Arc<Secrets>,
         signer: SignerSlot,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -77,6 +84,7 @@ impl Pki {
             groups: cluster.groups().clone(),
             cluster: Arc::clone(cluster),
             lookup: Arc::clone(lookup),
+            secrets: Arc::clone(secrets),
             signer,
         })
     }
@@ -153,15 +161,17 @@ impl Pki {
         }
     }
 
-    /// The root's record, if it is of the authority that this node trusts.
+    async fn authority_record(&self) -> Result<Option<AuthorityRecord>, AdminError> {
+        let reading = self.cluster.record(RecordTable::PKI, AuthorityRecord::ROW);
+        Ok(reading.await?.0)
+    }
+
+    /// The root's record, if it is of the authority that this node trusts. Its key may be wrapped.
     async fn stored_authority(
         &self,
         signer: &dyn Signer,
     ) -> Result<Option<AuthorityRecord>, AdminError> {
-        let (stored, _) = self
-            .cluster
-            .record::<AuthorityRecord>(RecordTable::PKI, AUTHORITY_KEY)
-            .await?;
+        let stored = self.authority_record().await?;
         Ok(stored.filter(|stored| stored.certificate == signer.trusted().certificate))
     }
 
@@ -170,11 +180,47 @@ impl Pki {
         if let Some(local) = signer.local() {
             return Ok(local.authority.clone());
         }
-        self.stored_authority(signer).await?.ok_or_else(|| {
+        let mut stored = self.stored_authority(signer).await?.ok_or_else(|| {
             let text = "until every node requires TLS, only the node on which the authority was \
                 made can sign: connect to that one";
             AdminError::TryAgain(text.into())
-        })
+        })?;
+        let unwrapped = self.secrets.unwrap_secrets(&mut stored).await;
+        unwrapped.map_err(|_| AdminError::TryAgain(NO_KEY.into()))?;
+        Ok(stored)
+    }
+
+    /// `authority` as the root is to store it.
+    async fn stored_form(
+        &self,
+        authority: &AuthorityRecord,
+    ) -> Result<AuthorityRecord, AdminError> {
+        let mut stored = authority.clone();
+        if self.groups.feature_level(GROUP_TIMEOUT).await? >= LEVEL_SAFE_DEFAULTS {
+            self.secrets.wrap_secrets(&mut stored).await?;
+        }
+        Ok(stored)
+    }
+
+    /// Wraps the key in the root's record, and returns whether that changed the record. A node that
+    /// has the key's file wraps it from there, which also replaces a record whose master key is lost.
+    pub(super) async fn wrap_authority(&self) -> Result<bool, AdminError> {
+        let Some(seen) = self.authority_record().await? else {
+            return Ok(false);
+        };
+        let local = self.signer.get().and_then(|signer| signer.local());
+        let local = local.map(|local| &local.authority);
+        let local = local.filter(|local| local.certificate == seen.certificate);
+        let wrapped = self.stored_form(local.unwrap_or(&seen)).await?;
+        if wrapped == seen {
+            return Ok(false);
+        }
+        let replace = |present: Option<AuthorityRecord>| match present {
+            Some(present) if present == seen => Ok(Some(wrapped.clone())),
+            changed => Ok(changed),
+        };
+        let storing = (self.cluster).update_record(RecordTable::PKI, AuthorityRecord::ROW, replace);
+        Ok(storing.await?.as_ref() == Some(&wrapped))
     }
 
     /// Stores the authority's key in the root, if this node has it and every node requires TLS.
@@ -193,9 +239,10 @@ impl Pki {
         if !self.all_require_tls().await? {
             return Ok(false);
         }
-        let store = |_| Ok(Some(local.authority.clone()));
+        let stored = self.stored_form(&local.authority).await?;
+        let store = |_| Ok(Some(stored.clone()));
         self.cluster
-            .update_record(RecordTable::PKI, AUTHORITY_KEY, store)
+            .update_record(RecordTable::PKI, AuthorityRecord::ROW, store)
             .await?;
         Ok(true)
     }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_env::KeyError;
 use hedgerow_protocol::{
-    AccessKeyRecord, AccountRecord, BackupTargetRecord, DestinationRecord, HasSecrets,
-    LEVEL_MIRRORS, NodeKeys, NodeRecord, RecordTable, RewrapProgress, SecretsKeyRecord,
+    AccessKeyRecord, AccountRecord, AuthorityRecord, BackupTargetRecord, DestinationRecord,
+    HasSecrets, LEVEL_MIRRORS, NodeKeys, NodeRecord, RecordTable, RewrapProgress, SecretsKeyRecord,
     SecretsKeyReply, SecretsKeyRequest, SecretsReport, WebhookRecord, split_wrapped_secret,
 };
 
@@ -78,6 +78,11 @@ impl Secrets {
 
     async fn count_secrets(&self) -> Result<SecretsCensus, AdminError> {
         let mut census = SecretsCensus::default();
+        let authority =
+            (self.cluster).record::<AuthorityRecord>(RecordTable::PKI, AuthorityRecord::ROW);
+        if let (Some(mut authority), _) = authority.await? {
+            census.count(&mut authority, "the authority's key");
+        }
         let keys = (self.cluster).records::<AccessKeyRecord>(RecordTable::ACCESS_KEYS, &[]);
         for (_, mut key) in keys.await? {
             let name = format!("access key {} ({})", key.view.id, key.view.name);

@@ -102,7 +102,7 @@ impl AdminService {
             R::Buckets(it) =>
                 Ok(Reply::Buckets(self.buckets.answer_buckets(caller, it).await?.into())),
             R::Damage(it) => Ok(Reply::Damage(self.damage.answer_damage(*it).await?.into())),
-            R::Kms(it) => Ok(Reply::Kms(self.kms.answer_kms(it).await?.into())),
+            R::Kms(it) => Ok(Reply::Kms(self.kms.answer_kms(caller, it).await?.into())),
             R::Metrics(it) =>
                 Ok(Reply::Metrics(self.health.answer_metrics(caller, it).await?.into())),
             R::Mirrors(it) => Ok(Reply::Mirrors(self.answer_mirrors(*it).await?.into())),

@@ -84,7 +84,7 @@ impl AdminService {
         let cluster = ClusterClient::new(env.clone(), parts.rpc, groups.clone());
         let lookup = Lookup::new(&cluster);
         let secrets = Secrets::new(&cluster, &lookup, parts.secret_keys.clone());
-        let pki = Pki::new(&cluster, &lookup, parts.signer);
+        let pki = Pki::new(&cluster, &lookup, &secrets, parts.signer);
         let access = Access::new(&cluster, &lookup);
         let peers = Peers::new(&cluster, &lookup, &secrets, &pki, &access, parts.dialer);
         let holders = Holders::new(&cluster, &lookup, parts.proxy.clone(), parts.objects);
@@ -99,7 +99,7 @@ impl AdminService {
         let snapshots = Snapshots::new(
             &cluster, &lookup, &access, &holders, &guards, &surveyor, &disks,
         );
-        let kms = Kms::new(&cluster, &lookup, &secrets, &peers, &holders, &surveyor);
+        let kms = Kms::new(&cluster, &lookup, &secrets, &pki, &peers, &holders, &surveyor);
         let backups = Backups::new(&cluster, &lookup, &secrets, &holders, &tasks, &kms);
         let buckets = Buckets::new(
             (&cluster, &lookup), &secrets, (&holders, &guards), &surveyor, (&disks, &snapshots),
