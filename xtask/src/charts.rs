@@ -1,11 +1,13 @@
 //! `cargo xtask charts`: `helm lint`, and a server-side dry run of each chart in `integrations/helm`
 //! against a real kube-apiserver, once for each file of values in the chart's `ci` folder.
 //!
+//! It installs and upgrades the cluster's chart there, in [`upgrades`].
 //! As root it also runs the commands of the cluster's pods, in [`pods`].
 //!
 //! Does not: run a kubelet. `cargo xtask conformance kubelet` does.
 
 mod pods;
+mod upgrades;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -67,12 +69,14 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
         anyhow::Ok(serde_json::from_str::<Value>(&list)?)
     };
     let (secured, paired) = (objects("tls.yaml")?, objects("pair.yaml")?);
+    let default = objects("minimal.yaml")?;
+    upgrades::run(&server, &folder)?;
     drop(server);
     if is_root()? {
         if !options.no_build {
             ci::build()?;
         }
-        namespace::isolated_with_mounts(|| pods::run(&folder, &secured, &paired))?;
+        namespace::isolated_with_mounts(|| pods::run(&folder, &default, &secured, &paired))?;
     } else {
         eprintln!("the pods' commands were not run: that needs root");
     }
@@ -100,10 +104,12 @@ fn check_discovery_port() -> anyhow::Result<()> {
 
 fn check_refusals() -> anyhow::Result<()> {
     for (values, cause) in [
-        ("tls.authoritySecret=a,seeds=1", "at least 2 seeds"),
+        ("seeds=1", "at least 2 seeds"),
+        ("tls.mode=permissive", "tls.mode must be"),
+        ("tls.mode=off,tls.authoritySecret=a", "remove one"),
         ("tls.hosts={a,b,c,d,e,f,g,h,i,j,k}", "at most 10"),
         ("tls.authoritySecret=a,pair.address=b", "pair.interface"),
-        ("pair.address=a,pair.interface=b", "tls.authoritySecret"),
+        ("tls.mode=off,pair.address=a,pair.interface=b", "needs TLS"),
         ("pool.size=110", "pool.size needs a unit"),
         ("pool.capacity=100", "pool.capacity needs a unit"),
         ("memory=1.5", "memory needs a unit"),
@@ -162,12 +168,13 @@ fn check_settings(server: &Server) -> anyhow::Result<()> {
     let field = ("Deployment", "/spec/template/spec/containers/0/args/5");
     expect("hedgerow-csi", options, field, "--allow-ip=::1,::2")?;
     let probe = "/spec/template/spec/containers/0/readinessProbe/httpGet";
-    for (secret, field, wanted) in [
-        ("", "path", "/readyz"),
-        ("", "scheme", "HTTP"),
-        ("tls", "scheme", "HTTPS"),
+    for (values, field, wanted) in [
+        ("tls.mode=", "path", "/readyz"),
+        ("tls.mode=", "scheme", "HTTPS"),
+        ("tls.mode=off", "scheme", "HTTP"),
+        ("tls.mode=off,api.certificateSecret=a", "scheme", "HTTPS"),
     ] {
-        let options = format!("--set api.certificateSecret={secret}");
+        let options = format!("--set {values}");
         let pointer = format!("{probe}/{field}");
         expect("hedgerow", &options, ("StatefulSet", &pointer), wanted)?;
     }

@@ -99,6 +99,15 @@ impl Server {
         Ok(answer.text)
     }
 
+    /// `helm LINE CHART`. `line` is split at white space.
+    pub(crate) fn helm(&self, line: &str, chart: Option<&Path>) -> anyhow::Result<String> {
+        let mut command = Command::new(helm()?);
+        command.current_dir(&self.folder).env_clear();
+        command.env("HOME", &self.folder);
+        command.args(["--kubeconfig", CLIENT_FILES[0]]);
+        expected(command.args(line.split_whitespace()).args(chart))
+    }
+
     /// `kubectl LINE` on `manifests`.
     pub(crate) fn with_manifests(&self, line: &str, manifests: &str) -> anyhow::Result<String> {
         let file = self.folder.join("manifests.yaml");

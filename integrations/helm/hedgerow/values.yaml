@@ -27,14 +27,18 @@ resources:
 locations: []
 
 tls:
-  # A Secret with the key `authority.pem`, from `hedgerow cluster init`. With one, nodes and the
-  # command line use mutual TLS, and the API is HTTPS. Choose it when you install the chart.
+  # With "required", nodes and the command line use mutual TLS, and the API is HTTPS. With "off",
+  # whoever reaches a pod's RPC port is an administrator. If it is empty, a new release requires
+  # TLS, and an upgrade keeps the release's mode.
+  mode: ""
+  # A Secret with the key `authority.pem`, from `hedgerow cluster init`. By default the chart makes
+  # one, and an upgrade keeps the release's. Name your own if you install with `helm template`.
   authoritySecret: ""
   # Further host names or IP addresses for the nodes' certificates; at most 10.
   hosts: []
 
 # Two more pods on their workers' own network, which serve all clients at one virtual address.
-# It needs `tls`. Choose it when you install the chart.
+# It needs TLS. Choose it when you install the chart.
 pair:
   # An unused address on the workers' Ethernet segment, such as 10.0.0.50/24.
   address: ""
@@ -44,17 +48,18 @@ pair:
   nodeSelector: {}
 
 api:
-  # A Secret of the type kubernetes.io/tls. Without one, the API has the node's certificate if `tls`
+  # A Secret of the type kubernetes.io/tls. Without one, the API has the node's certificate if TLS
   # is on, and is plain HTTP otherwise.
   certificateSecret: ""
 
 # Also serves disks over NVMe/TCP, for storage classes with `protocol: nvme`.
 nvme: false
 
-# A Secret with the key `master.keys`, from `hedgerow kms keygen`. Encrypted disks need it.
+# A Secret with the key `master.keys`, from `hedgerow kms keygen`. It encrypts disks and stored
+# secrets. If the chart makes the authority, it makes this Secret too. An upgrade keeps the release's.
 keySecret: ""
 
-# Keeps other pods from the RPC port, where without `tls` every caller is an administrator. With a
+# Keeps other pods from the RPC port, where without TLS every caller is an administrator. With a
 # pair that port stays open, since a policy cannot select pods on the workers' network.
 networkPolicy: true
 

@@ -40,15 +40,30 @@ const POD_LIFETIME: Duration = Duration::from_secs(900);
 /// As in the manual.
 const MAKE_AUTHORITY: &str = "hedgerow cluster init --listen 127.0.0.1 --pool unused:2GiB \
     --data-directory authority/data --config authority/node.toml --kms authority/master.keys";
+/// For jq: the path and the contents of each file in the chart's own Secrets.
+const SECRET_FILES: &str = r#".items[] | select(.kind == "Secret") | .metadata.name as $name
+    | .data | to_entries[] | "\($name)/\(.key) \(.value)""#;
 
-/// `secured` and `paired` are the objects that `ci/tls.yaml` and `ci/pair.yaml` give.
-pub(super) fn run(folder: &Path, secured: &Value, paired: &Value) -> anyhow::Result<()> {
+/// The objects are those that `ci/minimal.yaml`, `ci/tls.yaml` and `ci/pair.yaml` give.
+pub(super) fn run(
+    folder: &Path,
+    default: &Value,
+    secured: &Value,
+    paired: &Value,
+) -> anyhow::Result<()> {
     SWITCH.create()?;
     std::fs::copy(program(), folder.join("hedgerow"))?;
     let script = repository::root().join("tests/helm/pod.sh");
     std::fs::copy(script, folder.join("pod.sh"))?;
     let boot = |index| boot(folder, index);
     let servers = Result::<Vec<_>, _>::from_iter((0..PODS.len()).map(boot))?;
+
+    let mut release = Release::install(folder, &servers, "default", default)?;
+    step("the chart's own keys secure a cluster", || {
+        release.form(3)?;
+        release.check_own_keys()
+    })?;
+    release.finish()?;
 
     let mut release = Release::install(folder, &servers, "secured", secured)?;
     let url = step("three pods form a cluster with TLS", || release.form(3))?;
@@ -108,7 +123,10 @@ impl<'a> Release<'a> {
         release.outside(&format!(
             "{MAKE_AUTHORITY}
             install -D -t secrets/hedgerow-authority authority/data/tls/authority.pem
-            install -D -t secrets/hedgerow-keys authority/master.keys"
+            install -D -t secrets/hedgerow-keys authority/master.keys
+            jq -r '{SECRET_FILES}' objects.json | while read -r file data; do
+                base64 -d <<< $data | install -D /dev/stdin secrets/$file
+            done"
         ))?;
         Ok(release)
     }
@@ -170,6 +188,17 @@ impl<'a> Release<'a> {
     fn read(&self, url: &str) -> anyhow::Result<()> {
         let read = format!("qemu-io -f raw -c 'read -P 7 0 1M' {url}");
         wait_for(|| self.outside(&read).map(Value::from), |_| Some(()))
+    }
+
+    /// Follows the chart's notes. No pod's volume has a copy of the authority's file.
+    fn check_own_keys(&self) -> anyhow::Result<()> {
+        let script = format!(
+            "{} hedgerow cluster authority --pem > ca.pem
+            curl -fsS --cacert ca.pem https://hedgerow-api.default.svc:7480/readyz
+            test -z \"$(find hedgerow-?/data -type f -name authority.pem)\"",
+            self.pod(0)
+        );
+        self.outside(&script).map(drop)
     }
 
     fn check_api(&self) -> anyhow::Result<()> {

@@ -13,6 +13,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::{qemu, step};
+use crate::ci::packages::path_with;
 use crate::cluster::logs::Log;
 use crate::cluster::{START_TIMEOUT, ask_node, free_ports, program, wait_for, whole};
 use crate::namespace::isolated;
@@ -157,36 +158,69 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     ))
 }
 
-/// Runs the compose file's three configurations at their addresses, without containers.
+/// Runs the compose file's scripts and configurations at their addresses, without containers.
 fn compose(folder: &Path) -> anyhow::Result<()> {
-    let file = fs::read_to_string(repository::root().join("packaging/container/compose.yaml"))?;
+    let read =
+        |name: &str| fs::read_to_string(repository::root().join("packaging/container").join(name));
+    let file = read("compose.yaml")?;
     let (shared, services) = file.split_once("\nservices:").context("no services")?;
     let builds = [shared, services].map(|part| part.matches("build:").count());
     ensure!(builds == [0, 1], "more than one service builds the image");
+    let folder = std::path::absolute(folder)?;
+    // Puts folders in the place of the mounts of the service `name`.
+    let mounted = |text: &str, name: &str| {
+        let own = folder.join(name).display().to_string();
+        text.replace("/keys/", &format!("{}/keys/", folder.display()))
+            .replace("/var/lib/hedgerow", &own)
+            .replace("/etc/hedgerow/node.toml", &format!("{own}.toml"))
+    };
+    let entrypoint = |part: &str, name: &str| {
+        fs::create_dir_all(folder.join(name))?;
+        let mut shell = Command::new("sh");
+        shell.args(["-euc", &mounted(&first_script(part)?, name)]);
+        shell.env("PATH", path_with(&program())?);
+        anyhow::Ok(shell)
+    };
+    let mut keys = Vec::new();
+    for _ in 0..2 {
+        expected(&mut entrypoint(services, "keys")?)?;
+        keys.push(fs::read(folder.join("keys/cluster/master.keys"))?);
+    }
+    ensure!(keys[0] == keys[1], "a second start replaces the keys");
     let mut nodes = Vec::new();
     for number in 1..=3 {
         let address = format!("172.28.0.1{number}/32");
         expected(Command::new("ip").args(["address", "add", &address, "dev", "lo"]))?;
-        let name = format!("node-{number}.toml");
-        let text = fs::read_to_string(repository::root().join("packaging/container").join(&name))?;
-        let (data, config) = (folder.join(number.to_string()), folder.join(&name));
-        let text = text.replace("/var/lib/hedgerow", &data.to_string_lossy());
-        fs::write(&config, text)?;
-        let mut node = Command::new(program());
-        node.args(["node", "--config"]).arg(config);
-        nodes.push(Log::new(folder, &name)?.start(&name, &mut node)?);
+        let (name, config) = (format!("node-{number}"), format!("node-{number}.toml"));
+        fs::write(folder.join(&config), mounted(&read(&config)?, &name))?;
+        nodes.push(Log::new(&folder, &name)?.start(&name, &mut entrypoint(shared, &name)?)?);
     }
     for node in &mut nodes {
         node.wait_line("serving node", START_TIMEOUT)?;
     }
-    let ask = |arguments: &[&str]| ask_node("172.28.0.11:7100", arguments);
-    let status = || ask(&["status"]);
-    wait_for(status, |status| whole(status, nodes.len()))?;
-    ask(&["disk", "create", "db", "1GiB"])?;
+    let credential = format!("--credential={}/node-1/tls/node.pem", folder.display());
+    let ask = |line: &[&str]| ask_node("172.28.0.11:7100", &[line, &[&credential]].concat());
+    wait_for(|| ask(&["status"]), |status| whole(status, nodes.len()))?;
+    let stranger = ask_node("172.28.0.11:7100", &["status"]).err();
+    let refusal = format!("{:#}", stranger.context("plaintext is accepted")?);
+    ensure!(refusal.contains("unauthenticated"), "{refusal}");
+    let mut curl = Command::new("curl");
+    curl.args(["-fsS", "https://127.0.0.1:7480/readyz"]);
+    curl.args(["--connect-to", "::172.28.0.11:", "--cacert"]);
+    expected(curl.arg(folder.join("keys/cluster/ca.pem")))?;
+    ask(&["disk", "create", "db", "1GiB", "--allow-ip=172.28.0.0/24"])?;
     qemu::io(
         "nbd://172.28.0.12/db",
         &["write -P 7 0 4k", "read -P 7 0 4k"],
     )
+}
+
+/// The first literal block of `yaml`.
+fn first_script(yaml: &str) -> anyhow::Result<String> {
+    let (_, rest) = yaml.split_once("- |\n").context("no script")?;
+    let indentation = &rest[..rest.len() - rest.trim_start().len()];
+    let lines = rest.lines().map_while(|it| it.strip_prefix(indentation));
+    Ok(Vec::from_iter(lines).join("\n"))
 }
 
 /// `cargo xtask git-install`.

@@ -1,1 +1,1 @@
-{}
+pool: {size: 6Gi, capacity: 4GiB}

@@ -29,10 +29,11 @@ nvme: 4420
 {{- end }}
 {{- end }}
 
-{{/* The configuration of one node. Takes the root context, the pod's number, and whether the pod is in the pair. */}}
+{{/* The configuration of one node. Takes the root context, the pod's number, whether the pod is in the pair, and the result of hedgerow.secrets. */}}
 {{- define "hedgerow.config" }}
 {{- $number := index . 1 }}
 {{- $isProxy := index . 2 }}
+{{- $secrets := index . 3 }}
 {{- with index . 0 }}
 {{- $name := .Release.Name }}
 {{- $set := $isProxy | ternary (print $name "-proxy") $name }}
@@ -84,12 +85,14 @@ portmapper = "off"
 {{- end }}
 {{- end }}
 {{- end }}
-{{- if .Values.tls.authoritySecret }}
-{{- $api := printf "%s-api.%s.svc" $name .Release.Namespace }}
 
 [tls]
+{{- if $secrets.authority }}
+{{- $api := printf "%s-api.%s.svc" $name .Release.Namespace }}
 mode = "required"
 hosts = {{ concat (list $api (printf "%s-api.%s" $name $domain)) .Values.tls.hosts | toJson }}
+{{- else }}
+mode = "off"
 {{- end }}
 
 [api]
@@ -98,7 +101,7 @@ listen = "0.0.0.0:7480"
 certificate = "/secrets/api/tls.crt"
 key = "/secrets/api/tls.key"
 {{- end }}
-{{- if .Values.keySecret }}
+{{- if $secrets.keys }}
 
 [kms]
 file = "/secrets/keys/master.keys"

@@ -1,9 +1,10 @@
 {{- if or (lt (int .Values.seeds) 1) (lt (int .Values.replicas) (int .Values.seeds)) }}
 {{- fail "seeds must be from 1 to replicas" }}
 {{- end }}
-{{- $authority := .Values.tls.authoritySecret }}
+{{- $secrets := omit (include "hedgerow.secrets" . | fromJson) "mounted" }}
+{{- $authority := $secrets.authority }}
 {{- if and $authority (lt (int .Values.seeds) 2) }}
-{{- fail "tls needs at least 2 seeds: a single seed that lost its volume would found a second cluster" }}
+{{- fail "TLS needs at least 2 seeds, since a single seed that lost its volume would found a second cluster: raise seeds, or set tls.mode to off" }}
 {{- end }}
 {{- if gt (len .Values.tls.hosts) 10 }}
 {{- fail "tls.hosts takes at most 10 names" }}
@@ -12,16 +13,9 @@
 {{- fail "a pair needs both pair.address and pair.interface" }}
 {{- end }}
 {{- if and .Values.pair.address (not $authority) }}
-{{- fail "a pair needs tls.authoritySecret, since its RPC port is open on the workers' network" }}
-{{- end }}
-{{- /* A key in place of a Secret's name would be stored in the release and shown in the pods. */}}
-{{- range $key, $name := dict "tls.authoritySecret" $authority "api.certificateSecret" .Values.api.certificateSecret "keySecret" .Values.keySecret }}
-{{- if and $name (not (regexMatch "^[a-z0-9.-]{1,253}$" (toString $name))) }}
-{{- fail (print $key " must be the name of a Secret, not its contents") }}
-{{- end }}
+{{- fail "a pair needs TLS, since its RPC port is open on the workers' network" }}
 {{- end }}
 {{- $image := printf "%s:%v" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
-{{- $secrets := dict "api" .Values.api.certificateSecret "keys" .Values.keySecret }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -30,11 +24,11 @@ metadata:
 data:
   {{- range until (int .Values.replicas) }}
   {{ $.Release.Name }}-{{ . }}.toml: |
-    {{- include "hedgerow.config" (list $ . false) | nindent 4 }}
+    {{- include "hedgerow.config" (list $ . false $secrets) | nindent 4 }}
   {{- end }}
   {{- range until (empty .Values.pair.address | ternary 0 2) }}
   {{ $.Release.Name }}-proxy-{{ . }}.toml: |
-    {{- include "hedgerow.config" (list $ . true) | nindent 4 }}
+    {{- include "hedgerow.config" (list $ . true $secrets) | nindent 4 }}
   {{- end }}
 {{- range $isProxy := empty .Values.pair.address | ternary (list false) (list false true) }}
 {{- with $ }}
@@ -100,8 +94,9 @@ spec:
               key=/secrets/authority/authority.pem
               hedgerow cluster reissue --config "/etc/hedgerow/$POD_NAME.toml" --authority $key
               # The first node stores the key in the metadata, after which the nodes renew their own certificates.
+              # It gets a link, since a discarded volume must not show the key.
               if [ "$POD_NAME" = {{ .Release.Name }}-0 ]; then
-                install -m 600 $key /var/lib/hedgerow/tls/authority.pem
+                ln -sf $key /var/lib/hedgerow/tls/authority.pem
               fi
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -112,7 +107,6 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             {{- include "hedgerow.mounts" $secrets | trim | nindent 12 }}
-            - {name: authority, mountPath: /secrets/authority, readOnly: true}
       {{- end }}
       containers:
         - name: node
@@ -149,7 +143,7 @@ spec:
             {{- include "hedgerow.mounts" $secrets | trim | nindent 12 }}
       volumes:
         - {name: config, configMap: {name: {{ .Release.Name }}}}
-        {{- range $name, $secret := merge (dict "authority" $authority) $secrets }}
+        {{- range $name, $secret := $secrets }}
         {{- if $secret }}
         - {name: {{ $name }}, secret: {secretName: {{ quote $secret }}, defaultMode: 0440}}
         {{- end }}

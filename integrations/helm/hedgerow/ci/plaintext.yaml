@@ -1,0 +1,2 @@
+tls:
+  mode: off
