@@ -28,6 +28,14 @@ pub(crate) struct ClientOptions {
     /// /etc/hedgerow/credential.pem, if there is one]
     #[arg(long, global = true, value_name = "FILE", env = "HEDGEROW_CREDENTIAL")]
     pub(crate) credential: Option<PathBuf>,
+    /// Connect without TLS to nodes that have none, even with a credential
+    #[arg(
+        long,
+        global = true,
+        env = "HEDGEROW_ALLOW_PLAINTEXT",
+        value_parser = clap::builder::BoolishValueParser::new()
+    )]
+    pub(crate) allow_plaintext: bool,
     /// Print results and errors as JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
@@ -111,6 +119,10 @@ impl Session {
 impl ClientOptions {
     /// A command line for the same cluster, to be pasted into a shell.
     pub(crate) fn command_line(&self, arguments: &str) -> String {
+        let arguments = match self.allow_plaintext {
+            true => &format!("{arguments} --allow-plaintext"),
+            false => arguments,
+        };
         let (flag, value) = match (&self.connect, &self.dir) {
             (Some(address), _) => ("--connect", address.clone()),
             (None, Some(directory)) => ("--dir", directory.display().to_string()),
@@ -162,6 +174,7 @@ mod tests {
                 connect: connect.map(Into::into),
                 dir: dir.map(Into::into),
                 credential: None,
+                allow_plaintext: false,
                 json: false,
             };
             options.command_line("status")

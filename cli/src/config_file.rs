@@ -5,6 +5,7 @@
 
 mod api;
 mod cache;
+mod exposure;
 mod gateways;
 mod issuers;
 mod keystone;
@@ -30,11 +31,12 @@ use hedgerow_node::{
     Exports, GroupTiming, IscsiConfig, NbdConfig, NodeConfig, NodeOptions, PoolFlash, StoreScale,
     check_address,
 };
-use hedgerow_protocol::Roles;
+use hedgerow_protocol::{Roles, TlsMode};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
+pub(crate) use self::exposure::{Exposure, is_loopback};
 pub(crate) use self::keystone::read_password;
 pub(crate) use self::kms::is_within;
 use self::location::LocationTable;
@@ -52,7 +54,12 @@ pub(crate) struct NodeFile {
     pub(crate) data_directory: PathBuf,
     pub(crate) node: NodeConfig,
     pub(crate) options: NodeOptions,
+    /// `None` if TLS is off.
     pub(crate) tls: Option<TlsConfig>,
+    /// The table `[tls]` in any mode. Its keys apply once a command turns TLS on.
+    pub(crate) tls_table: Option<TlsConfig>,
+    /// Why the node does not start without that table. Commands that add it can read the file.
+    pub(crate) tls_problem: Option<String>,
     pub(crate) kms: Option<hedgerow_kms::Provider>,
     pub(crate) api: Option<crate::api::ApiOptions>,
     pub(crate) gateways: Vec<crate::gateway::GatewayOptions>,
@@ -282,11 +289,7 @@ pub(crate) fn parse_in(text: &str, directory: &Path) -> anyhow::Result<NodeFile>
 }
 
 fn parse_as(text: &str, directory: &Path, edit: fn(&mut File)) -> anyhow::Result<NodeFile> {
-    // Commands edit this file in place, so a code fence is explained instead of accepted.
-    let mut file = File::parse(text).map_err(|error| match crate::text_file::fence_hint(text) {
-        Some(hint) => anyhow::Error::new(error).context(hint),
-        None => error.into(),
-    })?;
+    let mut file = File::parse(text).map_err(|error| syntax_error(text, error))?;
     edit(&mut file);
     let mut places = Places {
         text,
@@ -334,10 +337,13 @@ fn parse_as(text: &str, directory: &Path, edit: fn(&mut File)) -> anyhow::Result
     let home = (&node, &*data_directory);
     options.client_cache = cache::resolve(&mut places, file.cache, home, performance)?;
     let keeper = (node.roles, &*data_directory);
+    let tls = tls::resolve(&mut places, file.tls, &data_directory, directory)?;
     let read = NodeFile {
         options,
         kms: kms::resolve(&mut places, file.kms, keeper, directory)?,
-        tls: tls::resolve(&mut places, file.tls, &data_directory, directory)?,
+        tls: tls.clone().filter(|tls| tls.mode != TlsMode::Off),
+        tls_table: tls,
+        tls_problem: toml::from_str::<Exposure>(text)?.problem(),
         api: file
             .api
             .map(|table| api::resolve(&mut places, table, directory))
@@ -352,6 +358,14 @@ fn parse_as(text: &str, directory: &Path, edit: fn(&mut File)) -> anyhow::Result
     };
     let read = nvme::resolve(&mut places, file.nvme, read)?;
     pair::resolve(&mut places, file.pair, read, directory)
+}
+
+/// Commands edit the file in place, so a code fence is explained instead of accepted.
+fn syntax_error(text: &str, error: toml::de::Error) -> anyhow::Error {
+    match crate::text_file::fence_hint(text) {
+        Some(hint) => anyhow::Error::new(error).context(hint),
+        None => error.into(),
+    }
 }
 
 /// Checks `node`, and the options that depend on it.
@@ -495,6 +509,7 @@ mod tests {
         let file = parse(EXAMPLE).unwrap();
         assert_eq!(file.node.pools.len(), 1);
         assert_eq!(file.node.seeds.len(), 3);
+        assert_eq!(file.tls.unwrap().mode, TlsMode::Required);
     }
 
     /// In every table, however deep.

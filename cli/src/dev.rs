@@ -327,7 +327,7 @@ async fn start_nodes(
         options.nfs = (number == 0).then(|| nfs.clone());
         options.nvme = (number == 0).then(|| nvme.clone());
         let node = Node::start_with(env, config, options).await?;
-        crate::tls::report(&node, None);
+        crate::tls::report(&node, None, &node.rpc_address());
         gateway::install_webhooks(&node);
         nodes.push(node);
     }

@@ -30,7 +30,8 @@ fn remedy(code: ErrorCode) -> Option<&'static str> {
         }
         ErrorCode::Unauthenticated => Some(
             "check --credential FILE or HEDGEROW_CREDENTIAL (for `cluster join`, the token): a \
-             cluster with TLS accepts only those that it issued",
+             cluster with TLS accepts only those that it issued. For a cluster without TLS, add \
+             --allow-plaintext",
         ),
         ErrorCode::Unavailable => Some("repeat the command in a while"),
         ErrorCode::UnknownOutcome => Some(

@@ -101,7 +101,8 @@ async fn run_node(
     hedgerow_runtime::allocator::fit_into(file.performance.tuning.memory_bytes);
     let site = pki::Site::of(path, &file);
     pki::check_mode(&site)?;
-    let name = file.node.name.clone();
+    tls::check_choice(path, file.tls_problem.as_deref())?;
+    let (name, advertise) = (file.node.name.clone(), file.node.advertise.clone());
     let env = node_env(&file, logging)?;
     crate::production::log_erasure_kernel(&env);
     warn_of_secrets(&env, path, &file);
@@ -120,7 +121,7 @@ async fn run_node(
             started.map_err(|error| anyhow::Error::msg(error.to_string()))?
         }
     };
-    tls::report(&node, tls.as_ref());
+    tls::report(&node, tls.as_ref(), &advertise);
     gateway::install_webhooks(&node);
     node.set_disk_metrics(file.disk_metrics);
     crate::doctor::install_inspector(&node, &name, Some((path, protocols)));

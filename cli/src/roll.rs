@@ -1,8 +1,11 @@
 //! `hedgerow cluster upgrade --plan` and `--roll`: restarts the nodes one at a time.
 //!
 //! Invariants: a node is told to stop only while the cluster is whole, and not while it is the
-//! active proxy of a pair; the roll goes on only once that node has really started again.
+//! active proxy of a pair; the roll goes on only once that node has really started again; no node
+//! is told to stop while some node's file is known to need a change.
 //! Does not: install anything. The operator does, or the command of `--exec`.
+
+mod files;
 
 use std::process::Command;
 use std::time::Duration;
@@ -11,6 +14,7 @@ use anyhow::{Context as _, bail, ensure};
 use hedgerow_admin::{ErrorCode, Node, Pair, PairRole, roll_obstacle, roll_order};
 use serde_json::json;
 
+use self::files::FileState;
 use crate::client::{Session, shell_word};
 use crate::out::say;
 use crate::render::Column::{Left, Right};
@@ -22,7 +26,8 @@ const LOOK_PAUSE: Duration = Duration::from_millis(500);
 /// The options of `cluster upgrade` that restart nodes.
 #[derive(clap::Args, Debug)]
 pub(crate) struct RollOptions {
-    /// Only show the order in which `--roll` restarts the nodes
+    /// Only show the order in which `--roll` restarts the nodes, and the nodes whose
+    /// configuration files need a change first
     #[arg(long, conflicts_with_all = ["check", "roll", "ignore_down", "yes"])]
     pub(crate) plan: bool,
     /// First have every node restarted, one at a time and only while the cluster is whole. It says
@@ -63,12 +68,15 @@ pub(crate) async fn plan(session: &Session) -> anyhow::Result<()> {
     let (nodes, pairs) = crate::proxy::nodes_and_pairs(session).await?;
     let order = roll_order(&nodes, &pairs);
     let failover = |node| led_by(&pairs, node).map(|pair| &pair.name);
+    let checking = files::check(&session.env, &order);
+    let files = session.wait("reading the nodes' files", checking).await;
     if session.options.json {
-        let step = |node| json!({ "node": node, "failover_first": failover(node) });
-        let steps: Vec<_> = order.into_iter().map(step).collect();
+        let step = |(node, file): (_, &FileState)| json!({ "node": node, "failover_first": failover(node), "file_change": file.advice() });
+        let steps: Vec<_> = order.into_iter().zip(&files).map(step).collect();
         say!("{}", render::json(&json!({ "steps": steps })));
         return Ok(());
     }
+    let changes = file_changes(&order, &files);
     let rows = order.into_iter().enumerate().map(|(index, node)| {
         let first = failover(node).map_or(String::new(), |pair| format!("fail over {pair}"));
         let step = (index + 1).to_string();
@@ -81,7 +89,21 @@ pub(crate) async fn plan(session: &Session) -> anyhow::Result<()> {
         Left("FIRST", 0),
     ];
     say!("{}", render::table(columns, rows));
+    if let Some(changes) = changes {
+        say!("\n{changes}");
+    }
     Ok(())
+}
+
+/// A heading, and a line for each of `nodes` whose file is not known to be ready.
+fn file_changes(nodes: &[&Node], files: &[FileState]) -> Option<String> {
+    let line = |(node, file): (&&Node, &FileState)| {
+        let line = format!("{}: {}", node.name, file.advice()?);
+        Some(format!("\n  {}", printable(&line)))
+    };
+    let lines: String = nodes.iter().zip(files).filter_map(line).collect();
+    let heading = "These nodes need a change of their files before they restart:";
+    (!lines.is_empty()).then(|| format!("{heading}{lines}"))
 }
 
 /// Restarts the nodes for `hedgerow cluster upgrade --roll`.
@@ -100,6 +122,7 @@ pub(crate) async fn roll(session: &Session, options: &RollOptions) -> anyhow::Re
         command: options.exec.as_deref(),
         timeout: options.timeout.unwrap_or(Duration::from_secs(3600)),
     };
+    roll.check_files(&order).await?;
     for (index, node) in order.iter().enumerate() {
         roll.tell(&format!("[{}/{}] {}", index + 1, order.len(), node.name));
         if let Err(error) = roll.restart(node).await {
@@ -170,6 +193,28 @@ impl Roll<'_> {
             Some(obstacle) => bail!(obstacle),
             None => Ok((status.nodes, pairs)),
         }
+    }
+
+    /// Fails if one of `nodes` would not start again with its file.
+    async fn check_files(&self, nodes: &[&Node]) -> anyhow::Result<()> {
+        let ask_all = || async {
+            let files = files::check(&self.session.env, nodes).await;
+            match files.iter().position(|file| *file == FileState::Silent) {
+                Some(index) => bail!("node {} does not answer", nodes[index].name),
+                None => Ok(files),
+            }
+        };
+        let files = self.until(ask_all).await?;
+        let Some(changes) = file_changes(nodes, &files) else {
+            return Ok(());
+        };
+        let is_needed = |file: &FileState| matches!(file, FileState::NeedsChange(_));
+        ensure!(
+            !files.iter().any(is_needed),
+            "no node was stopped. {changes}"
+        );
+        changes.lines().for_each(|line| self.tell(line));
+        Ok(())
     }
 
     /// A cluster below feature level 3 has no maintenance, and rebuilds nothing.

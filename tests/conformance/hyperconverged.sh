@@ -16,6 +16,9 @@ capacity = "4GiB"
 
 [nbd]
 listen = "10.0.2.15:10809"
+
+[tls]
+mode = "off"
 END
     systemctl enable --quiet hedgerow hedgerow-wait-online
     # With Debian's own units of libvirt, open-iscsi, NFS and Docker, no start has to be dropped.

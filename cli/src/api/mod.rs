@@ -169,7 +169,7 @@ pub(crate) fn tls_config(
             certificate::follow(env, section, CertificateFiles { certificate, key }, drop).map(Some)
         }
         (Https::Required, None) => bail!(
-            "{section}.https: the node has no certificate: set {section}.certificate, or add [tls]"
+            "{section}.https: the node has no certificate: set {section}.certificate, or turn TLS on"
         ),
         (Https::Off, _) | (Https::IfSecured, None) => Ok(None),
     }

@@ -26,7 +26,7 @@ pub(super) struct TlsTable {
     gateway_key: Option<Spanned<String>>,
 }
 
-/// `None` if TLS is off. `directory` holds the configuration file.
+/// `directory` holds the configuration file.
 pub(super) fn resolve(
     places: &mut Places<'_>,
     table: Option<TlsTable>,
@@ -63,9 +63,8 @@ pub(super) fn resolve(
         (None, Some(_)) => return Err(places.wrong(key, 0, "it needs tls.gateway_certificate")),
         (certificate, key) => certificate.zip(key),
     };
-    let mode = table.mode.unwrap_or(TlsMode::Required);
-    Ok((mode != TlsMode::Off).then_some(TlsConfig {
-        mode,
+    Ok(Some(TlsConfig {
+        mode: table.mode.unwrap_or(TlsMode::Required),
         credential,
         lifetime,
         hosts,
@@ -99,7 +98,8 @@ mod tests {
 
     fn check(table: &str) -> Result<Option<(TlsMode, PathBuf)>, String> {
         let example = include_str!("../../../docs/operations/node.example.toml");
-        let file = super::super::parse_in(&format!("{example}{table}"), Path::new("/etc/h"));
+        let (example, _) = example.split_once("\n[tls]").unwrap();
+        let file = super::super::parse_in(&format!("{example}\n{table}"), Path::new("/etc/h"));
         let tls = file.map_err(|error| format!("{error:#}"))?.tls;
         Ok(tls.map(|tls| (tls.mode, tls.credential)))
     }

@@ -306,7 +306,12 @@ fn listeners(file: &NodeFile) -> Vec<Finding> {
         .tls
         .as_ref()
         .is_some_and(|tls| tls.mode == TlsMode::Required);
-    if !is_secured && !is_loopback(&file.node.listen) {
+    let rpc = [&file.node.listen, &file.node.advertise];
+    if let Some(problem) = &file.tls_problem {
+        let cure = "the node cannot start with it: see `hedgerow cluster secure --help`, or add \
+                    the lines `[tls]` and `mode = \"off\"`";
+        findings.push(broken("configuration", problem.clone(), cure));
+    } else if !is_secured && !rpc.iter().all(|it| config_file::is_loopback(it)) {
         let message = "whoever reaches its RPC port can read and delete every disk";
         findings.push(warning(
             "exports",

@@ -69,7 +69,7 @@ fn certifiable<'a>(candidates: impl Iterator<Item = &'a str>) -> Vec<String> {
 
 impl Site {
     pub(crate) fn of(config: &Path, file: &NodeFile) -> Self {
-        let (tls, node) = (file.tls.as_ref(), &file.node);
+        let (tls, node) = (file.tls_table.as_ref(), &file.node);
         let api = file.api.as_ref().map(|api| api.listen.clone());
         let addresses = [&node.advertise, &node.listen].into_iter().chain(&api);
         let gateways = file.gateways.iter().map(|gateway| &gateway.listen);
@@ -363,5 +363,18 @@ mod tests {
         ];
         let hosts = ["10.0.0.1", "localhost", "fd00::1", "a.example"];
         assert_eq!(certifiable(candidates.into_iter()), hosts);
+    }
+
+    /// `secure` and `join` must put the certificate where the node looks for it afterwards.
+    #[test]
+    fn the_keys_of_the_table_count_while_tls_is_off() {
+        let text = "name = 'n'\ndata_directory = '/d'\nlisten = 'a:1'\nseeds = ['a:1']\n\
+            pool = [{ directory = 'p', capacity = '9GiB' }]\n\
+            tls = { mode = 'off', credential = 'own.pem', hosts = ['b'] }";
+        let file = config_file::parse_in(text, Path::new("/etc")).unwrap();
+        let site = Site::of(Path::new("/etc/node.toml"), &file);
+        assert_eq!(site.mode, TlsMode::Off);
+        assert_eq!(site.credential, Path::new("/etc/own.pem"));
+        assert_eq!(site.hosts, ["a", "b", "n"]);
     }
 }

@@ -1,8 +1,9 @@
 //! The credential of a command: which file it is, and the `Env` that uses it.
 //!
-//! Invariant: a credential that the user named never falls back to plaintext. One that was found at
-//! a default place does, with a warning, since it may be meant for another cluster.
+//! Invariant: a command that has a credential, named or at a default place, falls back to plaintext
+//! only with `--allow-plaintext`. Otherwise whoever answers at a node's address could pose as it.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use hedgerow_admin::{AdminError, ErrorCode};
@@ -29,13 +30,20 @@ pub(crate) fn session_env(env: Env, options: &ClientOptions) -> anyhow::Result<E
     let Some(address) = &options.connect else {
         return Ok(env);
     };
+    let plaintext = match options.allow_plaintext {
+        true => Plaintext::Allowed,
+        false => Plaintext::Refused,
+    };
     if let Some(path) = &options.credential {
-        return named(&env, path);
+        return named(&env, path, plaintext);
     }
-    let places = default_credential_path().into_iter();
-    // The second is for all users of a host, if they can read it.
-    let mut places = places.chain([local_node::config_path().with_file_name("credential.pem")]);
-    let Some(path) = places.find(|path| path.exists()) else {
+    // It is for all users of a host, if they can read it.
+    let shared = local_node::config_path().with_file_name("credential.pem");
+    let mut places = default_credential_path()
+        .into_iter()
+        .chain([shared.clone()]);
+    // A link to a file that has gone still shows that the user expects TLS.
+    let Some(path) = places.find(|path| path.symlink_metadata().is_ok()) else {
         return Ok(env);
     };
     if dev::addresses(None)
@@ -43,18 +51,22 @@ pub(crate) fn session_env(env: Env, options: &ClientOptions) -> anyhow::Result<E
     {
         return Ok(env);
     }
-    Ok(
-        secure(&env, &path, Plaintext::Allowed).unwrap_or_else(|error| {
-            let path = path.display();
+    secure(&env, &path, plaintext).or_else(|error| {
+        let cause = error.downcast_ref().map(std::io::Error::kind);
+        let is_not_ours = path == shared && cause == Some(ErrorKind::PermissionDenied);
+        let path = path.display();
+        if is_not_ours || options.allow_plaintext {
             event!(env, Warn, "security", "not using {path}: {error:#}");
-            env
-        }),
-    )
+            return Ok(env);
+        }
+        let text = format!("the credential {path}: {error:#}");
+        Err(AdminError::new(ErrorCode::Unauthenticated, text).into())
+    })
 }
 
 /// An `Env` for commands that authenticates with the credential at `path`.
 pub(crate) fn credential_env(logging: Logging, path: &Path) -> anyhow::Result<Env> {
-    named(&client_env(logging), path)
+    named(&client_env(logging), path, Plaintext::Refused)
 }
 
 /// An `Env` for commands that has no certificate, and trusts the certificate (DER) in a node's
@@ -66,8 +78,8 @@ pub(crate) fn pinned_env(
     Ok(Tls::pinned(is_authority, hedgerow_pki::identify).secure(&client_env(logging)))
 }
 
-fn named(env: &Env, path: &Path) -> anyhow::Result<Env> {
-    secure(env, path, Plaintext::Refused).map_err(|error| {
+fn named(env: &Env, path: &Path, plaintext: Plaintext) -> anyhow::Result<Env> {
+    secure(env, path, plaintext).map_err(|error| {
         let text = format!("--credential {}: {error:#}", path.display());
         AdminError::new(ErrorCode::Unauthenticated, text).into()
     })

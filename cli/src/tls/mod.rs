@@ -16,7 +16,7 @@ use hedgerow_env::{CertificateInfo, CertificateSubject, WallTime};
 use hedgerow_net::tls::Credential;
 
 pub(crate) use self::client::{credential_env, pinned_env, session_env};
-pub(crate) use self::node::{NODE_CREDENTIAL, NodeTls, TlsConfig, report};
+pub(crate) use self::node::{NODE_CREDENTIAL, NodeTls, TlsConfig, check_choice, report};
 pub(crate) use self::outside::OutsideFiles;
 
 /// A key and a few certificates take a few KiB.

@@ -3,7 +3,6 @@
 //! Invariant: a credential replaces the one in use only if it is valid and names the same node.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -18,6 +17,7 @@ use hedgerow_protocol::TlsMode;
 
 use super::dialer::TlsDialer;
 use super::{OutsideFiles, deny_file};
+use crate::config_file::is_loopback;
 use crate::secret_file;
 
 /// A node's credential, below its data directory, unless its configuration names another file.
@@ -26,7 +26,7 @@ pub(crate) const NODE_CREDENTIAL: &str = "tls/node.pem";
 /// How often removed nodes and the credential file are checked; the directory is refreshed as often.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// The table `[tls]`, unless TLS is off.
+/// The table `[tls]`.
 #[derive(Debug, Clone)]
 pub(crate) struct TlsConfig {
     pub(crate) mode: TlsMode,
@@ -66,7 +66,9 @@ impl Loaded {
         if matches!(path.try_exists(), Ok(false)) {
             bail!(
                 "there is no such file. If the data directory is not mounted, mount it. If it is \
-                 lost, run `hedgerow cluster join` with a token from another node"
+                 lost, or the node is new, run `hedgerow cluster join` with a token from another \
+                 node. The first node of a new cluster gets its configuration and its certificate \
+                 from `hedgerow cluster init`"
             );
         }
         let now = env.cluster_time().estimate;
@@ -297,11 +299,27 @@ impl NodeTls {
     }
 }
 
-/// Makes a node that has started report its security, warns if anyone can reach it, and keeps its
-/// `tls` current.
-pub(crate) fn report(node: &Node, tls: Option<&NodeTls>) {
+/// Refuses to start a node whose file at `path` has left TLS out, which is its `problem`.
+pub(crate) fn check_choice(path: &Path, problem: Option<&str>) -> anyhow::Result<()> {
+    let Some(problem) = problem else {
+        return Ok(());
+    };
+    bail!(
+        "{}: {problem}\n\
+         For a new cluster, let `hedgerow cluster init` write the file. To join a cluster that has \
+         TLS, run `hedgerow cluster join`.\n\
+         To run without TLS, add the lines `[tls]` and `mode = \"off\"` at the end of the file. \
+         Whoever reaches the RPC port is then an administrator, until you run `hedgerow cluster \
+         secure`.",
+        path.display()
+    )
+}
+
+/// Makes a node that has started report its security, warns if anyone can reach it, also at its
+/// address `advertise`, and keeps its `tls` current.
+pub(crate) fn report(node: &Node, tls: Option<&NodeTls>, advertise: &str) {
     let (env, address) = (node.env(), node.rpc_address());
-    let exposed = !is_loopback(&address);
+    let exposed = !(is_loopback(&address) && is_loopback(advertise));
     if let Some(tls) = tls {
         tls.publish(node);
         env.spawn("tls-maintenance", tls.clone().maintain(node.clone()));
@@ -319,24 +337,4 @@ pub(crate) fn report(node: &Node, tls: Option<&NodeTls>) {
         "RPC at {address} accepts plaintext connections without TLS, so anyone who reaches it can \
          read or delete every disk: {remedy}"
     );
-}
-
-fn is_loopback(address: &str) -> bool {
-    let address = address.parse::<SocketAddr>();
-    address.is_ok_and(|address| address.ip().to_canonical().is_loopback())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_wildcard_address_is_not_loopback() {
-        for address in ["127.0.3.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
-            assert!(is_loopback(address), "{address}");
-        }
-        for address in ["0.0.0.0:1", "[::]:1", "10.0.0.1:1"] {
-            assert!(!is_loopback(address), "{address}");
-        }
-    }
 }

@@ -207,6 +207,11 @@ impl Processes {
         } else {
             String::new()
         };
+        // Nodes on loopback get no table, since the oldest release knows none.
+        let tls = match address.starts_with("127.") {
+            true => "",
+            false => "\n[tls]\nmode = \"off\"\n",
+        };
         format!(
             "name = \"{}\"\n\
              data_directory = {:?}\n\
@@ -226,7 +231,7 @@ impl Processes {
              [[pool]]\n\
              directory = \"pool-0\"\n\
              capacity = \"20GiB\"\n\
-             {test}",
+             {tls}{test}",
             node_name(number),
             self.data_directory(number),
         )

@@ -171,6 +171,10 @@ impl Config {
             };
             file[gateway.table()] = json!({ "listen": listen });
         }
+        // Nodes on loopback get no table, since the oldest release knows none.
+        if (self.host.is_some() || self.gateway_host.is_some()) && self.keys["tls"].is_null() {
+            file["tls"] = json!({ "mode": "off" });
+        }
         merge(&mut file, self.keys.clone());
         let mut text = String::new();
         write_table(&mut text, "", file.as_object().expect("it is an object"));
@@ -227,6 +231,7 @@ mod tests {
             json!({ "listen": "10.0.0.2:3260", "chap_secret": secret })
         );
         assert_eq!(file["kms"]["kmip"]["servers"], json!(["a", "b"]));
+        assert_eq!(file["tls"]["mode"], "off");
         assert_eq!(file["pool"][1]["directory"], "hdd");
         assert_eq!(json!([file["name"], file["shards"]]), json!(["node-2", 1]));
     }

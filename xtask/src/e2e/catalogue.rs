@@ -71,7 +71,8 @@ pub(super) const USUAL: &[Scenario] = &[
              docs/operations/recovery.md"),
     Scenario::new("secure-running", secure::tell_running)
         .claims("the manual's commands secure a plaintext cluster node by node")
-        .covers("xtask/src/e2e/secure/ cli/src/pki/ docs/operations/install.md"),
+        .covers("xtask/src/e2e/secure/ cli/src/pki/ docs/operations/install.md cli/src/tls/ \
+             cli/src/roll cli/src/config_file/exposure.rs"),
     Scenario::new("backup", backup::tell)
         .claims("full, incremental and resumed backups restore in a second cluster; damaged ones do not")
         .covers("xtask/src/e2e/backup/ backup/ cli/src/backup gateways/http/ \
@@ -279,7 +280,7 @@ pub(super) const LONG: &[Scenario] = &[
     Scenario::new("install", install::tell)
         .claims("the programs of the tarball and of the Debian package work outside the checkout")
         .covers("xtask/src/e2e/install.rs xtask/src/dist/ xtask/src/release/ packaging/rpm/ \
-             tests/packages/")
+             tests/packages/ packaging/container/")
         .installs("apt-utils binutils dpkg-dev gnupg man-db rpm"),
     Scenario::new("vsphere", drivers::vsphere)
         .claims("the plug-in is registered and datastores are added, in govmomi's simulator")

@@ -12,11 +12,11 @@ mod shutdown;
 use std::path::Path;
 
 use anyhow::ensure;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use self::manual::{SERVERS, Servers};
 use super::{qemu, step};
-use crate::cluster::{SHARED, url_of, wait_for};
+use crate::cluster::{SHARED, list, url_of, wait_for};
 
 const JOIN: &str = "hedgerow cluster join --config /etc/hedgerow/node.toml";
 const KEY_FILE: &str = "/etc/hedgerow/master.keys";
@@ -85,6 +85,9 @@ pub(super) fn tell_running(folder: &Path) -> anyhow::Result<String> {
             servers.follow("A first disk", 2)?;
             write_disk(servers)
         })?;
+        step("a file without [tls] stops the start and the roll", || {
+            missing_choice(servers)
+        })?;
         let require = "hedgerow cluster secure --require --config /etc/hedgerow/node.toml";
         step("the first node makes the authority", || {
             servers.follow("Make the authority", 2)?;
@@ -97,6 +100,9 @@ pub(super) fn tell_running(folder: &Path) -> anyhow::Result<String> {
                 "hedgerow cluster join-token --connect 10.0.0.1:7100",
                 "needs TLS",
             )
+        })?;
+        step("a credential falls back to plaintext only if asked", || {
+            fallback(servers)
         })?;
         step("the others get certificates", || {
             for server in [2, 3] {
@@ -265,6 +271,7 @@ fn start_plaintext(servers: &mut Servers) -> anyhow::Result<()> {
              seeds = ['10.0.0.1:7100', '10.0.0.2:7100', '10.0.0.3:7100']\n\
              pool = [{{ directory = 'pool-0', capacity = '100GiB' }}]\n\
              iscsi.listen = '10.0.0.{server}:3260'\n\
+             tls.mode = 'off'\n\
              test = {{ control = '/var/lib/hedgerow', small_stores = true }}\n"
         );
         servers.run(
@@ -275,6 +282,45 @@ fn start_plaintext(servers: &mut Servers) -> anyhow::Result<()> {
     servers.start_all(&SERVERS)?;
     servers.run(1, "export HEDGEROW_CONNECT=10.0.0.1:7100")?;
     servers.wait_until_whole().map(drop)
+}
+
+/// The second node runs with a file as 1.0.0 accepted it, until the advice of `--plan` is followed.
+fn missing_choice(servers: &Servers) -> anyhow::Result<()> {
+    let named = || {
+        let plan = servers.ask("cluster upgrade --plan")?;
+        let steps = list(&plan, "steps").iter();
+        let steps = steps.filter(|step| !step["file_change"].is_null());
+        anyhow::Ok(Value::from_iter(steps.map(|it| it["node"]["name"].clone())))
+    };
+    let advice = "add the lines `[tls]` and `mode = \"off\"`";
+    servers.run(2, "sed -i /^tls/d /etc/hedgerow/node.toml")?;
+    servers.refused(2, "hedgerow node --config /etc/hedgerow/node.toml", advice)?;
+    servers.refused(2, "hedgerow doctor", "its file has no [tls]")?;
+    ensure!(named()? == json!(["node-2"]), "{}", named()?);
+    let roll = "hedgerow cluster upgrade --roll --exec false";
+    servers.refused(1, roll, &format!("node-2: {advice}"))?;
+    let status = servers.ask("status")?;
+    let is_untouched = |node: &Value| node["maintenance"] == false;
+    ensure!(list(&status, "nodes").iter().all(is_untouched), "{status}");
+    let add = r#"printf '[tls]\nmode = "off"\n' >> /etc/hedgerow/node.toml"#;
+    servers.run(2, add)?;
+    ensure!(named()? == json!([]), "{}", named()?);
+    Ok(())
+}
+
+/// The first server has a credential at the default place, and the second node has no TLS yet.
+fn fallback(servers: &Servers) -> anyhow::Result<()> {
+    for command in [
+        "hedgerow disk list",
+        "hedgerow disk list --credential /etc/hedgerow/credential.pem",
+        "mkdir -p bad/hedgerow; echo > bad/hedgerow/credential.pem
+         XDG_CONFIG_HOME=$PWD/bad hedgerow disk list",
+    ] {
+        let command = format!("{command} --connect 10.0.0.2:7100");
+        servers.refused(1, &command, "--allow-plaintext")?;
+        servers.run(1, &format!("{command} --allow-plaintext"))?;
+    }
+    Ok(())
 }
 
 /// Copies the authority's key to where every server finds it, and returns that path.
