@@ -31,7 +31,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) enum Job {
     Create(NewBackup, BackupOptions),
     Verify(Option<String>),
-    Restore(String, Box<hedgerow_admin::DiskSpec>),
+    Restore(String, Box<hedgerow_backup::RestoreRequest>),
     Delete(String),
     Expire(ExpiryRule),
 }
@@ -56,7 +56,13 @@ impl Job {
             Self::Verify(id) => (BackupAction::Verify, vec![("backup", id.clone())]),
             Self::Restore(id, spec) => (
                 BackupAction::Restore,
-                vec![("backup", text(id)), ("disk", text(&spec.name))],
+                vec![
+                    ("backup", text(id)),
+                    ("disk", text(&spec.disk.name)),
+                    ("tenant", spec.disk.tenant.clone()),
+                    ("keep_access", flag(spec.keep_access)),
+                    ("drop_access", flag(spec.drop_access)),
+                ],
             ),
             Self::Delete(id) => (BackupAction::Delete, vec![("backup", text(id))]),
             Self::Expire(rule) => (

@@ -7,11 +7,11 @@ use hedgerow_admin::{
     AdminClient, ChapLogin, DiskAccessChange, DiskDetails, DiskSpec, ErrorCode, Export, ExportTls,
 };
 use hedgerow_env::Env;
-use hedgerow_protocol::{NvmeKey, NvmeSecret};
+use hedgerow_protocol::{FormerAccess, NvmeKey, NvmeSecret};
 use serde::{Deserialize, Serialize};
 
-use crate::Result;
 use crate::manifest::SourceDisk;
+use crate::{BackupError, Result};
 
 /// Of the CHAP secret that nobody is told.
 const SECRET_BYTES: usize = 24;
@@ -22,7 +22,10 @@ const NO_HOST: &str = "0.0.0.0/32";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SourceAccess {
-    tenant: Option<String>,
+    pub(crate) tenant: Option<String>,
+    /// Absent from the backups of 1.0.0 and earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tenant_id: Option<u32>,
     initiators: Vec<String>,
     ip_ranges: Vec<String>,
     chap_user: Option<String>,
@@ -46,6 +49,7 @@ impl SourceAccess {
         Self {
             insecure_exports: access.exports.iter_mut().filter_map(insecure).collect(),
             tenant: disk.tenant.clone(),
+            tenant_id: None,
             initiators: access.initiators,
             ip_ranges: access.ip_ranges,
             chap_user: access.chap_user,
@@ -57,31 +61,27 @@ impl SourceAccess {
         }
     }
 
+    /// As [`Self::of`], with the id of the tenant.
+    pub(crate) async fn for_backup(client: &AdminClient, disk: &DiskDetails) -> Result<Self> {
+        let mut access = Self::of(disk);
+        if let Some(name) = &disk.tenant {
+            access.tenant_id = Some(client.show_tenant(name).await?.id);
+        }
+        Ok(access)
+    }
+
     /// Whether it has a login that the releases before feature level 24 do not know.
     pub(crate) fn has_host_logins(&self) -> bool {
         let needs_tls = |export: &Export| export.tls != ExportTls::Optional;
         self.require_tls || self.has_nvme_secret || self.exports.iter().any(needs_tls)
     }
 
-    /// Whether a rule admits every certificate of the disk's tenant.
-    fn admits_by_tenant(&self) -> bool {
-        let by_tenant = |one: &Export| one.tls == ExportTls::Mutual && one.hosts.is_empty();
-        self.require_tls && self.hosts.is_empty() || self.exports.iter().any(by_tenant)
-    }
-
     /// Gives `spec` these rules unless it has one of its own. Returns the warnings.
-    fn apply(mut self, env: &Env, spec: &mut DiskSpec) -> Vec<String> {
+    fn apply(self, env: &Env, spec: &mut DiskSpec) -> Vec<String> {
         fn given<T>(list: Vec<T>) -> Option<Vec<T>> {
             Some(list).filter(|list| !list.is_empty())
         }
         let (name, mut warnings) = (&spec.name, Vec::new());
-        let lost_tenant = self.tenant.take().filter(|_| spec.tenant.is_none());
-        if let Some(tenant) = &lost_tenant {
-            warnings.push(format!(
-                "the original belongs to the tenant {tenant}, and {name} to none; to change that, \
-                 run `hedgerow disk set {name} --tenant {tenant}`"
-            ));
-        }
         if spec.access != DiskAccessChange::default() {
             return warnings;
         }
@@ -92,13 +92,6 @@ impl SourceAccess {
             ));
             spec.access.ip_ranges = Some(vec![NO_HOST.into()]);
             return warnings;
-        }
-        if lost_tenant.is_some() && self.admits_by_tenant() {
-            warnings.push(format!(
-                "the original admits the certificates of its tenant, so no host can use {name} \
-                 until you also run `hedgerow disk set {name} --allow-ip RANGE`"
-            ));
-            self.ip_ranges = vec![NO_HOST.into()];
         }
         if let Some(user) = self.chap_user {
             warnings.push(format!(
@@ -131,17 +124,31 @@ impl SourceAccess {
 
 /// Gives `spec` the rules of the original. Its present ones come before the backup's, which may
 /// admit a host that has been removed since. Returns the warnings.
-pub(crate) async fn inherit(
+pub(crate) fn inherit(
     env: &Env,
-    client: &AdminClient,
-    source: &SourceDisk,
+    (source, present): (&SourceDisk, Option<&DiskDetails>),
+    (former, changes_tenant): (FormerAccess, bool),
     spec: &mut DiskSpec,
 ) -> Result<Vec<String>> {
-    let present = original(client, source).await?;
-    let known = (present.as_ref().map(SourceAccess::of)).or_else(|| source.access.clone());
+    let mut known = present
+        .map(SourceAccess::of)
+        .or_else(|| source.access.clone());
+    if former.is_dropped(changes_tenant) && spec.access == DiskAccessChange::default() {
+        if former == FormerAccess::Drop {
+            spec.access.ip_ranges = Some(vec![NO_HOST.into()]);
+            known = None;
+        } else if known
+            .as_ref()
+            .is_some_and(|it| !it.closed && it.ip_ranges != [NO_HOST])
+        {
+            return Err(BackupError::invalid(FormerAccess::refusal_for_hosts(
+                &source.name,
+            )));
+        }
+    }
     let mut warnings = known.map_or_else(Vec::new, |access| access.apply(env, spec));
     if let Some(renamed) = present.filter(|it| it.disk.name != source.name) {
-        let (then, now) = (&source.name, renamed.disk.name);
+        let (then, now) = (&source.name, &renamed.disk.name);
         warnings.push(format!(
             "this is a backup of the disk that was renamed from {then} to {now}"
         ));
@@ -149,11 +156,11 @@ pub(crate) async fn inherit(
     Ok(warnings)
 }
 
-/// The disk that was backed up, if this cluster still has it.
-async fn original(client: &AdminClient, source: &SourceDisk) -> Result<Option<DiskDetails>> {
-    if client.cluster_id().await? != source.cluster {
-        return Ok(None);
-    }
+/// The disk that was backed up, if its cluster, which is that of `client`, still has it.
+pub(crate) async fn original(
+    client: &AdminClient,
+    source: &SourceDisk,
+) -> Result<Option<DiskDetails>> {
     if let Some(found) = called(client, &source.name, source.id).await? {
         return Ok(Some(found));
     }

@@ -165,7 +165,8 @@ impl Repository {
             client.check_snapshot_level().await?;
             let details = client.show_disk(&new.disk).await?;
             let (revision, settings) = (details.revision(), settings_of(client, &details).await);
-            let (access, disk) = (Some(SourceAccess::of(&details)), details.disk);
+            let access = Some(SourceAccess::for_backup(client, &details).await?);
+            let disk = details.disk;
             let bucket = (client.shape_for_backup(&disk).await?).map(|shape| SourceBucket {
                 partitions: shape.partitions,
                 stamp_base: shape.stamp_offset(),

@@ -12,15 +12,39 @@ use hedgerow_admin::{
     AdminClient, AdminError, Disk, DiskDetails, DiskSpec, Extent, IncompleteDisk,
 };
 use hedgerow_env::{BoxFuture, ByteCount};
+use hedgerow_protocol::FormerAccess;
 use serde::Serialize;
 
 use crate::catalog::Item;
 use crate::keys::{self, MaybeCipher};
 use crate::manifest::{Entry, INDEX_BYTES, LEAF_BYTES, Manifest, total_bytes};
 use crate::object::CHUNK_BYTES;
+use crate::owner::Origin;
 use crate::repository::damage;
 use crate::settings::{self, completed, keep_rdm};
 use crate::{Backup, BackupError, IN_FLIGHT, Progress, Repository, Result, access, bucket};
+
+/// What to restore a backup as.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RestoreRequest {
+    /// The new disk. Without a tenant or data centres it gets the original's; the tenant `none` and
+    /// the data centre `any` ask for none.
+    pub disk: DiskSpec,
+    /// Keeps the original's access rules or grants, also for another tenant.
+    pub keep_access: bool,
+    /// Gives it none of them.
+    pub drop_access: bool,
+}
+
+impl From<DiskSpec> for RestoreRequest {
+    fn from(disk: DiskSpec) -> Self {
+        Self {
+            disk,
+            ..Self::default()
+        }
+    }
+}
 
 /// A backup, and the disk that now holds its data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -77,6 +101,53 @@ async fn create(
     let stamp_base = (bucket.stamp_base.unwrap_or(0)).saturating_add(manifest.snapshot.id);
     let creating = client.create_incomplete_bucket(spec, bucket.partitions, stamp_base);
     Ok(creating.await?)
+}
+
+/// A restore that has passed its checks.
+struct Plan {
+    spec: DiskSpec,
+    inherits_data_centres: bool,
+    /// For a bucket.
+    drops_grants: bool,
+    warnings: Vec<String>,
+}
+
+/// Decides who owns the copy, where it is stored and who may use it.
+async fn plan(reader: &Reader<'_>, client: &AdminClient, request: RestoreRequest) -> Result<Plan> {
+    let former = FormerAccess::from_flags(request.keep_access, request.drop_access);
+    let (former, manifest) = (former.map_err(BackupError::invalid)?, reader.manifest);
+    let (source, mut spec) = (&manifest.disk, request.disk);
+    let origin = Origin::find(client, source).await?;
+    let changes_tenant = origin.choose_tenant(source, &mut spec)?;
+    let inherits_data_centres = origin.choose_data_centres(source, &mut spec)?;
+    let (mut spec, mut warnings) = (completed(spec, manifest), Vec::new());
+    if manifest.bucket.is_none() {
+        let (env, sources) = (&reader.repository.env, (source, origin.original.as_ref()));
+        warnings = access::inherit(env, sources, (former, changes_tenant), &mut spec)?;
+        keep_rdm(&mut spec, manifest);
+    } else if changes_tenant && former == FormerAccess::Unstated {
+        Box::pin(bucket::check_private(reader, &spec.name)).await?;
+    }
+    Ok(Plan {
+        spec,
+        inherits_data_centres,
+        drops_grants: former.is_dropped(changes_tenant),
+        warnings,
+    })
+}
+
+/// The original's data centres may be the ones that were lost.
+fn with_data_centre_advice(error: BackupError, inherits_data_centres: bool) -> BackupError {
+    match error {
+        BackupError::Request(AdminError { code, message })
+            if inherits_data_centres && message.contains("data centre") =>
+        {
+            let advice = "the copy has the original's data centres unless --data-centres names \
+                          others, or `any`";
+            AdminError::new(code, format!("{message}; {advice}")).into()
+        }
+        other => other,
+    }
 }
 
 /// Reads the chunks of one backup as plaintext.
@@ -176,16 +247,17 @@ impl Repository {
     /// new disk `spec`. Its size, and the policy that `spec` leaves open, are the backup's.
     ///
     /// # Errors
-    /// The backup is damaged, the disk cannot be created, or the cluster or the store fails. An
-    /// older backup is never taken in place of a damaged one.
+    /// The tenant, the data centres or the access rules of the copy need a choice. Or the backup
+    /// is damaged, the disk cannot be created, or the cluster or the store fails. An older backup
+    /// is never taken in place of a damaged one.
     pub async fn restore(
         &self,
         client: &AdminClient,
         which: &str,
-        spec: DiskSpec,
+        spec: impl Into<RestoreRequest>,
         progress: &Progress,
     ) -> Result<RestoredBackup> {
-        (self.restore_boxed(client, which, spec, false, progress)).await
+        (self.restore_boxed(client, which, spec.into(), false, progress)).await
     }
 
     /// As [`Repository::restore`], but damaged data reads as zeros, and is listed.
@@ -196,10 +268,10 @@ impl Repository {
         &self,
         client: &AdminClient,
         which: &str,
-        spec: DiskSpec,
+        spec: impl Into<RestoreRequest>,
         progress: &Progress,
     ) -> Result<RestoredBackup> {
-        (self.restore_boxed(client, which, spec, true, progress)).await
+        (self.restore_boxed(client, which, spec.into(), true, progress)).await
     }
 
     #[inline(never)]
@@ -207,7 +279,7 @@ impl Repository {
         &'a self,
         client: &'a AdminClient,
         which: &'a str,
-        spec: DiskSpec,
+        request: RestoreRequest,
         skips: bool,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<RestoredBackup>> {
@@ -230,22 +302,21 @@ impl Repository {
                     progress,
                     skipped: skips.then(Mutex::default),
                 };
-                let mut spec = completed(spec, manifest);
-                let notes = access::inherit(&self.env, client, &manifest.disk, &mut spec).await?;
-                keep_rdm(&mut spec, manifest);
-                let new = create(client, spec, manifest).await?;
+                let plan = Box::pin(plan(&reader, client, request)).await?;
+                let new = (create(client, plan.spec, manifest).await)
+                    .map_err(|error| with_data_centre_advice(error, plan.inherits_data_centres))?;
                 let disk = &created.get_or_init(|| new).disk;
                 progress.doing(format!("restoring {}", item.id));
                 progress.begin(total_bytes(&manifest.pages));
                 let filled = match manifest.has_inventory() {
-                    true => Box::pin(bucket::fill(&reader, client, disk)).await,
+                    true => Box::pin(bucket::fill(&reader, client, disk, plan.drops_grants)).await,
                     false => fill(&reader, client, disk).await.map(|()| Vec::new()),
                 };
                 let grants = filled.map_err(|error| match error {
                     BackupError::Damaged(problem) => not_restored(&item.id, &problem, !skips),
                     other => other,
                 })?;
-                let notes = [notes, grants].concat();
+                let notes = [plan.warnings, grants].concat();
                 let original = manifest.disk.clone();
                 Ok((item.report(), notes, original, reader.into_skipped()))
             };

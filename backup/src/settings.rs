@@ -56,14 +56,8 @@ pub(crate) fn keep_rdm(spec: &mut DiskSpec, manifest: &Manifest) {
 
 /// Names the settings of `original` that the `restored` disk does not have.
 pub(crate) fn warnings(original: &SourceDisk, restored: &DiskDetails) -> Vec<String> {
-    // `access` has a warning of its own for the tenant.
-    let (values, name) = (original.settings().without("tenant"), &restored.disk.name);
-    let mut copy = DiskSettings::from(restored);
-    // The cluster chooses a data centre for a rack-aware disk, which may not be the original's.
-    if values.get::<Vec<String>>("data_centres").as_ref() != Some(&restored.data_centres) {
-        copy = copy.without("data_centres");
-    }
-    let copy = (name.as_str(), &copy);
+    let (values, name) = (original.settings(), &restored.disk.name);
+    let copy = (name.as_str(), &DiskSettings::from(restored));
     let mut warnings =
         Vec::from_iter(values.warning(SettingOperation::Restore, "the original", copy));
     if was_rdm(original) && !restored.rdm {

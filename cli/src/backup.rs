@@ -17,6 +17,7 @@ use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{AdminClient, AdminError, ErrorCode};
 use hedgerow_backup::{
     BackupError, BackupOptions, ExpiryRule, NewBackup, Progress, Removal, Repository,
+    RestoreRequest,
 };
 use hedgerow_env::Env;
 use serde::Serialize;
@@ -25,6 +26,7 @@ use serde_json::json;
 pub(crate) use self::location::{Location, S3Flags};
 use crate::client::{ClientOptions, Session};
 use crate::disk::DiskFlags;
+use crate::disk::handover::HandoverFlags;
 use crate::out::say;
 use crate::snapshot::Source;
 use crate::{confirm, duration, process, progress, render};
@@ -67,7 +69,8 @@ pub(crate) enum BackupCommand {
         keys: bool,
     },
     /// Copy a backup into a new disk, in any cluster. The policy that is not given is that of the
-    /// disk that was backed up, whatever default a flag shows
+    /// disk that was backed up, whatever default a flag shows. In the same cluster so are the tenant
+    /// and the data centres; `--tenant none` and `--data-centres any` remove them
     Restore(Box<Restore>),
     /// Delete a backup, and the chunks that no other needs. Needs no cluster
     Delete {
@@ -126,6 +129,8 @@ pub(crate) struct Restore {
     skip_damaged: bool,
     #[command(flatten)]
     flags: DiskFlags,
+    #[command(flatten)]
+    handover: HandoverFlags,
 }
 
 /// `hedgerow backup expire`
@@ -316,7 +321,11 @@ impl Runner {
     async fn restore(&self, restore: Restore) -> anyhow::Result<()> {
         let (repository, client) = (self.repository(&restore.location).await?, self.client()?);
         restore.flags.confirm(&client).await?;
-        let spec = restore.flags.into_spec(restore.name, 0)?;
+        let tenant = restore.flags.tenant();
+        let mut spec = RestoreRequest::from(restore.flags.into_spec(restore.name, 0)?);
+        spec.disk.tenant = tenant;
+        spec.keep_access = restore.handover.keep_access;
+        spec.drop_access = restore.handover.drop_access;
         let (which, progress) = (&restore.backup, &self.progress);
         let restoring = async {
             match restore.skip_damaged {

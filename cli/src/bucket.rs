@@ -18,6 +18,7 @@ use hedgerow_protocol::EVENT_QUEUE_MAX;
 use serde_json::json;
 
 use crate::client::Session;
+use crate::disk::handover::HandoverFlags;
 use crate::disk::services::{FixedFlags, RefusedFlags};
 use crate::disk::{CommonFlags, PolicyFlags, trimmed, unless_none};
 use crate::limit::{Limit, QosFlags};
@@ -111,7 +112,7 @@ impl CreateBucket {
 #[derive(Args, Debug)]
 #[command(group(
     ArgGroup::new("setting").required(true).multiple(true).args(QuotaFlags::IDS)
-        .args(CommonFlags::IDS).args(PolicyFlags::IDS).args(QosFlags::IDS)
+        .args(CommonFlags::IDS).args(PolicyFlags::IDS).args(QosFlags::IDS).arg("drop_access")
 ))]
 #[command(override_usage = "hedgerow bucket set <NAME> <OPTION>...")]
 #[command(mut_args(PolicyFlags::without_default))]
@@ -122,6 +123,8 @@ pub(crate) struct SetBucket {
     quotas: QuotaFlags,
     #[command(flatten)]
     common: CommonFlags,
+    #[command(flatten)]
+    handover: HandoverFlags,
     #[command(flatten)]
     _fixed: RefusedFlags,
     /// Free text that `bucket show` prints
@@ -174,6 +177,8 @@ impl SetBucket {
         let policy = self.common.policy.fields();
         DiskChange {
             tenant: self.common.tenant.clone().map(unless_none),
+            keep_access: self.handover.keep_access,
+            drop_access: self.handover.drop_access,
             class: self.common.class.clone().map(unless_none),
             description: self.description.clone(),
             data_centres: Some(trimmed(&self.common.data_centres))
@@ -274,26 +279,33 @@ async fn create(session: &Session, options: CreateBucket) -> anyhow::Result<()> 
 async fn set(session: &Session, options: SetBucket) -> anyhow::Result<()> {
     let client = &session.client;
     let bucket = find(session, &options.name).await?;
-    let change = options.disk_change();
+    let mut change = options.disk_change();
+    // Like the new rules of a disk, a new tenant's policy replaces all former grants.
+    let changes_tenant = (change.tenant.as_ref()).is_some_and(|it| *it != bucket.tenant);
+    change.drop_access |= changes_tenant && options.policy.is_some() && !change.keep_access;
     options.common.policy.confirm(client).await?;
     let (mut changed, mut warnings, mut settings) = (Vec::new(), Vec::new(), None);
-    for (name, setting) in options.settings()? {
+    let given = options.settings()?;
+    let changes_disk = change != DiskChange::default();
+    // A new policy is for the new tenant, and must not be dropped with the former grants.
+    let is_handover = change.tenant.is_some() || change.drop_access;
+    if is_handover {
+        warnings = change_disk(session, &bucket, change.clone()).await?;
+        changed.push(if change.drop_access {
+            "grants"
+        } else {
+            "tenant"
+        });
+    }
+    for (name, setting) in given {
         let changing = client.configure_bucket(&bucket, setting);
         let result = session.wait("changing the bucket", changing).await;
         let result = result.map_err(text_file::naming_policy(options.policy.clone()));
         settings = Some(after(&changed, result)?);
         changed.push(name);
     }
-    let changes_disk = change != DiskChange::default();
-    if changes_disk {
-        let disk = (session.wait("looking up the bucket", client.show_disk(&bucket.name))).await?;
-        if disk.disk.id != bucket.id {
-            let text = format!("bucket {} was deleted meanwhile", bucket.name);
-            return Err(AdminError::new(ErrorCode::NotFound, text).into());
-        }
-        let changing = client.change_disk(&disk, change);
-        let result = session.wait("changing the bucket", changing).await;
-        warnings = after(&changed, result)?.warnings;
+    if changes_disk && !is_handover {
+        warnings = after(&changed, change_disk(session, &bucket, change).await)?;
     }
     let mut details = match options.quotas.change() {
         None => show(session, &bucket.name).await?,
@@ -320,6 +332,25 @@ async fn set(session: &Session, options: SetBucket) -> anyhow::Result<()> {
         false => say!("{}", text::details(&details, settings.as_ref())),
     }
     Ok(())
+}
+
+/// Changes the settings that a bucket has as a disk. Returns the warnings.
+async fn change_disk(
+    session: &Session,
+    bucket: &Bucket,
+    change: DiskChange,
+) -> Result<Vec<String>, AdminError> {
+    let client = &session.client;
+    let disk = (session.wait("looking up the bucket", client.show_disk(&bucket.name))).await?;
+    if disk.disk.id != bucket.id {
+        let text = format!("bucket {} was deleted meanwhile", bucket.name);
+        return Err(AdminError::new(ErrorCode::NotFound, text));
+    }
+    let changing = client.change_disk(&disk, change);
+    Ok(session
+        .wait("changing the bucket", changing)
+        .await?
+        .warnings)
 }
 
 /// An error names the settings that were `changed` before it.

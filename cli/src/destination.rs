@@ -11,7 +11,6 @@ use hedgerow_admin::{Destination, DestinationSpec};
 use serde_json::json;
 
 use crate::client::Session;
-use crate::disk::unless_none;
 use crate::out::say;
 use crate::render::Column::Left;
 use crate::{confirm, render, text_file};
@@ -63,7 +62,7 @@ impl SetDestination {
     fn spec(&self) -> anyhow::Result<DestinationSpec> {
         let mut spec = DestinationSpec::default();
         spec.url.clone_from(&self.url);
-        spec.tenant = self.tenant.clone().and_then(unless_none);
+        spec.tenant.clone_from(&self.tenant);
         if let Some(path) = &self.token_file {
             let token = text_file::read("the token file", path)?;
             ensure!(
@@ -135,15 +134,10 @@ pub(crate) fn run(
     })
 }
 
-/// A replacement keeps the tenant, so that a new URL does not open the destination to all buckets.
 async fn set(session: &Session, options: &SetDestination) -> anyhow::Result<Destination> {
-    let (client, mut spec) = (&session.client, options.spec()?);
+    let (client, spec) = (&session.client, options.spec()?);
     let all = (session.wait("looking up the destination", client.destinations())).await?;
-    let former = all.into_iter().find(|one| one.name == options.name);
-    let is_replaced = former.is_some();
-    if options.tenant.is_none() {
-        spec.tenant = former.and_then(|former| former.tenant);
-    }
+    let is_replaced = all.iter().any(|one| one.name == options.name);
     let setting = client.set_destination(&options.name, spec);
     let set = session.wait("setting the destination", setting).await?;
     if is_replaced && options.token_file.is_none() {

@@ -8,6 +8,7 @@ mod clone;
 mod damage;
 pub(crate) mod erasure;
 mod export;
+pub(crate) mod handover;
 mod image_decoder;
 mod image_format;
 mod image_length;
@@ -302,6 +303,11 @@ impl DiskFlags {
     /// See [`PolicyFlags::confirm`].
     pub(crate) async fn confirm(&self, client: &AdminClient) -> anyhow::Result<()> {
         self.common.policy.confirm(client).await
+    }
+
+    /// The value of `--tenant`, which may be `none`.
+    pub(crate) fn tenant(&self) -> Option<String> {
+        self.common.tenant.clone()
     }
 
     /// The block size that the disk will have.

@@ -81,7 +81,8 @@ pub(crate) struct Settings {
     /// The class of new standby disks, or `none`
     #[arg(long)]
     class: Option<String>,
-    /// The tenant of new standby disks, or `none`
+    /// The tenant of the standby disks, or `none`. Those of the former tenant follow, without their
+    /// access rules
     #[arg(long)]
     tenant: Option<String>,
     /// The start of new standby disks' names, or `none`

@@ -78,11 +78,10 @@ impl TenantFlags {
     }
 
     fn into_change(self) -> TenantChange {
-        let named = self.proxies.as_deref().map(crate::disk::trimmed);
         TenantChange {
             description: self.description,
             quota_bytes: self.quota.map(|limit| limit.0),
-            proxies: named.map(|names| if names == ["any"] { Vec::new() } else { names }),
+            proxies: self.proxies.as_deref().map(crate::disk::trimmed),
         }
     }
 }

@@ -463,7 +463,7 @@ def test_an_access_key_shows_its_secret_once():
     admin.refused(404, "not_found", "GET", f"/keys/{key['id']}")
 
 
-def test_an_empty_list_that_opens_a_disk_or_every_bucket_gets_a_warning():
+def test_an_empty_list_that_opens_a_disk_gets_a_warning():
     admin.create("/disks", name="emptied", size_bytes=1 << 20, access={"ip_ranges": ["192.0.2.9"]})
     schedule = {"every_seconds": 3600, "keep_seconds": 3600}
     change = {"access": {"ip_ranges": []}, "schedule": schedule}
@@ -471,10 +471,11 @@ def test_an_empty_list_that_opens_a_disk_or_every_bucket_gets_a_warning():
     assert "every host" in opened.body["warnings"][-1]
     assert "every host" in opened.headers.get_all("Warning")[-1]
     admin.expect(204, "DELETE", "/disks/emptied")
-    for limit, warns in [({"buckets": []}, True), ({"buckets": ["logs"]}, False), ({}, False)]:
-        key = admin.expect(201, "POST", "/keys", {"name": "emptied"} | limit)
-        assert ("warnings" in key.body, "Warning" in key.headers) == (warns, warns)
-        admin.expect(204, "DELETE", f"/keys/{key.body['id']}")
+
+
+def test_an_empty_list_of_buckets_or_proxies_is_refused() -> None:
+    admin.refused(400, "malformed", "POST", "/keys", {"name": "emptied", "buckets": []})
+    admin.refused(400, "malformed", "POST", "/tenants", {"name": "emptied", "proxies": []})
 
 
 def test_without_a_peer_there_are_no_mirrors():

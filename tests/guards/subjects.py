@@ -102,8 +102,9 @@ def restore(subject, people=None):
     if not subject.repository().exists():
         subject.cli(f"backup create NAME {subject.repository()}")
     copy = replace(subject, name=f"{subject.name}-copy", people=people or subject.people)
-    tenant = copy.people.tenant(copy.role)
-    copy.cli(f"backup restore {subject.repository()} {subject.name} NAME --tenant {tenant}")
+    # In the same cluster the copy keeps its tenant.
+    owner = f"--tenant {people.tenant(copy.role)} --keep-access" if people else ""
+    copy.cli(f"backup restore {subject.repository()} {subject.name} NAME {owner}")
     return copy
 
 
@@ -130,7 +131,7 @@ def is_detached(subject):
 
 
 def change_tenant(subject):
-    subject.cli(f"disk set NAME --tenant {subject.people.tenant('heir')}")
+    subject.cli(f"disk set NAME --tenant {subject.people.tenant('heir')} --keep-access")
     return replace(subject, role="heir")
 
 

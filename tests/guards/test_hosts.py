@@ -6,12 +6,13 @@ import socket
 import ssl
 import subprocess
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import host as nvme
 import nfs4
 import pytest
-from cluster import AWAY, Refused, checked, eventually, refused, run
+from cluster import AWAY, HOME, Refused, checked, eventually, refused, run
 from dhchap import Login, new_secret
 from subjects import People, Subject
 
@@ -81,9 +82,42 @@ def test_neither_a_renewal_nor_a_restore_loses_the_tenant_of_a_certificate():
     eventually(lambda: AWAY.over_nbds(disk.name, READ, folder))
     disk.cli(f"backup create NAME {disk.repository()}")
     assert AWAY.cli(f"backup restore {disk.repository()} {disk.name} owned-copy")
-    copy = AWAY.cli("disk show owned-copy")["disk"]
-    assert (copy["tenant"], copy["access"]["ip_ranges"]) == (None, ["0.0.0.0/32"])
+    eventually(lambda: AWAY.over_nbds("owned-copy", READ, folder))
     refused(AWAY.over_nbds, "owned-copy", READ, stranger)
+
+
+def test_new_rules_of_a_new_tenant_replace_all_former_ones() -> None:
+    disk = filled("disk", "sold", "--allow-host seller --allow-initiator iqn.2026-01.test:seller")
+    disk.cli(f"backup create NAME {disk.repository()}")
+    buyer = f"--tenant {disk.people.tenant('buyer')}"
+    folder = AWAY.certify("seller", buyer)
+    restore = f"backup restore {disk.repository()} sold"
+    for name, command in [
+        ("sold-clone", "disk clone sold"),
+        ("sold-copy", restore),
+        ("sold", "disk set"),
+    ]:
+        refused(AWAY.cli, f"{command} {name} {buyer}", because="--keep-access")
+        AWAY.cli(f"{command} {name} {buyer} --allow-initiator iqn.2026-01.test:buyer")
+        eventually(partial(AWAY.over_iscsi, name, READ, host="buyer"))
+        refused(AWAY.over_iscsi, name, READ, host="seller")
+        refused(AWAY.over_nbds, name, READ, folder)
+
+
+def test_a_restore_elsewhere_demands_a_tenant_and_data_centres() -> None:
+    disk = Subject("disk", "moved", People(HOME, "moved"))
+    disk.create("--placement rack-aware --allow-ip 192.0.2.9")
+    disk.cli(f"backup create NAME {disk.repository()}")
+    line = f"backup restore {disk.repository()} moved moved"
+    namesake = People(AWAY, "moved").tenant(disk.role)
+    for choice, missing in [
+        (f"--tenant {namesake}", "--tenant"),
+        ("--data-centres any", "--data-centres"),
+        ("--keep-access", "--keep-access"),
+    ]:
+        refused(AWAY.cli, line, because=missing)
+        line += f" {choice}"
+    assert AWAY.cli(line)["disk"]["access"]["ip_ranges"] == ["192.0.2.9/32"]
 
 
 def test_a_hosts_certificate_is_no_credential_and_a_credential_is_no_hosts():

@@ -2,6 +2,8 @@
 
 import json
 import os
+import subprocess
+from pathlib import Path
 
 import pytest
 import swiftclient
@@ -30,6 +32,13 @@ def public(bucket, *keys):
 
 def warnings(answer):
     return " ".join(answer["disk"]["warnings"])
+
+
+def refusal(*arguments: str) -> str:
+    command = [os.environ["HEDGEROW"], *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode != 0, done.stdout
+    return done.stderr
 
 
 def swift(key, account):
@@ -69,7 +78,9 @@ def test_a_restore_that_cannot_read_the_original_grants_nothing(tmp_path):
     hedgerow("backup", "create", "crowded", str(tmp_path))
     # The restore reads the original through a snapshot, for which the quota has no room.
     hedgerow("tenant", "set", "crowded", "--quota-counts-snapshots", "true", "--quota", "1")
-    restored = hedgerow("backup", "restore", str(tmp_path), "crowded", "uncertain")
+    restored = hedgerow(
+        "backup", "restore", str(tmp_path), "crowded", "uncertain", "--tenant=none", "--keep-access"
+    )
     assert "grants nothing" in warnings(restored)
     assert public("crowded", "by-acl", "by-policy") == ["by-acl", "by-policy"]
     assert public("uncertain", "by-acl", "by-policy") == []
@@ -119,3 +130,70 @@ def test_a_former_owner_signs_no_temporary_url():
     wait_until(lambda: status("seller") == 401)
     assert "x-container-meta-temp-url-key" not in buyer.head_container("sold")
     assert status("buyer") == 401
+
+
+def test_another_tenant_gets_grants_only_on_request(tmp_path: Path) -> None:
+    giver, taker = tenant("giver"), client(key=tenant("taker"))
+    s3, names = client(key=giver), ("by-acl", "by-policy", "denied")
+    limited = client(key=hedgerow("key", "create", "limited", "--tenant=giver", "--bucket=gift"))
+    s3.create_bucket(Bucket="gift")
+    for key in names:
+        s3.put_object(Bucket="gift", Key=key, Body=b"x")
+    s3.put_object_acl(Bucket="gift", Key="by-acl", ACL="public-read")
+    upload = {"Bucket": "gift", "Key": "late"}
+    upload["UploadId"] = s3.create_multipart_upload(**upload, ACL="public-read")["UploadId"]
+    parts = [{"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"x")["ETag"]}]
+    assert "ACLs of objects" in refusal("bucket", "set", "gift", "--tenant=taker")
+    statements = rule("Allow", "*", "*/by-policy"), rule("Deny", "*", "gift/denied")
+    s3.put_bucket_policy(Bucket="gift", Policy=policy(*statements))
+    swift(giver, "giver").post_container("gift", {"X-Container-Read": "giver:*"})
+    hedgerow("backup", "create", "gift", f"{tmp_path}/backups")
+
+    restore = ("backup", "restore", f"{tmp_path}/backups", "gift")
+    for kind, command in [("clone", ("disk", "clone", "gift")), ("restore", restore)]:
+        assert "--keep-access" in refusal(*command, "unsaid", "--tenant=taker")
+        for choice, shared in [("keep", ["by-acl", "by-policy"]), ("drop", [])]:
+            hedgerow(*command, f"{choice}-{kind}", "--tenant=taker", f"--{choice}-access")
+            assert public(f"{choice}-{kind}", *names) == shared
+
+    assert "Swift ACLs" in refusal("bucket", "set", "gift", "--tenant=none")
+    hedgerow("bucket", "set", "gift", "--tenant=taker", "--drop-access")
+    taker.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+    assert read(taker, "gift", "by-acl") == b"x"
+    assert public("gift", *names, "late") == []
+    for caller, key in [(s3, "by-acl"), (limited, "by-acl"), (taker, "denied")]:
+        with refused("AccessDenied"):
+            read(caller, "gift", key)
+    with pytest.raises(swiftclient.ClientException, match="403"):
+        swift(giver, "taker").get_object("gift", "by-acl")
+    taker.put_object_acl(Bucket="gift", Key="by-policy", ACL="public-read")
+    assert public("gift", *names) == ["by-policy"]
+
+    (tmp_path / "policy.json").write_text(policy(rule("Allow", "*", "keep-clone/denied")))
+    hedgerow("bucket", "set", "keep-clone", "--tenant=giver", f"--policy={tmp_path}/policy.json")
+    assert public("keep-clone", *names) == ["denied"]
+
+    assert "--tenant" in refusal(*restore, "unsaid")
+    hedgerow(*restore, "former-gift", "--tenant=taker")
+    assert public("former-gift", *names) == []
+
+
+def test_a_restore_keeps_its_tenant_by_id(s3, tmp_path: Path) -> None:
+    owner = client(key=tenant("payer"))
+    owner.create_bucket(Bucket="payroll")
+    owner.put_object(Bucket="payroll", Key="file", Body=b"x")
+    hedgerow("backup", "create", "payroll", str(tmp_path))
+    restore = ("backup", "restore", str(tmp_path), "payroll")
+    for former, name in [("payroll", "with-original"), ("with-original", "without-original")]:
+        hedgerow(*restore, name)
+        assert read(owner, name, "file") == b"x"
+        with refused("AccessDenied"):
+            read(s3, name, "file")
+        hedgerow("bucket", "delete", former, "--force")
+    hedgerow("bucket", "delete", "without-original", "--force")
+
+    hedgerow("tenant", "delete", "payer")
+    namesake = client(key=tenant("payer"))
+    assert "has been deleted" in refusal(*restore, "chosen")
+    hedgerow(*restore, "chosen", "--tenant=payer")
+    assert read(namesake, "chosen", "file") == b"x"

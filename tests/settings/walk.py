@@ -159,17 +159,16 @@ class Subject:
     def fault(self, row, operation, value, snapshot):
         """What is wrong with the `value` of a result, if anything."""
         fate, original = row.fates[operation], self.present[row]
-        if fate == "narrowed":
+        # As its note says, a Swift ACL loses its Keystone roles even on request.
+        if fate == "narrowed" or (row.key, fate) == ("swift_acls", "on request"):
             is_within = example_of(row).is_within(value, original)
             return None if is_within else f"{value} grants more than {original}"
         if (row.key, fate) == ("encryption", "peer"):
             # As the row's note says.
             return "it is not encrypted" if value == self.kind.defaults[row] else None
-        if (row.key, operation, fate) == ("data_centres", "restore", "dropped"):
-            # The copy is rack-aware, so by default the cluster chooses one, and it has only one.
-            fate = "kept"
         expected = {
             "kept": original,
+            "on request": original,
             "refused": original,
             "snapshot": self.snapshots[snapshot][row],
             "dropped": self.kind.defaults[row],
@@ -229,7 +228,12 @@ class Subject:
         self.copy()
         self.change("revert", f"snapshot revert {self.name} before", snapshot="before")
         self.change("rename", f"disk rename {self.name} {self.name}-2", f"{self.name}-2")
-        self.change("new tenant", f"disk set {self.name} --tenant heir")
+        hand_over = f"disk set {self.name} --tenant heir"
+        if any(row.fates["new tenant"] == "on request" for row in self.rows):
+            with suppress(Refused):
+                HOME.cli(hand_over)
+                FAILURES.append(f"{self.name}: a new tenant needs no choice about access")
+        self.change("new tenant", f"{hand_over} --keep-access")
         if "mirror" in self.refusals:
             self.attempt("mirror", "mirror create", self.name, "--to away")
 

@@ -10,7 +10,9 @@ use axum::response::Response;
 use hedgerow_admin::{
     BackupTarget, DiskAccessChange, DiskSpec, HasPolicy as _, QosChange, Task, with_policy_fields,
 };
-use hedgerow_backup::{Backup, BackupOptions, ExpiryRule, S3_REGION_DEFAULT, Target};
+use hedgerow_backup::{
+    Backup, BackupOptions, ExpiryRule, RestoreRequest, S3_REGION_DEFAULT, Target,
+};
 use hedgerow_protocol::{S3Access, S3Secret};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -319,17 +321,25 @@ with_policy_fields! {
         #[serde(default)]
         #[schema(max_length = 1024)]
         description: String,
-        /// Its owner.
+        /// Its owner; `null` or `none` for none. By default the original's. It is required if that
+        /// tenant is not in this cluster.
+        #[serde(default, deserialize_with = "hedgerow_admin::null_as_none")]
         tenant: Option<String>,
+        /// Keeps the access rules, or a bucket's grants, although the tenant is not the original's.
+        #[serde(default)]
+        keep_access: bool,
+        /// Gives it none of the original's access rules or grants.
+        #[serde(default)]
+        drop_access: bool,
         /// The class of service to take its policy (but not the block size) and QoS limits from.
         class: Option<String>,
-        /// The data centres that its copies stay within; empty for any.
-        #[serde(default)]
-        data_centres: Vec<String>,
+        /// The data centres that its copies stay within; `["any"]` or empty for any. By default the
+        /// original's. In another cluster it is required if the original had any.
+        data_centres: Option<Vec<String>>,
         /// Whether it refuses deletion and shrinking.
         #[serde(default)]
         protected: bool,
-        /// Who may use it; everybody by default.
+        /// Who may use it; by default the hosts that the original admits.
         #[serde(default)]
         access: DiskAccessChange,
         /// Its limits.
@@ -338,20 +348,26 @@ with_policy_fields! {
     }
 }
 
-impl From<RestoreSpec> for DiskSpec {
+impl From<RestoreSpec> for RestoreRequest {
     fn from(spec: RestoreSpec) -> Self {
         let policy = spec.policy();
-        Self {
+        let data_centres = match spec.data_centres {
+            Some(names) if names.is_empty() => vec!["any".into()],
+            given => given.unwrap_or_default(),
+        };
+        let mut request = Self::from(DiskSpec {
             name: spec.name,
             description: spec.description,
             tenant: spec.tenant,
             class: spec.class,
-            data_centres: spec.data_centres,
+            data_centres,
             protected: spec.protected,
             access: spec.access,
             qos: spec.qos,
-            ..Self::from_policy(policy)
-        }
+            ..DiskSpec::from_policy(policy)
+        });
+        (request.keep_access, request.drop_access) = (spec.keep_access, spec.drop_access);
+        request
     }
 }
 

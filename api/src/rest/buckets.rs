@@ -13,12 +13,11 @@ use hedgerow_admin::{
 };
 use hedgerow_protocol::DISK_PAGE_MAX;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::extract::{Body, Empty, Path, Query, form};
+use super::extract::{Body, Empty, Path, Query};
 use super::idempotency::{IdempotencyKey, Keyed};
 use super::order::{HealthFilter, Sort, all_disks};
 use super::page::{Page, Paging, list_of};
@@ -275,21 +274,12 @@ async fn list_access_keys(
             body = CreatedAccessKey),
     )
 )]
-async fn create_access_key(caller: Caller, request: Keyed<Value>) -> Result<Response, Problem> {
-    let request = request.read(|body| {
-        let lists_no_bucket = body["buckets"].as_array().is_some_and(Vec::is_empty);
-        Ok((form::<AccessKeySpec>(&body)?, lists_no_bucket))
-    })?;
+async fn create_access_key(
+    caller: Caller,
+    request: Keyed<AccessKeySpec>,
+) -> Result<Response, Problem> {
     let creating = request.once(caller, |attempt| async move {
-        let (spec, lists_no_bucket) = attempt.body;
-        let mut created = attempt.client.add_access_key(spec).await?;
-        if lists_no_bucket && created.key.policy.is_none() {
-            created.warnings.push(format!(
-                "an empty list of buckets is no limit, so the key {} opens every bucket of its \
-                 owner; if that is not meant, delete the key and create it with its buckets",
-                created.key.name
-            ));
-        }
+        let created = attempt.client.add_access_key(attempt.body).await?;
         Ok(Located::created("keys", &created.key.id, &created).with_secrets(&["secret"]))
     });
     creating.await

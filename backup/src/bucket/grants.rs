@@ -5,11 +5,19 @@
 use bytes::Bytes;
 use hedgerow_admin::{AdminClient, AdminError, Disk, ErrorCode, Snapshot};
 use hedgerow_env::TenantId;
-use hedgerow_namespace::grants::{AccessRows, GrantRestorer, Identities};
-use hedgerow_protocol::ObjectError;
+use hedgerow_namespace::grants::{
+    AccessRows, GrantRestorer, GrantSurvey, Identities, NOTIFICATION_RULES, OBJECT_ACLS,
+    carried_grants,
+};
+use hedgerow_protocol::{FormerAccess, ObjectError};
 
-use super::records::Record;
+use super::INVENTORY;
+use super::records::{self, Record};
 use crate::manifest::{Manifest, SourceDisk};
+use crate::object::CHUNK_BYTES;
+use crate::repository::{Marks, damage};
+use crate::restore::Reader;
+use crate::tree::Tree;
 use crate::{BackupError, Result};
 
 async fn is_foreign(client: &AdminClient, source: &SourceDisk) -> Result<bool> {
@@ -21,6 +29,7 @@ pub(super) async fn restorer(
     client: &AdminClient,
     manifest: &Manifest,
     disk: &Disk,
+    drops_grants: bool,
 ) -> Result<Option<GrantRestorer>> {
     if manifest.bucket.is_none() {
         return Ok(None);
@@ -38,7 +47,46 @@ pub(super) async fn restorer(
     let owner = TenantId(owner.map_or(0, |one| one.id));
     let tenants = tenants.into_iter().map(|one| (one.name, TenantId(one.id)));
     let known = Identities::new(tenants, keys.into_iter().map(|key| key.id));
-    Ok(Some(GrantRestorer::new((&disk.name, owner), source, known)))
+    let mut restorer = GrantRestorer::new((&disk.name, owner), source, known);
+    if drops_grants {
+        restorer.drop_grants();
+    }
+    Ok(Some(restorer))
+}
+
+/// Refuses to restore a bucket with grants as `name` for another tenant. Reads only the inventory.
+pub(crate) async fn check_private(reader: &Reader<'_>, name: &str) -> Result<()> {
+    let (marks, source) = (Marks::new(), &reader.manifest.disk.name);
+    let mut inventory = Tree {
+        repository: reader.repository,
+        marks: &marks,
+        pages: reader.manifest.pages.clone(),
+        index: None,
+        leaf: None,
+    };
+    let (mut survey, mut offset) = (GrantSurvey::default(), INVENTORY.start);
+    while INVENTORY.contains(&offset)
+        && let Some(entry) = inventory.get(offset).await?
+    {
+        let malformed = || damage("inventory chunk", &entry, "is malformed");
+        for record in records::decode(reader.chunk(&entry).await?).ok_or_else(malformed)? {
+            if let Record::Row { key, value, .. } = record {
+                survey.row(&key, &value).map_err(|_| malformed())?;
+            }
+        }
+        offset += CHUNK_BYTES;
+    }
+    let rows = survey.access_rows().map_err(damaged)?;
+    let mut found = carried_grants(rows.config());
+    // Under another name the rules are dropped in any case.
+    found.retain(|kind| *kind != NOTIFICATION_RULES || name == source);
+    found.extend(survey.has_shared_object(&rows).then_some(OBJECT_ACLS));
+    match found.is_empty() {
+        true => Ok(()),
+        false => Err(BackupError::invalid(FormerAccess::refusal_for_grants(
+            source, &found,
+        ))),
+    }
 }
 
 pub(super) fn rewrite(

@@ -8,6 +8,7 @@ use hedgerow_admin::{
 use hedgerow_protocol::DISK_NAME_BYTES_MAX;
 
 use super::access::AccessFlags;
+use super::handover::HandoverFlags;
 use super::schedule::{self, ScheduleFlags};
 use super::{
     DATA_CENTRES_ALIASES, PolicyFlags, find, print_created, print_details, print_notices,
@@ -43,6 +44,8 @@ pub(crate) struct CloneDisk {
     #[arg(long)]
     tenant: Option<String>,
     #[command(flatten)]
+    handover: HandoverFlags,
+    #[command(flatten)]
     policy: PolicyFlags,
     /// Keep the copies within these data centres, separated by commas. A rack-aware disk takes one
     #[arg(long, value_name = "NAMES", value_delimiter = ',', aliases = DATA_CENTRES_ALIASES)]
@@ -73,6 +76,8 @@ impl CloneDisk {
             read_only: self.read_only,
             description: self.description,
             tenant: self.tenant.map(unless_none),
+            keep_access: self.handover.keep_access,
+            drop_access: self.handover.drop_access,
             class: self.class.map(unless_none),
             data_centres: self.data_centres.as_deref().map(trimmed),
             protected: self.protect,

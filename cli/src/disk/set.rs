@@ -5,6 +5,7 @@ use hedgerow_admin::{DiskChange, DiskDetails, HasPolicy as _};
 use hedgerow_protocol::Policy;
 
 use super::access::AccessFlags;
+use super::handover::HandoverFlags;
 use super::schedule::{self, ScheduleFlags};
 use super::{DATA_CENTRES_ALIASES, PolicyFlags, print_details, show, trimmed, unless_none};
 use crate::client::Session;
@@ -14,7 +15,7 @@ use crate::limit::QosFlags;
 #[derive(Args, Debug)]
 #[command(group(
     ArgGroup::new("setting").required(true).multiple(true).args(AccessFlags::IDS).args(QosFlags::IDS)
-        .args(ScheduleFlags::IDS).args(PolicyFlags::IDS)
+        .args(ScheduleFlags::IDS).args(PolicyFlags::IDS).arg("drop_access")
 ))]
 #[command(override_usage = "hedgerow disk set <NAME> <OPTION>...")]
 #[command(mut_args(PolicyFlags::for_set))]
@@ -28,6 +29,8 @@ pub(crate) struct SetDisk {
     /// The tenant that owns the disk, or `none`
     #[arg(long, group = "setting")]
     tenant: Option<String>,
+    #[command(flatten)]
+    handover: HandoverFlags,
     #[command(flatten)]
     policy: PolicyFlags,
     /// Keep the copies within these data centres, separated by commas. A rack-aware disk takes one
@@ -102,6 +105,8 @@ impl SetDisk {
         access.nvme_controller_secret = access.nvme_controller_secret.or(without);
         Ok(DiskChange {
             tenant: self.tenant.map(unless_none),
+            keep_access: self.handover.keep_access,
+            drop_access: self.handover.drop_access,
             class: self.class.map(unless_none),
             description: self.description,
             data_centres: named.or(self.any_data_centre.then(Vec::new)),

@@ -125,7 +125,7 @@ pub struct PeerChange {
     #[serde(default, deserialize_with = "nullable")]
     #[schema(value_type = Option<String>)]
     pub class: Option<Option<String>>,
-    /// Their tenant.
+    /// Their tenant. Existing standbys of the former tenant follow, without their access rules.
     #[serde(default, deserialize_with = "nullable")]
     #[schema(value_type = Option<String>)]
     pub tenant: Option<Option<String>>,

@@ -9,7 +9,7 @@ mod notice;
 mod rules;
 mod tenant;
 
-use hedgerow_protocol::{AdminReply, AdminRequest, TenancyReply, TenancyRequest};
+use hedgerow_protocol::{AdminReply, AdminRequest, FormerAccess, TenancyReply, TenancyRequest};
 use serde::{Deserialize, Deserializer};
 
 pub use self::class::{Class, ClassChange, NewClass};
@@ -24,6 +24,34 @@ pub(crate) fn nullable<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Option<T>>, D::Error> {
     Option::deserialize(deserializer).map(Some)
+}
+
+/// Reads the name of a tenant, and `null` as `none`, which no tenant can be called. An absent key,
+/// which `#[serde(default)]` makes `None`, then differs from both.
+///
+/// # Errors
+/// The value is neither a string nor `null`.
+pub fn null_as_none<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<String>, D::Error> {
+    let name = Option::deserialize(deserializer)?;
+    Ok(Some(name.unwrap_or_else(|| "none".into())))
+}
+
+/// Reads a list that limits something, and that a request without the limit leaves out.
+pub(crate) fn non_empty<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<String>, D::Error> {
+    let list = Vec::deserialize(deserializer)?;
+    let text = "the list is empty: name at least one, or leave it out for no limit";
+    match list.is_empty() {
+        true => Err(serde::de::Error::custom(text)),
+        false => Ok(list),
+    }
+}
+
+pub(crate) fn former_access(keep: bool, drop: bool) -> Result<FormerAccess, AdminError> {
+    FormerAccess::from_flags(keep, drop).map_err(invalid)
 }
 
 fn invalid(message: impl Into<String>) -> AdminError {

@@ -20,6 +20,7 @@ mod corruption;
 mod drives;
 mod encryption;
 mod guards;
+mod handover;
 mod history;
 mod holders;
 mod lifecycle;

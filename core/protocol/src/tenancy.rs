@@ -7,6 +7,7 @@
 mod class;
 mod creation;
 mod disk;
+mod handover;
 mod request;
 mod snapshot_quota;
 mod tenant;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 pub use self::class::*;
 pub use self::creation::*;
 pub use self::disk::*;
+pub use self::handover::*;
 pub use self::request::*;
 pub use self::snapshot_quota::*;
 pub use self::tenant::*;

@@ -42,7 +42,7 @@ impl From<DestinationView> for Destination {
     }
 }
 
-/// All settings of a destination. One that is left out is removed.
+/// All settings of a destination. One that is left out is removed, except the tenant.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -53,7 +53,9 @@ pub struct DestinationSpec {
     pub token: Option<String>,
     /// The certificate authorities to trust instead of the system's, in PEM.
     pub ca_pem: Option<String>,
-    /// The only tenant whose buckets may use it.
+    /// The only tenant whose buckets may use it; `null` or `none` for every bucket. If it is left
+    /// out, an existing destination keeps its tenant.
+    #[serde(default, deserialize_with = "crate::null_as_none")]
     #[schema(max_length = 63)]
     pub tenant: Option<String>,
 }
@@ -113,10 +115,22 @@ impl AdminClient {
         webhook.authorization = spec.token.as_deref().map(authorization);
         webhook.ca_pem = spec.ca_pem;
         webhook.check().map_err(invalid)?;
+        let tenant = match spec.tenant {
+            Some(tenant) => Some(tenant).filter(|tenant| tenant != "none"),
+            // A new URL must not open the destination to all buckets.
+            None => {
+                let former = self
+                    .destinations()
+                    .await?
+                    .into_iter()
+                    .find(|it| it.name == name);
+                former.and_then(|former| former.tenant)
+            }
+        };
         let request = BucketRequest::Destinations(DestinationRequest::Set {
             name: name.into(),
             webhook: Box::new(webhook),
-            tenant: spec.tenant,
+            tenant,
         });
         match self.call_buckets(request).await? {
             BucketReply::Destinations(mut views) if views.len() == 1 => Ok(views.remove(0).into()),

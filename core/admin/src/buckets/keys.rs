@@ -57,8 +57,9 @@ pub struct AccessKeySpec {
     #[serde(default)]
     pub read_only: bool,
     /// Limits it to these objects: each is `BUCKET`, `BUCKET/PREFIX/` or `BUCKET/PREFIX*`. Leave it
-    /// out for all buckets. An empty list is no limit either, and the answer warns of that.
-    #[serde(default)]
+    /// out for all buckets. An empty list is refused.
+    #[serde(default, deserialize_with = "crate::tenancy::non_empty")]
+    #[schema(min_items = 1)]
     pub buckets: Vec<String>,
     /// Limits it by a JSON policy document without `Principal`.
     pub policy: Option<String>,
@@ -185,20 +186,11 @@ pub struct CreatedAccessKey {
     /// The secret access key. It is shown once: the replay of a request with an idempotency key has
     /// null here. So has an imported key, and one with an issuer.
     pub secret: Option<String>,
-    /// Absent unless the key may do more than its request seems to intend.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
-    pub warnings: Vec<String>,
 }
 
 impl CreatedAccessKey {
     const fn new(key: AccessKey, secret: Option<String>) -> Self {
-        let warnings = Vec::new();
-        Self {
-            key,
-            secret,
-            warnings,
-        }
+        Self { key, secret }
     }
 
     /// What an idempotency key stores, and replays.

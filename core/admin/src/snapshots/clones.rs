@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{one_disk, unexpected};
-use crate::tenancy::nullable;
+use crate::tenancy::{former_access, nullable};
 use crate::{
     AdminClient, AdminError, Disk, DiskAccessChange, DiskDetails, HasPolicy as _, QosChange,
     with_policy_fields,
@@ -42,6 +42,14 @@ with_policy_fields! {
         #[serde(default, deserialize_with = "nullable")]
         #[schema(value_type = Option<String>, max_length = 63)]
         pub tenant: Option<Option<String>>,
+        /// Keeps the access rules, or a bucket's grants, although the tenant changes. Without this,
+        /// `drop_access` or new rules in `access`, another tenant is refused unless the disk is
+        /// closed or the bucket private. Without this, new rules replace all former ones.
+        #[serde(default)]
+        pub keep_access: bool,
+        /// Removes all former access rules, or a bucket's grants and notification rules.
+        #[serde(default)]
+        pub drop_access: bool,
         /// The class to take its policy and QoS limits from; `null` for none.
         #[serde(default, deserialize_with = "nullable")]
         #[schema(value_type = Option<String>, max_length = 63)]
@@ -174,7 +182,7 @@ impl AdminClient {
     ) -> Result<DiskDetails, AdminError> {
         let policy = spec.policy();
         policy.check()?;
-        let edit = policy.added_to(DiskEdit {
+        let mut edit = policy.added_to(DiskEdit {
             tenant: spec.tenant.into(),
             class: spec.class.into(),
             description: spec.description,
@@ -183,6 +191,7 @@ impl AdminClient {
             qos: spec.qos.into(),
             ..spec.access.into_edit()?
         });
+        edit.set_former_access(former_access(spec.keep_access, spec.drop_access)?);
         let request = SnapshotRequest::Clone(Box::new(NewClone {
             nonce: self.nonce_or_drawn(nonce),
             disk: disk.to_owned(),

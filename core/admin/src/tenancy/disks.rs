@@ -11,7 +11,7 @@ use hedgerow_protocol::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{DiskAccessChange, QosChange, nullable, unexpected};
+use super::{DiskAccessChange, QosChange, former_access, nullable, unexpected};
 use crate::{
     AdminClient, AdminError, Disk, DiskDetails, DiskType, ErrorCode, HasPolicy as _, node_id,
     with_policy_fields,
@@ -88,6 +88,14 @@ with_policy_fields! {
         #[serde(default, deserialize_with = "nullable")]
         #[schema(value_type = Option<String>, max_length = 63)]
         pub tenant: Option<Option<String>>,
+        /// Keeps the access rules, or a bucket's grants, although the tenant changes. Without this,
+        /// `drop_access` or new rules in `access`, another tenant is refused unless the disk is
+        /// closed or the bucket private. Without this, new rules replace all former ones.
+        #[serde(default)]
+        pub keep_access: bool,
+        /// Removes all former access rules, or a bucket's grants and notification rules.
+        #[serde(default)]
+        pub drop_access: bool,
         /// The class to take its policy (but not the block size, deduplication or cipher) and QoS
         /// limits from. `null` removes only the name.
         #[serde(default, deserialize_with = "nullable")]
@@ -157,6 +165,7 @@ impl DiskChange {
             space_threshold_percent: change.space_threshold_percent.into(),
             ..ScsiEdit::default()
         });
+        edit.set_former_access(former_access(change.keep_access, change.drop_access)?);
         Ok(edit)
     }
 }

@@ -67,9 +67,10 @@ pub struct NewTenant {
     pub description: String,
     /// Limit on the sizes of its disks together; no limit by default.
     pub quota_bytes: Option<u64>,
-    /// The names of the nodes that alone export its disks.
-    #[serde(default)]
-    #[schema(max_items = 256)]
+    /// The names of the nodes that alone export its disks. Leave it out, or give `["any"]`, for the
+    /// shared ones. An empty list is refused.
+    #[serde(default, deserialize_with = "super::non_empty")]
+    #[schema(min_items = 1, max_items = 256)]
     pub proxies: Vec<String>,
 }
 
@@ -84,8 +85,9 @@ pub struct TenantChange {
     #[serde(default, deserialize_with = "nullable")]
     #[schema(value_type = Option<u64>)]
     pub quota_bytes: Option<Option<u64>>,
-    /// The names of the nodes that alone export its disks; empty for the shared ones.
-    #[schema(max_items = 256)]
+    /// The names of the nodes that alone export its disks; `["any"]` for the shared ones. An empty
+    /// list is refused.
+    #[schema(min_items = 1, max_items = 256)]
     pub proxies: Option<Vec<String>>,
 }
 
@@ -104,6 +106,15 @@ impl TenantOptions {
             edit.set_counts_snapshots(counts);
         }
         edit.extensions
+    }
+}
+
+/// The cluster records the shared proxies as an empty list.
+fn unless_any(proxies: Vec<String>) -> Vec<String> {
+    if proxies == ["any"] {
+        Vec::new()
+    } else {
+        proxies
     }
 }
 
@@ -135,7 +146,7 @@ impl AdminClient {
         let edit = TenantEdit {
             description: Some(tenant.description),
             quota_bytes: tenant.quota_bytes.map(Some).into(),
-            proxies: Some(tenant.proxies).filter(|names| !names.is_empty()),
+            proxies: Some(unless_any(tenant.proxies)).filter(|names| !names.is_empty()),
             extensions: options.extensions(),
         };
         let (nonce, name) = (self.nonce_or_drawn(nonce), tenant.name);
@@ -185,6 +196,11 @@ impl AdminClient {
         change: TenantChange,
         options: TenantOptions,
     ) -> Result<Tenant, AdminError> {
+        if change.proxies.as_ref().is_some_and(Vec::is_empty) {
+            return Err(super::invalid(
+                "the list of proxies is empty: name at least one, or `any` for the shared proxies",
+            ));
+        }
         let request = TenancyRequest::SetTenant {
             name: seen.name.clone(),
             tenant: TenantId(seen.id),
@@ -192,7 +208,7 @@ impl AdminClient {
             edit: TenantEdit {
                 description: change.description,
                 quota_bytes: change.quota_bytes.into(),
-                proxies: change.proxies,
+                proxies: change.proxies.map(unless_any),
                 extensions: options.extensions(),
             },
         };

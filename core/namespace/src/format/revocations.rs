@@ -141,6 +141,18 @@ impl Revocations {
         Voided::Keys(self.changes_after(position))
     }
 
+    /// Voids every ACL up to and including `term`, also for the snapshots taken before it.
+    pub(crate) fn void_through(&mut self, term: u64) {
+        self.forgotten = self.forgotten.max(term);
+        self.void_before = self.void_before.max(term + 1);
+        (self.changed, self.void) = Default::default();
+    }
+
+    /// Whether all ACLs that were written in `term` are void.
+    pub(crate) fn voids_term(&self, term: u64) -> bool {
+        term < self.void_before
+    }
+
     /// Removes a void ACL from a version of `key`, which leaves it private to the bucket's owner.
     pub(crate) fn apply(&self, key: &str, version: &mut Version) {
         if version.acl().is_none() {
@@ -158,7 +170,7 @@ impl Version {
         self.attributes.notes.get(ACL)
     }
 
-    fn acl_term(&self) -> u64 {
+    pub(crate) fn acl_term(&self) -> u64 {
         let field = self.extensions.get(TAG_ACL_TERM);
         let bytes = field.and_then(|field| <[u8; 8]>::try_from(field).ok());
         bytes.map_or(self.stamp.0, u64::from_le_bytes)
@@ -225,6 +237,17 @@ mod tests {
         assert!(!log.take_over(7, false));
         assert_eq!(log.rewind(after, 8), Voided::Nothing);
         assert_eq!(log.rewind(before, 8), Voided::All);
+    }
+
+    #[test]
+    fn voided_acls_stay_void_through_a_revert() {
+        let mut log = Revocations::default().with_change("key", 2).unwrap();
+        let snapshot = log.position();
+        log.void_through(4);
+        assert!(!keeps_acl(&log, "other", 4) && keeps_acl(&log, "other", 5));
+        assert_eq!(log.rewind(log.position(), 5), Voided::Nothing);
+        assert_eq!(log.rewind(snapshot, 6), Voided::All);
+        assert!(!keeps_acl(&log, "other", 1));
     }
 
     #[test]

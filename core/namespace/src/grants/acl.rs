@@ -31,9 +31,14 @@ impl Acl {
         self.grants.iter().map(|(grantee, _)| grantee)
     }
 
-    fn store(&self, stored: &mut Documents) {
+    /// Whether it names only the bucket's owner.
+    pub(super) fn is_private(&self) -> bool {
         let mut all = self.grantees().chain([&self.owner]);
-        if all.all(|grantee| *grantee == Grantee::BucketOwner) {
+        all.all(|grantee| *grantee == Grantee::BucketOwner)
+    }
+
+    fn store(&self, stored: &mut Documents) {
+        if self.is_private() {
             stored.remove(ACL);
         } else {
             let text = serde_json::to_string(self).expect("plain data");

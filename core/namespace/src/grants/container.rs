@@ -48,6 +48,11 @@ pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').filter(|item| !item.is_empty())
 }
 
+/// Whether an item of an ACL admits somebody by itself.
+pub(super) fn is_granting(item: &str) -> bool {
+    item != ".rlistings" && !item.starts_with(".r:-")
+}
+
 /// A Keystone role means the users of whichever project owns the container.
 fn is_role(item: &str) -> bool {
     !item.contains(':') && !item.starts_with('.') && tenant_of_item(item).is_none()

@@ -14,6 +14,7 @@ use super::{AccessRows, CloneTarget, ContainerSettings, Documents, TenantIds, ac
 use crate::events::{self, Notifications};
 use crate::format::keys::Table;
 use crate::format::records::{Newest, UploadRecord, Version, read};
+use crate::format::revocations::ACL;
 
 type Rows = Vec<(Bytes, Bytes)>;
 
@@ -25,6 +26,8 @@ pub struct GrantRestorer {
     known: Identities,
     is_renamed: bool,
     is_foreign: bool,
+    /// The new bucket is to be private.
+    drops_grants: bool,
     /// Bounded by the tenants that the backup's cluster has had.
     removed: BTreeSet<String>,
     /// The backup's [`AccessRows`], which are written last.
@@ -46,9 +49,15 @@ impl GrantRestorer {
             known,
             is_renamed: name != source,
             is_foreign,
+            drops_grants: false,
             removed: BTreeSet::new(),
             access_rows: Vec::new(),
         }
+    }
+
+    /// Makes the new bucket and all its objects private. Call it before the first row.
+    pub fn drop_grants(&mut self) {
+        self.drops_grants = true;
     }
 
     /// The value that the new bucket gets for a row of the backup; `None` if
@@ -122,6 +131,10 @@ impl GrantRestorer {
             }
             warnings.extend(now.voided_acls_warning(&then, name));
         }
+        if self.drops_grants {
+            super::revoke(&mut config);
+            warnings.clear();
+        }
         warnings.extend(self.restrict_config(&mut config));
         if config != stored {
             rows.insert(Table::Config.prefix(), encode(&config));
@@ -139,6 +152,9 @@ impl GrantRestorer {
 
     /// Returns whether the ACL has changed.
     fn restrict_acl(&mut self, stored: &mut Documents) -> bool {
+        if self.drops_grants {
+            return stored.remove(ACL).is_some();
+        }
         let is_known = |tenant, name: &str| !self.is_foreign && self.known.has_tenant(tenant, name);
         let removed = acl::remove_unknown(stored, is_known);
         let has_changed = !removed.is_empty();

@@ -155,7 +155,7 @@ fn grantees(config: &BucketConfig) -> BTreeSet<String> {
     let allows = statements.iter().filter(|one| policy::is_allow(one));
     names.extend(allows.flat_map(policy::favoured));
     for (list, _) in ContainerSettings::of(config).lists() {
-        let granting = |item: &&str| *item != ".rlistings" && !item.starts_with(".r:-");
+        let granting = |item: &&str| container::is_granting(item);
         names.extend(container::items(list).filter(granting).map(str::to_owned));
     }
     names

@@ -436,6 +436,7 @@ impl Holder {
             ObjectAction::PutPart(put) => self.put_part(*put, source).await.map(ObjectReply::Part),
             ObjectAction::Complete(complete) => self.complete(*complete, origin).await.map(head),
             ObjectAction::Abort { key, upload } => self.abort(&key, upload).await.map(done),
+            ObjectAction::VoidAcls => Box::pin(self.void_acls()).await.map(done),
             ObjectAction::DeleteBucket => self.delete_bucket().await.map(done),
             ObjectAction::Restore(step) => self.restore(step, source.data).await.map(done),
             _ => Err(not_served()),

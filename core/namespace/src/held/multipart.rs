@@ -24,6 +24,7 @@ use crate::format::keys::{self, Table};
 use crate::format::records::{
     Body, Freed, Garbage, Manifest, PartRecord, Totals, UploadRecord, Version, damaged, put, read,
 };
+use crate::format::revocations::ACL;
 
 /// Longest note of a part, in bytes.
 const NOTE_BYTES_MAX: usize = 256;
@@ -160,6 +161,10 @@ impl Holder {
         };
         let uploaded = self.parts_after(key, id, 0, usize::MAX).await?;
         let manifest = choose_parts(&request, &uploaded)?;
+        if self.revocations.with(|log| log.voids_term(upload.id.0)) {
+            // The version gets a new stamp, which would make the upload's ACL valid again.
+            upload.attributes.notes.remove(ACL);
+        }
         (upload.attributes.notes).extend(request.notes.iter().cloned());
         check_attributes(&upload.attributes)?;
         self.check_current(&head, &request.precondition)?;

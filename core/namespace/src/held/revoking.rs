@@ -49,6 +49,17 @@ impl Holder {
         version
     }
 
+    /// Serves [`hedgerow_protocol::ObjectAction::VoidAcls`].
+    pub(super) async fn void_acls(&self) -> Result<(), ObjectError> {
+        let _entered = self.enter().await?;
+        let _turn = self.configuring.lock().await;
+        let mut log = self.revocations.with(|log| log.clone());
+        log.void_through(self.term());
+        self.change_rows(FIRST_PARTITION, log.rows()).await?;
+        self.revocations.with(|cached| *cached = log);
+        Ok(())
+    }
+
     /// As [`Holder::commit`], for an edit that may replace an ACL by another.
     pub(super) async fn commit_revoking(
         &self,

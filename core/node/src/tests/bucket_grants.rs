@@ -1,4 +1,4 @@
-//! Reverts and clones of a bucket whose access was narrowed after the snapshot.
+//! Reverts, clones and new tenants of a bucket whose access was narrowed after the snapshot.
 
 use hedgerow_admin::{AdminClient, Snapshot};
 use hedgerow_namespace::Bucket;
@@ -10,6 +10,7 @@ use hedgerow_protocol::{
 use serde_json::{from_value, json};
 
 use super::cluster::{A_WHILE, Cluster, Machine};
+use super::handover::{assert_needs_choice, change, create_tenants};
 
 const ACL: &str = "s3.acl";
 const PUBLIC: &str = r#"{"owner":"BucketOwner","grants":[["Everyone","Read"]]}"#;
@@ -185,4 +186,41 @@ async fn a_closed_clone_admits_nobody_whatever_its_parent_does() {
     assert!(public(&n1, "files-drill").await.is_empty());
     let clone = admin.show_disk("db-drill").await.unwrap();
     assert!(clone.closed && clone.access.initiators.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_tenant_gets_the_acl_of_an_object_only_on_request() {
+    let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let (admin, snapshot) = (n1.admin(), closed_since_a_snapshot(&n1).await);
+    create_tenants(&admin, &["acme", "beta"]).await;
+    let clone = |spec| admin.clone_disk("files", from_value(spec).unwrap(), None);
+    assert_needs_choice(change(&admin, "files", json!({"tenant": "acme"})).await);
+    assert_needs_choice(clone(json!({"name": "copy", "tenant": "acme"})).await);
+    for (name, choice, shared) in [
+        ("kept", "keep_access", &["untouched"][..]),
+        ("dropped", "drop_access", &[]),
+    ] {
+        let spec = json!({"name": name, "snapshot": "monday", "tenant": "acme", choice: true});
+        clone(spec).await.unwrap();
+        assert_eq!(public(&n1, name).await, shared, "{name}");
+    }
+
+    let kept = json!({"tenant": "acme", "keep_access": true});
+    change(&admin, "files", kept).await.unwrap();
+    assert_eq!(public(&n1, "files").await, ["untouched"]);
+    let dropped = json!({"tenant": "beta", "drop_access": true});
+    change(&admin, "files", dropped).await.unwrap();
+    assert_eq!(public(&n1, "files").await, [""; 0]);
+    set_acl(&open(&n1, "files").await, "replaced", Some(PUBLIC)).await;
+    assert_eq!(public(&n1, "files").await, ["replaced"]);
+
+    // It is private again, so it needs no choice. Its snapshot is not, and brings no ACL back.
+    set_acl(&open(&n1, "files").await, "replaced", None).await;
+    change(&admin, "files", json!({"tenant": null}))
+        .await
+        .unwrap();
+    clone(json!({"name": "old", "snapshot": snapshot.name}))
+        .await
+        .unwrap();
+    assert_eq!(public(&n1, "old").await, [""; 0]);
 }

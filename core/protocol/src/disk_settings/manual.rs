@@ -26,6 +26,7 @@ fn fates(row: &DiskSetting) -> String {
         Fate::FromPeer => "**peer**",
         Fate::Given => "given",
         Fate::Refused => "refused",
+        Fate::OnRequest => "on request",
     });
     format!("| `{}` | {} | {} |\n", row.key, words.join(" | "), row.note)
 }

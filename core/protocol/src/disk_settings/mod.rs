@@ -88,6 +88,9 @@ pub enum Fate {
     Given,
     /// The operation refuses a disk that has the setting.
     Refused,
+    /// The result has it only if the request says to keep it. A request that says nothing about
+    /// access is refused.
+    OnRequest,
 }
 
 /// The kinds of disk that have a setting.

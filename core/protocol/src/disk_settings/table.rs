@@ -2,7 +2,7 @@
 //!
 //! `docs/operations/disk-settings.md` is generated from it. `CONTRIBUTING.md` says how to add a row.
 
-use super::Fate::{Dropped, FromPeer, FromSnapshot, Given, Kept, Narrowed, Refused};
+use super::Fate::{Dropped, FromPeer, FromSnapshot, Given, Kept, Narrowed, OnRequest, Refused};
 use super::SettingKinds::{All, Buckets, Disks, DisksAndShares, Shares};
 use super::Stored::{BucketConfiguration, Field, Options, Policy, Record, Row, Tenancy};
 use super::{DiskSetting, OptionField};
@@ -61,7 +61,8 @@ pub const DISK_SETTINGS: &[DiskSetting] = settings! {
 
     "tenant", shown: "tenant",
     usage: "--tenant acme", kinds: All, stored: Tenancy, can_change: true,
-    clone: Kept, revert: Kept, restore: Dropped, mirror: FromPeer, rename: Kept, tenant: Given;
+    clone: Kept, revert: Kept, restore: Kept, mirror: FromPeer, rename: Kept, tenant: Given,
+    note: "A restore into another cluster demands a choice.";
 
     "class", shown: "class",
     usage: "--class bronze", kinds: All, stored: Tenancy, can_change: true,
@@ -92,8 +93,9 @@ pub const DISK_SETTINGS: &[DiskSetting] = settings! {
 
     "data_centres", shown: "data_centres",
     usage: "--data-centres dc-1", kinds: All, stored: Options, can_change: true,
-    clone: Kept, revert: Kept, restore: Dropped, mirror: Dropped, rename: Kept, tenant: Kept,
-    note: "A clone with another placement rule drops them.";
+    clone: Kept, revert: Kept, restore: Kept, mirror: Dropped, rename: Kept, tenant: Kept,
+    note: "A clone with another placement rule drops them. A restore into another cluster \
+           demands a choice.";
 
     "compression", shown: "policy.compression",
     usage: "--compression", kinds: All, stored: Policy, can_change: true,
@@ -151,43 +153,43 @@ pub const DISK_SETTINGS: &[DiskSetting] = settings! {
     "access.initiators", shown: "access.initiators",
     usage: "--allow-initiator iqn.2026-01.org.example:vm1", kinds: Disks,
     stored: Tenancy, can_change: true,
-    clone: Kept, revert: Kept, restore: Kept, mirror: Dropped, rename: Kept, tenant: Kept;
+    clone: Kept, revert: Kept, restore: Kept, mirror: Dropped, rename: Kept, tenant: OnRequest;
 
     "access.ip_ranges", shown: "access.ip_ranges",
     usage: "--allow-ip 10.0.0.0/24", kinds: DisksAndShares, stored: Tenancy, can_change: true,
-    clone: Kept, revert: Kept, restore: Kept, mirror: Dropped, rename: Kept, tenant: Kept;
+    clone: Kept, revert: Kept, restore: Kept, mirror: Dropped, rename: Kept, tenant: OnRequest;
 
     "access.chap", shown: "access.chap_user",
     usage: "--chap-user vm1", kinds: Disks, stored: Tenancy, can_change: true,
-    clone: Kept, revert: Kept, restore: Narrowed, mirror: Dropped, rename: Kept, tenant: Kept,
+    clone: Kept, revert: Kept, restore: Narrowed, mirror: Dropped, rename: Kept, tenant: OnRequest,
     note: "A backup has no secret, so nobody can log in to a restored disk until it \
            gets one.";
 
     "access.mutual_chap", shown: "access.mutual_chap_user",
     usage: "--mutual-chap-user storage", kinds: Disks, stored: Tenancy, can_change: true,
-    clone: Kept, revert: Kept, restore: Dropped, mirror: Dropped, rename: Kept, tenant: Kept;
+    clone: Kept, revert: Kept, restore: Dropped, mirror: Dropped, rename: Kept, tenant: OnRequest;
 
     "access.require_tls", shown: "access.require_tls",
     usage: "--require-tls", kinds: Disks, stored: Tenancy, can_change: true,
-    clone: Kept, revert: Kept, restore: Kept, mirror: Dropped, rename: Kept, tenant: Kept;
+    clone: Kept, revert: Kept, restore: Kept, mirror: Dropped, rename: Kept, tenant: OnRequest;
 
     "access.hosts", shown: "access.hosts",
     usage: "--allow-host kvm-1", kinds: Disks, stored: Tenancy, can_change: true,
-    clone: Kept, revert: Kept, restore: Kept, mirror: Dropped, rename: Kept, tenant: Kept;
+    clone: Kept, revert: Kept, restore: Kept, mirror: Dropped, rename: Kept, tenant: OnRequest;
 
     "access.nvme_secret", shown: "access.has_nvme_secret",
     usage: "--nvme-secret-file host.key", kinds: Disks, stored: Tenancy, can_change: true,
-    clone: Kept, revert: Kept, restore: Narrowed, mirror: Dropped, rename: Kept, tenant: Kept,
+    clone: Kept, revert: Kept, restore: Narrowed, mirror: Dropped, rename: Kept, tenant: OnRequest,
     note: "As with CHAP, a restored disk needs a new secret.";
 
     "access.nvme_controller_secret", shown: "access.has_nvme_controller_secret",
     usage: "--nvme-controller-secret-file controller.key", kinds: Disks,
     stored: Tenancy, can_change: true,
-    clone: Kept, revert: Kept, restore: Dropped, mirror: Dropped, rename: Kept, tenant: Kept;
+    clone: Kept, revert: Kept, restore: Dropped, mirror: Dropped, rename: Kept, tenant: OnRequest;
 
     "access.exports", shown: "access.exports",
     usage: "--export 10.0.0.0/24,ro", kinds: Shares, stored: Tenancy, can_change: true,
-    clone: Kept, revert: Kept, restore: Kept, mirror: Dropped, rename: Kept, tenant: Kept;
+    clone: Kept, revert: Kept, restore: Kept, mirror: Dropped, rename: Kept, tenant: OnRequest;
 
     "qos.max_iops", shown: "qos.max_iops",
     usage: "--max-iops 5000", kinds: All, stored: Tenancy, can_change: true,
@@ -242,13 +244,13 @@ pub const DISK_SETTINGS: &[DiskSetting] = settings! {
     "policy", shown: "settings.policy",
     usage: "--policy policy.json", kinds: Buckets, stored: BucketConfiguration, can_change: true,
     clone: Narrowed, revert: Kept, restore: Narrowed, mirror: Narrowed,
-    rename: Refused, tenant: Kept,
-    note: "A mirror carries only its `Deny` statements.";
+    rename: Refused, tenant: OnRequest,
+    note: "A mirror carries only its `Deny` statements. Another tenant always keeps those.";
 
     "acl", shown: "",
     usage: "", kinds: Buckets, stored: BucketConfiguration, can_change: true,
     clone: Narrowed, revert: Kept, restore: Narrowed, mirror: Dropped,
-    rename: Refused, tenant: Kept;
+    rename: Refused, tenant: OnRequest;
 
     "public_access_block", shown: "",
     usage: "", kinds: Buckets, stored: BucketConfiguration, can_change: true,
@@ -273,7 +275,8 @@ pub const DISK_SETTINGS: &[DiskSetting] = settings! {
 
     "notifications", shown: "settings.notifications",
     usage: "", kinds: Buckets, stored: BucketConfiguration, can_change: true,
-    clone: Dropped, revert: Kept, restore: Dropped, mirror: Kept, rename: Refused, tenant: Kept,
+    clone: Dropped, revert: Kept, restore: Dropped, mirror: Kept,
+    rename: Refused, tenant: OnRequest,
     note: "A restore under the same name keeps them.";
 
     "event_queue_limit", shown: "settings.event_queue.limit",
@@ -295,8 +298,8 @@ pub const DISK_SETTINGS: &[DiskSetting] = settings! {
     "swift_acls", shown: "",
     usage: "", kinds: Buckets, stored: BucketConfiguration, can_change: true,
     clone: Narrowed, revert: Kept, restore: Narrowed, mirror: Dropped,
-    rename: Refused, tenant: Narrowed,
-    note: "Another tenant loses the grants to Keystone roles.";
+    rename: Refused, tenant: OnRequest,
+    note: "Another tenant always loses the grants to Keystone roles.";
 
     "swift_temporary_url_keys", shown: "",
     usage: "", kinds: Buckets, stored: BucketConfiguration, can_change: true,

@@ -196,6 +196,9 @@ pub enum ObjectAction {
     },
     /// The undelivered events; answered [`ObjectReply::EventQueue`].
     EventQueue,
+    /// Void the ACL of every version and upload, and those that this attachment still writes. The
+    /// asker therefore releases the bucket next. Feature level 25.
+    VoidAcls,
 }
 
 /// What [`ObjectAction::Put`] asks for.
@@ -390,6 +393,7 @@ impl ObjectAction {
             | Self::Complete(_)
             | Self::Abort { .. }
             | Self::Attributed { .. }
+            | Self::VoidAcls
             | Self::DeleteBucket => true,
             Self::Describe { .. }
             | Self::Usage

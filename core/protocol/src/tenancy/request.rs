@@ -4,8 +4,8 @@ use hedgerow_env::{TenantId, VirtualDiskId};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ClassEdit, ClassRecord, CopiesReport, DiskEdit, DiskRange, DiskReport, Edit, PolicyEdit,
-    QosEdit, TenantEdit, TenantReport,
+    ClassEdit, ClassRecord, CopiesReport, DiskEdit, DiskRange, DiskReport, Edit, FormerAccess,
+    PolicyEdit, QosEdit, TenantEdit, TenantReport,
 };
 
 /// A request of an operator or a tenant.
@@ -251,7 +251,10 @@ impl Parameters {
         let exports = exports.map(|all| Vec::from_iter(all.iter().map(ToString::to_string)));
         let scsi = edit.scsi().unwrap_or_default();
         let threshold = &scsi.space_threshold_percent;
+        let says = |former: FormerAccess| (edit.former_access() == former).then_some(true);
         self.edited("tenant", &edit.tenant, String::clone)
+            .given("keep_access", says(FormerAccess::Keep))
+            .given("drop_access", says(FormerAccess::Drop))
             .edited("class", &edit.class, String::clone)
             .policy(&edit.policy, &edit.qos)
             .services(&edit.services())

@@ -10,7 +10,7 @@ use hedgerow_protocol::{
 };
 
 use super::buckets::{check_chosen_name, check_no_access_rules};
-use super::{Disks, erasure, new_disk, services, settings, shares};
+use super::{Disks, erasure, handover, new_disk, services, settings, shares};
 use crate::admin::lookup::not_for_buckets;
 use crate::control::AdminError;
 
@@ -46,9 +46,10 @@ impl Disks {
             }
         }
         let class = self.lookup.class_of(edit).await?;
-        let rules = parent.access_rules().map_err(AdminError::invalid)?;
+        let tenant = self.lookup.tenant_of(edit, record.tenant, owner).await?;
+        let rules = handover::rules_to_edit(parent, edit, tenant)?;
         let mut tenancy = DiskTenancy {
-            tenant: self.lookup.tenant_of(edit, record.tenant, owner).await?,
+            tenant,
             class: edit.class.applied_to(parent.labels().class),
             rules: settings::rules(edit, class.as_ref(), rules.clone(), owner.is_some())?,
         };

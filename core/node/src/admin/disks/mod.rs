@@ -9,6 +9,7 @@ mod closing;
 mod container_size;
 mod create;
 mod erasure;
+mod handover;
 mod paths;
 mod policy;
 mod rename;

@@ -30,6 +30,7 @@ pub(super) fn check_disk_fields(edit: &DiskEdit) -> Result<(), AdminError> {
     if edit.logins().is_some() {
         others.remove(hedgerow_protocol::TAG_HOST_LOGINS_EDIT);
     }
+    others.remove(hedgerow_protocol::TAG_DROP_ACCESS);
     check_fields(&others)
 }
 

@@ -17,7 +17,8 @@ use hedgerow_protocol::{
 
 use super::buckets::check_no_access_rules;
 use super::{
-    Disks, LIST_REPLY_BYTES_MAX, erasure, new_disk, report_bytes, services, settings, shares,
+    Disks, LIST_REPLY_BYTES_MAX, erasure, handover, new_disk, report_bytes, services, settings,
+    shares,
 };
 use crate::admin::cluster::{GROUP_TIMEOUT, changed_meanwhile, unexpected};
 use crate::admin::lookup::{no_such_disk, owns};
@@ -33,20 +34,6 @@ const CSV_BLOCK_BYTES_MAX: u32 = 4096;
 fn in_use(name: &str, how: &str) -> AdminError {
     let text = format!("disk {name} is {how}: disconnect its hosts, or force the deletion");
     AdminError::Refused(RefusalKind::IN_USE, text)
-}
-
-/// For a disk that leaves `tenant`, if the rules that admitted the tenant's hosts stay.
-fn kept_rules_warning(
-    name: &str,
-    (tenant, before): (Option<String>, AccessRules),
-    after: &AccessRules,
-) -> Option<String> {
-    let qos = after.qos;
-    let tenant = tenant.filter(|_| AccessRules { qos, ..before } == *after)?;
-    Some(format!(
-        "{name} keeps its access rules, so the hosts of the tenant {tenant} can still use it; \
-         `hedgerow disk set {name} --allow-ip RANGE` and the other rules change that"
-    ))
 }
 
 impl Disks {
@@ -142,26 +129,19 @@ impl Disks {
             self.check_room_for_change(&entry, &policy).await?;
             self.check_clustering(&entry, &policy).await?;
         }
-        let present = entry.access_rules().map_err(AdminError::invalid)?;
-        let former = (entry.labels().tenant, present.clone());
+        let tenant = (self.lookup.tenant_of(edit, entry.record.tenant, owner)).await?;
+        let present = handover::rules_to_edit(&entry, edit, tenant)?;
+        let former = present.clone();
         let mut tenancy = DiskTenancy {
-            tenant: self
-                .lookup
-                .tenant_of(edit, entry.record.tenant, owner)
-                .await?,
+            tenant,
             class: edit.class.applied_to(entry.labels().class),
             rules: settings::rules(edit, class.as_ref(), present, owner.is_some())?,
         };
-        let before = Some((&former.1, &entry.options));
+        let before = Some((&former, &entry.options));
         self.settle_rules(edit, before, &mut tenancy.rules).await?;
-        let is_moved = tenancy.tenant != entry.record.tenant && !entry.options.is_bucket();
-        let kept = kept_rules_warning(name, former, &tenancy.rules).filter(|_| is_moved);
         self.secrets.wrap_chap(edit, &mut tenancy.rules).await?;
-        let grants = self
-            .guards
-            .guard_handover(&entry, tenancy.tenant)
-            .boxed()
-            .await?;
+        let guarding = (self.guards).guard_handover(&entry, tenant, edit.former_access());
+        let handover = guarding.boxed().await?;
         let command = TenancyCommand::ChangeDisk {
             disk,
             revision,
@@ -172,12 +152,11 @@ impl Disks {
             .cluster
             .disk_command(RootCommand::Tenancy(command))
             .await?;
+        let grants = (self.guards.complete_handover(&record, handover).boxed()).await?;
         let protected = edit.protected.unwrap_or(entry.options.protected);
         let warning = class.and_then(|class| services::class_warning(&class, &record.policy));
         let mut report = self.report_of_changed(record, protected).await;
-        report
-            .warnings
-            .extend(warning.into_iter().chain(kept).chain(grants));
+        report.warnings.extend(warning.into_iter().chain(grants));
         Ok(report)
     }
 

@@ -1,4 +1,4 @@
-//! Keeps a clone, a revert or a change of owner from widening access to a bucket, and says what
+//! Keeps a clone or a revert from widening access to a bucket, and says what
 //! became of its grants. `hedgerow_namespace::grants` decides.
 //!
 //! Invariant: a clone that must grant less than its snapshot serves nothing until it does.
@@ -11,14 +11,12 @@ use futures_util::future::join_all;
 use hedgerow_env::TenantId;
 use hedgerow_namespace::Bucket;
 use hedgerow_namespace::events::{self, Notifications};
-use hedgerow_namespace::grants::{
-    self, AccessRows, CloneTarget, ContainerSettings, Identities, POLICY,
-};
+use hedgerow_namespace::grants::{self, AccessRows, CloneTarget, Identities, POLICY};
 use hedgerow_protocol::{
-    BucketConfig, BucketRef, DiskEntry, DiskRecord, DiskTenancy, LEVEL_GUARDS, NewDisk, NodeReply,
-    NodeRequest, ObjectAction, ObjectError, ReadSource, RefusalKind, RestoreStep, Roles,
-    RootRefusal, RowAnswer, RowPage, RowRead, SnapshotId, SnapshotRef, TAG_AWAITS_ACCESS,
-    Versioning,
+    BucketConfig, BucketRef, DiskEntry, DiskRecord, DiskTenancy, FormerAccess, LEVEL_GUARDS,
+    NewClone, NewDisk, NodeReply, NodeRequest, ObjectAction, ObjectError, ReadSource, RefusalKind,
+    RestoreStep, Roles, RootRefusal, RowAnswer, RowPage, RowRead, SnapshotId, SnapshotRef,
+    TAG_AWAITS_ACCESS, Versioning,
 };
 
 use super::BucketGuards;
@@ -26,7 +24,7 @@ use crate::admin::cluster::GROUP_TIMEOUT;
 use crate::admin::lookup::no_such_disk;
 use crate::control::{AdminError, unexpected_answer};
 
-fn reference(record: &DiskRecord) -> BucketRef {
+pub(super) fn reference(record: &DiskRecord) -> BucketRef {
     BucketRef {
         name: record.name.clone(),
         disk: record.disk,
@@ -75,7 +73,7 @@ impl BucketGuards {
         self.access_rows(&source).await
     }
 
-    async fn described(&self, bucket: &DiskRecord) -> Result<Bucket, AdminError> {
+    pub(super) async fn described(&self, bucket: &DiskRecord) -> Result<Bucket, AdminError> {
         let entry = self.lookup.bucket_seen(None, &reference(bucket)).await?;
         Ok(self.holders.objects()?.describe(Arc::new(entry)).await?)
     }
@@ -151,6 +149,7 @@ impl BucketGuards {
         &self,
         parent: &DiskEntry,
         snapshot: Option<&SnapshotRef>,
+        former: FormerAccess,
         (new, tenancy): &mut (NewDisk, DiskTenancy),
     ) -> Result<Vec<String>, AdminError> {
         if !parent.options.is_bucket() {
@@ -160,6 +159,20 @@ impl BucketGuards {
         let (name, source) = (&new.name, &parent.record);
         let target = CloneTarget::new(name, tenancy.tenant, Some(source.tenant));
         let config = now.config_of_clone(&then, target);
+        if former.is_dropped(tenancy.tenant != source.tenant) {
+            if former == FormerAccess::Unstated {
+                let carried = grants::carried_grants(&config);
+                Box::pin(self.check_private(parent, snapshot, carried, &now)).await?;
+            }
+            // Also if it is private now, since the parent's owner may share it before the snapshot.
+            self.check_proxies_await_access(name).await?;
+            (new.options.extensions).set(TAG_AWAITS_ACCESS, Vec::new());
+            return Ok(Notifications::dropped_warnings(
+                then.config(),
+                &source.name,
+                name,
+            ));
+        }
         let mut inherited = then.config().clone();
         let had_rules = inherited.documents.remove(events::DOCUMENT).is_some();
         let is_narrowed = config != inherited;
@@ -216,15 +229,15 @@ impl BucketGuards {
         Ok(())
     }
 
-    /// Gives a clone that [`Self::guard_clone`] has marked its access rows, without any grant if it
-    /// `is_closed`. Idempotent.
+    /// Gives a clone that [`Self::guard_clone`] has marked the access rows that `request` asks
+    /// for. Idempotent.
     pub(in crate::admin) async fn complete_clone(
         &self,
         clone: &DiskRecord,
-        is_closed: bool,
+        request: &NewClone,
     ) -> Result<(), AdminError> {
         // The clone is committed, so this must not pass for a refusal.
-        let given = self.give_access_rows(clone, is_closed).await;
+        let given = self.give_access_rows(clone, request).await;
         given.map_err(|error| {
             let (name, cause) = (&clone.name, error.text());
             AdminError::Unknown(format!(
@@ -237,16 +250,21 @@ impl BucketGuards {
     async fn give_access_rows(
         &self,
         clone: &DiskRecord,
-        is_closed: bool,
+        request: &NewClone,
     ) -> Result<(), AdminError> {
         let entry = self.lookup.bucket_seen(None, &reference(clone)).await?;
         let then = self.present_access(clone).await?;
         if !then.were_given_to(clone.disk) {
             let parent = entry.disk.ancestry().parent.map(|link| link.id);
-            let parent = self.parent_access(parent.filter(|_| !is_closed)).await?;
+            let parent = self
+                .parent_access(parent.filter(|_| !request.is_closed()))
+                .await?;
             let parent_owner = parent.as_ref().map(|(owner, _)| *owner);
             let target = CloneTarget::new(&clone.name, clone.tenant, parent_owner);
-            let now = parent.map_or_else(|| AccessRows::closed_after(&then), |(_, rows)| rows);
+            let mut now = parent.map_or_else(|| AccessRows::closed_after(&then), |(_, rows)| rows);
+            if (request.edit.former_access()).is_dropped(parent_owner != Some(clone.tenant)) {
+                now = now.revoked(&then);
+            }
             let (partition, rows) = (0, now.rows_of_clone(&then, target, clone.disk));
             let step = ObjectAction::Restore(RestoreStep::Rows { partition, rows });
             let given = self.holders.serve_object(&entry, step, Bytes::new()).await;
@@ -333,38 +351,5 @@ impl BucketGuards {
         }
         let rows = self.present_access(&disk.record).await?;
         Ok(grants::unmirrored_settings(rows.config()))
-    }
-
-    /// Prepares a bucket for having the owner `tenant`. Returns the warnings.
-    pub(in crate::admin) async fn guard_handover(
-        &self,
-        bucket: &DiskEntry,
-        tenant: TenantId,
-    ) -> Result<Vec<String>, AdminError> {
-        let (record, name) = (&bucket.record, &bucket.record.name);
-        if !bucket.options.is_bucket() || record.tenant == tenant {
-            return Ok(Vec::new());
-        }
-        Box::pin(self.check_container_is_free(bucket, tenant)).await?;
-        let mut config = self.present_access(record).await?.config().clone();
-        let (stored, mut warnings) = (ContainerSettings::of(&config), Vec::new());
-        if stored.depends_on_owner() && stored.owner != Some(tenant) {
-            warnings.push(format!(
-                "{name} loses its keys of temporary URLs and its grants to Keystone roles"
-            ));
-        }
-        if stored.depends_on_owner() && stored.owner.is_none() {
-            // An earlier release did not record whose they are.
-            let described = self.described(record).await?;
-            let bind = described.configure::<ObjectError>(|config| {
-                ContainerSettings::under(config, record.tenant).store(config);
-                Ok(())
-            });
-            bind.await?;
-        }
-        ContainerSettings::under(&config, record.tenant).store(&mut config);
-        ContainerSettings::under(&config, tenant).store(&mut config);
-        warnings.extend(grants::kept_grants_warning(&config, name));
-        Ok(warnings)
     }
 }

@@ -5,6 +5,7 @@
 
 mod containers;
 mod grants;
+mod handover;
 mod locks;
 
 use std::sync::Arc;

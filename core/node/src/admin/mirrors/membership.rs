@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use hedgerow_env::{Generation, VirtualDiskId};
 use hedgerow_mirror::new_identities;
 use hedgerow_protocol::{
-    GROUP_DISKS_MAX, LEVEL_MIRROR_MEMBERS, MemberChange, MemberIdentity, MemberShape, MirrorRecord,
-    MirrorStep, PeerRecord, digest,
+    FormerAccess, GROUP_DISKS_MAX, LEVEL_MIRROR_MEMBERS, MemberChange, MemberIdentity, MemberShape,
+    MirrorRecord, MirrorStep, PeerRecord, digest,
 };
 
 use super::Mirrors;
@@ -142,6 +142,10 @@ impl Mirrors {
                 .mirrored()
                 .is_some_and(|it| it.id == mirror.id);
             if is_member || entry.record.generation == Generation(1) {
+                if !is_member && entry.labels().tenant != peer.tenant {
+                    // An attempt before `peer set` created it. It is closed and empty.
+                    (self.hand_over(&entry, peer.tenant.as_ref(), FormerAccess::Keep)).await?;
+                }
                 return Ok(disk);
             }
         }

@@ -5,6 +5,7 @@
 mod control;
 mod members;
 mod membership;
+mod owners;
 mod points;
 mod report;
 mod requests;

@@ -202,13 +202,25 @@ impl Peers {
         }
     }
 
-    async fn set_peer(&self, name: &str, edit: &PeerEdit) -> Result<(), AdminError> {
+    /// Refuses an `edit` that the peer cannot take. Returns the peer's present record.
+    pub(super) async fn check_edit(
+        &self,
+        name: &str,
+        edit: &PeerEdit,
+    ) -> Result<PeerRecord, AdminError> {
         if let Edit::Set(class) = &edit.class {
             self.lookup.class_named(class).await?;
         }
         if let Edit::Set(tenant) = &edit.tenant {
             self.lookup.tenant_named(tenant).await?;
         }
+        let record = self.existing_peer(name).await?;
+        rules::edited(record.clone(), edit)?;
+        Ok(record)
+    }
+
+    /// The layer of mirrors has called [`Self::check_edit`].
+    async fn set_peer(&self, name: &str, edit: &PeerEdit) -> Result<(), AdminError> {
         let change = |present: Option<PeerRecord>| match present {
             Some(record) => rules::edited(record, edit).map(Some),
             None => Err(no_such_peer(name)),

@@ -110,7 +110,7 @@ impl AdminService {
                 Ok(Reply::Monitoring(self.health.monitoring(caller, *it).await?.into())),
             R::Pairs(it) => Ok(Reply::Pairs(self.nodes.answer_pairs(it).await?)),
             R::Paths(it) => Ok(Reply::Paths(self.disks.answer_paths(owner, it).await?.into())),
-            R::Peers(it) => Ok(Reply::Peers(self.peers.answer_peers(*it).await?.into())),
+            R::Peers(it) => Ok(Reply::Peers(self.mirrors.answer_peers(*it).await?.into())),
             R::Pki(it) => Ok(Reply::Pki(self.pki.answer_pki(caller, it).await?.into())),
             R::Recovery(it) => Ok(Reply::Recovery(self.nodes.answer_recovery(*it).await?.into())),
             R::Snapshots(r) =>

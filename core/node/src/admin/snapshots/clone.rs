@@ -154,7 +154,8 @@ impl Snapshots {
                     id: snapshot.id,
                     label,
                 };
-                let guarding = self.guards.guard_clone(&parent, Some(&source), &mut new);
+                let former = request.edit.former_access();
+                let guarding = (self.guards).guard_clone(&parent, Some(&source), former, &mut new);
                 CreatedClone {
                     warnings: [guarding.boxed().await?, marked].concat(),
                     awaits_access: new.0.options.awaits_access(),
@@ -166,7 +167,7 @@ impl Snapshots {
             }
         };
         if made.awaits_access {
-            let completing = (self.guards).complete_clone(&made.record, request.is_closed());
+            let completing = (self.guards).complete_clone(&made.record, request);
             completing.boxed().await?;
         }
         let protected = request.edit.protected.unwrap_or(false);
@@ -227,7 +228,7 @@ impl Snapshots {
             .await?;
         let mut warnings = self
             .guards
-            .guard_clone(parent, None, &mut new)
+            .guard_clone(parent, None, request.edit.former_access(), &mut new)
             .boxed()
             .await?;
         warnings.extend(keep_incomplete_mark(&mut new.0, parent, None));

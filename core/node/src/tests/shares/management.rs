@@ -159,7 +159,11 @@ async fn a_tenants_dedicated_proxies_and_a_shares_limits_hold() {
     }
     assert!(cluster.env.now().since(began) >= Duration::from_secs(3));
 
-    let hand_over = change(&admin, "home", json!({"tenant": "acme"}));
+    let hand_over = change(
+        &admin,
+        "home",
+        json!({"tenant": "acme", "keep_access": true}),
+    );
     hand_over.await.unwrap();
     assert_eq!(first.service.find("home").await, Err(FileError::NotFound));
     assert_eq!(first.try_read("a").await, Err(FileError::AccessDenied));

@@ -130,7 +130,9 @@ async fn a_clone_takes_its_parents_settings_and_no_attempt_leaves_a_snapshot() {
     }
     assert_eq!(names(&here, "a").await, [""; 0]);
 
-    let spec = json!({"name": "c", "class": "gold", "tenant": null, "read_only": true});
+    let spec = json!({
+        "name": "c", "class": "gold", "tenant": null, "keep_access": true, "read_only": true,
+    });
     let c = clone(&here, "a", spec).await.unwrap();
     assert_eq!((c.disk.block_size, c.disk.replication_factor), (512, 3));
     assert_eq!((c.tenant, c.read_only), (None, true));

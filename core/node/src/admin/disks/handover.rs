@@ -1,0 +1,38 @@
+//! The access rules that a disk or share takes to another tenant. Pure.
+//!
+//! Invariant: a host that the former rules admit is admitted afterwards only if the request says
+//! to keep those rules, or admits the host itself.
+
+use hedgerow_env::TenantId;
+use hedgerow_protocol::{AccessRules, DiskEdit, DiskEntry, FormerAccess};
+
+use crate::control::AdminError;
+
+/// The rules that `edit` applies to, for a change or a clone of `source` that `tenant` is to own.
+pub(super) fn rules_to_edit(
+    source: &DiskEntry,
+    edit: &DiskEdit,
+    tenant: TenantId,
+) -> Result<AccessRules, AdminError> {
+    let present = source.access_rules().map_err(AdminError::invalid)?;
+    let (former, changes_tenant) = (edit.former_access(), tenant != source.record.tenant);
+    if source.options.is_bucket() || !former.is_dropped(changes_tenant) {
+        return Ok(present);
+    }
+    let given = edit.applied_to(AccessRules::default());
+    let gives_rules = given.names_hosts() || given.is_closed() || edit.opens_on_purpose();
+    if former == FormerAccess::Unstated && !gives_rules && !present.is_closed() {
+        let refusal = FormerAccess::refusal_for_hosts(&source.record.name);
+        return Err(AdminError::invalid(refusal));
+    }
+    let mut scsi = present.scsi();
+    // Raw device mapping needs initiator names.
+    scsi.rdm &= former != FormerAccess::Drop || !given.initiators.is_empty();
+    let mut closed = AccessRules {
+        qos: present.qos,
+        ..AccessRules::default()
+    };
+    closed.set_scsi(scsi);
+    closed.set_closed(true);
+    Ok(closed)
+}
