@@ -16,8 +16,8 @@ use hedgerow_pages::service::{CorruptionReports, GroupService, Replicas};
 use hedgerow_pages::shard::ShardMachine;
 use hedgerow_pages::{GroupReplica, Machine};
 use hedgerow_protocol::{
-    DiskRecord, GroupMember, GroupRecord, MemberId, NodeRecord, NodeReply, ROOT_GROUP, Roles,
-    RootCommand, RootOutcome, SERVICE_GROUP,
+    DiskRecord, GroupMember, GroupRecord, LEVEL_SAFE_DEFAULTS, MemberId, NodeRecord, NodeReply,
+    REFUSED_HOSTS_MAX, ROOT_GROUP, RefusedHost, Roles, RootCommand, RootOutcome, SERVICE_GROUP,
 };
 use hedgerow_proxy::{ClientCacheConfig, Compactor, Proxy, Volumes};
 
@@ -421,6 +421,19 @@ impl Running {
 
     pub(crate) fn hblock(&self) -> Option<HBlock> {
         self.with(|parts| parts.hblock.clone())
+    }
+
+    /// The connected hosts that the next feature level would refuse; none once it is in force.
+    pub(crate) fn refused_hosts(&self) -> Vec<RefusedHost> {
+        if self.groups.directory().view().state.feature_level >= LEVEL_SAFE_DEFAULTS {
+            return Vec::new();
+        }
+        let gateways = self.gateways();
+        let mut hosts = Vec::from_iter(gateways.iter().flat_map(|it| it.refused_hosts()));
+        hosts.sort();
+        hosts.dedup();
+        hosts.truncate(REFUSED_HOSTS_MAX);
+        hosts
     }
 
     pub(crate) fn damaged(&self) -> u64 {

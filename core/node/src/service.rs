@@ -94,6 +94,7 @@ fn is_for_blanks(request: &NodeRequest) -> bool {
             | NodeRequest::Conditions
             | NodeRequest::Drives
             | NodeRequest::Replicas
+            | NodeRequest::RefusedHosts
             | NodeRequest::Recovery(_)
             | NodeRequest::ChangePool { .. }
     )
@@ -172,6 +173,7 @@ impl NodeService {
             NodeRequest::Scrub(action) => self.scrub(action).await,
             NodeRequest::ObjectEndpoints => NodeReply::ObjectEndpoints(self.object_endpoints()),
             NodeRequest::Clients => NodeReply::Clients(self.running.clients()),
+            NodeRequest::RefusedHosts => self.refused_hosts().await,
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
             NodeRequest::ProbeTarget { target, step } => self.probe(*target, step).await,
             NodeRequest::Recovery(call) => Box::pin(self.recovery(*call)).await,
@@ -180,6 +182,11 @@ impl NodeService {
 
     fn object_endpoints(&self) -> Vec<hedgerow_protocol::ObjectEndpoint> {
         self.running.objects.endpoints()
+    }
+
+    async fn refused_hosts(&self) -> NodeReply {
+        self.running.refresh_exports().await;
+        NodeReply::RefusedHosts(self.running.refused_hosts())
     }
 
     fn vitals(&self) -> NodeReply {

@@ -268,6 +268,8 @@ pub enum AdminRequest {
         /// The new name.
         name: String,
     },
+    /// The connected hosts that the next feature level would refuse. Protocol version 28.
+    ReportRefusedHosts,
 }
 
 impl AdminRequest {
@@ -309,6 +311,7 @@ impl AdminRequest {
             Self::Mirrors(request) => request.since_version(),
             Self::Peers(_) => 23,
             Self::ReportDrives { .. } | Self::AlertLog(_) | Self::RenameDisk { .. } => 26,
+            Self::ReportRefusedHosts => 28,
             Self::ShareLocks(_) | Self::Backup(crate::BackupRequest::CheckTarget(_)) => 19,
             Self::Kms(
                 crate::KmsRequest::OpenDiskBackupKey { .. }
@@ -404,6 +407,7 @@ impl AdminRequest {
                 | Self::ReportHealth
                 | Self::ReportSavings { .. }
                 | Self::ReportLevels
+                | Self::ReportRefusedHosts
         )
     }
 
@@ -596,6 +600,8 @@ pub enum AdminReply {
     Drives(Vec<crate::NodeDrives>),
     /// To `AlertLog`.
     AlertLog(Box<crate::AlertLogReply>),
+    /// To `ReportRefusedHosts`, for each node that has the proxy role.
+    RefusedHosts(Vec<crate::NodeRefusals>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

@@ -125,6 +125,8 @@ pub enum NodeRequest {
     Drives,
     /// The state of this node's metadata replicas. Since protocol version 27.
     Replicas,
+    /// Its connected hosts that the next feature level would refuse. Since protocol version 28.
+    RefusedHosts,
 }
 
 impl NodeRequest {
@@ -154,6 +156,7 @@ impl NodeRequest {
             Self::ObjectEndpoints => 25,
             Self::Drives => 26,
             Self::Replicas => 27,
+            Self::RefusedHosts => 28,
             _ => 1,
         }
     }
@@ -270,6 +273,8 @@ pub enum NodeReply {
         /// By group.
         replicas: Vec<crate::ReplicaStatus>,
     },
+    /// To `RefusedHosts`.
+    RefusedHosts(Vec<crate::RefusedHost>),
 }
 
 envelope! {

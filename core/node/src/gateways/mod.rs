@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use hedgerow_env::{Env, VirtualDiskId};
-use hedgerow_protocol::DiskRecord;
+use hedgerow_protocol::{DiskRecord, RefusedHost};
 use hedgerow_proxy::{VolumeCatalog, Volumes};
 
 use crate::config::nvme::NvmeConfig;
@@ -39,6 +39,11 @@ pub(crate) trait Gateway: Send + Sync {
 
     /// Its clients that [`Volumes`] does not know of, by disk.
     fn clients(&self) -> Vec<(VirtualDiskId, String)> {
+        Vec::new()
+    }
+
+    /// Its connected hosts that the next feature level would refuse.
+    fn refused_hosts(&self) -> Vec<RefusedHost> {
         Vec::new()
     }
 

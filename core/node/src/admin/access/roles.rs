@@ -82,6 +82,7 @@ fn allowed(request: &AdminRequest) -> Allowed {
         | R::ReportHealth
         | R::ReportSavings { disk: None }
         | R::ReportLevels
+        | R::ReportRefusedHosts
         | R::ReportSettings
         | R::ReportNode { .. }
         | R::ReportDrives { .. }

@@ -8,7 +8,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_net::{FinaliseError, GroupError, Peer};
 use hedgerow_protocol::{
-    AdminReply, Extensions, LevelReport, NodeLevel, NodeRecord, NotReady, RefusalKind,
+    AdminReply, Extensions, LevelReport, NodeLevel, NodeRecord, NodeRefusals, NodeReply,
+    NodeRequest, NotReady, RefusalKind, Roles,
 };
 
 use super::Nodes;
@@ -37,6 +38,29 @@ impl Nodes {
             nodes: join_all(nodes.into_iter().map(ask)).await,
             extensions: Extensions::default(),
         })
+    }
+
+    /// Answers `ReportRefusedHosts`.
+    pub(in crate::admin) async fn refused_hosts(&self) -> Result<AdminReply, AdminError> {
+        let mut nodes = self.cluster.topology().await?.nodes;
+        nodes.retain(|node| node.roles.contains(Roles::PROXY));
+        let ask = |node: NodeRecord| async move {
+            let (peer, request) = (
+                Peer::new(node.address, node.node),
+                NodeRequest::RefusedHosts,
+            );
+            let reply = self.groups.node_request(&peer, &request, LEVEL_TIMEOUT);
+            let hosts = match reply.await {
+                Some(NodeReply::RefusedHosts(hosts)) => Some(hosts),
+                _ => None,
+            };
+            NodeRefusals {
+                node: node.name,
+                hosts,
+            }
+        };
+        let reports = join_all(nodes.into_iter().map(ask)).await;
+        Ok(AdminReply::RefusedHosts(reports))
     }
 
     pub(in crate::admin) async fn finalise(

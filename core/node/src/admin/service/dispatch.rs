@@ -69,6 +69,7 @@ impl AdminService {
             R::ReportCluster => Ok(Reply::ClusterReport(self.health.health().await?.cluster)),
             R::ReportHealth => Ok(Reply::HealthReport(self.health.health().await?.into())),
             R::ReportLevels => Ok(Reply::LevelReport(self.nodes.levels().await?)),
+            R::ReportRefusedHosts => self.nodes.refused_hosts().await,
             R::Finalise { level, ignore_down } => self.nodes.finalise(level, ignore_down).await,
             R::ReportSettings => self.nodes.report_settings().await,
             R::SetSettings { revision, settings } =>

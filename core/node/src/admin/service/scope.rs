@@ -171,6 +171,7 @@ impl AdminService {
             | R::ReportCluster
             | R::ReportHealth
             | R::ReportLevels
+            | R::ReportRefusedHosts
             | R::Finalise { .. }
             | R::ReportSettings
             | R::SetSettings { .. }
