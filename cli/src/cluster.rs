@@ -8,7 +8,7 @@ use crate::client::{ClientOptions, Session};
 use crate::out::say;
 use crate::production::{Logging, client_env};
 use crate::render::Column::Left;
-use crate::{confirm, lifecycle, pki, render, roll, settings};
+use crate::{confirm, lifecycle, pki, refused_hosts, render, roll, settings};
 
 /// `hedgerow cluster ...`
 #[derive(Subcommand, Debug)]
@@ -75,7 +75,7 @@ pub(crate) enum Operation {
     /// Show each node's feature level, and raise the cluster's once every node supports a higher
     /// one. After that, nodes cannot be downgraded
     Upgrade {
-        /// Only show the levels; change nothing
+        /// Only show the levels, and the connected hosts that the higher level would refuse
         #[arg(long)]
         check: bool,
         /// Do not wait for nodes that are marked down. Upgrade them before they start again
@@ -84,6 +84,9 @@ pub(crate) enum Operation {
         /// Do not ask for confirmation (only a terminal is asked)
         #[arg(long, short, conflicts_with = "check")]
         yes: bool,
+        /// Upgrade even if the higher level refuses hosts that are connected. --check names them
+        #[arg(long, conflicts_with = "check")]
+        cut_off_hosts: bool,
         #[command(flatten)]
         restarts: roll::RollOptions,
     },
@@ -129,12 +132,13 @@ async fn operate(session: &Session, command: Operation) -> anyhow::Result<()> {
             check,
             ignore_down,
             yes,
+            cut_off_hosts,
             restarts,
         } => {
             if restarts.roll {
                 roll::roll(session, &restarts).await?;
             }
-            upgrade(session, check, ignore_down, yes).await
+            upgrade(session, check, ignore_down, (yes, cut_off_hosts)).await
         }
     }
 }
@@ -143,23 +147,18 @@ async fn upgrade(
     session: &Session,
     check: bool,
     ignore_down: bool,
-    yes: bool,
+    (yes, cut_off_hosts): (bool, bool),
 ) -> anyhow::Result<()> {
     let (client, in_json) = (&session.client, session.options.json);
-    let reading = client.feature_levels();
+    let reading = client.check_upgrade();
     let mut levels = session.wait("reading feature levels", reading).await?;
     if !in_json {
-        say!("{}\n", table(&levels));
+        say!("{}\n{}", table(&levels), refused_hosts::text(&levels));
     }
     if !check && !levels.is_current() {
         let level = levels.newest_level;
         levels.check_ready(ignore_down)?;
-        if !yes && confirm::is_interactive() {
-            let consequence = format!(
-                "At feature level {level}, no node can go back to a version that lacks that level."
-            );
-            confirm::ask(&consequence, "Upgrade the cluster?")?;
-        }
+        refused_hosts::consent(&levels, !yes && confirm::is_interactive(), cut_off_hosts)?;
         levels = session
             .wait("upgrading", client.finalise(level, ignore_down))
             .await?;

@@ -58,6 +58,7 @@ mod proxy;
 mod recover;
 #[cfg(test)]
 mod reference;
+mod refused_hosts;
 mod render;
 mod roll;
 mod route_command;

@@ -153,12 +153,14 @@ async fn change_settings(
 }
 
 /// Show the feature level of the cluster and of each node
+///
+/// The answer also names the connected hosts that the newest level would refuse.
 #[utoipa::path(
     get, path = "/upgrade", tag = "cluster",
     responses((status = 200, description = "The levels.", body = FeatureLevels))
 )]
 async fn get_feature_levels(caller: Caller) -> Result<Json<FeatureLevels>, Problem> {
-    Ok(Json(caller.client.feature_levels().await?))
+    Ok(Json(caller.client.check_upgrade().await?))
 }
 
 /// How to upgrade.
@@ -168,6 +170,9 @@ struct Upgrade {
     /// Do not wait for nodes that are marked down. Upgrade them before they start again.
     #[serde(default)]
     ignore_down: bool,
+    /// Upgrade even if the level refuses hosts that are connected, which `GET /upgrade` names.
+    #[serde(default)]
+    cut_off_hosts: bool,
 }
 
 /// Raise the cluster to the newest feature level of its nodes
@@ -177,20 +182,26 @@ struct Upgrade {
     post, path = "/upgrade", tag = "cluster", request_body = Option<Upgrade>,
     responses(
         (status = 200, description = "The cluster is at the newest level.", body = FeatureLevels),
-        (status = 409, description = "A node runs an older version (`needs_upgrade`)."),
+        (status = 409, description = "A node runs an older version (`needs_upgrade`), or \
+            the level would refuse a connected host (`in_use`)."),
     )
 )]
 async fn upgrade_cluster(
     caller: Caller,
     Body(body): Body<Option<Upgrade>>,
 ) -> Result<Json<FeatureLevels>, Problem> {
-    let level = caller.client.feature_levels().await?.newest_level;
-    Ok(Json(
-        caller
-            .client
-            .finalise(level, body.unwrap_or_default().ignore_down)
-            .await?,
-    ))
+    let (body, levels) = (
+        body.unwrap_or_default(),
+        caller.client.check_upgrade().await?,
+    );
+    if !levels.is_current() && !body.cut_off_hosts {
+        levels.check_ready(body.ignore_down)?;
+        levels.check_hosts()?;
+    }
+    let raising = caller
+        .client
+        .finalise(levels.newest_level, body.ignore_down);
+    Ok(Json(raising.await?))
 }
 
 /// The nodes of a scrub.

@@ -116,7 +116,7 @@ pub use space::PoolSpace;
 pub use status::{ClusterStatus, Node, Pool, PoolState};
 pub use tenancy::*;
 pub use tiers::{DiskTiers, PoolFlash};
-pub use upgrade::{FeatureLevels, NodeLevel};
+pub use upgrade::{FeatureLevels, NodeLevel, RefusedHost};
 
 /// The `schema_version` of every JSON document.
 pub const SCHEMA_VERSION: u32 = 1;

@@ -1,8 +1,11 @@
-//! Feature levels: which level each node supports, and raising the cluster's.
+//! Feature levels: which level each node supports, whom the next would refuse, and raising the
+//! cluster's.
 //!
 //! Does not: decide whether the level may be raised. The node checks every node again.
 
-use hedgerow_protocol::{AdminReply, AdminRequest, LevelReport, NodeState, NotReady};
+use hedgerow_protocol::{
+    AdminReply, AdminRequest, LEVEL_SAFE_DEFAULTS, LevelReport, NodeRefusals, NodeState, NotReady,
+};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -22,6 +25,21 @@ pub struct NodeLevel {
     pub feature_level: Option<u16>,
 }
 
+/// A host that uses a disk or share now, and that the newest feature level would refuse.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+pub struct RefusedHost {
+    /// Its initiator name, host NQN or address.
+    pub host: String,
+    /// The name of the disk or share.
+    pub disk: String,
+    /// `iscsi`, `nvme`, `nbd` or `nfs`.
+    pub protocol: String,
+    /// The node that it is connected to.
+    pub node: String,
+    /// Why it would be refused, and what prevents that.
+    pub reason: String,
+}
+
 /// The feature levels of a cluster and its nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct FeatureLevels {
@@ -33,6 +51,10 @@ pub struct FeatureLevels {
     pub nodes: Vec<NodeLevel>,
     /// The nodes that hold up the upgrade: they are older, or did not answer.
     pub waiting_for: Vec<String>,
+    /// The connected hosts that `newest_level` would refuse, at most 256 of each node.
+    pub refused_hosts: Vec<RefusedHost>,
+    /// The nodes whose hosts `refused_hosts` lacks: they are older, or did not answer.
+    pub unchecked_nodes: Vec<String>,
     #[serde(skip)]
     report: LevelReport,
 }
@@ -55,6 +77,58 @@ impl FeatureLevels {
             NotReady::Older(text) => AdminError::new(ErrorCode::NeedsUpgrade, text),
             NotReady::Silent(text) => AdminError::new(ErrorCode::Unavailable, text),
         })
+    }
+
+    /// Checks that the newest level would refuse no connected host. Only the levels from
+    /// [`AdminClient::check_upgrade`] know of hosts.
+    ///
+    /// # Errors
+    /// [`ErrorCode::InUse`] naming the first such host, else [`ErrorCode::Unavailable`] naming the
+    /// nodes that have told their level but not their hosts.
+    pub fn check_hosts(&self) -> Result<(), AdminError> {
+        const OVERRIDE: &str = "--cut-off-hosts (REST: `cut_off_hosts`) upgrades all the same";
+        if let [first, others @ ..] = &self.refused_hosts[..] {
+            let more = match others.len() {
+                0 => String::new(),
+                count => {
+                    format!(" and {count} more, which `hedgerow cluster upgrade --check` lists")
+                }
+            };
+            let text = format!(
+                "feature level {} would refuse host {} of {}{more}: {}; {OVERRIDE}",
+                self.newest_level, first.host, first.disk, first.reason
+            );
+            return Err(AdminError::new(ErrorCode::InUse, text));
+        }
+        let is_unchecked = |node: &&NodeLevel| {
+            node.feature_level.is_some() && self.unchecked_nodes.contains(&node.name)
+        };
+        let silent = Vec::from_iter(self.nodes.iter().filter(is_unchecked).map(|it| &*it.name));
+        if silent.is_empty() {
+            return Ok(());
+        }
+        let text = format!(
+            "no list of hosts from {}: try again; {OVERRIDE}",
+            silent.join(", ")
+        );
+        Err(AdminError::new(ErrorCode::Unavailable, text))
+    }
+
+    pub(crate) fn add_refusals(&mut self, reports: Vec<NodeRefusals>) {
+        for NodeRefusals { node, hosts } in reports {
+            let Some(hosts) = hosts else {
+                self.unchecked_nodes.push(node);
+                continue;
+            };
+            let hosts = hosts.into_iter().map(|it| RefusedHost {
+                host: it.host,
+                disk: it.disk,
+                protocol: it.protocol,
+                node: node.clone(),
+                reason: it.reason,
+            });
+            self.refused_hosts.extend(hosts);
+        }
     }
 
     fn of(reply: AdminReply) -> Result<Self, AdminError> {
@@ -85,6 +159,8 @@ impl From<LevelReport> for FeatureLevels {
             newest_level,
             nodes: nodes.collect(),
             waiting_for,
+            refused_hosts: Vec::new(),
+            unchecked_nodes: Vec::new(),
             report,
         }
     }
@@ -97,6 +173,26 @@ impl AdminClient {
     /// [`ErrorCode::NeedsUpgrade`] when only old nodes could be asked, or no answer.
     pub async fn feature_levels(&self) -> Result<FeatureLevels, AdminError> {
         FeatureLevels::of(self.call(AdminRequest::ReportLevels).await?)
+    }
+
+    /// As [`AdminClient::feature_levels`], with the hosts that the newest level would refuse.
+    ///
+    /// # Errors
+    /// As [`AdminClient::feature_levels`].
+    pub async fn check_upgrade(&self) -> Result<FeatureLevels, AdminError> {
+        let mut levels = self.feature_levels().await?;
+        if !(levels.feature_level + 1..=levels.newest_level).contains(&LEVEL_SAFE_DEFAULTS) {
+            return Ok(levels);
+        }
+        match self.call(AdminRequest::ReportRefusedHosts).await {
+            Ok(AdminReply::RefusedHosts(reports)) => levels.add_refusals(reports),
+            Ok(other) => return Err(AdminError::unexpected(&other)),
+            Err(error) if error.code == ErrorCode::NeedsUpgrade => {
+                levels.unchecked_nodes = levels.nodes.iter().map(|it| it.name.clone()).collect();
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(levels)
     }
 
     /// Commits the cluster to `level`. Builds that do not support it can no longer run in the

@@ -113,11 +113,7 @@ impl NodeService {
             NodeRequest::Describe if let Some(reason) = self.stores.why_not_founding() => {
                 NodeReply::Refused(reason)
             }
-            NodeRequest::Describe => NodeReply::Described {
-                record: self.record.clone(),
-                cluster: self.stores.cluster(),
-                table: Some(self.directory.table()).filter(|table| *table != ShardTable::default()),
-            },
+            NodeRequest::Describe => self.describe(),
             NodeRequest::Claim { cluster, root, .. } => self.claim(cluster, root).await,
             NodeRequest::Table { known } => NodeReply::Table(self.directory.newer_table(known)),
             NodeRequest::Topology { known } => {
@@ -177,6 +173,14 @@ impl NodeService {
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
             NodeRequest::ProbeTarget { target, step } => self.probe(*target, step).await,
             NodeRequest::Recovery(call) => Box::pin(self.recovery(*call)).await,
+        }
+    }
+
+    fn describe(&self) -> NodeReply {
+        NodeReply::Described {
+            record: self.record.clone(),
+            cluster: self.stores.cluster(),
+            table: Some(self.directory.table()).filter(|table| *table != ShardTable::default()),
         }
     }
 
