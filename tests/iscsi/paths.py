@@ -25,9 +25,10 @@ from counter import (
 NO_DATA, DATA_IN, DATA_OUT = 0, 1, 2
 REPLY_BYTES = 1024
 RESERVATION_CONFLICT = 0x18
-WRITE_EXCLUSIVE = 1
+WRITE_EXCLUSIVE, EXCLUSIVE_ACCESS = 1, 3
 APTPL = 1
-SERVICE_ACTIONS = {"register": 0, "reserve": 1, "preempt": 5}
+SERVICE_ACTIONS = {"register": 0, "reserve": 1, "exclude": 1, "clear": 3, "preempt": 5}
+SIX_BYTE_OPCODES = {"reserve6": 0x16, "release6": 0x17}
 ACCESS_STATES = {0x0: "active", 0x1: "non-optimized", 0x2: "standby", 0x3: "unavailable"}
 
 LIB.scsi_create_task.restype = POINTER(Task)
@@ -108,8 +109,11 @@ class Session:
             self.send(struct.pack(">B6xHx", 0x2A, 1), bytes(numbers) * BLOCK_BYTES)
         elif command == "activate":
             self.send(struct.pack(">BB4xI2x", 0xA4, 0x0A, 8), struct.pack(">6xH", *numbers))
+        elif command in SIX_BYTE_OPCODES:
+            self.send(struct.pack(">B5x", SIX_BYTE_OPCODES[command]))
         else:
-            cdb = struct.pack(">BBB2xIx", 0x5F, SERVICE_ACTIONS[command], WRITE_EXCLUSIVE, 24)
+            kind = EXCLUSIVE_ACCESS if command == "exclude" else WRITE_EXCLUSIVE
+            cdb = struct.pack(">BBB2xIx", 0x5F, SERVICE_ACTIONS[command], kind, 24)
             self.send(cdb, struct.pack(">QQ4xB3x", *numbers, APTPL))
         return "good"
 

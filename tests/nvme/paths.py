@@ -78,6 +78,53 @@ def share_with_qemu(path: Controller, image: bytearray) -> None:
         assert path.read(64 * KIB, 4 * KIB) == image[64 * KIB : 68 * KIB]
 
 
+def check_excluded(path: Controller, nbd_url: str, may_read: bool) -> None:
+    """The NVMe host and qemu-io change nothing, and read only if they `may_read`."""
+    assert status_of(path.write, 0, b"lost" * 128) == host.RESERVATION_CONFLICT
+    for erase in (path.write_zeroes, path.deallocate):
+        assert status_of(erase, MIB, 4 * KIB) == host.RESERVATION_CONFLICT
+    if may_read:
+        path.read(0, 512)
+    else:
+        assert status_of(path.read, 0, 512) == host.RESERVATION_CONFLICT
+    for command in ("write 1M 4k", "write -z 1M 4k", "discard 1M 64k", "read 0 4k"):
+        arguments = ["qemu-io", "-f", "raw", "-d", "unmap", "-c", command, nbd_url]
+        done = subprocess.run(
+            arguments, capture_output=True, text=True, timeout=host.TIMEOUT_SECONDS, check=False
+        )
+        is_allowed = may_read and command.startswith("read")
+        wanted = "read 4096/4096" if is_allowed else "Operation not permitted"
+        assert wanted in done.stdout + done.stderr, done
+
+
+def obey_reservations(path: Controller) -> None:
+    """libiscsi reserves the disk in three ways, and releases it each time."""
+    iscsi_url, nbd_url = os.environ["OTHER_URLS"].split()
+    portal, target = iscsi_url.split("/")[2:4]
+    script = Path(__file__).parent.parent / "iscsi/paths.py"
+    arguments = [sys.executable, "-B", str(script), target]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(arguments, stdin=pipe, stdout=pipe, text=True) as holder:
+
+        def send(*commands: str) -> None:
+            assert holder.stdin
+            assert holder.stdout
+            for command in commands:
+                print("holder", portal, command, file=holder.stdin, flush=True)
+                assert holder.stdout.readline() == "answer good\n", command
+
+        for reserving, releasing, may_read in [
+            (["register 0 7", "reserve 7 0"], "clear 7 0", True),
+            (["register 0 7", "exclude 7 0"], "clear 7 0", False),
+            (["reserve6"], "release6", False),
+        ]:
+            send(*reserving)
+            check_excluded(path, nbd_url, may_read)
+            send(releasing)
+            path.write(0, path.read(0, 512))
+        send("leave")
+
+
 def resize(paths: list[Controller]) -> None:
     cli("disk resize db 32MiB")
     for path in paths:
@@ -139,6 +186,7 @@ def main(portals: list[str]) -> None:
         assert status_of(path.write, 0, b"lost" * 128) == host.INACCESSIBLE
     image = write(first)
     share_with_qemu(first, image)
+    obey_reservations(first)
     resize([first, *others])
     snapshot(first, image)
     send_bad_pdus(first.portal)

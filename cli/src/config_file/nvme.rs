@@ -132,7 +132,5 @@ mod tests {
         }
         let sound = format!("{NODE}listen = 'a'");
         check(sound.replace("[iscsi]", "[nbd]"), "add [iscsi]");
-        let chap = "chap_user = 'u'\nchap_secret = 'twelve-bytes'\n[nvme]";
-        check(sound.replace("[nvme]", chap), "line 13: nvme.listen: ");
     }
 }

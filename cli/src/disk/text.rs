@@ -3,8 +3,8 @@
 //! Invariant: the table's columns and their order stay as they are, since scripts parse them.
 
 use hedgerow_admin::{
-    Disk, DiskAccess, DiskCondition, DiskCopies, DiskDetails, DiskHealth, DiskKind, DiskSpace,
-    FaultySource, Health, NodeCopies,
+    Disk, DiskCondition, DiskCopies, DiskDetails, DiskHealth, DiskKind, DiskSpace, FaultySource,
+    Health, NodeCopies,
 };
 use hedgerow_env::ByteCount;
 
@@ -118,7 +118,7 @@ pub(super) fn long_table(disks: &[DiskDetails]) -> String {
             match is_bucket(details) {
                 true => "(bucket)".into(),
                 false if details.closed => "closed".into(),
-                false => access_summary(&details.access),
+                false => access_summary(details),
             },
             qos_text(&details.qos),
         ]
@@ -131,11 +131,13 @@ fn or_none(name: Option<&String>) -> String {
 }
 
 /// The kinds of rule that are set.
-fn access_summary(access: &DiskAccess) -> String {
+fn access_summary(details: &DiskDetails) -> String {
+    let access = &details.access;
+    let has_chap = access.chap_user.is_some() || details.chap_node.is_some();
     let kinds = [
         (!access.initiators.is_empty(), "initiator"),
         (!access.ip_ranges.is_empty(), "ip"),
-        (access.chap_user.is_some(), "chap"),
+        (has_chap, "chap"),
         (access.has_nvme_secret, "nvme"),
         (access.require_tls, "tls"),
         (!access.exports.is_empty() && !access.is_implied, "exports"),
@@ -145,6 +147,23 @@ fn access_summary(access: &DiskAccess) -> String {
         true => set.join("+"),
         false => "open".into(),
     }
+}
+
+fn chap_user(details: &DiskDetails) -> String {
+    match &details.chap_node {
+        Some(node) => format!("iscsi.chap_user of node {node}"),
+        None => or_none(details.access.chap_user.as_ref()),
+    }
+}
+
+/// Why the gateways without a node's CHAP do not serve the disk, and how to change that.
+fn node_chap_notice(details: &DiskDetails) -> Option<String> {
+    let node = details.chap_node.as_ref()?;
+    Some(printable(&format!(
+        "Node {node} demands CHAP for this disk, so it is served only over iSCSI, by the nodes \
+         that have iscsi.chap_secret. To end that, give the disk a login of its own, or remove the \
+         secret from each node that exports the disk and restart that node."
+    )))
 }
 
 /// The disk's owner, class, access rules and limits.
@@ -170,7 +189,7 @@ fn tenancy_fields(details: &DiskDetails) -> [(&'static str, String); 9] {
         ("class", or_none(details.class.as_ref())),
         ("initiators", or_any(&access.initiators)),
         ("IP ranges", or_any(&access.ip_ranges)),
-        ("CHAP user", or_none(access.chap_user.as_ref())),
+        ("CHAP user", chap_user(details)),
         (
             "mutual CHAP user",
             or_none(access.mutual_chap_user.as_ref()),
@@ -341,7 +360,10 @@ pub(super) fn details(
         render::fields(fields)
     );
     text.push_str(&render::warnings(&details.warnings));
-    if let Some(notice) = refusal_notice(details, options) {
+    for notice in [node_chap_notice(details), refusal_notice(details, options)]
+        .iter()
+        .flatten()
+    {
         text.push_str(&format!("\n\n{notice}"));
     }
     text

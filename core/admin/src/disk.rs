@@ -138,6 +138,9 @@ pub struct DiskDetails {
     pub closed: bool,
     /// Set if every host may write it, or if it is closed.
     pub access_notice: Option<AccessNotice>,
+    /// A node that exports it with `iscsi.chap_secret`, if it has no login of its own. Only the
+    /// iSCSI portals that have such a secret then serve it.
+    pub chap_node: Option<String>,
     /// How fast it may be used.
     pub qos: Qos,
     /// The number of its snapshots.
@@ -212,6 +215,7 @@ impl From<DiskReport> for DiskDetails {
         let condition = crate::DiskCondition::attached_to(&report.extensions);
         let blocked = condition.as_ref().map(|condition| condition.health);
         let tiers = crate::DiskTiers::of(&report);
+        let chap_node = report.chap_node();
         let (mode, attachment_wanted) = (report.mode(), report.is_wanted());
         let clients = report.clients.into_iter();
         let clients = clients.map(|(node, name)| ConnectedClient { name, node });
@@ -233,6 +237,7 @@ impl From<DiskReport> for DiskDetails {
             access,
             closed: tenancy.is_closed(),
             access_notice: None,
+            chap_node,
             qos: tenancy.qos.into(),
             tenant: tenancy.labels.tenant,
             class: tenancy.labels.class,
@@ -298,6 +303,7 @@ impl DiskDetails {
             access: DiskAccess::default(),
             closed: false,
             access_notice: None,
+            chap_node: None,
             qos: Qos::default(),
             snapshots: 0,
             schedule: None,

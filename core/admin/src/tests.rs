@@ -236,7 +236,7 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
         "snapshots": 0, "schedule": null, "parent": null, "flattening": "none",
         "reverting": false, "read_only": false, "kind": "block", "bucket": null,
         "tiers": null, "closed": false, "condition": null,
-        "attachment_mode": null, "attachment_wanted": false,
+        "attachment_mode": null, "attachment_wanted": false, "chap_node": null,
         "access_notice": {
             "message": "every host that reaches a gateway may read and write disk db",
             "command": "hedgerow disk set db --allow-ip RANGE",

@@ -46,6 +46,7 @@ mod resizes;
 mod secrets;
 mod settings;
 mod shares;
+mod side_doors;
 mod snapshots;
 mod sole_holder;
 mod stage;

@@ -104,6 +104,9 @@ pub enum BlockError {
     /// The disk is encrypted, and its keys are not available: nothing was done.
     #[error(transparent)]
     Key(hedgerow_env::KeyError),
+    /// A SCSI reservation excludes this host, which speaks another protocol: nothing was done.
+    #[error("a SCSI host has reserved the disk")]
+    Reserved,
 }
 
 /// A run of blocks that all hold data, or are all a hole.

@@ -15,6 +15,6 @@ pub use catalog::{BlockCatalog, BlockSession, DiskInfo, OpenError};
 pub use claim::{Claim, ClaimState};
 pub use peer::Peer;
 pub use sharing::{
-    AccessState, Paths, RESERVATION_BYTES_MAX, ReservationChange, ReservationGuard,
-    ReservationRecord, SpaceThreshold, TargetPort,
+    AccessState, Exclusion, Paths, RESERVATION_BYTES_MAX, ReservationChange, ReservationGuard,
+    ReservationRecord, SessionReservation, SpaceThreshold, TargetPort,
 };

@@ -23,6 +23,28 @@ pub struct ReservationRecord {
 /// the device's locks, so it must be cheap and must not call the device.
 pub type ReservationGuard = Arc<dyn Fn(&ReservationRecord) -> bool + Send + Sync>;
 
+/// What a record keeps the hosts of other protocols than SCSI from.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Exclusion {
+    /// Reading data, and asking which blocks are allocated.
+    pub reads: bool,
+    /// Writing, zeroing and discarding.
+    pub writes: bool,
+    /// Set if the cause is a RESERVE (6) or (10).
+    pub session: Option<SessionReservation>,
+}
+
+/// A reservation that ends with its holder's session, whatever the record says.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SessionReservation {
+    /// The holder's initiator name, in lower case.
+    pub initiator: String,
+    /// The [`TargetPort::id`] at which it has that session.
+    pub port: u16,
+    /// The bytes of the record without this reservation.
+    pub released: Bytes,
+}
+
 /// The result of a compare-and-set of the reservations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReservationChange {

@@ -3,6 +3,7 @@
 
 mod admin;
 mod mode;
+mod node_chap;
 mod options;
 mod ports;
 mod root;

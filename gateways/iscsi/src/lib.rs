@@ -27,5 +27,7 @@ pub use port::{
     NameError, OperationTag, Peer, TARGET_NAME_PREFIX, TargetCatalog, TargetDescription,
     target_name,
 };
-pub use scsi::record::{RegistrationSummary, ReservationSummary, describe_reservations};
+pub use scsi::record::{
+    RegistrationSummary, ReservationSummary, describe_reservations, exclusion_of,
+};
 pub use server::{IscsiServer, ServerError};

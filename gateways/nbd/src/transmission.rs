@@ -172,7 +172,7 @@ impl Export {
             BlockError::OutcomeUnknown => return Err(Ending::OutcomeUnknown),
             BlockError::Gone => return Err(Ending::Withdrawn),
             BlockError::NoSpace => Errno::ENOSPC,
-            BlockError::ReadOnly => Errno::EPERM,
+            BlockError::ReadOnly | BlockError::Reserved => Errno::EPERM,
             // The disk has shrunk. Not ENOSPC, at which a hypervisor would wait for space.
             BlockError::OutOfRange => Errno::EINVAL,
             BlockError::Busy

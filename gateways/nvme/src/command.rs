@@ -120,6 +120,7 @@ impl Status {
     pub(crate) const OUT_OF_RANGE: Self = Self::permanent(0x80);
     pub(crate) const CAPACITY_EXCEEDED: Self = Self::permanent(0x81);
     pub(crate) const NAMESPACE_NOT_READY: Self = Self(0x82);
+    pub(crate) const RESERVATION_CONFLICT: Self = Self::permanent(0x83);
     pub(crate) const EVENT_LIMIT_EXCEEDED: Self = Self::permanent(0x105);
     pub(crate) const INVALID_LOG_PAGE: Self = Self::permanent(0x109);
     pub(crate) const FEATURE_NOT_SAVEABLE: Self = Self::permanent(0x10d);

@@ -222,6 +222,7 @@ impl ActivePath {
             Err(BlockError::NoSpace) => Err(Status::CAPACITY_EXCEEDED),
             Err(BlockError::OutOfRange) => Err(Status::OUT_OF_RANGE),
             Err(BlockError::ReadOnly) => Err(Status::WRITE_PROTECTED),
+            Err(BlockError::Reserved) => Err(Status::RESERVATION_CONFLICT),
             Err(BlockError::Gone) => Err(Status::INVALID_NAMESPACE),
             Err(BlockError::Medium(_)) => Err(attempt.medium_error),
             Err(BlockError::OutcomeUnknown) => {

@@ -244,7 +244,7 @@ pub(super) const USUAL: &[Scenario] = &[
              packaging/"),
     Scenario::new("chap", chap::tell)
         .claims("an initiator gets in with the secret, and with nothing else")
-        .covers("xtask/src/e2e/chap.rs gateways/iscsi/"),
+        .covers("xtask/src/e2e/chap.rs gateways/iscsi/ core/node/src/gateways/"),
 ];
 
 /// What `cargo xtask ci --long` adds.

@@ -1,12 +1,12 @@
-//! One node with CHAP: libiscsi's initiator gets in with the secret, and with nothing else.
+//! One node with CHAP: libiscsi's initiator gets in with the secret, and nobody else does.
 
 use std::path::Path;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use serde_json::json;
 
 use super::{qemu, step};
-use crate::cluster::Gateway::Iscsi;
+use crate::cluster::Gateway::{Iscsi, Nbd, Nvme};
 use crate::cluster::{CONVERGE_TIMEOUT, Cluster};
 use crate::run::{collected, limited};
 
@@ -18,7 +18,7 @@ const SECRET: &str = "a-long-enough-secret";
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let plan = Cluster::plan(folder).nodes(1).configure(0, |config| {
-        config.serve(&[Iscsi]);
+        config.serve(&[Iscsi, Nbd, Nvme]);
         config.set(json!({ "iscsi": { "chap_user": USER, "chap_secret": SECRET } }));
     });
     let mut cluster = step("start a node with CHAP", || plan.start())?;
@@ -43,6 +43,16 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
             cluster.must_run()
         })?;
     }
+    step("NBD and NVMe/TCP do not serve the disk", || {
+        let shown = cluster.ask(&format!("disk show {DISK}"))?;
+        ensure!(shown["disk"]["urls"] == json!([url]), "{shown}");
+        ensure!(shown["disk"]["access_notice"].is_null(), "{shown}");
+        let read = qemu::io(&cluster.nodes[0].nbd_url(DISK), &["read 0 4k"]);
+        let refusal = read.err().map(|error| format!("{error:#}"));
+        let is_hidden = |text: &String| text.contains("no such disk is exported here");
+        ensure!(refusal.as_ref().is_some_and(is_hidden), "{refusal:?}");
+        Ok(())
+    })?;
     step("the secret still opens", || must_log_in(&good))?;
     step("SIGTERM", || cluster.stop())?;
     Ok(format!("{} wrong logins refused", wrong.len()))

@@ -23,9 +23,10 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let other_urls = [holder.iscsi_url("db"), holder.nbd_url("db")];
     python.env("OTHER_URLS", other_urls.join(" "));
     let mut host = Background::start_talking("the host", &mut python)?;
-    step("discovery, I/O, a resize, a snapshot, bad PDUs", || {
-        host.wait_line("kill", CONVERGE_TIMEOUT)
-    })?;
+    step(
+        "discovery, I/O, reservations, resize, snapshot, bad PDUs",
+        || host.wait_line("kill", CONVERGE_TIMEOUT),
+    )?;
     let resumed = step("kill -9 the holder", || {
         cluster.nodes[0].kill()?;
         host.say("killed")?;

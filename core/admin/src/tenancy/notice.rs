@@ -29,6 +29,7 @@ fn is_writable_by_all(details: &DiskDetails) -> bool {
     !details.read_only
         && access.initiators.is_empty()
         && !access.has_login()
+        && details.chap_node.is_none()
         && (ranges.is_empty() || ranges.iter().any(|range| is_everybody(range)))
         && (exports.is_empty() || is_exported_to_all)
 }

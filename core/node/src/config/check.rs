@@ -91,31 +91,6 @@ impl NodeConfig {
         self.check_timing()
     }
 
-    /// What is allowed but probably not intended, for the log at start.
-    #[must_use]
-    pub fn warnings(&self) -> Vec<String> {
-        let (Some(iscsi), Some(nbd)) = (&self.iscsi, &self.nbd) else {
-            return Vec::new();
-        };
-        let share_a_disk = match (&iscsi.exports, &nbd.exports) {
-            (Exports::All, Exports::All) => true,
-            (Exports::All, Exports::Names(names)) | (Exports::Names(names), Exports::All) => {
-                !names.is_empty()
-            }
-            (Exports::Names(these), Exports::Names(those)) => {
-                these.iter().any(|name| those.contains(name))
-            }
-        };
-        if iscsi.chap.is_none() || !share_a_disk {
-            return Vec::new();
-        }
-        vec![format!(
-            "NBD has no CHAP: anyone who can reach {} can read and write disks that \
-             iSCSI protects with CHAP; restrict nbd.listen or nbd.exports",
-            nbd.listen
-        )]
-    }
-
     fn check_gateways(&self) -> Result<(), ConfigError> {
         let is_proxy = self.roles.contains(Roles::PROXY);
         if let Some(iscsi) = &self.iscsi {
@@ -288,11 +263,6 @@ impl super::nvme::NvmeConfig {
             let problem = "NVMe/TCP serves the disks of the node's iSCSI portal: add [iscsi]";
             return Err(wrong(LISTEN, 0, problem));
         };
-        if iscsi.chap.is_some() {
-            let problem = "NVMe/TCP cannot use it, and `iscsi.chap_secret` demands CHAP \
-                           for every disk: remove [nvme], or set CHAP on single disks instead";
-            return Err(wrong(LISTEN, 0, problem));
-        }
         for (key, taken) in [
             ("listen", Some(&node.listen)),
             ("iscsi.listen", Some(&iscsi.listen)),
@@ -626,18 +596,6 @@ mod tests {
         refused("nbd.listen", 0, |config| {
             (config.iscsi, config.roles) = (None, Roles::HBLOCK);
         });
-    }
-
-    #[test]
-    fn nbd_beside_chap_gets_a_warning_if_they_share_a_disk() {
-        let mut config = sound();
-        assert!(config.warnings().is_empty());
-        config.iscsi.as_mut().unwrap().chap = Some(("user".into(), "a long secret".into()));
-        assert!(config.warnings()[0].starts_with("NBD has no CHAP"));
-        for (name, warnings) in [("b", 1), ("c", 0)] {
-            config.nbd.as_mut().unwrap().exports = Exports::Names(vec![name.into()]);
-            assert_eq!(config.warnings().len(), warnings, "{name}");
-        }
     }
 
     #[test]

@@ -43,15 +43,12 @@ mod tests {
         let mut nvme = NvmeConfig::new("node:4420");
         node.iscsi = None;
         assert_eq!(key(&nvme, &node), Some("nvme.listen"));
-        let mut iscsi = IscsiConfig {
+        let iscsi = IscsiConfig {
             listen: "node:3260".into(),
             exports: Exports::All,
             chap: Some(("user".into(), "twelve-bytes".into())),
             advertise: None,
         };
-        node.iscsi = Some(iscsi.clone());
-        assert!(nvme.check(&node).unwrap_err().to_string().contains("CHAP"));
-        iscsi.chap = None;
         node.iscsi = Some(iscsi);
         assert_eq!(key(&nvme, &node), None);
         assert_eq!(

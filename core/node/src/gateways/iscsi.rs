@@ -13,7 +13,7 @@ use hedgerow_iscsi::{
     TargetCatalog, TargetDescription, target_name,
 };
 use hedgerow_ports::{OpenError, Peer};
-use hedgerow_protocol::{AccessRules, DiskChap, DiskRecord, is_wrapped_secret};
+use hedgerow_protocol::{AccessRules, DiskChap, DiskRecord, RefusedHost, is_wrapped_secret};
 use hedgerow_proxy::{SecretKeys, VolumeCatalog, Volumes};
 
 use super::{Gateway, catalog, reachable};
@@ -58,6 +58,9 @@ pub(crate) async fn start(
         Exports::Names(names) => Some(names.clone()),
     };
     volumes.set_portal(address.clone(), exports);
+    if let Some((user, secret)) = config.chap.clone() {
+        volumes.set_chap(DiskChap { user, secret });
+    }
     Ok(Arc::new(Portal {
         address,
         server,
@@ -92,6 +95,10 @@ impl Gateway for Portal {
         exports.collect()
     }
 
+    fn refused_hosts(&self) -> Vec<RefusedHost> {
+        self.catalog.refused_hosts(SERVICE)
+    }
+
     fn stop(&self) -> BoxFuture<'_, ()> {
         self.withdrawing.abort();
         Box::pin(self.server.stop())
@@ -102,7 +109,8 @@ impl Gateway for Portal {
 struct Targets {
     catalog: VolumeCatalog,
     secret_keys: SecretKeys,
-    /// For the disks that have no CHAP account of their own.
+    /// For the disks that have no CHAP account of their own. From feature level 25 on, their rules
+    /// carry it.
     chap: Option<ChapCredentials>,
     /// What SendTargets shows; when empty, the address that the initiator connected to.
     portals: Vec<String>,

@@ -58,9 +58,10 @@ pub(crate) async fn start_all(
     (volumes, groups): (&Volumes, &hedgerow_net::GroupClient),
 ) -> Result<Vec<Arc<dyn Gateway>>, RolesError> {
     let mut all = Vec::new();
+    volumes.set_exclusion_reader(hedgerow_iscsi::exclusion_of);
     if let Some(portal) = &config.iscsi {
         all.push(iscsi::start(env, config, portal, volumes).await?);
-    } else {
+    } else if config.nbd.is_none() {
         volumes.withdraw_portal();
     }
     if let Some(server) = &config.nbd {

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use hedgerow_env::{Env, event};
+use hedgerow_env::Env;
 use hedgerow_nbd::NbdServer;
-use hedgerow_protocol::{DiskRecord, TlsDemand};
+use hedgerow_protocol::{DiskRecord, RefusedHost, TlsDemand};
 use hedgerow_proxy::{VolumeCatalog, Volumes};
 
 use super::{Gateway, catalog, reachable};
@@ -24,14 +24,16 @@ pub(crate) async fn start(
     config: &NbdConfig,
     volumes: &Volumes,
 ) -> Result<Arc<dyn Gateway>, RolesError> {
-    for warning in node.warnings() {
-        event!(env, Warn, SERVICE, "{warning}");
-    }
     let catalog = catalog(volumes, &config.exports);
     let server = NbdServer::start(env, &config.listen, Arc::new(catalog.clone())).await?;
     let own = || reachable(server.address(), &node.advertise);
+    let address = config.advertise.clone().unwrap_or_else(own);
+    if node.iscsi.is_none() {
+        // A change of reservations waits only for the holders that have a portal.
+        volumes.set_portal(address.clone(), Some(Vec::new()));
+    }
     Ok(Arc::new(NbdGateway {
-        address: config.advertise.clone().unwrap_or_else(own),
+        address,
         server,
         catalog,
         has_tls: env.host_tls().is_some(),
@@ -66,6 +68,10 @@ impl Gateway for NbdGateway {
         };
         let records = self.catalog.narrowed(names).records();
         records.into_iter().filter_map(export).collect()
+    }
+
+    fn refused_hosts(&self) -> Vec<RefusedHost> {
+        self.catalog.refused_hosts(SERVICE)
     }
 
     fn stop(&self) -> BoxFuture<'_, ()> {

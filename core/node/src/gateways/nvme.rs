@@ -15,7 +15,7 @@ use hedgerow_nvme::{
     Catalog, Listing, NvmeServer, Opened, Refusal, Secret, Secrets, Subsystem, subsystem_nqn,
 };
 use hedgerow_ports::{AccessState, BlockDevice, BlockError, Claim, Geometry, OpenError, Peer};
-use hedgerow_protocol::{DiskRecord, HostLogins, NvmeKey, NvmeSecret};
+use hedgerow_protocol::{DiskRecord, HostLogins, NvmeKey, NvmeSecret, RefusedHost};
 use hedgerow_proxy::{Listed, VolumeCatalog, Volumes};
 
 use super::{Gateway, catalog, reachable};
@@ -46,6 +46,7 @@ pub(crate) async fn start(
         catalog: catalog(volumes, &portal.exports),
         volumes: volumes.clone(),
         groups: groups.clone(),
+        has_chap: portal.chap.is_some(),
     };
     let mut server = NvmeServer::new(env, Arc::new(disks.clone()));
     let listening = server.listen(&config.listen).await;
@@ -94,6 +95,10 @@ impl Gateway for NvmeGateway {
         exports.collect()
     }
 
+    fn refused_hosts(&self) -> Vec<RefusedHost> {
+        self.disks.catalog.refused_hosts(SERVICE)
+    }
+
     fn stop(&self) -> BoxFuture<'_, ()> {
         self.server.stop()
     }
@@ -106,6 +111,8 @@ struct Disks {
     catalog: VolumeCatalog,
     volumes: Volumes,
     groups: GroupClient,
+    /// The portal has CHAP. Below feature level 25 the rules of its disks do not show that.
+    has_chap: bool,
 }
 
 impl Disks {
@@ -114,7 +121,7 @@ impl Disks {
         let listed = self.catalog.find(name).ok_or(OpenError::NotFound)?;
         let rules = self.catalog.rules(name).ok_or(OpenError::NotFound)?;
         let policy = &listed.record.policy;
-        if !rules.serves_nvme() {
+        if !rules.serves_nvme() || (self.has_chap && !rules.has_own_login()) {
             Err(Refusal::NeedsAuthentication)
         } else if policy.clustered {
             Err(Refusal::Unsupported("clustered disks"))

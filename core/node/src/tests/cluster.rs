@@ -183,6 +183,8 @@ pub(super) struct Cluster {
     pub(super) key_service: Option<Arc<dyn hedgerow_env::KeyService>>,
     pub(super) nfs: Option<crate::NfsConfig>,
     pub(super) has_portals: bool,
+    /// Has the last word on each configuration.
+    pub(super) configure: fn(&mut NodeConfig),
     pub(super) takeover: crate::Takeover,
     pub(super) write_log_bytes: Option<u32>,
 }
@@ -204,6 +206,7 @@ impl Cluster {
             key_service: None,
             nfs: None,
             has_portals: false,
+            configure: |_| {},
             takeover: crate::Takeover::Never,
             write_log_bytes: hedgerow_env::Tuning::default().write_log_bytes,
         }
@@ -315,6 +318,7 @@ impl Cluster {
             config.pools.truncate(1);
             config.pools[0].capacity_bytes = self.large_pool_bytes;
         }
+        (self.configure)(&mut config);
         let options = crate::NodeOptions {
             nfs: self.nfs.clone(),
             takeover: self.takeover,

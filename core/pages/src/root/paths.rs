@@ -8,9 +8,10 @@
 use bytes::Bytes;
 use hedgerow_env::{NodeId, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskEntries, DiskEntry, DiskRecord, DiskState, LEVEL_CLUSTERED, PathAnswer, PathCommand,
-    PathQuery, Portal, PortalRecord, PortalTable, ProxySession, RESERVATION_RECORD_BYTES_MAX,
-    RefusalKind, ReservationRow, ReservationStatus, RootOutcome, StoredReservations, encode,
+    DiskEntries, DiskEntry, DiskRecord, DiskState, LEVEL_CLUSTERED, NodeRecord, PathAnswer,
+    PathCommand, PathQuery, Portal, PortalRecord, PortalTable, ProxySession,
+    RESERVATION_RECORD_BYTES_MAX, RefusalKind, ReservationRow, ReservationStatus, Roles,
+    RootOutcome, StoredReservations, encode,
 };
 
 use super::keys::{self, Counter};
@@ -243,7 +244,40 @@ pub(super) fn answer(view: &dyn View, query: PathQuery) -> Result<PathAnswer, St
     })
 }
 
-/// Adds the status of reservations and the revision of the portals to a list of disks.
+/// Marks each disk that relies on the CHAP of a portal with the node of the first such portal.
+fn fill_chap_nodes(view: &dyn View, list: &mut DiskEntries) -> Result<(), StateError> {
+    let has_no_login = |entry: &DiskEntry| {
+        entry.options.is_block() && entry.access_rules().is_ok_and(|it| !it.has_own_login())
+    };
+    if !list.entries.iter().any(has_no_login) {
+        return Ok(());
+    }
+    let mut demands = Vec::new();
+    for PortalRecord { node, portal, .. } in portals(view)?.records {
+        let Some(portal) = portal.filter(Portal::has_chap) else {
+            continue;
+        };
+        // A node that has given up the proxy role does not withdraw its portal.
+        let record: Option<NodeRecord> = tables::read(view, &keys::node(node))?;
+        if record.is_some_and(|record| record.roles.contains(Roles::PROXY)) {
+            demands.push((node, portal));
+        }
+    }
+    let dedicated = list.dedicated_proxies().unwrap_or_default();
+    for entry in &mut list.entries {
+        let DiskRecord { name, tenant, .. } = &entry.record;
+        let mut demands = demands.iter();
+        let demand =
+            demands.find(|(node, it)| it.exports_disk(name) && dedicated.serves(*node, *tenant));
+        if let Some((node, _)) = demand.filter(|_| has_no_login(entry)) {
+            entry.set_chap_node(*node);
+        }
+    }
+    Ok(())
+}
+
+/// Adds the status of reservations, the demands for CHAP and the revision of the portals to a list
+/// of disks that has its access rules.
 pub(super) fn fill(view: &dyn View, list: &mut DiskEntries) -> Result<(), StateError> {
     if list.feature_level < LEVEL_CLUSTERED {
         return Ok(());
@@ -255,8 +289,8 @@ pub(super) fn fill(view: &dyn View, list: &mut DiskEntries) -> Result<(), StateE
         }
     }
     match number(view, PORTALS_REVISION)? {
-        0 => {}
+        0 => return Ok(()),
         revision => list.set_portals_revision(revision),
     }
-    Ok(())
+    fill_chap_nodes(view, list)
 }

@@ -16,18 +16,26 @@ const FORMER_GROUP_TAG: u16 = 1;
 /// The field of a [`Portal`] that holds the address of its node's NVMe/TCP gateway, in UTF-8.
 const TAG_NVME_ADDRESS: u16 = 219;
 
-/// A node's iSCSI portal.
+/// A node's iSCSI portal. A node that serves only NBD has one that exports no disk, so that changes
+/// of reservations wait for that node too.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Portal {
     /// Where initiators reach it: `host:port`.
     pub address: String,
     /// The names of the disks that it exports, sorted; `None` for all.
     pub exports: Option<Vec<String>>,
-    /// Later fields: [`Portal::nvme_address`].
+    /// Later fields: [`Portal::nvme_address`], [`Portal::has_chap`].
     pub extensions: Extensions,
 }
 
 impl Portal {
+    /// Whether its configuration lets it export the disk of this name.
+    #[must_use]
+    pub fn exports_disk(&self, name: &str) -> bool {
+        let names = self.exports.as_ref();
+        names.is_none_or(|names| names.binary_search_by(|it| it.as_str().cmp(name)).is_ok())
+    }
+
     /// Where NVMe/TCP hosts reach the same disks: `host:port`. `None` if the node has no such gateway.
     #[must_use]
     pub fn nvme_address(&self) -> Option<&str> {
@@ -119,10 +127,7 @@ impl PortalTable {
             let Some(portal) = &record.portal else {
                 continue;
             };
-            let names = portal.exports.as_ref();
-            if names.is_some_and(|names| names.binary_search(&disk.name).is_err())
-                || !dedicated.serves(record.node, disk.tenant)
-            {
+            if !portal.exports_disk(&disk.name) || !dedicated.serves(record.node, disk.tenant) {
                 continue;
             }
             let port = ports.entry(record.port).or_insert_with(|| DiskPort {

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 
 use hedgerow_env::{HostSecurity, NodeId, TenantId};
 use hedgerow_ports::Peer;
-use hedgerow_protocol::{AccessRules, DedicatedProxies, DiskEntry};
+use hedgerow_protocol::{AccessRules, DedicatedProxies, DiskChap, DiskEntry};
 use thiserror::Error;
 
 /// Why this node exports a disk to nobody.
@@ -18,6 +18,8 @@ pub(super) enum Unserved {
     Unreadable,
     #[error("it is a standby copy in a mirror")]
     Standby,
+    #[error("another node demands CHAP for it, and this node has no iscsi.chap_secret")]
+    NoChap,
 }
 
 /// The rules under which this node serves a disk, and the disk's tenant.
@@ -40,6 +42,14 @@ pub(super) fn of(entry: &DiskEntry, proxies: Option<&DedicatedProxies>, node: No
     let rules = entry.access_rules().ok();
     let known = rules.filter(|rules| !rules.has_unknown_fields());
     Ok((known.ok_or(Unserved::Unreadable)?, entry.record.tenant))
+}
+
+/// `access` for a disk that relies on a node's CHAP. It is served as if this node's `account` were
+/// its own, so only over iSCSI.
+pub(super) fn with_node_chap(access: Access, account: Option<&DiskChap>) -> Access {
+    let (mut rules, tenant) = access?;
+    rules.chap = Some(account.ok_or(Unserved::NoChap)?.clone());
+    Ok((rules, tenant))
 }
 
 /// Whether `peer` may see and open the disk; a named host still has to pass its protocol's login.

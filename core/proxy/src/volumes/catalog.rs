@@ -15,7 +15,7 @@ use hedgerow_env::{BoxFuture, HostSecurity, event};
 use hedgerow_ports::{
     BlockCatalog, BlockDevice, BlockError, BlockSession, Claim, DiskInfo, OpenError, Peer,
 };
-use hedgerow_protocol::{AccessRules, DiskRecord};
+use hedgerow_protocol::{AccessRules, DiskRecord, RefusedHost};
 
 use super::Volumes;
 use super::access::Client;
@@ -90,6 +90,14 @@ impl VolumeCatalog {
             .filter(is_open)
             .map(|volume| volume.record())
             .collect()
+    }
+
+    /// The clients of `protocol` that feature level 25 would refuse.
+    #[must_use]
+    pub fn refused_hosts(&self, protocol: &str) -> Vec<RefusedHost> {
+        let has_chap = self.volumes.state().chap.is_some();
+        let refused = |volume: Arc<Volume>| volume.refused_hosts(protocol, has_chap);
+        self.exported().flat_map(refused).collect()
     }
 
     /// The access rules of the exported disk called `name`.

@@ -136,7 +136,8 @@ impl Clients {
         (!connected.is_empty() || !root_has_none).then_some(connected)
     }
 
-    fn connected(&self) -> Vec<String> {
+    /// The clients that have a session, or may reconnect.
+    pub(super) fn connected(&self) -> Vec<String> {
         let all = self.sessions.keys().chain(&self.cut_off);
         let all: BTreeSet<&String> = all.chain(self.expected.keys()).collect();
         all.into_iter().take(CLIENTS_MAX).cloned().collect()

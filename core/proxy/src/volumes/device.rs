@@ -121,6 +121,9 @@ impl PendingWrite {
             let attaching = pin!(self.binding.attach(volume));
             trace.during(IoStage::Attach, attaching).await
         };
+        if let Some(gate) = self.gate.as_ref().filter(|gate| gate.needs_review()) {
+            self.unless_cancelled(gate.review()).await??;
+        }
         let mut disk = attach().await?;
         if volume.has_ousted_session() {
             return Err(BlockError::Unavailable);
@@ -230,7 +233,8 @@ pub(super) struct Device {
     scope: u64,
     queued: Arc<Queued>,
     binding: Binding,
-    gate: Option<Arc<ReservationGate>>,
+    read_gate: Option<Arc<ReservationGate>>,
+    write_gate: Option<Arc<ReservationGate>>,
     host: Option<Arc<dyn PeerProbe>>,
     session: Option<Arc<SessionGuard>>,
     progress: Arc<Progress>,
@@ -243,7 +247,8 @@ impl Device {
             scope,
             queued: Arc::default(),
             binding: Binding::Any,
-            gate: None,
+            read_gate: None,
+            write_gate: None,
             host: None,
             session,
             progress: Arc::default(),
@@ -255,6 +260,15 @@ impl Device {
         Self {
             binding: Binding::Proven(Arc::new(proof)),
             progress,
+            ..self.unregistered()
+        }
+    }
+
+    /// This handle for a host that cannot register for SCSI reservations.
+    fn unregistered(self) -> Self {
+        Self {
+            read_gate: self.volume.exclusion_gate(|exclusion| exclusion.reads),
+            write_gate: self.volume.exclusion_gate(|exclusion| exclusion.writes),
             ..self
         }
     }
@@ -272,7 +286,7 @@ impl Device {
     pub(super) fn of_claim(volume: Arc<Volume>, scope: u64, disk: VirtualDisk) -> Self {
         Self {
             binding: Binding::Only(disk),
-            ..Self::new(volume, scope, None)
+            ..Self::new(volume, scope, None).unregistered()
         }
     }
 
@@ -287,12 +301,15 @@ impl Device {
         F: Future<Output = Result<T, IoError>> + Send,
     {
         let (volume, queued) = (Arc::clone(&self.volume), Arc::clone(&self.queued));
-        let (binding, gate) = (self.binding.clone(), self.gate.clone());
+        let (binding, gate) = (self.binding.clone(), self.read_gate.clone());
         let command = self.progress.begin();
         Box::pin(async move {
             let (env, trace) = (volume.env(), timer.trace().clone());
             let throttled = pin!(volume.throttle.wait(env, timer.data_bytes(), &queued));
             trace.during(IoStage::Throttle, throttled).await;
+            if let Some(gate) = gate.as_ref().filter(|gate| gate.needs_review()) {
+                gate.review().await?;
+            }
             let give_up = env.now() + ATTACH_TIMEOUT;
             loop {
                 let disk = trace
@@ -343,7 +360,7 @@ impl Device {
             volume,
             key,
             binding: self.binding.clone(),
-            gate: self.gate.clone(),
+            gate: self.write_gate.clone(),
             host: self.host.clone(),
         };
         let queued = Arc::clone(&self.queued);
@@ -581,9 +598,14 @@ impl BlockDevice for Device {
     }
 
     fn guarded(&self, guard: ReservationGuard) -> Option<Arc<dyn BlockDevice>> {
-        let volume = Arc::clone(&self.volume);
+        let gate = Arc::new(ReservationGate {
+            volume: Arc::clone(&self.volume),
+            guard,
+            is_scsi: true,
+        });
         Some(Arc::new(Self {
-            gate: Some(Arc::new(ReservationGate { volume, guard })),
+            read_gate: Some(Arc::clone(&gate)),
+            write_gate: Some(gate),
             session: None,
             ..self.clone()
         }))

@@ -7,6 +7,8 @@
 //! `access` applies LUN masking and dedicated proxies, and `throttle` the QoS limits. A bucket is no
 //! volume; `traffic` gives its holder the same limits and metrics.
 //! `portals`, `access_state`, `reservations` and `threshold` hold what a disk's portals share.
+//! `exclusion` holds NBD and NVMe hosts to the reservations, and `refused_hosts` names the hosts
+//! that an upgrade would refuse.
 //! `claim` is a handle that ends with its attachment, for NVMe. `hand_over` moves a disk between
 //! ports, and `idle_sharer` releases a shared one that no host uses here.
 //! `proof` keeps outdated NBD connections from writing, and `cut_off` lets hosts go while the root is
@@ -25,11 +27,13 @@ mod claim;
 mod clients;
 mod cut_off;
 mod device;
+mod exclusion;
 mod hand_over;
 mod idle_sharer;
 pub(crate) mod path_client;
 mod portals;
 mod proof;
+mod refused_hosts;
 mod reports;
 mod reservations;
 mod tags;
@@ -40,13 +44,16 @@ mod token_bucket;
 mod traffic;
 mod volume;
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_env::{BoxFuture, Env, VirtualDiskId, event};
-use hedgerow_protocol::{DiskEntries, DiskEntry, DiskState, LEVEL_DISK_OPTIONS, Portal};
+use hedgerow_protocol::{
+    DiskChap, DiskEntries, DiskEntry, DiskState, LEVEL_DISK_OPTIONS, LEVEL_SAFE_DEFAULTS, Portal,
+};
 use reports::{LastReport, Reporter};
 use tokio::sync::Notify;
 use volume::Volume;
@@ -55,6 +62,7 @@ use crate::attachment::VirtualDisk;
 use crate::cipher::SecretKeys;
 use crate::proxy::Proxy;
 pub use catalog::{Listed, VolumeCatalog};
+pub use exclusion::ExclusionReader;
 
 pub use traffic::{MeteredRequest, Traffic};
 
@@ -103,6 +111,9 @@ struct RegistryState {
     unsupported: BTreeSet<VirtualDiskId>,
     /// This node's iSCSI portal.
     portal: Option<Portal>,
+    /// What that portal demands for the disks that have no login of their own.
+    chap: Option<DiskChap>,
+    exclusion_reader: Option<ExclusionReader>,
     /// Known once the root has recorded it.
     portals: Option<Arc<portals::Portals>>,
     stopped: bool,
@@ -128,6 +139,12 @@ impl Volumes {
         self.env().spawn("volume-list", self.clone().follow());
         self.env()
             .spawn("volume-reports", self.clone().report_clients());
+    }
+
+    /// Holds NBD and NVMe hosts to the reservations that `reader` finds, from feature level 25 on.
+    /// Call it before [`Volumes::start`], on a node that has a portal.
+    pub fn set_exclusion_reader(&self, reader: ExclusionReader) {
+        self.state().exclusion_reader = Some(reader);
     }
 
     /// Stops following the list and reporting clients; call it before gateways end their sessions.
@@ -325,6 +342,8 @@ impl Volumes {
             listed.dedicated_proxies().ok(),
             self.0.reporter.session.node,
         );
+        let is_strict = listed.feature_level >= LEVEL_SAFE_DEFAULTS;
+        let portals_with_chap = OnceCell::new();
         for entry in listed.entries {
             let is_volume = entry.record.state == DiskState::Ready && entry.options.is_block();
             if !is_volume || !self.supports(&mut state, &entry) {
@@ -335,26 +354,23 @@ impl Volumes {
                 .get(&name)
                 .is_some_and(|v| v.id() == entry.record.disk);
             let known = is_known.then(|| former.remove(&name)).flatten();
-            let access = access::of(&entry, proxies.as_ref(), node);
-            let was = known.as_ref().map(|volume| volume.unserved());
-            if was != Some(access.as_ref().err().copied()) {
-                match &access {
-                    Ok(_) => event!(self.env(), Info, "volumes", "serving disk {name}"),
-                    Err(why) => event!(
-                        self.env(),
-                        Info,
-                        "volumes",
-                        "not serving disk {name}: {why}"
-                    ),
-                }
+            let mut access = access::of(&entry, proxies.as_ref(), node);
+            let chap_node = state.chap_node(&entry, &access, node);
+            let mut portals = state.portals.clone();
+            if is_strict && chap_node.is_some() {
+                access = access::with_node_chap(access, state.chap.as_ref());
+                let with_chap = || portals.map(|all| Arc::new(all.with_chap()));
+                portals = portals_with_chap.get_or_init(with_chap).clone();
             }
+            self.log_change(&name, known.as_deref(), &access);
             let volume = known.unwrap_or_else(|| {
-                Volume::new(self.0.proxy.clone(), Arc::clone(&self.0.reporter), &entry)
+                let (proxy, reporter) = (self.0.proxy.clone(), Arc::clone(&self.0.reporter));
+                Volume::new(proxy, reporter, &entry, state.exclusion_reader)
             });
-            volume.set_access(access);
-            if let Some(portals) = &state.portals {
-                volume.update_ports(&entry, Arc::clone(portals));
-                volume.reservations.listed(entry.reservations());
+            volume.set_access(access, chap_node);
+            if let Some(portals) = portals {
+                volume.update_ports(&entry, portals);
+                volume.reservations.listed(entry.reservations(), is_strict);
             }
             volume.update(entry);
             volume.ports.invalidate();
@@ -371,6 +387,18 @@ impl Volumes {
                 };
                 state.last_reports.insert(volume.id(), last);
             }
+        }
+    }
+
+    /// Logs that the disk is served from now on, or why it is not.
+    fn log_change(&self, name: &str, known: Option<&Volume>, access: &access::Access) {
+        if known.map(Volume::unserved) == Some(access.as_ref().err().copied()) {
+            return;
+        }
+        let env = self.env();
+        match access {
+            Ok(_) => event!(env, Info, "volumes", "serving disk {name}"),
+            Err(why) => event!(env, Info, "volumes", "not serving disk {name}: {why}"),
         }
     }
 

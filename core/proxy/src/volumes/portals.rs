@@ -6,14 +6,15 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use hedgerow_env::{BoxFuture, event};
+use hedgerow_env::{BoxFuture, NodeId, event};
 use hedgerow_protocol::{
-    DedicatedProxies, DiskEntries, Extensions, LEVEL_CLUSTERED, PathAction, PathCall, PathCommand,
-    PathUse, Portal, PortalTable, RootCommand, RootOutcome,
+    DedicatedProxies, DiskChap, DiskEntries, DiskEntry, Extensions, LEVEL_CLUSTERED, PathAction,
+    PathCall, PathCommand, PathUse, Portal, PortalTable, RootCommand, RootOutcome,
 };
 
+use super::access::Access;
 use super::path_client::PathClient;
-use super::{LIST_PERIOD, LIST_TIMEOUT, Volumes};
+use super::{LIST_PERIOD, LIST_TIMEOUT, RegistryState, Volumes};
 
 /// Reservation records that are fetched at once, such as after a restart.
 const FETCHES_AT_ONCE: usize = 32;
@@ -22,6 +23,34 @@ const FETCHES_AT_ONCE: usize = 32;
 pub(super) struct Portals {
     pub(super) table: Arc<PortalTable>,
     pub(super) dedicated: DedicatedProxies,
+}
+
+impl Portals {
+    /// Those that export a disk which relies on a node's CHAP.
+    pub(super) fn with_chap(&self) -> Self {
+        Self {
+            table: Arc::new(self.table.with_chap()),
+            dedicated: self.dedicated.clone(),
+        }
+    }
+}
+
+impl RegistryState {
+    /// A node whose CHAP the disk relies on. The first list of the node `own` may be from before
+    /// the root knew its portal.
+    pub(super) fn chap_node(
+        &self,
+        entry: &DiskEntry,
+        access: &Access,
+        own: NodeId,
+    ) -> Option<NodeId> {
+        let portal = self.portal.as_ref().filter(|portal| portal.has_chap());
+        let is_own = portal.is_some_and(|portal| portal.exports_disk(&entry.record.name))
+            && access
+                .as_ref()
+                .is_ok_and(|(rules, _)| !rules.has_own_login());
+        entry.chap_node().or(is_own.then_some(own))
+    }
 }
 
 impl Volumes {
@@ -42,6 +71,14 @@ impl Volumes {
         if let Some(portal) = &mut self.state().portal {
             portal.set_nvme_address(address);
         }
+    }
+
+    /// Has the portal demand this CHAP account for the disks that have no login of their own. Call
+    /// it after [`Volumes::set_portal`] and before [`Volumes::start`].
+    pub fn set_chap(&self, account: DiskChap) {
+        let mut state = self.state();
+        state.portal.iter_mut().for_each(Portal::set_has_chap);
+        state.chap = Some(account);
     }
 
     /// Tells the root, in the background, that a portal which this node once had is gone.

@@ -14,12 +14,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, Generation};
-use hedgerow_ports::{BlockError, ReservationChange, ReservationGuard, ReservationRecord};
+use hedgerow_ports::{
+    BlockError, Exclusion, ReservationChange, ReservationGuard, ReservationRecord,
+};
 use hedgerow_protocol::{
     LEVEL_CLUSTERED, PathCommand, ReservationStatus, RootCommand, StoredReservations,
 };
 
 use super::LIST_TIMEOUT;
+use super::exclusion::ExclusionReader;
 use super::path_client::PathClient;
 use super::volume::{ATTACH_TIMEOUT, Volume};
 use crate::attachment::VirtualDisk;
@@ -34,6 +37,7 @@ const RESERVATION_TIMEOUT: Duration = Duration::from_secs(25);
 /// The reservations of one volume.
 #[derive(Default)]
 pub(super) struct Reservations {
+    pub(super) reader: Option<ExclusionReader>,
     state: Mutex<KnownReservations>,
     loading: tokio::sync::Mutex<()>,
     enforcing: tokio::sync::Mutex<()>,
@@ -43,6 +47,10 @@ pub(super) struct Reservations {
 struct KnownReservations {
     /// `None` below feature level 10, and on a node without a portal.
     record: Option<ReservationRecord>,
+    /// What `record` keeps NBD and NVMe hosts from.
+    exclusion: Exclusion,
+    /// The feature level lets `exclusion` refuse them.
+    is_strict: bool,
     /// As the last list has it.
     listed: ReservationStatus,
     /// The first generation of the newest attachment after whose grant the record was read.
@@ -50,6 +58,13 @@ struct KnownReservations {
 }
 
 impl Reservations {
+    pub(super) fn new(reader: Option<ExclusionReader>) -> Self {
+        Self {
+            reader,
+            ..Self::default()
+        }
+    }
+
     fn state(&self) -> MutexGuard<'_, KnownReservations> {
         self.state.lock().expect("no panic under this lock")
     }
@@ -59,17 +74,31 @@ impl Reservations {
     }
 
     /// Takes in the status from a list of a cluster that stores reservations.
-    pub(super) fn listed(&self, status: ReservationStatus) {
+    pub(super) fn listed(&self, status: ReservationStatus, is_strict: bool) {
         let mut state = self.state();
         state.record.get_or_insert_default();
-        state.listed = status;
+        (state.listed, state.is_strict) = (status, is_strict);
     }
 
     fn install(&self, record: &ReservationRecord) {
         let mut state = self.state();
         if (state.record.as_ref()).is_none_or(|known| known.version < record.version) {
             state.record = Some(record.clone());
+            state.exclusion = (self.reader.map(|read| read(&record.bytes))).unwrap_or_default();
         }
+    }
+
+    /// The version of the copy, and what it keeps NBD and NVMe hosts from at feature level 25.
+    pub(super) fn exclusion(&self) -> (u64, Exclusion) {
+        let state = self.state();
+        let version = state.record.as_ref().map_or(0, |record| record.version);
+        (version, state.exclusion.clone())
+    }
+
+    /// Whether the copy `excludes` a request of such a host at the present feature level.
+    pub(super) fn enforces(&self, excludes: fn(&Exclusion) -> bool) -> bool {
+        let state = self.state();
+        state.is_strict && excludes(&state.exclusion)
     }
 
     fn version(&self) -> u64 {
@@ -82,7 +111,7 @@ impl Reservations {
         self.record().is_none_or(|record| guard(&record))
     }
 
-    fn is_loaded(&self, disk: &VirtualDisk) -> bool {
+    pub(super) fn is_loaded(&self, disk: &VirtualDisk) -> bool {
         self.state().loaded_under >= Some(disk.record().generation)
     }
 }
@@ -92,6 +121,8 @@ impl Reservations {
 pub(crate) struct ReservationGate {
     pub(super) volume: Arc<Volume>,
     pub(super) guard: ReservationGuard,
+    /// The gateway has checked the request itself, and explains a refusal from the record.
+    pub(super) is_scsi: bool,
 }
 
 impl fmt::Debug for ReservationGate {
@@ -101,6 +132,19 @@ impl fmt::Debug for ReservationGate {
 }
 
 impl ReservationGate {
+    /// Whether the present copy refuses a request that no gateway has checked.
+    pub(super) fn needs_review(&self) -> bool {
+        !self.is_scsi && self.check().is_err()
+    }
+
+    /// Checks such a request again, before the disk is attached for it.
+    pub(super) fn review(&self) -> BoxFuture<'_, Result<(), BlockError>> {
+        Box::pin(async move {
+            self.volume.review_exclusion().await;
+            self.check()
+        })
+    }
+
     /// Checks a request that is about to run under `disk`.
     pub(crate) async fn pass(&self, disk: &VirtualDisk) -> Result<(), BlockError> {
         self.load(disk).await?;
@@ -116,8 +160,11 @@ impl ReservationGate {
     }
 
     pub(super) fn check(&self) -> Result<(), BlockError> {
-        let is_admitted = self.volume.reservations.admit(&self.guard);
-        is_admitted.then_some(()).ok_or(BlockError::Cancelled)
+        match self.volume.reservations.admit(&self.guard) {
+            true => Ok(()),
+            false if self.is_scsi => Err(BlockError::Cancelled),
+            false => Err(BlockError::Reserved),
+        }
     }
 }
 

@@ -21,6 +21,7 @@ use super::access_state::Ports;
 use super::bars::Bars;
 use super::clients::Clients;
 use super::cut_off::Progress;
+use super::exclusion::ExclusionReader;
 use super::idle_sharer::IdleSharer;
 use super::proof::Holders;
 use super::reports::Reporter;
@@ -48,6 +49,8 @@ const FULL_WARNING_PERIOD: Duration = Duration::from_secs(60);
 struct VolumeState {
     record: DiskRecord,
     access: Access,
+    /// A node whose CHAP the disk relies on. `access` follows that only from feature level 25 on.
+    chap_node: Option<NodeId>,
     attached: Option<VirtualDisk>,
     clients: Clients,
     bars: Bars,
@@ -115,7 +118,12 @@ impl Drop for SessionGuard {
 }
 
 impl Volume {
-    pub(super) fn new(proxy: Proxy, reporter: Arc<Reporter>, entry: &DiskEntry) -> Arc<Self> {
+    pub(super) fn new(
+        proxy: Proxy,
+        reporter: Arc<Reporter>,
+        entry: &DiskEntry,
+        reader: Option<ExclusionReader>,
+    ) -> Arc<Self> {
         let reported = entry.clients.iter();
         let own = reported.filter(|(node, _)| *node == reporter.session.node);
         let inherited = own.map(|(_, client)| client.clone()).collect();
@@ -127,7 +135,7 @@ impl Volume {
             tags: Tags::default(),
             throttle: Throttle::default(),
             ports: Ports::default(),
-            reservations: Reservations::default(),
+            reservations: Reservations::new(reader),
             threshold: Threshold::default(),
             takeover: Takeover::default(),
             holders: Holders::new(reporter.session.node, &entry.record),
@@ -141,6 +149,7 @@ impl Volume {
             state: Mutex::new(VolumeState {
                 record: entry.record.clone(),
                 access: Err(Unserved::Unreadable),
+                chap_node: None,
                 attached: None,
                 clients,
                 bars: Bars::new(entry.record.generation),
@@ -209,6 +218,15 @@ impl Volume {
         self.with(|state| state.clients.with_sessions().cloned().collect())
     }
 
+    /// Those, and the clients that may reconnect.
+    pub(super) fn connected_clients(&self) -> Vec<String> {
+        self.with(|state| state.clients.connected())
+    }
+
+    pub(super) fn chap_node(&self) -> Option<NodeId> {
+        self.with(|state| state.chap_node)
+    }
+
     /// Why this node exports the disk to nobody, if that is so.
     pub(super) fn unserved(&self) -> Option<Unserved> {
         self.with(|state| state.access.as_ref().err().copied())
@@ -223,7 +241,8 @@ impl Volume {
     }
 
     /// Takes in the disk's rules from a list. Until the first call it is not served.
-    pub(super) fn set_access(&self, access: Access) {
+    pub(super) fn set_access(&self, access: Access, chap_node: Option<NodeId>) {
+        self.with(|state| state.chap_node = chap_node);
         if let Ok((rules, _)) = &access {
             self.throttle.set_limits(rules.qos, self.env().now());
             (self.threshold).set_percent(rules.scsi().space_threshold_percent);

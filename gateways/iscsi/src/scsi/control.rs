@@ -10,7 +10,7 @@ use super::job::{Job, Outcome};
 use super::persist::{self, Failure, PersistOut};
 use super::reservation::Nexus;
 use super::sense::Sense;
-use super::{CONTENTION_RETRIES_MAX, alua, status};
+use super::{CONTENTION_RETRIES_MAX, alua, record, status};
 use crate::port::BlockError;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +68,9 @@ impl Control {
         state.observe(&view);
         let version = state.version;
         let mut next = state.reservations(&view).into_owned();
+        // Another node may be releasing the abandoned RESERVE of this version. A new RESERVE of the
+        // same nexus therefore needs a new version, although the bytes are the same.
+        let renews = self.request == Request::Reserve && state.needs_repair(&view);
         match self.request {
             Request::SetPortGroups => {
                 let activates = alua::activates(view.paths.as_deref(), &self.list)?;
@@ -96,7 +99,10 @@ impl Control {
                 self.victims = (action == persist::PREEMPT_AND_ABORT).then_some(preempted);
             }
         }
-        let bytes = state.propose(next, &view);
+        let bytes = match renews {
+            true => Some(record::encode(&next)),
+            false => state.propose(next, &view),
+        };
         Ok(bytes.map(|bytes| Job::ChangeReservations { version, bytes }))
     }
 

@@ -603,6 +603,7 @@ fn means_no_effect(error: &BlockError) -> bool {
         | BlockError::OutOfRange
         | BlockError::Gone
         | BlockError::ReadOnly
+        | BlockError::Reserved
         | BlockError::Key(_) => true,
         BlockError::NoSpace
         | BlockError::Medium(_)
@@ -619,6 +620,7 @@ fn failure(error: &BlockError, writing: bool) -> Reply {
         BlockError::OutOfRange => Sense::OUT_OF_RANGE.into(),
         BlockError::Gone => Sense::NO_UNIT.into(),
         BlockError::ReadOnly => Sense::WRITE_PROTECTED.into(),
+        BlockError::Reserved => Reply::conflict(),
         BlockError::NoSpace => Sense::NO_SPACE.into(),
         BlockError::Key(error) => Sense::of_key(error).into(),
         BlockError::Medium(_) if writing => Sense::WRITE_ERROR.into(),

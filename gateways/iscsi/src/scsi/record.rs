@@ -3,6 +3,7 @@
 //! Invariant: a record that cannot be read admits nobody, since it may be fencing a host.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use hedgerow_ports::{Exclusion, SessionReservation};
 
 use super::reservation::{ALL_PORTS, Held, Kind, Nexus, Notice, Reservations};
 use crate::target::InitiatorPort;
@@ -58,6 +59,24 @@ pub fn describe_reservations(bytes: &[u8]) -> Option<ReservationSummary> {
         registrations: state.registrations.iter().map(registration).collect(),
         reserved_by: (state.classic.as_ref()).map(|nexus| nexus.initiator.to_string()),
     })
+}
+
+/// What the bytes of a reservation record keep a host from that is not registered, and cannot be.
+#[must_use]
+pub fn exclusion_of(bytes: &[u8]) -> Exclusion {
+    let mut state = decode(bytes);
+    let session = state.classic.take().map(|owner| SessionReservation {
+        initiator: owner.initiator.name,
+        port: owner.target_port,
+        released: encode(&state),
+    });
+    let excludes_all = state.is_unreadable || session.is_some();
+    let kind = state.held.map(|held| held.kind);
+    Exclusion {
+        reads: excludes_all || kind.is_some_and(Kind::excludes_reads),
+        writes: excludes_all || kind.is_some(),
+        session,
+    }
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Reservations {
@@ -199,6 +218,31 @@ mod tests {
             assert!(decode(&bytes).conflicts(Access::Read, &nexus("a", 1)));
         }
         assert_eq!(decode(&[]), Reservations::default());
+    }
+
+    #[test]
+    fn another_protocols_host_is_excluded_like_an_unregistered_initiator() {
+        let (holder, stranger) = (nexus("a", 2), nexus("b", 2));
+        let check = |state: &Reservations| {
+            let exclusion = exclusion_of(&encode(state));
+            assert_eq!(exclusion.reads, state.conflicts(Access::Read, &stranger));
+            assert_eq!(exclusion.writes, state.conflicts(Access::Write, &stranger));
+            exclusion
+        };
+        for kind in (1..=8).filter_map(Kind::from_code) {
+            let mut state = Reservations::default();
+            state.register(&holder, 0, 7, false).unwrap();
+            assert_eq!(check(&state), Exclusion::default());
+            state.reserve(&holder, 7, kind).unwrap();
+            assert!(check(&state).writes);
+        }
+        let mut state = Reservations::default();
+        state.reserve_classic(&holder).unwrap();
+        let held = check(&state).session.unwrap();
+        assert_eq!((held.initiator.as_str(), held.port), ("a", 2));
+        assert_eq!(exclusion_of(&held.released), Exclusion::default());
+        let unreadable = exclusion_of(&[2]);
+        assert!(unreadable.reads && unreadable.writes);
     }
 
     #[test]

@@ -78,7 +78,7 @@ impl Kind {
     }
 
     /// Others may not even read.
-    fn excludes_reads(self) -> bool {
+    pub(super) fn excludes_reads(self) -> bool {
         matches!(
             self,
             Self::ExclusiveAccess | Self::ExclusiveAccessRegistrants | Self::ExclusiveAccessAll

@@ -241,7 +241,7 @@ impl UnitState {
     }
 
     /// Whether the device's record differs from the reservations in force.
-    pub(super) fn needs_repair(&self, view: &View) -> bool {
+    pub(crate) fn needs_repair(&self, view: &View) -> bool {
         self.is_stored && (self.is_unstored() || self.is_classic_abandoned(view))
     }
 

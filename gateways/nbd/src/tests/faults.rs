@@ -43,6 +43,7 @@ async fn lasting_errors_are_reported_at_once() {
     for (error, errno) in [
         (BlockError::NoSpace, Errno::ENOSPC),
         (BlockError::ReadOnly, Errno::EPERM),
+        (BlockError::Reserved, Errno::EPERM),
         (BlockError::OutOfRange, Errno::EINVAL),
         (BlockError::Medium("no good copy".into()), Errno::EIO),
     ] {

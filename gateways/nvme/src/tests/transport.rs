@@ -109,6 +109,7 @@ async fn a_wrong_command_or_a_failed_request_gets_its_status() {
     for (error, status) in [
         (BlockError::NoSpace, Status::CAPACITY_EXCEEDED),
         (BlockError::Medium("lost".into()), Status::WRITE_FAULT),
+        (BlockError::Reserved, Status::RESERVATION_CONFLICT),
         (BlockError::Busy, Status::SUCCESS),
     ] {
         stage.disk.state().errors.push_back(error);

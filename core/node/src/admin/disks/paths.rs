@@ -8,8 +8,8 @@ use bytes::Bytes;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_ports::{BlockError, ReservationChange};
 use hedgerow_protocol::{
-    DiskEntries, DiskEntry, DiskPort, DiskRecord, LEVEL_CLUSTERED, PathReply, PathRequest,
-    PortReport, PortState, RefusalKind, RegistrationReport, ReservationReport,
+    DiskEntries, DiskEntry, DiskPort, DiskRecord, LEVEL_CLUSTERED, LEVEL_SAFE_DEFAULTS, PathReply,
+    PathRequest, PortReport, PortState, RefusalKind, RegistrationReport, ReservationReport,
 };
 use hedgerow_proxy::PathClient;
 
@@ -72,7 +72,10 @@ impl Disks {
         if entry.options.standby().is_some() {
             return Ok(Vec::new());
         }
-        let portals = client.portals(GROUP_TIMEOUT).await?;
+        let mut portals = client.portals(GROUP_TIMEOUT).await?;
+        if entry.chap_node().is_some() && listed.feature_level >= LEVEL_SAFE_DEFAULTS {
+            portals = portals.with_chap();
+        }
         let dedicated = listed.dedicated_proxies().map_err(AdminError::invalid)?;
         let (topology, cluster) = (
             self.cluster.known_topology().await,

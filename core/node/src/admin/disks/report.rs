@@ -11,7 +11,8 @@ use hedgerow_env::{BoxFuture, TenantId};
 use hedgerow_net::GroupError;
 use hedgerow_protocol::{
     AdminReply, DISK_PAGE_MAX, DiskEntries, DiskEntry, DiskRecord, DiskReport, DiskUsage,
-    Extensions, FEATURE_LEVEL, LEVEL_1_WARNING, LEVEL_DISK_OPTIONS, NodeRequest,
+    Extensions, FEATURE_LEVEL, LEVEL_1_WARNING, LEVEL_DISK_OPTIONS, LEVEL_SAFE_DEFAULTS,
+    NodeRequest, Topology,
 };
 
 use super::{Disks, check_fits, policy, report_bytes};
@@ -127,12 +128,10 @@ impl Disks {
         let (topology, entries) = (self.cluster.known_topology().await, listed.entries);
         let records = entries.iter().map(|entry| entry.record.clone()).collect();
         let cluster = self.groups.directory().view();
+        let sessions = self.holders.sessions(&topology);
         let (usages, (sessions, conditions), exports, health, mapped) = join5(
             self.usages(records),
-            join(
-                self.holders.sessions(&topology),
-                self.surveyor.conditions(&cluster),
-            ),
+            join(sessions, self.surveyor.conditions(&cluster)),
             self.cluster.ask_exports(&wanted),
             self.surveyor.health_of(&entries).boxed(),
             self.surveyor.mapped_bytes(&entries, measuring).boxed(),
@@ -148,6 +147,7 @@ impl Disks {
             let (mut extensions, ancestry) = (entry.reported_settings(), entry.ancestry());
             entry.report_sole_holder(&mut extensions);
             warnings.extend((ancestry.is_schedule_refused()).then(|| SCHEDULE_WARNING.into()));
+            report_chap_node(&entry, listed.feature_level, &topology, &mut extensions);
             let mapped = mapped.get(&entry.record.disk).copied();
             if mapped == Some(None) && usage.is_ok() && measuring != Measuring::Skip {
                 warnings.push(UNMEASURED_WARNING.to_owned());
@@ -199,6 +199,13 @@ impl Disks {
         };
         let usages = stream::iter(records).map(usage);
         usages.buffered(USAGE_CONCURRENCY_MAX).collect().await
+    }
+}
+
+/// Names the node whose CHAP the disk relies on, if the gateways enforce that at this `level`.
+fn report_chap_node(entry: &DiskEntry, level: u16, nodes: &Topology, fields: &mut Extensions) {
+    if let Some(node) = entry.chap_node().filter(|_| level >= LEVEL_SAFE_DEFAULTS) {
+        fields.report_chap_node(&name_of(nodes, node));
     }
 }
 
