@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use hedgerow_env::{CertificateInfo, WallTime};
+use hedgerow_env::{CertificateInfo, HostCertificate, WallTime};
 use sha2::{Digest as _, Sha256};
 use x509_parser::extensions::GeneralName;
 use x509_parser::time::ASN1Time;
@@ -84,10 +84,10 @@ impl Certificate {
         Ok(Self::all_from_pem(text)?.swap_remove(0))
     }
 
-    /// The name of the host that it is for, if a cluster's authority has issued it to one.
+    /// The host that it is for and its serial number, if a cluster's authority has issued it to one.
     #[must_use]
-    pub fn host_name(&self) -> Option<String> {
-        Some(crate::identify_host(&self.der).ok()?.0.name)
+    pub fn host(&self) -> Option<(HostCertificate, u128)> {
+        crate::identify_host(&self.der).ok()
     }
 
     /// Every certificate in `text`, in order.

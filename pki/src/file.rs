@@ -63,6 +63,20 @@ pub fn replace_file(path: &Path, text: &str, mode: u32) -> Result<(), PkiError> 
     write(&target, text, mode, rename).map_err(|error| failure(path, error))
 }
 
+/// Writes a file, in place of any file or symbolic link at `path`. `prepare` gets the new file, which
+/// only its owner can read, before it appears there.
+///
+/// # Errors
+/// It cannot be written, or `prepare` has failed.
+pub fn replace_entry(
+    path: &Path,
+    text: &str,
+    prepare: impl FnOnce(&Path) -> io::Result<()>,
+) -> Result<(), PkiError> {
+    let rename = |new: &Path| prepare(new).and_then(|()| std::fs::rename(new, path));
+    write(path, text, MODE_SECRET, rename).map_err(|error| failure(path, error))
+}
+
 fn write(
     path: &Path,
     text: &str,

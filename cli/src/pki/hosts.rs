@@ -1,31 +1,24 @@
 //! `hedgerow cluster host-certificate`.
 //!
-//! Invariant: one folder serves tlshd, qemu and libnbd, and no file of it is replaced unasked.
+//! Invariants: no file of a folder is replaced unasked; a renewal keeps the name and the tenant's id
+//! that the folder's own certificate states.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use hedgerow_admin::{AdminError, ErrorCode, HostCertificate, NewHostCertificate};
-use hedgerow_pki::{Certificate, MODE_PUBLIC, MODE_SECRET, PrivateKey, read_pem, replace_file};
+use hedgerow_env::TenantId;
+use hedgerow_pki::{Certificate, PrivateKey};
 use serde_json::json;
 
+use super::host_folder::{FOLDER_ON_HOST, HostFolder};
 use crate::client::Session;
 use crate::duration;
 use crate::out::say;
 use crate::render::Column::Left;
 use crate::render::{self, printable};
-
-/// The names that qemu and libnbd look for, and tlshd's configuration.
-const FILES: [&str; 4] = [
-    "tlshd.conf",
-    "ca-cert.pem",
-    "client-key.pem",
-    "client-cert.pem",
-];
-/// Where the manual puts the folder on a host.
-const FOLDER_ON_HOST: &str = "/etc/pki/hedgerow";
 
 /// `hedgerow cluster host-certificate ...`
 #[derive(Subcommand, Debug)]
@@ -56,7 +49,7 @@ pub(crate) struct CreateHost {
     /// The folder to write [default: NAME]
     #[arg(long, short, value_name = "FOLDER")]
     output: Option<PathBuf>,
-    /// Replace the folder's files, and keep the host's tenant. The former certificate stays valid, and its connections open
+    /// Replace the folder's key and certificate, and keep that certificate's tenant. The former certificate stays valid, and its connections open
     #[arg(long)]
     renew: bool,
 }
@@ -98,86 +91,118 @@ pub(super) async fn run(session: &Session, command: HostCommand) -> anyhow::Resu
     Ok(())
 }
 
-fn tlshd_configuration() -> String {
-    let [_, authority, key, certificate] = FILES;
-    format!(
-        "[authenticate.client]\n\
-         x509.truststore={FOLDER_ON_HOST}/{authority}\n\
-         x509.certificate={FOLDER_ON_HOST}/{certificate}\n\
-         x509.private_key={FOLDER_ON_HOST}/{key}\n"
-    )
+fn refusal(code: ErrorCode, text: String) -> anyhow::Error {
+    AdminError::new(code, text).into()
 }
 
-fn write(folder: &Path, [authority, key, certificate]: [String; 3]) -> anyhow::Result<()> {
-    let modes = [MODE_PUBLIC, MODE_PUBLIC, MODE_SECRET, MODE_PUBLIC];
-    let texts = [tlshd_configuration(), authority, key, certificate];
-    for (position, (name, text)) in FILES.iter().zip(texts).enumerate() {
-        // An operator may have edited the first two, for an outside authority.
-        if position >= 2 || !folder.join(name).exists() {
-            replace_file(&folder.join(name), &text, modes[position])?;
+/// The name of the tenant for which the folder `shown` is renewed.
+async fn tenant_to_keep(
+    session: &Session,
+    (folder, shown): (&HostFolder, &str),
+    options: &CreateHost,
+) -> anyhow::Result<Option<String>> {
+    let listing = session.client.host_certificates();
+    let mut issued = session.wait("listing certificates", listing).await?;
+    issued.retain(|it| it.name.eq_ignore_ascii_case(&options.name));
+    let Some(certificate) = &folder.certificate else {
+        // The name alone does not tell: several tenants may have a host of that name.
+        if options.tenant.is_none() && issued.iter().any(|it| it.tenant.is_some()) {
+            let text = format!(
+                "{shown} has no certificate whose tenant could be kept: name the host's folder \
+                 with --output or its tenant with --tenant, or make a new folder without --renew"
+            );
+            return Err(refusal(ErrorCode::NotFound, text));
+        }
+        return Ok(options.tenant.clone());
+    };
+    let other = |whose: &str| {
+        let text = format!("{shown} has the certificate of {whose}: name another --output");
+        refusal(ErrorCode::Exists, text)
+    };
+    let (host, serial) = (certificate.host()).ok_or_else(|| other("no host of this cluster"))?;
+    if !host.name.eq_ignore_ascii_case(&options.name) {
+        return Err(other(&host.name));
+    }
+    // Another cluster gives the tenant's id to another tenant. One of a replaced authority is listed.
+    if !issued
+        .iter()
+        .any(|it| it.serial == format!("{serial:032x}"))
+    {
+        let reading = session.client.authority();
+        let authority = session.wait("reading the authority", reading).await?;
+        if !certificate.is_signed_by(&Certificate::from_pem(&authority.certificate)?) {
+            return Err(other("another cluster's host"));
         }
     }
-    Ok(())
+    let tenant = name_of(session, host.tenant, shown).await?;
+    match (&options.tenant, tenant) {
+        (Some(_), None) => Err(other("a host without a tenant")),
+        (Some(asked), Some(own)) if *asked != own => Err(other(&format!("a host of tenant {own}"))),
+        (_, tenant) => Ok(tenant),
+    }
 }
 
-/// Refuses a folder whose files must stay, before a certificate is issued for nothing.
-fn check_folder(folder: &Path, host: &str, renews: bool) -> Result<(), AdminError> {
-    let shown = printable(&folder.display().to_string());
-    let present = FILES.iter().find(|name| folder.join(name).exists());
-    let certificate = read_pem(&folder.join(FILES[3])).and_then(|pem| Certificate::from_pem(&pem));
-    let owner = certificate.ok().and_then(|it| it.host_name());
-    let text = match (present, owner) {
-        _ if folder.exists() && !folder.is_dir() => format!("{shown} is not a folder"),
-        (Some(name), _) if !renews => {
-            format!("{shown} has a {name} already: add --renew, or name another --output")
-        }
-        (_, Some(owner)) if !owner.eq_ignore_ascii_case(host) => {
-            format!("{shown} has the certificate of {owner}: name another --output")
-        }
-        _ => return Ok(()),
-    };
-    Err(AdminError::new(ErrorCode::Exists, text))
-}
-
-/// The tenant in the newest certificate of the host `name`.
-async fn present_tenant(session: &Session, name: &str) -> anyhow::Result<Option<String>> {
-    let listing = session.client.host_certificates();
-    let all = session.wait("listing certificates", listing).await?;
-    let own = all
-        .into_iter()
-        .filter(|it| it.name.eq_ignore_ascii_case(name));
-    Ok(own
-        .max_by_key(|it| it.created.clone())
-        .and_then(|it| it.tenant))
+/// The name of the tenant in the certificate of the folder `shown`.
+async fn name_of(session: &Session, id: TenantId, shown: &str) -> anyhow::Result<Option<String>> {
+    if id == TenantId::default() {
+        return Ok(None);
+    }
+    let all = (session.wait("listing tenants", session.client.list_tenants())).await?;
+    let tenant = all.into_iter().find(|it| it.id == id.0).ok_or_else(|| {
+        let text = format!(
+            "the tenant of the certificate in {shown} was deleted: make a new folder, without --renew"
+        );
+        refusal(ErrorCode::NotFound, text)
+    })?;
+    Ok(Some(tenant.name))
 }
 
 async fn create(session: &Session, options: CreateHost) -> anyhow::Result<()> {
-    let folder = (options.output).unwrap_or_else(|| options.name.clone().into());
-    let shown = printable(&folder.display().to_string());
-    check_folder(&folder, &options.name, options.renew)?;
-    let key = PrivateKey::generate()?;
-    let tenant = match options.tenant {
-        None if options.renew => present_tenant(session, &options.name).await?,
-        tenant => tenant,
+    let path = (options.output.clone()).unwrap_or_else(|| options.name.clone().into());
+    let shown = printable(&path.display().to_string());
+    if path.exists() && !path.is_dir() {
+        return Err(refusal(
+            ErrorCode::Exists,
+            format!("{shown} is not a folder"),
+        ));
+    }
+    let folder = HostFolder::open(&path)?;
+    let tenant = match (options.renew, folder.existing_file()) {
+        (true, _) => tenant_to_keep(session, (&folder, &shown), &options).await?,
+        (false, None) => options.tenant,
+        (false, Some(name)) => {
+            let text =
+                format!("{shown} has a {name} already: add --renew, or name another --output");
+            return Err(refusal(ErrorCode::Exists, text));
+        }
     };
+    let key = PrivateKey::generate()?;
     let mut new = NewHostCertificate::new(options.name, key.signing_request()?);
     new.tenant = tenant;
     new.lifetime_seconds = options.expires.map(|lifetime| lifetime.as_secs());
     let creating = session.client.create_host_certificate(new);
     let created = session.wait("creating the certificate", creating).await?;
     let host = created.host_certificate;
-    write(
-        &folder,
-        [created.authority, key.to_pem(), created.certificate],
-    )
-    .with_context(|| {
-        format!(
-            "certificate {} was issued, but its files were not saved: revoke it",
-            host.serial
+    let save = || {
+        let certificate = Certificate::from_pem(&created.certificate)?;
+        let holder = |it: &Certificate| Some(it.host()?.0);
+        ensure!(
+            (folder.certificate.as_ref())
+                .is_none_or(|former| holder(former) == holder(&certificate)),
+            "another tenant has taken the name meanwhile"
+        );
+        folder.write(
+            &key,
+            &certificate,
+            &Certificate::from_pem(&created.authority)?,
         )
+    };
+    save().with_context(|| {
+        let serial = &host.serial;
+        format!("certificate {serial} was issued, but not saved: run this again, then revoke it")
     })?;
     if session.options.json {
-        let folder = folder.display().to_string();
+        let folder = path.display().to_string();
         say!(
             "{}",
             render::json(&json!({ "host_certificate": host, "folder": folder }))

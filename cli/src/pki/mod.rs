@@ -7,6 +7,7 @@
 mod config_text;
 mod credentials;
 mod enrolment;
+mod host_folder;
 mod hosts;
 mod inherit;
 mod join;

@@ -78,9 +78,9 @@ impl Pki {
         self.make_room_for_credential(signer).await?;
         let create = |present: Option<CredentialRecord>| {
             let record = present.unwrap_or_else(|| new.clone());
-            if is_revoked || record.expires <= now || record.name != name || record.role != role {
-                let text =
-                    "this key belongs to another credential, or one that has ended: make a new key";
+            let is_retry = rules::is_retry((record.created, record.expires), lifetime, now);
+            if is_revoked || !is_retry || record.name != name || record.role != role {
+                let text = "this key has had a credential already: make a new key";
                 return Err(AdminError::Refused(RefusalKind::EXISTS, text.into()));
             }
             Ok(Some(record))

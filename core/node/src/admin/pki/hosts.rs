@@ -5,6 +5,7 @@
 //! connection outlives its certificate, so a record stays until it has been revoked.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use hedgerow_env::{HostCertificate, TenantId, WallTime};
 use hedgerow_protocol::{
@@ -70,9 +71,9 @@ impl Pki {
         signer
             .sign_host(&authority, &order)
             .map_err(AdminError::invalid)?;
-        let record = self.record_host(new).await?;
+        let record = self.record_host(new, lifetime).await?;
         let seconds = record.expires.0 / 1000 - record.created.0 / 1000;
-        (order.now, order.lifetime) = (record.created, std::time::Duration::from_secs(seconds));
+        (order.now, order.lifetime) = (record.created, Duration::from_secs(seconds));
         Ok(PkiReply::HostCertificateCreated {
             certificate: signer
                 .sign_host(&authority, &order)
@@ -86,14 +87,16 @@ impl Pki {
     async fn record_host(
         &self,
         new: HostCertificateRecord,
+        lifetime: Duration,
     ) -> Result<HostCertificateRecord, AdminError> {
         let revoked = self.host_revocations().await?;
         self.make_room_for_host(&revoked).await?;
         let create = |present: Option<HostCertificateRecord>| {
             let record = present.unwrap_or_else(|| new.clone());
             let is_same = (&record.name, record.tenant) == (&new.name, new.tenant);
-            if !is_same || revoked.contains_key(&new.serial) || record.expires <= new.created {
-                let text = "this key belongs to another certificate, or one that has ended: make a new key";
+            let is_retry = rules::is_retry((record.created, record.expires), lifetime, new.created);
+            if !is_same || !is_retry || revoked.contains_key(&new.serial) {
+                let text = "this key has had a certificate already: make a new key";
                 return Err(AdminError::Refused(RefusalKind::EXISTS, text.into()));
             }
             Ok(Some(record))

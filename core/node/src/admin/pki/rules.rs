@@ -16,6 +16,8 @@ use crate::control::AdminError;
 /// Expired tokens and credentials stay listed for a day. That also outlasts any delayed request,
 /// and any error of a clock that TLS tolerates.
 const RETENTION_MS: u64 = 86_400_000;
+/// How long a request for a certificate may be repeated. Clients give up much sooner.
+const RETRY_MS: u64 = 3_600_000;
 /// As in a node's configuration.
 const NODE_NAME_CHARACTERS_MAX: usize = 64;
 /// RFC 1035 2.3.4.
@@ -28,6 +30,17 @@ pub(super) fn forbidden(text: impl Into<String>) -> AdminError {
 /// Whether the record of something that expired at `expires` may be deleted.
 pub(super) fn is_obsolete(expires: WallTime, now: WallTime) -> bool {
     expires.0.saturating_add(RETENTION_MS) < now.0
+}
+
+/// Whether a request at `now` for a key's certificate repeats the one that made the certificate with
+/// these times. Any other is an attempt to renew, which must not get the former expiry.
+pub(super) fn is_retry(
+    (created, expires): (WallTime, WallTime),
+    lifetime: Duration,
+    now: WallTime,
+) -> bool {
+    let has_lifetime = expires.0 / 1000 == created.0 / 1000 + lifetime.as_secs();
+    has_lifetime && now < expires && now.0.saturating_sub(created.0) < RETRY_MS
 }
 
 pub(super) fn lifetime(seconds: u64, seconds_max: u64) -> Result<Duration, AdminError> {
@@ -154,6 +167,17 @@ mod tests {
     use super::*;
 
     const HASH: [u8; 32] = [1; 32];
+
+    #[test]
+    fn only_a_prompt_request_for_the_same_lifetime_is_a_retry() {
+        let (day, times) = (
+            Duration::from_hours(24),
+            (WallTime(1500), WallTime(86_401_000)),
+        );
+        assert!(is_retry(times, day, WallTime(60_000)));
+        assert!(!is_retry(times, 2 * day, WallTime(60_000)));
+        assert!(!is_retry(times, day, WallTime(80_000_000)));
+    }
 
     fn token() -> JoinTokenRecord {
         let view = JoinTokenView {
