@@ -65,7 +65,7 @@ pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, String> {
     }
 }
 
-fn not_after(certificate: &X509Certificate<'_>) -> WallTime {
+pub(crate) fn not_after(certificate: &X509Certificate<'_>) -> WallTime {
     let seconds = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0);
     WallTime(seconds.saturating_mul(1000))
 }

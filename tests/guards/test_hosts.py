@@ -1,13 +1,16 @@
 """Hosts' certificates and NVMe secrets: what they open, and what ends their connections."""
 
 import json
+import os
 import shutil
 import socket
 import ssl
 import subprocess
+import time
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import host as nvme
 import nfs4
@@ -120,6 +123,51 @@ def test_a_restore_elsewhere_demands_a_tenant_and_data_centres() -> None:
     assert AWAY.cli(line)["disk"]["access"]["ip_ranges"] == ["192.0.2.9/32"]
 
 
+def test_a_renewal_keeps_the_tenant_and_the_owner_of_the_folder_or_is_refused() -> None:
+    disk = filled("disk", "twin", "--require-tls")
+    folder = AWAY.certify("twin", f"--tenant {disk.people.tenant(disk.role)}")
+    AWAY.cli("tenant create twin-other")
+    other, key = AWAY.certify("twin", "--tenant twin-other"), Path(folder, "client-key.pem")
+    os.chown(key, 107, 108)
+    key.chmod(0o640)
+    renew = "cluster host-certificate create twin --renew --output"
+    AWAY.cli(f"{renew} {folder}")
+    eventually(lambda: AWAY.over_nbds(disk.name, READ, folder))
+    assert (key.stat().st_uid, key.stat().st_gid, key.stat().st_mode & 0o777) == (107, 108, 0o640)
+
+    refused(AWAY.cli, f"{renew} {folder} --tenant twin-other", because="a host of tenant")
+    refused(AWAY.cli, f"{renew} mistyped", because="no certificate whose tenant")
+    refused(HOME.cli, f"{renew} {folder}", because="another cluster's host")
+    AWAY.cli("tenant delete twin-other")
+    AWAY.cli("tenant create twin-other")
+    refused(AWAY.cli, f"{renew} {other}", because="was deleted")
+
+    # What a renewal leaves if it is killed halfway.
+    certificate = Path(folder, "client-cert.pem")
+    key.write_text(key.read_text() + certificate.read_text())
+    certificate.unlink()
+    certificate.symlink_to(key.name)
+    AWAY.over_nbds(disk.name, READ, folder)
+    AWAY.cli(f"{renew} {folder}")
+    AWAY.over_nbds(disk.name, READ, folder)
+    assert not certificate.is_symlink()
+
+
+def doctors_findings(text: str) -> list[dict[str, Any]]:
+    """Those whose message has `text`."""
+    where = ["--connect", AWAY.rpc, "--credential", AWAY.credential]
+    findings = json.loads(run(os.environ["HEDGEROW"], "doctor", "--json", *where).stdout)["findings"]
+    return [finding for finding in findings if text in finding["message"]]
+
+
+def test_doctor_warns_of_a_hosts_certificate_until_it_is_renewed() -> None:
+    folder = AWAY.certify("brief", "--expires 3d")
+    [finding] = doctors_findings("host brief expires")
+    assert finding["severity"] == "warning"
+    AWAY.cli(f"cluster host-certificate create brief --renew --output {folder}")
+    assert not doctors_findings("host brief")
+
+
 def test_a_hosts_certificate_is_no_credential_and_a_credential_is_no_hosts():
     disk, folder = filled("disk", "roles", "--allow-host admin"), Path(AWAY.certify("admin"))
     parts = [(folder / name).read_text() for name in ["client-key.pem", "client-cert.pem", "ca-cert.pem"]]
@@ -218,6 +266,80 @@ def test_a_root_revokes_its_intermediate_and_a_rejected_list_is_reported():
     AUTHORITIES.write_bytes(bundle + Path("list.pem").read_bytes())
     eventually(lambda: refused(connect, "middle", because="REVOKED"))
     connect("new")
+
+
+def sign(file: str, name: str, issuer: str, options: str, extension: str = "CA:TRUE") -> str:
+    """Certifies the key FILE.key, which is made if need be. Returns the certificate."""
+    Path("signed").write_text("")
+    Path("sign.conf").write_text(
+        "[ca]\ndefault_ca=it\n[it]\ndatabase=signed\nrand_serial=yes\nnew_certs_dir=.\n"
+        "crlnumber=sign-number\ndefault_md=sha256\ncopy_extensions=copy\npolicy=any\n"
+        "[any]\ncommonName=supplied\n"
+    )
+    if not Path(f"{file}.key").exists():
+        openssl(f"genpkey -algorithm ec -pkeyopt ec_paramgen_curve:P-256 -out {file}.key")
+    openssl(f"req -new -key {file}.key -subj /CN={name} -addext basicConstraints={extension} -out request")
+    by = "-selfsign" if issuer == file else f"-cert {issuer}.pem"
+    common = "ca -batch -notext -config sign.conf -in request"
+    openssl(f"{common} {by} -keyfile {issuer}.key {options} -out {file}.pem")
+    return Path(f"{file}.pem").read_text()
+
+
+def outside_host(name: str, issuer: str) -> ssl.SSLContext:
+    sign(name, name, issuer, "-days 900", "CA:FALSE")
+    context: ssl.SSLContext = nfs4.context_of(AWAY.trusting())
+    context.load_cert_chain(f"{name}.pem", f"{name}.key")
+    return context
+
+
+def test_an_expired_authority_admits_nobody_and_is_reported_until_it_is_renewed() -> None:
+    def check_alerts(*severities: str) -> None:
+        alerts = AWAY.cli("status")["alerts"]
+        assert [it["severity"] for it in alerts if "CN=lapsed" in it["message"]] == list(severities)
+
+    expired = sign("lapsed", "lapsed", "lapsed", "-startdate 200101000000Z -enddate 210101000000Z")
+    host = outside_host("late", "lapsed")
+    AUTHORITIES.write_text(expired)
+    eventually(lambda: check_alerts("critical"))
+    refused(nfs4.Client, AWAY.nfs, host, because="CERTIFICATE_UNKNOWN")
+    assert {finding["severity"] for finding in doctors_findings("CN=lapsed")} == {"broken"}
+
+    AUTHORITIES.write_text(expired + sign("lapsed", "lapsed", "lapsed", "-days 9"))
+    eventually(lambda: check_alerts("warning"))
+    nfs4.Client(AWAY.nfs, host)
+    AUTHORITIES.write_text(expired + sign("lapsed", "lapsed", "lapsed", "-days 900"))
+    eventually(check_alerts)
+
+
+def test_an_intermediate_with_a_new_key_or_certificate_cuts_no_host_off() -> None:
+    def key_with_list(file: str) -> str:
+        certificate = sign(file, "issuing", "top", "-days 900")
+        Path("sign-number").write_text("01\n")
+        openssl(f"ca -config sign.conf -gencrl -crldays 9 -cert {file}.pem -keyfile {file}.key -out list")
+        return certificate + Path("list").read_text()
+
+    share, root = filled("share", "rekeyed", "--export any,tls"), sign("top", "top", "top", "-days 900")
+    first, second = key_with_list("first"), key_with_list("second")
+    hosts = outside_host("early", "first"), outside_host("recent", "second")
+    AUTHORITIES.write_text(root + first)
+    mount = eventually(lambda: nfs4.Client(AWAY.nfs, hosts[0]))
+    eventually(lambda: mount.look_up(share.name, "data"))
+
+    # The first key's new certificate must begin after the mount's handshake.
+    time.sleep(1.1)
+    AUTHORITIES.write_text(root + key_with_list("first") + second)
+    eventually(lambda: nfs4.Client(AWAY.nfs, hosts[1]))
+    nfs4.Client(AWAY.nfs, hosts[0])
+    mount.look_up(share.name, "data")
+
+
+def test_name_constraints_hold_for_a_common_name() -> None:
+    constraint = "CA:TRUE -addext nameConstraints=critical,permitted;DNS:lab.example"
+    root = sign("company", "company", "company", "-days 900")
+    AUTHORITIES.write_text(root + sign("lab", "lab", "company", "-days 900", constraint))
+    inside, outside = outside_host("web.lab.example", "lab"), outside_host("web.example", "lab")
+    eventually(lambda: nfs4.Client(AWAY.nfs, inside))
+    refused(nfs4.Client, AWAY.nfs, outside, because="CERTIFICATE_UNKNOWN")
 
 
 @pytest.mark.parametrize("number", [1, 2, 3])

@@ -199,9 +199,15 @@ fn of_alert(alert: &Alert) -> Finding {
         }
         _ => ("data", false),
     };
+    let cure = match alert.kind {
+        K::CertificateExpiring if alert.subject.ends_with("/host_authority") => {
+            super::hosts::AUTHORITY_CURE
+        }
+        kind => cure(kind),
+    };
     Finding {
         is_broken: is_broken || alert.severity == Severity::Critical,
-        ..warning(check, &alert.message, cure(alert.kind))
+        ..warning(check, &alert.message, cure)
     }
 }
 

@@ -172,9 +172,7 @@ fn certificates(file: &NodeFile, now: WallTime) -> Vec<Finding> {
         gateway.map(|(certificate, key)| (CertificateFiles { certificate, key }, REPLACE));
     let authorities = outside.and_then(|files| files.authorities.as_deref());
     let authorities = authorities.filter(|path| !is_forbidden(path));
-    let error = authorities.and_then(|path| hedgerow_pki::read_authorities(path).err());
-    let error = error.map(|error| broken("certificates", error.to_string(), REPLACE));
-    let mut findings = Vec::from_iter(error);
+    let mut findings = authorities.map_or(Vec::new(), |path| super::hosts::authorities(path, now));
     for (files, cure) in credential.into_iter().chain(own).chain(gateway) {
         let path = files.certificate.display();
         findings.extend(private(file, "certificates", &files.key));

@@ -11,7 +11,7 @@ use hedgerow_admin::AdminClient;
 use hedgerow_env::{Backoff, WallTime, event};
 use hedgerow_node::Node;
 use hedgerow_pki::{Certificate, MODE_PUBLIC, MODE_SECRET, PrivateKey, replace_file};
-use hedgerow_protocol::{TAG_VALID_UNTIL, TlsMode};
+use hedgerow_protocol::{LEVEL_SAFE_DEFAULTS, TAG_VALID_UNTIL, TlsMode};
 
 use super::signer::NodeSigner;
 use super::site::{Site, node_credential};
@@ -27,7 +27,7 @@ const LIFETIME_MIN: Duration = Duration::from_secs(30);
 const LIFETIME_MAX: Duration = DAY.saturating_mul(730);
 /// How soon another node's revocation takes effect here. It costs one read of the root.
 const POLL_PERIOD: Duration = Duration::from_secs(5);
-/// Between checks of whether the node serves yet.
+/// Between checks of whether the node serves yet, and between reads of the root that fail.
 const START_PAUSE: Duration = Duration::from_millis(200);
 /// The longest pause between attempts to renew.
 const PAUSE_MAX: Duration = Duration::from_mins(10);
@@ -68,7 +68,10 @@ pub(crate) fn start(node: &Node, site: Site, tls: &NodeTls) -> anyhow::Result<()
         trusted.clone(),
     )));
     tls.allow_peers(node, trusted.fingerprint());
-    env.spawn("revocations", follow_root(node.clone(), site.clone()));
+    env.spawn(
+        "revocations",
+        follow_root(node.clone(), site.clone(), tls.clone()),
+    );
     let renewer = Renewer {
         node: node.clone(),
         site,
@@ -85,11 +88,27 @@ async fn until_serving(node: &Node) {
     }
 }
 
-async fn follow_root(node: Node, site: Site) {
+/// Gives the gateways the root's revocations and feature level. Returns whether the root answered.
+async fn load_rules(node: &Node, tls: &NodeTls) -> bool {
+    if !node.load_revocations().await {
+        return false;
+    }
+    // A level is never lowered, so only a cached one that is too low needs the root.
+    let level = match node.groups().directory().view().state.feature_level {
+        cached if cached >= LEVEL_SAFE_DEFAULTS => Ok(cached),
+        _ => node.groups().feature_level(POLL_PERIOD).await,
+    };
+    level.map(|level| tls.admit_hosts(level)).is_ok()
+}
+
+async fn follow_root(node: Node, site: Site, tls: NodeTls) {
     until_serving(&node).await;
     let (env, mut is_replicated) = (node.env(), false);
     loop {
-        node.load_revocations().await;
+        let mut backoff = Backoff::new(START_PAUSE, POLL_PERIOD);
+        while !load_rules(&node, &tls).await {
+            env.sleep(backoff.next_pause()).await;
+        }
         if !is_replicated && node.replicate_authority().await {
             is_replicated = true;
             if site.mode != TlsMode::Required {

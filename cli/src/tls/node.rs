@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use hedgerow_env::{CertificateInfo, CertificateSubject, Env, NodeId, WallTime, event};
-use hedgerow_net::tls::{
-    Credential, DenyList, HostAcceptor, HostIdentifiers, OutsidePki, Plaintext, Tls,
-};
+use hedgerow_net::tls::{Credential, DenyList, HostAcceptor, HostIdentifiers, Plaintext, Tls};
 use hedgerow_node::Node;
-use hedgerow_protocol::TlsMode;
+use hedgerow_protocol::{LEVEL_SAFE_DEFAULTS, TlsMode};
 
 use super::dialer::TlsDialer;
+use super::outside::Outside;
 use super::{OutsideFiles, deny_file};
 use crate::config_file::is_loopback;
 use crate::secret_file;
@@ -48,7 +47,7 @@ struct Inner {
     tls: Tls,
     hosts: HostAcceptor,
     /// What the gateways use of `config.outside`. Lock it after `loaded`.
-    outside: Mutex<OutsidePki>,
+    outside: Mutex<Outside>,
     loaded: Mutex<Loaded>,
     denied: Mutex<DenyList>,
 }
@@ -114,10 +113,10 @@ impl NodeTls {
             format!("{path} cannot be read (if it is deleted, the node fetches it again)")
         })?;
         tls.set_deny_list(denied.clone());
-        let (own, outside) = (hedgerow_pki::identify_host, hedgerow_pki::outside_host_name);
-        let hosts = HostAcceptor::new(env, HostIdentifiers { own, outside });
+        let own = hedgerow_pki::identify_host;
+        let hosts = HostAcceptor::new(env, HostIdentifiers { own });
         let outside = config.outside.read()?;
-        (hosts.configure(&loaded.credential, &outside))
+        (hosts.configure(&loaded.credential, &outside.pki()))
             .map_err(|it| anyhow::anyhow!("[tls]: {it}"))?;
         hosts.set_revoked(&denied.revoked);
         if let Some((_, key)) = &config.outside.server {
@@ -183,8 +182,8 @@ impl NodeTls {
         }
         self.0.tls.replace(&new.credential).with_context(context)?;
         if new.certificate != loaded.certificate {
-            let configured = (self.0.hosts).configure(&new.credential, &locked(&self.0.outside));
-            configured
+            let outside = locked(&self.0.outside).pki();
+            (self.0.hosts.configure(&new.credential, &outside))
                 .map_err(anyhow::Error::msg)
                 .with_context(context)?;
             let (env, until) = (&self.0.env, new.certificate.expires);
@@ -202,6 +201,12 @@ impl NodeTls {
     pub(crate) fn set_revoked(&self, serials: BTreeSet<u128>) {
         self.0.hosts.set_revoked(&serials);
         self.change_denied(|list| list.revoked = serials);
+    }
+
+    /// Admits hosts' certificates, by the rules of the cluster's feature `level`. Call it only after
+    /// [`NodeTls::set_revoked`] has got the root's lists.
+    pub(crate) fn admit_hosts(&self, level: u16) {
+        self.0.hosts.open(level >= LEVEL_SAFE_DEFAULTS);
     }
 
     fn change_denied(&self, change: impl FnOnce(&mut DenyList)) {
@@ -230,9 +235,7 @@ impl NodeTls {
             });
             (saved, content, problem) = files.await;
             self.publish(&node);
-            let server = locked(&self.0.outside).server.clone();
-            let expires = server.and_then(|(chain, _)| hedgerow_pki::pem_expiry(&chain).ok());
-            node.update_security(|report| report.set_gateways(expires, problem.as_deref()));
+            node.update_security(|it| locked(&self.0.outside).publish(it, problem.as_deref()));
         }
     }
 
@@ -266,7 +269,8 @@ impl NodeTls {
         let reloaded = self.0.config.outside.read().and_then(|new| {
             let (loaded, mut present) = (locked(&self.0.loaded), locked(&self.0.outside));
             if new != *present {
-                (self.0.hosts.configure(&loaded.credential, &new)).map_err(anyhow::Error::msg)?;
+                (self.0.hosts.configure(&loaded.credential, &new.pki()))
+                    .map_err(anyhow::Error::msg)?;
                 event!(
                     self.0.env,
                     Info,

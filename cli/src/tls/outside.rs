@@ -1,10 +1,14 @@
 //! [`OutsideFiles`]: the files with which a node's gateways use another authority than the cluster's.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use anyhow::Context as _;
-use hedgerow_net::tls::{OutsideAuthority, OutsidePki};
-use hedgerow_pki::{read_authorities, read_pem};
+use hedgerow_net::tls::{OutsidePki, OutsideVerifier};
+use hedgerow_pki::{HostAuthorities, read_authorities, read_pem};
+use hedgerow_protocol::SecurityReport;
+use rustls::CertificateError;
+use rustls::pki_types::{CertificateDer, UnixTime};
 
 /// The files that `[tls]` names.
 #[derive(Debug, Clone, Default)]
@@ -15,21 +19,57 @@ pub(crate) struct OutsideFiles {
     pub(crate) server: Option<(PathBuf, PathBuf)>,
 }
 
+/// What [`OutsideFiles`] hold.
+#[derive(Default, PartialEq)]
+pub(super) struct Outside {
+    authorities: Option<Arc<Authorities>>,
+    server: Option<(String, String)>,
+}
+
+#[derive(PartialEq)]
+struct Authorities(HostAuthorities);
+
 impl OutsideFiles {
-    pub(super) fn read(&self) -> anyhow::Result<OutsidePki> {
-        let mut pki = OutsidePki::default();
+    pub(super) fn read(&self) -> anyhow::Result<Outside> {
+        let mut outside = Outside::default();
         if let Some(path) = &self.authorities {
-            for found in read_authorities(path).context("tls.host_authorities")? {
-                let mut authority = OutsideAuthority::default();
-                (authority.root, authority.intermediates) = (found.root, found.intermediates);
-                authority.revocation_lists = found.revocation_lists;
-                pki.authorities.push(authority);
-            }
+            let authorities = read_authorities(path).context("tls.host_authorities")?;
+            outside.authorities = Some(Arc::new(Authorities(authorities)));
         }
         if let Some((certificate, key)) = &self.server {
             let certificate = read_pem(certificate).context("tls.gateway_certificate")?;
-            pki.server = Some((certificate, read_pem(key).context("tls.gateway_key")?));
+            outside.server = Some((certificate, read_pem(key).context("tls.gateway_key")?));
         }
-        Ok(pki)
+        Ok(outside)
+    }
+}
+
+impl Outside {
+    pub(super) fn pki(&self) -> OutsidePki {
+        let mut pki = OutsidePki::default();
+        pki.authorities = (self.authorities.clone()).map(|it| it as Arc<dyn OutsideVerifier>);
+        pki.server.clone_from(&self.server);
+        pki
+    }
+
+    /// Puts the expiries into `report`, with the `problem` that keeps changed files from being used.
+    pub(super) fn publish(&self, report: &mut SecurityReport, problem: Option<&str>) {
+        let server = self.server.as_ref();
+        let expires = server.and_then(|(chain, _)| hedgerow_pki::pem_expiry(chain).ok());
+        report.set_gateways(expires, problem);
+        let first = (self.authorities.as_ref()).and_then(|it| it.0.expiries().first());
+        report.set_host_authority(first.map(|(expires, name)| (*expires, name.as_str())));
+    }
+}
+
+impl OutsideVerifier for Authorities {
+    fn verify(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        time: UnixTime,
+        is_strict: bool,
+    ) -> Result<String, CertificateError> {
+        self.0.verify(certificate, chain, time, is_strict)
     }
 }

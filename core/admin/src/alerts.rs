@@ -18,6 +18,8 @@ const DAY_MS: u64 = 86_400_000;
 const CERTIFICATE_WARNING_DAYS: u64 = 14;
 /// Replacing the authority touches every node and every credential.
 const AUTHORITY_WARNING_DAYS: u64 = 90;
+/// An outside authority's new key needs a new certificate on each of its hosts.
+pub const HOST_AUTHORITY_WARNING_DAYS: u64 = 30;
 
 /// How urgent an alert is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
@@ -222,6 +224,11 @@ fn certificates(status: &ClusterStatus, now: WallTime) -> Vec<Alert> {
             );
             alerts.extend(expiring(&subject, &name, expires, CERTIFICATE_WARNING_DAYS));
         }
+        alerts.extend(report.host_authority().and_then(|(expires, name)| {
+            let subject = format!("{node}/host_authority");
+            let name = format!("the authority {name} in tls.host_authorities of node {node}");
+            expiring(&subject, &name, Some(expires), HOST_AUTHORITY_WARNING_DAYS)
+        }));
     }
     let authority = reports
         .filter_map(|(_, report)| report.authority_expires)

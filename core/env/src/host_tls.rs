@@ -51,6 +51,28 @@ pub enum HostProtocol {
     Nfs,
 }
 
+impl HostProtocol {
+    /// Its name in the configuration and in JSON.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Nbd => "nbd",
+            Self::Nfs => "nfs",
+        }
+    }
+}
+
+/// A connected host whose certificate the next feature level would refuse.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RefusedCertificate {
+    /// The host's address, with its port.
+    pub address: String,
+    /// What it uses.
+    pub protocol: HostProtocol,
+    /// The name in the certificate, why it would be refused, and what prevents that.
+    pub reason: String,
+}
+
 /// The server's side of TLS with hosts.
 pub trait HostTls: Send + Sync {
     /// Runs the handshake on `stream`, within limits on its time, its size and the number of
@@ -61,4 +83,9 @@ pub trait HostTls: Send + Sync {
         stream: Stream,
         protocol: HostProtocol,
     ) -> BoxFuture<'static, Result<(Stream, HostSecurity), NetworkError>>;
+
+    /// The connected hosts whose certificates the next feature level would refuse.
+    fn refused_certificates(&self) -> Vec<RefusedCertificate> {
+        Vec::new()
+    }
 }

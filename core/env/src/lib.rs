@@ -47,7 +47,9 @@ pub use disk::{BlockingFile, DIRECT_ALIGNMENT, Disk, DiskError, File, OpenMode, 
 pub use drain::{Drain, InFlight};
 pub use env::{Elapsed, Env, EnvParts};
 pub use events::{Escaped, Events, Field, Level};
-pub use host_tls::{HOST_NAME_BYTES_MAX, HostCertificate, HostProtocol, HostSecurity, HostTls};
+pub use host_tls::{
+    HOST_NAME_BYTES_MAX, HostCertificate, HostProtocol, HostSecurity, HostTls, RefusedCertificate,
+};
 pub use ids::*;
 pub use key_service::{
     KeyError, KeyService, MASTER_KEY_NAME_BYTES_MAX, SECRET_BYTES_MAX, Secret, WRAPPED_BYTES_MAX,

@@ -567,22 +567,9 @@ impl Node {
         self.0.rpc.serve(ServiceId(SERVICE_PEERS), endpoint);
     }
 
-    /// Passes the root's revocation list to the signer. Does nothing while the root does not answer.
-    pub async fn load_revocations(&self) {
-        self.load_revocations_boxed().await
-    }
-
-    #[inline(never)]
-    fn load_revocations_boxed(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            if let Some((admin, signer)) = self.0.admin_state.with_signer()
-                && let Ok(mut revoked) = admin.pki().revocations().await
-            {
-                let of_hosts = admin.pki().host_revocations().await;
-                revoked.certificates.extend(of_hosts.unwrap_or_default());
-                signer.refuse(&revoked);
-            }
-        })
+    /// Passes the root's revocation lists to the signer. Returns whether the root gave them all.
+    pub async fn load_revocations(&self) -> bool {
+        self.0.admin_state.load_revocations().await
     }
 
     /// Stores the authority's key in the root, if the signer has it and every node requires TLS.

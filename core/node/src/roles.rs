@@ -430,6 +430,7 @@ impl Running {
         }
         let gateways = self.gateways();
         let mut hosts = Vec::from_iter(gateways.iter().flat_map(|it| it.refused_hosts()));
+        hosts.extend(crate::gateways::refused_certificates(&self.env));
         hosts.sort();
         hosts.dedup();
         hosts.truncate(REFUSED_HOSTS_MAX);

@@ -12,6 +12,9 @@ use crate::{Extensions, PoolReport, decode, encode};
 /// The fields of a [`SecurityReport`] about the files with which its gateways use another authority.
 const TAG_GATEWAY_EXPIRY: u16 = 284;
 const TAG_GATEWAY_PROBLEM: u16 = 285;
+/// The outside authority of hosts that expires first: when, and its name.
+const TAG_HOST_AUTHORITY_EXPIRY: u16 = 300;
+const TAG_HOST_AUTHORITY_NAME: u16 = 301;
 const PROBLEM_CHARACTERS_MAX: usize = 200;
 
 /// The field of a node's first [`PoolReport`] that holds its [`SecurityReport`].
@@ -55,7 +58,7 @@ pub struct SecurityReport {
     pub authority_expires: Option<WallTime>,
     /// When the certificate of its REST API expires, if that has one of its own.
     pub api_certificate_expires: Option<WallTime>,
-    /// Later fields: [`SecurityReport::set_gateways`].
+    /// Later fields: [`SecurityReport::set_gateways`] and [`SecurityReport::set_host_authority`].
     pub extensions: Extensions,
 }
 
@@ -93,6 +96,24 @@ impl SecurityReport {
     #[must_use]
     pub fn gateway_problem(&self) -> Option<&str> {
         std::str::from_utf8(self.extensions.get(TAG_GATEWAY_PROBLEM)?).ok()
+    }
+
+    /// Sets the expiry and the name of the authority in `tls.host_authorities` that expires first.
+    pub fn set_host_authority(&mut self, first: Option<(WallTime, &str)>) {
+        let Some((expires, name)) = first else {
+            self.extensions.remove(TAG_HOST_AUTHORITY_EXPIRY);
+            return self.extensions.remove(TAG_HOST_AUTHORITY_NAME);
+        };
+        let name = String::from_iter(name.chars().take(PROBLEM_CHARACTERS_MAX));
+        self.extensions.set_time(TAG_HOST_AUTHORITY_EXPIRY, expires);
+        self.extensions.set(TAG_HOST_AUTHORITY_NAME, name.into());
+    }
+
+    /// The expiry and the name of the authority in its `tls.host_authorities` that expires first.
+    #[must_use]
+    pub fn host_authority(&self) -> Option<(WallTime, &str)> {
+        let name = std::str::from_utf8(self.extensions.get(TAG_HOST_AUTHORITY_NAME)?).ok()?;
+        Some((self.extensions.time(TAG_HOST_AUTHORITY_EXPIRY)?, name))
     }
 
     /// Adds the report to a node's `pools`.

@@ -140,6 +140,7 @@ pub(super) fn problem(error: &Error) -> String {
         {
             "is not of X.509 version 3"
         }
+        Error::InvalidCertificate(Bad::Other(other)) => return format!("cannot be used: {other}"),
         Error::InconsistentKeys(_) => "does not match the private key",
         other => return format!("cannot be used: {other}"),
     }

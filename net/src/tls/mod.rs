@@ -25,7 +25,7 @@ use hedgerow_env::{
 use self::config::Configs;
 pub use self::credential::{Credential, CredentialError};
 use self::handshake::Failure;
-pub use self::hosts::{HostAcceptor, HostIdentifiers, OutsideAuthority, OutsidePki};
+pub use self::hosts::{HostAcceptor, HostIdentifiers, OutsidePki, OutsideVerifier};
 use self::listener::TlsListener;
 use self::validity::Validity;
 

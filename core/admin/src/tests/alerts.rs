@@ -65,3 +65,18 @@ fn a_certificate_gets_an_alert_before_it_expires_and_the_authority_only_one() {
     ];
     check(secured(3, 60, Some(WallTime(1))), &expected);
 }
+
+#[test]
+fn an_outside_authority_gets_an_alert_a_month_before_it_expires() {
+    let expiring = |days: u64| {
+        move |report: &mut ClusterReport| {
+            let mut security = SecurityReport::default();
+            security.set_host_authority(Some((WallTime(NOW.0 + days * DAY_MS), "CN=root")));
+            security.attach_to(&mut report.pools[0].1);
+        }
+    };
+    let id = "certificate_expiring:n1/host_authority";
+    check(expiring(31), &[]);
+    check(expiring(29), &[(id, Warning)]);
+    check(expiring(0), &[(id, Critical)]);
+}

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use hedgerow_env::{Env, VirtualDiskId};
+use hedgerow_env::{Env, HostTls, VirtualDiskId};
 use hedgerow_protocol::{DiskRecord, RefusedHost};
 use hedgerow_proxy::{VolumeCatalog, Volumes};
 
@@ -71,6 +71,21 @@ pub(crate) async fn start_all(
         all.push(nvme::start(env, (config, portal), server, (volumes, groups)).await?);
     }
     Ok(all)
+}
+
+/// The connected hosts whose certificates the next feature level would refuse. A refused handshake
+/// closes every disk and share to the host.
+pub(crate) fn refused_certificates(env: &Env) -> impl Iterator<Item = RefusedHost> + use<> {
+    let all = env.host_tls().map(HostTls::refused_certificates);
+    all.into_iter().flatten().map(|refused| {
+        let address = refused.address.parse::<std::net::SocketAddr>();
+        RefusedHost {
+            disk: "*".into(),
+            host: address.map_or(refused.address, |it| it.ip().to_canonical().to_string()),
+            protocol: refused.protocol.name().into(),
+            reason: refused.reason,
+        }
+    })
 }
 
 /// The view of `volumes` for a gateway that is configured to export `exports`.

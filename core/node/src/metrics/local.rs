@@ -44,6 +44,7 @@ pub(super) fn certificates(page: &mut Exposition, node: &str, security: &Securit
         ("authority", security.authority_expires),
         ("api", security.api_certificate_expires),
         ("gateway", security.gateway_certificate_expires()),
+        ("host_authority", security.host_authority().map(|it| it.0)),
     ] {
         let Some(expires) = expires else { continue };
         let name = "hedgerow_certificate_expiry_timestamp_seconds";

@@ -1,19 +1,22 @@
 //! [`HostAcceptor`]: TLS 1.3 between hosts and a node's gateways.
 //!
-//! Invariants: handshakes are bounded in time, size and number; a stream ends when its certificate is
-//! revoked or its authority is withdrawn, and at no renewal or expiry. Sessions are never resumed,
-//! so every connection shows its certificate.
+//! Invariants: handshakes are bounded in time, size and number; no certificate opens a stream before
+//! the node has read the revocations; a stream ends when its certificate is revoked or its authority
+//! is withdrawn, and at no renewal or expiry. Sessions are never resumed, so every connection shows
+//! its certificate.
 
 mod revocable;
 mod trust;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{
-    BoxFuture, Env, HostProtocol, HostSecurity, HostTls, Latch, NetworkError, Stream,
+    BoxFuture, Env, HostProtocol, HostSecurity, HostTls, Latch, NetworkError, RefusedCertificate,
+    Stream,
 };
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -22,14 +25,16 @@ use rustls::version::TLS13;
 use rustls::{Connection, ServerConfig, ServerConnection};
 
 use self::revocable::Ticket;
-pub use self::trust::{HostIdentifiers, OutsideAuthority};
-use self::trust::{OutsideVerifier, Revoked, Trust};
+pub use self::trust::{HostIdentifiers, OutsideVerifier};
+use self::trust::{Rules, Trust};
 use super::{Credential, NO_PANIC, config, handshake, stream};
 
 /// Handshakes in progress. One more ends the oldest, so idle connections cannot lock others out.
 const HANDSHAKES_MAX: usize = 256;
 /// Linux starts a process for each handshake, and gives it 20 s.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a host waits for a starting node to read the revocations; within the former.
+const OPENING_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a refused host has to read the alert.
 const ALERT_TIME: Duration = Duration::from_secs(1);
 /// RFC 9289 7.2.
@@ -39,11 +44,11 @@ const RPC_PROTOCOL: &[u8] = b"sunrpc";
 const NFS_RECORDS_MAX: u64 = (1 << 24) - (1 << 16);
 
 /// The parts of another authority's infrastructure that a node uses.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct OutsidePki {
     /// Authorities whose certificates name hosts too.
-    pub authorities: Vec<OutsideAuthority>,
+    pub authorities: Option<Arc<dyn OutsideVerifier>>,
     /// The certificate with its chain, and the key, that gateways show in place of the node's; in PEM.
     pub server: Option<(String, String)>,
 }
@@ -55,7 +60,9 @@ pub struct HostAcceptor(Arc<Shared>);
 struct Shared {
     env: Env,
     identifiers: HostIdentifiers,
-    revoked: Revoked,
+    rules: Arc<Rules>,
+    /// Set once `rules` are those of the root group.
+    opened: Latch<()>,
     state: Mutex<State>,
 }
 
@@ -97,13 +104,15 @@ fn identity(
 }
 
 impl HostAcceptor {
-    /// It refuses every host until [`HostAcceptor::configure`] has succeeded.
+    /// It refuses every host until [`HostAcceptor::configure`] has succeeded, and admits no
+    /// certificate before [`HostAcceptor::open`].
     #[must_use]
     pub fn new(env: &Env, identifiers: HostIdentifiers) -> Self {
         Self(Arc::new(Shared {
             env: env.clone(),
             identifiers,
-            revoked: Revoked::default(),
+            rules: Arc::default(),
+            opened: Latch::new(),
             state: Mutex::default(),
         }))
     }
@@ -122,14 +131,12 @@ impl HostAcceptor {
     /// # Errors
     /// What is wrong. The former settings stay in use.
     pub fn configure(&self, credential: &Credential, outside: &OutsidePki) -> Result<(), String> {
-        let others = outside.authorities.iter().map(OutsideVerifier::new);
-        let others = others.collect::<Result<_, _>>();
         let trust = Arc::new(Trust {
             env: self.0.env.clone(),
             identifiers: self.0.identifiers,
-            own: trust::verifier(credential.authorities(), Vec::new())?,
-            outside: others.map_err(|it| format!("tls.host_authorities: {it}"))?,
-            revoked: Arc::clone(&self.0.revoked),
+            own: trust::verifier(credential.authorities())?,
+            outside: outside.authorities.clone(),
+            rules: Arc::clone(&self.0.rules),
         });
         let (chain, key) = identity(credential, outside)?;
         let mut nbd = ServerConfig::builder_with_provider(config::provider())
@@ -150,26 +157,41 @@ impl HostAcceptor {
         let mut nfs = nbd.clone();
         nfs.alpn_protocols = vec![RPC_PROTOCOL.to_vec()];
         self.state().configs = Some(Arc::new(Configs {
-            trust: Arc::clone(&trust),
+            trust,
             nbd: Arc::new(nbd),
             nfs: Arc::new(nfs),
         }));
+        self.end_untrusted();
+        Ok(())
+    }
+
+    /// Admits certificates from now on: the node has given the root group's revocations to
+    /// [`HostAcceptor::set_revoked`]. Once `is_strict` is set it stays so, and ends the streams that
+    /// fail the [strict checks](OutsideVerifier::verify).
+    pub fn open(&self, is_strict: bool) {
+        if is_strict && !self.0.rules.is_strict.swap(true, Ordering::SeqCst) {
+            self.end_untrusted();
+        }
+        self.0.opened.set(());
+    }
+
+    fn trust(&self) -> Option<Arc<Trust>> {
+        Some(Arc::clone(&self.state().configs.as_ref()?.trust))
+    }
+
+    fn end_untrusted(&self) {
+        let Some(trust) = self.trust() else { return };
         for ticket in self.open_streams() {
-            if let (None, Some((certificate, chain))) = (ticket.serial, ticket.chain.split_first())
-                && trust.admit(certificate, chain, ticket.verified).is_err()
-            {
-                ticket
-                    .ended
-                    .set("the host's certificate is no longer trusted");
+            if !trust.keeps(&ticket) {
+                (ticket.ended).set("the host's certificate is no longer trusted");
             }
         }
-        Ok(())
     }
 
     /// Refuses the certificates of the cluster's authority that have these serial numbers, in place
     /// of those given before, and ends their streams.
     pub fn set_revoked(&self, serials: &BTreeSet<u128>) {
-        (self.0.revoked.write().expect(NO_PANIC)).clone_from(serials);
+        (self.0.rules.revoked.write().expect(NO_PANIC)).clone_from(serials);
         for ticket in self.open_streams() {
             if ticket.serial.is_some_and(|it| serials.contains(&it)) {
                 ticket.ended.set("the host's certificate was revoked");
@@ -195,6 +217,8 @@ impl HostAcceptor {
     fn register(
         &self,
         connection: &Connection,
+        address: String,
+        protocol: HostProtocol,
     ) -> Result<(Arc<Ticket>, HostSecurity), NetworkError> {
         let chain = connection.peer_certificates().unwrap_or_default().to_vec();
         let mut state = self.state();
@@ -208,6 +232,8 @@ impl HostAcceptor {
         };
         let ended = Latch::new();
         let ticket = Arc::new(Ticket {
+            address,
+            protocol,
             chain,
             serial,
             verified,
@@ -241,7 +267,14 @@ impl HostAcceptor {
                 return Err(error);
             }
         };
-        let (ticket, security) = self.register(&connection)?;
+        // After the handshake, so that the host sees a slow server rather than a failed handshake.
+        if connection.peer_certificates().is_some() {
+            let opened = self.0.env.timeout(OPENING_TIMEOUT, self.0.opened.wait());
+            let unread = |_| untrusted("this node has not yet read the revoked certificates");
+            opened.await.map_err(unread)?;
+        }
+        let (ticket, security) =
+            self.register(&connection, plain.peer_address.clone(), protocol)?;
         let secured = stream::encrypted_for_host(plain, connection, rest);
         Ok((revocable::guarded(secured, &ticket, records_max), security))
     }
@@ -263,5 +296,20 @@ impl HostTls for HostAcceptor {
             let secured = secured.map_err(|()| untrusted("too many others began after it"))?;
             secured.map_err(|_| untrusted("it timed out"))?
         })
+    }
+
+    fn refused_certificates(&self) -> Vec<RefusedCertificate> {
+        let trust = self.trust();
+        let refused = |ticket: Arc<Ticket>| {
+            Some(RefusedCertificate {
+                reason: trust.as_ref()?.objection(&ticket)?,
+                address: ticket.address.clone(),
+                protocol: ticket.protocol,
+            })
+        };
+        self.open_streams()
+            .into_iter()
+            .filter_map(refused)
+            .collect()
     }
 }

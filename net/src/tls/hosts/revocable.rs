@@ -5,7 +5,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, Latch, NetworkError, PeerProbe, Stream, StreamReader, StreamWriter};
+use hedgerow_env::{
+    BoxFuture, HostProtocol, Latch, NetworkError, PeerProbe, Stream, StreamReader, StreamWriter,
+};
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 /// The most plaintext in one record (RFC 8446 5.1).
@@ -13,6 +15,9 @@ const RECORD_BYTES_MAX: usize = 1 << 14;
 
 /// What is kept of an open stream, to decide whether it may stay open.
 pub(super) struct Ticket {
+    /// The host's address.
+    pub(super) address: String,
+    pub(super) protocol: HostProtocol,
     /// The host's certificate and its chain; empty if it has none.
     pub(super) chain: Vec<CertificateDer<'static>>,
     /// Set if the cluster's authority issued it.

@@ -4,11 +4,12 @@
 //! credential; an outside authority names a host, and cannot give it a tenant.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 
 use hedgerow_env::{Env, HostCertificate, TenantId};
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
@@ -17,7 +18,8 @@ use rustls::{
 };
 
 use super::super::NO_PANIC;
-use super::super::config::provider;
+use super::super::config::{problem, provider};
+use super::revocable::Ticket;
 
 type Reader<T> = fn(&[u8]) -> Result<T, String>;
 
@@ -26,71 +28,51 @@ type Reader<T> = fn(&[u8]) -> Result<T, String>;
 pub struct HostIdentifiers {
     /// The host and the serial number in a certificate of the cluster's authority.
     pub own: Reader<(HostCertificate, u128)>,
-    /// The host's name in a certificate of another authority.
-    pub outside: Reader<String>,
 }
 
-/// The serial numbers that the cluster's authority has revoked.
-pub(super) type Revoked = Arc<RwLock<BTreeSet<u128>>>;
+/// Authorities other than the cluster's.
+pub trait OutsideVerifier: Send + Sync {
+    /// The host that `certificate`, which came with `chain`, names at `time`. `is_strict` adds the
+    /// checks that begin at feature level 25.
+    ///
+    /// # Errors
+    /// Why the certificate is refused.
+    fn verify(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        time: UnixTime,
+        is_strict: bool,
+    ) -> Result<String, CertificateError>;
+}
+
+/// What the node has learnt from the root group. It outlives each [`Trust`].
+#[derive(Default)]
+pub(super) struct Rules {
+    /// The serial numbers that the cluster's authority has revoked.
+    pub(super) revoked: RwLock<BTreeSet<u128>>,
+    /// See [`OutsideVerifier::verify`].
+    pub(super) is_strict: AtomicBool,
+}
 
 pub(super) struct Trust {
     pub(super) env: Env,
     pub(super) identifiers: HostIdentifiers,
     pub(super) own: Arc<dyn ClientCertVerifier>,
-    pub(super) outside: Vec<OutsideVerifier>,
-    pub(super) revoked: Revoked,
+    pub(super) outside: Option<Arc<dyn OutsideVerifier>>,
+    pub(super) rules: Arc<Rules>,
 }
 
-/// A verifier for these authorities. One without a revocation list has revoked nothing.
+/// A verifier for the cluster's `authorities`.
 pub(super) fn verifier(
     authorities: &[CertificateDer<'static>],
-    lists: Vec<CertificateRevocationListDer<'static>>,
 ) -> Result<Arc<dyn ClientCertVerifier>, String> {
     let mut roots = RootCertStore::empty();
     for authority in authorities {
         (roots.add(authority.clone())).map_err(|_| "an authority's certificate is unreadable")?;
     }
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
-    let builder = builder.with_crls(lists).allow_unknown_revocation_status();
-    builder.build().map_err(|error| match error {
-        rustls::server::VerifierBuilderError::InvalidCrl(problem) => {
-            format!("a revocation list cannot be used ({problem:?})")
-        }
-        _ => "it has no certificate of an authority".to_owned(),
-    })
-}
-
-/// A root of another infrastructure than the cluster's. Everything is DER.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct OutsideAuthority {
-    /// The certificate that is trusted.
-    pub root: Vec<u8>,
-    /// Those that hosts need not send.
-    pub intermediates: Vec<Vec<u8>>,
-    /// Only the first of each issuer counts.
-    pub revocation_lists: Vec<Vec<u8>>,
-}
-
-/// Each root has its own, because rustls finds a revocation list by its issuer's name alone.
-pub(super) struct OutsideVerifier {
-    verifier: Arc<dyn ClientCertVerifier>,
-    intermediates: Vec<CertificateDer<'static>>,
-}
-
-impl OutsideVerifier {
-    pub(super) fn new(authority: &OutsideAuthority) -> Result<Self, String> {
-        let authority = authority.clone();
-        let lists = authority.revocation_lists.into_iter().map(Into::into);
-        Ok(Self {
-            verifier: verifier(&[authority.root.into()], lists.collect())?,
-            intermediates: authority
-                .intermediates
-                .into_iter()
-                .map(Into::into)
-                .collect(),
-        })
-    }
+    (builder.build()).map_err(|_| "it has no certificate of an authority".to_owned())
 }
 
 fn is_other_authority(error: &Error) -> bool {
@@ -115,25 +97,43 @@ impl Trust {
         time: UnixTime,
     ) -> Result<(HostCertificate, Option<u128>), Error> {
         let no_host = |_| Error::from(CertificateError::InvalidPurpose);
-        let Err(mut refusal) = self.own.verify_client_cert(certificate, &[], time) else {
+        let Err(refusal) = self.own.verify_client_cert(certificate, &[], time) else {
             let (host, serial) = (self.identifiers.own)(certificate).map_err(no_host)?;
-            return match self.revoked.read().expect(NO_PANIC).contains(&serial) {
+            return match self.rules.revoked.read().expect(NO_PANIC).contains(&serial) {
                 true => Err(CertificateError::Revoked.into()),
                 false => Ok((host, Some(serial))),
             };
         };
-        for outside in &self.outside {
-            let chain = [chain, &outside.intermediates].concat();
-            match (outside.verifier).verify_client_cert(certificate, &chain, time) {
-                Ok(_) => {
-                    let name = (self.identifiers.outside)(certificate).map_err(no_host)?;
-                    return Ok((HostCertificate::new(&name, TenantId::default()), None));
-                }
-                Err(error) if is_other_authority(&refusal) => refusal = error,
-                Err(_) => {}
-            }
+        let Some(outside) = &self.outside else {
+            return Err(refusal);
+        };
+        let is_strict = self.rules.is_strict.load(Ordering::SeqCst);
+        match outside.verify(certificate, chain, time, is_strict) {
+            Ok(name) => Ok((HostCertificate::new(&name, TenantId::default()), None)),
+            Err(error) if is_other_authority(&refusal) => Err(error.into()),
+            Err(_) => Err(refusal),
         }
-        Err(refusal)
+    }
+
+    /// Whether an open stream may stay. An expiry since its handshake does not count, and neither
+    /// does the later start of a renewed authority's certificate.
+    pub(super) fn keeps(&self, ticket: &Ticket) -> bool {
+        let (None, Some((certificate, chain))) = (ticket.serial, ticket.chain.split_first()) else {
+            return true;
+        };
+        let admits = |time| self.admit(certificate, chain, time).is_ok();
+        admits(ticket.verified) || admits(self.now())
+    }
+
+    /// Why the strict checks would end an open stream, or refuse its host's next connection.
+    pub(super) fn objection(&self, ticket: &Ticket) -> Option<String> {
+        let outside = self.outside.as_ref().filter(|_| ticket.serial.is_none())?;
+        let (certificate, chain) = ticket.chain.split_first()?;
+        let verify = |time, is_strict| outside.verify(certificate, chain, time, is_strict);
+        let mut times = [self.now(), ticket.verified].into_iter();
+        let (time, name) = times.find_map(|time| Some((time, verify(time, false).ok()?)))?;
+        let problem = problem(&verify(time, true).err()?.into());
+        Some(format!("the certificate of {name:?} {problem}"))
     }
 }
 

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use self::manual::{SERVERS, Servers};
 use super::{qemu, step};
-use crate::cluster::{SHARED, list, url_of, wait_for};
+use crate::cluster::{SHARED, User, list, url_of, wait_for};
 
 const JOIN: &str = "hedgerow cluster join --config /etc/hedgerow/node.toml";
 const KEY_FILE: &str = "/etc/hedgerow/master.keys";
@@ -58,6 +58,10 @@ pub(super) fn tell_new(folder: &Path) -> anyhow::Result<String> {
         step("a credential has its role until it is revoked", || {
             credentials(servers)
         })?;
+        step(
+            "a node that starts knows what was revoked meanwhile",
+            || revocation_while_off(servers),
+        )?;
         step(
             "certificates from the future are accepted and replaced",
             || rejoin::future_certificates(servers),
@@ -207,6 +211,20 @@ fn credentials(servers: &Servers) -> anyhow::Result<()> {
         },
         |_| Some(()),
     )
+}
+
+fn revocation_while_off(servers: &mut Servers) -> anyhow::Result<()> {
+    servers.ask("cluster credential create bob --role viewer")?;
+    servers.stop(3)?;
+    wait_for(
+        || servers.ask("cluster credential revoke bob"),
+        |_| Some(()),
+    )?;
+    servers.run_as(User::Root, 3, "systemctl start hedgerow")?;
+    let knocking = "until hedgerow disk list --credential bob.pem --connect 10.0.0.3:7100 2>error
+        do if grep revoked error; then exit 1; fi; done";
+    servers.refused(1, knocking, "revoked")?;
+    servers.wait_until_whole().map(drop)
 }
 
 fn renewal(servers: &mut Servers) -> anyhow::Result<()> {

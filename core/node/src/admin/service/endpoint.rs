@@ -5,12 +5,14 @@
 //! principal comes from its connection, and one without a certificate can only ask to join.
 //! Does not: answer requests itself (`AdminService` does).
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{
-    Authentication, BoxFuture, CertificateSubject, ClientRole, Env, Instant, WallTime, event,
+    Authentication, BoxFuture, CertificateSubject, ClientRole, Denial, Env, Instant, WallTime,
+    event,
 };
 use hedgerow_net::{Caller, GroupClient, Message, Origin, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
@@ -43,6 +45,8 @@ pub(crate) struct AdminState {
     name: String,
     state: Mutex<ServiceSlot>,
     pub(crate) signer: SignerSlot,
+    /// Whether the signer has got the root's revocations since the node started.
+    has_revocations: AtomicBool,
     pub(crate) peer_dialer: DialerSlot,
     pub(crate) inspector: InspectorSlot,
     groups: GroupClient,
@@ -66,6 +70,7 @@ impl AdminState {
             name,
             state: Mutex::new(state),
             signer: SignerSlot::default(),
+            has_revocations: AtomicBool::new(false),
             peer_dialer: DialerSlot::default(),
             inspector: InspectorSlot::default(),
             groups,
@@ -98,6 +103,41 @@ impl AdminState {
     /// The service and the signer, once the node has both.
     pub(crate) fn with_signer(&self) -> Option<(Arc<AdminService>, &dyn crate::Signer)> {
         Some((self.state().admin.clone()?, self.signer.get()?.as_ref()))
+    }
+
+    /// Passes the root's revocation lists to the signer. Returns whether the root gave them all.
+    #[inline(never)]
+    pub(crate) fn load_revocations(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Some((admin, signer)) = self.with_signer() else {
+                return false;
+            };
+            let Ok(mut revoked) = admin.pki().revocations().await else {
+                return false;
+            };
+            let of_hosts = admin.pki().host_revocations().await;
+            let is_whole = of_hosts.is_ok();
+            revoked.certificates.extend(of_hosts.unwrap_or_default());
+            signer.refuse(&revoked);
+            self.has_revocations.fetch_or(is_whole, Ordering::SeqCst);
+            is_whole
+        })
+    }
+
+    /// Refuses a credential that was revoked while this node was off. If the root does not answer,
+    /// the list that the node has saved decides, so that an admin can still repair the cluster.
+    async fn check_revocation(&self, origin: &Origin) -> Result<(), Refusal> {
+        let Authentication::Certificate(certificate) = &origin.authentication else {
+            return Ok(());
+        };
+        if !self.has_revocations.load(Ordering::SeqCst) {
+            self.load_revocations().await;
+        }
+        if self.env.network().denial(certificate) == Some(Denial::Revoked) {
+            let text = "the certificate was revoked";
+            return Err(Refusal::new(RefusalCode::Unauthenticated, text));
+        }
+        Ok(())
     }
 
     /// Warns of what the node waits for, as long as it does.
@@ -257,6 +297,7 @@ impl AdminEndpoint {
             }
             let principal = match origin {
                 Some(origin) => {
+                    admin_state.check_revocation(&origin).await?;
                     principal(origin, &request, admin_state.env.cluster_time().estimate)?
                 }
                 None => Principal::local(),
