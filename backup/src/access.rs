@@ -15,8 +15,6 @@ use crate::{BackupError, Result};
 
 /// Of the CHAP secret that nobody is told.
 const SECRET_BYTES: usize = 24;
-/// No host connects from this address. Any cluster takes it, whether or not it closes new disks.
-const NO_HOST: &str = "0.0.0.0/32";
 
 /// Who could use a disk, and who owned it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +75,7 @@ impl SourceAccess {
     }
 
     /// Gives `spec` these rules unless it has one of its own. Returns the warnings.
-    fn apply(self, env: &Env, spec: &mut DiskSpec) -> Vec<String> {
+    fn apply(mut self, env: &Env, spec: &mut DiskSpec) -> Vec<String> {
         fn given<T>(list: Vec<T>) -> Option<Vec<T>> {
             Some(list).filter(|list| !list.is_empty())
         }
@@ -90,7 +88,7 @@ impl SourceAccess {
                 "the original is closed, so no host can use {name} until you run `hedgerow disk \
                  set {name} --allow-ip RANGE`"
             ));
-            spec.access.ip_ranges = Some(vec![NO_HOST.into()]);
+            spec.access.ip_ranges = Some(Vec::new());
             return warnings;
         }
         if let Some(user) = self.chap_user {
@@ -122,6 +120,17 @@ impl SourceAccess {
     }
 }
 
+/// Such a change names no host, so it must not take the place of the original's rules.
+fn only_removes_logins(access: &DiskAccessChange) -> bool {
+    let mut rest = access.clone();
+    rest.chap.take_if(|login| login.is_none());
+    rest.mutual_chap.take_if(|login| login.is_none());
+    rest.nvme_secret.take_if(|secret| secret.is_none());
+    (rest.nvme_controller_secret).take_if(|secret| secret.is_none());
+    rest.require_tls.take_if(|is_required| !*is_required);
+    rest == DiskAccessChange::default()
+}
+
 /// Gives `spec` the rules of the original. Its present ones come before the backup's, which may
 /// admit a host that has been removed since. Returns the warnings.
 pub(crate) fn inherit(
@@ -130,17 +139,17 @@ pub(crate) fn inherit(
     (former, changes_tenant): (FormerAccess, bool),
     spec: &mut DiskSpec,
 ) -> Result<Vec<String>> {
+    if only_removes_logins(&spec.access) {
+        spec.access = DiskAccessChange::default();
+    }
     let mut known = present
         .map(SourceAccess::of)
         .or_else(|| source.access.clone());
     if former.is_dropped(changes_tenant) && spec.access == DiskAccessChange::default() {
         if former == FormerAccess::Drop {
-            spec.access.ip_ranges = Some(vec![NO_HOST.into()]);
+            spec.access.ip_ranges = Some(Vec::new());
             known = None;
-        } else if known
-            .as_ref()
-            .is_some_and(|it| !it.closed && it.ip_ranges != [NO_HOST])
-        {
+        } else if known.as_ref().is_some_and(|it| !it.closed) {
             return Err(BackupError::invalid(FormerAccess::refusal_for_hosts(
                 &source.name,
             )));

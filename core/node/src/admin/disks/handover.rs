@@ -4,7 +4,7 @@
 //! to keep those rules, or admits the host itself.
 
 use hedgerow_env::TenantId;
-use hedgerow_protocol::{AccessRules, DiskEdit, DiskEntry, FormerAccess};
+use hedgerow_protocol::{AccessRules, DiskEdit, DiskEntry, FormerAccess, TAG_CLOSED};
 
 use crate::control::AdminError;
 
@@ -20,7 +20,8 @@ pub(super) fn rules_to_edit(
         return Ok(present);
     }
     let given = edit.applied_to(AccessRules::default());
-    let gives_rules = given.names_hosts() || given.is_closed() || edit.opens_on_purpose();
+    let lists_nobody = edit.extensions.get(TAG_CLOSED).is_some();
+    let gives_rules = given.names_hosts() || lists_nobody || edit.opens_on_purpose();
     if former == FormerAccess::Unstated && !gives_rules && !present.is_closed() {
         let refusal = FormerAccess::refusal_for_hosts(&source.record.name);
         return Err(AdminError::invalid(refusal));
