@@ -153,6 +153,24 @@ def test_a_renewal_keeps_the_tenant_and_the_owner_of_the_folder_or_is_refused() 
     assert not certificate.is_symlink()
 
 
+@pytest.mark.parametrize("route", ["host-certificates", "credentials"])
+def test_a_signing_request_can_be_retried_but_renews_nothing(route: str) -> None:
+    token = AWAY.cli(f"token create {route} --role admin")["secret"]
+    openssl("req -new -newkey ed25519 -nodes -subj /CN=kept -keyout kept.key -out kept.csr")
+    body = {"name": "kept", "signing_request": Path("kept.csr").read_text()}
+    if route == "credentials":
+        body["role"] = "viewer"
+
+    def post(days: int) -> bytes:
+        data = json.dumps({**body, "lifetime_seconds": days * 86400})
+        headers = ["-H", f"Authorization: Bearer {token}", "-H", "Content-Type: application/json"]
+        url = f"http://{AWAY.api}/api/v1/{route}"
+        status: bytes = checked(run("curl", "-s", "-w", "%{http_code}", *headers, "-d", data, url))[-3:]
+        return status
+
+    assert [post(100), post(100), post(200)] == [b"201", b"201", b"409"]
+
+
 def doctors_findings(text: str) -> list[dict[str, Any]]:
     """Those whose message has `text`."""
     where = ["--connect", AWAY.rpc, "--credential", AWAY.credential]
