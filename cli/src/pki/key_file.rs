@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use hedgerow_admin::{AdminClient, AdminError, ErrorCode};
+use hedgerow_admin::{AdminClient, ErrorCode};
 use hedgerow_env::Env;
 use hedgerow_kms::KeyFile;
 use hedgerow_node::NodeConfig;
@@ -72,7 +72,7 @@ pub(super) struct Sources {
 
 impl Sources {
     /// Asks the cluster at `addresses`, whose own nodes need not have a key service.
-    pub(super) async fn find(env: &Env, addresses: &[String]) -> Result<Self, AdminError> {
+    pub(super) async fn find(env: &Env, addresses: &[String]) -> anyhow::Result<Self> {
         let client = AdminClient::new(env.clone(), addresses.to_vec())?;
         let holders = match client.key_holders().await {
             Err(error) if error.code == ErrorCode::NeedsUpgrade => return Ok(Self::default()),
@@ -97,7 +97,7 @@ impl Sources {
     }
 
     /// `None` if no member has a working key file, or all that have one run release 1.0.
-    async fn read(&self, env: &Env) -> Result<Option<KeyFileText>, AdminError> {
+    async fn read(&self, env: &Env) -> anyhow::Result<Option<KeyFileText>> {
         let mut failure = None;
         for address in &self.working {
             let client = AdminClient::new(env.clone(), vec![address.clone()])?;
@@ -105,10 +105,10 @@ impl Sources {
                 Ok(None) => {}
                 Err(error) if error.code == ErrorCode::NeedsUpgrade => {}
                 Err(error) => failure = Some(error),
-                text => return text,
+                Ok(text) => return Ok(text),
             }
         }
-        failure.map_or(Ok(None), Err)
+        failure.map_or(Ok(None), |error| Err(error.into()))
     }
 
     /// Gives `site` the cluster's key file at `path`. Returns what the operator has yet to do: a node
