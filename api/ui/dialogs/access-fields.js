@@ -273,14 +273,15 @@ function shareAccessSummary({ exports, ranges }) {
 }
 
 /**
- * Exports make a share's IP ranges needless, so these are shown only if it has some.
+ * Exports make a share's IP ranges needless, so these are shown only if it has both.
  * @param {{ form: Form<AccessValues>, stored?: Api.DiskAccess }} props
  */
-function ShareAccessFields({ form: { bind }, stored }) {
+function ShareAccessFields({ form: { bind, values }, stored }) {
   return html`
     <${ExportFields} ...${bind("exports")} />
     ${
       accessValues(stored).ranges !== "" &&
+      values.exports.length > 0 &&
       html`<${TextField} label="Allowed IP ranges" rows="2" ...${bind("ranges")}
         hint="A client must also be in one of these. One a line." />`
     }

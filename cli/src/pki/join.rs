@@ -30,6 +30,10 @@ use crate::render::printable;
 /// Several times a token with three addresses of the greatest length.
 const TOKEN_BYTES_MAX: u64 = 8192;
 
+/// What is left to do for a node that could not be given the cluster's key service.
+const NO_KEY_SERVICE: &str = "The cluster has a master key, and this node has no [kms]. Copy that table, \
+                              and any file that it names, from another node or from your copy.";
+
 /// A join token as it was typed.
 #[derive(Clone)]
 pub(crate) struct TokenText(pub(super) String);
@@ -139,21 +143,34 @@ async fn take_over(
         key_file::check_place(&path, site)?;
         advice.extend(sources.install(&env, &path, site).await?);
     } else if sources.is_needed && layout.is_key_service_unknown() {
-        let text = "The cluster has a master key, and no node with a [kms] answers. Copy that table, \
-                    and any file that it names, from such a node or from your copy.";
-        advice.push(text.into());
+        advice.push(NO_KEY_SERVICE.into());
     }
     Ok(advice)
 }
 
-/// Gets the key file of an existing node that has lost it. Returns what the operator has yet to do:
-/// no failure keeps the node from getting its certificate.
+/// Gets the key file for a configuration that exists: the file that it names, or for a proxy without
+/// `[kms]` a new one. Returns what the operator has yet to do: no failure keeps the node from getting
+/// its certificate.
 async fn restore_key_file(site: &Site, contacts: &[String], logging: Logging) -> Option<String> {
-    let path = site.key_file.as_ref().filter(|path| !path.exists())?;
+    let lacks_table = !site.has_key_service && site.node.roles.contains(hedgerow_protocol::Roles::PROXY);
+    let path = match lacks_table {
+        true => site.config.with_file_name(key_file::NAME_DEFAULT),
+        false => site.key_file.clone().filter(|path| !path.exists())?,
+    };
     let restoring = async {
         let env = crate::tls::credential_env(logging, &site.pending_key())?;
         let sources = Sources::find(&env, contacts).await?;
-        sources.install(&env, path, site).await
+        if !lacks_table {
+            return sources.install(&env, &path, site).await;
+        } else if !sources.is_needed {
+            return Ok(None);
+        }
+        key_file::check_place(&path, site)?;
+        if sources.install(&env, &path, site).await?.is_some() || !path.exists() {
+            return Ok(Some(NO_KEY_SERVICE.into()));
+        }
+        site.write_key_file(key_file::NAME_DEFAULT)?;
+        Ok(None)
     };
     restoring.await.unwrap_or_else(|error| {
         let path = path.display();

@@ -49,6 +49,8 @@ pub(crate) struct Site {
     pub(super) api: Option<String>,
     /// Its file of master keys.
     pub(super) key_file: Option<PathBuf>,
+    /// Whether it has a `[kms]` of any kind.
+    pub(super) has_key_service: bool,
 }
 
 /// The hosts among `candidates` that a certificate can name, each once and in its usual spelling.
@@ -115,6 +117,7 @@ impl Site {
             hosts,
             uncertified_hosts,
             api,
+            has_key_service: file.kms.is_some(),
             key_file: match &file.kms {
                 Some(Provider::File(keys)) => Some(keys.path().to_owned()),
                 _ => None,
@@ -273,6 +276,12 @@ impl Site {
         self.write_config(&text)?;
         self.node.seeds = seeds;
         Ok(())
+    }
+
+    /// Adds a `[kms]` that names the key file `name` to the configuration file.
+    pub(super) fn write_key_file(&self, name: &str) -> anyhow::Result<()> {
+        let text = std::fs::read_to_string(&self.config)?;
+        self.write_config(&format!("{}\n\n[kms]\nfile = \"{name}\"\n", text.trim_end()))
     }
 
     /// Replaces the configuration file, which keeps its permissions.

@@ -8,6 +8,7 @@ use sha2::{Digest as _, Sha256};
 use crate::error::{Kind, Result};
 
 /// What a free block volume is masked to. An empty list would open it to every host.
+/// The nodes admit no initiator of this name.
 pub(crate) const NOBODY: &str = "iqn.2026-11.io.hedgerow:nobody";
 const HOST: &str = "iqn.2026-11.io.hedgerow.host:";
 const HOST_NQN: &str = "nqn.2026-11.io.hedgerow.host:";

@@ -32,19 +32,14 @@ fn parse_range(text: &str) -> std::result::Result<String, &'static str> {
 
 impl HostRanges {
     /// Puts the rules of a new volume into its `options`. A clone without the option `allow-ip`
-    /// keeps those of a `source` that is limited to some addresses, and so is never wider.
+    /// keeps those of a `source` that is limited to some addresses, unless it gets another tenant.
     pub(crate) fn admit(&self, options: &mut Options, source: Option<&Disk>) -> Result<()> {
         let is_share = source.map_or(options.is_share(), Disk::is_share);
         if is_share && options.0.contains_key("read_only") {
             // A snapshot: it only passes its source's rules on to the volumes restored from it.
             return Ok(());
         }
-        if !is_share && source.is_some_and(|it| options.moves(it)) {
-            // New initiators alone would replace the source's IP ranges and logins too.
-            options.0.insert("keep_access".into(), true.into());
-        }
-        let inherits =
-            source.is_some_and(|it| it.limits_addresses() && !(is_share && options.moves(it)));
+        let inherits = source.is_some_and(|it| it.limits_addresses() && !options.moves(it));
         if !options.0.contains_key("access") && !inherits {
             if !self.allow_ip.is_empty() {
                 let access = json!({ "ip_ranges": self.allow_ip });

@@ -107,6 +107,12 @@ fn roll_and_finalise(upgrade: &mut Upgrade) -> anyhow::Result<u64> {
         upgrade.must_not_finalise("needs_upgrade")
     })?;
     upgrade.roll(0, Build::New)?;
+    step("no finalising by the old command line", || {
+        let said = upgrade.cli(Build::Old, 1).attempt(&["cluster", "upgrade"])?;
+        let levels = upgrade.cli(Build::New, 1).levels()?;
+        ensure!(levels.cluster < levels.newest, "{}", said.text);
+        Ok(())
+    })?;
     let level = step("finalise", || {
         let level = upgrade.cli(Build::New, 1).finalise()?;
         upgrade.check().map(|()| level)

@@ -9,6 +9,9 @@ use hedgerow_ports::Peer;
 use hedgerow_protocol::{AccessRules, DedicatedProxies, DiskChap, DiskEntry};
 use thiserror::Error;
 
+/// The volume drivers mask a volume to this name while no host has it, so no host may use the name.
+const NOBODY: &str = "iqn.2026-11.io.hedgerow:nobody";
+
 /// Why this node exports a disk to nobody.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(super) enum Unserved {
@@ -59,7 +62,7 @@ pub(super) fn allows(access: &Access, peer: &Peer, security: &HostSecurity) -> b
         let address = peer.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         is_decidable
             && match &peer.initiator {
-                Some(name) => rules.allows(Some(name), address),
+                Some(name) => !name.eq_ignore_ascii_case(NOBODY) && rules.allows(Some(name), address),
                 None => rules.allows_nbd(address, security, *owner),
             }
     })

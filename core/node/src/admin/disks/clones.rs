@@ -5,7 +5,7 @@
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    AccessRules, BucketShape, DiskEntry, DiskTenancy, NewClone, NewDisk, ShareShape,
+    AccessRules, BucketShape, DiskEntry, DiskTenancy, NewClone, NewDisk, ScsiOptions, ShareShape,
     TAG_AWAITS_ACCESS, TAG_READ_ONLY, check_data_centre_names,
 };
 
@@ -47,12 +47,22 @@ impl Disks {
         }
         let class = self.lookup.class_of(edit).await?;
         let tenant = self.lookup.tenant_of(edit, record.tenant, owner).await?;
-        let rules = handover::rules_to_edit(parent, edit, tenant)?;
+        let mut rules = handover::rules_to_edit(parent, edit, tenant)?;
+        let loses_login = self.escapes_node_chap(parent, &request.name).await?;
+        let gives_rules = edit.applied_to(AccessRules::default()).names_hosts() || edit.opens_on_purpose();
+        if loses_login && !gives_rules {
+            let scsi = ScsiOptions { rdm: false, ..rules.scsi() };
+            rules = AccessRules { qos: rules.qos, ..AccessRules::default() };
+            rules.set_scsi(scsi);
+            rules.set_closed(true);
+        }
         let mut tenancy = DiskTenancy {
             tenant,
             class: edit.class.applied_to(parent.labels().class),
             rules: settings::rules(edit, class.as_ref(), rules.clone(), owner.is_some())?,
         };
+        // A share that is open without a rule passes no export on, so its clone gets the defaults.
+        rules.set_closed(rules.is_closed() || !rules.names_hosts());
         let before = Some((&rules, &parent.options));
         self.settle_rules(edit, before, &mut tenancy.rules).await?;
         self.secrets.wrap_chap(edit, &mut tenancy.rules).await?;

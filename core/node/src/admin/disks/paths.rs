@@ -63,6 +63,21 @@ impl Disks {
         }
     }
 
+    /// Whether the disk relies on a node's CHAP that would not protect a disk called `name`.
+    pub(super) async fn escapes_node_chap(
+        &self,
+        entry: &DiskEntry,
+        name: &str,
+    ) -> Result<bool, AdminError> {
+        if entry.chap_node().is_none() {
+            return Ok(false);
+        }
+        let client = PathClient::new(self.env.clone(), self.groups.clone());
+        let records = client.portals(GROUP_TIMEOUT).await?.with_chap().records;
+        let mut portals = records.into_iter().filter_map(|record| record.portal);
+        Ok(!portals.any(|portal| portal.exports_disk(name)))
+    }
+
     async fn ports(
         &self,
         client: &PathClient,

@@ -27,6 +27,13 @@ impl Disks {
         // The root answers a retry as done, and refuses a bucket or a mirrored disk.
         let options = &entry.options;
         if entry.record.name != name && !options.is_bucket() && options.mirrored().is_none() {
+            if self.escapes_node_chap(&entry, &name).await? {
+                return Err(AdminError::invalid(format!(
+                    "{} relies on a node's CHAP, which does not cover the name {name}: add that name \
+                     to the node's iscsi.exports, or give the disk a login of its own",
+                    entry.record.name
+                )));
+            }
             self.await_unused(&entry).await?;
         }
         let command = RootCommand::RenameDisk {

@@ -193,7 +193,10 @@ impl Nodes {
         change: NodeChange,
     ) -> Result<(), AdminError> {
         match change {
-            NodeChange::Remove => self.check_removal(view, record).await,
+            NodeChange::Remove => {
+                self.check_removal(view, record).await?;
+                self.check_chap_remains(record).await
+            }
             NodeChange::Maintain { force: false, .. }
                 if view.liveness_of(record) == Liveness::Up =>
             {

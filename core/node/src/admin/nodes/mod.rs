@@ -10,6 +10,7 @@ mod pools;
 mod recovery;
 mod rejoin;
 mod scrub;
+mod node_chap;
 mod settings;
 mod split;
 mod stopping;

@@ -295,6 +295,12 @@ impl AdminEndpoint {
                 let text = format!("not a request of protocol version {}", caller.version);
                 return Err(Refusal::new(RefusalCode::Malformed, text));
             }
+            if is_unchecked_upgrade(&request, caller.version) {
+                let text = "use the command line of the nodes' release to raise the feature level: it \
+                            first looks for hosts that the new level would refuse";
+                let reply = encode(&AdminReply::Refused(text.into()));
+                return Ok(Message::new(reply, Bytes::new()));
+            }
             let principal = match origin {
                 Some(origin) => {
                     admin_state.check_revocation(&origin).await?;
@@ -323,6 +329,16 @@ impl AdminEndpoint {
             Ok(Message::new(encode(&reply), Bytes::new()))
         })
     }
+}
+
+/// Whether a client of protocol `version` asks for a feature level whose refusals it does not know.
+fn is_unchecked_upgrade(request: &AdminRequest, version: u16) -> bool {
+    use hedgerow_protocol::{LEVEL_SAFE_DEFAULTS, protocol_version_of};
+    version < protocol_version_of(LEVEL_SAFE_DEFAULTS)
+        && matches!(
+            unwrapped(request.clone()),
+            Some(AdminRequest::Finalise { level, .. }) if level >= LEVEL_SAFE_DEFAULTS
+        )
 }
 
 /// Only a write may exceed the limit, by its data, and a page of a dump. A caller without a certificate has none to make,
