@@ -398,6 +398,9 @@ impl Volumes {
         let env = self.env();
         match access {
             Ok(_) => event!(env, Info, "volumes", "serving disk {name}"),
+            Err(why @ access::Unserved::NoChap) => {
+                event!(env, Warn, "volumes", "not serving disk {name}: {why}");
+            }
             Err(why) => event!(env, Info, "volumes", "not serving disk {name}: {why}"),
         }
     }
