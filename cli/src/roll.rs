@@ -69,7 +69,7 @@ pub(crate) async fn plan(session: &Session) -> anyhow::Result<()> {
     let order = roll_order(&nodes, &pairs);
     let failover = |node| led_by(&pairs, node).map(|pair| &pair.name);
     let checking = files::check(&session.env, &order);
-    let files = session.wait("reading the nodes' files", checking).await;
+    let files = session.wait("reading the nodes' files", checking).await?;
     if session.options.json {
         let step = |(node, file): (_, &FileState)| json!({ "node": node, "failover_first": failover(node), "file_change": file.advice() });
         let steps: Vec<_> = order.into_iter().zip(&files).map(step).collect();
@@ -102,7 +102,7 @@ fn file_changes(nodes: &[&Node], files: &[FileState]) -> Option<String> {
         Some(format!("\n  {}", printable(&line)))
     };
     let lines: String = nodes.iter().zip(files).filter_map(line).collect();
-    let heading = "These nodes need a change of their files before they restart:";
+    let heading = "These nodes' configuration files need attention before a restart:";
     (!lines.is_empty()).then(|| format!("{heading}{lines}"))
 }
 
@@ -198,7 +198,7 @@ impl Roll<'_> {
     /// Fails if one of `nodes` would not start again with its file.
     async fn check_files(&self, nodes: &[&Node]) -> anyhow::Result<()> {
         let ask_all = || async {
-            let files = files::check(&self.session.env, nodes).await;
+            let files = files::check(&self.session.env, nodes).await?;
             match files.iter().position(|file| *file == FileState::Silent) {
                 Some(index) => bail!("node {} does not answer", nodes[index].name),
                 None => Ok(files),

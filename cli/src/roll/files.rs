@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, stream};
-use hedgerow_admin::{AdminClient, ErrorCode, Node};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hedgerow_admin::{AdminClient, AdminError, ErrorCode, Node};
 use hedgerow_env::Env;
 use hedgerow_protocol::TlsMode;
 
@@ -57,36 +57,38 @@ impl FileState {
 }
 
 /// The state of each node's file, in the order of `nodes`.
-pub(super) async fn check(env: &Env, nodes: &[&Node]) -> Vec<FileState> {
+pub(super) async fn check(env: &Env, nodes: &[&Node]) -> Result<Vec<FileState>, AdminError> {
     let asking = stream::iter(nodes).map(|node| check_one(env, node));
-    asking.buffered(NODES_AT_ONCE).collect().await
+    asking.buffered(NODES_AT_ONCE).try_collect().await
 }
 
-async fn check_one(env: &Env, node: &Node) -> FileState {
+async fn check_one(env: &Env, node: &Node) -> Result<FileState, AdminError> {
     if (node.security.as_ref()).is_some_and(|report| report.mode != TlsMode::Off) {
-        return FileState::Ready;
+        return Ok(FileState::Ready);
     }
     let Ok(client) = AdminClient::new(env.clone(), vec![node.address.clone()]) else {
-        return FileState::Unknown;
+        return Ok(FileState::Unknown);
     };
     let files = match env.timeout(ASK_TIMEOUT, client.inspect(true)).await {
         Ok(Ok(inspection)) => inspection.files,
         Ok(Err(error)) => {
             return match error.code {
+                // The command has a credential, and needs `--allow-plaintext` for this node.
+                ErrorCode::Unauthenticated => Err(error),
                 ErrorCode::Unreachable | ErrorCode::Unavailable | ErrorCode::UnknownOutcome => {
-                    FileState::Silent
+                    Ok(FileState::Silent)
                 }
-                _ => FileState::Unknown,
+                _ => Ok(FileState::Unknown),
             };
         }
-        Err(_) => return FileState::Silent,
+        Err(_) => return Ok(FileState::Silent),
     };
-    match files.iter().find(|(name, _)| name == "config.json") {
+    Ok(match files.iter().find(|(name, _)| name == "config.json") {
         Some((_, config)) => FileState::of(config),
         // A node of `hedgerow dev` has no file.
         None if node.exposed == Some(false) => FileState::Ready,
         None => FileState::Unknown,
-    }
+    })
 }
 
 #[cfg(test)]

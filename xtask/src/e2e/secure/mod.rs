@@ -328,9 +328,10 @@ fn missing_choice(servers: &Servers) -> anyhow::Result<()> {
 
 /// The first server has a credential at the default place, and the second node has no TLS yet.
 fn fallback(servers: &Servers) -> anyhow::Result<()> {
+    servers.refused(1, "hedgerow cluster upgrade --plan", "--allow-plaintext")?;
     for command in [
         "hedgerow disk list",
-        "hedgerow disk list --credential /etc/hedgerow/credential.pem",
+        "hedgerow cluster upgrade --plan --credential /etc/hedgerow/credential.pem",
         "mkdir -p bad/hedgerow; echo > bad/hedgerow/credential.pem
          XDG_CONFIG_HOME=$PWD/bad hedgerow disk list",
     ] {
