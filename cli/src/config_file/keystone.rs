@@ -14,7 +14,7 @@ const USER: &str = "swift.keystone.user";
 const PASSWORD_FILE: &str = "swift.keystone.password_file";
 const CA_FILE: &str = "swift.keystone.ca_file";
 /// Keystone's own limit on a password.
-const PASSWORD_BYTES_MAX: u64 = 4096;
+const PASSWORD_BYTES_MAX: usize = 4096;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -76,15 +76,14 @@ impl KeystoneTable {
     }
 }
 
-/// The file's one line, without a byte order mark or its line ending.
+/// The file's one line, without a byte order mark, its line ending and blank lines.
 #[expect(clippy::disallowed_methods, reason = "read before there is a node")]
 pub(crate) fn read_password(path: &Path) -> Result<String, String> {
     let text = std::fs::File::open(path).and_then(crate::text_file::read_exactly);
     let text = text.map_err(|error| error.to_string())?;
-    let line = text.trim_matches('\n');
-    if line.is_empty() || line.contains(char::is_control) || line.len() as u64 > PASSWORD_BYTES_MAX
-    {
-        return Err("it must hold the password alone, as one line of UTF-8".into());
+    let fits = |line: &str| line.len() <= PASSWORD_BYTES_MAX && !line.contains(char::is_control);
+    match Vec::from_iter(text.lines().filter(|line| !line.trim().is_empty()))[..] {
+        [line] if fits(line) => Ok(line.to_owned()),
+        _ => Err("it must hold the password alone, as one line of UTF-8".into()),
     }
-    Ok(line.to_owned())
 }

@@ -246,7 +246,7 @@ mod tests {
     #[expect(clippy::disallowed_methods, reason = "the secret is in a real file")]
     fn a_byte_order_mark_is_no_part_of_a_secret() {
         let path = std::env::temp_dir().join(format!("hedgerow-chap-{}", std::process::id()));
-        let marked = "\u{feff}a long secr\u{e9}t\r\n";
+        let marked = "\u{feff}a long secr\u{e9}t\r\n  \r\n";
         for bytes in [
             marked.into(),
             Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes)),
