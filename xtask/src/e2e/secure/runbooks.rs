@@ -86,6 +86,7 @@ fn join_during_rotation(servers: &Servers) -> anyhow::Result<()> {
 
 fn join(servers: &mut Servers) -> anyhow::Result<()> {
     servers.follow("The first node", 2)?;
+    servers.ask("cluster set new-disks open")?;
     servers.run(1, GATEWAYS)?;
     // So node-2 has the key file before it joins, and node-3 does not.
     servers.follow("Set up a key file", 2)?;
