@@ -152,7 +152,8 @@ async fn take_over(
 /// `[kms]` a new one. Returns what the operator has yet to do: no failure keeps the node from getting
 /// its certificate.
 async fn restore_key_file(site: &Site, contacts: &[String], logging: Logging) -> Option<String> {
-    let lacks_table = !site.has_key_service && site.node.roles.contains(hedgerow_protocol::Roles::PROXY);
+    let lacks_table =
+        !site.has_key_service && site.node.roles.contains(hedgerow_protocol::Roles::PROXY);
     let path = match lacks_table {
         true => site.config.with_file_name(key_file::NAME_DEFAULT),
         false => site.key_file.clone().filter(|path| !path.exists())?,

@@ -281,7 +281,10 @@ impl Site {
     /// Adds a `[kms]` that names the key file `name` to the configuration file.
     pub(super) fn write_key_file(&self, name: &str) -> anyhow::Result<()> {
         let text = std::fs::read_to_string(&self.config)?;
-        self.write_config(&format!("{}\n\n[kms]\nfile = \"{name}\"\n", text.trim_end()))
+        self.write_config(&format!(
+            "{}\n\n[kms]\nfile = \"{name}\"\n",
+            text.trim_end()
+        ))
     }
 
     /// Replaces the configuration file, which keeps its permissions.

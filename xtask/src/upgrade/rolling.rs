@@ -108,7 +108,9 @@ fn roll_and_finalise(upgrade: &mut Upgrade) -> anyhow::Result<u64> {
     })?;
     upgrade.roll(0, Build::New)?;
     step("no finalising by the old command line", || {
-        let said = upgrade.cli(Build::Old, 1).attempt(&["cluster", "upgrade"])?;
+        let said = upgrade
+            .cli(Build::Old, 1)
+            .attempt(&["cluster", "upgrade"])?;
         let levels = upgrade.cli(Build::New, 1).levels()?;
         ensure!(levels.cluster < levels.newest, "{}", said.text);
         Ok(())

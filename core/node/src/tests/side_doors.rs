@@ -179,13 +179,27 @@ async fn a_nodes_chap_holds_at_every_gateway_until_its_secret_is_removed() {
     }
 
     let admin = two.admin();
-    let renaming = admin.rename_disk(&admin.show_disk("db").await.unwrap(), "db2").await;
+    let renaming = admin
+        .rename_disk(&admin.show_disk("db").await.unwrap(), "db2")
+        .await;
     assert!(renaming.unwrap_err().to_string().contains("iscsi.exports"));
     let clone = admin.clone_disk("db", from_value(json!({"name": "copy"})).unwrap(), None);
     assert!(clone.await.unwrap().closed);
-    create(&one, "free", json!({"access": {"initiators": ["iqn.2026-11.io.hedgerow:nobody"]}})).await;
-    let config = InitiatorConfig::new("iqn.2026-11.io.hedgerow:Nobody", &target_name("free").unwrap());
-    assert!(InitiatorSession::connect(&cluster.env, "n2:3260", config).await.is_err());
+    create(
+        &one,
+        "free",
+        json!({"access": {"initiators": ["iqn.2026-11.io.hedgerow:nobody"]}}),
+    )
+    .await;
+    let config = InitiatorConfig::new(
+        "iqn.2026-11.io.hedgerow:Nobody",
+        &target_name("free").unwrap(),
+    );
+    assert!(
+        InitiatorSession::connect(&cluster.env, "n2:3260", config)
+            .await
+            .is_err()
+    );
 
     let disk = kill(&cluster, 1, one);
     let three = cluster.restart(3, three).await;

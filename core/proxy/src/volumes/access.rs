@@ -62,7 +62,9 @@ pub(super) fn allows(access: &Access, peer: &Peer, security: &HostSecurity) -> b
         let address = peer.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         is_decidable
             && match &peer.initiator {
-                Some(name) => !name.eq_ignore_ascii_case(NOBODY) && rules.allows(Some(name), address),
+                Some(name) => {
+                    !name.eq_ignore_ascii_case(NOBODY) && rules.allows(Some(name), address)
+                }
                 None => rules.allows_nbd(address, security, *owner),
             }
     })

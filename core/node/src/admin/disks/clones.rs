@@ -49,10 +49,17 @@ impl Disks {
         let tenant = self.lookup.tenant_of(edit, record.tenant, owner).await?;
         let mut rules = handover::rules_to_edit(parent, edit, tenant)?;
         let loses_login = self.escapes_node_chap(parent, &request.name).await?;
-        let gives_rules = edit.applied_to(AccessRules::default()).names_hosts() || edit.opens_on_purpose();
+        let gives_rules =
+            edit.applied_to(AccessRules::default()).names_hosts() || edit.opens_on_purpose();
         if loses_login && !gives_rules {
-            let scsi = ScsiOptions { rdm: false, ..rules.scsi() };
-            rules = AccessRules { qos: rules.qos, ..AccessRules::default() };
+            let scsi = ScsiOptions {
+                rdm: false,
+                ..rules.scsi()
+            };
+            rules = AccessRules {
+                qos: rules.qos,
+                ..AccessRules::default()
+            };
             rules.set_scsi(scsi);
             rules.set_closed(true);
         }
