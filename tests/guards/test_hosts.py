@@ -205,7 +205,7 @@ def test_a_hosts_certificate_is_no_credential_and_a_credential_is_no_hosts():
 
 
 def test_an_old_version_of_tls_is_refused_and_tls_alone_needs_no_certificate():
-    share, folder = filled("share", "downgrade", "--export any,tls"), AWAY.trusting()
+    share, folder = filled("share", "downgrade", "--export any,tls,insecure"), AWAY.trusting()
     eventually(lambda: refused(nfs4.look_up, AWAY, share.name))
     nfs4.look_up(AWAY, "downgrade/data", folder)
     context = nfs4.context_of(folder)
@@ -336,7 +336,7 @@ def test_an_intermediate_with_a_new_key_or_certificate_cuts_no_host_off() -> Non
         openssl(f"ca -config sign.conf -gencrl -crldays 9 -cert {file}.pem -keyfile {file}.key -out list")
         return certificate + Path("list").read_text()
 
-    share, root = filled("share", "rekeyed", "--export any,tls"), sign("top", "top", "top", "-days 900")
+    share, root = filled("share", "rekeyed", "--export any,tls,insecure"), sign("top", "top", "top", "-days 900")
     first, second = key_with_list("first"), key_with_list("second")
     hosts = outside_host("early", "first"), outside_host("recent", "second")
     AUTHORITIES.write_text(root + first)
