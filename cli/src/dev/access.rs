@@ -2,6 +2,8 @@
 //!
 //! Invariant: what `dev` has opened for this machine is not open to the network at a later start.
 
+use std::time::Duration;
+
 use hedgerow_admin::{
     AdminClient, AdminError, DiskAccessChange, DiskChange, DiskDetails, DiskFilter,
 };
@@ -12,6 +14,8 @@ use super::admin::{client, persist};
 
 /// The addresses of this machine's clients.
 const LOOPBACK: [&str; 2] = ["127.0.0.0/8", "::1"];
+/// Between two attempts to reach a cluster that is forming.
+const FORMING_POLL: Duration = Duration::from_millis(100);
 
 /// Whether only this machine reaches the gateways of disks and shares.
 fn is_on_loopback(node: &Node) -> bool {
@@ -46,6 +50,11 @@ pub(super) async fn follow_addresses(node: &Node) -> Result<(), AdminError> {
         }
         client.change_settings(change).await.map(drop)
     };
+    // This is the first request after the start, so the cluster may still be forming.
+    let give_up = node.env().now() + super::READY_TIMEOUT;
+    while client.settings().await.is_err() && node.env().now() < give_up {
+        node.env().sleep(FORMING_POLL).await;
+    }
     persist(follow).await.map(drop)
 }
 
