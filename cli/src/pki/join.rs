@@ -139,6 +139,7 @@ async fn take_over(
     let route = |address: &str| local_address(&[address.to_owned()]);
     let host = host_of(&site.node.listen);
     let mut advice = inherit::complete(layout, &models, (host, &route), directory);
+    layout.place_key_file(&site.config)?;
     if let Some(path) = layout.key_file(&site.config)? {
         key_file::check_place(&path, site)?;
         advice.extend(sources.install(&env, &path, site).await?);

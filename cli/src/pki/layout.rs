@@ -153,12 +153,27 @@ impl Layout {
 
     /// Gives the first node a key file, unless `--kms` is given. A `[kms]` that is added later
     /// takes its place.
-    pub(super) fn default_to_key_file(&mut self) {
+    pub(super) fn default_to_key_file(&mut self, config: &Path) -> anyhow::Result<()> {
         if self.is_key_service_unknown() {
-            let table = format!("[inherited.kms]\nfile = {}\n", quoted(NAME_DEFAULT));
-            self.inherited.insert("kms", table);
             self.inherited_key_file = Some(NAME_DEFAULT.into());
         }
+        self.place_key_file(config)
+    }
+
+    /// Gives an inherited key file its whole path, so that a copy of the configuration still finds
+    /// it. A file of the usual name goes beside `config`, unless this server has it already.
+    pub(super) fn place_key_file(&mut self, config: &Path) -> anyhow::Result<()> {
+        let Some(file) = self.inherited_key_file.as_mut() else {
+            return Ok(());
+        };
+        if file.ends_with(NAME_DEFAULT) && !(file.is_absolute() && file.exists()) {
+            *file = NAME_DEFAULT.into();
+        }
+        *file = std::path::absolute(config)?.with_file_name(&file);
+        let path = file.to_str().context("the key file's path is not UTF-8")?;
+        let table = format!("[inherited.kms]\nfile = {}\n", quoted(path));
+        self.inherited.insert("kms", table);
+        Ok(())
     }
 
     /// Whether neither `--kms` nor another node has said which key service the node has.
@@ -328,7 +343,7 @@ mod tests {
         let key_file = |kms: Option<&str>, added: &str| {
             let mut layout = layout("a:1");
             layout.kms = kms.map(PathBuf::from);
-            layout.default_to_key_file();
+            layout.default_to_key_file(Path::new("/etc/h/node.toml")).unwrap();
             let text = rendered(&layout, &[]) + added;
             let file = crate::config_file::parse_in(&text, Path::new("/etc/h")).unwrap();
             let created = layout.key_file(Path::new("/etc/h/node.toml")).unwrap();

@@ -288,7 +288,7 @@ pub(super) async fn init(
 ) -> anyhow::Result<Outcome> {
     check_absent([config.to_owned()])?;
     let (mut site, capacities) = Site::plan(config, &layout, logging).await?;
-    layout.default_to_key_file();
+    layout.default_to_key_file(config)?;
     let keys = layout.key_file(config)?;
     (keys.iter()).try_for_each(|path| key_file::check_place(path, &site))?;
     ensure!(
