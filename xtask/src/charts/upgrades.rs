@@ -26,11 +26,11 @@ const UPGRADES: [&str; 4] = [
 ];
 
 pub(super) fn run(server: &Server, folder: &Path) -> anyhow::Result<()> {
-    let unpack = r#"git archive "$0:integrations/helm" hedgerow | tar -x -C "$1""#;
+    let unpack = r#"git archive --prefix=old/ "$0:integrations/helm/hedgerow" | tar -x -C "$1""#;
     let mut shell = Command::new("bash");
     shell.args(["-eo", "pipefail", "-c", unpack, RELEASE_1_0]);
     expected(shell.arg(folder).current_dir(repository::root()))?;
-    let (old, new) = (folder.join("hedgerow"), chart("hedgerow"));
+    let (old, new) = (folder.join("old"), chart("hedgerow"));
     step("a release of 1.0.0 keeps its mode", || {
         let secured = "--set tls.authoritySecret=own-authority,keySecret=own-keys";
         for (values, mode, secrets) in [
