@@ -179,7 +179,7 @@ impl<'a> Release<'a> {
         self.wait_until_healthy()?;
         let is_stored = |authority: &Value| (authority["replicated"] == true).then_some(());
         wait_for(|| self.ask("cluster authority"), is_stored)?;
-        self.ask("disk create db 1GiB --encryption")?;
+        self.ask("disk create db 1GiB --encryption --allow-ip 10.0.0.0/24")?;
         let url = wait_for(|| self.ask("disk list"), |disks| url_of(disks, "db"))?;
         self.outside(&format!("qemu-io -f raw -c 'write -P 7 0 1M' {url}"))?;
         Ok(url)

@@ -147,8 +147,9 @@ fn wait_for_key(servers: &Servers) -> anyhow::Result<()> {
     wait_for(|| servers.ask("cluster authority"), is_stored)
 }
 
-/// Writes to the manual's disk, and returns its URL.
+/// Admits the test to the manual's disk, writes to it, and returns its URL.
 fn write_disk(servers: &Servers) -> anyhow::Result<String> {
+    servers.ask("disk set db --allow-ip 10.0.0.0/24")?;
     let url = wait_for(|| servers.ask("disk list"), |list| url_of(list, "db"))?;
     qemu::io(&url, &["write -P 7 0 1M", "read -P 7 0 1M"])?;
     Ok(url)
