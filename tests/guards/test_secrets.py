@@ -178,17 +178,19 @@ def destinations(cluster):
 
 
 def discarded_drive(cluster: Secured) -> bytes:
-    def is_replicated() -> None:
-        if not json.loads(cluster.cli("cluster authority --json"))["replicated"]:
-            raise Refused("the root does not hold the authority's key yet")
+    # The authority's record has its certificate beside its key, so the search must find that.
+    public = (FOLDER / "ca.pem").read_text().splitlines()[1]
+    wanted = "\n".join([public, *cluster.secrets.values()])
 
-    eventually(is_replicated)
-    # Most of a journal is zeros.
-    text = subprocess.check_output(
-        ["find", FOLDER / "node/pool", "-type", "f", "-exec", "strings", "-a", "-n16", "{}", "+"]
-    )
-    assert b"-----BEGIN CERTIFICATE-----" in text
-    return text
+    def search() -> bytes:
+        assert json.loads(cluster.cli("cluster authority --json"))["replicated"]
+        # It fails if the node deletes a file meanwhile.
+        done = run("grep", "-rzaohF", "-e", wanted, FOLDER / "node/pool")
+        assert done.returncode == 0, done.stderr
+        assert public.encode() in done.stdout
+        return bytes(done.stdout)
+
+    return bytes(eventually(search))
 
 
 WAYS = [
