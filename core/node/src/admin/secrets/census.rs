@@ -134,6 +134,15 @@ impl Secrets {
             };
             census.count(&mut record, name);
         }
+        self.count_logins(&mut census).await?;
+        // After the secrets, so that the key of each is among them.
+        let mut keys = self.secrets_keys().await?;
+        let newest = keys.last().map(|key| key.number);
+        keys.retain(|key| Some(key.number) == newest || census.users.contains_key(&key.number));
+        Ok(SecretsCensus { keys, ..census })
+    }
+
+    async fn count_logins(&self, census: &mut SecretsCensus) -> Result<(), AdminError> {
         for entry in self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries {
             let mut rules = entry.access_rules().map_err(AdminError::invalid)?;
             census.count(&mut rules, &format!("CHAP of disk {}", entry.record.name));
@@ -143,11 +152,7 @@ impl Secrets {
                 &format!("NVMe secret of disk {}", entry.record.name),
             );
         }
-        // After the secrets, so that the key of each is among them.
-        let mut keys = self.secrets_keys().await?;
-        let newest = keys.last().map(|key| key.number);
-        keys.retain(|key| Some(key.number) == newest || census.users.contains_key(&key.number));
-        Ok(SecretsCensus { keys, ..census })
+        Ok(())
     }
 
     /// Counts the secrets, and marks the key services in `nodes` that cannot unwrap their keys.
