@@ -5,7 +5,7 @@
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    AccessRules, BucketShape, DiskEntry, DiskTenancy, NewClone, NewDisk, ScsiOptions, ShareShape,
+    AccessRules, BucketShape, ClassRecord, DiskEntry, DiskTenancy, NewClone, NewDisk, ShareShape,
     TAG_AWAITS_ACCESS, TAG_READ_ONLY, check_data_centre_names,
 };
 
@@ -27,6 +27,36 @@ fn close(new: &mut NewDisk, rules: &mut AccessRules) {
 }
 
 impl Disks {
+    /// The owner, the class and the rules of the clone.
+    async fn tenancy_of_clone(
+        &self,
+        owner: Option<TenantId>,
+        request: &NewClone,
+        parent: &DiskEntry,
+        class: Option<&ClassRecord>,
+    ) -> Result<DiskTenancy, AdminError> {
+        let (edit, present) = (&request.edit, parent.record.tenant);
+        let tenant = self.lookup.tenant_of(edit, present, owner).await?;
+        let mut rules = handover::rules_to_edit(parent, edit, tenant)?;
+        let loses_login = self.escapes_node_chap(parent, &request.name).await?;
+        let gives_rules =
+            edit.applied_to(AccessRules::default()).names_hosts() || edit.opens_on_purpose();
+        if loses_login && !gives_rules {
+            rules = handover::closed(&rules, false);
+        }
+        let mut tenancy = DiskTenancy {
+            tenant,
+            class: edit.class.applied_to(parent.labels().class),
+            rules: settings::rules(edit, class, rules.clone(), owner.is_some())?,
+        };
+        // A share that is open without a rule passes no export on, so its clone gets the defaults.
+        rules.set_closed(rules.is_closed() || !rules.names_hosts());
+        let before = Some((&rules, &parent.options));
+        self.settle_rules(edit, before, &mut tenancy.rules).await?;
+        self.secrets.wrap_chap(edit, &mut tenancy.rules).await?;
+        Ok(tenancy)
+    }
+
     /// The disk that `request` asks for, checked as far as a node can.
     pub(in crate::admin) async fn plan_clone(
         &self,
@@ -46,33 +76,8 @@ impl Disks {
             }
         }
         let class = self.lookup.class_of(edit).await?;
-        let tenant = self.lookup.tenant_of(edit, record.tenant, owner).await?;
-        let mut rules = handover::rules_to_edit(parent, edit, tenant)?;
-        let loses_login = self.escapes_node_chap(parent, &request.name).await?;
-        let gives_rules =
-            edit.applied_to(AccessRules::default()).names_hosts() || edit.opens_on_purpose();
-        if loses_login && !gives_rules {
-            let scsi = ScsiOptions {
-                rdm: false,
-                ..rules.scsi()
-            };
-            rules = AccessRules {
-                qos: rules.qos,
-                ..AccessRules::default()
-            };
-            rules.set_scsi(scsi);
-            rules.set_closed(true);
-        }
-        let mut tenancy = DiskTenancy {
-            tenant,
-            class: edit.class.applied_to(parent.labels().class),
-            rules: settings::rules(edit, class.as_ref(), rules.clone(), owner.is_some())?,
-        };
-        // A share that is open without a rule passes no export on, so its clone gets the defaults.
-        rules.set_closed(rules.is_closed() || !rules.names_hosts());
-        let before = Some((&rules, &parent.options));
-        self.settle_rules(edit, before, &mut tenancy.rules).await?;
-        self.secrets.wrap_chap(edit, &mut tenancy.rules).await?;
+        let planning = self.tenancy_of_clone(owner, request, parent, class.as_ref());
+        let mut tenancy = planning.await?;
         let policy = settings::clone_policy(edit, class.as_ref(), &record.policy)?;
         let data_centres = match &edit.data_centres {
             Some(names) => names.clone(),

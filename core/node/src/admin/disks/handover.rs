@@ -26,14 +26,20 @@ pub(super) fn rules_to_edit(
         let refusal = FormerAccess::refusal_for_hosts(&source.record.name);
         return Err(AdminError::invalid(refusal));
     }
-    let mut scsi = present.scsi();
     // Raw device mapping needs initiator names.
-    scsi.rdm &= former != FormerAccess::Drop || !given.initiators.is_empty();
+    let keeps_rdm = former != FormerAccess::Drop || !given.initiators.is_empty();
+    Ok(closed(&present, keeps_rdm))
+}
+
+/// Rules that admit no host, with the limits and the SCSI options of `present`.
+pub(super) fn closed(present: &AccessRules, keeps_rdm: bool) -> AccessRules {
+    let mut scsi = present.scsi();
+    scsi.rdm &= keeps_rdm;
     let mut closed = AccessRules {
         qos: present.qos,
         ..AccessRules::default()
     };
     closed.set_scsi(scsi);
     closed.set_closed(true);
-    Ok(closed)
+    closed
 }
