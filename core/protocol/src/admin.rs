@@ -311,7 +311,7 @@ impl AdminRequest {
             Self::Mirrors(request) => request.since_version(),
             Self::Peers(_) => 23,
             Self::ReportDrives { .. } | Self::AlertLog(_) | Self::RenameDisk { .. } => 26,
-            Self::ReportRefusedHosts => 28,
+            Self::ReportRefusedHosts | Self::Kms(crate::KmsRequest::ReadKeyFile) => 28,
             Self::ShareLocks(_) | Self::Backup(crate::BackupRequest::CheckTarget(_)) => 19,
             Self::Kms(
                 crate::KmsRequest::OpenDiskBackupKey { .. }
@@ -338,7 +338,6 @@ impl AdminRequest {
                 | crate::SnapshotRequest::FindUnreadable { .. },
             ) => 27,
             Self::Snapshots(_) | Self::Backup(_) => 7,
-            Self::Kms(crate::KmsRequest::ReadKeyFile) => 28,
             Self::Kms(_) | Self::Buckets(crate::BucketRequest::Transfer(_)) => 10,
             Self::Buckets(
                 crate::BucketRequest::ShowConfig { .. }
