@@ -22,7 +22,7 @@ import { LoginFields, hasLogin, loginChange, loginSummary, loginValues } from ".
 
 const MODES = { off: "Off", "one-way": "One-way", mutual: "Mutual" };
 const NO_RULE = "No host is named";
-const KEEP_HINT = "Change the rules if the former tenant's hosts are to lose it.";
+const KEEP_HINT = "To keep the former tenant's hosts out, change the rules.";
 
 /** @param {Api.DiskAccess} [access] */
 export function accessValues(access) {
@@ -163,7 +163,7 @@ export function ownerQuestion(kind, before, after) {
   const kept =
     kind === "bucket"
       ? `Whoever its policy and ACLs admit keeps access when it ${owner}.`
-      : `Every host that these rules admit has access when it ${owner}. ${KEEP_HINT}`;
+      : `The hosts that its access rules admit can use it when it ${owner}. ${KEEP_HINT}`;
   if (!question) return { warning: kept, label: "Keep this access" };
   return { warning: `${question.warning} ${kept}`, label: question.label };
 }

@@ -11,13 +11,13 @@ const EXPORTS_MAX = 32;
 const ANONYMOUS_ID = 65_534;
 const ACCESS = Object.entries({ rw: "Read-write", ro: "Read-only" });
 const SQUASHES = Object.entries({ root: "Root", all: "All users", none: "Off" });
-const PORTS = Object.entries({ secure: "Below 1024", insecure: "Any (insecure)" });
+const PORTS = Object.entries({ secure: "< 1024", insecure: "Any" });
 const TLS_MODES = Object.entries({ optional: "Optional", required: "Required", mutual: "Mutual" });
 const HINT =
   "Clients are an address, a range, or * for all. The narrowest range applies, and other " +
   "addresses are refused. Squashed users act as the anonymous UID:GID. Only root has source " +
-  "ports below 1024; with any port, each account of a client can claim to be any user. An " +
-  "export that needs TLS is served over NFSv4 only. Mutual TLS needs a host's certificate.";
+  "ports below 1024; any port is insecure, since each account can then claim to be any user. " +
+  "An export that needs TLS is served over NFSv4 only. Mutual TLS needs a host's certificate.";
 
 /** @param {Api.Export} one */
 export function exportRow(one) {

@@ -129,8 +129,8 @@ export function Restore({ target, backup }) {
         hint=${!values.className && backup.policy && policySummary(backup.policy, scheme)} />
       <${SelectField} label="Erasure coding" options=${schemes} ...${bind("erasure")} />
       <${SelectField} label="Tenant" options=${tenants} ...${bind("tenant")} />
-      <${SelectField} label="Data centres" options=${WHERE} ...${bind("where")} />
       <${SelectField} label="The original's access" options=${FORMER_ACCESS} ...${bind("former")} />
+      <${SelectField} label="Data centres" options=${WHERE} ...${bind("where")} />
     </div>
     ${values.where === "some" && html`<${SiteChoice} ...${bind("sites")} />`}
     <${AccessRules} form=${form} kind=${kind}
