@@ -343,7 +343,9 @@ mod tests {
         let key_file = |kms: Option<&str>, added: &str| {
             let mut layout = layout("a:1");
             layout.kms = kms.map(PathBuf::from);
-            layout.default_to_key_file(Path::new("/etc/h/node.toml")).unwrap();
+            layout
+                .default_to_key_file(Path::new("/etc/h/node.toml"))
+                .unwrap();
             let text = rendered(&layout, &[]) + added;
             let file = crate::config_file::parse_in(&text, Path::new("/etc/h")).unwrap();
             let created = layout.key_file(Path::new("/etc/h/node.toml")).unwrap();

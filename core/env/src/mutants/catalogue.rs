@@ -789,14 +789,4 @@ catalogue_with_hosts! {
     UncachedNameIsAbsent = "uncached-name-is-absent",
     /// The blob index forgets that an entry's payload is aligned.
     AlignmentNotIndexed = "alignment-not-indexed",
-    /// A new disk that names no host is open, although nobody has asked for that.
-    NewDiskOpen = "new-disk-open",
-    /// A disk that loses its last access rule is open to every host.
-    LastRuleOpens = "last-rule-opens",
-    /// An empty list lifts its limit from a disk that has another rule.
-    EmptyListLiftsLimit = "empty-list-lifts-limit",
-    /// An export takes calls from any source port, although it is not `insecure`.
-    UnprivilegedPortAdmitted = "unprivileged-port-admitted",
-    /// A gateway forwards a call without the client's source port.
-    ForwardLosesPort = "forward-loses-port",
 }

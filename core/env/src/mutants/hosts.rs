@@ -20,6 +20,16 @@ macro_rules! catalogue_with_hosts {
         DeposedProxyMovesRoute = "deposed-proxy-moves-route",
         /// A proxy that has given up moving the route is ready again at once.
         RouteGiveUpForgotten = "route-give-up-forgotten",
+        /// A new disk that names no host is open, although nobody has asked for that.
+        NewDiskOpen = "new-disk-open",
+        /// A disk that loses its last access rule is open to every host.
+        LastRuleOpens = "last-rule-opens",
+        /// An empty list lifts its limit from a disk that has another rule.
+        EmptyListLiftsLimit = "empty-list-lifts-limit",
+        /// An export takes calls from any source port, although it is not `insecure`.
+        UnprivilegedPortAdmitted = "unprivileged-port-admitted",
+        /// A gateway forwards a call without the client's source port.
+        ForwardLosesPort = "forward-loses-port",
     }};
 }
 
