@@ -144,9 +144,9 @@ def test_another_tenant_gets_grants_only_on_request(tmp_path: Path) -> None:
     upload["UploadId"] = s3.create_multipart_upload(**upload, ACL="public-read")["UploadId"]
     parts = [{"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"x")["ETag"]}]
     assert "ACLs of objects" in refusal("bucket", "set", "gift", "--tenant=taker")
+    swift(giver, "giver").post_container("gift", {"X-Container-Read": "giver:*"})
     statements = rule("Allow", "*", "*/by-policy"), rule("Deny", "*", "gift/denied")
     s3.put_bucket_policy(Bucket="gift", Policy=policy(*statements))
-    swift(giver, "giver").post_container("gift", {"X-Container-Read": "giver:*"})
     hedgerow("backup", "create", "gift", f"{tmp_path}/backups")
 
     restore = ("backup", "restore", f"{tmp_path}/backups", "gift")
@@ -164,6 +164,8 @@ def test_another_tenant_gets_grants_only_on_request(tmp_path: Path) -> None:
     for caller, key in [(s3, "by-acl"), (limited, "by-acl"), (taker, "denied")]:
         with refused("AccessDenied"):
             read(caller, "gift", key)
+    # Swift serves no bucket that has a Deny.
+    taker.delete_bucket_policy(Bucket="gift")
     with pytest.raises(swiftclient.ClientException, match="403"):
         swift(giver, "taker").get_object("gift", "by-acl")
     taker.put_object_acl(Bucket="gift", Key="by-policy", ACL="public-read")

@@ -166,6 +166,9 @@ class Subject:
         if (row.key, fate) == ("encryption", "peer"):
             # As the row's note says.
             return "it is not encrypted" if value == self.kind.defaults[row] else None
+        if fate == "dropped" and row.key in ("access.ip_ranges", "access.exports"):
+            # A standby is closed, although these clusters open new disks.
+            return f"it is {value}, not empty" if value else None
         expected = {
             "kept": original,
             "on request": original,
