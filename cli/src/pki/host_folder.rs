@@ -62,10 +62,12 @@ impl HostFolder {
         }
         let certificate = read_pem(&path.join(CERTIFICATE));
         let certificate = certificate.and_then(|pem| Certificate::from_pem(&pem)).ok();
-        let pair = read_pem(&key).ok().zip(certificate.as_ref());
+        let own = certificate.as_ref().map(Certificate::to_pem);
+        let pair = read_pem(&key).ok().zip(own);
         Ok(Self {
             path: path.to_owned(),
-            pair: pair.map(|(key, certificate)| key + &certificate.to_pem()),
+            // An interrupted renewal has left the certificate in the key's file already.
+            pair: pair.map(|(key, own)| key.replace(&own, "") + &own),
             certificate,
             _lock: lock,
         })
