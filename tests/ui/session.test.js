@@ -15,11 +15,13 @@ afterEach(() => Promise.all(context.pages().flatMap((tab) => (tab === page ? [] 
 async function post(path, body) {
   const headers = { Authorization: `Bearer ${admin}`, "Content-Type": "application/json" };
   const request = { method: "POST", headers, body: JSON.stringify(body) };
-  return (await fetch(`${origin}/api/v1${path}`, request)).json();
+  const response = await fetch(`${origin}/api/v1${path}`, request);
+  assert.ok(response.ok, `${path}: ${response.status}`);
+  return response.json();
 }
 
 await post("/tenants", { name: "guest" });
-const { secret: guest } = await post("/tokens", { name: "guest", role: "tenant", tenant: "guest" });
+const { secret: guest } = await post("/tokens", { name: "visit", role: "tenant", tenant: "guest" });
 await post("/disks", { name: "private", size_bytes: 2 ** 20 });
 await page.goto(origin);
 
