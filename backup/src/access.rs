@@ -142,8 +142,12 @@ pub(crate) fn inherit(
     if only_removes_logins(&spec.access) {
         spec.access = DiskAccessChange::default();
     }
-    let mut known = present
-        .map(SourceAccess::of)
+    // The present rules of an original that has changed hands name the hosts of its new tenant.
+    let is_former_tenant = |then: &SourceAccess| {
+        then.tenant == spec.tenant && present.is_some_and(|now| now.tenant != then.tenant)
+    };
+    let mut known = (source.access.clone().filter(is_former_tenant))
+        .or_else(|| present.map(SourceAccess::of))
         .or_else(|| source.access.clone());
     if former.is_dropped(changes_tenant) && spec.access == DiskAccessChange::default() {
         if former == FormerAccess::Drop {

@@ -463,8 +463,9 @@ pub(crate) fn run(
         let first = &nodes[0];
         let mut gateways = Vec::new();
         let serving = async {
+            let disks = (size.0, &[&*file.iscsi, nbd, nfs, &*nvme.listen][..]);
             let (_api, endpoints, credentials) =
-                serve(&nodes, &options, size.0, &directory, &mut gateways).await?;
+                serve(&nodes, &options, disks, &directory, &mut gateways).await?;
             if moved {
                 keep(&directory, &file)?;
             }
@@ -538,7 +539,7 @@ fn nvme_config([nbd, nfs, nvme]: &[Address; 3], others: &[&str]) -> NvmeConfig {
 async fn serve(
     nodes: &[Node],
     options: &DevOptions,
-    size_bytes: u64,
+    disks: (u64, &[&str]),
     directory: &Path,
     gateways: &mut Vec<hedgerow_http::Server>,
 ) -> anyhow::Result<(hedgerow_api::Server, Endpoints, Credentials)> {
@@ -550,7 +551,7 @@ async fn serve(
         }
     }
     let api = web::serve(first, options.api.as_deref()).await?;
-    let (mut endpoints, credentials) = make_ready(nodes, size_bytes, directory).await?;
+    let (mut endpoints, credentials) = make_ready(nodes, disks, directory).await?;
     for (gateway, address) in asked {
         if address.is_none() {
             gateways.push(gateway.serve(first, options).await?);
@@ -589,10 +590,11 @@ async fn follow_upgrades(
     }
 }
 
-/// Waits for the cluster, and returns the disk's URLs and the credentials.
+/// Waits for the cluster, and returns the disk's URLs and the credentials. `gateways` are the
+/// addresses at which hosts are served.
 async fn make_ready(
     nodes: &[Node],
-    size_bytes: u64,
+    (size_bytes, gateways): (u64, &[&str]),
     directory: &Path,
 ) -> anyhow::Result<(Endpoints, Credentials)> {
     for (number, node) in nodes.iter().enumerate() {
@@ -607,7 +609,7 @@ async fn make_ready(
             .unwrap_or_else(|| "making the disk".into())
     };
     let work = async {
-        access::follow_addresses(first).await?;
+        access::follow_addresses(first, gateways).await?;
         let endpoints = make_disk(first, size_bytes).await?;
         access::note_if_closed(first, DISK).await;
         let token = web::token(first).await?;

@@ -110,6 +110,9 @@ pub(crate) fn run(
                 (session.wait(CHANGING, client.remove_exports(&seen, &ranges))).await?
             }
         };
+        if !details.warnings.is_empty() {
+            eprintln!("{}", render::warnings(&details.warnings).trim_start());
+        }
         let exports = &details.access.exports;
         match session.options.json {
             true => say!("{}", render::json(&json!({ "exports": exports }))),

@@ -92,7 +92,13 @@ fn the_committed_document_is_current() {
 
 #[test]
 fn every_key_that_creates_or_changes_a_disk_is_a_setting_of_the_table() {
-    const NO_SETTING: [&str; 3] = ["name", "snapshot", "if_initiators"];
+    const NO_SETTING: [&str; 5] = [
+        "name",
+        "snapshot",
+        "if_initiators",
+        "keep_access",
+        "drop_access",
+    ];
     let document = document();
     let schemas = &document["components"]["schemas"];
     let keys_of = |schema: &Value| {

@@ -13,7 +13,9 @@ const COMMANDS: [&str; 6] = [
 ];
 
 /// Flags that have no row, since they are no setting or another way to give one.
-const WITHOUT_ROW: [&str; 12] = [
+const WITHOUT_ROW: [&str; 14] = [
+    "--keep-access",
+    "--drop-access",
     "--no-nvme-secret",
     "--no-nvme-controller-secret",
     "--yes",

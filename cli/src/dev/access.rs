@@ -17,18 +17,13 @@ const LOOPBACK: [&str; 2] = ["127.0.0.0/8", "::1"];
 /// Between two attempts to reach a cluster that is forming.
 const FORMING_POLL: Duration = Duration::from_millis(100);
 
-/// Whether only this machine reaches the gateways of disks and shares.
-fn is_on_loopback(node: &Node) -> bool {
-    let endpoints = node.endpoints();
-    let gateways = ["iscsi", "nbd", "nvme", "nfs"].into_iter();
-    let mut urls = gateways.filter_map(|name| endpoints.get(name)?.split_once("://"));
-    urls.all(|(_, address)| crate::api::is_loopback(address))
-}
-
 /// On loopback, opens new disks and shares unless the user has closed them, and lets new exports
-/// take any source port. Elsewhere, undoes that.
-pub(super) async fn follow_addresses(node: &Node) -> Result<(), AdminError> {
-    let (client, is_local) = (client(node), is_on_loopback(node));
+/// take any source port. Elsewhere, undoes that. `gateways` are the addresses at which hosts are served.
+pub(super) async fn follow_addresses(node: &Node, gateways: &[&str]) -> Result<(), AdminError> {
+    let is_local = gateways
+        .iter()
+        .all(|it| crate::config_file::is_loopback(it));
+    let client = client(node);
     let change = |settings: &mut Settings| {
         let chosen = settings.chosen_closing();
         if is_local {

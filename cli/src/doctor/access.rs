@@ -12,9 +12,14 @@ const NAMES_MAX: usize = 200;
 /// What applies to a disk, what the finding says of such disks, and the cure.
 type Rule = (fn(&DiskDetails) -> bool, &'static str, &'static str);
 
-const RULES: [Rule; 3] = [
+const RULES: [Rule; 4] = [
     (
-        |it| it.access_notice.is_some() && !it.closed,
+        |it| it.is_open_to_all(false) && !it.is_open_to_all(true),
+        "every host that reaches a gateway may read",
+        "name the hosts with `hedgerow disk set NAME --allow-ip RANGE`",
+    ),
+    (
+        |it| it.is_open_to_all(true),
         "every host that reaches a gateway may write",
         "name the hosts with `hedgerow disk set NAME --allow-ip RANGE`, or --export for a share",
     ),

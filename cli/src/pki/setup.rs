@@ -356,10 +356,17 @@ pub(super) async fn secure(config: &Path, logging: Logging) -> anyhow::Result<Ou
     })?;
     let description = "Do not run `secure` on the other nodes. For each, print a command, \
         run it there, and restart that node:";
-    let outcome = Outcome::of(&site)?.founded(&site).then_restart();
-    Ok(outcome
-        .then_ask(&site, description, "cluster join-token")
-        .then_require())
+    let lacks_keys = (!site.has_key_service).then(|| {
+        "Give the proxy nodes a key file (`hedgerow kms keygen`, and [kms] in their files) before you \
+         require TLS. Otherwise the authority's key is stored on the pools in the clear."
+            .to_owned()
+    });
+    let outcome = Outcome::of(&site)?.founded(&site);
+    Ok(
+        (outcome.then_each(Vec::from_iter(lacks_keys)).then_restart())
+            .then_ask(&site, description, "cluster join-token")
+            .then_require(),
+    )
 }
 
 pub(super) async fn require(config: &Path, logging: Logging) -> anyhow::Result<Outcome> {

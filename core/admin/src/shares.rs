@@ -446,8 +446,12 @@ impl AdminClient {
             |old: &Export| (added.iter()).any(|new| range(&new.clients) == range(&old.clients));
         let mut exports = seen.access.exports.clone();
         exports.retain(|old| !is_replaced(old) && !seen.access.is_implied);
+        let ends_implied = seen.access.is_implied && !seen.access.exports.iter().any(is_replaced);
         exports.extend(added);
-        self.set_exports(seen, exports).await
+        let changed = self.set_exports(seen, exports).await?;
+        let warning = "its first export has replaced the export `*`, so other hosts are refused";
+        let warning = ends_implied.then(|| format!("{}: {warning}", seen.disk.name));
+        Ok(changed.with_warnings(Vec::from_iter(warning)))
     }
 
     /// Removes the exports for these `clients` from a share. Removing the last one closes it.

@@ -229,7 +229,7 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
         "share": null, "csv": false, "rdm": false, "space_threshold_percent": null,
         "codec": "snappy", "erasure": null, "erasure_after_seconds": null, "coding": null,
         "access": {
-            "initiators": [], "ip_ranges": [], "chap_user": null, "mutual_chap_user": null,
+            "initiators": [], "ip_ranges": ["any"], "chap_user": null, "mutual_chap_user": null,
             "exports": [], "require_tls": false, "hosts": [], "has_nvme_secret": false,
             "has_nvme_controller_secret": false,
         },

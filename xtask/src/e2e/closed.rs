@@ -7,7 +7,7 @@ use anyhow::{bail, ensure};
 
 use super::{image, qemu, step};
 use crate::cluster::Gateway::{Iscsi, Nbd, Nfs};
-use crate::cluster::{CONVERGE_TIMEOUT, Cluster, Node, wait_until};
+use crate::cluster::{CONVERGE_TIMEOUT, Cluster, DevStart, Node, free_ports, wait_until};
 use crate::run::{expected, limited};
 
 const IMAGE_BYTES: u64 = 16 << 20;
@@ -40,7 +40,29 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         on_both(&cluster, |node| Ok(!reads(node, true, USER)?))
     })?;
     step("SIGTERM", || cluster.stop())?;
+    step("dev is open only while it listens on loopback", || {
+        dev(folder)
+    })?;
     Ok("a disk and a share".into())
+}
+
+fn dev(folder: &Path) -> anyhow::Result<()> {
+    let (data, ports) = (folder.join("dev"), free_ports(2)?);
+    let mut start = DevStart::new(&data, ports[0]);
+    for (host, is_closed, ranges) in [
+        ("127.0.0.1", false, "any"),
+        ("0.0.0.0", true, "127.0.0.0/8"),
+    ] {
+        start.arguments = vec![format!("--nbd={host}:{}", ports[1])];
+        let mut dev = start.start()?;
+        let made = dev.ask(&["disk", "create", &format!("at-{host}"), "16MiB"])?;
+        ensure!(made["disk"]["closed"] == is_closed, "{made}");
+        let demo = dev.ask(&["disk", "show", "demo"])?;
+        ensure!(demo["disk"]["access"]["ip_ranges"][0] == ranges, "{demo}");
+        qemu::io(&dev.url, &["read 0 4k"])?;
+        dev.interrupt()?;
+    }
+    Ok(())
 }
 
 /// Waits until `holds` at both nodes that serve hosts.

@@ -20,18 +20,24 @@ fn is_everybody(range: &str) -> bool {
     range == "*" || range == "any" || range.ends_with("/0")
 }
 
-fn is_writable_by_all(details: &DiskDetails) -> bool {
-    let access = &details.access;
-    let (ranges, exports) = (&access.ip_ranges, &access.exports);
-    let is_exported_to_all = (exports.iter()).any(|one| {
-        is_everybody(&one.clients) && !one.read_only && one.tls != crate::ExportTls::Mutual
-    });
-    !details.read_only
-        && access.initiators.is_empty()
-        && !access.has_login()
-        && details.chap_node.is_none()
-        && (ranges.is_empty() || ranges.iter().any(|range| is_everybody(range)))
-        && (exports.is_empty() || is_exported_to_all)
+impl DiskDetails {
+    /// Whether every host that reaches a gateway may read it, or with `writes` change it.
+    #[must_use]
+    pub fn is_open_to_all(&self, writes: bool) -> bool {
+        let access = &self.access;
+        let (ranges, exports) = (&access.ip_ranges, &access.exports);
+        let is_exported_to_all = (exports.iter()).any(|one| {
+            let is_allowed = !(writes && one.read_only);
+            is_everybody(&one.clients) && is_allowed && one.tls != crate::ExportTls::Mutual
+        });
+        let is_barred = self.closed || (writes && self.read_only) || self.kind == DiskKind::Bucket;
+        !is_barred
+            && access.initiators.is_empty()
+            && !access.has_login()
+            && self.chap_node.is_none()
+            && (ranges.is_empty() || ranges.iter().any(|range| is_everybody(range)))
+            && (exports.is_empty() || is_exported_to_all)
+    }
 }
 
 /// What messages call this kind, and the flag that names its hosts. A bucket has no hosts.
@@ -49,7 +55,7 @@ impl AccessNotice {
         let name = &details.disk.name;
         let message = if details.closed {
             format!("no host may use {kind} {name} until its hosts are named")
-        } else if is_writable_by_all(details) {
+        } else if details.is_open_to_all(true) {
             format!("every host that reaches a gateway may read and write {kind} {name}")
         } else {
             return None;

@@ -56,7 +56,7 @@ async fn only_the_type_makes_a_share() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_export_is_replaced_by_its_range_and_the_last_cannot_be_removed() {
+async fn an_export_is_replaced_by_its_range_and_an_older_node_refuses_to_remove_the_last() {
     let seen = DiskDetails::from(share(&["10.0.0.7", "*,ro"]));
     let added = vec!["10.0.0.7/32,all-squash".parse().unwrap()];
     let edit = sent(async |client| client.add_exports(&seen, added).await).await;
@@ -72,7 +72,14 @@ async fn an_export_is_replaced_by_its_range_and_the_last_cannot_be_removed() {
         expected[..1]
     );
     assert_eq!(remove(&["10.0.0.8"]).await, Err(ErrorCode::NotFound));
-    assert_eq!(remove(&["10.0.0.7", "*"]).await, Err(ErrorCode::Invalid));
+    let closing = remove(&["10.0.0.7", "*"]).await.unwrap();
+    assert_eq!(clients(&closing), [""; 0]);
+    assert!(
+        closing
+            .extensions
+            .get(hedgerow_protocol::TAG_CLOSED)
+            .is_some()
+    );
 }
 
 #[test]

@@ -44,13 +44,18 @@ async fn a_change_uses_the_oldest_request_that_can_express_it() {
 async fn an_older_node_creates_a_plain_disk_but_never_one_without_its_rules() {
     let reply = AdminReply::DiskReport(Box::new(report()));
     let (client, asked) = cluster(vec![(5, vec![reply])]).await;
-    let spec = |ranges: &[&str]| -> DiskSpec {
+    let spec = |ranges: serde_json::Value| -> DiskSpec {
         let spec = json!({"name": "db", "size_bytes": 512, "access": {"ip_ranges": ranges}});
         from_value(spec).unwrap()
     };
-    let masked = client.provision_disk(spec(&["10.0.0.0/8"]), None).await;
-    assert_eq!(masked.unwrap_err().code, ErrorCode::NeedsUpgrade);
-    client.provision_disk(spec(&[]), None).await.unwrap();
+    for ranges in [json!(["10.0.0.0/8"]), json!([])] {
+        let masked = client.provision_disk(spec(ranges), None).await;
+        assert_eq!(masked.unwrap_err().code, ErrorCode::NeedsUpgrade);
+    }
+    client
+        .provision_disk(spec(json!(null)), None)
+        .await
+        .unwrap();
     let asked = asked.lock().unwrap();
     let [AdminRequest::CreateDiskWithOptions { policy, .. }] = asked.as_slice() else {
         panic!("{asked:?}");

@@ -165,7 +165,8 @@ mod tests {
                 tls,
             };
             for address in ADDRESSES.map(|text| text.parse().unwrap()) {
-                let wanted = rules.rule_for(address);
+                let implied = rules.0.is_empty().then_some(ExportRule::OPEN);
+                let wanted = rules.rule_for(address).or(implied);
                 let wanted = wanted.filter(|_| access.allows(None, address));
                 assert_eq!(
                     share.export_for(address).map(|one| one.anonymous_uid),

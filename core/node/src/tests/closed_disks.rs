@@ -202,6 +202,15 @@ async fn a_new_export_squashes_root_and_demands_a_privileged_port() {
     let clone = admin.clone_disk("home", form(json!({"name": "copy"})), None);
     assert!(exports(clone.await.unwrap()).await.1);
 
+    let insecure = json!({"exports": [{"clients": host, "insecure": true}]});
+    change(&admin, "home", json!({"access": insecure})).await;
+    let own = json!({"name": "own", "access": {"exports": [{"clients": host}]}});
+    assert!(
+        exports(admin.clone_disk("home", form(own), None).await.unwrap())
+            .await
+            .1
+    );
+
     let as_in_dev = admin.change_settings(|settings| settings.set_new_exports_insecure(true));
     as_in_dev.await.unwrap();
     let open = create(&admin, "trial", "nfs", json!({})).await;

@@ -109,16 +109,19 @@ impl Machine {
     }
 
     /// A service of its own on this node's groups.
-    /// Lets every host use the disks that a test creates. An older cluster does so unasked.
+    /// Lets every host use the disks that a test creates, without an entry in the audit log. An older
+    /// cluster does so unasked.
     pub(super) async fn open_new_disks(&self) {
-        let admin = self.admin();
-        if admin
-            .settings()
-            .await
-            .is_ok_and(|it| it.settings.new_disks_closed)
-        {
-            let opening = admin.change_settings(|settings| settings.set_closes_new_disks(false));
-            opening.await.unwrap();
+        let groups = self.node.groups();
+        let Ok(view) = groups.cluster_view(A_WHILE).await else {
+            return;
+        };
+        let row = &view.state.settings;
+        let (revision, mut settings) = (row.revision, row.settings.clone());
+        if settings.closes_new_disks(view.state.feature_level) {
+            settings.set_closes_new_disks(false);
+            let command = hedgerow_protocol::RootCommand::SetSettings { revision, settings };
+            groups.root_command(command, A_WHILE).await.unwrap();
         }
     }
 

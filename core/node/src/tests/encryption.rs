@@ -117,6 +117,7 @@ impl Stage {
         ];
         cluster.roles = Roles::PROXY;
         let front = cluster.add(4).await;
+        front.open_new_disks().await;
         Self {
             cluster,
             stores,

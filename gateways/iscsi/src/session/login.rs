@@ -454,9 +454,10 @@ impl Login {
                 let name = find("TargetName")
                     .ok_or(Refused(MISSING_PARAMETER, "TargetName is missing"))?;
                 let found = self.seed.targets.describe_for(name, &peer);
-                Some(with_secrets(
-                    found.ok_or(Refused(NOT_FOUND, "no such target"))?,
-                )?)
+                Some(with_secrets(found.ok_or(Refused(
+                    NOT_FOUND,
+                    "no such target, or host not admitted",
+                ))?)?)
             }
             Some(_) => return Err(Refused(UNSUPPORTED_SESSION_TYPE, "unknown SessionType")),
         };

@@ -100,7 +100,7 @@ impl Workload {
         bed.world.sleep(FORMED).await;
         let (cluster, is_share) = (bed.cluster.clone(), self == Self::CreateFile);
         let address = format!("{}:{NBD_PORT}", bed.world.spec(GATEWAY).name);
-        let spec = DiskSpec {
+        let mut spec = DiskSpec {
             name: DISK.into(),
             disk_type: if is_share {
                 DiskType::Nfs
@@ -117,6 +117,9 @@ impl Workload {
             compression: Some(false),
             ..DiskSpec::default()
         };
+        if is_share {
+            spec.access.exports = Some(vec!["*,no-root-squash,insecure".parse()?]);
+        }
         on_machine(bed, |env| async move {
             let admin = AdminClient::new(env.clone(), vec![cluster.address(GATEWAY)]);
             let admin = admin.map_err(text)?;

@@ -473,7 +473,9 @@ mod tests {
             let is_audited = describe(&request).is_some();
             let reads_data = matches!(
                 request,
-                R::Snapshots(S::Read { .. }) | R::Buckets(BucketRequest::ReadObject { .. })
+                R::Snapshots(S::Read { .. })
+                    | R::Buckets(BucketRequest::ReadObject { .. })
+                    | R::Kms(hedgerow_protocol::KmsRequest::ReadKeyFile)
             );
             let expected = !request.is_read_only() || reads_data;
             assert_eq!(is_audited, expected, "{request:?}");

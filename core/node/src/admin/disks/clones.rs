@@ -49,8 +49,9 @@ impl Disks {
             class: edit.class.applied_to(parent.labels().class),
             rules: settings::rules(edit, class, rules.clone(), owner.is_some())?,
         };
-        // A share that is open without a rule passes no export on, so its clone gets the defaults.
-        rules.set_closed(rules.is_closed() || !rules.names_hosts());
+        // A clone that inherits no export gets the defaults for its own.
+        let gives_exports = edit.share().is_some_and(|share| share.exports.is_some());
+        rules.set_closed(rules.is_closed() || !rules.names_hosts() || gives_exports);
         let before = Some((&rules, &parent.options));
         self.settle_rules(edit, before, &mut tenancy.rules).await?;
         self.secrets.wrap_chap(edit, &mut tenancy.rules).await?;

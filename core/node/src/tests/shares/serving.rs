@@ -18,6 +18,11 @@ async fn a_server_exports_the_configured_shares_and_names_their_clients() {
     let (n2, _n3) = (cluster.add(2).await, cluster.add(3).await);
     assert_eq!(n1.node.endpoints()["nfs"], "nfs://n1:2049");
     let admin = n2.admin();
+    let opening = admin.change_settings(|settings| {
+        settings.set_closes_new_disks(false);
+        settings.set_new_exports_insecure(true);
+    });
+    opening.await.unwrap();
     let (home, other) = (create(&admin, "home").await, create(&admin, "other").await);
     assert_eq!(home.urls, ["nfs://n1:2049/home"]);
     assert_eq!(other.urls, [""; 0]);

@@ -173,6 +173,7 @@ async fn a_deleted_parent_is_coded_by_the_placement_rule_of_its_clone() {
     let (n1, _n2) = (cluster.add(1).await, cluster.add(2).await);
     cluster.location.rack = "two".into();
     let _n3 = cluster.add(3).await;
+    n1.open_new_disks().await;
     let admin = n1.admin();
     let parent = create(&admin, "parent", json!({"placement": "rack-aware"})).await;
     let parent = parent.unwrap().disk;

@@ -144,7 +144,7 @@ fn a_masked_target_looks_like_one_that_does_not_exist() {
         talk.check(
             "> login
              < login 0x0203 stage 0
-             < close: login refused with status 0x0203: no such target",
+             < close: login refused with status 0x0203: no such target, or host not admitted",
         );
     }
 }

@@ -114,7 +114,7 @@ fn logins_that_name_nobody_or_nothing_are_refused() {
         ),
         (
             vec![("InitiatorName", "iqn.x:me"), ("TargetName", "iqn.none")],
-            "0x0203: no such target",
+            "0x0203: no such target, or host not admitted",
         ),
     ] {
         let mut talk = Talk::new(portal(None));

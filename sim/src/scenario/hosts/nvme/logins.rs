@@ -48,6 +48,8 @@ async fn demand(workload: &Workload, nvme_secret: Edit<NvmeSecret>, require_tls:
     let (mut logins, mut edit) = (HostLoginsEdit::default(), DiskEdit::default());
     (logins.nvme_secret, logins.require_tls) = (nvme_secret, Some(require_tls));
     edit.set_logins(&logins);
+    // Otherwise the disk would be closed when it loses its logins.
+    edit.set_opens_on_purpose(true);
     change_disk(workload, edit).await;
 }
 

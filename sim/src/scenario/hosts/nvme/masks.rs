@@ -43,10 +43,11 @@ pub(super) async fn drill(workload: Arc<Workload>) {
 async fn restrict(workload: &Workload, addresses: &[IpAddr]) {
     let range = |address: &IpAddr| address.to_string().parse().expect("an address is a range");
     let ranges: Vec<IpRange> = addresses.iter().map(range).collect();
-    let edit = DiskEdit {
+    let mut edit = DiskEdit {
         ip_ranges: Some(ranges),
         ..DiskEdit::default()
     };
+    edit.set_opens_on_purpose(addresses.is_empty());
     change_disk(workload, edit).await;
 }
 
