@@ -132,7 +132,9 @@ def test_losing_data_needs_force():
 
 def test_a_share_has_exports_and_shrinks_without_force():
     share = admin.create("/disks", name="files", type="nfs", size_bytes=GIB)
-    assert (share["kind"], share["size_bytes"], share["access"]["exports"]) == ("share", GIB, [])
+    assert (share["kind"], share["size_bytes"]) == ("share", GIB)
+    [implied] = share["access"]["exports"]
+    assert (implied["clients"], implied["squash"], implied["insecure"]) == ("*", "root", True)
     assert share["share"]["mount_command"].endswith(" 127.0.0.1:/files /mnt/files")
     rules = {"access": {"exports": [{"clients": "10.0.0.7", "read_only": True}]}}
     [one] = admin.expect(200, "PATCH", "/disks/files", rules).body["access"]["exports"]
@@ -463,13 +465,14 @@ def test_an_access_key_shows_its_secret_once():
     admin.refused(404, "not_found", "GET", f"/keys/{key['id']}")
 
 
-def test_an_empty_list_that_opens_a_disk_gets_a_warning():
+def test_an_empty_list_closes_a_disk_with_a_warning():
     admin.create("/disks", name="emptied", size_bytes=1 << 20, access={"ip_ranges": ["192.0.2.9"]})
     schedule = {"every_seconds": 3600, "keep_seconds": 3600}
     change = {"access": {"ip_ranges": []}, "schedule": schedule}
-    opened = admin.expect(200, "PATCH", "/disks/emptied", change)
-    assert "every host" in opened.body["warnings"][-1]
-    assert "every host" in opened.headers.get_all("Warning")[-1]
+    closed = admin.expect(200, "PATCH", "/disks/emptied", change)
+    assert closed.body["closed"]
+    assert "has closed" in closed.body["warnings"][-1]
+    assert "has closed" in closed.headers.get_all("Warning")[-1]
     admin.expect(204, "DELETE", "/disks/emptied")
 
 

@@ -116,7 +116,7 @@ test("the audit log has a node's name in place of its id", async () => {
 test("a lost node is mailed, its disk is listed first, and its loss is accepted", async () => {
   await until(() => ask("status").nodes.filter(({ state }) => state === "up").length === 2);
   hedgerow("disk create empty 1GiB --replication-factor 1");
-  hedgerow("disk create single 16GiB --replication-factor 1");
+  hedgerow("disk create single 16GiB --replication-factor 1 --allow-ip any");
   const writes = Array.from({ length: 16 }, (_, gib) => ["-c", `write ${gib}G 4k`]).flat();
   const url = `iscsi://${host(1)}/iqn.2026-11.io.hedgerow:single/0`;
   execFileSync("qemu-io", ["-f", "raw", ...writes, url]);

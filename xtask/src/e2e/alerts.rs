@@ -96,6 +96,7 @@ fn start(folder: &Path) -> anyhow::Result<Cluster> {
     cluster.nodes[1..].iter_mut().try_for_each(Node::start)?;
     cluster.nodes[0].wait_line(&format!("https://{api}"))?;
     cluster.wait_until_whole()?;
+    cluster.open_new_disks()?;
     Ok(cluster)
 }
 

@@ -10,7 +10,7 @@ use crate::cluster::Gateway::{Iscsi, Nbd, Nfs};
 use crate::cluster::{CONVERGE_TIMEOUT, Cluster, DevStart, Node, free_ports, wait_until};
 use crate::run::{expected, limited};
 
-const IMAGE_BYTES: u64 = 16 << 20;
+const IMAGE_BYTES: u64 = 48 << 20;
 /// Runs a program under an account that cannot bind a port below 1024.
 const UNPRIVILEGED: [&str; 4] = ["setpriv", "--reuid=2000", "--regid=2000", "--clear-groups"];
 /// The owner of the private file.

@@ -69,7 +69,9 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let nodes = &mut cluster.nodes;
     let key = server.ask("key create app")?;
     let secrets = [SECRET, key["secret"].as_str().context("no secret")?];
-    server.ask(&format!("disk create open 1GiB --description {SECRET}"))?;
+    server.ask(&format!(
+        "disk create open 1GiB --allow-ip any --description {SECRET}"
+    ))?;
     step("risks have a cure, and are no failure", || {
         let open = "may write open\n           cure: name the hosts";
         server.diagnose(0, &["ok       clocks", open, "no backup is scheduled"])

@@ -96,6 +96,7 @@ impl Server {
         cluster.nodes[VICTIM].mount_drive(FLASH)?;
         cluster.nodes.iter_mut().try_for_each(|node| node.start())?;
         cluster.wait_until("status", |status| status["health"] == "ok")?;
+        cluster.open_new_disks()?;
         cluster.ask(&format!("disk create db {REGION_BYTES}"))?;
         cluster.ask(&format!("disk create wide {CONTAINERS}GiB"))?;
         cluster.url("wide")?;

@@ -13,6 +13,8 @@ pub(crate) const IMAGE_BYTES: u64 = 320 << 20;
 /// Beside the tree: files whose contents nobody could make up, so that most of the image is data.
 const FILLER_FILES: u64 = 24;
 const FILLER_FILE_BYTES: usize = 8 << 20;
+/// The largest block of ext4.
+const BLOCK_BYTES: u64 = 4096;
 
 /// Makes the image in `folder`. Another edition has the same tree and other filler.
 pub(crate) fn make(folder: &Path, edition: u64) -> anyhow::Result<PathBuf> {
@@ -26,9 +28,19 @@ pub(crate) fn make_small(folder: &Path, bytes: u64) -> anyhow::Result<PathBuf> {
 
 /// Copies the repository's files whose paths begin with `prefix` below `tree`, and counts them.
 pub(crate) fn copy_sources(tree: &Path, prefix: &str) -> anyhow::Result<usize> {
-    let root = repository::root();
+    copy_within(tree, prefix, u64::MAX)
+}
+
+/// As [`copy_sources`], but only the first files, which fit into `room` bytes of whole blocks.
+fn copy_within(tree: &Path, prefix: &str, room: u64) -> anyhow::Result<usize> {
+    let (root, mut taken) = (repository::root(), 0);
     let mut names = repository::files(&root)?;
     names.retain(|name| name.starts_with(prefix));
+    names.retain(|name| {
+        let bytes = root.join(name).metadata().map_or(0, |file| file.len());
+        taken += bytes.next_multiple_of(BLOCK_BYTES);
+        taken <= room
+    });
     for name in &names {
         let copy = tree.join(name);
         let parent = copy.parent().expect("it has the tree above it");
@@ -46,7 +58,9 @@ pub(crate) fn make_with(
     fillers: u64,
 ) -> anyhow::Result<PathBuf> {
     let tree = folder.join("tree");
-    copy_sources(&tree.join("source"), "")?;
+    // The repository grows, and the journal and the inode tables need room too.
+    let room = (bytes - fillers * FILLER_FILE_BYTES as u64) / 4 * 3;
+    copy_within(&tree.join("source"), "", room)?;
     let filler = tree.join("filler");
     std::fs::create_dir_all(&filler)?;
     for number in 0..fillers {

@@ -16,6 +16,9 @@ use crate::upgrade::model::Model;
 use crate::upgrade::release::{RELEASES, Release};
 use crate::upgrade::script::Action;
 
+/// The feature level that brought the settings.
+const LEVEL_SETTINGS: u64 = 3;
+
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let mut summaries = Vec::new();
     for release in RELEASES {
@@ -52,6 +55,12 @@ fn take_over(release: &'static Release, folder: &Path) -> anyhow::Result<String>
         step("finalise", || cluster.cli().finalise())?
     };
     step("continue its script", || {
+        // `dev` could not store that when it started on a cluster without settings.
+        if release.level < LEVEL_SETTINGS {
+            cluster
+                .cli()
+                .ask(&["cluster", "set", "new-disks", "open"])?;
+        }
         for action in release.script.continued {
             let performed = cluster.perform(*action, &mut model);
             performed.with_context(|| format!("{action:?}"))?;

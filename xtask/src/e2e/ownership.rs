@@ -25,6 +25,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("write a disk of one copy", || {
         cluster.nodes.iter_mut().try_for_each(|node| node.start())?;
         cluster.wait_until("status", |status| status["health"] == "ok")?;
+        cluster.open_new_disks()?;
         cluster.ask(&format!(
             "disk create lone {CONTAINERS}GiB --replication-factor 1"
         ))?;

@@ -26,6 +26,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("it says ready, and then serving", || start(node))?;
     step("it has raised its soft limit", || check_limit(node))?;
     let url = step("a disk is created", || {
+        cluster.open_new_disks()?;
         cluster.ask(&format!("disk create {DISK} 1GiB --replication-factor 1"))?;
         cluster.url(DISK)
     })?;

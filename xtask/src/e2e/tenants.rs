@@ -204,7 +204,7 @@ fn chap(site: &Site, folder: &Path) -> anyhow::Result<()> {
     }
     ensure!(!site.is_seen_over_nbd()?, "NBD bypasses CHAP");
     expected(client("iscsi-inq").arg(site.iscsi_url("demo")))?;
-    site.set("--no-chap --no-mutual-chap")
+    site.set("--no-chap --no-mutual-chap --allow-ip any")
 }
 
 /// Requests a second when an iSCSI client writes and an NBD client reads `count` times each.

@@ -174,6 +174,7 @@ impl<'a> Site<'a> {
         }
         std::fs::write(folder.join("faults.toml"), faults)?;
         cluster.wait_until_whole()?;
+        cluster.open_new_disks()?;
         cluster.ask("disk create precious 1GiB")?;
         std::fs::write(folder.join("token"), cluster.token("tester", "operator")?)?;
         let urls = |gateway| {
