@@ -110,12 +110,15 @@ pub(crate) fn run(
                 (session.wait(CHANGING, client.remove_exports(&seen, &ranges))).await?
             }
         };
-        if !details.warnings.is_empty() {
+        if !details.warnings.is_empty() && !session.options.json {
             eprintln!("{}", render::warnings(&details.warnings).trim_start());
         }
         let exports = &details.access.exports;
         match session.options.json {
-            true => say!("{}", render::json(&json!({ "exports": exports }))),
+            true => say!(
+                "{}",
+                render::json(&json!({ "exports": exports, "warnings": details.warnings }))
+            ),
             false => say!("{}", exports_table(&details)),
         }
         Ok(())
