@@ -169,6 +169,8 @@ fn start(server: &Server<'_>) -> anyhow::Result<Cluster> {
     let plan = Cluster::plan(server.0).key_file().configure(.., |config| {
         config.serve(&[Iscsi]);
         config.set(json!({ "iscsi": { "chap_user": "host", "chap_secret": SECRET } }));
+        // So that the nodes' CHAP does not protect the disk `open`.
+        config.set(json!({ "iscsi": { "exports": ["guarded"] } }));
     });
     // Not `start`, since `status --wait` must do the waiting.
     let mut cluster = plan.prepare()?;
