@@ -131,6 +131,9 @@ impl DevCluster {
                 ask(&[&["disk", "create", name, "1GiB"], &share[..], options].concat())
             }
             CreateOpenShare(name) => ask(&["share", "create", name, "1GiB"]),
+            Action::TrustRoot(name) => {
+                ask(&["disk", "set", name, "--export=127.0.0.1,no-root-squash"])
+            }
             PutFile(share, name, length) => self.clients.put_file(share, name, &model.body(length)),
             SetXattr(share, file, name, length) => {
                 self.clients

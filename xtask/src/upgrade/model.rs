@@ -141,7 +141,13 @@ impl Model {
             CloneOf(snapshot, new) => self.copy(snapshot, new)?,
             Backup(name) => self.copy(name, &format!("{name}@backup"))?,
             Restore(name, new) => self.copy(&format!("{name}@backup"), new)?,
-            CreateLimitedKey(_) | BackupMetadata | SplitShard | AddPools | Restart | AwaitFlush
+            CreateLimitedKey(_)
+            | BackupMetadata
+            | SplitShard
+            | AddPools
+            | Restart
+            | Action::TrustRoot(_)
+            | AwaitFlush
             | Await(_) => {}
         }
         Ok(())

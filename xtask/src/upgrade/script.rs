@@ -40,6 +40,8 @@ pub(crate) enum Action {
     CreateShare(&'static str, &'static [&'static str]),
     /// Name of a share that has no export.
     CreateOpenShare(&'static str),
+    /// Share. It exports the share to this machine's root.
+    TrustRoot(&'static str),
     /// Share, name of a new file, length.
     PutFile(&'static str, &'static str, usize),
     /// Share, file, name of an extended attribute, length of its value.
@@ -410,6 +412,8 @@ pub(super) const OPEN_AND_CLUSTERED: Script = Script {
         PutObject("objects", "sse-s3/key", 9000),
         CloneOf("demo@old", "demo-then"),
         CloneOf("open@old", "open-then"),
+        // Its parent has no export to pass on, so it squashes root like any new share.
+        Action::TrustRoot("open-then"),
         Restore("demo", "demo-restored"),
         Restore("masked", "masked-restored"),
         Restore("exported", "exported-restored"),
