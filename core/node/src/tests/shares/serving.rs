@@ -46,7 +46,7 @@ async fn a_server_exports_the_configured_shares_and_names_their_clients() {
     let elsewhere = json!({"access": {"exports": [{"clients": "192.0.2.0/24"}]}});
     change(&admin, "home", elsewhere).await.unwrap();
     assert!(client.attributes(root).await.is_err());
-    let open = json!({"access": {"exports": []}});
+    let open = json!({"access": {"exports": [{"clients": "*"}]}});
     change(&admin, "home", open).await.unwrap();
     client.attributes(root).await.unwrap();
 
