@@ -145,7 +145,7 @@ pub(crate) struct Expire {
     #[arg(long, value_name = "N", group = "keep")]
     keep_last: Option<u32>,
     /// Keep the backups whose snapshots are younger than this, such as 30d or 6mo
-    #[arg(long, value_name = "TIME", group = "keep", value_parser = duration::parse_long)]
+    #[arg(long, value_name = "TIME", group = "keep", value_parser = duration::parse_retention)]
     keep_within: Option<Duration>,
     /// Only list what would be deleted
     #[arg(long)]

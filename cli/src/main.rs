@@ -32,7 +32,6 @@ mod destination;
 mod dev;
 mod disk;
 mod doctor;
-mod duration;
 mod exit;
 mod failure;
 mod gateway;
@@ -85,7 +84,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand, ValueEnum};
-use hedgerow_env::Level;
+use hedgerow_env::{Level, duration};
 use hedgerow_runtime::allocator;
 
 use crate::client::{ClientOptions, Session};

@@ -309,7 +309,7 @@ mod tests {
     fn values_are_read_as_typed_and_shown_as_they_can_be_typed() {
         for (key, value, shown) in [
             ("rebuild-after", "90 s", "1m30s"),
-            ("rebuild_after", "default", "5m"),
+            ("rebuild_after", "default", "5min"),
             ("background-rate", "100MiB", "100 MiB/s"),
             ("background-rate", "1.5GB/s", "1.5 GiB/s"),
             ("background-rate", "Unlimited", "unlimited"),

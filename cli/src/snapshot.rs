@@ -86,7 +86,7 @@ pub(crate) struct CreateSnapshot {
     #[arg(long, default_value = "")]
     description: String,
     /// Delete the snapshot after this time, such as 12h, 7d, 2w or 6mo [default: never]
-    #[arg(long, value_name = "TIME", value_parser = duration::parse_long)]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_retention)]
     keep: Option<Duration>,
 }
 

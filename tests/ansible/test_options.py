@@ -87,6 +87,8 @@ def api(monkeypatch):
         (Disk, DISK | {"initiators": "Any"}, "access", {"initiators": ["any"]}),
         (Tenant, {"name": "acme", "quota": "2Gi"}, "quota_bytes", 2 * GIB),
         (BackupSchedule, SCHEDULE | {"keep_within": "2w"}, "keep_within_seconds", 14 * DAY),
+        (BackupSchedule, SCHEDULE | {"keep_within": "24h30m"}, "keep_within_seconds", 88_200),
+        (BackupSchedule, SCHEDULE | {"every": "15m"}, "every_seconds", 900),
         (BackupSchedule, SCHEDULE | {"keep_within": "6mo"}, "keep_within_seconds", 180 * DAY),
         (BackupSchedule, SCHEDULE | {"keep_within": 0}, "keep_within_seconds", None),
         (BackupSchedule, SCHEDULE | {"every": "1h 30Min"}, "every_seconds", 5400),
@@ -107,6 +109,10 @@ def test_values_are_read_as_on_the_command_line(api, module, options, field, val
     [
         (BackupSchedule, SCHEDULE | {"keep_within": 30}, "keep_within: 30 has no unit"),
         (BackupSchedule, SCHEDULE | {"keep_within": "6M"}, "mo for months"),
+        (BackupSchedule, SCHEDULE | {"keep_within": "6m"}, "6mo for months"),
+        (BackupSchedule, SCHEDULE | {"keep_within": "1d6m"}, "6mo for months"),
+        (BackupSchedule, SCHEDULE | {"keep_within": "2y5m7d"}, "5mo for months"),
+        (BackupSchedule, SCHEDULE | {"every": "1y6m"}, "6mo for months"),
         (BackupSchedule, SCHEDULE | {"every": "1h30"}, "is not a time such as"),
         (BackupSchedule, SCHEDULE | {"every": "1500ms"}, "whole number of seconds"),
         (BackupSchedule, SCHEDULE | {"at": 1350}, "Write the time in quotes"),
@@ -174,7 +180,7 @@ def test_an_export_stays_read_only_unless_the_task_says_otherwise(api):
 
 
 def test_check_mode_refuses_a_new_retention_below_one_interval(api):
-    short = SCHEDULE | {"keep_within": "6m", "_ansible_check_mode": True}
+    short = SCHEDULE | {"keep_within": "6min", "_ansible_check_mode": True}
     assert "at least one interval" in api.run(BackupSchedule, **short)
     assert api.run(BackupSchedule, **short, keep_last=3) == ""
     stored = {"target": "old", "every_seconds": DAY, "keep_within_seconds": 360}

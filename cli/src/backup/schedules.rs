@@ -67,7 +67,7 @@ pub(crate) struct SetSchedule {
     keep_last: Option<u32>,
     /// Keep the backups that are younger than this, such as 30d or 6mo. Without --keep-last, it is
     /// at least the interval
-    #[arg(long, value_name = "TIME", group = "keep", value_parser = duration::parse_long)]
+    #[arg(long, value_name = "TIME", group = "keep", value_parser = duration::parse_retention)]
     keep_within: Option<Duration>,
     #[command(flatten)]
     flags: ContentFlags,

@@ -22,7 +22,7 @@ fn backup(text: &str) -> Result<Backup, String> {
     if text.eq_ignore_ascii_case("none") {
         return Ok(Backup(None));
     }
-    match duration::parse_long(text).map(|keep| keep.as_secs()) {
+    match duration::parse_retention(text).map(|keep| keep.as_secs()) {
         Ok(keep_seconds @ DAY_SECONDS..) => Ok(Backup(Some(SnapshotSchedule {
             every_seconds: DAY_SECONDS,
             keep_seconds,
@@ -39,11 +39,11 @@ pub(super) struct ScheduleFlags {
     #[arg(long, value_name = "TIME", value_parser = backup)]
     #[arg(conflicts_with_all = ["snapshot_every", "snapshot_keep"])]
     backup: Option<Backup>,
-    /// Take a snapshot now and then at this interval, such as 15m or 1h
+    /// Take a snapshot now and then at this interval, such as 15min or 1h
     #[arg(long, value_name = "TIME", value_parser = duration::parse_long)]
     snapshot_every: Option<Duration>,
     /// Keep each scheduled snapshot this long, such as 30d. The newest is always kept
-    #[arg(long, value_name = "TIME", value_parser = duration::parse_long)]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_retention)]
     snapshot_keep: Option<Duration>,
 }
 
@@ -173,14 +173,22 @@ mod tests {
             ),
             (&["--backup 1mo", "--backup none"], "none"),
             (
+                &[
+                    "--snapshot-every 1m --snapshot-keep 6min",
+                    "--snapshot-every 2m",
+                ],
+                "every 2min, kept for 6min",
+            ),
+            (
                 &["--snapshot-every 15m --snapshot-keep 1y"],
-                "every 15m, kept for 365d",
+                "every 15min, kept for 365d",
             ),
         ] {
             assert_eq!(check(lines).unwrap(), expected);
         }
         for (line, expected) in [
             ("--backup 2m", "2mo"),
+            ("--snapshot-every 1m --snapshot-keep 6m", "6mo for months"),
             ("--snapshot-every 1h", "needs both"),
             (
                 "--snapshot-every 1d --snapshot-keep 1h",

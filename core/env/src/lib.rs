@@ -16,6 +16,7 @@ mod cluster_time;
 mod detachable;
 mod disk;
 mod drain;
+pub mod duration;
 mod env;
 mod events;
 mod host_tls;

@@ -3,7 +3,9 @@
 //! Does not: know the allowed copies, classes or placements. The cluster checks those.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use hedgerow_env::duration;
 use serde_json::{Map, Value, json};
 
 use crate::disk::Disk;
@@ -15,18 +17,6 @@ pub(crate) const MIB: u64 = 1 << 20;
 /// The cluster's limit.
 const SIZE_BYTES_MAX: u64 = 1 << 60;
 const DAY_SECONDS: u64 = 86_400;
-const DAY_MS: u64 = DAY_SECONDS * 1000;
-/// The command line's units of time: the length in milliseconds, and the spellings.
-const TIME_UNITS: [(u64, &[&str]); 8] = [
-    (365 * DAY_MS, &["y", "year", "years"]),
-    (30 * DAY_MS, &["mo", "month", "months"]),
-    (7 * DAY_MS, &["w", "week", "weeks"]),
-    (DAY_MS, &["d", "day", "days"]),
-    (3_600_000, &["h", "hr", "hrs", "hour", "hours"]),
-    (60_000, &["m", "min", "mins", "minute", "minutes"]),
-    (1000, &["s", "sec", "secs", "second", "seconds"]),
-    (1, &["ms"]),
-];
 
 #[derive(Clone, Copy)]
 enum Form {
@@ -37,6 +27,8 @@ enum Form {
     Size,
     Rate,
     Duration,
+    /// A time that decides what is deleted.
+    Retention,
 }
 
 /// An option, its field in the API's `DiskSpec`, and the form of its value.
@@ -66,8 +58,8 @@ const OPTIONS: &[(&str, &str, Form)] = &[
     ("max-iops", "qos/max_iops", Form::Number),
     ("max-bandwidth", "qos/max_bytes_per_second", Form::Rate),
     ("snapshot-every", "schedule/every_seconds", Form::Duration),
-    ("snapshot-keep", "schedule/keep_seconds", Form::Duration),
-    ("backup", "backup", Form::Duration),
+    ("snapshot-keep", "schedule/keep_seconds", Form::Retention),
+    ("backup", "backup", Form::Retention),
 ];
 
 /// Fields that a volume keeps for life, and that a clone takes from its parent.
@@ -182,10 +174,8 @@ fn value(key: &str, text: &str, form: Form) -> Result<Value> {
             bytes_per_second(text).map(Value::from),
             "use a rate such as 100MiB/s",
         ),
-        Form::Duration => (
-            seconds(text).map(Value::from),
-            "use a time with a unit, such as 30m, 1h, 7d, 2w or 6mo",
-        ),
+        Form::Duration => return seconds(key, duration::parse_long(text)),
+        Form::Retention => return seconds(key, duration::parse_retention(text)),
     };
     value.ok_or_else(|| Kind::Invalid.because(format!("{key}={text:?}: {advice}")))
 }
@@ -221,24 +211,9 @@ fn bytes_per_second(text: &str) -> Option<u64> {
     size("", amount).ok().filter(|_| is_per_second)
 }
 
-/// Reads `90s`, `1.5h`, `1h30m` or `2 weeks` as the CLI does: every number needs a unit, and the sum
-/// is a whole number of seconds above 0.
-fn seconds(text: &str) -> Option<u64> {
-    // Other programs read a capital M as months.
-    let mut units = text.split(|one: char| !one.is_ascii_alphabetic());
-    if units.any(|unit| unit == "M") {
-        return None;
-    }
-    let (mut rest, mut total_ms) = (text.to_owned(), 0_u64);
-    while !rest.is_empty() {
-        let (number, tail) = split_unit(&rest);
-        let end = tail.find(|one: char| !one.is_ascii_alphabetic());
-        let (unit, tail) = tail.split_at(end.unwrap_or(tail.len()));
-        let (unit_ms, _) = TIME_UNITS.iter().find(|(_, names)| names.contains(&unit))?;
-        total_ms = total_ms.checked_add(scaled(number, *unit_ms)?)?;
-        rest = tail.to_owned();
-    }
-    (total_ms > 0 && total_ms.is_multiple_of(1000)).then_some(total_ms / 1000)
+fn seconds(key: &str, parsed: std::result::Result<Duration, String>) -> Result<Value> {
+    let time = parsed.map_err(|problem| Kind::Invalid.because(format!("{key}: {problem}")))?;
+    Ok(time.as_secs().into())
 }
 
 /// A decimal `number` times `unit`, rounded up.
@@ -290,7 +265,13 @@ mod tests {
             ("compression=yes", "true or false"),
             ("replication-factor=-1", "a number"),
             ("snapshot-every=1h", "both"),
-            ("backup=0d", "a time"),
+            ("backup=0d", "at least 1s"),
+            ("backup=6m", "6mo for months"),
+            (
+                "snapshot-every=1m snapshot-keep=6m",
+                "snapshot-keep: \"6m\"",
+            ),
+            ("snapshot-every=1M snapshot-keep=1y", "1mo for months"),
             ("backup=30", "with a unit"),
             ("max-bandwidth=1G/h", "a rate"),
             ("allow-ip=", "commas"),
@@ -303,6 +284,7 @@ mod tests {
 
     #[test]
     fn times_and_rates_are_read_as_on_the_command_line() {
+        let seconds = |text| value("every", text, Form::Duration).ok()?.as_u64();
         for text in ["90m", "5400s", "1.5h", "1h30m", "1 Hour 30 min"] {
             assert_eq!(seconds(text), Some(5400), "{text}");
         }

@@ -25,6 +25,13 @@ impl Time {
     /// A bare number is refused, since it could have any unit.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let wrong = || format!("{text:?} is not a time such as \"250ms\", \"1.5s\" or \"2m30s\"");
+        // Other programs read a capital M as months.
+        if text
+            .split(|it: char| !it.is_alphabetic())
+            .any(|unit| unit == "M")
+        {
+            return Err(wrong());
+        }
         let lower = text.to_lowercase();
         let (mut rest, mut seconds) = (lower.trim(), 0.0);
         loop {

@@ -204,7 +204,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-jepsen",
         ],
     ),
-    ("hedgerow-volumes", &[]),
+    ("hedgerow-volumes", &["hedgerow-env"]),
     ("xtask", &[]),
 ];
 

@@ -34,8 +34,8 @@ QUANTITIES: dict[str, tuple[str, Callable[[str, str], int]]] = {
     "max_bandwidth": ("max_bytes_per_second", units.rate),
     "every": ("every_seconds", units.duration),
     "at": ("at_seconds", units.time_of_day),
-    "keep": ("keep_seconds", units.duration),
-    "keep_within": ("keep_within_seconds", units.duration),
+    "keep": ("keep_seconds", units.retention),
+    "keep_within": ("keep_within_seconds", units.retention),
 }
 SECRETS = ("api_token", "chap_secret", "nvme_secret", "nvme_controller_secret")
 BYTE_ORDER_MARK = "\ufeff"

@@ -38,7 +38,7 @@ TIME_UNITS = {
 }
 # The bounds on digits keep the arithmetic short, whatever the input.
 NUMBER = r"[0-9]{1,20}(?:\.[0-9]{0,9})?"
-TIME_PART = rf"({NUMBER}|\.[0-9]{{1,9}})\s*([a-z]+)\s*"
+TIME_PART = rf"({NUMBER}|\.[0-9]{{1,9}})\s*([A-Za-z]+)\s*"
 
 
 def size(option: str, text: str, block_size: int = 1) -> int:
@@ -79,21 +79,12 @@ def rate(option: str, text: str) -> int:
 
 def duration(option: str, text: str) -> int:
     """A time such as 12h, 2w or 1h30m. Only 0 needs no unit."""
-    lower = text.strip().lower()
-    if re.fullmatch("0+", lower):
-        return 0
-    if re.fullmatch(NUMBER, lower):
-        raise Failure(f"{option}: {lower} has no unit. Write a time such as {lower}h or {lower}d")
-    if "M" in re.findall("[A-Za-z]+", text):
-        raise Failure(f"{option}: {text!r}: write mo for months, or min for minutes")
-    parts = re.findall(TIME_PART, lower)
-    is_complete = parts and not re.sub(TIME_PART, "", lower)
-    if not is_complete or any(unit not in TIME_UNITS for _, unit in parts):
-        raise Failure(f"{option}: {text!r} is not a time such as 30s, 15m, 12h, 7d, 2w, 6mo or 1y")
-    seconds = sum(Fraction(number) * TIME_UNITS[unit] for number, unit in parts)
-    if seconds != int(seconds):
-        raise Failure(f"{option}: {text!r} is not a whole number of seconds")
-    return int(seconds)
+    return _seconds(option, text, is_retention=False)
+
+
+def retention(option: str, text: str) -> int:
+    """A time that decides what is deleted. A lone m is refused: in restic it means months."""
+    return _seconds(option, text, is_retention=True)
 
 
 def time_of_day(option: str, text: str) -> int:
@@ -115,6 +106,39 @@ def timeout(option: str, text: str) -> int:
     """A time limit. These options are documented in seconds, so they need no unit."""
     plain = text.strip()
     return duration(option, plain + "s" if re.fullmatch(NUMBER, plain) else plain)
+
+
+def _seconds(option: str, text: str, is_retention: bool) -> int:
+    plain = text.strip()
+    if re.fullmatch("0+", plain):
+        return 0
+    if re.fullmatch(NUMBER, plain):
+        raise Failure(f"{option}: {plain} has no unit. Write a time such as {plain}h or {plain}d")
+    parts = re.findall(TIME_PART, plain)
+    is_complete = parts and not re.sub(TIME_PART, "", plain)
+    if not is_complete or any(unit.lower() not in TIME_UNITS for _, unit in parts):
+        raise Failure(f"{option}: {text!r} is not a time such as 30s, 15min, 12h, 7d, 6mo or 1y")
+    lengths = [None, *(TIME_UNITS[unit.lower()] for _, unit in parts), None]
+    for index, (number, unit) in enumerate(parts):
+        is_minutes = _is_minutes(lengths[index], lengths[index + 2], is_retention)
+        if unit == "M" or (unit == "m" and not is_minutes):
+            raise Failure(
+                f"{option}: {text!r} is ambiguous: write {number}mo for months, or {number}min "
+                "for minutes"
+            )
+    seconds = sum(Fraction(number) * TIME_UNITS[unit.lower()] for number, unit in parts)
+    if seconds != int(seconds):
+        raise Failure(f"{option}: {text!r} is not a whole number of seconds")
+    return int(seconds)
+
+
+def _is_minutes(before: Fraction | None, after: Fraction | None, is_retention: bool) -> bool:
+    """Whether an m between these units is minutes. In restic's 1y6m or 5m7d it is months."""
+    if after is not None and after >= DAY_SECONDS:
+        return False
+    if before == TIME_UNITS["h"] or (after is not None and after <= 1):
+        return True
+    return before != TIME_UNITS["y"] and not is_retention
 
 
 def _exact_size(option: str, text: str) -> Fraction:
