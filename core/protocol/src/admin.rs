@@ -337,6 +337,7 @@ impl AdminRequest {
                 | crate::SnapshotRequest::RenewGrants { .. }
                 | crate::SnapshotRequest::FindUnreadable { .. },
             ) => 27,
+            Self::Snapshots(crate::SnapshotRequest::RevertDisk { .. }) => 28,
             Self::Snapshots(_) | Self::Backup(_) => 7,
             Self::Kms(_) | Self::Buckets(crate::BucketRequest::Transfer(_)) => 10,
             Self::Buckets(

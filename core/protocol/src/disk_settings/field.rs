@@ -122,6 +122,8 @@ impl DiskEntry {
         extensions.copy_options(&self.options.extensions);
         self.options.report_erasure(&mut extensions);
         self.report_tenancy(&mut extensions);
+        let protector = self.options.extensions.protected_by();
+        extensions.set_protected_by(protector.filter(|tenant| *tenant == self.record.tenant));
         self.ancestry().attach_to(&mut extensions);
         if let Some(mirrored) = self.options.mirrored() {
             mirrored.store_in(&mut extensions);

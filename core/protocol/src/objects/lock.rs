@@ -18,6 +18,8 @@ pub const LOCK_DOCUMENT: &str = "s3.lock";
 pub const TAG_UNLOCKED: u16 = 100;
 /// The field of the [`Settings`], without a value, that takes the operator's override away.
 pub const TAG_NO_LOCK_OVERRIDE: u16 = CRITICAL_TAG | 101;
+/// The field of the [`Settings`], without a value, by which an admin allows the override.
+pub const TAG_LOCK_OVERRIDE: u16 = 377;
 /// The field of a [`BucketStatus`] that holds the envelope [`LockStatus`].
 pub const TAG_LOCK_STATUS: u16 = 102;
 
@@ -158,14 +160,26 @@ impl Settings {
     /// Whether an operator may delete or revert a bucket that has locked versions.
     #[must_use]
     pub fn lock_override(&self) -> bool {
-        self.extensions.get(TAG_NO_LOCK_OVERRIDE).is_none()
+        self.chosen_lock_override() == Some(true)
     }
 
-    /// Sets [`Settings::lock_override`]. The root refuses to turn it on again.
-    pub fn set_lock_override(&mut self, is_allowed: bool) {
-        match is_allowed {
-            true => self.extensions.remove(TAG_NO_LOCK_OVERRIDE),
-            false => self.extensions.set(TAG_NO_LOCK_OVERRIDE, Vec::new()),
+    /// What an admin has set `lock-override` to; `None` while it is unset, which refuses.
+    #[must_use]
+    pub fn chosen_lock_override(&self) -> Option<bool> {
+        let has = |tag| self.extensions.get(tag).is_some();
+        match has(TAG_NO_LOCK_OVERRIDE) {
+            true => Some(false),
+            false => has(TAG_LOCK_OVERRIDE).then_some(true),
+        }
+    }
+
+    /// Sets [`Settings::chosen_lock_override`]. The root refuses any change from `Some(false)`.
+    pub fn set_lock_override(&mut self, chosen: Option<bool>) {
+        for (tag, value) in [(TAG_LOCK_OVERRIDE, true), (TAG_NO_LOCK_OVERRIDE, false)] {
+            match chosen == Some(value) {
+                true => self.extensions.set(tag, Vec::new()),
+                false => self.extensions.remove(tag),
+            }
         }
     }
 }

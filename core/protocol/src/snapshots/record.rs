@@ -82,7 +82,7 @@ pub struct SnapshotRecord {
     pub clones: u32,
     /// Deleted, and kept without a name until its last clone is gone or flattened.
     pub is_deleted: bool,
-    /// Later fields; none is defined.
+    /// Later fields: [`TAG_TENANT_HOLDS`](crate::TAG_TENANT_HOLDS).
     pub extensions: Extensions,
 }
 

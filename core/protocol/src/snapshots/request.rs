@@ -13,6 +13,9 @@ pub const TRANSFER_BYTES_MAX: u32 = 4 << 20;
 /// Most ranges of one page of changes.
 pub const CHANGES_PAGE_MAX: u32 = 10_000;
 
+/// The field of the [`DiskReport`] that answers a revert: the name of the snapshot that undoes it.
+pub const TAG_UNDO_SNAPSHOT: u16 = 378;
+
 /// A snapshot as the requester looked it up.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotRef {
@@ -72,8 +75,7 @@ pub enum SnapshotRequest {
         /// False removes it.
         is_held: bool,
     },
-    /// Revert a detached disk; answered [`SnapshotReply::Disk`] when it is done or after a few
-    /// seconds, whichever is first. The disk's ancestry says which.
+    /// As `RevertDisk` with `takes_undo`. A node before protocol version 28 takes no snapshot.
     Revert {
         /// Drawn by the requester; makes a retry idempotent.
         nonce: u64,
@@ -173,6 +175,18 @@ pub enum SnapshotRequest {
         offset: u64,
         /// A multiple of 512, at most [`TRANSFER_BYTES_MAX`].
         length: u32,
+    },
+    /// Revert a detached disk; answered [`SnapshotReply::Disk`] when it is done or after a few
+    /// seconds, whichever is first. The disk's ancestry says which. Since protocol version 28.
+    RevertDisk {
+        /// Drawn by the requester; makes a retry idempotent.
+        nonce: u64,
+        /// The snapshot.
+        snapshot: SnapshotRef,
+        /// The disk's generation as the requester saw it.
+        generation: Generation,
+        /// First take a snapshot that undoes the revert, and expires like the trash.
+        takes_undo: bool,
     },
 }
 

@@ -1,6 +1,7 @@
 //! `Delete`, `Expire` and `Hold`: the end of a snapshot as its user sees it.
 //!
-//! Invariant: a deleted snapshot keeps its row for as long as it has clones, and no longer.
+//! Invariants: a deleted snapshot keeps its row for as long as it has clones, and no longer; from
+//! feature level 25 on, a tenant ends only the holds that it has set.
 //! Does not: free data (`reclaim` has the shards do that).
 
 use std::collections::BTreeSet;
@@ -8,14 +9,14 @@ use std::collections::BTreeSet;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Knob, TenantId, WallTime};
 use hedgerow_protocol::{
-    DiskRecord, HOLDS_MAX, RefusalKind, RootOutcome, SnapshotId, SnapshotRecord,
-    check_snapshot_name,
+    DiskRecord, HOLDS_MAX, LEVEL_SAFE_DEFAULTS, RefusalKind, RootOutcome, SnapshotId,
+    SnapshotRecord, TAG_TENANT_HOLDS, check_snapshot_name,
 };
 
 use super::rows::{self, Summary};
 use super::{keys, live_snapshot, owned_snapshot, reclaim, snapshots_outcome};
 use crate::fields::after_prefix;
-use crate::root::tables::{Stop, invalid, refusal};
+use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::tenancy::check_owner;
 use crate::{Pair, StateError, Update, View};
 
@@ -32,11 +33,41 @@ pub(super) fn delete(
 ) -> Result<RootOutcome, Stop> {
     if let Some((disk, snapshot)) = live_snapshot(state, id)? {
         check_owner(&disk, owner)?;
+        check_tenant_may_lift(state, &disk, &snapshot, owner, |_| true)?;
         check_deletable(state, &disk, &snapshot, force)?;
         remove(state, &disk, snapshot)?;
         reclaim::advance(state, index, disk.disk)?;
     }
     Ok(RootOutcome::Done)
+}
+
+/// Refuses if `owner` asks to release or force a hold that the provider has set; `is_lifted` says
+/// which holds the command would end.
+pub(in crate::root) fn check_tenant_may_lift(
+    view: &dyn View,
+    disk: &DiskRecord,
+    snapshot: &SnapshotRecord,
+    owner: Option<TenantId>,
+    is_lifted: impl Fn(&str) -> bool,
+) -> Result<(), Stop> {
+    let Some(tenant) = marked_tenant(view, owner)? else {
+        return Ok(());
+    };
+    let Some(hold) = snapshot.provider_holds(tenant).find(|hold| is_lifted(hold)) else {
+        return Ok(());
+    };
+    let message = format!(
+        "snapshot {}@{} has the provider's hold {hold}, which a tenant can neither release nor \
+         force: ask an operator to release it",
+        disk.name, snapshot.name
+    );
+    Err(refusal(RefusalKind::FORBIDDEN, message))
+}
+
+/// `owner`, from the feature level at which a tenant's holds are told from the provider's.
+fn marked_tenant(view: &dyn View, owner: Option<TenantId>) -> Result<Option<TenantId>, StateError> {
+    let has_marks = tables::feature_level(view)? >= LEVEL_SAFE_DEFAULTS;
+    Ok(owner.filter(|_| has_marks))
 }
 
 pub(super) fn check_deletable(
@@ -92,6 +123,7 @@ pub(super) fn hide(
         state.delete(&keys::of_snapshot(keys::SCHEDULED, snapshot.id))?;
         snapshot.is_deleted = true;
         snapshot.holds.clear();
+        snapshot.extensions.remove(TAG_TENANT_HOLDS);
         rows::write_snapshot(state, snapshot)?;
     }
     Ok(())
@@ -141,16 +173,14 @@ pub(super) fn hold(
     is_held: bool,
 ) -> Result<RootOutcome, Stop> {
     check_snapshot_name("hold", hold).map_err(invalid)?;
-    let (_, mut snapshot) = owned_snapshot(state, id, owner)?;
-    snapshot.holds.retain(|known| known != hold);
-    if is_held {
-        if snapshot.holds.len() >= HOLDS_MAX {
-            let message = format!("a snapshot has at most {HOLDS_MAX} holds: release some");
-            return Err(refusal(RefusalKind::QUOTA_EXCEEDED, message));
-        }
-        snapshot.holds.push(hold.to_owned());
-        snapshot.holds.sort();
+    let (disk, mut snapshot) = owned_snapshot(state, id, owner)?;
+    if !is_held {
+        check_tenant_may_lift(state, &disk, &snapshot, owner, |known| known == hold)?;
+    } else if snapshot.holds.iter().filter(|known| *known != hold).count() >= HOLDS_MAX {
+        let message = format!("a snapshot has at most {HOLDS_MAX} holds: release some");
+        return Err(refusal(RefusalKind::QUOTA_EXCEEDED, message));
     }
+    snapshot.set_hold(hold, is_held, marked_tenant(state, owner)?);
     rows::write_snapshot(state, &snapshot)?;
     Ok(snapshots_outcome(vec![snapshot]))
 }
