@@ -138,7 +138,7 @@ impl Bucket {
 
     /// With its configuration as it is now.
     pub(crate) async fn refreshed(&self) -> Result<Self, ObjectError> {
-        self.store.describe(Arc::clone(&self.entry)).await
+        self.store.describe_as_stored(Arc::clone(&self.entry)).await
     }
 
     /// The exact totals.

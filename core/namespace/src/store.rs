@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use hedgerow_env::{BoxFuture, Env, Knob, VirtualDiskId};
 use hedgerow_iam::{Caller, CredentialError, key_of_session};
 use hedgerow_protocol::{
@@ -47,6 +48,7 @@ struct Inner {
     env: Env,
     service: Arc<dyn ObjectService>,
     configs: Mutex<Configs>,
+    handing_over: tokio::sync::Mutex<()>,
 }
 
 impl ObjectStore {
@@ -57,6 +59,7 @@ impl ObjectStore {
             env,
             service,
             configs: Mutex::default(),
+            handing_over: tokio::sync::Mutex::default(),
         }))
     }
 
@@ -122,16 +125,26 @@ impl ObjectStore {
         }
     }
 
-    /// The bucket of this entry, with its configuration as it is now.
+    /// The bucket of this entry, with its configuration as it is now. If its change of tenant has
+    /// yet to drop its grants, that is done first.
     ///
     /// # Errors
     /// [`ObjectError`].
     pub async fn describe(&self, entry: Arc<BucketEntry>) -> Result<Bucket, ObjectError> {
-        self.describe_boxed(entry).await
+        let bucket = self.describe_as_stored(entry).await?;
+        match bucket.is_handover_due() {
+            true => bucket.complete_handover().boxed().await,
+            false => Ok(bucket),
+        }
+    }
+
+    /// Keeps the requests that find the same change of tenant from each dropping the grants.
+    pub(crate) async fn handover_turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.0.handing_over.lock().await
     }
 
     #[inline(never)]
-    fn describe_boxed(
+    pub(crate) fn describe_as_stored(
         &self,
         entry: Arc<BucketEntry>,
     ) -> BoxFuture<'_, Result<Bucket, ObjectError>> {

@@ -72,9 +72,11 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     server.ask(&format!(
         "disk create open 1GiB --allow-ip any --description {SECRET}"
     ))?;
+    server.ask("disk clone open view --read-only")?;
     step("risks have a cure, and are no failure", || {
         let open = "may write open\n           cure: name the hosts";
-        server.diagnose(0, &["ok       clocks", open, "no backup is scheduled"])
+        let unsaved = "no backup is scheduled";
+        server.diagnose(0, &["ok       clocks", open, "may read view\n", unsaved])
     })?;
     step("every node checks a new backup target", || {
         add_target(&server)

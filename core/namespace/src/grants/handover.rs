@@ -3,8 +3,8 @@
 //! Invariant: after [`revoke`], [`carried_grants`] finds nothing, and every `Deny` is still there.
 
 use bytes::Bytes;
-use hedgerow_env::TenantId;
-use hedgerow_protocol::{BucketConfig, ObjectError};
+use hedgerow_env::{TenantId, VirtualDiskId};
+use hedgerow_protocol::{BucketConfig, DiskRecord, ObjectError};
 
 use super::acl::Acl;
 use super::container::{self, ContainerSettings};
@@ -18,6 +18,31 @@ use crate::format::revocations::{ACL, Revocations};
 pub const NOTIFICATION_RULES: &str = "notification rules";
 /// How a refusal names the ACLs that a [`GrantSurvey`] finds.
 pub const OBJECT_ACLS: &str = "ACLs of objects";
+
+/// The document that names the tenant under which a bucket loses its grants.
+const HANDOVER: &str = "handover";
+
+/// It names the bucket too, so that the mark has no effect on a clone or a restored copy.
+fn handover_mark(bucket: VirtualDiskId, tenant: TenantId) -> String {
+    format!("{} {}", bucket.0, tenant.0)
+}
+
+/// Marks a bucket to lose its grants once it belongs to a tenant. `None` removes the mark.
+pub fn mark_handover(config: &mut BucketConfig, mark: Option<(VirtualDiskId, TenantId)>) {
+    match mark {
+        Some((bucket, tenant)) => {
+            (config.documents).insert(HANDOVER.into(), handover_mark(bucket, tenant))
+        }
+        None => config.documents.remove(HANDOVER),
+    };
+}
+
+/// Whether `bucket` now has the tenant that [`mark_handover`] named.
+#[must_use]
+pub fn is_handover_due(config: &BucketConfig, bucket: &DiskRecord) -> bool {
+    let mark = config.documents.get(HANDOVER);
+    mark.is_some_and(|mark| *mark == handover_mark(bucket.disk, bucket.tenant))
+}
 
 fn has_shared_acl(stored: &Documents) -> bool {
     Acl::of(stored).is_some_and(|acl| !acl.is_private())

@@ -23,7 +23,10 @@ use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{BucketConfig, ObjectError, encode};
 
 pub use self::container::{ContainerSettings, TEMP_URL_KEYS, TenantIds, tenant_of_item};
-pub use self::handover::{GrantSurvey, NOTIFICATION_RULES, OBJECT_ACLS, carried_grants, revoke};
+pub use self::handover::{
+    GrantSurvey, NOTIFICATION_RULES, OBJECT_ACLS, carried_grants, is_handover_due, mark_handover,
+    revoke,
+};
 pub use self::mirror::unmirrored_settings;
 pub use self::policy::{POLICY, POLICY_KEYS, POLICY_TENANTS};
 pub use self::restore::GrantRestorer;

@@ -11,7 +11,7 @@ use hedgerow_env::{Env, Instant};
 use hedgerow_protocol::ObjectError;
 
 /// A deleted key or a former owner is honoured for this long at most.
-pub(crate) const AGE_MAX: Duration = Duration::from_secs(1);
+const AGE_MAX: Duration = hedgerow_namespace::OWNER_CACHE_TIME;
 /// Names that are remembered; a few MiB.
 const NAMES_MAX: usize = 4096;
 /// Time between look-ups of uncached names, which any client can cause: 500 a second.

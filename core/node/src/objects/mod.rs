@@ -37,7 +37,6 @@ use hedgerow_protocol::{
 };
 use hedgerow_proxy::Gate;
 
-pub(crate) use self::cache::AGE_MAX as CACHE_AGE_MAX;
 use self::catalog::Catalog;
 use self::events::Destinations;
 pub(crate) use self::front::ObjectFront;

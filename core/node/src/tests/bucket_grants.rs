@@ -1,5 +1,8 @@
 //! Reverts, clones and new tenants of a bucket whose access was narrowed after the snapshot.
 
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
 use hedgerow_admin::{AdminClient, Snapshot};
 use hedgerow_namespace::Bucket;
 use hedgerow_net::VersionRange;
@@ -223,4 +226,43 @@ async fn another_tenant_gets_the_acl_of_an_object_only_on_request() {
         .await
         .unwrap();
     assert_eq!(public(&n1, "old").await, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn grants_end_with_the_change_of_tenant_even_if_its_node_dies() {
+    let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    let (admin, other) = (n1.admin(), n2.admin());
+    closed_since_a_snapshot(&n2).await;
+    let bucket = open(&n2, "files").await;
+    let opening = bucket.configure(|config| {
+        config.documents.insert(ACL.into(), PUBLIC.into());
+        Ok::<(), ObjectError>(())
+    });
+    opening.await.unwrap();
+    create_tenants(&admin, &["acme"]).await;
+
+    // The root refuses a change that rests on an old revision, and the grants stay.
+    let stale = admin.show_disk("files").await.unwrap();
+    (change(&admin, "files", json!({"compression": true})).await).unwrap();
+    let handover = json!({"tenant": "acme", "drop_access": true});
+    let refused = admin.change_disk(&stale, from_value(handover.clone()).unwrap());
+    refused.await.unwrap_err();
+    assert_eq!(public(&n2, "files").await, ["/", "untouched"]);
+
+    let committed = async {
+        while other.show_disk("files").await.unwrap().tenant.is_none() {
+            cluster.env.sleep(Duration::from_millis(10)).await;
+        }
+    };
+    let changing = Box::pin(change(&admin, "files", handover));
+    let is_interrupted = matches!(
+        select(changing, Box::pin(committed)).await,
+        Either::Right(_)
+    );
+    assert!(is_interrupted);
+    cluster.kill(1, n1);
+    cluster.env.sleep(A_WHILE).await;
+    assert_eq!(public(&n2, "files").await, [""; 0]);
+    set_acl(&open(&n2, "files").await, "replaced", Some(PUBLIC)).await;
+    assert_eq!(public(&n2, "files").await, ["replaced"]);
 }

@@ -216,6 +216,27 @@ async fn a_nodes_chap_holds_at_every_gateway_until_its_secret_is_removed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_only_node_that_demands_a_disks_chap_is_not_removed() {
+    let (cluster, [one, two, _three]) = cluster_of(with_chap).with_three().await;
+    let _four = cluster.add(4).await;
+    create(&one, "db", json!({})).await;
+    let admin = two.admin();
+    admin.set_draining("n1", true).await.unwrap();
+    admin.wait_until_drained("n1", |_| {}).await.unwrap();
+    let refusal = admin.remove_node("n1").await.unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::InUse, "{refusal}");
+    assert!(
+        refusal.message.contains("CHAP for 1 disks (db)"),
+        "{refusal}"
+    );
+
+    let login = json!({"access": {"chap": {"user": "host", "secret": DISK_SECRET}}});
+    super::handover::change(&admin, "db", login).await.unwrap();
+    admin.remove_node("n1").await.unwrap();
+    assert!(log_in(&cluster, ("n2", "db"), None).await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_reservation_binds_nbd_and_nvme_hosts_at_every_node() {
     let (cluster, [one, two, three]) = cluster_of(without_chap).with_three().await;
     create(&one, "ordinary", json!({})).await;

@@ -84,6 +84,18 @@ fn join_during_rotation(servers: &Servers) -> anyhow::Result<()> {
     check_same_keys(servers, 2, "late.keys")
 }
 
+/// A proxy whose own configuration lacks `[kms]` gets both the table and the key file.
+fn join_without_key_service(servers: &Servers) -> anyhow::Result<()> {
+    let config = "/etc/hedgerow/node.toml";
+    let forget = format!("rm {KEY_FILE}; sed -i '/^.kms.$/d; /^file = .*master.keys/d' {config}");
+    let find_table = format!("grep -A 3 '^.kms.$' {config} | grep master.keys");
+    servers.run(3, &forget)?;
+    ensure!(servers.run(3, &find_table).is_err());
+    servers.run(3, &join_command(servers)?)?;
+    servers.run(3, &find_table)?;
+    check_same_keys(servers, 3, KEY_FILE)
+}
+
 fn join(servers: &mut Servers) -> anyhow::Result<()> {
     servers.follow("The first node", 2)?;
     servers.ask("cluster set new-disks open")?;
@@ -110,6 +122,7 @@ fn join(servers: &mut Servers) -> anyhow::Result<()> {
     servers.run(3, &join_command(servers)?)?;
     servers.wait_until_healthy()?;
     ensure!(offered(servers)? == SERVERS);
+    join_without_key_service(servers)?;
     servers.follow_lines(&lines[1..], 2)?;
     // Nothing is damaged yet, so these must leave the disk as it is. The scenario `corruption` has damage.
     servers.follow("Corrupt data", 2)?;

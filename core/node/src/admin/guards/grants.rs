@@ -24,7 +24,7 @@ use crate::admin::cluster::GROUP_TIMEOUT;
 use crate::admin::lookup::no_such_disk;
 use crate::control::{AdminError, unexpected_answer};
 
-pub(super) fn reference(record: &DiskRecord) -> BucketRef {
+fn reference(record: &DiskRecord) -> BucketRef {
     BucketRef {
         name: record.name.clone(),
         disk: record.disk,
@@ -70,6 +70,12 @@ impl BucketGuards {
         if source.disk.disk != bucket.disk {
             return Err(no_such_disk(&bucket.name));
         }
+        let rows = self.access_rows(&source).await?;
+        if !grants::is_handover_due(rows.config(), bucket) {
+            return Ok(rows);
+        }
+        // This completes a change of tenant that was interrupted.
+        self.described(bucket).await?;
         self.access_rows(&source).await
     }
 

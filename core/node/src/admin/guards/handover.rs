@@ -6,24 +6,21 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::TenantId;
+use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_namespace::grants::{
     self, AccessRows, ContainerSettings, GrantSurvey, NOTIFICATION_RULES, OBJECT_ACLS,
 };
 use hedgerow_protocol::{
-    DiskEntry, DiskRecord, FormerAccess, LEVEL_SAFE_DEFAULTS, ObjectAction, ObjectError,
-    ReadSource, RowAnswer, RowRead, RowScan, SCAN_ROWS_MAX, SnapshotRef,
+    DiskEntry, DiskRecord, FormerAccess, LEVEL_SAFE_DEFAULTS, ObjectError, ReadSource, RowAnswer,
+    RowRead, RowScan, SCAN_ROWS_MAX, SnapshotRef,
 };
 
 use super::BucketGuards;
-use super::grants::reference;
 use crate::admin::cluster::GROUP_TIMEOUT;
 use crate::control::{AdminError, unexpected_answer};
 
 /// The search for a shared object ends after this time, well within a client's time-out.
 const SURVEY_TIME_MAX: Duration = Duration::from_secs(2);
-/// Gateways cache a bucket's owner for this long, and let the former owner set grants meanwhile.
-const OWNER_CACHE_TIME: Duration = crate::objects::CACHE_AGE_MAX;
 
 /// What is left to do once the root has committed a bucket's change.
 #[derive(Default)]
@@ -92,8 +89,31 @@ impl BucketGuards {
         if changes_tenant {
             let warning = self.prepare_for_tenant(record, &rows, tenant, former);
             handover.warnings = Box::pin(warning).await?;
+            let mark = handover.revokes.then_some((record.disk, tenant));
+            Box::pin(self.mark_handover(record, &rows, mark)).await?;
         }
         Ok(handover)
+    }
+
+    /// Has the bucket lose its grants under the new tenant even if this node fails. Without a
+    /// `mark`, it removes the one that a refused request may have left.
+    async fn mark_handover(
+        &self,
+        record: &DiskRecord,
+        rows: &AccessRows,
+        mark: Option<(VirtualDiskId, TenantId)>,
+    ) -> Result<(), AdminError> {
+        let mut marked = rows.config().clone();
+        grants::mark_handover(&mut marked, mark);
+        if marked == *rows.config() {
+            return Ok(());
+        }
+        let described = self.described(record).await?;
+        let marking = described.configure::<ObjectError>(|config| {
+            grants::mark_handover(config, mark);
+            Ok(())
+        });
+        Ok(marking.await?)
     }
 
     /// Ends what only the former owner may use. Returns the warnings.
@@ -135,35 +155,31 @@ impl BucketGuards {
         bucket: &DiskRecord,
         handover: Handover,
     ) -> Result<Vec<String>, AdminError> {
-        if handover.revokes {
-            if handover.changes_tenant {
-                self.env.sleep(OWNER_CACHE_TIME).await;
-            }
-            // The change is committed, so this must not pass for a refusal.
-            Box::pin(self.revoke_grants(bucket))
-                .await
-                .map_err(|error| {
-                    let (name, cause) = (&bucket.name, error.text());
-                    AdminError::Unknown(format!(
-                        "bucket {name} was changed, but may still have its grants: {cause}; run \
-                     `hedgerow bucket set {name} --drop-access`"
-                    ))
-                })?;
+        if !handover.revokes {
+            return Ok(handover.warnings);
         }
+        let revoking = async {
+            // After a change of tenant, this finds the mark and drops the grants.
+            let described = self.described(bucket).await?;
+            if !handover.changes_tenant {
+                described.revoke_grants().await?;
+            }
+            Ok::<(), AdminError>(())
+        };
+        // The change is committed, so this must not pass for a refusal.
+        Box::pin(revoking).await.map_err(|error| {
+            let (name, cause) = (&bucket.name, error.text());
+            AdminError::Unknown(match handover.changes_tenant {
+                true => format!(
+                    "bucket {name} was changed, and loses its grants before it next serves: {cause}"
+                ),
+                false => format!(
+                    "bucket {name} was changed, but may still have its grants: {cause}; run \
+                     `hedgerow bucket set {name} --drop-access`"
+                ),
+            })
+        })?;
         Ok(handover.warnings)
-    }
-
-    async fn revoke_grants(&self, bucket: &DiskRecord) -> Result<(), AdminError> {
-        let entry = self.lookup.bucket_seen(None, &reference(bucket)).await?;
-        let described = self.described(bucket).await?;
-        let revoking = described.configure::<ObjectError>(|config| {
-            grants::revoke(config);
-            Ok(())
-        });
-        revoking.await?;
-        let voiding = (self.holders).serve_object(&entry, ObjectAction::VoidAcls, Bytes::new());
-        voiding.await?;
-        self.holders.release_bucket(&bucket.name).await
     }
 
     /// Refuses if a bucket, or its snapshot, has `carried` grants or a shared object.
