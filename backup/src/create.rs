@@ -26,9 +26,6 @@ use crate::repository::{MARKS_MAX, Marks};
 use crate::settings::settings_of;
 use crate::{Backup, BackupError, Progress, Repository, Result};
 
-/// With a repository's id, the name of its holds.
-const HOLD_PREFIX: &str = "backup-";
-
 /// A backup to be made.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -186,7 +183,7 @@ impl Repository {
                 settings,
             };
             let (id, warning) = self.id_for(client, &disk.name, new.full, progress).await?;
-            let hold = format!("{HOLD_PREFIX}{id}");
+            let hold = format!("{BACKUP_HOLD_PREFIX}{id}");
             let (mode, work) = (
                 Mode::Backup(disk.identity()),
                 format!("a backup of {}", disk.name),
@@ -256,7 +253,7 @@ impl Repository {
         let snapshots = client.with_retries(|| client.list_snapshots(disk, false));
         let digits = self.location_digits.as_str();
         let is_former = |hold: &String| {
-            let id = hold.strip_prefix(HOLD_PREFIX);
+            let id = hold.strip_prefix(BACKUP_HOLD_PREFIX);
             id.is_some_and(|id| id.starts_with(digits) && Some(id) != found.as_deref())
         };
         let snapshots = snapshots.await?;

@@ -489,17 +489,13 @@ impl AdminClient {
         }
     }
 
-    /// Deletes a disk and its data. Returns its last state, or `None` if it was already gone.
+    /// Moves an idle disk to the trash. Returns its last state, or `None` if it was already gone.
     ///
     /// # Errors
-    /// [`ErrorCode::Protected`], or no answer.
+    /// As [`AdminClient::delete_disk_with`].
     pub async fn delete_disk(&self, disk: &Disk) -> Result<Option<Disk>, AdminError> {
-        let disk = VirtualDiskId(disk.id);
-        match self.call(AdminRequest::DeleteDiskById { disk }).await? {
-            AdminReply::Disk(view) => Ok(Some(view.into())),
-            AdminReply::Done => Ok(None),
-            other => Err(AdminError::unexpected(&other)),
-        }
+        let deleted = self.delete_disk_with(disk, crate::DeleteOptions::default());
+        Ok(deleted.await?.disk)
     }
 
     /// Turns a disk's protection against deletion and shrinking on or off.

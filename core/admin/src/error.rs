@@ -42,6 +42,10 @@ pub enum ErrorCode {
     QuotaExceeded,
     /// The object was changed after it was read: read it again.
     Changed,
+    /// A snapshot of the disk has a hold: release the hold, or force the deletion.
+    Held,
+    /// Disks in the trash stand in the way: undelete or purge them.
+    BlockedByTrash,
 }
 
 impl From<RefusalKind> for ErrorCode {
@@ -57,6 +61,8 @@ impl From<RefusalKind> for ErrorCode {
             RefusalKind::FORBIDDEN => Self::Forbidden,
             RefusalKind::QUOTA_EXCEEDED => Self::QuotaExceeded,
             RefusalKind::CHANGED => Self::Changed,
+            RefusalKind::HELD => Self::Held,
+            RefusalKind::BLOCKED_BY_TRASH => Self::BlockedByTrash,
             _ => Self::Refused,
         }
     }

@@ -62,6 +62,7 @@ mod tenancy;
 #[cfg(test)]
 mod tests;
 mod tiers;
+mod trash;
 mod upgrade;
 mod warnings;
 
@@ -116,6 +117,7 @@ pub use space::PoolSpace;
 pub use status::{ClusterStatus, Node, Pool, PoolState};
 pub use tenancy::*;
 pub use tiers::{DiskTiers, PoolFlash};
+pub use trash::{BlockedCommand, DeleteOptions, Deleted, TrashedDisk, Undeleted};
 pub use upgrade::{FeatureLevels, NodeLevel, RefusedHost};
 
 /// The `schema_version` of every JSON document.

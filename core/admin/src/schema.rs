@@ -34,6 +34,8 @@ mirror_enum! {
         Ready,
         /// It is deleted, and its space is being reclaimed.
         Deleting,
+        /// It is deleted, and can be undeleted.
+        Trashed,
     }
 }
 

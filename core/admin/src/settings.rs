@@ -36,6 +36,8 @@ pub struct SettingValues {
     pub lock_override: bool,
     /// Whether a new disk or share is closed unless its request says who may use it.
     pub new_disks_closed: bool,
+    /// How long a deleted disk, share or bucket stays in the trash, from feature level 25 on.
+    pub trash_time_ms: u64,
 }
 
 impl SettingValues {
@@ -51,6 +53,7 @@ impl SettingValues {
             rebuild_after_ms: settings.rebuild_after_ms,
             background_bytes_per_second: settings.background_bytes_per_second,
             rebalance: settings.rebalance,
+            trash_time_ms: settings.trash_time_ms(),
             new_disks_closed: settings.closes_new_disks(feature_level),
             split_after_blobs: settings.split_after_blobs,
             lock_override: settings.lock_override(),

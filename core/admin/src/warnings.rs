@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use hedgerow_env::ByteCount;
-use hedgerow_protocol::BUCKET_ADDRESS_BYTES;
+use hedgerow_protocol::{BUCKET_ADDRESS_BYTES, is_backup_hold};
 
-use crate::{AdminClient, AdminError, Disk, ErrorCode, Mirror, Snapshot};
+use crate::{AdminClient, AdminError, DeleteOptions, Disk, ErrorCode, Mirror, Snapshot};
 
 /// Holds that get a warning of their own. With the next limit, all fit an HTTP header of 8 KiB.
 const HOLDS_NAMED_MAX: usize = 10;
@@ -53,7 +53,7 @@ impl AdminClient {
         warnings
     }
 
-    /// One warning for each hold on the snapshots of a disk.
+    /// One warning for each hold on the snapshots of a disk, except for those of backups.
     async fn held_snapshots(&self, name: &str) -> Result<Vec<String>, AdminError> {
         let snapshots = match self.list_snapshots(name, false).await {
             Err(it) if matches!(it.code, ErrorCode::NotFound | ErrorCode::NeedsUpgrade) => vec![],
@@ -62,6 +62,7 @@ impl AdminClient {
         let holds = snapshots.iter().flat_map(|snapshot| {
             (snapshot.holds.iter()).map(|hold| (hold.as_str(), snapshot.name.as_str()))
         });
+        let holds = holds.filter(|(hold, _)| !is_backup_hold(hold));
         Ok(hold_warnings(name, holds))
     }
 
@@ -74,16 +75,36 @@ impl AdminClient {
         join_all(asking).await.concat()
     }
 
-    /// Deletes a disk that a failed command has created. Nobody would confirm a warning, so a disk
-    /// with a held snapshot stays, and the error is `Changed`.
+    /// Fails with `Held` if a snapshot of the disk has a hold that is not a backup's.
+    pub(crate) async fn refuse_held_snapshots(&self, name: &str) -> Result<(), AdminError> {
+        match self.held_snapshots(name).await?.first() {
+            Some(warning) => {
+                let message = format!("{warning}: release the hold, or force the deletion");
+                Err(AdminError::new(ErrorCode::Held, message))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Deletes a disk that a failed command or a drill has created, and purges it if the caller
+    /// may. Nobody would confirm a warning, so a disk with a held snapshot stays, and the error is
+    /// `Changed`.
     pub(crate) async fn delete_leftover(&self, disk: &Disk) -> Result<(), AdminError> {
         if let Some(warning) = self.held_snapshots(&disk.name).await?.first() {
             let message = format!("the disk {} is kept, since {warning}", disk.name);
             return Err(AdminError::new(ErrorCode::Changed, message));
         }
-        match self.is_bucket(disk).await? {
-            true => self.delete_bucket_by_force(disk).await,
-            false => self.delete_disk(disk).await.map(drop),
+        let options = |purge| DeleteOptions {
+            force: true,
+            purge,
+            revision: None,
+        };
+        match self.delete_disk_with(disk, options(true)).await {
+            // The caller is a tenant, or the cluster is held after a recovery.
+            Err(it) if matches!(it.code, ErrorCode::Forbidden | ErrorCode::Protected) => {
+                self.delete_disk_with(disk, options(false)).await.map(drop)
+            }
+            deleted => deleted.map(drop),
         }
     }
 

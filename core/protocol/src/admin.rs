@@ -270,6 +270,8 @@ pub enum AdminRequest {
     },
     /// The connected hosts that the next feature level would refuse. Protocol version 28.
     ReportRefusedHosts,
+    /// Deletions and the trash. Protocol version 28.
+    Trash(Box<crate::TrashRequest>),
 }
 
 impl AdminRequest {
@@ -310,6 +312,7 @@ impl AdminRequest {
             Self::Monitoring(_) => 18,
             Self::Mirrors(request) => request.since_version(),
             Self::Peers(_) => 23,
+            Self::Trash(_) => 28,
             Self::ReportDrives { .. } | Self::AlertLog(_) | Self::RenameDisk { .. } => 26,
             Self::ReportRefusedHosts | Self::Kms(crate::KmsRequest::ReadKeyFile) => 28,
             Self::ShareLocks(_) | Self::Backup(crate::BackupRequest::CheckTarget(_)) => 19,
@@ -365,6 +368,7 @@ impl AdminRequest {
             Self::Kms(request) => return request.is_read_only(),
             Self::Paths(request) => return request.is_read_only(),
             Self::Peers(request) => return request.is_read_only(),
+            Self::Trash(request) => return request.is_read_only(),
             Self::Mirrors(request) => return request.is_read_only(),
             Self::Monitoring(request) => return request.is_read_only(),
             Self::BackupSchedules(request) => {
@@ -602,6 +606,8 @@ pub enum AdminReply {
     AlertLog(Box<crate::AlertLogReply>),
     /// To `ReportRefusedHosts`, for each node that has the proxy role.
     RefusedHosts(Vec<crate::NodeRefusals>),
+    /// To `Trash`.
+    Trash(Box<crate::TrashReply>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

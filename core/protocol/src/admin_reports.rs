@@ -35,6 +35,10 @@ impl RefusalKind {
     pub const QUOTA_EXCEEDED: Self = Self(9);
     /// The object was changed after the requester read it.
     pub const CHANGED: Self = Self(10);
+    /// A snapshot of the disk has a hold.
+    pub const HELD: Self = Self(11);
+    /// Disks in the trash stand in the way: undelete or purge them.
+    pub const BLOCKED_BY_TRASH: Self = Self(12);
 }
 
 impl From<&RootRefusal> for RefusalKind {

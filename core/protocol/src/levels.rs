@@ -213,6 +213,7 @@ impl RootCommand {
             Self::SplitCopied { .. } => LEVEL_COUNTERS,
             Self::Mirrors(command) => command.level(),
             Self::RenameDisk { .. } => LEVEL_OPERATIONS,
+            Self::Trash(_) => LEVEL_SAFE_DEFAULTS,
         }
     }
 }
@@ -327,6 +328,7 @@ impl GroupBody {
             Self::Shard(ShardRequest::Coding(_)) => 22,
             Self::Root(RootRequest::Query(RootQuery::Mirrors(_))) => 23,
             Self::Shard(ShardRequest::Rows(query)) if query.is_diff() => 23,
+            Self::Root(RootRequest::Query(RootQuery::Trash(_))) => 28,
             Self::Shard(ShardRequest::Size) => 15,
             Self::Shard(ShardRequest::Damage(query)) => query.since_version(),
             Self::Shard(ShardRequest::Copies { .. }) => 6,

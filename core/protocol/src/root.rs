@@ -40,6 +40,8 @@ pub enum DiskState {
     Ready,
     /// Deleted; its space is being reclaimed and its name is free.
     Deleting,
+    /// Deleted, and kept without a name until it is undeleted or purged. Feature level 25.
+    Trashed,
 }
 
 /// An attachment of a disk.
@@ -376,6 +378,8 @@ pub enum RootCommand {
         /// The new name.
         name: String,
     },
+    /// Deletes, undeletes or purges a disk.
+    Trash(crate::TrashCommand),
 }
 
 /// What [`RootCommand::Drain`] asks for.
@@ -608,6 +612,8 @@ pub enum RootQuery {
     Paths(crate::PathQuery),
     /// One mirror, or all of them by id.
     Mirrors(Option<crate::MirrorId>),
+    /// A page of the trash.
+    Trash(crate::TrashQuery),
 }
 
 /// A floor or drop that some shards have not applied.
@@ -664,6 +670,8 @@ pub enum RootAnswer {
     Paths(crate::PathAnswer),
     /// To [`RootQuery::Mirrors`].
     Mirrors(Vec<crate::MirrorRecord>),
+    /// To [`RootQuery::Trash`].
+    Trash(crate::TrashPage),
 }
 
 /// A request to the root's leader.

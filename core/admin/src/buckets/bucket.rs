@@ -437,18 +437,16 @@ impl AdminClient {
         self.bucket_status(request).await
     }
 
-    /// Deletes a bucket that is empty; with `force`, also its objects and snapshots. Succeeds if it
-    /// is already gone. An operator's `force` overrides locks: see
-    /// [`AdminClient::deletion_warnings`].
+    /// Deletes a bucket that is empty; with `force`, moves any to the trash.
     ///
     /// # Errors
-    /// `InUse` if it is not empty, `Protected` (also by a lock), `Forbidden`, or no answer.
+    /// As [`AdminClient::delete_bucket_with`].
     pub async fn delete_bucket(&self, seen: &Bucket, force: bool) -> Result<(), AdminError> {
-        let bucket = seen.reference();
-        (self
-            .call_buckets(BucketRequest::Delete { bucket, force })
-            .await)
-            .map(drop)
+        let options = crate::DeleteOptions {
+            force,
+            ..crate::DeleteOptions::default()
+        };
+        self.delete_bucket_with(seen, options).await.map(drop)
     }
 
     async fn bucket_status(&self, request: BucketRequest) -> Result<BucketDetails, AdminError> {

@@ -175,12 +175,4 @@ impl AdminClient {
         let request = BucketTransfer::Restore { bucket, step, data };
         self.transfer(request).await.map(drop)
     }
-
-    pub(crate) async fn delete_bucket_by_force(&self, bucket: &Disk) -> Result<(), AdminError> {
-        let (bucket, force) = (reference(bucket), true);
-        (self
-            .call_buckets(BucketRequest::Delete { bucket, force })
-            .await)
-            .map(drop)
-    }
 }

@@ -346,16 +346,6 @@ impl AdminClient {
         }
     }
 
-    /// As [`AdminClient::delete_disk`], unless a host uses the disk. Succeeds if it is already gone.
-    ///
-    /// # Errors
-    /// `InUse`, `Protected`, or no answer.
-    pub async fn delete_unattached_disk(&self, disk: &Disk) -> Result<(), AdminError> {
-        let (name, disk) = (disk.name.clone(), VirtualDiskId(disk.id));
-        let request = TenancyRequest::DeleteUnattachedDisk { name, disk };
-        self.call_tenancy(request).await.map(drop)
-    }
-
     /// One page of the disks that the caller may see, with their usage and their users.
     ///
     /// # Errors

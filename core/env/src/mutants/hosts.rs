@@ -1,4 +1,4 @@
-//! The mutants of how hosts log in and reach a gateway. They end the catalogue.
+//! The mutants of how hosts log in and reach a gateway, and of the trash. They end the catalogue.
 
 /// Declares the catalogue from the given mutants and these.
 macro_rules! catalogue_with_hosts {
@@ -30,6 +30,18 @@ macro_rules! catalogue_with_hosts {
         UnprivilegedPortAdmitted = "unprivileged-port-admitted",
         /// A gateway forwards a call without the client's source port.
         ForwardLosesPort = "forward-loses-port",
+        /// A delayed deletion puts a disk that was undeleted back into the trash.
+        StaleDeletionApplied = "stale-deletion-applied",
+        /// A delayed purge destroys a disk that was undeleted and deleted again.
+        StalePurgeApplied = "stale-purge-applied",
+        /// A disk in the trash has no placement rules, so its lost copies are not made again.
+        TrashNotHealed = "trash-not-healed",
+        /// An undelete takes a tenant beyond its quota.
+        QuotaIgnoredOnUndelete = "quota-ignored-on-undelete",
+        /// A disk skips the trash if it has no snapshot, even if it was written.
+        WrittenDiskSkipsTrash = "written-disk-skips-trash",
+        /// An undelete admits the hosts that used the disk when it was deleted.
+        UndeleteBarsNobody = "undelete-bars-nobody",
     }};
 }
 

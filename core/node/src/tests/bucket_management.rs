@@ -80,10 +80,7 @@ async fn a_bucket_is_deleted_only_if_it_is_empty_or_by_force() {
         ErrorCode::InUse
     );
     let disk = admin.find_disk("full").await.unwrap();
-    assert_eq!(
-        code(admin.delete_unattached_disk(&disk).await),
-        ErrorCode::InUse
-    );
+    assert_eq!(code(admin.delete_disk(&disk).await), ErrorCode::InUse);
     admin.delete_bucket(&empty, false).await.unwrap();
     admin.delete_bucket(&full, true).await.unwrap();
     assert_eq!(admin.list_buckets(None).await.unwrap(), []);

@@ -165,7 +165,7 @@ async fn a_tenant_reaches_only_its_own_disks() {
     ];
     assert_eq!(forbidden, [ErrorCode::Forbidden; 5]);
     client.resize_disk(&own.disk, 2 * MIB).await.unwrap();
-    client.delete_unattached_disk(&own.disk).await.unwrap();
+    client.delete_disk(&own.disk).await.unwrap();
     assert_eq!(
         client.show_tenant("acme").await.unwrap().provisioned_bytes,
         MIB
@@ -283,13 +283,10 @@ async fn a_long_list_is_paged_and_its_changes_reach_the_proxies() {
     assert!(copies.nodes.iter().all(|one| one.stored_bytes >= 4096));
 
     let disk = &first.disks[7].disk;
-    assert_eq!(
-        code(admin.delete_unattached_disk(disk).await),
-        ErrorCode::InUse
-    );
+    assert_eq!(code(admin.delete_disk(disk).await), ErrorCode::InUse);
     // The deletion waits for the release that follows the last session.
     drop(session);
-    admin.delete_unattached_disk(disk).await.unwrap();
+    admin.delete_disk(disk).await.unwrap();
     assert!(catalog.open("d07", "other").await.is_err());
 }
 
@@ -327,7 +324,7 @@ async fn below_level_4_only_what_is_new_is_refused() {
         code(admin.create_class(form(json!({"name": "own"})), None).await),
     ];
     assert_eq!(refused, [ErrorCode::NeedsUpgrade; 4]);
-    admin.delete_unattached_disk(&disk.disk).await.unwrap();
+    admin.delete_disk(&disk.disk).await.unwrap();
 }
 
 /// The requests from before protocol version 6 that create a disk, oldest first.

@@ -25,7 +25,7 @@ pub const TAG_READ_ONLY: u16 = CRITICAL_TAG | 2;
 /// The field of a [`DiskEntry`] and of a [`DiskReport`] that holds the envelope [`DiskAncestry`].
 pub const TAG_DISK_ANCESTRY: u16 = 18;
 /// The field of [`DiskEntries`] and of the [`ClusterState`], without a value, that is present while
-/// some deleted disk is retained for its clones.
+/// some deleted disk is in the trash, or retained for its clones.
 pub const TAG_HAS_RETAINED: u16 = 3;
 
 /// Shortest interval of a schedule: each snapshot pauses the disk's writes for a moment.
@@ -232,7 +232,7 @@ impl DiskEntries {
 }
 
 impl ClusterState {
-    /// Whether some deleted disk is retained for its clones.
+    /// Whether some deleted disk is in the trash, or retained for its clones.
     #[must_use]
     pub fn has_retained(&self) -> bool {
         self.extensions.get(TAG_HAS_RETAINED).is_some()
@@ -240,11 +240,18 @@ impl ClusterState {
 }
 
 impl DiskRecord {
+    /// Whether all its data is kept and protected by its own policy: it is ready, or in the trash.
+    #[must_use]
+    pub fn is_kept(&self) -> bool {
+        self.state != DiskState::Deleting
+    }
+
     /// How messages name a disk that may be retained: another disk may have taken its name.
     #[must_use]
     pub fn label(&self) -> String {
         match self.state {
             DiskState::Ready => self.name.clone(),
+            DiskState::Trashed => format!("{} (in the trash)", self.name),
             DiskState::Deleting => format!("{} (deleted, kept for its clones)", self.name),
         }
     }

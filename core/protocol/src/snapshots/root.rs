@@ -173,7 +173,8 @@ pub enum SnapshotQuery {
     /// The disks of a disk's family, deleted ones that clones need included; answered
     /// [`SnapshotAnswer::Entries`].
     Family(VirtualDiskId),
-    /// Deleted disks whose data clones still need; answered [`SnapshotAnswer::Entries`].
+    /// Deleted disks that are in the trash, or whose data clones still need; answered
+    /// [`SnapshotAnswer::Entries`].
     Retained,
     /// Prunes and reverts that some shard has not finished; answered [`SnapshotAnswer::ShardWork`].
     ShardWork,

@@ -45,12 +45,12 @@ async fn a_holder_hands_a_share_over_and_lets_it_be_deleted_unless_it_is_in_use(
     cluster.env.sleep(2 * A_WHILE).await;
     let busy = first.try_read("a").await;
     assert!(matches!(busy, Err(FileError::Unavailable(_))), "{busy:?}");
-    let in_use = admin.delete_unattached_disk(&home).await;
+    let in_use = admin.delete_disk(&home).await;
     assert_eq!(code(in_use), ErrorCode::InUse);
     drop(locks);
 
     second.write("a", "again").await;
-    admin.delete_unattached_disk(&home).await.unwrap();
+    admin.delete_disk(&home).await.unwrap();
     create(&admin, "home").await;
     assert_eq!(second.try_read("a").await, Err(FileError::Stale));
     let successor = Mount::of(&n2, "home").await;

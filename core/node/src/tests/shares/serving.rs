@@ -40,7 +40,7 @@ async fn a_server_exports_the_configured_shares_and_names_their_clients() {
     assert!((96 * MIB..128 * MIB).contains(&free_bytes), "a pool's room");
     let clients = admin.show_disk("home").await.unwrap().clients;
     assert_eq!(clients.unwrap().len(), 1);
-    let mounted = admin.delete_unattached_disk(&home).await;
+    let mounted = admin.delete_disk(&home).await;
     assert_eq!(code(mounted), ErrorCode::InUse);
 
     let elsewhere = json!({"access": {"exports": [{"clients": "192.0.2.0/24"}]}});
