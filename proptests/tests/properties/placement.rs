@@ -290,6 +290,26 @@ fn check_new(topology: &Topology, policy: &Policy, answer: &Result<Decision, Unp
     check_spread(topology, policy, &chosen);
 }
 
+/// Whether a data centre has nodes in two racks.
+fn has_racks(topology: &Topology) -> bool {
+    let racks = BTreeSet::from_iter(topology.nodes.iter().map(|node| &node.location));
+    racks.len() > BTreeSet::from_iter(racks.iter().map(|it| &it.data_centre)).len()
+}
+
+/// The data centre and the kind of each store of a new container, sorted.
+fn sites_and_kinds(
+    container: ContainerId,
+    topology: &Topology,
+    policy: &Policy,
+) -> Result<Vec<(String, bool)>, Unplaceable> {
+    let members = place_new(container, topology, policy)?.members;
+    let nodes = nodes_of(topology, &members).into_iter();
+    let site = |node: &NodeRecord| (node.location.data_centre.clone(), tier(node, policy) == 0);
+    let mut sites = Vec::from_iter(nodes.map(site));
+    sites.sort();
+    Ok(sites)
+}
+
 fn placement_of(members: Vec<PlacementMember>, policy: &Policy) -> Placement {
     Placement {
         epoch: PlacementEpoch(1),
@@ -418,16 +438,35 @@ proptest! {
         prop_assert_eq!(&again, &answer, "the order of nodes and stores does not matter");
 
         // A change of the topology moves as little as it must: who holds nothing is not missed.
+        // Only the rack preference counts the capacity of every node.
         let Ok(decision) = answer else { return Ok(()) };
+        let counts_all = policy.placement == PlacementRule::Agnostic && has_racks(&topology);
         let mut smaller = topology.clone();
         let holds = |node: &NodeRecord| decision.members.iter().any(|own| own.node == node.node);
         let idle: Vec<NodeId> =
             topology.nodes.iter().filter(|node| !holds(node)).map(|node| node.node).collect();
-        if !idle.is_empty() {
+        if !idle.is_empty() && !counts_all {
             let gone = idle[gone.index(idle.len())];
             smaller.nodes.retain(|node| node.node != gone);
             prop_assert_eq!(place_new(container, &smaller, &policy), Ok(decision));
         }
+    }
+
+    #[test]
+    fn the_rack_preference_refuses_nothing_and_moves_no_copy_to_another_site_or_kind(
+        mut topology in topology(),
+        mut policy in policy(),
+        container in container(),
+    ) {
+        policy.placement = PlacementRule::Agnostic;
+        for node in &mut topology.nodes {
+            node.state = NodeState::Up;
+        }
+        let with_racks = sites_and_kinds(container, &topology, &policy);
+        for node in &mut topology.nodes {
+            node.location.rack.clear();
+        }
+        prop_assert_eq!(with_racks, sites_and_kinds(container, &topology, &policy));
     }
 
     /// Members fail and return over several rounds; stores that left may be barred.

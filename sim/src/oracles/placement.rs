@@ -1,6 +1,7 @@
 //! Containers stand where their disk's policy wants them (*Placement rules* in docs/protocol/pages.md): one member a node,
 //! on stores of the policy's residence before others, and in less used racks, or data centres and then racks, before
-//! more used ones, so that they span as many as there can be.
+//! more used ones, so that they span as many as there can be. Under the default rule no rack has more copies of a new
+//! container than its part of its data centre's capacity, rounded up.
 //!
 //! Asked when all is quiet and every node runs. An operator makes a disk of the plan's policy; in some runs he then has a
 //! node drain that holds some of it, and whoever takes its place is judged beside those who stay. What there is to
@@ -16,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::{ContainerId, NodeId, StoreId};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskRecord, Liveness, Location, NodeState, Placement,
-    PlacementMember, PlacementRule, Policy, Residence, Roles, Topology,
+    AdminReply, AdminRequest, DiskRecord, LEVEL_SAFE_DEFAULTS, Liveness, Location, NodeRecord,
+    NodeState, Placement, PlacementMember, PlacementRule, Policy, Residence, Roles, Topology,
 };
 
 use super::census::Census;
@@ -65,10 +66,17 @@ pub async fn check(
         containers: CONTAINERS,
         policy,
     };
+    let racked = topology_with_rack_preference(cluster);
     let disk = new.make(world, cluster).await?;
     let placed = new_disk::placements(cluster, &disk, ORACLE).await?;
     let admitted = within(&hosts, &Sites::of(cluster, ORACLE).await);
     judge_all(&disk.policy, &admitted, &placed, &Placements::new())?;
+    if let Some(topology) = racked {
+        for (container, placement) in placed.iter().filter(|(_, it)| it.epoch.0 == 1) {
+            judge_racks(&disk.policy, &topology, placement)
+                .map_err(|wrong| misplaced(*container, &disk.policy, placement, &wrong))?;
+        }
+    }
     if !last.drains {
         return Ok(());
     }
@@ -180,7 +188,7 @@ fn differences(known: &Hosts, present: &Hosts, name: impl Fn(NodeId) -> String) 
 fn known_to(topology: &Topology) -> Hosts {
     let nodes = topology.nodes.iter();
     let present = nodes.filter(|node| node.state == NodeState::Up && node.keeps_data());
-    let host = |node: &hedgerow_protocol::NodeRecord| {
+    let host = |node: &NodeRecord| {
         let stores = node.stores.iter();
         let host = Host {
             place: node.location.clone(),
@@ -250,13 +258,66 @@ fn judge_all(
         if before.is_some_and(|before| placement.epoch.0 > before.epoch.0 + CHANGES) {
             continue;
         }
-        if let Err(wrong) = judge(policy, hosts, placement, before) {
-            let rule = (policy.placement, policy.residence);
-            let text = format!(
-                "container {container} is placed against its policy {rule:?}: {wrong}\n  {}",
-                super::place::placement(placement)
-            );
-            return Err(Failure::correctness(ORACLE, text));
+        judge(policy, hosts, placement, before)
+            .map_err(|wrong| misplaced(*container, policy, placement, &wrong))?;
+    }
+    Ok(())
+}
+
+fn misplaced(container: ContainerId, policy: &Policy, placement: &Placement, why: &str) -> Failure {
+    let rule = (policy.placement, policy.residence);
+    let text = format!(
+        "container {container} is placed against its policy {rule:?}: {why}\n  {}",
+        super::place::placement(placement)
+    );
+    Failure::correctness(ORACLE, text)
+}
+
+/// The topology, if every node knows that the default rule prefers different racks.
+fn topology_with_rack_preference(cluster: &Cluster) -> Option<Topology> {
+    let nodes = cluster.nodes();
+    let views = Vec::from_iter(
+        nodes
+            .iter()
+            .map(|(_, node)| node.groups().directory().view()),
+    );
+    let is_known = (views.iter()).all(|view| view.state.feature_level >= LEVEL_SAFE_DEFAULTS);
+    let view = views.first().filter(|_| is_known)?;
+    Some(Topology::clone(&view.topology))
+}
+
+/// Judges a new container of the default rule. It skips a data centre where one node's part would be more than
+/// one copy, since the other nodes then get more than their part.
+fn judge_racks(policy: &Policy, topology: &Topology, placement: &Placement) -> Result<(), String> {
+    if policy.placement != PlacementRule::Agnostic {
+        return Ok(());
+    }
+    let gibibytes = |node: &NodeRecord| -> u64 {
+        let stores = node.stores.iter();
+        let fitting = stores.filter(|it| it.residence == policy.residence && !it.is_draining());
+        fitting.map(|it| (it.capacity_bytes >> 30).max(1)).sum()
+    };
+    let sum = |nodes: &[&NodeRecord]| {
+        let holds = |node: &NodeRecord| placement.writable().any(|it| it.node == node.node);
+        let copies: u64 = nodes.iter().map(|node| u64::from(holds(node))).sum();
+        (copies, nodes.iter().copied().map(gibibytes).sum::<u64>())
+    };
+    let mut nodes = Vec::from_iter(&topology.nodes);
+    nodes.retain(|node| node.state == NodeState::Up && node.keeps_data() && gibibytes(node) > 0);
+    for place in nodes.iter().map(|node| &node.location) {
+        let mut near = nodes.clone();
+        near.retain(|node| node.location.data_centre == place.data_centre);
+        let (copies, capacity) = sum(&near);
+        if near.iter().any(|node| gibibytes(node) * copies > capacity) {
+            continue;
+        }
+        near.retain(|node| node.location == *place);
+        let (in_rack, rack_capacity) = sum(&near);
+        if in_rack > (copies * rack_capacity).div_ceil(capacity) {
+            return Err(format!(
+                "{place:?} has {in_rack} of its data centre's {copies} copies, but only \
+                 {rack_capacity} of its {capacity} GiB"
+            ));
         }
     }
     Ok(())

@@ -339,6 +339,10 @@ catalogue_with_hosts! {
     SplitNotCleared = "split-not-cleared",
     /// The members of new containers are chosen without a look at their racks and data centres.
     PlacementIgnoresDomains = "placement-ignores-domains",
+    /// The default placement has no preference for different racks.
+    DefaultIgnoresRacks = "default-ignores-racks",
+    /// The default placement gives each rack one copy, however small the rack is.
+    RackPreferenceIgnoresCapacity = "rack-preference-ignores-capacity",
     /// The members of new containers are chosen without a look at the kind of their pools.
     PlacementIgnoresResidence = "placement-ignores-residence",
     /// A substitute is chosen without a look at where those members stand that stay.

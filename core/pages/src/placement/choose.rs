@@ -12,9 +12,12 @@ use std::collections::BTreeSet;
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerId, NodeId, StoreId};
-use hedgerow_protocol::{MemberState, Placement, PlacementMember, Policy, RemovedNode, Topology};
+use hedgerow_protocol::{
+    MemberState, Placement, PlacementMember, PlacementRule, Policy, RemovedNode, Topology,
+};
 
 use super::MEMBERS_MAX;
+use super::racks::{self, Preference};
 use super::stores::{Fitness, Rules, Store, Stores};
 
 /// No placement is possible now: wait for nodes to return, or add some.
@@ -37,23 +40,24 @@ pub(crate) struct Candidate<'a> {
     pub(crate) store: &'a Store,
     /// The higher, the sooner it is taken.
     pub(crate) score: f64,
+    /// Set under the rule `agnostic`, where racks make a difference.
+    pub(super) preference: Option<Preference>,
 }
 
 /// The rendezvous score of a store: a draw from (0, 1), raised to 1 / capacity. The logarithm keeps
 /// the order and the precision.
-fn score(container: ContainerId, store: StoreId, capacity_bytes: u64) -> f64 {
+fn score(container: ContainerId, store: &Store) -> f64 {
     let mut key = [0_u8; 28];
     key[..8].copy_from_slice(&container.family.0.to_le_bytes());
     key[8..16].copy_from_slice(&container.disk.0.to_le_bytes());
     key[16..20].copy_from_slice(&container.index.0.to_le_bytes());
-    key[20..].copy_from_slice(&store.0.to_le_bytes());
+    key[20..].copy_from_slice(&store.id.0.to_le_bytes());
     // The high 52 bits fit an f64 exactly.
     let draw = xxhash_rust::xxh3::xxh3_64(&key) >> 12;
     let high = u32::try_from(draw >> 26).expect("26 bits");
     let low = u32::try_from(draw & ((1 << 26) - 1)).expect("26 bits");
     let uniform = (f64::from(high) * 67_108_864.0 + f64::from(low) + 0.5) / 4_503_599_627_370_496.0;
-    let gibibytes = u32::try_from((capacity_bytes >> 30).max(1)).unwrap_or(u32::MAX);
-    uniform.ln() / f64::from(gibibytes)
+    uniform.ln() / store.weight()
 }
 
 /// Every store within the disk's data centres, whatever its state.
@@ -65,13 +69,18 @@ pub(crate) fn candidates<'a>(
     let allowed = stores.iter().filter(|store| rules.allows(store));
     let scored = allowed.map(|store| Candidate {
         store,
-        score: score(container, store.id, store.capacity_bytes),
+        score: score(container, store),
+        preference: None,
     });
-    scored.collect()
+    let mut pool = Vec::from_iter(scored);
+    if stores.prefers_racks() && rules.policy.placement == PlacementRule::Agnostic {
+        racks::prefer(container, &mut pool, rules);
+    }
+    pool
 }
 
 /// Takes up to `wanted` stores on distinct nodes: by `rank`, then by how they suit the policy
-/// beside those `chosen`, then by score.
+/// beside those `chosen`, then by the rack preference, then by score.
 pub(crate) fn pick<'a, R: Ord>(
     mut pool: Vec<Candidate<'a>>,
     rules: &Rules,
@@ -83,7 +92,8 @@ pub(crate) fn pick<'a, R: Ord>(
     while picked.len() < wanted {
         let ranked = pool.iter().map(|candidate| {
             let store = candidate.store;
-            ((rank(store), rules.misfit(store, &chosen)), candidate)
+            let fit = (rules.misfit(store, &chosen), candidate.deviation(&chosen));
+            ((rank(store), fit), candidate)
         });
         let best = ranked.min_by(|(rank_a, a), (rank_b, b)| {
             let by_score = b.score.total_cmp(&a.score);
@@ -166,9 +176,7 @@ pub(crate) fn place_among(
 ) -> Result<Decision, Unplaceable> {
     let mut all = candidates(container, stores, rules);
     all.retain(|candidate| !candidate.store.is_drained);
-    let staying = all.iter().filter(|candidate| {
-        !candidate.store.is_draining && candidate.store.fitness() != Fitness::Failed
-    });
+    let staying = all.iter().filter(|candidate| candidate.store.stays());
     let copies = rules.policy.replication_factor;
     place_on(staying.copied().collect(), rules, copies).or_else(|_| place_on(all, rules, fewest))
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariants: one writable member a node; a decision depends on its arguments alone; the choice
 //! follows a weighted rendezvous hash of (container, store), so that load spreads by capacity and a
-//! change of the topology moves as little as it must.
+//! change of the topology moves little.
 //! Does not: know which blobs a member holds (the shard checks that when it applies PLACE).
 
 mod choose;
@@ -10,6 +10,7 @@ mod groups;
 pub(crate) mod hosts;
 mod location;
 mod protection;
+mod racks;
 pub(crate) mod replica_plan;
 mod stores;
 pub(crate) mod stripes;
@@ -26,6 +27,7 @@ pub(crate) use choose::{
     substitute_among,
 };
 pub(crate) use protection::Protection;
+pub(crate) use racks::Deviation;
 pub(crate) use stores::{Fitness, Misfit, Rules, Store, Stores};
 pub(crate) use tiers::place_tiered;
 

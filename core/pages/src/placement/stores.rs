@@ -6,9 +6,11 @@ use std::sync::Arc;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{NodeId, StoreId};
 use hedgerow_protocol::{
-    ClusterView, DiskEntry, Erasure, Liveness, Location, NodeState, PlacementRule, Policy,
-    Residence, Roles, Topology,
+    ClusterState, ClusterView, DiskEntry, Erasure, FEATURE_LEVEL, LEVEL_SAFE_DEFAULTS, Liveness,
+    Location, NodeState, PlacementRule, Policy, Residence, Roles, Topology,
 };
+
+use super::racks;
 
 /// A store this full gets new copies only where there is no other: the rest of its space is for
 /// the containers that it has, which grow as they are written.
@@ -50,6 +52,16 @@ impl Store {
         self.liveness == Liveness::Up
     }
 
+    /// Whether it is neither draining nor failed. It may be down.
+    pub(crate) fn stays(&self) -> bool {
+        !self.is_draining && self.liveness != Liveness::Failed
+    }
+
+    /// Its capacity in GiB, by which copies are distributed.
+    pub(super) fn weight(&self) -> f64 {
+        f64::from(u32::try_from((self.capacity_bytes >> 30).max(1)).unwrap_or(u32::MAX))
+    }
+
     /// Whether it is up, and its node has no leave to stop.
     pub(crate) fn is_dependable(&self) -> bool {
         self.is_up() && !self.may_stop()
@@ -87,6 +99,7 @@ pub(crate) struct Stores {
     listed: BTreeMap<StoreId, Store>,
     /// Stores that are known to be out of service, and that no node lists for data.
     gone: BTreeSet<StoreId>,
+    prefers_racks: bool,
 }
 
 impl Stores {
@@ -126,14 +139,27 @@ impl Stores {
                 listed.insert(store.id, store);
             }
         }
-        Self { listed, gone }
+        // Below this level a leader of 1.0.0 would move the copies back.
+        let prefers_racks = state.feature_level >= LEVEL_SAFE_DEFAULTS
+            && racks::matter(listed.values())
+            && !active(Mutant::DefaultIgnoresRacks);
+        Self {
+            listed,
+            gone,
+            prefers_racks,
+        }
     }
 
-    /// The stores of a topology whose nodes and stores all have the default status.
+    /// The stores of a topology whose nodes and stores all have the default status, at the newest
+    /// feature level.
     pub(crate) fn of_topology(topology: &Topology) -> Self {
+        let state = ClusterState {
+            feature_level: FEATURE_LEVEL,
+            ..ClusterState::default()
+        };
         Self::of(&ClusterView {
             topology: Arc::new(topology.clone()),
-            state: Arc::default(),
+            state: Arc::new(state),
         })
     }
 
@@ -148,6 +174,11 @@ impl Stores {
         let mut some = self.clone();
         some.listed.retain(|_, store| keep(store));
         some
+    }
+
+    /// Whether the rule `agnostic` has a rack preference in this cluster.
+    pub(super) fn prefers_racks(&self) -> bool {
+        self.prefers_racks
     }
 
     pub(crate) fn get(&self, store: StoreId) -> Option<&Store> {

@@ -9,7 +9,9 @@ use hedgerow_env::StoreId;
 use hedgerow_protocol::MemberState;
 
 use super::{Cluster, Container, Member};
-use crate::placement::{Candidate, Fitness, MEMBERS_MAX, Misfit, Rules, Store, candidates, pick};
+use crate::placement::{
+    Candidate, Deviation, Fitness, MEMBERS_MAX, Misfit, Rules, Store, candidates, pick,
+};
 use crate::root::stop_check::{is_spread, needs_for_spread};
 
 pub(super) struct Draft<'a> {
@@ -109,6 +111,12 @@ impl<'a> Draft<'a> {
     /// How `store` would suit the policy in place of the writable member `leaving`.
     pub(super) fn misfit(&self, store: &Store, leaving: StoreId) -> Misfit {
         self.rules.misfit(store, &self.others(Some(leaving)))
+    }
+
+    /// How far `store` would be from the rack preference, in place of the writable member `leaving`.
+    pub(super) fn deviation(&self, store: StoreId, leaving: StoreId) -> Option<Deviation> {
+        let candidate = self.pool.iter().find(|it| it.store.id == store)?;
+        Some(candidate.deviation(&self.others(Some(leaving))))
     }
 
     /// The position that the substitute of `leaving` gets.
@@ -225,9 +233,7 @@ impl<'a> Draft<'a> {
     /// The rendezvous choice. It ignores what passes: stores that are down, suspect or full.
     pub(super) fn ideal(&self) -> &[&'a Store] {
         self.ideal.get_or_init(|| {
-            let pool = self.pool.iter().copied().filter(|Candidate { store, .. }| {
-                !store.is_draining && store.fitness() != Fitness::Failed
-            });
+            let pool = self.pool.iter().copied().filter(|it| it.store.stays());
             let copies = usize::from(self.rules.policy.replication_factor);
             pick(pool.collect(), self.rules, Vec::new(), copies, |_| {
                 Fitness::Good

@@ -107,8 +107,7 @@ impl FillLevels {
 /// The fill level of all pools of each kind together, without those that are leaving.
 fn means(stores: &Stores) -> BTreeMap<Residence, u64> {
     let mut sums = BTreeMap::<Residence, (u128, u128)>::new();
-    let staying = stores.iter().filter(|store| !store.is_draining);
-    for store in staying.filter(|store| store.fitness() != Fitness::Failed) {
+    for store in stores.iter().filter(|store| store.stays()) {
         let (used, capacity) = sums.entry(store.residence).or_default();
         *used += u128::from(store.capacity_bytes) * u128::from(store.used_percent);
         *capacity += u128::from(store.capacity_bytes);

@@ -76,7 +76,11 @@ impl<'a> Draft<'a> {
         }
         for member in self.leavers() {
             let mut ideal = self.ideal().iter().copied();
-            let target = ideal.find(|store| self.may_rebalance(&member, store));
+            // The rest of the choice may have no room, so no single move may crowd a rack.
+            let own = self.deviation(member.store, member.store);
+            let target = ideal.find(|store| {
+                self.may_rebalance(&member, store) && self.deviation(store.id, member.store) <= own
+            });
             if let Some(store) = target.filter(|_| !self.is_ideal(member.store)) {
                 self.replace(member.store, store);
             }

@@ -223,6 +223,7 @@ impl<'a> Draft<'a> {
                     self.fault(member).is_some(),
                     store.map(|store| self.misfit(store, member.store)),
                     member.is_filling(),
+                    self.deviation(member.store, member.store),
                     !self.is_ideal(member.store),
                 )
             });

@@ -2,7 +2,7 @@
 
 use hedgerow_env::{ContainerIndex, FamilyId, Generation, PlacementEpoch, Random, VirtualDiskId};
 use hedgerow_pages::placement::{place_new, substitute};
-use hedgerow_protocol::{Layout, MemberState, NodeRecord, Roles, StoreRecord};
+use hedgerow_protocol::{Layout, MemberState, Roles, StoreRecord};
 
 use super::*;
 
@@ -93,6 +93,29 @@ fn members_span_what_can_be_spanned_on_the_kind_of_pools_that_is_wanted() {
 }
 
 #[test]
+fn under_the_default_rule_a_rack_has_no_more_than_its_part_of_the_copies() {
+    let nodes = (1..).zip([1, 1, 1, 2, 2, 3, 3]);
+    let nodes = nodes.map(|(id, rack)| record(id, 1, rack, &[Residence::Hdd]));
+    let (index, nodes) = (1, nodes.collect());
+    let topology = Topology { index, nodes };
+    let policy = policy(3, PlacementRule::Agnostic, Residence::Hdd);
+    for (nodes, is_right) in [
+        ([1, 4, 6], true),
+        ([1, 2, 4], true),
+        ([1, 2, 3], false),
+        ([1, 4, 5], false),
+    ] {
+        let members = nodes.map(|node| PlacementMember {
+            store: StoreId(node * 10),
+            node: NodeId(node),
+            state: MemberState::Active,
+        });
+        let judged = judge_racks(&policy, &topology, &placement(members.to_vec()));
+        assert_eq!(judged.is_ok(), is_right, "{nodes:?}: {judged:?}");
+    }
+}
+
+#[test]
 fn what_the_placement_rules_choose_is_never_called_wrong() {
     let kinds = [Residence::Hdd, Residence::Flash];
     let rules = [
@@ -125,6 +148,11 @@ fn what_the_placement_rules_choose_is_never_called_wrong() {
         let first = placement(chosen.members);
         let judged = judge(&policy, &known_to(&topology), &first, None);
         assert_eq!(judged, Ok(()), "seed {seed}: {policy:?} {topology:?}");
+        assert_eq!(
+            judge_racks(&policy, &topology, &first),
+            Ok(()),
+            "seed {seed}"
+        );
         if u64::from(copies) == nodes {
             continue;
         }

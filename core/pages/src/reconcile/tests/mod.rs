@@ -6,6 +6,7 @@ mod erasure;
 mod maintenance;
 mod pins;
 mod policies;
+mod racks;
 mod random;
 mod rebuild;
 mod reports;

@@ -75,6 +75,9 @@ fn run(seed: u64) {
     }
     world.place(CONTAINERS, 2);
     for round in 0..40 {
+        if round == 5 && !seed.is_multiple_of(3) {
+            world.state.feature_level = hedgerow_protocol::LEVEL_SAFE_DEFAULTS;
+        }
         disturb(&mut world, &mut dice);
         write(&mut world, &mut dice);
         let before = world.live_copies();
