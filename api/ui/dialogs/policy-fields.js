@@ -35,7 +35,7 @@ export const COPIES_HINTS = {
 
 /** @type {Record<Api.PlacementRule, string>} */
 const PLACEMENT_HINTS = {
-  agnostic: "Copies go to any nodes.",
+  agnostic: "Copies go to any nodes, in different racks where that costs no capacity.",
   "rack-aware": "Copies are spread over racks.",
   "data-centre-aware": "Copies are spread over data centres.",
 };

@@ -66,7 +66,7 @@ mirror_enum! {
 mirror_enum! {
     /// Whether copies are spread over nodes, racks or data centres.
     PlacementRule {
-        /// Distinct nodes.
+        /// Distinct nodes, in different racks where that costs no capacity.
         Agnostic,
         /// As many racks as possible.
         RackAware,

@@ -12,7 +12,7 @@ pub const MAXIMUM_REPLICATION_FACTOR: u8 = REPLICATION_FACTOR_MAX;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PlacementRule {
-    /// Distinct nodes, nothing more.
+    /// Distinct nodes, in different racks where that costs no capacity.
     Agnostic,
     /// As many racks as possible.
     RackAware,
