@@ -46,6 +46,8 @@ pub(crate) struct Wanted {
     pub(crate) erasure: Option<Scheme>,
     /// Set for a companion, whose replication factor is its number of fragments.
     pub(crate) spread: Option<Spread>,
+    /// The disk that wrote the data is rack-aware, whichever rule its clones ask for.
+    pub(crate) has_rack_aware_owner: bool,
 }
 
 impl Wanted {
@@ -55,6 +57,7 @@ impl Wanted {
             policy: entry.record.policy.clone(),
             erasure: entry.options.erasure().map(|it| it.scheme),
             spread: None,
+            has_rack_aware_owner: false,
         }
     }
 
@@ -64,7 +67,11 @@ impl Wanted {
         let places = keepers.map(|node| &node.location);
         let places = places.filter(|place| self.sites.admit(&place.data_centre));
         let mut wanted = self.clone();
-        wanted.spread = Some(Spread::new(scheme, self.policy.placement, places));
+        let sites = BTreeSet::from_iter(places.clone().map(|place| &place.data_centre));
+        if self.has_rack_aware_owner && sites.len() <= 1 {
+            wanted.policy.placement = PlacementRule::RackAware;
+        }
+        wanted.spread = Some(Spread::new(scheme, wanted.policy.placement, places));
         wanted.policy.replication_factor = scheme.width();
         if wanted.policy.residence == Residence::Auto {
             wanted.policy.residence = Residence::Hdd;
@@ -220,6 +227,8 @@ impl Census {
         let all: Vec<&Wanted> = owners.iter().copied().chain(heirs).collect();
         let mut wanted = most(&all)?;
         wanted.erasure = erasure;
+        wanted.has_rack_aware_owner =
+            (owners.iter()).any(|one| one.policy.placement == PlacementRule::RackAware);
         if has(
             if owners.is_empty() { &all } else { &owners },
             Residence::Flash,
@@ -424,6 +433,7 @@ pub(crate) mod fixtures {
             sites: Sites::default(),
             erasure: None,
             spread: None,
+            has_rack_aware_owner: false,
         }
     }
 

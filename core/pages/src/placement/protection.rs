@@ -45,6 +45,7 @@ impl Protection {
         if policy.residence == Residence::Flash {
             most.residence = Residence::Flash;
         }
+        self.rules.has_rack_aware_owner |= policy.placement == PlacementRule::RackAware;
         self.owned = Some(self.rules.clone());
     }
 

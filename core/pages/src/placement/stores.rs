@@ -219,6 +219,8 @@ pub(crate) struct Rules {
     pub(crate) erasure: Option<Erasure>,
     /// Of a companion: the most members that one failure domain may have.
     pub(crate) domain_limit: Option<u8>,
+    /// The disk that writes the data is rack-aware, whichever rule its clones ask for.
+    pub(crate) has_rack_aware_owner: bool,
 }
 
 /// How badly a store suits a policy beside the other copies: the lower, the better.
@@ -246,6 +248,7 @@ impl Rules {
             data_centres: Vec::new(),
             erasure: None,
             domain_limit: None,
+            has_rack_aware_owner: false,
         }
     }
 

@@ -11,18 +11,25 @@ use super::{Fitness, Rules, Store, Stores, Unplaceable, candidates, pick};
 impl Rules {
     /// The rules of a companion of a container that has these.
     pub(crate) fn of_companion(&self, scheme: Scheme, stores: &Stores) -> Self {
-        let allowed = stores.iter().filter(|store| self.allows(store));
-        let mut domains = allowed.map(|store| self.domain(&store.location));
-        let first = domains.next();
         let mut rules = self.clone();
-        rules.domain_limit = domains
-            .any(|it| Some(it) != first)
-            .then_some(scheme.parity());
+        // In one data centre a data-centre-aware clone sets no limit, but the owner's proxy still
+        // refuses a stripe with too many fragments in one rack.
+        if self.has_rack_aware_owner && !self.has_several_domains(stores) {
+            rules.policy.placement = PlacementRule::RackAware;
+        }
+        rules.domain_limit = rules.has_several_domains(stores).then_some(scheme.parity());
         rules.policy.replication_factor = scheme.width();
         if rules.is_tiered() {
             rules.policy.residence = Residence::Hdd;
         }
         rules
+    }
+
+    fn has_several_domains(&self, stores: &Stores) -> bool {
+        let allowed = stores.iter().filter(|store| self.allows(store));
+        let mut domains = allowed.map(|store| self.domain(&store.location));
+        let first = domains.next();
+        domains.any(|it| Some(it) != first)
     }
 
     fn domain_noun(&self) -> &'static str {

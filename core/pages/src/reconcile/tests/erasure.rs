@@ -4,7 +4,7 @@ use hedgerow_env::{ClusterTime, Scheme, WallTime};
 use hedgerow_protocol::{CodingJob, Erasure, LEVEL_ERASURE, PlacementRule};
 
 use super::*;
-use crate::placement::stripes;
+use crate::placement::{Protection, stripes};
 use crate::shard::coding::CodingPlan;
 
 const SCHEME: Scheme = Scheme::FourPlusTwo;
@@ -220,4 +220,27 @@ fn a_held_cluster_says_why_it_converts_nothing() {
             .unwrap()
             .contains("held")
     );
+}
+
+/// Every flash pool is in one rack. The disk's proxy codes nothing onto three of them.
+#[test]
+fn a_data_centre_aware_clone_does_not_lift_the_rack_limit_of_its_parent() {
+    let mut world = World::coded("aaabbcc", 0);
+    for node in 1..=3 {
+        world.add_store(node, StoreId(node * 10 + 1), Residence::Flash);
+    }
+    world.rules.policy.residence = Residence::Flash;
+    let mut clone = world.rules.clone();
+    clone.policy.placement = PlacementRule::DataCentreAware;
+    let mut protection = Protection::new(&world.rules);
+    protection.add_owner(&world.rules);
+    protection.add_heir(VirtualDiskId(2), &clone);
+    world.rules = protection.rules;
+    assert_eq!(world.rules.policy.placement, PlacementRule::DataCentreAware);
+
+    let placed = stripes::place(companion(), SCHEME, &world.stores(), &world.rules, &[]).unwrap();
+    assert_eq!(placed.iter().filter(|it| it.node.0 <= 3).count(), 2);
+    world.write_to(companion(), &world.stripe());
+    world.settle();
+    assert_eq!(world.stripe().iter().filter(|node| **node <= 3).count(), 2);
 }
