@@ -78,6 +78,16 @@ impl Problem {
         Self::new(StatusCode::CONFLICT, "force_required", detail)
     }
 
+    /// `If-Match` or `If-None-Match` does not hold.
+    pub(crate) fn precondition_failed(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::PRECONDITION_FAILED, "changed", detail)
+    }
+
+    /// The detail, if the object is not as the request expects.
+    pub(crate) fn changed_detail(&self) -> Option<&str> {
+        (self.code == "changed").then_some(self.detail.as_str())
+    }
+
     /// For an error about an object that the body names: 404 would say that the URL is wrong.
     pub(crate) fn of_reference(error: AdminError) -> Self {
         match error.code {
@@ -136,7 +146,7 @@ impl IntoResponse for Problem {
             title: self.status.canonical_reason().unwrap_or_default().into(),
             status: self.status.as_u16(),
             code: self.code.into(),
-            detail: self.detail,
+            detail: self.detail.clone(),
         };
         let mut response = (self.status, axum::Json(body)).into_response();
         let headers = response.headers_mut();
@@ -146,6 +156,7 @@ impl IntoResponse for Problem {
         } else if self.status == StatusCode::SERVICE_UNAVAILABLE {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
+        response.extensions_mut().insert(self);
         response
     }
 }

@@ -19,7 +19,11 @@ use crate::problem::Problem;
 pub(super) fn routes() -> OpenApiRouter {
     OpenApiRouter::new()
         .routes(routes!(list_backup_schedules))
-        .routes(routes!(set_backup_schedule, remove_backup_schedule))
+        .routes(routes!(
+            get_backup_schedule,
+            set_backup_schedule,
+            remove_backup_schedule
+        ))
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -80,6 +84,24 @@ async fn list_backup_schedules(
     let all = caller.client.scheduled_backups(disk.as_deref()).await?;
     let page = Paging { limit, cursor }.cut(all, |one| format!("{}:{}", one.kind, one.name))?;
     Ok(ScheduledBackupList::of(page))
+}
+
+/// Show a backup schedule
+///
+/// A disk that only has its class's schedule has none here.
+#[utoipa::path(
+    get, path = "/backup-schedules/{subject}", tag = "backups", params(SubjectPath),
+    responses((status = 200, description = "The schedule.", body = ScheduledBackup))
+)]
+async fn get_backup_schedule(
+    caller: Caller,
+    Path(path): Path<SubjectPath>,
+    _: Query<Empty>,
+) -> Result<Json<ScheduledBackup>, Problem> {
+    let subject = path.parsed()?;
+    let own = caller.client.own_backup_schedule(&subject).await?;
+    let missing = || Problem::not_found(format!("{subject} has no backup schedule of its own"));
+    own.map(Json).ok_or_else(missing)
 }
 
 /// Set a backup schedule

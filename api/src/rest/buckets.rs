@@ -308,6 +308,7 @@ async fn delete_access_key(
     _: Query<Empty>,
 ) -> Result<StatusCode, Problem> {
     let key = path.find(&caller).await?;
+    caller.client.check_seen("key", &key.name, &key.etag)?;
     caller.client.delete_access_key(&key).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -73,7 +73,7 @@ async fn flatten_disk(
     _: Body<Option<Empty>>,
 ) -> Result<Response, Problem> {
     let client = &caller.client;
-    let disk = client.find_disk(&path.name).await?;
+    let disk = client.find_expected_disk(&path.name).await?;
     let details = client.flatten_disk(&disk).await?;
     if details.flattening == FlatteningState::Running {
         let task = tasks::begun(client, TaskKind::Flatten, &path.name).await?;

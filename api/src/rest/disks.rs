@@ -205,14 +205,14 @@ async fn change_disk(
         schedule::check(client, schedule).await?;
     }
     let (before, mut after) = loop {
-        let seen = client.show_disk(&path.name).await?;
+        let seen = client.show_expected_disk(&path.name).await?;
         condition.check(&seen)?;
         let is_empty = change == DiskChange::default() && clustered.is_none();
-        if let Some(schedule) = schedule.filter(|_| is_empty) {
-            return Ok(Json(schedule::set(client, seen, schedule).await?).into_response());
-        }
-        let changing = client.change_disk_and_clustering(&seen, change.clone(), clustered);
-        let result = changing.await;
+        let result = match schedule.filter(|_| is_empty) {
+            Some(schedule) if schedule == seen.schedule => Ok(seen.clone()),
+            Some(schedule) => client.set_schedule(&seen, schedule).await,
+            None => (client.change_disk_and_clustering(&seen, change.clone(), clustered)).await,
+        };
         if !may_retry(&result, attempt) {
             break (seen, result?);
         }
@@ -335,13 +335,23 @@ async fn resize_disk(
     Path(path): Path<DiskPath>,
     Body(resize): Body<Resize>,
 ) -> Result<Response, Problem> {
-    let mut attempt = 1;
+    let (client, mut attempt) = (&caller.client, 1);
+    let mut disk = client.find_expected_disk(&path.name).await?;
     loop {
-        let disk = caller.client.find_disk(&path.name).await?;
-        resize.check(&disk, caller.client.is_bucket(&disk).await?)?;
+        resize.check(&disk, client.is_bucket(&disk).await?)?;
         let result = resize_or_follow(&caller, &disk, resize.size_bytes).await;
+        if !may_retry(&result, attempt) || (resize.force && !client.is_conditional()) {
+            return Ok(result?);
+        }
+        let now = client.find_disk(&path.name).await?;
+        // The attempt itself may have set the size, and so changed the tag.
+        let is_set = now.id == disk.id && now.size_bytes == resize.size_bytes;
+        disk = match client.is_conditional() && !is_set {
+            true => client.find_expected_disk(&path.name).await?,
+            false => now,
+        };
         // A forced retry could cut off what another request has added meanwhile.
-        if resize.force || !may_retry(&result, attempt) {
+        if resize.force {
             return Ok(result?);
         }
         attempt += 1;
@@ -390,8 +400,16 @@ async fn rename_disk(
     Path(path): Path<DiskPath>,
     Body(new): Body<Renaming>,
 ) -> Result<Json<DiskDetails>, Problem> {
-    let seen = caller.client.show_disk(&path.name).await?;
-    Ok(Json(caller.client.rename_disk(&seen, &new.name).await?))
+    let seen = caller.client.show_expected_disk(&path.name).await?;
+    let renamed = caller.client.rename_disk(&seen, &new.name).await;
+    if caller.client.is_conditional()
+        && may_retry(&renamed, 1)
+        && let Err(error) = caller.client.show_expected_disk(&path.name).await
+        && error.code == ErrorCode::Changed
+    {
+        return Err(error.into());
+    }
+    Ok(Json(renamed?))
 }
 
 /// The clients to admit. Give either `clients` or `all`.
@@ -420,7 +438,7 @@ async fn admit_clients(
     if all != clients.is_empty() {
         return Err(Problem::invalid("give either \"clients\" or \"all\": true"));
     }
-    let disk = caller.client.find_disk(&path.name).await?;
+    let disk = caller.client.find_expected_disk(&path.name).await?;
     Ok(Json(
         caller
             .client

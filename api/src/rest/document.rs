@@ -15,7 +15,8 @@ use crate::problem::{PROBLEM_JSON, ProblemBody};
             Every request needs a bearer token (`hedgerow token create`). Errors are \
             `application/problem+json` with a stable `code`. Lists are paged with `limit` and \
             `cursor`. Long work answers 202 with a task. In a PATCH, an absent field keeps its \
-            value. Later releases may add fields and enumeration values to responses."
+            value. Send an object's `etag` as `If-Match` to change it only if it is still as you \
+            read it. Later releases may add fields and enumeration values to responses."
     ),
     components(schemas(ProblemBody)),
     tags(
@@ -49,10 +50,12 @@ enum Scope {
     Changes,
     /// Those with a request body.
     Bodies,
+    /// Those that take `If-Match`, to which `conditional` adds it.
+    Conditional,
 }
 
 /// Status, name, scope and description.
-const ERRORS: [(&str, &str, Scope, &str); 11] = [
+const ERRORS: [(&str, &str, Scope, &str); 12] = [
     (
         "400",
         "Malformed",
@@ -88,6 +91,12 @@ const ERRORS: [(&str, &str, Scope, &str); 11] = [
         "Conflict",
         Scope::Changes,
         "The present state does not allow it; `code` says why.",
+    ),
+    (
+        "412",
+        "PreconditionFailed",
+        Scope::Conditional,
+        "The object is not as `If-Match` or `If-None-Match` expects (`changed`).",
     ),
     ("413", "TooLarge", Scope::All, "The body is too large."),
     (
@@ -140,6 +149,7 @@ pub(super) fn complete(document: &utoipa::openapi::OpenApi) -> Value {
             add_location(operation);
         }
     }
+    super::conditional::describe(&mut document);
     super::reservation::describe(&mut document);
     super::clustering::describe(&mut document);
     super::schedule::describe(&mut document);
@@ -172,6 +182,7 @@ fn add_errors(method: &str, operation: &mut Value) {
             Scope::Inputs => has_parameters || is_change,
             Scope::Changes => is_change,
             Scope::Bodies => has_body,
+            Scope::Conditional => false,
         };
         let responses = &mut operation["responses"];
         match responses.get_mut(status) {

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::{TryStreamExt as _, stream};
 use hedgerow_admin::{AdminClient, AdminError, Disk, DiskDetails, ErrorCode, Snapshot};
 use hedgerow_env::event;
-use hedgerow_protocol::TRANSFER_BYTES_MAX;
+use hedgerow_protocol::{Expectation, TRANSFER_BYTES_MAX};
 use serde::Deserialize;
 use tokio::sync::{Semaphore, mpsc};
 use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, SchemaFormat, Type};
@@ -121,24 +121,18 @@ async fn read_image(
     // The node decides who may read, and must do so while the status can still say it.
     caller.client.read_snapshot(&snapshot, 0, 512).await?;
     let size = snapshot.size_bytes;
-    let etag = format!("\"{}-{}\"", snapshot.disk_id, snapshot.id);
+    let etag = snapshot.etag.clone();
     let text = |name| {
         headers
             .get(name)
             .map(|value| value.to_str().unwrap_or_default())
     };
-    let matches = |tags: &str| tags == "*" || tags.split(',').any(|tag| tag.trim() == etag);
-    if !text(header::IF_MATCH).is_none_or(matches) {
-        let detail = format!(
-            "{} is another snapshot than If-Match names",
-            snapshot.label()
-        );
-        return Err(Problem::new(
-            StatusCode::PRECONDITION_FAILED,
-            "changed",
-            detail,
-        ));
-    }
+    let expected = Expectation {
+        if_match: super::conditional::tag_set(&headers, &header::IF_MATCH)?,
+        if_none_match: None,
+    };
+    let checked = expected.check(&snapshot.label(), std::slice::from_ref(&etag));
+    checked.map_err(Problem::precondition_failed)?;
     let range =
         text(header::RANGE).filter(|_| text(header::IF_RANGE).is_none_or(|tag| tag == etag));
     let part = match range.map_or(Ok(None), |range| requested(range, size)) {
@@ -286,8 +280,8 @@ async fn write_image(
     let data = axum::body::to_bytes(body, TRANSFER_BYTES_MAX as usize).await;
     let data = data.map_err(|_| Problem::malformed("the body could not be read"))?;
     let disk = match query.force {
-        true => caller.client.find_disk(&path.name).await?,
-        false => unused(caller.client.show_disk(&path.name).await?)?,
+        true => caller.client.find_expected_disk(&path.name).await?,
+        false => unused(caller.client.show_expected_disk(&path.name).await?)?,
     };
     match query.fill {
         None => caller.client.write_disk(&disk, query.offset, data).await?,

@@ -44,6 +44,7 @@ struct MirrorPath {
 impl MirrorPath {
     async fn apply(&self, caller: &Caller, action: MirrorAction) -> Result<Mirror, Problem> {
         let seen = caller.client.show_mirror(&self.name).await?;
+        caller.client.check_seen("mirror", &seen.name, &seen.etag)?;
         Ok(caller.client.change_mirror(&seen, action).await?)
     }
 }
@@ -142,6 +143,7 @@ async fn delete_mirror(
 ) -> Result<Response, Problem> {
     let (client, with_disks) = (&caller.client, query.with_disks);
     let seen = client.show_mirror(&path.name).await?;
+    client.check_seen("mirror", &seen.name, &seen.etag)?;
     let warnings = match with_disks {
         true => client.mirror_deletion_warnings(&seen).await,
         false => Vec::new(),
@@ -174,6 +176,7 @@ async fn add_mirror_disks(
     Body(body): Body<MirrorAddition>,
 ) -> Result<Response, Problem> {
     let seen = caller.client.show_mirror(&path.name).await?;
+    caller.client.check_seen("mirror", &seen.name, &seen.etag)?;
     let added = caller.client.add_to_mirror(&seen, body.disks).await;
     let mirror = added.map_err(Problem::of_reference)?;
     Ok(with_warnings(Json(&mirror), &mirror.warnings))
@@ -202,6 +205,7 @@ async fn remove_mirror_disk(
     Path(path): Path<MemberPath>,
 ) -> Result<StatusCode, Problem> {
     let seen = caller.client.show_mirror(&path.name).await?;
+    caller.client.check_seen("mirror", &seen.name, &seen.etag)?;
     (caller.client.remove_from_mirror(&seen, vec![path.disk])).await?;
     Ok(StatusCode::NO_CONTENT)
 }

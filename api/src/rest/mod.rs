@@ -12,6 +12,7 @@ mod buckets;
 mod clones;
 mod cluster;
 mod clustering;
+mod conditional;
 mod damage;
 mod destinations;
 mod disks;
@@ -88,6 +89,7 @@ pub(crate) fn router() -> Router {
     let (router, _) = routes().split_for_parts();
     router
         .method_not_allowed_fallback(wrong_method)
+        .route_layer(axum::middleware::from_fn(conditional::evaluate))
         .fallback(no_route)
 }
 

@@ -59,7 +59,7 @@ pub(super) async fn check(client: &AdminClient, schedule: SnapshotSchedule) -> R
 }
 
 /// Gives `disk` the schedule, unless it has it.
-pub(super) async fn set(
+async fn set(
     client: &AdminClient,
     mut disk: DiskDetails,
     schedule: Option<SnapshotSchedule>,

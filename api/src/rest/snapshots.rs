@@ -5,7 +5,9 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
-use hedgerow_admin::{AdminError, ChangePage, NewSnapshot, Snapshot, SnapshotFilter, TaskKind};
+use hedgerow_admin::{
+    AdminClient, AdminError, ChangePage, NewSnapshot, Snapshot, SnapshotFilter, TaskKind,
+};
 use hedgerow_protocol::CHANGES_PAGE_MAX;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -55,6 +57,11 @@ impl SnapshotPath {
             .find_snapshot(&self.name, &self.snapshot)
             .await
     }
+}
+
+/// A snapshot's tag is its id, which each change of it carries.
+fn check_seen(client: &AdminClient, snapshot: &Snapshot) -> Result<(), AdminError> {
+    client.check_seen("snapshot", &snapshot.label(), &snapshot.etag)
 }
 
 fn created(snapshot: &Snapshot, body: &impl Serialize) -> Located {
@@ -233,6 +240,7 @@ async fn delete_snapshot(
     Query(query): Query<DeleteQuery>,
 ) -> Result<StatusCode, Problem> {
     let snapshot = path.find(&caller).await?;
+    check_seen(&caller.client, &snapshot)?;
     if !snapshot.holds.is_empty() && !query.force {
         return Err(Problem::force_required(format!(
             "{} is held by {}; remove its holds, or add ?force=true to delete it anyway",
@@ -278,6 +286,7 @@ async fn revert_disk(
     let reverting = request.once(caller, |attempt| async move {
         let (client, name) = (&attempt.client, path.name.as_str());
         let snapshot = client.find_snapshot(name, &path.snapshot).await?;
+        check_seen(client, &snapshot)?;
         let details = client.revert_to(&snapshot, Some(attempt.nonce)).await?;
         match details.reverting {
             true => {
@@ -359,6 +368,7 @@ impl HoldPath {
     async fn set(&self, caller: &Caller, is_held: bool) -> Result<Snapshot, AdminError> {
         let client = &caller.client;
         let snapshot = client.find_snapshot(&self.name, &self.snapshot).await?;
+        check_seen(client, &snapshot)?;
         client.set_hold(&snapshot, &self.hold, is_held).await
     }
 }

@@ -121,6 +121,7 @@ async fn change_tenant(
     let mut attempt = 1;
     loop {
         let seen = caller.client.show_tenant(&path.name).await?;
+        caller.client.check_seen("tenant", &seen.name, &seen.etag)?;
         let result = (caller
             .client
             .change_tenant_with(&seen, change.clone(), options))
@@ -146,6 +147,7 @@ async fn delete_tenant(
     _: Query<Empty>,
 ) -> Result<StatusCode, Problem> {
     let seen = caller.client.show_tenant(&path.name).await?;
+    caller.client.check_seen("tenant", &seen.name, &seen.etag)?;
     caller.client.delete_tenant(&seen).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -217,6 +219,7 @@ async fn change_class(
     let mut attempt = 1;
     loop {
         let seen = caller.client.show_class(&path.name).await?;
+        caller.client.check_seen("class", &seen.name, &seen.etag)?;
         let result = caller.client.change_class(&seen, change.clone()).await;
         if !may_retry(&result, attempt) {
             return Ok(Json(result?));
@@ -239,6 +242,7 @@ async fn delete_class(
     _: Query<Empty>,
 ) -> Result<StatusCode, Problem> {
     let seen = caller.client.show_class(&path.name).await?;
+    caller.client.check_seen("class", &seen.name, &seen.etag)?;
     caller.client.delete_class(&seen).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -132,11 +132,14 @@ pub struct Silence {
     pub author: String,
     /// When it ends (RFC 3339).
     pub expires_at: String,
+    /// Its entity tag, for `If-Match`.
+    pub etag: String,
 }
 
 impl From<SilenceRecord> for Silence {
     fn from(record: SilenceRecord) -> Self {
         Self {
+            etag: crate::etag::silence(&record),
             pattern: record.pattern,
             critical: record.covers_critical,
             comment: record.comment,

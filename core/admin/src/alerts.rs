@@ -244,7 +244,7 @@ fn certificates(status: &ClusterStatus, now: WallTime) -> Vec<Alert> {
 }
 
 /// The webhook that receives alerts.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Webhook {
     /// Its scheme and host; the rest is not shown, since it may hold a key. `None` if none is set.
     pub url: Option<String>,
@@ -252,11 +252,25 @@ pub struct Webhook {
     pub delivered_at: Option<String>,
     /// Why the newest attempt failed.
     pub error: Option<String>,
+    /// Its entity tag, for `If-Match`.
+    pub etag: String,
+}
+
+impl Default for Webhook {
+    fn default() -> Self {
+        Self {
+            url: None,
+            delivered_at: None,
+            error: None,
+            etag: crate::etag::receiver(None),
+        }
+    }
 }
 
 impl From<WebhookRecord> for Webhook {
     fn from(WebhookRecord { url, delivery, .. }: WebhookRecord) -> Self {
         Self {
+            etag: crate::etag::receiver(Some(&url)),
             url: Some(url.redacted()),
             delivered_at: delivery.delivered_at.map(|time| time.to_string()),
             error: delivery.error,

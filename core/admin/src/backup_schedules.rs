@@ -112,10 +112,13 @@ pub struct ScheduledBackup {
     pub error: Option<String>,
     /// Set if the schedule keeps backups for less than its interval.
     pub warning: Option<String>,
+    /// The entity tag of its schedule, for `If-Match`; `null` if that is its class's.
+    pub etag: Option<String>,
 }
 
 impl ScheduledBackup {
     fn of_schedule(subject: BackupSubject, schedule: BackupScheduleRecord) -> Self {
+        let etag = Some(crate::etag::backup_schedule(&subject, &[], &schedule));
         let (kind, name) = match subject {
             BackupSubject::Metadata => ("metadata", String::new()),
             BackupSubject::Disk(name) => ("disk", name),
@@ -126,6 +129,7 @@ impl ScheduledBackup {
             kind,
             name,
             class: None,
+            etag,
             warning: schedule.retention_warning(),
             schedule,
             state: None,
@@ -139,8 +143,10 @@ impl ScheduledBackup {
 
     fn of_job(job: BackupJob, now: WallTime) -> Self {
         let (state, due) = (job.state(now), job.due_at(now).max(now));
+        let etag = crate::etag::backup_schedule(&job.subject, &job.key, &job.schedule);
         let (last_good, taken) = job.record.last_good.unzip();
         Self {
+            etag: job.class.is_none().then_some(etag),
             class: job.class,
             state: Some(state.name()),
             last_good,
@@ -249,6 +255,24 @@ impl AdminClient {
         let classes =
             classes.map(|(class, schedule)| ScheduledBackup::of_schedule(class, schedule));
         Ok(jobs.chain(classes).collect())
+    }
+
+    /// The schedule that `subject` has of its own, and not from its class.
+    ///
+    /// # Errors
+    /// As [`AdminClient::scheduled_backups`].
+    pub async fn own_backup_schedule(
+        &self,
+        subject: &BackupSubject,
+    ) -> Result<Option<ScheduledBackup>, AdminError> {
+        let (kind, name) = match subject {
+            BackupSubject::Metadata => ("metadata", ""),
+            BackupSubject::Disk(name) => ("disk", name.as_str()),
+            BackupSubject::Class(name) => ("class", name.as_str()),
+        };
+        let listing = self.scheduled_backups((kind == "disk").then_some(name));
+        let mut all = listing.await?.into_iter();
+        Ok(all.find(|it| it.kind == kind && it.name == name && it.class.is_none()))
     }
 
     /// Sets or removes a schedule. Backups that exist stay.

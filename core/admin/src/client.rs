@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hedgerow_env::{BoxFuture, Env};
 use hedgerow_net::{NetError, Rpc, admin};
-use hedgerow_protocol::{AdminReply, AdminRequest, Principal};
+use hedgerow_protocol::{AdminReply, AdminRequest, Expectation, Principal};
 
 use crate::AdminError;
 use crate::failover::{Failover, Response, Step};
@@ -20,6 +20,7 @@ pub trait LocalNode: Send + Sync {
     fn admin(&self, principal: Principal, request: AdminRequest) -> BoxFuture<'static, AdminReply>;
 }
 
+#[derive(Clone)]
 enum Transport {
     Rpc(Rpc),
     Local(Arc<dyn LocalNode>, Principal),
@@ -33,6 +34,8 @@ pub struct AdminClient {
     /// The index of the node that was asked last. The next request starts there, so a dead node
     /// costs one time-out and not one for each request.
     current: AtomicUsize,
+    /// What its changes expect of their object.
+    pub(crate) expected: Expectation,
 }
 
 impl AdminClient {
@@ -47,6 +50,7 @@ impl AdminClient {
             env,
             addresses,
             current: AtomicUsize::new(0),
+            expected: Expectation::default(),
         })
     }
 
@@ -58,7 +62,29 @@ impl AdminClient {
             transport: Transport::Local(node, principal),
             addresses: vec!["this node".into()],
             current: AtomicUsize::new(0),
+            expected: Expectation::default(),
         }
+    }
+
+    /// This client, for one change that fails with [`crate::ErrorCode::Changed`] unless its object
+    /// is as `expected`. A method that takes the object as it was seen is conditional on that
+    /// instead, so its caller checks it with [`AdminClient::check_seen`]. A node before protocol
+    /// version 28 checks no expectation.
+    #[must_use]
+    pub fn expecting(&self, expected: Expectation) -> Self {
+        Self {
+            env: self.env.clone(),
+            transport: self.transport.clone(),
+            addresses: self.addresses.clone(),
+            current: AtomicUsize::new(self.current.load(Ordering::Relaxed)),
+            expected,
+        }
+    }
+
+    /// As [`AdminClient::expecting`]: the object still has `etag`, or with `None` does not exist.
+    #[must_use]
+    pub fn if_unchanged(&self, etag: Option<&str>) -> Self {
+        self.expecting(Expectation::unchanged(etag))
     }
 
     /// The address of the node that is being asked, or was asked last.
@@ -89,9 +115,13 @@ impl AdminClient {
     #[inline(never)]
     fn call_boxed(
         &self,
-        request: AdminRequest,
-        fallbacks: Vec<AdminRequest>,
+        mut request: AdminRequest,
+        mut fallbacks: Vec<AdminRequest>,
     ) -> BoxFuture<'_, Result<AdminReply, AdminError>> {
+        if self.expected.is_given() && request.takes_expectation() {
+            let conditional = request.expecting(&self.expected);
+            fallbacks.insert(0, std::mem::replace(&mut request, conditional));
+        }
         Box::pin(async move {
             let mut failover = Failover::new(&request);
             let first = self.current.load(Ordering::Relaxed);
@@ -132,6 +162,9 @@ impl AdminClient {
                     AdminRequest::Snapshots(_)
                     | AdminRequest::CreateDiskWithOptions { .. }
                     | AdminRequest::CreateDiskInDataCentres { .. } => {
+                        admin::ask_with_codes(rpc, address, fallback).await
+                    }
+                    _ if fallback.takes_expectation() => {
                         admin::ask_with_codes(rpc, address, fallback).await
                     }
                     _ => admin::ask(rpc, address, fallback).await,

@@ -190,6 +190,8 @@ pub struct DiskDetails {
     /// A change of options is conditional on this.
     #[serde(skip)]
     pub(crate) revision: u64,
+    /// Its entity tag, for `If-Match`.
+    pub etag: String,
 }
 
 const fn kind_of(is_bucket: bool, is_share: bool) -> DiskKind {
@@ -220,6 +222,7 @@ impl From<DiskReport> for DiskDetails {
         let clients = report.clients.into_iter();
         let clients = clients.map(|(node, name)| ConnectedClient { name, node });
         let mut details = Self {
+            etag: crate::etag::disk(&report.view.record, report.revision),
             kind,
             share: share
                 .map(|summary| ShareDetails::new(&summary, &report.view.urls, &access.exports)),
@@ -285,6 +288,7 @@ impl DiskDetails {
         let attached_to = attachments.map(|held| node_id(held.session.node)).collect();
         let warning = "usage and clients are unknown: the node that answered runs an older version";
         Self {
+            etag: crate::etag::disk(&view.record, 0),
             disk: view.into(),
             kind: DiskKind::Block,
             bucket: None,

@@ -23,6 +23,7 @@ mod disk;
 mod drives;
 mod erasure;
 mod error;
+pub mod etag;
 mod failover;
 mod healing;
 mod health;

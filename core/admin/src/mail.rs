@@ -142,7 +142,7 @@ impl MailSettings {
 }
 
 /// Alerts by mail.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct Mail {
     /// Where they go; `null` if none are sent.
@@ -151,11 +151,25 @@ pub struct Mail {
     pub delivered_at: Option<String>,
     /// Why the newest attempt failed.
     pub error: Option<String>,
+    /// Its entity tag, for `If-Match`.
+    pub etag: String,
+}
+
+impl Default for Mail {
+    fn default() -> Self {
+        Self {
+            settings: None,
+            delivered_at: None,
+            error: None,
+            etag: crate::etag::receiver(None),
+        }
+    }
 }
 
 impl From<WebhookRecord> for Mail {
     fn from(WebhookRecord { url, delivery, .. }: WebhookRecord) -> Self {
         Self {
+            etag: crate::etag::receiver(Some(&url)),
             settings: MailSettings::of(&url).map(|it| MailSettings {
                 password: None,
                 ..it

@@ -64,6 +64,8 @@ pub struct Peer {
     pub tenant: Option<String>,
     /// The start of their names.
     pub prefix: String,
+    /// Its entity tag, for `If-Match`.
+    pub etag: String,
 }
 
 impl Peer {
@@ -82,6 +84,7 @@ impl Peer {
             Some(PeerReach::IncomingFails(text)) => (Some(true), Some(false), Some(text)),
         };
         Self {
+            etag: crate::etag::peer(&record),
             name: record.name,
             state,
             outgoing,

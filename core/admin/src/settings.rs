@@ -74,6 +74,8 @@ pub struct ClusterSettings {
     pub feature_level: u16,
     #[serde(skip)]
     stored: Settings,
+    /// Its entity tag, for `If-Match`.
+    pub etag: String,
 }
 
 impl ClusterSettings {
@@ -88,6 +90,7 @@ impl ClusterSettings {
             AdminReply::Settings { row, feature_level } => Ok(Self {
                 settings: SettingValues::at_level(&row.settings, feature_level),
                 defaults: SettingValues::at_level(&Settings::default(), feature_level),
+                etag: crate::etag::settings(&row.settings),
                 revision: row.revision,
                 feature_level,
                 stored: row.settings,
@@ -118,6 +121,7 @@ impl AdminClient {
         let mut attempt = 1;
         loop {
             let present = self.settings().await?;
+            self.check_tags("a cluster setting", std::slice::from_ref(&present.etag))?;
             let (revision, mut settings) = (present.revision, present.stored);
             change(&mut settings);
             let request = AdminRequest::SetSettings { revision, settings };

@@ -204,6 +204,8 @@ pub struct Pool {
     pub system: bool,
     /// The containers that have a copy in it; `null` unless every shard has reported.
     pub containers: Option<u64>,
+    /// Its entity tag, for `If-Match`; `null` while its node does not answer.
+    pub etag: Option<String>,
 }
 
 impl Pool {
@@ -220,6 +222,7 @@ impl Pool {
             node: node.name.clone(),
             id: report.store.map(|store| format!("{:016x}", store.0)),
             directory: Some(report.directory.clone()),
+            etag: Some(crate::etag::pool(report)),
             residence: report.residence,
             state,
             reason: report.failure.clone(),
@@ -247,6 +250,7 @@ impl Pool {
             node: node.name.clone(),
             id: Some(format!("{:016x}", record.store.0)),
             directory: last_known.get(record.store),
+            etag: None,
             residence: record.residence,
             state: PoolState::Unknown,
             reason: None,

@@ -41,6 +41,7 @@ pub struct Bucket {
     entry: Arc<BucketEntry>,
     config: Arc<BucketConfig>,
     origin: Option<Arc<EventOrigin>>,
+    is_pinned: bool,
 }
 
 impl Bucket {
@@ -54,7 +55,16 @@ impl Bucket {
             entry,
             config,
             origin: None,
+            is_pinned: false,
         }
+    }
+
+    /// Has a change of its configuration fail with [`ObjectError::Conflict`] if that is no longer
+    /// [`Bucket::config`], for a caller that has checked it.
+    #[must_use]
+    pub const fn pinned(mut self) -> Self {
+        self.is_pinned = true;
+        self
     }
 
     /// Has the events of its changes name this request. `origin` runs only if there may be any.
@@ -128,7 +138,7 @@ impl Bucket {
                 .call(ObjectAction::Configure(edited), Bytes::new())
                 .await
             {
-                Err(ObjectError::Conflict) => {}
+                Err(ObjectError::Conflict) if !self.is_pinned => {}
                 done => return Ok(done.map(drop)?),
             }
             config = self.refreshed().await?.config;

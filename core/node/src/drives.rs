@@ -9,16 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use hedgerow_admin::etag;
 use hedgerow_disk::{Recovery, Store};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Env, event};
 use hedgerow_net::{Directory, Peer, Rpc};
-use hedgerow_protocol::{PoolChange, PoolSettings, Roles};
+use hedgerow_protocol::{Expectation, PoolChange, PoolSettings, Roles};
 
 use crate::config::NodeConfig;
 use crate::roles::Running;
 use crate::stores::{Listed, Stores};
 
+/// The refusal of a change whose pool is not as its requester expects.
+pub(crate) const POOL_CHANGED: &str = "another request has changed this pool, so nothing was done";
 /// For a store to close, and for its files to be closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// For a node that is starting to serve.
@@ -82,12 +85,18 @@ impl Drives {
     pub(crate) async fn change(
         self: &Arc<Self>,
         directory: String,
-        change: PoolChange,
+        (change, expected): (PoolChange, Expectation),
         in_file: Option<u64>,
     ) -> Result<(), String> {
         let this = Arc::clone(self);
         let changing = async move {
             let _turn = this.take_turn().await?;
+            if expected.is_given() {
+                let pools = crate::pools::report(&this.env, &this.stores).await;
+                let pool = pools.iter().find(|pool| pool.directory == directory);
+                let checked = expected.check(&directory, pool.map(etag::pool).as_slice());
+                checked.map_err(|_| POOL_CHANGED.to_owned())?;
+            }
             match change {
                 PoolChange::Add(settings) => this.add(&directory, &settings, in_file).await,
                 PoolChange::Drain => this.stores.set_draining(&directory, true).await,

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, Instant, Phase};
 use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
-    ClockReport, DiskRecord, Encryption, Export, FEATURE_LEVEL, NodeRecord, NodeReply, NodeRequest,
-    PoolChange, PoolReport, PoolScrub, RecoveryAnswer, RecoveryCall, Roles, ScrubAction,
-    SecretsKeyReply, SecretsKeyRequest, SecurityReport, ShardTable, decode, encode,
+    ClockReport, DiskRecord, Encryption, Expectation, Export, FEATURE_LEVEL, NodeRecord, NodeReply,
+    NodeRequest, PoolChange, PoolReport, PoolScrub, RecoveryAnswer, RecoveryCall, Roles,
+    ScrubAction, SecretsKeyReply, SecretsKeyRequest, SecurityReport, ShardTable, decode, encode,
     protocol_version_of,
 };
 use tokio::sync::Notify;
@@ -97,6 +97,7 @@ fn is_for_blanks(request: &NodeRequest) -> bool {
             | NodeRequest::RefusedHosts
             | NodeRequest::Recovery(_)
             | NodeRequest::ChangePool { .. }
+            | NodeRequest::ChangeExpectedPool { .. }
     )
 }
 
@@ -165,7 +166,14 @@ impl NodeService {
             NodeRequest::Drives => self.report_drives(),
             NodeRequest::Replicas => self.replicas(),
             NodeRequest::Pools => self.report_pools().await,
-            NodeRequest::ChangePool { directory, change } => self.change(directory, change).await,
+            NodeRequest::ChangePool { directory, change } => {
+                self.change(directory, change, Expectation::default()).await
+            }
+            NodeRequest::ChangeExpectedPool {
+                directory,
+                change,
+                expected,
+            } => self.change(directory, change, expected).await,
             NodeRequest::Scrub(action) => self.scrub(action).await,
             NodeRequest::ObjectEndpoints => NodeReply::ObjectEndpoints(self.object_endpoints()),
             NodeRequest::Clients => NodeReply::Clients(self.running.clients()),
@@ -231,12 +239,20 @@ impl NodeService {
         }
     }
 
-    async fn change(&self, directory: String, change: PoolChange) -> NodeReply {
+    async fn change(
+        &self,
+        directory: String,
+        change: PoolChange,
+        expected: Expectation,
+    ) -> NodeReply {
         let in_file = match (&change, self.inspector.get()) {
             (PoolChange::Add(_), Some(process)) => process.configured_capacity(&directory).await,
             _ => None,
         };
-        let changed = self.drives.change(directory, change, in_file).await;
+        let changed = self
+            .drives
+            .change(directory, (change, expected), in_file)
+            .await;
         changed.map_or_else(NodeReply::Refused, |()| NodeReply::Started)
     }
 

@@ -272,6 +272,15 @@ pub enum AdminRequest {
     ReportRefusedHosts,
     /// Deletions and the trash. Protocol version 28.
     Trash(Box<crate::TrashRequest>),
+    /// A request that [takes an expectation](Self::takes_expectation), with one. It is refused with
+    /// [`RefusalKind::CHANGED`] unless that holds. Protocol version 28.
+    Conditional {
+        /// What its object must be.
+        expected: crate::Expectation,
+        /// The request, encoded as in [`AdminRequest::WithErrorCodes`].
+        #[serde(with = "crate::codec::byte_string")]
+        request: Vec<u8>,
+    },
 }
 
 impl AdminRequest {
@@ -310,6 +319,7 @@ impl AdminRequest {
             Self::Recovery(_) | Self::BackupSchedules(_) => 16,
             Self::Damage(request) => request.since_version(),
             Self::Monitoring(_) => 18,
+            Self::Conditional { .. } => 28,
             Self::Mirrors(request) => request.since_version(),
             Self::Peers(_) => 23,
             Self::Trash(_) => 28,

@@ -127,6 +127,15 @@ pub enum NodeRequest {
     Replicas,
     /// Its connected hosts that the next feature level would refuse. Since protocol version 28.
     RefusedHosts,
+    /// As [`NodeRequest::ChangePool`], if the pool is as expected. Since protocol version 28.
+    ChangeExpectedPool {
+        /// Below the node's data directory.
+        directory: String,
+        /// What to do.
+        change: crate::PoolChange,
+        /// What the pool must be.
+        expected: crate::Expectation,
+    },
 }
 
 impl NodeRequest {
@@ -156,7 +165,7 @@ impl NodeRequest {
             Self::ObjectEndpoints => 25,
             Self::Drives => 26,
             Self::Replicas => 27,
-            Self::RefusedHosts => 28,
+            Self::RefusedHosts | Self::ChangeExpectedPool { .. } => 28,
             _ => 1,
         }
     }

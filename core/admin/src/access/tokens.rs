@@ -112,11 +112,14 @@ pub struct Token {
     pub expires_at: Option<String>,
     /// Whether that time has passed.
     pub expired: bool,
+    /// Its entity tag, for `If-Match`.
+    pub etag: String,
 }
 
 impl Token {
     fn of(view: TokenView, expired: bool) -> Self {
         Self {
+            etag: crate::etag::token(&view),
             name: view.name,
             role: view.role.into(),
             tenant: view.tenant,
@@ -318,6 +321,7 @@ impl AdminClient {
             let text = format!("there is no token {name:?}");
             return Err(AdminError::new(ErrorCode::NotFound, text));
         };
+        self.check_seen("token", name, &token.etag)?;
         match revoke(id).await? {
             AccessReply::Done => Ok(token),
             other => Err(unexpected(other)),

@@ -151,9 +151,23 @@ pub struct Bucket {
     pub mirror: Option<crate::DiskMirror>,
     /// The number of its snapshots.
     pub snapshots: u64,
+    /// Its entity tag, for `If-Match`. In a list it does not cover the quotas.
+    pub etag: String,
+    /// The tag that it has in a list, which a change may name too.
+    #[serde(skip)]
+    listed_etag: String,
+    /// The revision of its disk's options.
+    #[serde(skip)]
+    revision: u64,
 }
 
 impl Bucket {
+    /// How often its name, policy or owner have been changed.
+    #[must_use]
+    pub const fn revision(&self) -> u64 {
+        self.revision
+    }
+
     pub(super) fn reference(&self) -> BucketRef {
         BucketRef {
             name: self.name.clone(),
@@ -166,7 +180,11 @@ impl From<BucketEntry> for Bucket {
     fn from(entry: BucketEntry) -> Self {
         let disk = entry.disk;
         let (labels, ancestry) = (disk.labels(), disk.ancestry());
+        let [_, etag] = crate::etag::bucket(&disk, None);
         Self {
+            listed_etag: etag.clone(),
+            etag,
+            revision: disk.revision,
             qos: disk.access_rules().unwrap_or_default().qos.into(),
             name: disk.record.name,
             id: disk.record.disk.0,
@@ -252,13 +270,18 @@ impl From<BucketStatus> for BucketDetails {
         let replication = copies.map(crate::DiskHealth::from);
         let condition = crate::DiskCondition::attached_to(&status.extensions);
         let blocked = condition.as_ref().map(|condition| condition.health);
+        let quotas = settings.map(|known| (known.quota_bytes, known.quota_objects));
+        let [etag, _] = crate::etag::bucket(&status.entry.disk, quotas);
         Self {
             object_lock: status.lock().map(Into::into),
             health: (replication.as_ref().map(|copies| copies.health)).max(blocked),
             replication,
             faulty_sources,
             coding,
-            bucket: status.entry.into(),
+            bucket: Bucket {
+                etag,
+                ..Bucket::from(status.entry)
+            },
             versioning: settings.map(|known| known.versioning.into()),
             quota_bytes: settings.and_then(|known| known.quota_bytes),
             quota_objects: settings.and_then(|known| known.quota_objects),
@@ -377,6 +400,20 @@ impl AdminClient {
     pub async fn find_bucket(&self, name: &str) -> Result<Bucket, AdminError> {
         let request = BucketRequest::Find { name: name.into() };
         Ok(self.one_bucket(request).await?.into())
+    }
+
+    /// As [`AdminClient::find_bucket`], for a bucket that is about to be deleted.
+    ///
+    /// # Errors
+    /// Also `Changed` if it is not as this client expects.
+    pub async fn find_expected_bucket(&self, name: &str) -> Result<Bucket, AdminError> {
+        if !self.is_conditional() {
+            return self.find_bucket(name).await;
+        }
+        let seen = Box::pin(self.show_bucket(name)).await?.bucket;
+        let tags = [seen.etag.clone(), seen.listed_etag.clone()];
+        self.check_tags(&format!("bucket {name}"), &tags)?;
+        Ok(seen)
     }
 
     /// Whether `disk` is a bucket. The cluster is asked only if it has a bucket's size.

@@ -28,11 +28,14 @@ pub struct Destination {
     pub changed: String,
     /// Who set it; empty for a tenant.
     pub changed_by: String,
+    /// Its entity tag, for `If-Match`.
+    pub etag: String,
 }
 
 impl From<DestinationView> for Destination {
     fn from(view: DestinationView) -> Self {
         Self {
+            etag: crate::etag::destination(&view),
             name: view.name,
             host: view.host,
             tenant: view.tenant.map(|(_, name)| name),

@@ -144,6 +144,8 @@ pub struct AccessKey {
     pub subjects: Vec<String>,
     /// The `RoleArn` of `AssumeRoleWithWebIdentity`; `null` without an issuer.
     pub role_arn: Option<String>,
+    /// Its entity tag, for `If-Match`.
+    pub etag: String,
 }
 
 impl From<AccessKeyView> for AccessKey {
@@ -159,6 +161,7 @@ impl From<AccessKeyView> for AccessKey {
         let trust = limits.trust.map(|trust| (trust.issuer, trust.subjects));
         let (issuer, subjects) = trust.unzip();
         Self {
+            etag: crate::etag::access_key(&view),
             buckets: limits.scopes,
             policy: limits.policy,
             expires: limits.expires.map(|time| time.to_string()),

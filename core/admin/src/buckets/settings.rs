@@ -1,6 +1,7 @@
 //! A bucket's versioning, policy, lifecycle and notifications, without an access key.
 //!
-//! Does not: merge concurrent changes. As in S3, a list of rules replaces the whole list.
+//! Does not: merge concurrent changes. As in S3, a list of rules replaces the whole list, so a
+//! caller that edits one uses [`AdminClient::if_unchanged`].
 
 use hedgerow_protocol::{
     BucketChange, BucketConfigView, BucketReply, BucketRequest, EventQueueStatus,
@@ -33,6 +34,8 @@ pub struct BucketSettings {
     pub event_queue: EventQueue,
     /// Settings that have no effect, and why.
     pub warnings: Vec<String>,
+    /// The entity tag of these settings, for `If-Match` on a change of any of them.
+    pub etag: String,
 }
 
 /// Where a gateway serves buckets.
@@ -86,11 +89,13 @@ impl From<EventQueueStatus> for EventQueue {
 
 impl From<BucketConfigView> for BucketSettings {
     fn from(view: BucketConfigView) -> Self {
+        let etag = crate::etag::bucket_settings(&view);
         let endpoints = view.endpoints.into_iter().map(|one| BucketEndpoint {
             protocol: one.protocol,
             url: one.url,
         });
         Self {
+            etag,
             endpoints: endpoints.collect(),
             versioning: view.versioning.into(),
             object_lock: view.has_object_lock,

@@ -122,6 +122,8 @@ pub struct Mirror {
     pub(super) record: Box<MirrorRecord>,
     #[serde(skip)]
     pub(super) now: WallTime,
+    /// Its entity tag, for `If-Match`.
+    pub etag: String,
 }
 
 impl From<&MirrorReport> for Mirror {
@@ -145,6 +147,7 @@ impl From<&MirrorReport> for Mirror {
         let failing = failure.is_some();
         let errors = (link_fault.map(|it| it.message.clone()).into_iter()).chain(failure);
         Self {
+            etag: crate::etag::mirror(record),
             name: record.name.clone(),
             peer: record.peer.clone(),
             role: role_name(record.role),

@@ -55,12 +55,15 @@ pub struct Snapshot {
     /// Whether its disk is a share.
     #[serde(skip)]
     pub is_share: bool,
+    /// Its entity tag, for `If-Match`.
+    pub etag: String,
 }
 
 impl From<SnapshotReport> for Snapshot {
     fn from(report: SnapshotReport) -> Self {
         let record = report.record;
         Self {
+            etag: crate::etag::snapshot(record.id),
             is_share: record.share().is_some(),
             disk: report.disk,
             disk_id: record.id.disk.0,

@@ -34,11 +34,14 @@ pub struct Class {
     nonce: u64,
     #[serde(skip)]
     revision: u64,
+    /// Its entity tag, for `If-Match`.
+    pub etag: String,
 }
 
 impl From<ClassRecord> for Class {
     fn from(record: ClassRecord) -> Self {
         Self {
+            etag: crate::etag::class(&record),
             built_in: ClassRecord::built_in_named(&record.name).is_some(),
             codec: record.codec(),
             erasure: record.erasure().map(|it| it.scheme),

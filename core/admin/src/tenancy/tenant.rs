@@ -34,11 +34,14 @@ pub struct Tenant {
     /// A change is conditional on this.
     #[serde(skip)]
     revision: u64,
+    /// Its entity tag, for `If-Match`.
+    pub etag: String,
 }
 
 impl From<TenantReport> for Tenant {
     fn from(report: TenantReport) -> Self {
         Self {
+            etag: crate::etag::tenant(&report.record),
             quota_counts_snapshots: report.record.counts_snapshots(),
             snapshot_bytes: report.snapshot_bytes(),
             refused_schedules: report.refused_schedules(),

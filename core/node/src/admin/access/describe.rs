@@ -224,7 +224,8 @@ pub(in crate::admin) fn describe(request: &AdminRequest) -> Option<Description> 
         | R::ReportSettings | R::ReportNode { .. } | R::RemoveNode { check_only: true, .. }
         | R::ReportSavings { .. } | R::ReportDrives { .. } | R::Paths(_) | R::ShareLocks(_)
         | R::Scrub { action: ScrubAction::Follow { .. } | ScrubAction::Latest, .. }
-        | R::ListShards | R::ShowSplit | R::Metrics(_) | R::WithErrorCodes { .. } => return None,
+        | R::ListShards | R::ShowSplit | R::Metrics(_) | R::WithErrorCodes { .. }
+        | R::Conditional { .. } => return None,
     })
 }
 

@@ -104,7 +104,10 @@ fn allowed(request: &AdminRequest) -> Allowed {
             false => Allowed::Admins,
         },
         // A wrapper is removed before the check, so this one is nested.
-        R::Finalise { .. } | R::SetSettings { .. } | R::WithErrorCodes { .. } => Allowed::Admins,
+        R::Finalise { .. }
+        | R::SetSettings { .. }
+        | R::WithErrorCodes { .. }
+        | R::Conditional { .. } => Allowed::Admins,
         R::Access(request) => allowed_access(request),
         R::Tenancy(request) => allowed_tenancy(request),
         R::Snapshots(request) => allowed_snapshots(request),

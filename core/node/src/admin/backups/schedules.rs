@@ -6,12 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hedgerow_admin::{BackupSchedule, INCOMPLETE_PREFIX};
+use hedgerow_admin::{BackupSchedule, INCOMPLETE_PREFIX, etag};
 use hedgerow_env::WallTime;
 use hedgerow_protocol::{
     AdminReply, BACKUP_SILENCE_MAX_MS, BackupFailure, BackupJob, BackupJobRecord, BackupLease,
     BackupOutcome, BackupScheduleRecord, BackupScheduleReply, BackupScheduleRequest, BackupSubject,
-    Encryption, LEVEL_RECOVERY, Liveness, Principal, RECORDS_MAX, RecordTable, RefusalKind, Roles,
+    Encryption, Expectation, LEVEL_RECOVERY, Liveness, Principal, RECORDS_MAX, RecordTable,
+    RefusalKind, Roles,
 };
 
 use super::Backups;
@@ -70,8 +71,11 @@ impl Backups {
         &self,
         principal: &Principal,
         request: BackupScheduleRequest,
+        expected: &Expectation,
     ) -> Result<AdminReply, AdminError> {
-        let reply = self.answer_backup_schedules(principal, request).await?;
+        let reply = self
+            .answer_backup_schedules(principal, request, expected)
+            .await?;
         Ok(AdminReply::BackupSchedules(Box::new(reply)))
     }
 
@@ -79,6 +83,7 @@ impl Backups {
         &self,
         principal: &Principal,
         request: BackupScheduleRequest,
+        expected: &Expectation,
     ) -> Result<BackupScheduleReply, AdminError> {
         use BackupScheduleRequest as R;
         match request {
@@ -95,7 +100,9 @@ impl Backups {
                     jobs,
                 })
             }
-            R::Set(subject, schedule) => self.set_backup_schedule(&subject, schedule).await,
+            R::Set(subject, schedule) => {
+                self.set_backup_schedule(&subject, schedule, expected).await
+            }
             R::Lease | R::Report { .. } if *principal != Principal::local() => {
                 let text = "only a node runs scheduled backups".into();
                 Err(AdminError::Refused(RefusalKind::FORBIDDEN, text))
@@ -189,6 +196,7 @@ impl Backups {
         &self,
         subject: &BackupSubject,
         schedule: Option<BackupScheduleRecord>,
+        expected: &Expectation,
     ) -> Result<BackupScheduleReply, AdminError> {
         self.cluster.check_level(LEVEL_RECOVERY).await?;
         let key = match subject {
@@ -214,8 +222,13 @@ impl Backups {
             let text = format!("{subject} has no backup schedule of its own");
             return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text));
         }
+        let what = format!("the backup schedule of {subject}");
+        let tag_of = |present: Option<BackupScheduleRecord>| {
+            present.map(|it| etag::backup_schedule(subject, &key, &it))
+        };
+        let row = (BACKUP_SCHEDULES, key.as_slice());
         self.cluster
-            .update_record(BACKUP_SCHEDULES, &key, |_| Ok(schedule.clone()))
+            .replace_record(row, schedule.clone(), (expected, &what), tag_of)
             .await?;
         // An operator who has mended the cause need not wait for the retry.
         let retried = |record: Option<BackupJobRecord>| {

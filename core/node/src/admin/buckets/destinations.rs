@@ -3,11 +3,12 @@
 //! Invariants: only an admin's request sets a URL (`access/roles.rs`); no reply has more of it than
 //! its host, and a tenant's has not even that.
 
+use hedgerow_admin::etag;
 use hedgerow_env::TenantId;
 use hedgerow_namespace::events::test_message;
 use hedgerow_protocol::{
     BucketReply, DESTINATIONS_MAX, DestinationRecord, DestinationRequest, DestinationView,
-    LEVEL_APPLICATIONS, Principal, RecordTable, RefusalKind, Webhook, check_label,
+    Expectation, LEVEL_APPLICATIONS, Principal, RecordTable, RefusalKind, Webhook, check_label,
 };
 
 use super::Buckets;
@@ -25,6 +26,7 @@ impl Buckets {
         &self,
         principal: &Principal,
         request: DestinationRequest,
+        expected: &Expectation,
     ) -> Result<BucketReply, AdminError> {
         self.cluster.check_level(LEVEL_APPLICATIONS).await?;
         match request {
@@ -34,15 +36,12 @@ impl Buckets {
                 webhook,
                 tenant,
             } => {
-                self.set_destination(principal, name, *webhook, tenant)
+                self.set_destination(principal, name, *webhook, tenant, expected)
                     .await
             }
             DestinationRequest::Delete { name } => {
                 check_name(&name)?;
-                let remove = |_: Option<DestinationRecord>| Ok(None);
-                self.cluster
-                    .update_record(TABLE, name.as_bytes(), remove)
-                    .await?;
+                self.replace_destination(&name, None, expected).await?;
                 Ok(BucketReply::Done)
             }
             DestinationRequest::Test { name } => self.test_destination(&name).await,
@@ -115,6 +114,7 @@ impl Buckets {
         name: String,
         webhook: Webhook,
         tenant: Option<String>,
+        expected: &Expectation,
     ) -> Result<BucketReply, AdminError> {
         check_name(&name)?;
         webhook.check().map_err(AdminError::invalid)?;
@@ -136,11 +136,24 @@ impl Buckets {
         }
         let mut record = DestinationRecord { webhook, view };
         self.secrets.wrap_given(&mut record).await?;
-        let replace = |_: Option<DestinationRecord>| Ok(Some(record.clone()));
-        self.cluster
-            .update_record(TABLE, record.view.name.as_bytes(), replace)
+        let view = record.view.clone();
+        self.replace_destination(&view.name, Some(record), expected)
             .await?;
-        Ok(BucketReply::Destinations(vec![record.view]))
+        Ok(BucketReply::Destinations(vec![view]))
+    }
+
+    async fn replace_destination(
+        &self,
+        name: &str,
+        wanted: Option<DestinationRecord>,
+        expected: &Expectation,
+    ) -> Result<(), AdminError> {
+        let tag_of = |it: Option<DestinationRecord>| it.map(|it| etag::destination(&it.view));
+        let (row, what) = ((TABLE, name.as_bytes()), format!("destination {name}"));
+        self.cluster
+            .replace_record(row, wanted, (expected, &what), tag_of)
+            .await?;
+        Ok(())
     }
 
     async fn test_destination(&self, name: &str) -> Result<BucketReply, AdminError> {

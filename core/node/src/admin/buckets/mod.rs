@@ -19,7 +19,7 @@ use hedgerow_env::{Env, TenantId};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
     BUCKET_PAGE_MAX, BucketPage, BucketQuery, BucketRef, BucketReply, BucketRequest,
-    DISK_NAME_BYTES_MAX, LEVEL_OBJECTS, Principal,
+    DISK_NAME_BYTES_MAX, Expectation, LEVEL_OBJECTS, Principal,
 };
 
 use crate::admin::cluster::ClusterClient;
@@ -80,6 +80,7 @@ impl Buckets {
         &self,
         principal: &Principal,
         request: BucketRequest,
+        expected: &Expectation,
     ) -> Result<BucketReply, AdminError> {
         use BucketRequest as R;
         self.cluster.check_level(LEVEL_OBJECTS).await?;
@@ -106,7 +107,8 @@ impl Buckets {
                 objects,
             } => {
                 let entry = self.lookup.bucket_seen(owner, &bucket).await?;
-                self.set_bucket_quota(&entry, &bytes, &objects).await?;
+                self.set_bucket_quota(&entry, &bytes, &objects, expected)
+                    .await?;
                 BucketReply::Status(Box::new(self.bucket_status(principal, entry).await))
             }
             R::Delete { bucket, force } => {
@@ -132,11 +134,15 @@ impl Buckets {
                 self.show_bucket_config(owner, entry).boxed().await?
             }
             R::Configure { bucket, change } => {
-                self.configure_bucket(owner, &bucket, change)
+                self.configure_bucket(owner, &bucket, change, expected)
                     .boxed()
                     .await?
             }
-            R::Destinations(it) => self.answer_destinations(principal, it).boxed().await?,
+            R::Destinations(it) => {
+                self.answer_destinations(principal, it, expected)
+                    .boxed()
+                    .await?
+            }
         })
     }
 

@@ -6,16 +6,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::{join, join_all};
+use hedgerow_admin::etag;
 use hedgerow_env::TenantId;
 use hedgerow_namespace::events::Notifications;
 use hedgerow_namespace::grants::POLICY;
 use hedgerow_namespace::{Bucket, LIFECYCLE, SetPolicyError};
 use hedgerow_protocol::{
-    BucketChange, BucketConfig, BucketConfigView, BucketEntry, BucketRef, BucketReply,
+    BucketChange, BucketConfig, BucketConfigView, BucketEntry, BucketRef, BucketReply, Expectation,
     LEVEL_APPLICATIONS, Liveness, NodeReply, NodeRequest, ObjectEndpoint, ObjectError, Roles,
 };
 
 use super::Buckets;
+use crate::admin::cluster::check_expected;
 use crate::control::AdminError;
 
 fn view_of(entry: &BucketEntry, config: &BucketConfig) -> Result<BucketConfigView, ObjectError> {
@@ -60,13 +62,19 @@ impl Buckets {
         owner: Option<TenantId>,
         seen: &BucketRef,
         change: BucketChange,
+        expected: &Expectation,
     ) -> Result<BucketReply, AdminError> {
         let entry = self.lookup.bucket_seen(owner, seen).await?;
-        let bucket = self
+        let mut bucket = self
             .holders
             .objects()?
             .describe(Arc::new(entry.clone()))
             .await?;
+        if expected.is_given() {
+            let tag = etag::bucket_settings(&view_of(&entry, bucket.config())?);
+            check_expected(expected, &format!("a setting of {}", seen.name), &[tag])?;
+            bucket = bucket.pinned();
+        }
         apply(&bucket, change).await?;
         let shown = self.show_bucket_config(owner, entry).await;
         shown.map_err(|error| AdminError::Unknown(error.text().into()))

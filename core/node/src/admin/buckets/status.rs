@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::join;
+use hedgerow_admin::etag;
 use hedgerow_protocol::{
-    BucketConfig, BucketEntry, BucketSettings, BucketStatus, BucketUsage, Edit, Extensions,
-    LockStatus, ObjectError, Principal,
+    BucketConfig, BucketEntry, BucketSettings, BucketStatus, BucketUsage, Edit, Expectation,
+    Extensions, LockStatus, Principal,
 };
 
 use super::{Buckets, settings};
-use crate::admin::cluster::name_of;
+use crate::admin::cluster::{check_expected, name_of};
 use crate::admin::disks::erasure_warning;
 use crate::admin::guards::HOLDER_TIMEOUT;
 use crate::control::AdminError;
@@ -131,17 +132,21 @@ impl Buckets {
         entry: &BucketEntry,
         bytes: &Edit<u64>,
         objects: &Edit<u64>,
+        expected: &Expectation,
     ) -> Result<(), AdminError> {
         let bucket = self
             .holders
             .objects()?
             .describe(Arc::new(entry.clone()))
             .await?;
-        let configured = bucket.configure::<ObjectError>(|config| {
+        let what = format!("bucket {}", entry.disk.record.name);
+        let configured = bucket.configure::<AdminError>(|config| {
+            let quotas = Some((config.quota_bytes, config.quota_objects));
+            check_expected(expected, &what, &etag::bucket(&entry.disk, quotas))?;
             config.quota_bytes = bytes.applied_to(config.quota_bytes);
             config.quota_objects = objects.applied_to(config.quota_objects);
             Ok(())
         });
-        Ok(configured.await?)
+        configured.await
     }
 }

@@ -1,6 +1,6 @@
 //! The errors that the handlers of many requests share.
 
-use hedgerow_protocol::{Extensions, RefusalKind, RootOutcome};
+use hedgerow_protocol::{Expectation, Extensions, RefusalKind, RootOutcome};
 
 use crate::control::AdminError;
 
@@ -27,6 +27,16 @@ pub(in crate::admin) fn unexpected(outcome: &RootOutcome) -> AdminError {
 pub(in crate::admin) fn check_extensions(extensions: &Extensions) -> Result<(), AdminError> {
     let checked = extensions.check(&[]);
     checked.map_err(|error| AdminError::Refused(RefusalKind::NEEDS_UPGRADE, error.to_string()))
+}
+
+/// Refuses a change of `what`, which has these entity `tags` now, unless it is as `expected`.
+pub(in crate::admin) fn check_expected(
+    expected: &Expectation,
+    what: &str,
+    tags: &[String],
+) -> Result<(), AdminError> {
+    let checked = expected.check(&what, tags);
+    checked.map_err(|text| AdminError::Refused(RefusalKind::CHANGED, text))
 }
 
 /// An attempt whose answer was lost may have been applied before the other change, so this is not

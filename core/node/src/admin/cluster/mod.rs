@@ -18,7 +18,9 @@ use hedgerow_protocol::{
     RootCommand, RootOutcome, RootQuery, RootRefusal, Topology,
 };
 
-pub(super) use self::errors::{changed_meanwhile, check_extensions, shortened, unexpected};
+pub(super) use self::errors::{
+    changed_meanwhile, check_expected, check_extensions, shortened, unexpected,
+};
 pub(super) use self::naming::{Named, id_of, member, name_of};
 use crate::control::{AdminError, Pending, unexpected_answer};
 

@@ -4,11 +4,11 @@
 //! advice to upgrade.
 
 use hedgerow_protocol::{
-    Envelope, RECORD_PAGE_MAX, RecordChange, RecordPage, RecordQuery, RecordTable, RefusalKind,
-    RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal, decode, encode,
+    Envelope, Expectation, RECORD_PAGE_MAX, RecordChange, RecordPage, RecordQuery, RecordTable,
+    RefusalKind, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal, decode, encode,
 };
 
-use super::errors::unexpected;
+use super::errors::{check_expected, unexpected};
 use super::{ClusterClient, GROUP_TIMEOUT};
 use crate::control::AdminError;
 
@@ -81,6 +81,27 @@ impl ClusterClient {
                 return Ok(found);
             }
         }
+    }
+
+    /// Replaces the record `key`, which is `what`, by `wanted` if it is as `expected`. `tag_of`
+    /// gives the entity tag of the present record, or `None` if the object counts as absent.
+    pub(in crate::admin) async fn replace_record<T: Envelope + Clone + PartialEq>(
+        &self,
+        (table, key): (RecordTable, &[u8]),
+        wanted: Option<T>,
+        (expected, what): (&Expectation, &str),
+        tag_of: impl Fn(Option<T>) -> Option<String>,
+    ) -> Result<Option<T>, AdminError> {
+        let mut is_retry = false;
+        let replace = |present: Option<T>| {
+            // After a conflict the record may be the result of this request's first attempt.
+            let is_own = std::mem::replace(&mut is_retry, true) && present == wanted;
+            if expected.is_given() && !is_own {
+                check_expected(expected, what, tag_of(present).as_slice())?;
+            }
+            Ok(wanted.clone())
+        };
+        self.update_record(table, key, replace).await
     }
 
     /// Replaces the record `key` by what `change` makes of it (`None` is no record), and returns

@@ -8,8 +8,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_protocol::{
-    AlertLogReply, AlertLogRequest, AlertRecord, LEVEL_OPERATIONS, LOGGED_ALERTS_MAX, Principal,
-    RecordTable, RefusalKind, digest,
+    AlertLogReply, AlertLogRequest, AlertRecord, Expectation, LEVEL_OPERATIONS, LOGGED_ALERTS_MAX,
+    Principal, RecordTable, RefusalKind, digest,
 };
 
 use super::Health;
@@ -43,6 +43,7 @@ impl Health {
         &self,
         caller: &Principal,
         request: AlertLogRequest,
+        expected: &Expectation,
     ) -> Result<AlertLogReply, AdminError> {
         use AlertLogRequest as R;
         if !request.is_read_only() {
@@ -69,10 +70,16 @@ impl Health {
                 covers_critical,
                 comment,
             } => {
-                let set = self.silence(caller, pattern, duration_seconds, covers_critical, comment);
+                let set = self.silence(
+                    caller,
+                    (pattern, expected),
+                    duration_seconds,
+                    covers_critical,
+                    comment,
+                );
                 reply.silences.push(set.await?);
             }
-            R::Unsilence(pattern) => self.unsilence(&pattern).await?,
+            R::Unsilence(pattern) => self.unsilence(&pattern, expected).await?,
         }
         Ok(reply)
     }

@@ -2,9 +2,10 @@
 //!
 //! Invariant: a whole URL is given only to the node's own notifier.
 
+use hedgerow_admin::etag;
 use hedgerow_protocol::{
-    AlertsReply, AlertsRequest, Extensions, Principal, RecordTable, RefusalKind, WebhookDelivery,
-    WebhookRecord, WebhookUrl,
+    AlertsReply, AlertsRequest, Expectation, Extensions, Principal, RecordTable, RefusalKind,
+    WebhookDelivery, WebhookRecord, WebhookUrl,
 };
 
 use super::Health;
@@ -22,8 +23,9 @@ impl Health {
         &self,
         principal: &Principal,
         request: AlertsRequest,
+        expected: &Expectation,
     ) -> Result<AlertsReply, AdminError> {
-        self.answer_alerts(principal, AlertReceiver::Webhook, request)
+        self.answer_alerts(principal, AlertReceiver::Webhook, request, expected)
             .await
     }
 
@@ -32,6 +34,7 @@ impl Health {
         principal: &Principal,
         receiver: AlertReceiver,
         request: AlertsRequest,
+        expected: &Expectation,
     ) -> Result<AlertsReply, AdminError> {
         let is_notifier = *principal == Principal::local();
         let (key, check): (&[u8], fn(&WebhookUrl) -> _) = match receiver {
@@ -51,9 +54,7 @@ impl Health {
                 if let Some(wanted) = &mut wanted {
                     self.secrets.wrap_given(wanted).await?;
                 }
-                self.cluster
-                    .update_record(TABLE, key, |_| Ok(wanted.clone()))
-                    .await?
+                self.replace_receiver(key, wanted, expected).await?
             }
             AlertsRequest::NoteDelivery { .. } if !is_notifier => {
                 let text = "only a node records its deliveries".into();
@@ -81,5 +82,28 @@ impl Health {
             record.url = WebhookUrl(record.url.redacted());
         }
         Ok(AlertsReply(record))
+    }
+
+    async fn replace_receiver(
+        &self,
+        key: &[u8],
+        wanted: Option<WebhookRecord>,
+        expected: &Expectation,
+    ) -> Result<Option<WebhookRecord>, AdminError> {
+        if expected.is_given()
+            && let (Some(mut present), _) = self.cluster.record::<WebhookRecord>(TABLE, key).await?
+        {
+            // This node then holds the key that the check needs.
+            self.secrets.unwrap_secrets(&mut present).await?;
+        }
+        let tag_of = |mut present: Option<WebhookRecord>| {
+            let keys = self.secrets.secret_keys();
+            let is_readable = present.as_mut().is_none_or(|it| keys.unwrap_held(it));
+            is_readable.then(|| etag::receiver(present.as_ref().map(|it| &it.url)))
+        };
+        let what = "the receiver of alerts";
+        self.cluster
+            .replace_record((TABLE, key), wanted, (expected, what), tag_of)
+            .await
     }
 }

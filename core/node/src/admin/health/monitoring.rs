@@ -5,9 +5,9 @@
 
 use hedgerow_env::{TenantId, VirtualDiskId, WallTime};
 use hedgerow_protocol::{
-    Extensions, HISTORY_DISKS_MAX, HistorySample, HistorySpan, LEVEL_MONITORING, MetricsQuery,
-    MonitoringReply, MonitoringRequest, Principal, RateSpan, RecordTable, RefusalKind, SpaceSample,
-    SpaceTrend, Traffic,
+    Expectation, Extensions, HISTORY_DISKS_MAX, HistorySample, HistorySpan, LEVEL_MONITORING,
+    MetricsQuery, MonitoringReply, MonitoringRequest, Principal, RateSpan, RecordTable,
+    RefusalKind, SpaceSample, SpaceTrend, Traffic,
 };
 
 use super::Health;
@@ -46,6 +46,7 @@ impl Health {
         &self,
         principal: &Principal,
         request: MonitoringRequest,
+        expected: &Expectation,
     ) -> Result<MonitoringReply, AdminError> {
         let now = self.env.cluster_time().estimate;
         Ok(match request {
@@ -71,7 +72,7 @@ impl Health {
                 if !request.is_read_only() {
                     self.cluster.check_level(LEVEL_MONITORING).await?;
                 }
-                let answer = self.answer_alerts(principal, AlertReceiver::Mail, request);
+                let answer = self.answer_alerts(principal, AlertReceiver::Mail, request, expected);
                 MonitoringReply::Mail(Box::pin(answer).await?)
             }
             // The endpoint answers it, once the process has given it an inspector.

@@ -2,9 +2,9 @@
 //!
 //! Invariant: every silence expires. Expired rows are ignored, and deleted when another is set.
 
-use hedgerow_admin::AlertKind;
+use hedgerow_admin::{AlertKind, etag};
 use hedgerow_env::WallTime;
-use hedgerow_protocol::{Principal, RECORD_KEY_BYTES_MAX, RecordTable, SilenceRecord};
+use hedgerow_protocol::{Expectation, Principal, RECORD_KEY_BYTES_MAX, RecordTable, SilenceRecord};
 
 use super::Health;
 use crate::control::AdminError;
@@ -70,7 +70,7 @@ impl Health {
     pub(super) async fn silence(
         &self,
         caller: &Principal,
-        pattern: String,
+        (pattern, expected): (String, &Expectation),
         duration_seconds: u64,
         covers_critical: bool,
         comment: String,
@@ -97,17 +97,35 @@ impl Health {
         silence.pattern = pattern;
         (silence.comment, silence.author) = (comment, caller.name.clone());
         silence.expires = WallTime(self.env.cluster_time().estimate.0 + duration_seconds * 1000);
-        let set = |_| Ok(Some(silence.clone()));
-        self.cluster
-            .update_record(TABLE, silence.pattern.as_bytes(), set)
+        self.replace_silence(&silence.pattern, Some(silence.clone()), expected)
             .await?;
         Ok(silence)
     }
 
-    pub(super) async fn unsilence(&self, pattern: &str) -> Result<(), AdminError> {
-        let delete = |_| Ok(None::<SilenceRecord>);
+    pub(super) async fn unsilence(
+        &self,
+        pattern: &str,
+        expected: &Expectation,
+    ) -> Result<(), AdminError> {
+        self.replace_silence(pattern, None, expected).await
+    }
+
+    async fn replace_silence(
+        &self,
+        pattern: &str,
+        wanted: Option<SilenceRecord>,
+        expected: &Expectation,
+    ) -> Result<(), AdminError> {
+        let tag_of = |present: Option<SilenceRecord>| {
+            let present = present.filter(|it| self.is_in_force(it));
+            present.as_ref().map(etag::silence)
+        };
+        let (row, what) = (
+            (TABLE, pattern.as_bytes()),
+            format!("the silence of {pattern}"),
+        );
         self.cluster
-            .update_record(TABLE, pattern.as_bytes(), delete)
+            .replace_record(row, wanted, (expected, &what), tag_of)
             .await?;
         Ok(())
     }

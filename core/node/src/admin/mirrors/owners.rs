@@ -4,7 +4,9 @@
 //! has given to another tenant stays there; repeating a failed request continues it.
 
 use futures_util::FutureExt as _;
-use hedgerow_protocol::{DiskEdit, DiskEntry, Edit, FormerAccess, PeerReply, PeerRequest};
+use hedgerow_protocol::{
+    DiskEdit, DiskEntry, Edit, Expectation, FormerAccess, PeerReply, PeerRequest,
+};
 
 use super::Mirrors;
 use crate::control::AdminError;
@@ -14,20 +16,26 @@ impl Mirrors {
     pub(in crate::admin) async fn answer_peers(
         &self,
         request: PeerRequest,
+        expected: &Expectation,
     ) -> Result<PeerReply, AdminError> {
         let PeerRequest::Set { name, edit } = &request else {
-            return self.peers.answer_peers(request).await;
+            return self.peers.answer_peers(request, expected).await;
         };
-        let former = self.peers.check_edit(name, edit).boxed().await?.tenant;
+        let former = self
+            .peers
+            .check_edit(name, edit, expected)
+            .boxed()
+            .await?
+            .tenant;
         let (name, tenant) = (name.clone(), edit.tenant.applied_to(former.clone()));
         if tenant == former {
-            return self.peers.answer_peers(request).await;
+            return self.peers.answer_peers(request, expected).await;
         }
         let hand_over =
             || (self.hand_over_standbys(&name, former.as_ref(), tenant.as_ref())).boxed();
         // The peer's record changes after them, since it says which standbys are left to follow.
         hand_over().await?;
-        let reply = self.peers.answer_peers(request).await?;
+        let reply = self.peers.answer_peers(request, expected).await?;
         // A standby may have been created meanwhile. The record has changed, so this is no refusal.
         let late = hand_over().await;
         late.map_err(|error| AdminError::Unknown(error.text().into()))?;

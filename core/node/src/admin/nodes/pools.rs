@@ -5,18 +5,20 @@
 use std::path::Path;
 use std::time::Duration;
 
+use hedgerow_admin::etag;
 use hedgerow_env::StoreId;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_net::Peer;
 use hedgerow_pages::root::absence::counted;
 use hedgerow_protocol::{
-    AdminReply, ClusterView, LEVEL_COUNTERS, Liveness, NodeRecord, NodeReply, NodeRequest,
-    PoolChange, PoolReport, RefusalKind, RootRefusal,
+    AdminReply, ClusterView, Expectation, LEVEL_COUNTERS, LEVEL_SAFE_DEFAULTS, Liveness,
+    NodeRecord, NodeReply, NodeRequest, PoolChange, PoolReport, RefusalKind, RootRefusal,
 };
 
 use super::Nodes;
-use crate::admin::cluster::{GROUP_TIMEOUT, naming};
+use crate::admin::cluster::{GROUP_TIMEOUT, check_expected, naming};
 use crate::control::AdminError;
+use crate::drives::POOL_CHANGED;
 use crate::stores::NO_SPARE_DRIVE;
 
 /// For the node to open or close the pool. It goes on after that.
@@ -33,6 +35,7 @@ impl Nodes {
         node: &str,
         directory: String,
         change: PoolChange,
+        expected: &Expectation,
     ) -> Result<AdminReply, AdminError> {
         let committed = self.groups.feature_level(GROUP_TIMEOUT).await?;
         if committed < LEVEL_COUNTERS {
@@ -41,7 +44,7 @@ impl Nodes {
         }
         let view = self.view_after_rejoin(node).await?;
         let record = naming::member(&view, node)?;
-        let (name, peer) = (&record.name, Peer::new(record.address.clone(), record.node));
+        let name = &record.name;
         if view.liveness_of(record) != Liveness::Up {
             let text = format!("{name} is down: start it first");
             return Err(AdminError::invalid(text));
@@ -65,27 +68,19 @@ impl Nodes {
             }
             _ => {}
         }
+        let what = format!("pool {directory} of {name}");
+        check_expected(expected, &what, pool.map(etag::pool).as_slice())?;
         let restarts = is_first_drive && change == PoolChange::Remove;
         if restarts {
             self.check_restart(&view, record, &directory).await?;
         }
-        let request = NodeRequest::ChangePool {
-            directory: directory.clone(),
-            change: change.clone(),
-        };
-        let asked = self.groups.node_request(&peer, &request, CHANGE_TIMEOUT);
-        match asked.await {
-            Some(NodeReply::Started) if restarts => return Ok(AdminReply::Done),
-            Some(NodeReply::Started) => {}
-            Some(NodeReply::Refused(why)) => {
-                return Err(AdminError::invalid(format!("{name}: {why}")));
-            }
-            _ => {
-                return Err(AdminError::Unknown(format!(
-                    "{name} has not finished with {directory:?}: a large pool takes a while to \
-                     open, and `hedgerow pool list` shows it then"
-                )));
-            }
+        // The node checks again while no other change runs, if it is certain to know how.
+        let expected =
+            Some(expected).filter(|it| it.is_given() && committed >= LEVEL_SAFE_DEFAULTS);
+        self.ask_for_change(record, &directory, change.clone(), expected)
+            .await?;
+        if restarts {
+            return Ok(AdminReply::Done);
         }
         let pools = self.pools_of(record).await.unwrap_or_default();
         let pool = pools.into_iter().find(|pool| pool.directory == directory);
@@ -96,6 +91,38 @@ impl Nodes {
             self.await_record(store, &change).await;
         }
         Ok(AdminReply::Done)
+    }
+
+    async fn ask_for_change(
+        &self,
+        record: &NodeRecord,
+        pool: &str,
+        change: PoolChange,
+        expected: Option<&Expectation>,
+    ) -> Result<(), AdminError> {
+        let (name, peer) = (&record.name, Peer::new(record.address.clone(), record.node));
+        let directory = pool.to_owned();
+        let request = match expected.cloned() {
+            Some(expected) => NodeRequest::ChangeExpectedPool {
+                directory,
+                change,
+                expected,
+            },
+            None => NodeRequest::ChangePool { directory, change },
+        };
+        let asked = self.groups.node_request(&peer, &request, CHANGE_TIMEOUT);
+        match asked.await {
+            Some(NodeReply::Started) => Ok(()),
+            Some(NodeReply::Refused(why)) if why == POOL_CHANGED => Err(AdminError::Refused(
+                RefusalKind::CHANGED,
+                format!("{name}: {why}"),
+            )),
+            Some(NodeReply::Refused(why)) => Err(AdminError::invalid(format!("{name}: {why}"))),
+            _ => Err(AdminError::Unknown(format!(
+                "{name} has not finished with {pool:?}: a large pool takes a while to open, and \
+                 `hedgerow pool list` shows it then"
+            ))),
+        }
     }
 
     /// The node's pools, beginning with the first pool.

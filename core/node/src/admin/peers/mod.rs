@@ -11,17 +11,18 @@ pub(super) mod rules;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use hedgerow_admin::etag;
 use hedgerow_env::Env;
 use hedgerow_net::Rpc;
 use hedgerow_protocol::{
-    Edit, NodeState, PEER_ADDRESSES_MAX, PeerAdvert, PeerEdit, PeerReach, PeerRecord, PeerReply,
-    PeerReport, PeerRequest, RecordTable, RefusalKind, Roles,
+    Edit, Expectation, NodeState, PEER_ADDRESSES_MAX, PeerAdvert, PeerEdit, PeerReach, PeerRecord,
+    PeerReply, PeerReport, PeerRequest, RecordTable, RefusalKind, Roles,
 };
 
 use self::calls::PeerConnections;
 pub(super) use self::dialer::{DialerSlot, PeerDialer};
 use crate::admin::access::Access;
-use crate::admin::cluster::ClusterClient;
+use crate::admin::cluster::{ClusterClient, check_expected};
 use crate::admin::lookup::Lookup;
 use crate::admin::pki::Pki;
 use crate::admin::secrets::Secrets;
@@ -48,6 +49,11 @@ type PeerUpdate<'a> =
 fn no_such_peer(name: &str) -> AdminError {
     let text = format!("there is no peer {name:?}; `hedgerow peer list` shows them");
     AdminError::Refused(RefusalKind::NOT_FOUND, text)
+}
+
+fn check_peer(record: &PeerRecord, expected: &Expectation) -> Result<(), AdminError> {
+    let what = format!("peer {}", record.name);
+    check_expected(expected, &what, &[etag::peer(record)])
 }
 
 fn needs_tls() -> AdminError {
@@ -147,7 +153,11 @@ impl Peers {
     }
 
     #[inline(never)]
-    pub(super) fn answer_peers(&self, request: PeerRequest) -> Pending<'_, PeerReply> {
+    pub(super) fn answer_peers<'a>(
+        &'a self,
+        request: PeerRequest,
+        expected: &'a Expectation,
+    ) -> Pending<'a, PeerReply> {
         match_boxed!(request {
             PeerRequest::List(None) =>
                 Ok(self.report_peers(self.lookup.peer_records().await?).await),
@@ -164,11 +174,11 @@ impl Peers {
                 Ok(PeerReply::Peers(vec![self.peer_report(added, reach)]))
             },
             PeerRequest::Set { name, edit } => {
-                self.set_peer(&name, &edit).await?;
+                self.set_peer(&name, &edit, expected).await?;
                 self.report_peer(&name).await
             },
             PeerRequest::Remove { name, force } => {
-                self.remove_peer(&name, force).await?;
+                self.remove_peer(&name, force, expected).await?;
                 Ok(PeerReply::Peers(Vec::new()))
             },
         })
@@ -207,6 +217,7 @@ impl Peers {
         &self,
         name: &str,
         edit: &PeerEdit,
+        expected: &Expectation,
     ) -> Result<PeerRecord, AdminError> {
         if let Edit::Set(class) = &edit.class {
             self.lookup.class_named(class).await?;
@@ -215,20 +226,34 @@ impl Peers {
             self.lookup.tenant_named(tenant).await?;
         }
         let record = self.existing_peer(name).await?;
+        check_peer(&record, expected)?;
         rules::edited(record.clone(), edit)?;
         Ok(record)
     }
 
     /// The layer of mirrors has called [`Self::check_edit`].
-    async fn set_peer(&self, name: &str, edit: &PeerEdit) -> Result<(), AdminError> {
+    async fn set_peer(
+        &self,
+        name: &str,
+        edit: &PeerEdit,
+        expected: &Expectation,
+    ) -> Result<(), AdminError> {
         let change = |present: Option<PeerRecord>| match present {
-            Some(record) => rules::edited(record, edit).map(Some),
+            Some(record) => {
+                check_peer(&record, expected)?;
+                rules::edited(record, edit).map(Some)
+            }
             None => Err(no_such_peer(name)),
         };
         self.update_peer(name, &change).await
     }
 
-    async fn remove_peer(&self, name: &str, force: bool) -> Result<(), AdminError> {
+    async fn remove_peer(
+        &self,
+        name: &str,
+        force: bool,
+        expected: &Expectation,
+    ) -> Result<(), AdminError> {
         self.existing_peer(name).await?;
         let mirrors = self.mirrors_naming(name).await?;
         if !mirrors.is_empty() && !force {
@@ -238,14 +263,17 @@ impl Peers {
             );
             return Err(AdminError::Refused(RefusalKind::IN_USE, text));
         }
-        let remove = |present: Option<PeerRecord>| match present {
-            // The identity stays, so that the same cluster can resume the mirrors.
-            Some(record) if !mirrors.is_empty() => Ok(Some(PeerRecord {
-                link: None,
-                invitation: None,
-                ..record
-            })),
-            _ => Ok(None),
+        let remove = |present: Option<PeerRecord>| {
+            present.iter().try_for_each(|it| check_peer(it, expected))?;
+            match present {
+                // The identity stays, so that the same cluster can resume the mirrors.
+                Some(record) if !mirrors.is_empty() => Ok(Some(PeerRecord {
+                    link: None,
+                    invitation: None,
+                    ..record
+                })),
+                _ => Ok(None),
+            }
         };
         self.update_peer(name, &remove).await
     }

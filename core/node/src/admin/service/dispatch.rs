@@ -4,7 +4,9 @@
 //! without a handler does not compile.
 //! Does not: authorize. `gate` has checked the role, and `scope` what a tenant may request.
 
-use hedgerow_protocol::{AdminReply as Reply, AdminRequest, AdminRequest as R, Principal};
+use hedgerow_protocol::{
+    AdminReply as Reply, AdminRequest, AdminRequest as R, Expectation, Principal,
+};
 
 use super::AdminService;
 use crate::admin::cluster::check_extensions;
@@ -21,6 +23,7 @@ impl AdminService {
         &'a self,
         caller: &'a Principal,
         request: AdminRequest,
+        expected: &'a Expectation,
     ) -> Pending<'a, Reply> {
         let owner = caller.tenant();
         match_boxed!(request {
@@ -88,36 +91,39 @@ impl AdminService {
                 self.nodes.set_maintenance(&node, duration_ms, force).await,
             R::RemoveNode { node, check_only } => self.nodes.remove_node(&node, check_only).await,
             R::ChangePool { node, directory, change } =>
-                Box::pin(self.nodes.change_pool(&node, directory, change)).await,
+                Box::pin(self.nodes.change_pool(&node, directory, change, expected)).await,
             R::Scrub { action, node } => self.nodes.scrub(action, node.as_deref()).await,
 
             // Nested request types.
             R::Access(it) => Ok(Reply::Access(self.answer_access(caller, it).await?.into())),
             R::AlertLog(it) =>
-                Ok(Reply::AlertLog(self.health.alert_log(caller, *it).await?.into())),
+                Ok(Reply::AlertLog(self.health.alert_log(caller, *it, expected).await?.into())),
             R::Alerts(it) =>
-                Ok(Reply::Alerts(self.health.answer_webhook(caller, it).await?.into())),
+                Ok(Reply::Alerts(self.health.answer_webhook(caller, it, expected).await?.into())),
             R::Backup(it) =>
                 Ok(Reply::Backup(self.backups.answer_backup(caller, it).await?.into())),
-            R::BackupSchedules(it) => self.backups.reply_on_backup_schedules(caller, *it).await,
+            R::BackupSchedules(it) =>
+                self.backups.reply_on_backup_schedules(caller, *it, expected).await,
             R::Buckets(it) =>
-                Ok(Reply::Buckets(self.buckets.answer_buckets(caller, it).await?.into())),
+                Ok(Reply::Buckets(self.buckets.answer_buckets(caller, it, expected).await?.into())),
             R::Damage(it) => Ok(Reply::Damage(self.damage.answer_damage(*it).await?.into())),
             R::Kms(it) => Ok(Reply::Kms(self.kms.answer_kms(caller, it).await?.into())),
             R::Metrics(it) =>
                 Ok(Reply::Metrics(self.health.answer_metrics(caller, it).await?.into())),
             R::Mirrors(it) => Ok(Reply::Mirrors(self.answer_mirrors(*it).await?.into())),
             R::Monitoring(it) =>
-                Ok(Reply::Monitoring(self.health.monitoring(caller, *it).await?.into())),
+                Ok(Reply::Monitoring(self.health.monitoring(caller, *it, expected).await?.into())),
             R::Pairs(it) => Ok(Reply::Pairs(self.nodes.answer_pairs(it).await?)),
             R::Paths(it) => Ok(Reply::Paths(self.disks.answer_paths(owner, it).await?.into())),
-            R::Peers(it) => Ok(Reply::Peers(self.mirrors.answer_peers(*it).await?.into())),
+            R::Peers(it) =>
+                Ok(Reply::Peers(self.mirrors.answer_peers(*it, expected).await?.into())),
             R::Pki(it) => Ok(Reply::Pki(self.pki.answer_pki(caller, it).await?.into())),
             R::Recovery(it) => Ok(Reply::Recovery(self.nodes.answer_recovery(*it).await?.into())),
             R::Snapshots(r) =>
                 Ok(Reply::Snapshots(self.snapshots.answer_snapshots(caller, r).await?.into())),
             R::Tenancy(it) =>
                 Ok(Reply::Tenancy(self.tenancy.answer_tenancy(owner, it).await?.into())),
+            R::Conditional { .. } => Err(AdminError::invalid("Conditional cannot be nested")),
             R::WithErrorCodes { .. } => Err(AdminError::invalid("WithErrorCodes cannot be nested")),
         })
     }

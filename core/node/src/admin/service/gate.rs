@@ -9,7 +9,8 @@
 
 use futures_util::FutureExt as _;
 use hedgerow_protocol::{
-    AccessReply, AccessRequest, AdminReply, AdminRequest, DiskEntry, PkiRequest, Principal,
+    AccessReply, AccessRequest, AdminReply, AdminRequest, DiskEntry, Expectation, PkiRequest,
+    Principal,
 };
 
 use super::{AdminService, transfers};
@@ -24,11 +25,14 @@ impl AdminService {
         &self,
         principal: &Principal,
         request: AdminRequest,
+        expected: &Expectation,
     ) -> Result<AdminReply, AdminError> {
         let allowed = check_role(principal, &request);
         let Some(description) = describe(&request) else {
             allowed?;
-            return self.answer_tracked(principal, request, None).await;
+            return self
+                .answer_tracked(principal, request, expected, None)
+                .await;
         };
         if let Some(disk) = transfers::transferred_disk(&request) {
             let transfer = self.answer_transfer(principal, request, (disk, description), allowed);
@@ -42,17 +46,21 @@ impl AdminService {
             return forbidden;
         }
         if matches!(request, AdminRequest::Pki(PkiRequest::Join { .. })) {
-            let result = self.answer_confined(principal, request).await;
+            let result = self.answer_confined(principal, request, expected).await;
             if result.is_ok() {
                 self.access.audit_outcome(entry, &result).await;
             }
             return result;
         }
         if is_repeated_shrink(&request, disk.as_ref()) {
-            return self.answer_tracked(principal, request, disk).await;
+            return self
+                .answer_tracked(principal, request, expected, disk)
+                .await;
         }
         self.access.audit_intent(&mut entry, &request).await?;
-        let result = self.answer_tracked(principal, request, disk).await;
+        let result = self
+            .answer_tracked(principal, request, expected, disk)
+            .await;
         self.access.audit_outcome(entry, &result).await;
         result
     }
@@ -127,6 +135,7 @@ impl AdminService {
         &'a self,
         principal: &'a Principal,
         request: AdminRequest,
+        expected: &'a Expectation,
         disk: Option<DiskEntry>,
     ) -> Pending<'a, AdminReply> {
         Box::pin(async move {
@@ -136,7 +145,7 @@ impl AdminService {
                     .best_effort(self.tasks.settle(|work| effect.supersedes(work)))
                     .await;
             }
-            let reply = self.answer_confined(principal, request).await?;
+            let reply = self.answer_confined(principal, request, expected).await?;
             if let Some(effect) = effect {
                 self.tasks
                     .best_effort(self.tasks.track(principal, effect, &reply))

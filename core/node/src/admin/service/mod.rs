@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use hedgerow_env::{BoxFuture, Env};
 use hedgerow_net::GroupClient;
-use hedgerow_protocol::{AdminReply, AdminRequest, Principal, decode};
+use hedgerow_protocol::{AdminReply, AdminRequest, Expectation, Principal, decode};
 
 pub(crate) use self::endpoint::{AdminEndpoint, AdminState};
 pub(crate) use self::parts::AdminParts;
@@ -171,7 +171,11 @@ impl AdminService {
                 }
                 request => (Ok(request), false),
             };
-            match async { self.answer_authorized(principal, request?).await }.await {
+            let answering = async {
+                let (request, expected) = without_condition(request?)?;
+                self.answer_authorized(principal, request, &expected).await
+            };
+            match answering.await {
                 Ok(reply) => reply,
                 Err(AdminError::Refused(kind, text)) if with_codes => {
                     let message = shortened(text);
@@ -182,5 +186,17 @@ impl AdminService {
                 Err(AdminError::Unknown(text)) => AdminReply::Unknown(shortened(text)),
             }
         })
+    }
+}
+
+/// Takes a [`AdminRequest::Conditional`] apart. A condition that no handler checks is refused.
+fn without_condition(request: AdminRequest) -> Result<(AdminRequest, Expectation), AdminError> {
+    let AdminRequest::Conditional { expected, request } = request else {
+        return Ok((request, Expectation::default()));
+    };
+    let request: AdminRequest = decode(&request).map_err(AdminError::invalid)?;
+    match request.takes_expectation() {
+        true => Ok((request, expected)),
+        false => Err(AdminError::invalid("this request takes no condition")),
     }
 }

@@ -10,8 +10,8 @@ use std::slice;
 use futures_util::FutureExt as _;
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskReport, MonitoringRequest, Principal, RefusalKind, SetPolicy,
-    SnapshotReply, TenancyReply, TenancyRequest,
+    AdminReply, AdminRequest, DiskReport, Expectation, MonitoringRequest, Principal, RefusalKind,
+    SetPolicy, SnapshotReply, TenancyReply, TenancyRequest,
 };
 
 use super::AdminService;
@@ -86,10 +86,13 @@ impl AdminService {
         &'a self,
         principal: &'a Principal,
         request: AdminRequest,
+        expected: &'a Expectation,
     ) -> Pending<'a, AdminReply> {
         Box::pin(async move {
             let is_read_only = request.is_read_only();
-            let mut reply = self.answer_within_scope(principal, request).await?;
+            let mut reply = self
+                .answer_within_scope(principal, request, expected)
+                .await?;
             match self.disks.show_share_sizes(&mut reply).boxed().await {
                 Ok(()) => Ok(reply),
                 Err(error) if is_read_only => Err(error),
@@ -103,16 +106,17 @@ impl AdminService {
         &self,
         principal: &Principal,
         request: AdminRequest,
+        expected: &Expectation,
     ) -> Result<AdminReply, AdminError> {
         let Some(tenant) = principal.tenant() else {
-            return self.dispatch(principal, request).await;
+            return self.dispatch(principal, request, expected).await;
         };
         // Tenant 0 stands for the disks without an owner, which are the operator's.
         if tenant == TenantId(0) {
             return Err(forbidden());
         }
         self.check_scope(tenant, &request).boxed().await?;
-        let mut reply = self.dispatch(principal, request).await?;
+        let mut reply = self.dispatch(principal, request, expected).await?;
         let reports = reports_in(&mut reply);
         reports.iter_mut().for_each(hide_refused_clients);
         reports.iter_mut().for_each(redact_condition);
@@ -197,6 +201,7 @@ impl AdminService {
             | R::Pairs(_)
             | R::Peers(_)
             | R::Pki(_)
+            | R::Conditional { .. }
             | R::WithErrorCodes { .. } => Err(forbidden()),
         }
     }

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use hedgerow_env::{Instant, VirtualDiskId};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, BucketRequest, BucketTransfer, Principal, SnapshotRequest,
+    AdminReply, AdminRequest, BucketRequest, BucketTransfer, Expectation, Principal,
+    SnapshotRequest,
 };
 
 use super::AdminService;
@@ -108,7 +109,10 @@ impl AdminService {
         }
         drop(is_recorded);
         let result = match allowed {
-            Ok(()) => self.answer_confined(principal, request).await,
+            Ok(()) => {
+                let expected = Expectation::default();
+                self.answer_confined(principal, request, &expected).await
+            }
             Err(forbidden) => Err(forbidden),
         };
         let lacks_success = window.lacks_success(recorded.is_some(), result.is_ok());
