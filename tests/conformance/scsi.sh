@@ -207,6 +207,45 @@ scsi_is_gone() {
         sg_raw "$(scsi_path "$1" "$2")" "${TEST_UNIT_READY[@]}"
 }
 
+# scsi_make_ext4 DISK HOST: a new file system, mounted at /mnt.
+scsi_make_ext4() {
+    mkfs.ext4 -q -E nodiscard -J size=16 "$(scsi_path "$1" "$2")"
+    mount -o noinit_itable "$(scsi_path "$1" "$2")" /mnt
+}
+
+# scsi_checksums: of every file below /mnt.
+scsi_checksums() {
+    (cd /mnt && find . -type f -exec md5sum {} + | sort)
+}
+
+# scsi_add_files EDITION: writes new files, overwrites one, and notes what /mnt then has.
+scsi_add_files() {
+    cp -r /etc "/mnt/$1"
+    head -c 4M /dev/urandom > /mnt/noise
+    sync -f /mnt
+    scsi_checksums > "/tmp/$1.sums"
+}
+
+# scsi_abandon DISK: gives up the mount and the sessions of a disk that is gone.
+scsi_abandon() {
+    umount /mnt
+    iscsiadm -m node -T "iqn.2026-11.io.hedgerow:$1" --logout > /dev/null
+}
+
+# scsi_is_barred DISK HOST
+scsi_is_barred() {
+    scsi_eventually refused 'authorization failure' \
+        iscsiadm -m node -T "iqn.2026-11.io.hedgerow:$1" -p "$2" --login
+}
+
+# scsi_has_files DISK HOST EDITION: the mount replays the journal, which e2fsck -n would skip.
+scsi_has_files() {
+    mount -o noinit_itable "$(scsi_path "$1" "$2")" /mnt
+    scsi_checksums | diff "/tmp/$3.sums" -
+    umount /mnt
+    e2fsck -f -n "$(scsi_path "$1" "$2")"
+}
+
 # scsi_map DISK HOST: the multipath device of a disk.
 scsi_map() {
     echo "/dev/mapper/$(udevadm info --query=property --property=ID_SERIAL --value "$(scsi_path "$1" "$2")")"

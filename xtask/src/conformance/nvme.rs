@@ -239,7 +239,7 @@ pub(super) fn guards(lab: &mut Lab) -> anyhow::Result<()> {
     disk.await_paths(&mut guest, HOSTS.len(), "")?;
 
     guest.run("nvme_start_load /tmp/guarded")?;
-    lab.ask("disk delete guarded --yes")?;
+    lab.ask("disk delete guarded --force")?;
     guest.run("nvme_load_fails")?;
     guest.run("nvme_disconnect guarded")
 }

@@ -3,6 +3,7 @@
 
 use super::guest::Guest;
 use super::lab::{HOSTS, Lab};
+use crate::cluster::Node;
 
 /// Served by one proxy at a time.
 const PLAIN: &str = "plain";
@@ -66,8 +67,43 @@ pub(super) fn options(lab: &mut Lab) -> anyhow::Result<()> {
         HOSTS[0]
     ))?;
 
-    lab.ask("disk delete copy --yes")?;
+    lab.ask("disk delete copy --force")?;
     guest.run(&format!("scsi_is_gone copy {}", HOSTS[0]))
+}
+
+/// A disk with a snapshot is deleted while its ext4 is mounted, and undeleted after every node was
+/// killed. The former host is barred until it is admitted, and then finds both as they were.
+pub(super) fn trash(lab: &mut Lab) -> anyhow::Result<()> {
+    let host = HOSTS[0];
+    lab.ask("disk create db 1GiB")?;
+    let mut guest = lab.boot()?;
+    guest.run("start_iscsid")?;
+    guest.run(&format!("scsi_discover db {}", HOSTS.join(" ")))?;
+    guest.run(&format!("scsi_log_in db {host}; scsi_make_ext4 db {host}"))?;
+    guest.run("scsi_add_files first")?;
+    lab.ask("snapshot create db first")?;
+    guest.run("scsi_add_files second")?;
+
+    lab.cluster.refused("disk delete db", "--force")?;
+    lab.ask("disk delete db --force")?;
+    guest.run(&format!("scsi_is_gone db {host}; scsi_abandon db"))?;
+    (0..HOSTS.len()).try_for_each(|node| lab.kill(node))?;
+    (lab.cluster.nodes.iter_mut()).try_for_each(Node::spawn)?;
+    lab.cluster.wait_until_whole()?;
+
+    lab.ask("disk undelete db")?;
+    guest.run(&format!("scsi_is_barred db {host}"))?;
+    lab.ask("disk admit db --all")?;
+    lab.ask("disk clone db@first earlier")?;
+    for (disk, edition) in [("db", "second"), ("earlier", "first")] {
+        guest.run(&format!(
+            "scsi_eventually scsi_discover {disk} {}",
+            HOSTS.join(" ")
+        ))?;
+        guest.run(&format!("scsi_log_in {disk} {host}"))?;
+        guest.run(&format!("scsi_has_files {disk} {host} {edition}"))?;
+    }
+    Ok(())
 }
 
 /// Each node is killed in turn under load, so also the one whose path is in use. No write or read

@@ -249,7 +249,8 @@ impl Operator {
         })?;
         let client = &shown["disk"]["clients"][0]["name"];
         self.refused("disk resize web 32M", "in_use")?;
-        self.0.ask("disk delete web")?;
+        self.refused("disk delete web", "in_use")?;
+        self.0.ask("disk delete web --force")?;
         let text = expected(&mut self.0.command("disk create web 64M"))?;
         host.kill()?;
         ensure!(text.contains("hedgerow disk admit web --all"), "{text}");

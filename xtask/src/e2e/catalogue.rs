@@ -5,8 +5,8 @@ use super::{
     corruption, counter, dead_host, dev, doctor, drivers, drives, erasure, guards, install, kms,
     late_import, late_writes, lifecycle, loss, memory, metrics, mirror, nbd, nfs, nodes, nvme,
     old_store, overwrite, ownership, pair, paths, pools, process, proxmox, rack, rot, s3, scrub,
-    secure, services, settings, snapshots, sole_holder, space, suites, swift, tenants, tiers, ui,
-    unsynced, volumes,
+    secure, services, settings, snapshots, sole_holder, space, suites, swift, tenants, tiers,
+    trash, ui, unsynced, volumes,
 };
 use crate::ci::Tool;
 use crate::jepsen;
@@ -178,6 +178,9 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("ui-secured", ui::tell_secured)
         .claims("users log in by OpenID Connect; alerts are mailed; a loss is accepted in the web UI")
         .covers("xtask/src/e2e/ui.rs api/ tests/ui/").needs(Tool::Node),
+    Scenario::new("trash", trash::tell)
+        .claims("ext4, a share and a bucket are deleted, undeleted after kill -9, and equal")
+        .covers("xtask/src/e2e/trash.rs cli/src/trash core/pages/src/root/trash"),
     Scenario::new("doctor", doctor::tell)
         .claims("`doctor` and `support-bundle` work with every node, without a quorum, and with none")
         .covers("xtask/src/e2e/doctor.rs cli/src/doctor"),

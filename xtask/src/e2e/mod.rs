@@ -66,6 +66,7 @@ mod suites;
 mod swift;
 mod tenants;
 mod tiers;
+mod trash;
 pub(crate) mod ui;
 mod unsynced;
 mod volumes;

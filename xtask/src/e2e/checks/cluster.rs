@@ -143,7 +143,7 @@ fn shares(site: &Site<'_>) -> anyhow::Result<()> {
         let mut test = run(site.folder, &format!("--time 600 --target {url}"));
         let mut test = Background::start("jepsen run", &mut test)?;
         logs(&test, "testing NFSv3 with NLM, and NFSv4.1")?;
-        site.cluster.ask("disk delete files --yes")?;
+        site.cluster.ask("disk delete files --force")?;
         test.wait_line("that nobody removed is stale", CONVERGE_TIMEOUT)?;
         let status = test.wait(CONVERGE_TIMEOUT)?;
         ensure!(status.code() == Some(1), "{status}{}", test.tail());
