@@ -111,13 +111,20 @@ impl From<AdminError> for Problem {
             ErrorCode::NeedsUpgrade => (StatusCode::CONFLICT, "needs_upgrade"),
             ErrorCode::QuotaExceeded => (StatusCode::CONFLICT, "quota_exceeded"),
             ErrorCode::Changed => (StatusCode::CONFLICT, "changed"),
+            ErrorCode::Held => (StatusCode::CONFLICT, "held"),
+            ErrorCode::BlockedByTrash => (StatusCode::CONFLICT, "blocked_by_trash"),
             ErrorCode::Refused => (StatusCode::CONFLICT, "refused"),
             ErrorCode::Unreachable => (StatusCode::SERVICE_UNAVAILABLE, "unreachable"),
             ErrorCode::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
             // A code that is not listed here promises nothing about the outcome.
             _ => (StatusCode::SERVICE_UNAVAILABLE, "unknown_outcome"),
         };
-        Self::new(status, code, error.to_string())
+        // The node's message names the flag of the command line.
+        let detail = match error.code {
+            ErrorCode::BlockedByTrash => error.message.replace("--purge", "?purge=true"),
+            _ => error.to_string(),
+        };
+        Self::new(status, code, detail)
     }
 }
 
@@ -180,6 +187,8 @@ mod tests {
             Forbidden,
             QuotaExceeded,
             Changed,
+            Held,
+            BlockedByTrash,
         ];
         for code in refusals
             .into_iter()

@@ -321,19 +321,22 @@ impl Runner {
     async fn restore(&self, restore: Restore) -> anyhow::Result<()> {
         let (repository, client) = (self.repository(&restore.location).await?, self.client()?);
         restore.flags.confirm(&client).await?;
-        let tenant = restore.flags.tenant();
+        let (tenant, purge) = (restore.flags.tenant(), restore.flags.purge());
+        anyhow::ensure!(
+            tenant.is_some() || !purge.purge,
+            "--purge needs --tenant, to say whose trash may be purged"
+        );
         let mut spec = RestoreRequest::from(restore.flags.into_spec(restore.name, 0)?);
-        spec.disk.tenant = tenant;
+        spec.disk.tenant.clone_from(&tenant);
         spec.keep_access = restore.handover.keep_access;
         spec.drop_access = restore.handover.drop_access;
         let (which, progress) = (&restore.backup, &self.progress);
-        let restoring = async {
-            match restore.skip_damaged {
-                true => (repository.restore_skipping_damage(&client, which, spec, progress)).await,
-                false => repository.restore(&client, which, spec, progress).await,
-            }
+        let restoring = async |spec: RestoreRequest| match restore.skip_damaged {
+            true => (repository.restore_skipping_damage(&client, which, spec, progress)).await,
+            false => repository.restore(&client, which, spec, progress).await,
         };
-        let restored = self.wait(restoring).await?;
+        let attempt = || self.wait(restoring(spec.clone()));
+        let restored = purge.provide(&client, tenant, attempt).await?;
         self.print(
             &restored,
             &text::restored(&restored),

@@ -12,7 +12,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{
     AdminError, Bucket, BucketChange, BucketDetails, BucketSetting, BucketSettings, BucketSpec,
-    DiskChange, ErrorCode, HasPolicy as _,
+    DiskChange, DiskKind, ErrorCode, HasPolicy as _,
 };
 use hedgerow_protocol::EVENT_QUEUE_MAX;
 use serde_json::json;
@@ -23,6 +23,7 @@ use crate::disk::services::{FixedFlags, RefusedFlags};
 use crate::disk::{CommonFlags, PolicyFlags, trimmed, unless_none};
 use crate::limit::{Limit, QosFlags};
 use crate::out::say;
+use crate::trash::{self, DeleteFlags, PurgeFlag};
 use crate::{confirm, render, text_file};
 
 /// `hedgerow bucket ...`
@@ -46,18 +47,16 @@ pub(crate) enum BucketCommand {
     /// Add, list and remove the rules that send a bucket's events to webhooks
     #[command(subcommand)]
     Notify(notify::NotifyCommand),
-    /// Delete a bucket that has no objects, versions or snapshots
+    /// Delete a bucket that has no objects, versions or snapshots. With --force, move any bucket to
+    /// the trash, which keeps it for a day by default. Its clones keep their objects
     Delete {
         /// The bucket's name
         name: String,
-        /// Delete it with all that it holds. Its clones keep their objects. For an operator this
-        /// overrides object lock, unless the cluster's setting lock-override is off
-        #[arg(long)]
-        force: bool,
-        /// Do not ask for confirmation of `--force` (only a terminal is asked)
-        #[arg(long, short)]
-        yes: bool,
+        #[command(flatten)]
+        flags: DeleteFlags,
     },
+    /// Bring a deleted bucket back from the trash, with its objects and snapshots
+    Undelete(trash::Undelete),
 }
 
 /// `hedgerow bucket create`
@@ -237,8 +236,9 @@ pub(crate) fn run(
             BucketCommand::Show { name } => show_with_backup(session, &name).await?,
             BucketCommand::Set(options) => set(session, options).await?,
             BucketCommand::Notify(command) => notify::run(session, command).await?,
-            BucketCommand::Delete { name, force, yes } => {
-                delete(session, &name, force, yes).await?
+            BucketCommand::Delete { name, flags } => delete(session, &name, flags).await?,
+            BucketCommand::Undelete(options) => {
+                trash::undelete(session, options, Some(DiskKind::Bucket)).await?;
             }
         }
         Ok(())
@@ -249,8 +249,14 @@ async fn create(session: &Session, options: CreateBucket) -> anyhow::Result<()> 
     let client = &session.client;
     let spec = options.spec()?;
     options.common.policy.confirm(client).await?;
-    let creating = client.create_bucket(spec, None);
-    let bucket = session.wait("creating the bucket", creating).await?;
+    let attempt = || {
+        session.wait(
+            "creating the bucket",
+            client.create_bucket(spec.clone(), None),
+        )
+    };
+    let creating = (options.common.purge).provide(client, spec.tenant.clone(), attempt);
+    let bucket = creating.await?;
     if let Some(change) = options.quotas.change() {
         let setting = client.change_bucket(&bucket, change);
         (session.wait("setting its quota", setting).await)
@@ -285,12 +291,12 @@ async fn set(session: &Session, options: SetBucket) -> anyhow::Result<()> {
     change.drop_access |= changes_tenant && options.policy.is_some() && !change.keep_access;
     options.common.policy.confirm(client).await?;
     let (mut changed, mut warnings, mut settings) = (Vec::new(), Vec::new(), None);
-    let given = options.settings()?;
+    let (given, purge) = (options.settings()?, options.common.purge);
     let changes_disk = change != DiskChange::default();
     // A new policy is for the new tenant, and must not be dropped with the former grants.
     let is_handover = change.tenant.is_some() || change.drop_access;
     if is_handover {
-        warnings = change_disk(session, &bucket, change.clone()).await?;
+        warnings = change_disk(session, &bucket, change.clone(), purge).await?;
         changed.push(if change.drop_access {
             "grants"
         } else {
@@ -305,7 +311,7 @@ async fn set(session: &Session, options: SetBucket) -> anyhow::Result<()> {
         changed.push(name);
     }
     if changes_disk && !is_handover {
-        warnings = after(&changed, change_disk(session, &bucket, change).await)?;
+        warnings = after(&changed, change_disk(session, &bucket, change, purge).await)?;
     }
     let mut details = match options.quotas.change() {
         None => show(session, &bucket.name).await?,
@@ -339,55 +345,55 @@ async fn change_disk(
     session: &Session,
     bucket: &Bucket,
     change: DiskChange,
-) -> Result<Vec<String>, AdminError> {
+    purge: PurgeFlag,
+) -> anyhow::Result<Vec<String>> {
     let client = &session.client;
     let disk = (session.wait("looking up the bucket", client.show_disk(&bucket.name))).await?;
     if disk.disk.id != bucket.id {
         let text = format!("bucket {} was deleted meanwhile", bucket.name);
-        return Err(AdminError::new(ErrorCode::NotFound, text));
+        return Err(AdminError::new(ErrorCode::NotFound, text).into());
     }
-    let changing = client.change_disk(&disk, change);
-    Ok(session
-        .wait("changing the bucket", changing)
-        .await?
-        .warnings)
+    let attempt = || {
+        session.wait(
+            "changing the bucket",
+            client.change_disk(&disk, change.clone()),
+        )
+    };
+    let blocked = trash::blocked_change(&bucket.name, &change);
+    Ok(purge.run(client, blocked, attempt).await?.warnings)
 }
 
 /// An error names the settings that were `changed` before it.
-fn after<T>(changed: &[&str], result: Result<T, AdminError>) -> anyhow::Result<T> {
+fn after<T>(changed: &[&str], result: Result<T, impl Into<anyhow::Error>>) -> anyhow::Result<T> {
+    let result: anyhow::Result<T> = result.map_err(Into::into);
     match changed {
-        [] => Ok(result?),
+        [] => result,
         _ => result
             .with_context(|| format!("its {} changed, but not the rest", changed.join(" and "))),
     }
 }
 
-async fn delete(session: &Session, name: &str, force: bool, yes: bool) -> anyhow::Result<()> {
+async fn delete(session: &Session, name: &str, flags: DeleteFlags) -> anyhow::Result<()> {
     let mut bucket = find(session, name).await?;
-    let mut warnings = Vec::new();
-    if force {
-        let looking = session.client.deletion_warnings(name);
-        warnings = session.wait("looking for holds and locks", looking).await;
-    }
-    // A protected one is refused, so there is nothing to confirm.
-    if force && !yes && !bucket.protected && confirm::is_interactive() {
+    let mut warnings = flags.warnings(session, name).await;
+    // Without force only an empty one is deleted, and a protected one is refused.
+    if flags.force && flags.asks() && !bucket.protected {
         bucket = show(session, name).await?.bucket;
-        let question = format!("Delete {name}?");
-        confirm::ask_warned(&warnings, &text::delete_consequence(&bucket), &question)?;
+        let subject = text::delete_subject(&bucket);
+        let consequence = flags.consequence(session, &subject).await;
+        confirm::ask_warned(&warnings, &consequence, &format!("Delete {name}?"))?;
     }
-    let deleting = session.client.delete_bucket(&bucket, force);
-    if let Err(mut error) = session.wait("deleting the bucket", deleting).await {
-        if error.code == ErrorCode::InUse && !force {
-            let forced = (session.options).command_line(&format!("bucket delete {name} --force"));
-            error.message = format!("{} with `{forced}`", error.message);
-        }
-        return Err(error.into());
-    }
+    let deleting = session.client.delete_bucket_with(&bucket, flags.options());
+    let deleted = session.wait("deleting the bucket", deleting).await;
+    let explain = |error| flags.explain(session, &format!("bucket delete {name}"), error);
+    let deleted = deleted.map_err(explain)?;
+    warnings.extend_from_slice(&deleted.warnings);
     if session.options.json {
-        let document = json!({ "bucket": bucket, "warnings": warnings });
+        let document = json!({ "bucket": bucket, "trash": deleted.trash, "warnings": warnings });
         say!("{}", render::json(&document));
     } else {
         say!("deleted bucket {}", bucket.name);
+        flags.print_notice(session, name, &deleted);
         confirm::warn(&warnings);
     }
     Ok(())

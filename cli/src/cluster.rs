@@ -68,6 +68,8 @@ pub(crate) enum Operation {
         /// Give up the data that only this dead node and failed pools hold, which `disk damage` lists. A script needs --yes
         #[arg(long)]
         accept_loss: bool,
+        #[command(flatten)]
+        purge: crate::trash::PurgeFlag,
         /// Do not ask for confirmation (only a terminal is asked)
         #[arg(long, short)]
         yes: bool,
@@ -125,8 +127,9 @@ async fn operate(session: &Session, command: Operation) -> anyhow::Result<()> {
         Operation::Remove {
             node,
             accept_loss,
+            purge,
             yes,
-        } => lifecycle::remove(session, &node, accept_loss, yes).await,
+        } => lifecycle::remove(session, &node, accept_loss, purge, yes).await,
         Operation::Upgrade { restarts, .. } if restarts.plan => roll::plan(session).await,
         Operation::Upgrade {
             check,

@@ -47,6 +47,7 @@ pub(crate) use self::text::{health, warn_of_unhealthy};
 use crate::client::{ClientOptions, Session};
 use crate::limit::QosFlags;
 use crate::out::say;
+use crate::trash::{self, DeleteFlags, PurgeFlag};
 use crate::{confirm, render};
 
 /// Other spellings of `--data-centres`.
@@ -119,6 +120,8 @@ pub(crate) enum DiskCommand {
         name: String,
         /// The new size, such as 20GiB
         size: String,
+        #[command(flatten)]
+        purge: PurgeFlag,
         /// Do not ask for confirmation before shrinking (only a terminal is asked)
         #[arg(long, short)]
         yes: bool,
@@ -132,14 +135,16 @@ pub(crate) enum DiskCommand {
         /// Its new name, under which hosts must connect from now on
         new_name: String,
     },
-    /// Delete a disk with all of its data and snapshots. Its clones keep their data
+    /// Move a disk and its snapshots to the trash, which keeps them for a day by default. Its clones
+    /// keep their data
     Delete {
         /// The disk's name
         name: String,
-        /// Do not ask for confirmation (only a terminal is asked)
-        #[arg(long, short)]
-        yes: bool,
+        #[command(flatten)]
+        flags: DeleteFlags,
     },
+    /// Bring a deleted disk back from the trash, with its snapshots
+    Undelete(trash::Undelete),
     /// Change a disk's policy, owner, access rules, limits or schedule, also while it is in use. Data
     /// moves in the background
     Set(set::SetDisk),
@@ -256,6 +261,8 @@ pub(crate) struct CommonFlags {
     /// one, and by default the cluster chooses it
     #[arg(long, value_name = "NAMES", value_delimiter = ',', aliases = DATA_CENTRES_ALIASES)]
     pub(crate) data_centres: Vec<String>,
+    #[command(flatten)]
+    pub(crate) purge: PurgeFlag,
 }
 
 impl CommonFlags {
@@ -308,6 +315,10 @@ impl DiskFlags {
     /// The value of `--tenant`, which may be `none`.
     pub(crate) fn tenant(&self) -> Option<String> {
         self.common.tenant.clone()
+    }
+
+    pub(crate) fn purge(&self) -> PurgeFlag {
+        self.common.purge
     }
 
     /// The block size that the disk will have.
@@ -379,13 +390,21 @@ pub(crate) fn run(
             DiskCommand::Reservations { name, clear, yes } => {
                 paths::reservations(session, &name, clear, yes).await?;
             }
-            DiskCommand::Resize { name, size, yes } => {
-                resize(session, &name, Accepted::Any, &size, yes).await?;
+            DiskCommand::Resize {
+                name,
+                size,
+                purge,
+                yes,
+            } => {
+                resize(session, &name, Accepted::Any, &size, purge, yes).await?;
             }
             DiskCommand::Rename { name, new_name } => {
                 rename(session, &name, Accepted::Any, &new_name).await?;
             }
-            DiskCommand::Delete { name, yes } => delete(session, &name, Accepted::Any, yes).await?,
+            DiskCommand::Delete { name, flags } => {
+                delete(session, &name, Accepted::Any, flags).await?;
+            }
+            DiskCommand::Undelete(options) => trash::undelete(session, options, None).await?,
             DiskCommand::Set(options) => set::run(session, options).await?,
             DiskCommand::Admit { name, clients, all } => {
                 let disk = find(session, &name).await?;
@@ -403,14 +422,20 @@ pub(crate) async fn create(session: &Session, options: CreateDisk) -> anyhow::Re
         TypeName::Nfs => (DiskType::Nfs, SHARE_UNIT_BYTES),
     };
     let size_bytes = size_bytes(&options.size, unit_bytes)?;
-    options.flags.confirm(&session.client).await?;
+    let (client, purge) = (&session.client, options.flags.purge());
+    options.flags.confirm(client).await?;
     let spec = DiskSpec {
         disk_type,
         ..options.flags.into_spec(options.name, size_bytes)?
     };
     let schedule = options.schedule.checked(session, None).await?;
-    let creating = session.client.provision_disk(spec, None);
-    let created = session.wait("creating the disk", creating).await?;
+    let attempt = || {
+        session.wait(
+            "creating the disk",
+            client.provision_disk(spec.clone(), None),
+        )
+    };
+    let created = purge.provide(client, spec.tenant.clone(), attempt).await?;
     let created = schedule::set(session, created, schedule, Some("created")).await?;
     print_created(session, &created);
     Ok(())
@@ -509,6 +534,7 @@ pub(crate) async fn resize(
     name: &str,
     accepted: Accepted,
     size: &str,
+    purge: PurgeFlag,
     yes: bool,
 ) -> anyhow::Result<()> {
     // A mistyped size is reported without asking the cluster.
@@ -538,8 +564,10 @@ pub(crate) async fn resize(
         true => "shrinking the disk and clearing what is cut off",
         false => "resizing the disk",
     };
-    let resizing = session.client.resize_disk(&disk, size);
-    print_disk(session, &session.wait(activity, resizing).await?);
+    let client = &session.client;
+    let tenant = purge.owner_of(client, name).await?;
+    let attempt = || session.wait(activity, client.resize_disk(&disk, size));
+    print_disk(session, &purge.provide(client, tenant, attempt).await?);
     Ok(())
 }
 
@@ -547,9 +575,9 @@ pub(crate) async fn delete(
     session: &Session,
     name: &str,
     accepted: Accepted,
-    yes: bool,
+    flags: DeleteFlags,
 ) -> anyhow::Result<()> {
-    let details = match !yes && confirm::is_interactive() {
+    let details = match flags.asks() {
         true => Some(show(session, name).await?),
         false => None,
     };
@@ -558,29 +586,35 @@ pub(crate) async fn delete(
         None => find(session, name).await?,
     };
     accepted.check(&session.client, &disk).await?;
-    let looking = session.client.deletion_warnings(&disk.name);
-    let warnings = session.wait("looking for holds and locks", looking).await;
+    let mut warnings = flags.warnings(session, name).await;
     if let Some(details) = &details {
         refuse_if_protected(details)?;
-        let question = format!("Delete {name}?");
-        confirm::ask_warned(&warnings, &text::delete_consequence(details), &question)?;
+        let subject = text::delete_subject(details);
+        let consequence = flags.consequence(session, &subject).await + &text::use_notice(details);
+        confirm::ask_warned(&warnings, &consequence, &format!("Delete {name}?"))?;
     }
     let is_bucket = session.client.is_bucket(&disk).await?;
-    let deleting = session.client.delete_disk(&disk);
-    let deleted = session.wait("deleting the disk", deleting).await?;
+    let deleting = session.client.delete_disk_with(&disk, flags.options());
+    let deleted = session.wait("deleting the disk", deleting).await;
+    let noun = match accepted {
+        Accepted::Any => "disk",
+        Accepted::Share => "share",
+    };
+    let explain = |error| flags.explain(session, &format!("{noun} delete {name}"), error);
+    let deleted = deleted.map_err(explain)?;
+    warnings.extend_from_slice(&deleted.warnings);
     if session.options.json {
-        let mut document = json!({ "warnings": warnings });
-        if let Some(disk) = deleted {
-            document["disk"] = json!(disk);
-        }
+        let mut document = json!(deleted);
+        document["warnings"] = json!(warnings);
         say!("{}", render::json(&document));
         return Ok(());
     }
-    match deleted {
+    match &deleted.disk {
         Some(_) if is_bucket => say!("deleted bucket {}", disk.name),
-        Some(disk) => print_disk(session, &disk),
+        Some(disk) => print_disk(session, disk),
         None => say!("done"),
     }
+    flags.print_notice(session, name, &deleted);
     confirm::warn(&warnings);
     Ok(())
 }

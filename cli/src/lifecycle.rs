@@ -5,13 +5,14 @@
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{AdminError, ErrorCode, NodeLifecycle};
+use hedgerow_admin::{AdminError, BlockedCommand, ErrorCode, NodeLifecycle};
 use hedgerow_protocol::NodeState;
 use serde_json::json;
 
 use crate::client::Session;
 use crate::out::say;
 use crate::render::{self, printable};
+use crate::trash::PurgeFlag;
 use crate::{confirm, duration};
 
 /// Outlasts a reboot with a firmware update.
@@ -25,16 +26,28 @@ fn print(session: &Session, node: &NodeLifecycle, text: &str) {
     }
 }
 
+async fn set_draining(
+    session: &Session,
+    node: &str,
+    draining: bool,
+    purge: PurgeFlag,
+) -> anyhow::Result<()> {
+    let (client, blocked) = (&session.client, BlockedCommand::DrainNode(node.into()));
+    let request = || client.set_draining(node, draining);
+    let attempt = || session.wait("changing the node's state", request());
+    purge.run(client, vec![blocked], attempt).await.map(drop)
+}
+
 /// Runs `hedgerow drain`.
 #[inline(never)]
 pub(crate) fn drain<'a>(
     session: &'a Session,
     node: &'a str,
     draining: bool,
+    purge: PurgeFlag,
 ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
-        let request = session.client.set_draining(node, draining);
-        session.wait("changing the node's state", request).await?;
+        set_draining(session, node, draining, purge).await?;
         if session.options.json {
             say!("{}", render::json(&json!({})));
         } else if draining {
@@ -51,13 +64,13 @@ pub(crate) fn drain<'a>(
 pub(crate) fn drain_and_wait<'a>(
     session: &'a Session,
     node: &'a str,
+    purge: PurgeFlag,
 ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
         let client = &session.client;
         let node = session.wait("finding the node", client.node(node)).await?;
         if node.state != Some(NodeState::Draining) {
-            let request = client.set_draining(&node.id, true);
-            session.wait("changing the node's state", request).await?;
+            set_draining(session, &node.id, true, purge).await?;
         }
         let on_progress = |reason: &str| {
             if !session.options.json {
@@ -109,12 +122,24 @@ pub(crate) async fn end_maintenance(session: &Session, node: &str) -> anyhow::Re
     Ok(())
 }
 
-/// Fails if something else than last copies is in the way of removing the node.
-async fn holds_last_copies(session: &Session, id: &str) -> Result<bool, AdminError> {
+/// Fails if the node cannot be removed, unless `--purge` will cure that.
+async fn check_removal(session: &Session, id: &str, purge: PurgeFlag) -> Result<(), AdminError> {
     let checked = session.wait("checking the cluster", session.client.check_removal(id));
     match checked.await {
+        Err(error) if error.code == ErrorCode::BlockedByTrash && purge.purge => Ok(()),
+        checked => checked.map(drop),
+    }
+}
+
+/// Fails if something else than last copies is in the way of removing the node.
+async fn holds_last_copies(
+    session: &Session,
+    id: &str,
+    purge: PurgeFlag,
+) -> Result<bool, AdminError> {
+    match check_removal(session, id, purge).await {
         Err(error) if error.message.contains("has no live copy elsewhere") => Ok(true),
-        checked => checked.map(|_| false),
+        checked => checked.map(|()| false),
     }
 }
 
@@ -123,6 +148,7 @@ pub(crate) async fn remove(
     session: &Session,
     node: &str,
     accepts_loss: bool,
+    purge: PurgeFlag,
     yes: bool,
 ) -> anyhow::Result<()> {
     let client = &session.client;
@@ -136,23 +162,25 @@ pub(crate) async fn remove(
         );
         return Ok(());
     };
-    let gives_up_data = accepts_loss && holds_last_copies(session, id).await?;
+    let blocked = BlockedCommand::DrainNode(id.clone());
+    let gives_up_data = accepts_loss && holds_last_copies(session, id, purge).await?;
     if gives_up_data {
         crate::disk::accept_loss(session, std::slice::from_ref(id), yes).await?;
     } else if !yes && confirm::is_interactive() {
-        let checking = client.check_removal(id);
-        session.wait("checking the cluster", checking).await?;
+        check_removal(session, id, purge).await?;
+        let purged = purge.consequence(client, blocked.clone()).await?;
         let consequence = format!(
             "Node {name} ({id}, at {address}) can never rejoin, and the data in its pools is never \
-             used again."
+             used again.{purged}"
         );
         confirm::ask(&consequence, &format!("Remove {name}?"))?;
     }
-    let removed = match session.wait("removing", client.remove_node(id)).await {
+    let attempt = || session.wait("removing", client.remove_node(id));
+    let removed = match purge.run(client, vec![blocked], attempt).await {
         Err(error) if gives_up_data => {
             let note =
                 format!("what only {name} held is now marked as lost, but it is not removed yet");
-            return Err(crate::failure::with_note(error.into(), &note));
+            return Err(crate::failure::with_note(error, &note));
         }
         removed => removed?,
     };

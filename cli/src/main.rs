@@ -78,6 +78,7 @@ mod text_file;
 mod tls;
 mod token;
 mod top;
+mod trash;
 mod why;
 
 use std::path::PathBuf;
@@ -154,6 +155,13 @@ enum Command {
         options: ClientOptions,
         #[command(subcommand)]
         command: share::ShareCommand,
+    },
+    /// List the deleted disks, shares and buckets that can be undeleted, and purge them
+    Trash {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: trash::TrashCommand,
     },
     /// Define the webhooks to which buckets can send events
     Destination {
@@ -273,6 +281,8 @@ enum Command {
         /// Show the progress until the node is drained. Interrupting this does not stop the drain
         #[arg(long, conflicts_with = "undo")]
         wait: bool,
+        #[command(flatten)]
+        purge: trash::PurgeFlag,
     },
     /// List, add, drain and remove the pools of nodes, one for each drive
     Pool {
@@ -359,6 +369,7 @@ impl Command {
             Self::Disk { options, .. }
             | Self::Bucket { options, .. }
             | Self::Share { options, .. }
+            | Self::Trash { options, .. }
             | Self::Destination { options, .. }
             | Self::Key { options, .. }
             | Self::Snapshot { options, .. }
@@ -475,6 +486,7 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
         Command::Disk { options, command } => disk::run(&open(options)?, *command).await,
         Command::Bucket { options, command } => bucket::run(&open(options)?, command).await,
         Command::Share { options, command } => share::run(&open(options)?, command).await,
+        Command::Trash { options, command } => trash::run(&open(options)?, command).await,
         Command::Destination { options, command } => {
             destination::run(&open(options)?, command).await
         }
@@ -503,9 +515,10 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
             node,
             undo,
             wait,
+            purge,
         } => match wait {
-            true => lifecycle::drain_and_wait(&open(options)?, &node).await,
-            false => lifecycle::drain(&open(options)?, &node, !undo).await,
+            true => lifecycle::drain_and_wait(&open(options)?, &node, purge).await,
+            false => lifecycle::drain(&open(options)?, &node, !undo, purge).await,
         },
         Command::Pool { options, command } => pool::run(&open(options)?, command).await,
         Command::Cluster { options, command } => cluster::run(command, options, logging).await,

@@ -420,7 +420,7 @@ async fn delete(session: &Session, name: &str, with_disks: bool, yes: bool) -> a
     let seen = find(session, name).await?;
     let (disks, peer) = (seen.disks.join(", "), &seen.peer);
     let consequence = match with_disks {
-        true => format!("This destroys {disks} in this cluster, with all snapshots."),
+        true => crate::trash::outcome(session, &format!("this cluster's copy of {disks}")).await,
         false => {
             format!("This ends the mirroring of {disks}. A new mirror starts with a full copy.")
         }

@@ -2,9 +2,11 @@
 //!
 //! Invariant: a wrong key or value is refused before the cluster is asked.
 
+use std::time::Duration;
+
 use hedgerow_admin::{AdminError, ClusterSettings, ErrorCode, SettingValues};
 use hedgerow_env::{ByteCount, parse_byte_count};
-use hedgerow_protocol::{LEVEL_HEALING, Settings};
+use hedgerow_protocol::{LEVEL_HEALING, Settings, TRASH_TIME_MAX};
 use serde_json::json;
 
 use crate::client::Session;
@@ -24,11 +26,12 @@ enum Key {
     TierColdAfter,
     TierFlashLimit,
     NewDisks,
+    TrashTime,
     LockOverride,
 }
 
 impl Key {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::RebuildAfter,
         Self::BackgroundRate,
         Self::Rebalance,
@@ -38,6 +41,7 @@ impl Key {
         Self::TierColdAfter,
         Self::TierFlashLimit,
         Self::NewDisks,
+        Self::TrashTime,
         Self::LockOverride,
     ];
 
@@ -52,6 +56,7 @@ impl Key {
             Self::TierColdAfter => "tier-cold-after",
             Self::TierFlashLimit => "tier-flash-limit",
             Self::NewDisks => "new-disks",
+            Self::TrashTime => "trash-time",
             Self::LockOverride => "lock-override",
         }
     }
@@ -67,6 +72,7 @@ impl Key {
             Self::TierColdAfter => "how long a container is hardly used before it moves to hdd",
             Self::TierFlashLimit => "how far the residence auto fills a flash pool",
             Self::NewDisks => "whether a new disk or share that names no hosts is open or closed",
+            Self::TrashTime => "how long a deleted disk, share or bucket can be undeleted",
             Self::LockOverride => "whether an operator can destroy locked versions; off is final",
         }
     }
@@ -100,6 +106,7 @@ impl Key {
             Self::TierFlashLimit => format!("{}%", values.tier_flash_limit_percent),
             Self::NewDisks if values.new_disks_closed => "closed".into(),
             Self::NewDisks => "open".into(),
+            Self::TrashTime => duration::text(values.trash_time_ms),
             Self::LockOverride => if values.lock_override { "on" } else { "off" }.into(),
         }
     }
@@ -138,6 +145,7 @@ impl Key {
             }
             (Self::NewDisks, "open" | "closed") => settings.set_closes_new_disks(word == "closed"),
             (Self::NewDisks, _) => return Err(format!("{value:?} is neither `open` nor `closed`")),
+            (Self::TrashTime, _) => settings.set_trash_time(trash_time(value)?),
         }
         tiers.check()?;
         settings.set_tiers(tiers);
@@ -159,6 +167,7 @@ impl Key {
             Self::TierColdAfter => tiers.cold_after_ms = wanted.cold_after_ms,
             Self::TierFlashLimit => tiers.flash_limit_percent = wanted.flash_limit_percent,
             Self::NewDisks => to.set_closes_new_disks(from.chosen_closing()),
+            Self::TrashTime => to.set_trash_time(from.trash_time()),
             Self::LockOverride => to.set_lock_override(from.lock_override()),
         }
         if tiers != to.tiers() {
@@ -169,6 +178,14 @@ impl Key {
 
 fn milliseconds(text: &str) -> Result<u64, String> {
     Ok(u64::try_from(duration::parse(text)?.as_millis()).unwrap_or(u64::MAX))
+}
+
+fn trash_time(text: &str) -> Result<Duration, String> {
+    if matches!(text.trim(), "0" | "0s" | "off") {
+        return Ok(Duration::ZERO);
+    }
+    let time = Some(duration::parse_retention(text)?).filter(|time| *time <= TRASH_TIME_MAX);
+    time.ok_or_else(|| format!("{text:?}: the trash time is at most 366 days"))
 }
 
 /// Bytes a second. Units are binary, as for sizes.
@@ -322,6 +339,9 @@ mod tests {
             ("tier-hot-requests", "2k", "2000"),
             ("tier-cold-after", "2h", "2h"),
             ("tier-flash-limit", "60", "60%"),
+            ("trash-time", "36h", "1d12h"),
+            ("trash-time", "off", "0s"),
+            ("trash-time", "default", "1d"),
             ("new-disks", "Open", "open"),
             ("new-disks", "default", "closed"),
             ("lock-override", "no", "off"),
@@ -343,6 +363,8 @@ mod tests {
             ("tier-window", "1s", "between 2 seconds and 1 day"),
             ("tier-hot-requests", "many", "number of requests"),
             ("tier-flash-limit", "99%", "between 1% and 85%"),
+            ("trash-time", "6m", "6mo for months"),
+            ("trash-time", "2y", "at most 366 days"),
             ("rebalance", "maybe", "neither"),
             ("split-after", "0", "at least 8"),
             ("split-after", "10.5", "such as 4M"),

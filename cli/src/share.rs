@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{AdminError, DiskDetails, DiskFilter, Export, ExportTls, FileLock};
+use hedgerow_admin::{AdminError, DiskDetails, DiskFilter, DiskKind, Export, ExportTls, FileLock};
 use serde_json::json;
 
 use crate::client::Session;
@@ -10,6 +10,7 @@ use crate::disk::{self, Accepted};
 use crate::out::say;
 use crate::render::Column::{Left, Right};
 use crate::render::{self, size, word};
+use crate::trash::{self, DeleteFlags, PurgeFlag};
 
 /// The exports of a closed share.
 const CLOSED: &str = "none: it is closed, so no address may mount it";
@@ -31,6 +32,8 @@ pub(crate) enum ShareCommand {
         name: String,
         /// The new size, such as 200GiB
         size: String,
+        #[command(flatten)]
+        purge: PurgeFlag,
     },
     /// Rename a share that no host uses
     #[command(visible_alias = "mv")]
@@ -40,14 +43,16 @@ pub(crate) enum ShareCommand {
         /// Its new name, under which hosts must mount it from now on
         new_name: String,
     },
-    /// Delete a share with all of its files and snapshots. Its clones keep their data
+    /// Move a share with its files and snapshots to the trash, which keeps them for a day by default.
+    /// Its clones keep their data
     Delete {
         /// The share's name
         name: String,
-        /// Do not ask for confirmation (only a terminal is asked)
-        #[arg(long, short)]
-        yes: bool,
+        #[command(flatten)]
+        flags: DeleteFlags,
     },
+    /// Bring a deleted share back from the trash, with its snapshots
+    Undelete(trash::Undelete),
     /// Show who may mount a share
     Exports {
         /// The share's name
@@ -89,14 +94,17 @@ pub(crate) fn run(
         let client = &session.client;
         let details = match command {
             ShareCommand::Create(options) => return disk::create(session, (*options).into()).await,
-            ShareCommand::Resize { name, size } => {
-                return disk::resize(session, &name, Accepted::Share, &size, false).await;
+            ShareCommand::Resize { name, size, purge } => {
+                return disk::resize(session, &name, Accepted::Share, &size, purge, false).await;
             }
             ShareCommand::Rename { name, new_name } => {
                 return disk::rename(session, &name, Accepted::Share, &new_name).await;
             }
-            ShareCommand::Delete { name, yes } => {
-                return disk::delete(session, &name, Accepted::Share, yes).await;
+            ShareCommand::Delete { name, flags } => {
+                return disk::delete(session, &name, Accepted::Share, flags).await;
+            }
+            ShareCommand::Undelete(options) => {
+                return trash::undelete(session, options, Some(DiskKind::Share)).await;
             }
             ShareCommand::List { tenant } => return list(session, tenant).await,
             ShareCommand::Locks { name } => return locks(session, &name).await,

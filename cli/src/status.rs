@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{
-    ClusterStatus, ErrorCode, Health, NamedDiskHealth, Node, Pool, PoolState, Progress,
+    ClusterStatus, ErrorCode, Health, NamedDiskHealth, Node, Pool, PoolState, Progress, TrashedDisk,
 };
 use hedgerow_env::ByteCount;
 
@@ -15,6 +15,7 @@ use crate::out::say;
 use crate::render::Column::{Left, Right};
 use crate::render::{self, printable, size, word};
 use crate::shard::{group_name, split_text};
+use crate::trash;
 
 /// Of `--wait`.
 const WAIT_MAX: Duration = Duration::from_secs(120);
@@ -45,17 +46,29 @@ pub(crate) fn run(session: &Session, wait: bool) -> LocalBoxFuture<'_, anyhow::R
             true => session.client.list_mirrors().await?,
             false => Vec::new(),
         };
+        let trashed = trash::entries(&session.client).await?;
         if session.options.json {
             let mut document = serde_json::json!(status);
+            document["trash_entries"] = trashed.len().into();
             if !mirrors.is_empty() {
                 document["mirrors"] = serde_json::json!(mirrors);
             }
             say!("{}", render::json(&document));
         } else {
-            say!("{}{}", text(&status), crate::mirror::text::summary(mirrors));
+            let mirrors = crate::mirror::text::summary(mirrors);
+            say!("{}{mirrors}{}", text(&status), trash_line(&trashed));
         }
         Ok(())
     })
+}
+
+/// Explains why a deletion has not lowered the used space.
+fn trash_line(entries: &[TrashedDisk]) -> String {
+    if entries.is_empty() {
+        return String::new();
+    }
+    let summary = trash::summary(entries);
+    format!("\n\nin the trash: {summary}; their data counts as used (`hedgerow trash list`)")
 }
 
 /// A new cluster answers a moment before it has shards, and those a moment before they report.

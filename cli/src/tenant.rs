@@ -4,7 +4,9 @@
 
 use clap::{ArgGroup, Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{AdminError, NewTenant, Tenant, TenantChange, TenantOptions};
+use hedgerow_admin::{
+    AdminError, BlockedCommand, NewTenant, Tenant, TenantChange, TenantOptions, TrashedDisk,
+};
 use hedgerow_env::ByteCount;
 use serde_json::json;
 
@@ -12,6 +14,7 @@ use crate::client::Session;
 use crate::limit::Limit;
 use crate::out::say;
 use crate::render::Column::{Left, Right};
+use crate::trash::{self, PurgeFlag};
 use crate::{confirm, render};
 
 /// `hedgerow tenant ...`
@@ -44,6 +47,8 @@ pub(crate) enum TenantCommand {
     Delete {
         /// The tenant's name
         name: String,
+        #[command(flatten)]
+        purge: PurgeFlag,
         /// Do not ask for confirmation (only a terminal is asked)
         #[arg(long, short)]
         yes: bool,
@@ -114,7 +119,7 @@ pub(crate) fn run(
                     false => say!("{}", table(&tenants)),
                 }
             }
-            TenantCommand::Show { name } => print(session, &show(session, &name).await?),
+            TenantCommand::Show { name } => show_with_trash(session, &name).await?,
             TenantCommand::Set { name, flags } => {
                 let seen = show(session, &name).await?;
                 let (options, change) = (flags.options(), flags.into_change());
@@ -122,23 +127,45 @@ pub(crate) fn run(
                 let changed = session.wait("changing the tenant", changing).await?;
                 print(session, &changed);
             }
-            TenantCommand::Delete { name, yes } => {
-                let seen = show(session, &name).await?;
-                // One that owns disks is refused, so there is nothing to confirm.
-                if !yes && seen.disks == 0 && confirm::is_interactive() {
-                    let consequence =
-                        format!("The tokens and access keys of {name} stop working for ever.");
-                    confirm::ask(&consequence, &format!("Delete {name}?"))?;
-                }
-                (session.wait("deleting the tenant", client.delete_tenant(&seen))).await?;
-                match session.options.json {
-                    true => say!("{}", render::json(&json!({ "tenant": seen }))),
-                    false => say!("deleted tenant {}", seen.name),
-                }
+            TenantCommand::Delete { name, purge, yes } => {
+                delete(session, &name, purge, yes).await?
             }
         }
         Ok(())
     })
+}
+
+async fn delete(session: &Session, name: &str, purge: PurgeFlag, yes: bool) -> anyhow::Result<()> {
+    let (client, blocked) = (&session.client, BlockedCommand::DeleteTenant(name.into()));
+    let seen = show(session, name).await?;
+    // One that owns disks is refused, so there is nothing to confirm.
+    if !yes && seen.disks == 0 && confirm::is_interactive() {
+        let purged = purge.consequence(client, blocked.clone()).await?;
+        let consequence =
+            format!("The tokens and access keys of {name} stop working for ever.{purged}");
+        confirm::ask(&consequence, &format!("Delete {name}?"))?;
+    }
+    let attempt = || session.wait("deleting the tenant", client.delete_tenant(&seen));
+    purge.run(client, vec![blocked], attempt).await?;
+    match session.options.json {
+        true => say!("{}", render::json(&json!({ "tenant": seen }))),
+        false => say!("deleted tenant {}", seen.name),
+    }
+    Ok(())
+}
+
+async fn show_with_trash(session: &Session, name: &str) -> Result<(), AdminError> {
+    let tenant = show(session, name).await?;
+    let reading = trash::entries(&session.client);
+    let mut entries = session.wait("reading the trash", reading).await?;
+    entries.retain(|entry| entry.tenant.as_ref() == Some(&tenant.name));
+    if session.options.json {
+        let document = json!({ "tenant": tenant, "trash": entries });
+        say!("{}", render::json(&document));
+    } else {
+        say!("{}", details(&tenant, &entries));
+    }
+    Ok(())
 }
 
 async fn show(session: &Session, name: &str) -> Result<Tenant, AdminError> {
@@ -149,7 +176,7 @@ async fn show(session: &Session, name: &str) -> Result<Tenant, AdminError> {
 fn print(session: &Session, tenant: &Tenant) {
     match session.options.json {
         true => say!("{}", render::json(&json!({ "tenant": tenant }))),
-        false => say!("{}", details(tenant)),
+        false => say!("{}", details(tenant, &[])),
     }
 }
 
@@ -191,7 +218,7 @@ fn table(tenants: &[Tenant]) -> String {
     render::table(columns, tenants.iter().map(row))
 }
 
-fn details(tenant: &Tenant) -> String {
+fn details(tenant: &Tenant, trashed: &[TrashedDisk]) -> String {
     let used = tenant.provisioned_bytes;
     let mut fields = vec![
         ("name", tenant.name.clone()),
@@ -201,6 +228,9 @@ fn details(tenant: &Tenant) -> String {
         ("snapshots", snapshots(tenant)),
         ("proxies", proxies(tenant)),
     ];
+    if !trashed.is_empty() {
+        fields.push(("in the trash", trash::summary(trashed)));
+    }
     if !tenant.description.is_empty() {
         fields.push(("description", tenant.description.clone()));
     }

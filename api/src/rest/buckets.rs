@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use hedgerow_admin::{
     AccessKey, AccessKeySpec, Bucket, BucketChange, BucketDetails, BucketFilter, BucketSpec,
-    CreatedAccessKey, ErrorCode, Health,
+    CreatedAccessKey, Health,
 };
 use hedgerow_protocol::DISK_PAGE_MAX;
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,8 @@ use super::extract::{Body, Empty, Path, Query};
 use super::idempotency::{IdempotencyKey, Keyed};
 use super::order::{HealthFilter, Sort, all_disks};
 use super::page::{Page, Paging, list_of};
-use super::reply::{Located, with_warnings};
+use super::reply::Located;
+use super::trash::DeleteQuery;
 use crate::Caller;
 use crate::problem::Problem;
 
@@ -188,23 +189,18 @@ async fn change_bucket(
     Ok(Json(caller.client.change_bucket(&seen, change).await?))
 }
 
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-#[serde(deny_unknown_fields)]
-struct DeleteQuery {
-    /// Delete it with its objects and snapshots. A protected bucket is never deleted.
-    #[serde(default)]
-    force: bool,
-}
-
 /// Delete a bucket
 ///
-/// With `force`, a `Warning` header names each hold on its snapshots, and the object lock that an
-/// operator overrides. A tenant cannot delete a bucket that has locked versions.
+/// One that is not empty needs `force`, and moves to the trash. A `Warning` header then names each
+/// hold on its snapshots, and the object lock that an operator overrides.
+/// A tenant cannot delete a bucket that has locked versions.
 #[utoipa::path(
     delete, path = "/buckets/{name}", tag = "buckets", params(BucketPath, DeleteQuery),
     responses(
-        (status = 204, description = "It is deleted. Its space is reclaimed in the background."),
+        (status = 204, description = "It is deleted.", headers(
+            ("Hedgerow-Trash-Id" = u64, description = "Its entry in the trash, if it has one."),
+            ("Hedgerow-Trash-Expires" = String, description = "Until when it can be undeleted."),
+        )),
         (status = 409, description = "It is not empty (`force_required`), or locked or `protected`."),
     )
 )]
@@ -213,18 +209,11 @@ async fn delete_bucket(
     Path(path): Path<BucketPath>,
     Query(query): Query<DeleteQuery>,
 ) -> Result<Response, Problem> {
-    let seen = caller.client.find_bucket(&path.name).await?;
-    let warnings = match query.force {
-        true => caller.client.deletion_warnings(&seen.name).await,
-        false => Vec::new(),
-    };
-    match caller.client.delete_bucket(&seen, query.force).await {
-        Ok(()) => Ok(with_warnings(StatusCode::NO_CONTENT, &warnings)),
-        Err(error) if error.code == ErrorCode::InUse && !query.force => {
-            Err(Problem::force_required(format!("{error} with ?force=true")))
-        }
-        Err(error) => Err(error.into()),
-    }
+    let client = &caller.client;
+    let seen = client.find_bucket(&path.name).await?;
+    let warnings = query.warnings(client, &seen.name).await;
+    let deleted = client.delete_bucket_with(&seen, query.options()).await;
+    query.answer(deleted, warnings)
 }
 
 #[derive(Deserialize, IntoParams)]

@@ -73,6 +73,11 @@ struct SettingsChange {
     #[serde(default, deserialize_with = "present")]
     #[schema(nullable = false)]
     new_disks_closed: Option<bool>,
+    /// How long a deleted disk, share or bucket can be undeleted. A shorter time applies only to
+    /// later deletions.
+    #[serde(default, deserialize_with = "present")]
+    #[schema(maximum = 31_622_400_000_u64, nullable = false)]
+    trash_time_ms: Option<u64>,
     /// Whether an operator may delete or revert a bucket that has locked versions. `false` cannot
     /// be undone, and needs `force`.
     #[serde(default, deserialize_with = "present")]
@@ -109,6 +114,9 @@ impl SettingsChange {
         }
         if let Some(closes) = self.new_disks_closed {
             settings.set_closes_new_disks(closes);
+        }
+        if let Some(time_ms) = self.trash_time_ms {
+            settings.set_trash_time(std::time::Duration::from_millis(time_ms));
         }
         let mut tiers = settings.tiers();
         set(&mut tiers.window_ms, self.tier_window_ms);

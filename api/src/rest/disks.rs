@@ -11,8 +11,8 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hedgerow_admin::{
-    AdminError, Diagnosis, Disk, DiskChange, DiskCopies, DiskDetails, DiskFilter, DiskKind,
-    DiskSpec, ErrorCode, Rates, RatesQuery, Savings, Task, TaskKind,
+    AdminError, BlockedCommand, Diagnosis, Disk, DiskChange, DiskCopies, DiskDetails, DiskFilter,
+    DiskKind, DiskSpec, ErrorCode, Rates, RatesQuery, Savings, Task, TaskKind,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -28,6 +28,7 @@ use super::page::{Page, Paging, list_of};
 use super::reply::{Located, with_warnings};
 use super::reservation::Condition;
 use super::schedule::{self, Scheduled};
+use super::trash::{DeleteQuery, PurgeQuery};
 use super::{clustering, may_retry, tasks};
 use crate::Caller;
 use crate::problem::Problem;
@@ -182,7 +183,7 @@ async fn get_disk(
 /// The change applies whole or not at all, also while the disk is in use. Only `schedule` is set in a
 /// second step, whose failure is a 503. A `description` that completes an import ends its fills first.
 #[utoipa::path(
-    patch, path = "/disks/{name}", tag = "disks", params(DiskPath),
+    patch, path = "/disks/{name}", tag = "disks", params(DiskPath, PurgeQuery),
     request_body(content = DiskChange, example = json!({ "qos": { "max_iops": 5000 } })),
     responses(
         (status = 200, description = "The disk, changed.", body = DiskDetails),
@@ -192,6 +193,7 @@ async fn get_disk(
 async fn change_disk(
     caller: Caller,
     Path(path): Path<DiskPath>,
+    Query(query): Query<PurgeQuery>,
     Body(mut body): Body<Value>,
 ) -> Result<Response, Problem> {
     let condition = Condition::take(&mut body)?;
@@ -211,7 +213,11 @@ async fn change_disk(
         let result = match schedule.filter(|_| is_empty) {
             Some(schedule) if schedule == seen.schedule => Ok(seen.clone()),
             Some(schedule) => client.set_schedule(&seen, schedule).await,
-            None => (client.change_disk_and_clustering(&seen, change.clone(), clustered)).await,
+            None => {
+                let blocked = BlockedCommand::ChangeDisk(path.name.clone());
+                let apply = || client.change_disk_and_clustering(&seen, change.clone(), clustered);
+                query.run(client, blocked, apply).await
+            }
         };
         if !may_retry(&result, attempt) {
             break (seen, result?);
@@ -242,24 +248,18 @@ fn moves_data(before: &DiskDetails, after: &DiskDetails) -> bool {
     placed(before) != placed(after) || before.data_centres != after.data_centres
 }
 
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-#[serde(deny_unknown_fields)]
-struct DeleteQuery {
-    /// Delete it even if a host uses it. A protected disk is never deleted.
-    #[serde(default)]
-    force: bool,
-}
-
-/// Delete a disk and all of its data
+/// Delete a disk or a share
 ///
-/// Its snapshots are deleted too, and a `Warning` header names each hold on them. Its clones keep
-/// their data.
+/// It moves to the trash with its snapshots, and `POST /trash/{id}/undelete` brings it back. Its
+/// clones keep their data. With `force`, a `Warning` header names each hold on its snapshots.
 #[utoipa::path(
     delete, path = "/disks/{name}", tag = "disks", params(DiskPath, DeleteQuery),
     responses(
-        (status = 204, description = "It is deleted. Its space is reclaimed in the background."),
-        (status = 409, description = "A host uses it (`force_required`), or it is `protected`."),
+        (status = 204, description = "It is deleted.", headers(
+            ("Hedgerow-Trash-Id" = u64, description = "Its entry in the trash, if it has one."),
+            ("Hedgerow-Trash-Expires" = String, description = "Until when it can be undeleted."),
+        )),
+        (status = 409, description = "It is in use (`force_required`), `held` or `protected`."),
     )
 )]
 async fn delete_disk(
@@ -267,19 +267,11 @@ async fn delete_disk(
     Path(path): Path<DiskPath>,
     Query(query): Query<DeleteQuery>,
 ) -> Result<Response, Problem> {
-    let disk = caller.client.find_disk(&path.name).await?;
-    let warnings = caller.client.deletion_warnings(&disk.name).await;
-    let deleted = match query.force {
-        true => caller.client.delete_disk(&disk).await.map(drop),
-        false => caller.client.delete_unattached_disk(&disk).await,
-    };
-    match deleted {
-        Ok(()) => Ok(with_warnings(StatusCode::NO_CONTENT, &warnings)),
-        Err(error) if error.code == ErrorCode::InUse && !query.force => Err(
-            Problem::force_required(format!("{error}; add ?force=true to delete it anyway")),
-        ),
-        Err(error) => Err(error.into()),
-    }
+    let client = &caller.client;
+    let disk = client.find_disk(&path.name).await?;
+    let warnings = query.warnings(client, &disk.name).await;
+    let deleted = client.delete_disk_with(&disk, query.options()).await;
+    query.answer(deleted, warnings)
 }
 
 /// A disk's new size.

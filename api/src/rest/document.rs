@@ -24,6 +24,7 @@ use crate::problem::{PROBLEM_JSON, ProblemBody};
         (name = "disks", description = "Virtual disks."),
         (name = "snapshots", description = "Snapshots, clones, changed blocks and raw images."),
         (name = "buckets", description = "Buckets, objects, access keys and event destinations."),
+        (name = "trash", description = "Deleted disks, shares and buckets: undelete and purge."),
         (name = "nodes", description = "Nodes, pools and proxies: drain, maintenance and removal."),
         (name = "cluster", description = "Settings, upgrades, scrubs, shards and master keys."),
         (name = "tenants", description = "Owners of disks, and their quotas."),

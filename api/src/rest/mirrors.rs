@@ -130,8 +130,8 @@ struct DeleteQuery {
 
 /// Delete a mirror in this cluster
 ///
-/// For admins. The peer keeps its copy. With `with_disks`, a protected disk refuses the deletion,
-/// and a `Warning` header names each hold on the snapshots that are deleted.
+/// For admins. The peer keeps its copy. With `with_disks`, the standby disks move to the trash; a
+/// protected disk or a held snapshot refuses that.
 #[utoipa::path(
     delete, path = "/mirrors/{name}", tag = "mirrors", params(MirrorPath, DeleteQuery),
     responses((status = 204, description = "The mirror and its points are deleted."))

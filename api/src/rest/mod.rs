@@ -42,6 +42,7 @@ mod tasks;
 mod tenancy;
 #[cfg(test)]
 mod tests;
+mod trash;
 
 pub(crate) use self::images::IMAGE_DOWNLOAD_BYTES;
 use axum::Router;
@@ -60,6 +61,7 @@ fn routes() -> OpenApiRouter {
     let routes = (monitoring::routes())
         .merge(alerts::routes())
         .merge(disks::routes())
+        .merge(trash::routes())
         .merge(paths::routes())
         .merge(damage::routes())
         .merge(snapshots::routes())

@@ -7,7 +7,8 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::StatusCode;
 use hedgerow_admin::{
-    AdminClient, AdminError, ErrorCode, Node, NodeLifecycle, Pool, Task, TaskKind, schema,
+    AdminClient, AdminError, BlockedCommand, ErrorCode, Node, NodeLifecycle, Pool, Task, TaskKind,
+    schema,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -18,6 +19,7 @@ use super::extract::{Body, Empty, Path, Query};
 use super::page::{Paging, list_of};
 use super::reply::Located;
 use super::tasks;
+use super::trash::PurgeQuery;
 use crate::Caller;
 use crate::problem::Problem;
 
@@ -114,6 +116,9 @@ struct RemovalQuery {
     /// Only check that the node could be removed now.
     #[serde(default)]
     dry_run: bool,
+    /// If entries of the trash block this (`blocked_by_trash`), destroy them. It cannot be undone.
+    #[serde(default)]
+    purge: bool,
 }
 
 /// Remove a drained or dead node for ever
@@ -131,9 +136,12 @@ async fn remove_node(
 ) -> Result<StatusCode, Problem> {
     let client = &caller.client;
     let node = client.node(&path.node).await?;
+    let (purge, blocked) = (query.purge, BlockedCommand::DrainNode(node.id.clone()));
+    let remove =
+        || PurgeQuery { purge }.run(client, blocked.clone(), || client.remove_node(&node.id));
     match query.dry_run {
         true => checked_change(client, &node, || client.check_removal(&node.id)).await?,
-        false => checked_change(client, &node, || client.remove_node(&node.id)).await?,
+        false => checked_change(client, &node, remove).await?,
     };
     Ok(StatusCode::NO_CONTENT)
 }
@@ -167,7 +175,7 @@ where
 
 /// Move all data and metadata off a node
 #[utoipa::path(
-    post, path = "/nodes/{node}/drain", tag = "nodes", params(NodePath),
+    post, path = "/nodes/{node}/drain", tag = "nodes", params(NodePath, PurgeQuery),
     responses(
         (status = 202, description = "The drain has begun, or was already running.", body = Task),
     )
@@ -175,10 +183,12 @@ where
 async fn drain_node(
     caller: Caller,
     Path(path): Path<NodePath>,
-    _: Query<Empty>,
+    Query(query): Query<PurgeQuery>,
 ) -> Result<Located, Problem> {
-    let node = caller.client.node(&path.node).await?;
-    caller.client.set_draining(&node.id, true).await?;
+    let client = &caller.client;
+    let node = client.node(&path.node).await?;
+    let blocked = BlockedCommand::DrainNode(node.id.clone());
+    (query.run(client, blocked, || client.set_draining(&node.id, true))).await?;
     tasks::begun(&caller.client, TaskKind::Drain, &node.name).await
 }
 

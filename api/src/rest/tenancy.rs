@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
 use hedgerow_admin::{
-    Class, ClassChange, NewClass, NewTenant, Tenant, TenantChange, TenantOptions,
+    BlockedCommand, Class, ClassChange, NewClass, NewTenant, Tenant, TenantChange, TenantOptions,
 };
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -18,6 +18,7 @@ use super::idempotency::{IdempotencyKey, Keyed};
 use super::may_retry;
 use super::page::{Paging, list_of};
 use super::reply::Located;
+use super::trash::PurgeQuery;
 use crate::Caller;
 use crate::problem::Problem;
 
@@ -135,20 +136,22 @@ async fn change_tenant(
 
 /// Delete a tenant
 #[utoipa::path(
-    delete, path = "/tenants/{name}", tag = "tenants", params(TenantPath),
+    delete, path = "/tenants/{name}", tag = "tenants", params(TenantPath, PurgeQuery),
     responses(
         (status = 204, description = "It is deleted, and its tokens no longer work."),
-        (status = 409, description = "It still owns disks (`in_use`)."),
+        (status = 409, description = "It still owns disks (`in_use`), or `blocked_by_trash`."),
     )
 )]
 async fn delete_tenant(
     caller: Caller,
     Path(path): Path<TenantPath>,
-    _: Query<Empty>,
+    Query(query): Query<PurgeQuery>,
 ) -> Result<StatusCode, Problem> {
-    let seen = caller.client.show_tenant(&path.name).await?;
-    caller.client.check_seen("tenant", &seen.name, &seen.etag)?;
-    caller.client.delete_tenant(&seen).await?;
+    let client = &caller.client;
+    let seen = client.show_tenant(&path.name).await?;
+    client.check_seen("tenant", &seen.name, &seen.etag)?;
+    let blocked = BlockedCommand::DeleteTenant(path.name);
+    (query.run(client, blocked, || client.delete_tenant(&seen))).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

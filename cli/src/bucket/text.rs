@@ -220,14 +220,14 @@ fn optional_fields(bucket: &Bucket, lock: Option<&ObjectLock>) -> Vec<(&'static 
     fields
 }
 
-/// What a person should know before deleting a bucket by force.
-pub(super) fn delete_consequence(bucket: &Bucket) -> String {
+/// What a deletion by force takes, such as `photos with its 2 objects (1 MiB)`.
+pub(super) fn delete_subject(bucket: &Bucket) -> String {
     let snapshots = match bucket.snapshots {
         0 => String::new(),
         number => format!(" and {}", count(number, "snapshot")),
     };
     format!(
-        "This destroys {} with its {} ({}){snapshots}, and cannot be undone.",
+        "{} with its {} ({}){snapshots}",
         bucket.name,
         count(bucket.totals.objects, "object"),
         ByteCount(bucket.totals.total_bytes)

@@ -13,7 +13,8 @@ const COMMANDS: [&str; 6] = [
 ];
 
 /// Flags that have no row, since they are no setting or another way to give one.
-const WITHOUT_ROW: [&str; 14] = [
+const WITHOUT_ROW: [&str; 15] = [
+    "--purge",
     "--keep-access",
     "--drop-access",
     "--no-nvme-secret",

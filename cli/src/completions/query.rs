@@ -106,7 +106,7 @@ fn takes_name(noun: &str, command: &Command, position: usize) -> bool {
     };
     let is_subject = matches!(noun, "disk" | "share" | "bucket")
         && position == 0
-        && command.get_name() != "create";
+        && !matches!(command.get_name(), "create" | "undelete");
     placeholder.starts_with("DISK") || (is_subject && placeholder.starts_with("NAME"))
 }
 

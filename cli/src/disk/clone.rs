@@ -64,6 +64,8 @@ pub(crate) struct CloneDisk {
     qos: QosFlags,
     #[command(flatten)]
     schedule: ScheduleFlags,
+    #[command(flatten)]
+    purge: crate::trash::PurgeFlag,
 }
 
 impl CloneDisk {
@@ -94,11 +96,21 @@ pub(super) async fn run(session: &Session, options: CloneDisk) -> anyhow::Result
         Some(size) => Some(size_bytes(size, find(session, &disk).await?.block_size)?),
         None => None,
     };
-    options.policy.confirm(&session.client).await?;
+    let (client, purge) = (&session.client, options.purge);
+    options.policy.confirm(client).await?;
     let spec = options.into_spec(size_bytes)?;
     let schedule = schedule.checked(session, None).await?;
-    let cloning = session.client.clone_disk(&disk, spec, None);
-    let clone = session.wait("cloning the disk", cloning).await?;
+    let tenant = match spec.tenant.clone() {
+        Some(chosen) => chosen,
+        None => purge.owner_of(client, &disk).await?,
+    };
+    let attempt = || {
+        session.wait(
+            "cloning the disk",
+            client.clone_disk(&disk, spec.clone(), None),
+        )
+    };
+    let clone = purge.provide(client, tenant, attempt).await?;
     let clone = schedule::set(session, clone, schedule, Some("created")).await?;
     print_created(session, &clone);
     Ok(())

@@ -50,6 +50,7 @@ pub(super) async fn run(session: &Session, options: ImportDisk) -> anyhow::Resul
     check_name(session, &options.name).await?;
     let block_size = options.flags.block_size(session).await?;
     options.flags.confirm(client).await?;
+    let purge = options.flags.purge();
     let mut spec = options.flags.into_spec(options.name, 0)?;
     let schedule = options.schedule.checked(session, None).await?;
     let limits = ImageLimits {
@@ -64,8 +65,9 @@ pub(super) async fn run(session: &Session, options: ImportDisk) -> anyhow::Resul
     spec.size_bytes = size_bytes;
 
     process::catch_stop_signals();
-    let creating = client.create_incomplete_disk(spec, "import");
-    let new = session.wait("creating the disk", creating).await?;
+    let request = || client.create_incomplete_disk(spec.clone(), "import");
+    let attempt = || session.wait("creating the disk", request());
+    let new = purge.provide(client, spec.tenant.clone(), attempt).await?;
     if size_bytes != image_bytes && !session.options.json {
         eprintln!(
             "The image's {image_bytes} bytes are not whole blocks of {block_size}: the disk has \

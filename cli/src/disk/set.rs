@@ -10,6 +10,7 @@ use super::schedule::{self, ScheduleFlags};
 use super::{DATA_CENTRES_ALIASES, PolicyFlags, print_details, show, trimmed, unless_none};
 use crate::client::Session;
 use crate::limit::QosFlags;
+use crate::trash::{self, PurgeFlag};
 
 /// `hedgerow disk set`
 #[derive(Args, Debug)]
@@ -85,6 +86,8 @@ pub(crate) struct SetDisk {
     qos: QosFlags,
     #[command(flatten)]
     schedule: ScheduleFlags,
+    #[command(flatten)]
+    purge: PurgeFlag,
     /// Accepted only to explain that it cannot change.
     #[arg(long, hide = true, value_parser = refuse_block_size)]
     block_size: Option<String>,
@@ -122,15 +125,18 @@ impl SetDisk {
 
 pub(super) async fn run(session: &Session, options: SetDisk) -> anyhow::Result<()> {
     let (name, flags, clustered) = (options.name.clone(), options.schedule, options.clustered);
-    options.policy.confirm(&session.client).await?;
+    let (client, purge) = (&session.client, options.purge);
+    options.policy.confirm(client).await?;
     let change = options.into_change()?;
     let before = show(session, &name).await?;
     let schedule = flags.checked(session, before.schedule).await?;
     let after = if flags.is_given() && change == DiskChange::default() && clustered.is_none() {
         schedule::set(session, before.clone(), schedule, None).await?
     } else {
-        let changing = (session.client).change_disk_and_clustering(&before, change, clustered);
-        let changed = session.wait("changing the disk", changing).await?;
+        let request = || client.change_disk_and_clustering(&before, change.clone(), clustered);
+        let attempt = || session.wait("changing the disk", request());
+        let blocked = trash::blocked_change(&name, &change);
+        let changed = purge.run(client, blocked, attempt).await?;
         match flags.is_given() {
             true => schedule::set(session, changed, schedule, Some("changed")).await?,
             false => changed,

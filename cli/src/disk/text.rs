@@ -445,19 +445,15 @@ pub(super) fn refusal_notice(details: &DiskDetails, options: &ClientOptions) -> 
     Some(lines.join("\n"))
 }
 
-/// What a person should know before deleting a disk.
-pub(super) fn delete_consequence(details: &DiskDetails) -> String {
+/// What a deletion takes, such as `db (1 GiB) with its 2 snapshots`.
+pub(super) fn delete_subject(details: &DiskDetails) -> String {
     let disk = &details.disk;
     let kind = match details.kind {
         DiskKind::Bucket => "the bucket ",
         DiskKind::Share => "the share ",
         _ => "",
     };
-    let mut text = format!(
-        "This destroys {kind}{} ({}",
-        disk.name,
-        size(shown_bytes(details))
-    );
+    let mut text = format!("{kind}{} ({}", disk.name, size(shown_bytes(details)));
     if let Some(used) = details.used_bytes {
         text.push_str(&format!(", {} used", ByteCount(used)));
     }
@@ -468,17 +464,19 @@ pub(super) fn delete_consequence(details: &DiskDetails) -> String {
             render::count(details.snapshots, "snapshot")
         ));
     }
-    text.push_str(" and cannot be undone.");
+    text
+}
+
+/// Who uses the disk: nothing, or a sentence after a space.
+pub(super) fn use_notice(details: &DiskDetails) -> String {
     let clients = clients(details).unwrap_or_default();
     if !clients.is_empty() {
-        text.push_str(&format!(" It is in use by {}.", list(&clients)));
+        format!(" It is in use by {}.", list(&clients))
     } else if !details.attached_to.is_empty() {
-        text.push_str(&format!(
-            " It is attached to {}.",
-            list(&details.attached_to)
-        ));
+        format!(" It is attached to {}.", list(&details.attached_to))
+    } else {
+        String::new()
     }
-    text
 }
 
 /// What a person should know before shrinking a disk.

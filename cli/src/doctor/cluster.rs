@@ -2,6 +2,7 @@
 
 use hedgerow_admin::{
     Alert, AlertKind, ClusterStatus, DiskDetails, ErrorCode, KmsNodeState, KmsStatus, Severity,
+    TrashedDisk,
 };
 use hedgerow_protocol::{CLOCK_SKEW_MS_MAX, InspectionFinding as Finding};
 
@@ -24,6 +25,17 @@ pub(super) fn first_of(names: &[&str], most: usize) -> String {
         0 => shown,
         more => format!("{shown} and {more} more"),
     }
+}
+
+/// The trash is worth a word only where space is short.
+pub(super) fn trash(status: &ClusterStatus, entries: &[TrashedDisk]) -> Option<Finding> {
+    let is_short = (status.alerts.iter()).any(|alert| alert.kind == AlertKind::NearlyFull);
+    (is_short && !entries.is_empty()).then(|| {
+        let message = format!("the trash takes space: {}", crate::trash::summary(entries));
+        let cure = "undelete what you need from `hedgerow trash list` now, since a full pool \
+                    purges it early; `hedgerow trash purge` frees the rest";
+        warning("file_systems", message, cure)
+    })
 }
 
 pub(super) fn reachability(survey: &Survey) -> Vec<Finding> {

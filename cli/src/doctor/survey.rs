@@ -171,6 +171,9 @@ impl Survey {
         }
         self.findings
             .extend(cluster::of_status(&status, &self.disks));
+        if let Ok(trashed) = crate::trash::entries(&session.client).await {
+            self.findings.extend(cluster::trash(&status, &trashed));
+        }
         self.status = Some(status);
         self.findings.extend(delivery::check(&session.client).await);
         let hosts = super::hosts::certificates(&session.client, session.env.wall());

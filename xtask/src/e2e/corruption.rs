@@ -39,7 +39,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     })?;
     step("`--accept-loss` marks it as lost", || give_up(&cluster))?;
     step("overwriting and deleting it restores health", || {
-        cluster.ask("disk delete clone --purge --yes")?;
+        cluster.ask("disk delete clone --purge")?;
         cluster.ask("snapshot delete copied@before")?;
         for (name, ..) in &DISKS[..2] {
             let commands = ["write", "read"].map(|verb| format!("{verb} -P 1 {OFFSET} {BYTES}"));

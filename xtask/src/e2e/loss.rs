@@ -219,8 +219,7 @@ impl Site {
         self.cluster.ask("backup create thin ./retried")?;
         self.cluster
             .rclone("copyto --ignore-times noise :s3:photos/cats/one")?;
-        self.cluster
-            .ask("disk delete files --force --purge --yes")?;
+        self.cluster.ask("disk delete files --force --purge")?;
         let is_none = |found: &Value| found.as_array()?.is_empty().then_some(());
         wait_for(|| self.damage("lost_bytes"), is_none)
     }

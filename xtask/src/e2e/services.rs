@@ -51,7 +51,7 @@ impl Site {
             Ok(())
         })?;
         step("delete the first disk and the first tree", || {
-            self.cluster.ask("disk delete first --purge --yes")?;
+            self.cluster.ask("disk delete first --purge")?;
             self.cluster.rclone("delete :s3:objects/first")?;
             // What only one disk still refers to is no longer a saving.
             self.await_savings("deduplication_bytes", first / 2)
@@ -75,9 +75,8 @@ impl Site {
             },
         )?;
         step("deleting the rest frees everything", || {
-            self.cluster.ask("disk delete second --purge --yes")?;
-            self.cluster
-                .ask("bucket delete objects --force --purge --yes")?;
+            self.cluster.ask("disk delete second --purge")?;
+            self.cluster.ask("bucket delete objects --force --purge")?;
             self.await_savings("stored_bytes", 0)
         })?;
         step("the search finds the text of an unencrypted disk", || {

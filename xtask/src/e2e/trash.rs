@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{image, qemu, step};
 use crate::cluster::Gateway::{Iscsi, Nfs, S3};
-use crate::cluster::{Cluster, isolated, list, same_trees, text, wait_until};
+use crate::cluster::{Cluster, Node, isolated, list, same_trees, text, wait_until};
 use crate::run::{Background, expected};
 
 const IMAGE_BYTES: u64 = 48 << 20;
@@ -125,8 +125,8 @@ impl Site {
 
     fn crash(&mut self) -> anyhow::Result<()> {
         let nodes = &mut self.cluster.nodes;
-        nodes.iter_mut().try_for_each(|node| node.kill())?;
-        nodes.iter_mut().try_for_each(|node| node.spawn())?;
+        nodes.iter_mut().try_for_each(Node::kill)?;
+        nodes.iter_mut().try_for_each(Node::spawn)?;
         (nodes.iter_mut()).try_for_each(|node| node.wait_line("ready").map(drop))?;
         self.cluster.wait_until_whole()?;
         let listed = self.cluster.ask("trash list")?;
@@ -139,8 +139,9 @@ impl Site {
 
     fn undelete_disk(&self) -> anyhow::Result<()> {
         let cluster = &self.cluster;
-        let undeleted = cluster.ask("disk undelete db")?;
-        let barred = text(&undeleted, "/disk/refused_clients/0").context("its host is barred")?;
+        cluster.ask("disk undelete db")?;
+        let shown = cluster.ask("disk show db")?;
+        let barred = text(&shown, "/disk/refused_clients/0").context("its host is barred")?;
         cluster.ask(&format!("disk admit db {barred}"))?;
         qemu::compare(&self.images[2], &self.disk("db"), IMAGE_BYTES)?;
         for (image, source) in self.images.iter().zip(["db@first", "db@second", "db"]) {
@@ -176,10 +177,9 @@ impl Site {
 
     fn purge(&self) -> anyhow::Result<()> {
         let cluster = &self.cluster;
-        cluster.refused("disk delete db --purge", "--yes")?;
         // Its last host has only just logged out.
         qemu::io(&self.disk("db"), &["read 0 4k"])?;
-        cluster.ask("disk delete db --purge --yes")?;
+        cluster.ask("disk delete db --purge")?;
         cluster.refused("disk undelete db", "trash")?;
         for name in names(&cluster.ask("disk list")?, "disks") {
             cluster.ask(&format!("disk delete {name} --force"))?;

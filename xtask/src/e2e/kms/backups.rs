@@ -65,7 +65,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<()> {
             "{created}"
         );
     }
-    first.cluster.ask("disk delete db --purge --yes")?;
+    first.cluster.ask("disk delete db --purge")?;
     check_secret_is_wrapped(&first, &folder.join("first"))?;
     drop(first);
     check_nothing_readable(folder)?;

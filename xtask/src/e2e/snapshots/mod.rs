@@ -183,9 +183,9 @@ fn clones(site: &Site) -> anyhow::Result<()> {
     site.run("snapshot hold db a")?;
     site.refuses("snapshot delete db a", "--force")?;
     site.run("snapshot delete db a --force")?;
-    site.run("disk delete db --purge --yes")?;
+    site.run("disk delete db --purge")?;
     site.holds("child", &[4, 0, 1, 0])?;
-    site.run("disk delete child --purge --yes")?;
+    site.run("disk delete child --purge")?;
     site.holds("grandchild", &[4, 0, 1, 5])
 }
 
@@ -196,7 +196,7 @@ fn flatten(site: &Site) -> anyhow::Result<()> {
     let after = site.run("disk show grandchild")?;
     let is_alone = after["space"]["inherited_bytes"] == 0 && after["disk"]["parent"].is_null();
     ensure!(is_alone, "{after}");
-    site.run("disk delete db-a --purge --yes")?;
+    site.run("disk delete db-a --purge")?;
     site.holds("grandchild", &[4, 0, 1, 5])
 }
 
@@ -205,7 +205,7 @@ fn empty(site: &Site) -> anyhow::Result<()> {
     let list = site.run("disk list")?;
     for disk in list["disks"].as_array().context("no list")? {
         site.run(&format!(
-            "disk delete {} --purge --yes",
+            "disk delete {} --purge",
             disk["name"].as_str().context("no name")?
         ))?;
     }
