@@ -39,7 +39,7 @@ pub(crate) enum Operation {
         /// `unlimited`. rebalance: `on` or `off`. split-after: 8 rows or more, or `never`.
         /// tier-window: 2s to 1d. tier-hot-requests: 1 or more. tier-cold-after: 2s to 365d.
         /// tier-flash-limit: 1% to 85%. new-disks: `open` or `closed`. `default` resets any of
-        /// them. lock-override: `off`, which cannot be undone
+        /// them. lock-override: `on`, `unset`, or `off`, which cannot be undone
         #[arg(allow_hyphen_values = true)]
         value: String,
         /// Confirm a change that cannot be undone

@@ -1,11 +1,16 @@
 //! Asks a person to confirm what cannot be undone.
 //!
+//! What destroys data for good needs a word that says so. A verb such as `delete` before the name of
+//! what is lost is such a word, and so is a flag such as `--force`: only a person is then asked, by
+//! [`ask`]. Where the command line does not say it, a script needs `--yes` too: see [`require`].
+//!
 //! Invariant: a script is never asked. A command counts as interactive only when none of its three
 //! standard streams is redirected and it runs in the terminal's foreground.
 
 use std::io::{BufRead as _, IsTerminal as _, Read as _, Write as _};
 
 use anyhow::bail;
+use hedgerow_admin::{AdminError, ErrorCode};
 
 use crate::render::printable;
 
@@ -43,6 +48,15 @@ pub(crate) fn ask(consequence: &str, question: &str) -> anyhow::Result<()> {
         bail!("cancelled; nothing was changed");
     }
     Ok(())
+}
+
+/// As [`ask`], but a script is refused. For a caller that was not given `--yes`.
+pub(crate) fn require(consequence: &str, question: &str) -> anyhow::Result<()> {
+    if !is_interactive() {
+        let text = format!("{consequence} Add --yes to confirm");
+        bail!(AdminError::new(ErrorCode::Invalid, text));
+    }
+    ask(consequence, question)
 }
 
 /// As [`ask`], after a line for each of `warnings`.

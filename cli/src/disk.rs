@@ -59,9 +59,6 @@ const PLAIN_SPACE_WAIT: Duration = Duration::from_secs(1);
 /// As long as a node waits for the usage in the same report.
 const SAVINGS_WAIT: Duration = Duration::from_secs(4);
 
-/// A smaller size without a unit is more likely a number of MiB or GiB than of bytes.
-const UNITLESS_BYTES_MIN: u64 = 1 << 20;
-
 /// `hedgerow disk ...`
 #[derive(Subcommand, Debug)]
 pub(crate) enum DiskCommand {
@@ -122,7 +119,7 @@ pub(crate) enum DiskCommand {
         size: String,
         #[command(flatten)]
         purge: PurgeFlag,
-        /// Do not ask for confirmation before shrinking (only a terminal is asked)
+        /// Confirm a shrink. A terminal is asked otherwise, and a script is refused
         #[arg(long, short)]
         yes: bool,
     },
@@ -541,26 +538,17 @@ pub(crate) async fn resize(
     size_bytes(size, 1)?;
     let disk = find(session, name).await?;
     accepted.check(&session.client, &disk).await?;
-    let (typed, size) = (size.trim(), size_bytes(size, disk.block_size)?);
-    // A share loses nothing: the node refuses a size below what its files take.
-    let shrinks = size < disk.size_bytes && !session.client.is_share(&disk).await?;
+    let size = size_bytes(size, disk.block_size)?;
+    let is_share = session.client.is_share(&disk).await?;
     // The node refuses any other size, and a bucket, so there is nothing to confirm.
-    let is_valid = size > 0 && size.is_multiple_of(disk.block_size.into());
-    let is_valid = is_valid && !session.client.is_bucket(&disk).await?;
-    let lacks_unit = size < UNITLESS_BYTES_MIN && typed.ends_with(|c: char| c.is_ascii_digit());
-    if shrinks && is_valid && !yes && confirm::is_interactive() {
+    let is_valid = size > 0 && (is_share || size.is_multiple_of(disk.block_size.into()));
+    let shrinks = size < disk.size_bytes && is_valid && !session.client.is_bucket(&disk).await?;
+    if shrinks && !yes {
         refuse_if_protected(&show(session, name).await?)?;
-        let question = format!("Shrink {name}?");
-        confirm::ask(&text::shrink_consequence(&disk, size), &question)?;
-    } else if shrinks && is_valid && lacks_unit && !yes {
-        // No prompt shows a script's author what the number means.
-        let text = format!(
-            "{typed} has no unit, so it would shrink {name} to {size} bytes: add a unit, such \
-                 as MiB or B"
-        );
-        return Err(AdminError::new(ErrorCode::Invalid, text).into());
+        let consequence = text::shrink_consequence(&disk, size, is_share);
+        confirm::require(&consequence, &format!("Shrink {name}?"))?;
     }
-    let activity = match shrinks {
+    let activity = match shrinks && !is_share {
         true => "shrinking the disk and clearing what is cut off",
         false => "resizing the disk",
     };

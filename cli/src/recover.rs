@@ -33,7 +33,7 @@ pub(crate) enum RecoverCommand {
     Apply {
         #[command(flatten)]
         sources: Sources,
-        /// Do not ask for confirmation (only a terminal is asked)
+        /// Confirm that it cannot be undone. A terminal is asked otherwise, and a script is refused
         #[arg(long, short)]
         yes: bool,
     },
@@ -41,7 +41,7 @@ pub(crate) enum RecoverCommand {
     Report,
     /// Let the recovered cluster delete data again, and drop the former metadata
     Finish {
-        /// Do not ask for confirmation (only a terminal is asked)
+        /// Confirm that it cannot be undone. A terminal is asked otherwise, and a script is refused
         #[arg(long, short)]
         yes: bool,
     },
@@ -73,9 +73,9 @@ pub(crate) fn run(
     command: RecoverCommand,
 ) -> LocalBoxFuture<'_, anyhow::Result<()>> {
     Box::pin(async move {
-        let ask = |yes: bool, consequence, question| match yes || !confirm::is_interactive() {
+        let ask = |yes: bool, consequence, question| match yes {
             true => Ok(()),
-            false => confirm::ask(consequence, question),
+            false => confirm::require(consequence, question),
         };
         let (report, next) = match command {
             RecoverCommand::Plan(sources) => {

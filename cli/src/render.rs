@@ -120,6 +120,15 @@ pub(crate) fn warnings(texts: &[String]) -> String {
     texts.iter().map(line).collect()
 }
 
+/// Whether a disk or a bucket is protected, and whether its tenant can lift that.
+pub(crate) fn protection(is_protected: bool, is_by_tenant: bool) -> String {
+    match (is_protected, is_by_tenant) {
+        (false, _) => "no".into(),
+        (true, false) => "yes".into(),
+        (true, true) => "yes (set by the tenant)".into(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -107,7 +107,11 @@ impl Key {
             Self::NewDisks if values.new_disks_closed => "closed".into(),
             Self::NewDisks => "open".into(),
             Self::TrashTime => duration::text(values.trash_time_ms),
-            Self::LockOverride => if values.lock_override { "on" } else { "off" }.into(),
+            Self::LockOverride => match values.lock_override {
+                Some(true) => "on".into(),
+                Some(false) => "off".into(),
+                None => "unset".into(),
+            },
         }
     }
 
@@ -117,7 +121,7 @@ impl Key {
         let mut tiers = settings.tiers();
         let word = value.trim().to_ascii_lowercase();
         match (self, word.as_str()) {
-            (_, "default") => {}
+            (_, "default") | (Self::LockOverride, "unset") => {}
             (Self::RebuildAfter, _) => settings.rebuild_after_ms = milliseconds(value)?,
             (Self::BackgroundRate, "unlimited" | "none") => {
                 settings.background_bytes_per_second = None;
@@ -125,10 +129,11 @@ impl Key {
             (Self::BackgroundRate, _) => settings.background_bytes_per_second = Some(rate(value)?),
             (Self::Rebalance, "on" | "true" | "yes") => settings.rebalance = true,
             (Self::Rebalance, "off" | "false" | "no") => settings.rebalance = false,
-            (Self::LockOverride, "on" | "true" | "yes") => {}
-            (Self::LockOverride, "off" | "false" | "no") => settings.set_lock_override(false),
-            (Self::Rebalance | Self::LockOverride, _) => {
-                return Err(format!("{value:?} is neither `on` nor `off`"));
+            (Self::LockOverride, "on" | "true" | "yes") => settings.set_lock_override(Some(true)),
+            (Self::LockOverride, "off" | "false" | "no") => settings.set_lock_override(Some(false)),
+            (Self::Rebalance, _) => return Err(format!("{value:?} is neither `on` nor `off`")),
+            (Self::LockOverride, _) => {
+                return Err(format!("{value:?} is not `on`, `unset` or `off`"));
             }
             (Self::SplitAfter, "never" | "off") => settings.split_after_blobs = None,
             (Self::SplitAfter, _) => settings.split_after_blobs = Some(count(value)?),
@@ -168,7 +173,7 @@ impl Key {
             Self::TierFlashLimit => tiers.flash_limit_percent = wanted.flash_limit_percent,
             Self::NewDisks => to.set_closes_new_disks(from.chosen_closing()),
             Self::TrashTime => to.set_trash_time(from.trash_time()),
-            Self::LockOverride => to.set_lock_override(from.lock_override()),
+            Self::LockOverride => to.set_lock_override(from.chosen_lock_override()),
         }
         if tiers != to.tiers() {
             to.set_tiers(tiers);
@@ -250,13 +255,10 @@ async fn confirm_no_lock_override(session: &Session) -> anyhow::Result<()> {
         be undone.";
     let reading = session.client.settings();
     let all = session.wait("reading the settings", reading).await?;
-    if !all.settings.lock_override {
+    if all.settings.lock_override == Some(false) {
         return Ok(());
     }
-    if !confirm::is_interactive() {
-        return Err(invalid(format!("{CONSEQUENCE} Add --yes to confirm")).into());
-    }
-    confirm::ask(CONSEQUENCE, "Turn lock-override off for good?")
+    confirm::require(CONSEQUENCE, "Turn lock-override off for good?")
 }
 
 /// Runs `hedgerow cluster set`.
@@ -268,7 +270,7 @@ pub(crate) async fn set(
 ) -> anyhow::Result<()> {
     let key = Key::parse(key).map_err(invalid)?;
     let wanted = key.read(value).map_err(invalid)?;
-    if !wanted.lock_override() && !yes {
+    if wanted.chosen_lock_override() == Some(false) && !yes {
         confirm_no_lock_override(session).await?;
     }
     let changing = session.client.change_settings(|all| key.copy(&wanted, all));
@@ -345,6 +347,8 @@ mod tests {
             ("new-disks", "Open", "open"),
             ("new-disks", "default", "closed"),
             ("lock-override", "no", "off"),
+            ("lock-override", "yes", "on"),
+            ("lock-override", "default", "unset"),
         ] {
             assert_eq!(check(key, value).as_deref(), Ok(shown), "{key} {value}");
             assert_eq!(check(key, shown).as_deref(), Ok(shown));

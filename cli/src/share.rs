@@ -34,6 +34,9 @@ pub(crate) enum ShareCommand {
         size: String,
         #[command(flatten)]
         purge: PurgeFlag,
+        /// Confirm a shrink. A terminal is asked otherwise, and a script is refused
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Rename a share that no host uses
     #[command(visible_alias = "mv")]
@@ -94,8 +97,13 @@ pub(crate) fn run(
         let client = &session.client;
         let details = match command {
             ShareCommand::Create(options) => return disk::create(session, (*options).into()).await,
-            ShareCommand::Resize { name, size, purge } => {
-                return disk::resize(session, &name, Accepted::Share, &size, purge, false).await;
+            ShareCommand::Resize {
+                name,
+                size,
+                purge,
+                yes,
+            } => {
+                return disk::resize(session, &name, Accepted::Share, &size, purge, yes).await;
             }
             ShareCommand::Rename { name, new_name } => {
                 return disk::rename(session, &name, Accepted::Share, &new_name).await;

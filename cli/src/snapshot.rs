@@ -50,11 +50,14 @@ pub(crate) enum SnapshotCommand {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Give a detached disk the contents of one of its snapshots. What was written since its newest
-    /// snapshot is lost; all snapshots stay. Interrupting this does not stop the revert
+    /// Give a detached disk the contents of one of its snapshots. It first takes a snapshot that
+    /// undoes this, and expires like the trash. Interrupting this does not stop the revert
     Revert {
         #[command(flatten)]
         snapshot: SnapshotName,
+        /// Take no snapshot first: what was written since the newest one is lost
+        #[arg(long)]
+        no_undo: bool,
         /// Do not ask for confirmation (only a terminal is asked)
         #[arg(long, short)]
         yes: bool,
@@ -64,7 +67,13 @@ pub(crate) enum SnapshotCommand {
     /// Keep a snapshot from expiring, and from being deleted without --force
     Hold(Hold),
     /// Remove a hold
-    Release(Hold),
+    Release {
+        #[command(flatten)]
+        hold: Hold,
+        /// Confirm the release of an expired snapshot's last hold, which deletes the snapshot
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Serve a snapshot as a read-only disk, until `disk delete` deletes that disk
     Export {
         #[command(flatten)]
@@ -139,10 +148,14 @@ pub(crate) fn run(
                 force,
                 yes,
             } => delete(session, &snapshot, force, yes).await?,
-            SnapshotCommand::Revert { snapshot, yes } => revert(session, &snapshot, yes).await?,
+            SnapshotCommand::Revert {
+                snapshot,
+                no_undo,
+                yes,
+            } => revert(session, &snapshot, !no_undo, yes).await?,
             SnapshotCommand::Diff(options) => diff::run(session, &options).await?,
-            SnapshotCommand::Hold(hold) => set_hold(session, &hold, true).await?,
-            SnapshotCommand::Release(hold) => set_hold(session, &hold, false).await?,
+            SnapshotCommand::Hold(hold) => add_hold(session, &hold).await?,
+            SnapshotCommand::Release { hold, yes } => release(session, &hold, yes).await?,
             SnapshotCommand::Export { snapshot, export } => {
                 let (disk, name) = snapshot.split()?;
                 disk::export_snapshot(session, disk, name, *export).await?;
@@ -204,27 +217,34 @@ async fn delete(
     Ok(())
 }
 
-async fn revert(session: &Session, name: &SnapshotName, yes: bool) -> anyhow::Result<()> {
+async fn revert(
+    session: &Session,
+    name: &SnapshotName,
+    takes_undo: bool,
+    yes: bool,
+) -> anyhow::Result<()> {
     let (client, (disk, name)) = (&session.client, name.split()?);
     let snapshot = find(session, disk, name).await?;
     let looking = client.revert_warnings(&snapshot);
     let warnings = session.wait("looking for locks", looking).await;
     if !yes && confirm::is_interactive() {
         let question = format!("Revert {disk}?");
-        confirm::ask_warned(&warnings, &text::revert_consequence(&snapshot), &question)?;
+        let consequence = text::revert_consequence(&snapshot, takes_undo);
+        confirm::ask_warned(&warnings, &consequence, &question)?;
     }
     let begun = session
-        .wait("reverting", client.revert_to(&snapshot, None))
+        .wait("reverting", client.revert_with(&snapshot, None, takes_undo))
         .await?;
     if begun.reverting {
         task::follow_newest(session, TaskKind::Revert, disk).await?;
     }
-    // Only the first answer says what the revert does to a bucket's grants.
-    let notes = begun.warnings.clone();
+    // Only the first answer says what the revert does to a bucket's grants, and what undoes it.
+    let (notes, undo) = (begun.warnings.clone(), begun.undo_snapshot.clone());
     let waiting = client.wait_for_disk(begun, |now| !now.reverting);
     let mut details = session.wait("reverting", waiting).await?;
     details.warnings.retain(|warning| !notes.contains(warning));
     details.warnings.extend(notes);
+    details.undo_snapshot = undo;
     if session.options.json {
         let document = json!({ "disk": details, "snapshot": snapshot, "warnings": warnings });
         say!("{}", render::json(&document));
@@ -233,6 +253,10 @@ async fn revert(session: &Session, name: &SnapshotName, yes: bool) -> anyhow::Re
             "{}",
             render::printable(&format!("reverted {disk} to {}", snapshot.label()))
         );
+        if let Some(undo) = &details.undo_snapshot {
+            let command = (session.options).command_line(&format!("snapshot revert {disk}@{undo}"));
+            say!("{}", render::printable(&format!("`{command}` undoes this")));
+        }
         details
             .warnings
             .retain(|warning| !warnings.contains(warning));
@@ -242,12 +266,24 @@ async fn revert(session: &Session, name: &SnapshotName, yes: bool) -> anyhow::Re
     Ok(())
 }
 
-async fn set_hold(session: &Session, hold: &Hold, is_held: bool) -> anyhow::Result<()> {
+async fn add_hold(session: &Session, hold: &Hold) -> anyhow::Result<()> {
     let (disk, name) = hold.snapshot.split()?;
     let before = find(session, disk, name).await?;
-    let changing = session.client.set_hold(&before, &hold.by, is_held);
+    let changing = session.client.set_hold(&before, &hold.by, true);
     let after = session.wait("changing the holds", changing).await?;
-    if !is_held && !before.holds.contains(&hold.by) && !session.options.json {
+    print(session, &after, &text::holds(&after));
+    Ok(())
+}
+
+async fn release(session: &Session, hold: &Hold, yes: bool) -> anyhow::Result<()> {
+    let (disk, name) = hold.snapshot.split()?;
+    let before = find(session, disk, name).await?;
+    if !yes && let Some(consequence) = session.client.release_consequence(&before, &hold.by) {
+        confirm::require(&consequence, "Release it?")?;
+    }
+    let changing = session.client.set_hold(&before, &hold.by, false);
+    let after = session.wait("changing the holds", changing).await?;
+    if !before.holds.contains(&hold.by) && !session.options.json {
         let warning = format!("{} had no hold called {}", before.label(), hold.by);
         eprintln!("{}", render::warnings(&[warning]).trim_start());
     }

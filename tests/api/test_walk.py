@@ -7,6 +7,7 @@ import queue
 import re
 import subprocess
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from urllib.parse import urlencode
@@ -143,7 +144,9 @@ def test_a_share_has_exports_and_shrinks_without_force():
     rules["access"]["exports"][0]["clients"] = "a-host"
     admin.refused(422, "invalid", "PATCH", "/disks/files", rules)
     admin.refused(422, "invalid", "PUT", "/disks/files/image?offset=0", bytes(4096), RAW)
-    shrunk = admin.expect(200, "POST", "/disks/files/resize", {"size_bytes": 8 * MIB})
+    smaller = {"size_bytes": 8 * MIB}
+    admin.refused(409, "force_required", "POST", "/disks/files/resize", smaller)
+    shrunk = admin.expect(200, "POST", "/disks/files/resize", smaller | {"force": True})
     assert shrunk.body["size_bytes"] == 8 * MIB
     admin.expect(204, "DELETE", "/disks/files")
 
@@ -191,8 +194,17 @@ def test_backup_software_reads_the_blocks_that_changed():
 
     assert admin.expect(200, "PUT", f"{snapshots}/monday/holds/audit").body["holds"] == ["audit"]
     admin.refused(409, "force_required", "DELETE", f"{snapshots}/monday")
+    admin.create(snapshots, name="brief", keep_seconds=2)
+    hold = f"{snapshots}/brief/holds/audit"
+    admin.expect(200, "PUT", hold)
+    time.sleep(2)
+    admin.refused(409, "force_required", "DELETE", hold)
+    admin.expect(204, "DELETE", f"{hold}?force=true")
     reverted = admin.send("POST", f"{snapshots}/monday/revert")
     assert reverted.status == 200 or admin.finish(reverted)["state"] == "succeeded"
+    undo = f"{snapshots}/{reverted.body['undo_snapshot']}"
+    assert admin.get(undo)["expires_at"]
+    admin.expect(204, "DELETE", undo)
     assert admin.get("/disks/source/space")["mapped_bytes"] == 4 * MIB
 
     admin.refused(422, "invalid", "POST", "/disks/source/clones", {"name": "x", "snapshot": "no"})

@@ -86,6 +86,7 @@ def test_a_revert_leaves_exactly_the_snapshot_also_after_an_extension_and_a_lost
     assert settled(volume).status == "available"
     assert relays[0].lose is None
     assert disk(admin, volume)["size_bytes"] == 2 * GIB
+    assert disk(admin, volume)["snapshots"] == 1
     for command in ("read -P 1 0 64k", "read -P 0 64k 192k", f"read -P 0 {GIB} 64k"):
         use(cloud, volume, command)
     # Re-imaging from a snapshot copies into the volume, and must write its zeros too.

@@ -489,7 +489,7 @@ class TenantQuota(Guard):
         if subject.kind == "bucket":
             subject.owner.s3("delete_object", subject.name, Key="large")
         else:
-            eventually(lambda: subject.cli("disk resize NAME 4MiB"))
+            eventually(lambda: subject.cli("disk resize NAME 4MiB --yes"))
         subject.cli(f"tenant set {subject.owner.tenant} --quota 4MiB")
         subject.cli(f"tenant set {subject.people.tenant('heir')} --quota 1")
 

@@ -27,6 +27,13 @@ def swift():
     return swiftclient.Connection(url, KEY["id"], KEY["secret"], retries=0)
 
 
+def refusal_of(*arguments):
+    command = [os.environ["HEDGEROW"], *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode != 0, done.stdout
+    return done.stderr
+
+
 def test_swift_changes_no_locked_version(s3, swift, worm):
     lock = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": time.time() + DAY_SECONDS}
     put = s3.put_object(Bucket=worm, Key="k", Body=b"kept", Metadata={"a": "1"}, **lock)
@@ -56,6 +63,9 @@ def test_an_operator_sees_the_lock_and_is_warned_of_an_override(s3, worm):
     lock = hedgerow("bucket", "show", worm)["bucket"]["object_lock"]
     assert (lock["default_mode"], lock["default_years"], lock["locked"]) == ("compliance", 2, True)
 
+    for command in [("snapshot", "revert", worm, "empty"), ("bucket", "delete", worm, "--force")]:
+        assert "cluster set lock-override on" in refusal_of(*command)
+    hedgerow("cluster", "set", "lock-override", "on")
     [override] = hedgerow("snapshot", "revert", worm, "empty")["warnings"]
     assert "overrides its object lock" in override and lock["compliance_until"] in override
     s3.put_object(Bucket=worm, Key="k", Body=b"x")
@@ -65,7 +75,5 @@ def test_an_operator_sees_the_lock_and_is_warned_of_an_override(s3, worm):
 
 
 def test_a_script_must_confirm_the_end_of_the_override():
-    command = [os.environ["HEDGEROW"], "cluster", "set", "lock-override", "off"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode != 0 and "--yes" in done.stderr
-    assert hedgerow("cluster", "get")["settings"]["lock_override"]
+    assert "--yes" in refusal_of("cluster", "set", "lock-override", "off")
+    assert hedgerow("cluster", "get")["settings"]["lock_override"] is not False

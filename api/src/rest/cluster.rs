@@ -78,11 +78,11 @@ struct SettingsChange {
     #[serde(default, deserialize_with = "present")]
     #[schema(maximum = 31_622_400_000_u64, nullable = false)]
     trash_time_ms: Option<u64>,
-    /// Whether an operator may delete or revert a bucket that has locked versions. `false` cannot
-    /// be undone, and needs `force`.
+    /// Whether an operator may delete or revert a bucket that has locked versions. `null`, the
+    /// default, refuses. `false` refuses for good: it cannot be undone, and needs `force`.
     #[serde(default, deserialize_with = "present")]
-    #[schema(nullable = false)]
-    lock_override: Option<bool>,
+    #[schema(value_type = Option<bool>)]
+    lock_override: Option<Option<bool>>,
     /// Confirms a change that cannot be undone.
     #[serde(default)]
     force: bool,
@@ -109,8 +109,8 @@ impl SettingsChange {
         );
         set(&mut settings.rebalance, self.rebalance);
         set(&mut settings.split_after_blobs, self.split_after_blobs);
-        if let Some(is_allowed) = self.lock_override {
-            settings.set_lock_override(is_allowed);
+        if let Some(chosen) = self.lock_override {
+            settings.set_lock_override(chosen);
         }
         if let Some(closes) = self.new_disks_closed {
             settings.set_closes_new_disks(closes);
@@ -145,8 +145,8 @@ async fn change_settings(
     caller: Caller,
     Body(change): Body<SettingsChange>,
 ) -> Result<Json<ClusterSettings>, Problem> {
-    let is_unconfirmed = change.lock_override == Some(false) && !change.force;
-    if is_unconfirmed && caller.client.settings().await?.settings.lock_override {
+    let is_unconfirmed = change.lock_override == Some(Some(false)) && !change.force;
+    if is_unconfirmed && caller.client.settings().await?.settings.lock_override != Some(false) {
         return Err(Problem::force_required(
             "turning lock_override off cannot be undone: nobody can then delete or revert a bucket \
              until its locks have ended; set \"force\": true to confirm",

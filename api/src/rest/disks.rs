@@ -286,7 +286,7 @@ struct Resize {
         example = 2_147_483_648_u64
     )]
     size_bytes: u64,
-    /// Allow shrinking, which discards the data beyond the new size.
+    /// Allow shrinking, which discards a disk's data beyond the new size.
     #[serde(default)]
     force: bool,
 }
@@ -297,11 +297,14 @@ impl Resize {
         let is_valid =
             self.size_bytes > 0 && self.size_bytes.is_multiple_of(disk.block_size.into());
         let is_valid = is_valid && !is_bucket;
-        // A share loses nothing: the node refuses a size below what its files take.
-        if is_valid && !disk.has_nfs_url() && self.size_bytes < disk.size_bytes && !self.force {
+        if is_valid && self.size_bytes < disk.size_bytes && !self.force {
+            // The node refuses a size below what a share's files take.
+            let effect = match disk.has_nfs_url() {
+                true => "leaves its hosts less room",
+                false => "discards the data beyond the new size",
+            };
             return Err(Problem::force_required(format!(
-                "shrinking {} from {} to {} bytes discards the data beyond the new size; set \
-                 \"force\": true to do so",
+                "shrinking {} from {} to {} bytes {effect}; set \"force\": true to do so",
                 disk.name, disk.size_bytes, self.size_bytes
             )));
         }

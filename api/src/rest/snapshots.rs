@@ -255,25 +255,38 @@ async fn delete_snapshot(
     Ok(StatusCode::NO_CONTENT)
 }
 
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct RevertQuery {
+    /// With `false` no snapshot is taken first, so what was written since the newest one is lost.
+    #[param(default = true)]
+    undo: Option<bool>,
+}
+
 /// Revert a disk to a snapshot
 ///
-/// What was written since its newest snapshot is lost; all snapshots stay. No host may be attached.
-/// A tenant cannot revert a bucket that has locked versions; an operator gets a `Warning` header.
+/// It first takes a snapshot that undoes the revert and expires like the trash; `undo_snapshot` in
+/// the answer names it. All snapshots stay. No host may be attached. A bucket that has locked
+/// versions is refused, unless an operator asks and the setting `lock_override` is `true`.
 #[utoipa::path(
     post, path = "/disks/{name}/snapshots/{snapshot}/revert", tag = "snapshots",
-    params(SnapshotPath, IdempotencyKey),
+    params(SnapshotPath, RevertQuery, IdempotencyKey),
     responses(
         (status = 200, description = "The disk, reverted.", body = hedgerow_admin::DiskDetails),
         (status = 202, description = "It has begun. Hosts can attach the disk when it has ended.",
             body = hedgerow_admin::Task),
-        (status = 409, description = "A host is attached (`in_use`), or it is `protected`."),
+        (status = 409, description = "A host is attached (`in_use`), it is `protected`, or the \
+            snapshot does not fit (`quota_exceeded`)."),
     )
 )]
 async fn revert_disk(
     caller: Caller,
     Path(path): Path<SnapshotPath>,
+    Query(query): Query<RevertQuery>,
     request: Keyed<Option<Empty>>,
 ) -> Result<Response, Problem> {
+    let takes_undo = query.undo.unwrap_or(true);
     let warnings = match caller
         .client
         .find_snapshot(&path.name, &path.snapshot)
@@ -287,12 +300,15 @@ async fn revert_disk(
         let (client, name) = (&attempt.client, path.name.as_str());
         let snapshot = client.find_snapshot(name, &path.snapshot).await?;
         check_seen(client, &snapshot)?;
-        let details = client.revert_to(&snapshot, Some(attempt.nonce)).await?;
+        let details = (client.revert_with(&snapshot, Some(attempt.nonce), takes_undo)).await?;
         match details.reverting {
             true => {
                 let mut begun = tasks::begun(client, TaskKind::Revert, name).await?;
                 if !details.warnings.is_empty() {
                     begun.body["warnings"] = details.warnings.into();
+                }
+                if let Some(undo) = details.undo_snapshot {
+                    begun.body["undo_snapshot"] = undo.into();
                 }
                 Ok(begun)
             }
@@ -364,13 +380,13 @@ struct HoldPath {
     hold: String,
 }
 
-impl HoldPath {
-    async fn set(&self, caller: &Caller, is_held: bool) -> Result<Snapshot, AdminError> {
-        let client = &caller.client;
-        let snapshot = client.find_snapshot(&self.name, &self.snapshot).await?;
-        check_seen(client, &snapshot)?;
-        client.set_hold(&snapshot, &self.hold, is_held).await
-    }
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct ReleaseQuery {
+    /// Also if it is the last hold of a snapshot that has expired, which is then deleted.
+    #[serde(default)]
+    force: bool,
 }
 
 /// Hold a snapshot
@@ -386,20 +402,36 @@ async fn add_hold(
     Path(path): Path<HoldPath>,
     _: Body<Option<Empty>>,
 ) -> Result<Json<Snapshot>, Problem> {
-    Ok(Json(path.set(&caller, true).await?))
+    let client = &caller.client;
+    let snapshot = client.find_snapshot(&path.name, &path.snapshot).await?;
+    check_seen(client, &snapshot)?;
+    Ok(Json(client.set_hold(&snapshot, &path.hold, true).await?))
 }
 
 /// Remove a hold
+///
+/// A tenant can remove only those in `tenant_holds`.
 #[utoipa::path(
     delete, path = "/disks/{name}/snapshots/{snapshot}/holds/{hold}", tag = "snapshots",
-    params(HoldPath),
-    responses((status = 204, description = "The snapshot does not have this hold."))
+    params(HoldPath, ReleaseQuery),
+    responses(
+        (status = 204, description = "The snapshot does not have this hold."),
+        (status = 409, description = "The snapshot would be deleted (`force_required`)."),
+    )
 )]
 async fn remove_hold(
     caller: Caller,
     Path(path): Path<HoldPath>,
-    _: Query<Empty>,
+    Query(query): Query<ReleaseQuery>,
 ) -> Result<StatusCode, Problem> {
-    path.set(&caller, false).await?;
+    let client = &caller.client;
+    let snapshot = client.find_snapshot(&path.name, &path.snapshot).await?;
+    check_seen(client, &snapshot)?;
+    let consequence = client.release_consequence(&snapshot, &path.hold);
+    if let Some(consequence) = consequence.filter(|_| !query.force) {
+        let text = format!("{consequence} Add ?force=true to confirm");
+        return Err(Problem::force_required(text));
+    }
+    client.set_hold(&snapshot, &path.hold, false).await?;
     Ok(StatusCode::NO_CONTENT)
 }

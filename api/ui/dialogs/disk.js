@@ -170,7 +170,7 @@ export function ResizeDisk({ disk }) {
     await send("POST", path`/disks/${disk.name}/resize`, { size_bytes: size, force: isSmaller });
     return `Resized ${disk.name} to ${bytes(size)}.`;
   };
-  return html`<${FormDialog} title="Resize ${disk.name}" action=${shrinks ? "Shrink" : "Resize"}
+  return html`<${FormDialog} title="Resize ${disk.name}" action=${isSmaller ? "Shrink" : "Resize"}
     danger=${shrinks} disabled=${size === disk.size_bytes || (shrinks && !values.sure)}
     onSubmit=${resize}>
     <${QuantityField} label="New size" required ...${bind("size")}

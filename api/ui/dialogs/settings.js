@@ -102,6 +102,23 @@ export function EditSettings({ settings, defaults }) {
   <//>`;
 }
 
+/** @param {{ isOn: boolean }} props */
+export function SetLockOverride({ isOn }) {
+  const verb = isOn ? "Allow" : "Refuse";
+  const can = isOn ? "can" : "cannot";
+  const save = () =>
+    send("PATCH", "/settings", { lock_override: isOn || null }).then(
+      () => `Operators ${can} override object locks.`,
+    );
+  return html`<${FormDialog} title="${verb} overrides of object locks?" action=${verb}
+    danger=${isOn} onSubmit=${save}>
+    <p>
+      An operator ${can} then delete or revert a bucket that has locked versions. An admin can change
+      this again.
+    </p>
+  <//>`;
+}
+
 export function EndLockOverride() {
   const { values, bind } = useForm({ sure: false });
   const end = () =>

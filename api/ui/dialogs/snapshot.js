@@ -94,15 +94,16 @@ export function EditHolds({ snapshot }) {
   const { values, bind } = useForm({ kept: snapshot.holds, added: "" });
   const { kept, added } = values;
   const released = snapshot.holds.filter((hold) => !kept.includes(hold) && hold !== added);
+  const isDue = Date.parse(snapshot.expires_at ?? "") < Date.now();
+  const willExpire = isDue && released.length > 0 && kept.length === 0 && !added;
   const save = async () => {
     const holds = `${snapshotPath(snapshot)}/holds`;
     // First, so that an expired snapshot is never without a hold.
     if (added) await send("PUT", holds + path`/${added}`);
-    for (const hold of released) await send("DELETE", holds + path`/${hold}`);
+    const force = willExpire ? "?force=true" : "";
+    for (const hold of released) await send("DELETE", holds + path`/${hold}` + force);
     return `Saved the holds of ${snapshot.name}.`;
   };
-  const isDue = Date.parse(snapshot.expires_at ?? "") < Date.now();
-  const willExpire = isDue && released.length > 0 && kept.length === 0 && !added;
   return html`<${FormDialog} title="Holds of ${snapshot.name}" action="Save" onSubmit=${save}
     danger=${willExpire} disabled=${!added && released.length === 0}>
     <p class="muted">A snapshot with a hold does not expire, and deleting it needs force.</p>
@@ -155,13 +156,12 @@ export function RevertDisk({ disk, snapshot }) {
     ? "This disk is protected. Edit it and turn the protection off first."
     : hosts && `Disconnect its hosts first: ${hosts}.`;
   const revert = async () => {
-    if (isKept) {
-      const undo = { name: timedName("before-revert") };
-      await send("POST", path`/disks/${disk.name}/snapshots`, undo);
-    }
-    const answer = await send("POST", `${snapshotPath(snapshot)}/revert`);
+    const target = `${snapshotPath(snapshot)}/revert${isKept ? "" : "?undo=false"}`;
+    const answer = await send("POST", target);
     if (disk.kind === "bucket") warn(answer.warnings);
-    return `${"progress" in answer ? "Reverting" : "Reverted"} ${disk.name} to ${snapshot.name}.`;
+    const verb = "progress" in answer ? "Reverting" : "Reverted";
+    const undo = answer.undo_snapshot ? ` The snapshot ${answer.undo_snapshot} undoes that.` : "";
+    return `${verb} ${disk.name} to ${snapshot.name}.${undo}`;
   };
   return html`<${FormDialog} title="Revert ${disk.name} to ${snapshot.name}?" action="Revert disk"
     danger disabled=${Boolean(obstacle)} onSubmit=${revert}>
@@ -173,7 +173,7 @@ export function RevertDisk({ disk, snapshot }) {
       obstacle
         ? html`<${Notice} tone="info">${obstacle}<//>`
         : html`<${Checkbox} label="Take a snapshot first, to be able to undo this" value=${isKept}
-            onValue=${setKept} />`
+            hint="It is kept for as long as the trash keeps a disk." onValue=${setKept} />`
     }
     ${
       !isKept &&

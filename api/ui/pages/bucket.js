@@ -47,7 +47,8 @@ export function Bucket({ item: name }) {
   const badges = [
     health && html`<${Badge} tone=${health.tone}>${health.label}<//>`,
     bucket.tenant && html`<${Badge} icon="tenant">${bucket.tenant}<//>`,
-    bucket.protected && html`<${Badge} icon="lock">Protected<//>`,
+    bucket.protected &&
+      html`<${Badge} icon="lock">Protected${bucket.protected_by_tenant && " by its tenant"}<//>`,
     bucket.object_lock && html`<${Badge} icon="lock">Object lock<//>`,
     bucket.read_only && html`<${Badge} icon="lock">Read-only<//>`,
   ];

@@ -84,7 +84,8 @@ export function Disk({ item: name }) {
     isBucket && html`<${Badge} icon="bucket">Bucket<//>`,
     disk.kind === "share" && html`<${Badge} icon="folder">NFS share<//>`,
     statusBadge(diskStatus(disk)),
-    disk.protected && html`<${Badge} icon="lock">Protected<//>`,
+    disk.protected &&
+      html`<${Badge} icon="lock">Protected${disk.protected_by_tenant && " by its tenant"}<//>`,
     disk.policy.encryption !== "none" && html`<${Badge} icon="key">Encrypted<//>`,
     disk.policy.clustered && html`<${Badge}>${disk.csv ? "Clustered (CSV)" : "Clustered"}<//>`,
     disk.rdm && html`<${Badge}>RDM<//>`,

@@ -7,6 +7,7 @@ import { table } from "../components/table.js";
 import {
   EditSettings,
   EndLockOverride,
+  SetLockOverride,
   StartScrub,
   Upgrade,
   settingTexts,
@@ -48,16 +49,18 @@ function Healing() {
 function ObjectLock() {
   /** @type {Resource<Api.ClusterSettings>} */
   const resource = useResource("/settings", SLOW_POLL_MS);
-  const end = html`<${Button} onClick=${() => openDialog(EndLockOverride, {})}>
-    Make locks absolute
-  <//>`;
-  const facts = (/** @type {Api.ClusterSettings} */ { settings }) =>
-    html`<${Facts} rows=${[
-      ["Operators can override locks", settings.lock_override ? "Yes" : "No, locks are absolute"],
-    ]} />`;
+  const chosen = resource.data?.settings.lock_override;
+  const actions = html`
+    <${Button} onClick=${() => openDialog(SetLockOverride, { isOn: !chosen })}>
+      ${chosen ? "Refuse overrides" : "Allow overrides"}
+    <//>
+    <${Button} onClick=${() => openDialog(EndLockOverride, {})}>Make locks absolute<//>`;
+  const refusal = chosen === false ? "No, locks are absolute" : "No, until an admin allows it";
+  const facts = () =>
+    html`<${Facts} rows=${[["Operators can override locks", chosen ? "Yes" : refusal]]} />`;
   return html`<${Card} title="Object lock"
     summary="Whether an operator can delete or revert a bucket that has locked versions."
-    actions=${may("administer") && resource.data?.settings.lock_override && end}>
+    actions=${may("administer") && resource.data && chosen !== false && actions}>
     <${Loaded} resource=${resource}>${facts}<//>
   <//>`;
 }

@@ -96,7 +96,10 @@ pub(super) fn details(details: &BucketDetails, settings: Option<&BucketSettings>
         ("deduplication", yes_no(policy.deduplication)),
         ("client cache", yes_no(policy.client_cache)),
         ("partitions", bucket.partitions.to_string()),
-        ("protected", yes_no(bucket.protected)),
+        (
+            "protected",
+            crate::render::protection(bucket.protected, bucket.protected_by_tenant),
+        ),
         ("snapshots", bucket.snapshots.to_string()),
         ("served by", or_none(details.holder.as_ref())),
         ("created", bucket.created_at.clone()),

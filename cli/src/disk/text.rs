@@ -329,7 +329,10 @@ pub(super) fn details(
         ("deduplication", yes_no(policy.deduplication)),
         ("client cache", yes_no(policy.client_cache)),
         ("clustered", yes_no(policy.clustered)),
-        ("protected", yes_no(details.protected)),
+        (
+            "protected",
+            crate::render::protection(details.protected, details.protected_by_tenant),
+        ),
         ("URLs", list(&disk.urls)),
         ("attached to", holders),
         (
@@ -480,12 +483,16 @@ pub(super) fn use_notice(details: &DiskDetails) -> String {
 }
 
 /// What a person should know before shrinking a disk.
-pub(super) fn shrink_consequence(disk: &Disk, size_bytes: u64) -> String {
-    format!(
-        "This shrinks {} from {} to {} and destroys the data in its last {}.",
-        disk.name,
+pub(super) fn shrink_consequence(disk: &Disk, size_bytes: u64, is_share: bool) -> String {
+    let (name, from, to) = (
+        &disk.name,
         ByteCount(disk.size_bytes),
         ByteCount(size_bytes),
-        ByteCount(disk.size_bytes - size_bytes)
-    )
+    );
+    let cut = ByteCount(disk.size_bytes - size_bytes);
+    let effect = match is_share {
+        true => format!("leaves its hosts {cut} less room"),
+        false => format!("destroys the data in its last {cut}"),
+    };
+    format!("This shrinks {name} from {from} to {to} and {effect}.")
 }

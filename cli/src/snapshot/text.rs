@@ -65,7 +65,7 @@ pub(super) fn details(snapshot: &Snapshot, is_bucket: bool) -> String {
         },
         ("exclusive", render::size(snapshot.exclusive_bytes)),
         ("clones", snapshot.clones.to_string()),
-        ("holds", or("none", snapshot.holds.join(", "))),
+        ("holds", or("none", marked_holds(snapshot))),
         ("group", snapshot.group.clone()),
     ];
     if !snapshot.description.is_empty() {
@@ -80,6 +80,14 @@ pub(super) fn created(snapshot: &Snapshot) -> String {
         Some(at) => format!("created {label}, which expires at {}", time(at)),
         None => format!("created {label}"),
     }
+}
+
+fn marked_holds(snapshot: &Snapshot) -> String {
+    let mark = |hold: &String| match snapshot.tenant_holds.contains(hold) {
+        true => format!("{hold} (set by the tenant)"),
+        false => hold.clone(),
+    };
+    Vec::from_iter(snapshot.holds.iter().map(mark)).join(", ")
 }
 
 pub(super) fn holds(snapshot: &Snapshot) -> String {
@@ -104,10 +112,13 @@ pub(super) fn delete_consequence(snapshot: &Snapshot) -> String {
 }
 
 /// What a person should know before reverting to a snapshot.
-pub(super) fn revert_consequence(snapshot: &Snapshot) -> String {
+pub(super) fn revert_consequence(snapshot: &Snapshot, takes_undo: bool) -> String {
+    let newer = match takes_undo {
+        true => "A snapshot keeps its present contents for as long as the trash keeps a disk",
+        false => "What was written since its newest snapshot is destroyed",
+    };
     format!(
-        "This gives {} the contents and size of {} (taken at {}) and destroys what was written \
-         since its newest snapshot. All snapshots stay.",
+        "This gives {} the contents and size of {} (taken at {}). {newer}. All snapshots stay.",
         snapshot.disk,
         snapshot.label(),
         time(&snapshot.created_at)

@@ -112,6 +112,11 @@ pub struct DiskDetails {
     pub share: Option<ShareDetails>,
     /// Whether it refuses deletion and shrinking.
     pub protected: bool,
+    /// Whether its tenant has set the protection, and so may lift it.
+    pub protected_by_tenant: bool,
+    /// Only in the answer to a revert: the name of the snapshot that undoes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undo_snapshot: Option<String>,
     /// The codec of new writes, if `policy` compresses them.
     #[schema(value_type = crate::schema::Codec)]
     pub codec: hedgerow_protocol::Codec,
@@ -229,6 +234,9 @@ impl From<DiskReport> for DiskDetails {
             disk: report.view.into(),
             bucket: bucket.and_then(|summary| summary.usage).map(Into::into),
             protected: report.protected,
+            protected_by_tenant: report.extensions.protected_by().is_some(),
+            undo_snapshot: (report.extensions.get(hedgerow_protocol::TAG_UNDO_SNAPSHOT))
+                .map(|name| String::from_utf8_lossy(name).into_owned()),
             codec,
             erasure: erasure.map(|it| it.scheme),
             erasure_after_seconds: erasure.map(|it| it.after_seconds),

@@ -31,9 +31,9 @@ pub struct SettingValues {
     pub tier_cold_after_ms: u64,
     /// Such containers fill a flash pool no further than this.
     pub tier_flash_limit_percent: u8,
-    /// Whether an operator may delete or revert a bucket that has locked versions. Once it is
-    /// `false` it stays so.
-    pub lock_override: bool,
+    /// Whether an operator may delete or revert a bucket that has locked versions. `None` while
+    /// it is unset, which refuses. Once it is `false` it stays so.
+    pub lock_override: Option<bool>,
     /// Whether a new disk or share is closed unless its request says who may use it.
     pub new_disks_closed: bool,
     /// How long a deleted disk, share or bucket stays in the trash, from feature level 25 on.
@@ -56,7 +56,7 @@ impl SettingValues {
             trash_time_ms: settings.trash_time_ms(),
             new_disks_closed: settings.closes_new_disks(feature_level),
             split_after_blobs: settings.split_after_blobs,
-            lock_override: settings.lock_override(),
+            lock_override: settings.chosen_lock_override(),
         }
     }
 }

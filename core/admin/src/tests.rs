@@ -221,7 +221,8 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
         extensions: Extensions::default(),
     });
     let added = json!({
-        "protected": true, "used_bytes": 8192, "stored_bytes": null, "attached_to": ["a"],
+        "protected": true, "protected_by_tenant": false,
+        "used_bytes": 8192, "stored_bytes": null, "attached_to": ["a"],
         "clients": [{"name": "iqn.host", "node": "a"}], "refused_clients": ["iqn.old"],
         "warnings": [], "data_centres": [], "health": null, "replication": null,
         "faulty_sources": [],

@@ -337,10 +337,11 @@ impl CloneClients {
     }
 
     async fn revert_once(&self, disk: &DiskRecord, to: &SnapshotRecord) -> Result<(), Completion> {
-        let request = SnapshotRequest::Revert {
+        let request = SnapshotRequest::RevertDisk {
             nonce: self.nonce(),
             snapshot: reference(disk, to),
             generation: self.show(disk).await?.view.record.generation,
+            takes_undo: false,
         };
         self.ask_snapshots(request).await.map(drop)
     }

@@ -194,6 +194,7 @@ impl Operator {
             ("disk create Odd 1G", "invalid"),
             ("disk resize db 1000001", "invalid"),
             ("disk resize db 4096", "invalid"),
+            ("disk resize db 200M", "invalid"),
             ("disk admit db nobody", "invalid"),
             ("disk show nothing", "not_found"),
             ("disk delete nothing", "not_found"),
@@ -224,7 +225,7 @@ impl Operator {
             ("disk resize safe 2G", "n", true, 3),
             ("disk resize safe 2G", "y", true, 2),
             ("disk resize safe 1G --yes", "n", false, 1),
-            ("disk resize db 1G >/dev/null", "n", false, 1),
+            ("disk resize db 1G --yes >/dev/null", "n", false, 1),
             ("disk delete safe", "", true, 1),
         ] {
             ensure!(self.on_terminal(line, answer)? == is_asked, "{line}");
@@ -248,7 +249,7 @@ impl Operator {
             disk["attached_to"] == json!(["node-1"]) && disk["clients"][0]["node"] == "node-1"
         })?;
         let client = &shown["disk"]["clients"][0]["name"];
-        self.refused("disk resize web 32M", "in_use")?;
+        self.refused("disk resize web 32M --yes", "in_use")?;
         self.refused("disk delete web", "in_use")?;
         self.0.ask("disk delete web --force")?;
         let text = expected(&mut self.0.command("disk create web 64M"))?;

@@ -178,7 +178,7 @@ fn lifecycle(dev: &Dev) -> anyhow::Result<()> {
     };
     let sizes = [
         size(&["disk", "create", "scratch", "2GiB"])?,
-        size(&["disk", "resize", "scratch", "1GiB"])?,
+        size(&["disk", "resize", "scratch", "1GiB", "--yes"])?,
         size(&["disk", "resize", "scratch", "3GiB"])?,
     ];
     if sizes != [2 << 30, 1 << 30, 3 << 30] {

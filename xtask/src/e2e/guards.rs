@@ -79,13 +79,13 @@ fn recover_on_request(
     cluster.nodes[0].arguments = &["--recovery"];
     cluster.nodes[0].start()?;
     cluster.ask(&format!(
-        "recover apply --metadata-backup {}",
+        "recover apply --yes --metadata-backup {}",
         backups.display()
     ))?;
     cluster.nodes[0].terminate()?;
     cluster.nodes[0].arguments = &[];
     cluster.nodes[0].start()?;
-    cluster.wait_until("recover finish", |_| true)?;
+    cluster.wait_until("recover finish --yes", |_| true)?;
     Ok(std::fs::remove_file(request)?)
 }
 

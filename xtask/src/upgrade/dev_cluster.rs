@@ -121,7 +121,7 @@ impl DevCluster {
                 qemu::io(&self.url(disk)?, &[&format!("discard {offset} {length}")])
             }
             Resize(disk, size) => {
-                ask(&["disk", "resize", disk, &size.to_string()])?;
+                ask(&["disk", "resize", disk, &size.to_string(), "--yes"])?;
                 self.await_size(disk, size)
             }
             Delete(disk) => ask(&["disk", "delete", disk]),

@@ -260,7 +260,7 @@ impl Upgrade {
         ensure!(before.len() == count, "disk list: {before:?}");
         cli.ask(&["shard", "list"])?;
         cli.ask(&["disk", "create", "scratch", "2GiB"])?;
-        cli.ask(&["disk", "resize", "scratch", "1GiB"])?;
+        cli.ask(&["disk", "resize", "scratch", "1GiB", "--yes"])?;
         let shown = cli.ask(&["disk", "show", "scratch"])?;
         ensure!(shown["disk"]["size_bytes"] == 1 << 30, "disk show: {shown}");
         cli.ask(&["disk", "delete", "scratch"])?;

@@ -144,6 +144,8 @@ pub struct Bucket {
     pub qos: Qos,
     /// Whether it refuses deletion.
     pub protected: bool,
+    /// Whether its tenant has set the protection, and so may lift it.
+    pub protected_by_tenant: bool,
     /// Whether it refuses changes.
     pub read_only: bool,
     /// Its mirror; left out if it has none.
@@ -202,6 +204,7 @@ impl From<BucketEntry> for Bucket {
             data_centres: disk.options.data_centres(),
             partitions: entry.shape.partitions,
             protected: disk.options.protected,
+            protected_by_tenant: disk.options.extensions.protected_by() == Some(disk.record.tenant),
             read_only: ancestry.is_read_only,
             mirror: crate::DiskMirror::attached_to(&disk.options.extensions),
             snapshots: ancestry.snapshots,

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use hedgerow_env::{VirtualDiskId, WriterId};
 use hedgerow_protocol::{
-    SNAPSHOT_PAGE_MAX, SnapshotId, SnapshotRef, SnapshotReply, SnapshotReport, SnapshotRequest,
+    AdminReply, AdminRequest, SNAPSHOT_PAGE_MAX, SnapshotId, SnapshotRef, SnapshotReply,
+    SnapshotReport, SnapshotRequest,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -47,11 +48,16 @@ pub struct Snapshot {
     pub description: String,
     /// Names that keep it from expiring, and from being deleted without force.
     pub holds: Vec<String>,
+    /// Those of `holds` that a tenant has set. No tenant can release or force the others.
+    pub tenant_holds: Vec<String>,
     /// The number of disks that were cloned from it and still need it.
     pub clones: u32,
     /// `created_at` in milliseconds since the Unix epoch.
     #[serde(skip)]
     pub created_ms: u64,
+    /// `expires_at` in milliseconds since the Unix epoch.
+    #[serde(skip)]
+    pub expires_ms: Option<u64>,
     /// Whether its disk is a share.
     #[serde(skip)]
     pub is_share: bool,
@@ -62,8 +68,12 @@ pub struct Snapshot {
 impl From<SnapshotReport> for Snapshot {
     fn from(report: SnapshotReport) -> Self {
         let record = report.record;
+        let mut tenant_holds = record.holds.clone();
+        tenant_holds.retain(|hold| record.hold_set_by(hold).is_some());
         Self {
             etag: crate::etag::snapshot(record.id),
+            tenant_holds,
+            expires_ms: record.expires.map(|time| time.0),
             is_share: record.share().is_some(),
             disk: report.disk,
             disk_id: record.id.disk.0,
@@ -320,10 +330,21 @@ impl AdminClient {
         self.call_snapshots(request).await.map(drop)
     }
 
+    /// What releasing `hold` destroys, if that is the last hold of a snapshot that has expired.
+    #[must_use]
+    pub fn release_consequence(&self, snapshot: &Snapshot, hold: &str) -> Option<String> {
+        let has_expired = snapshot.expires_ms? <= self.env.wall().0;
+        (has_expired && snapshot.holds == [hold]).then(|| {
+            let label = snapshot.label();
+            format!("{label} has expired, so without the hold {hold} it is deleted.")
+        })
+    }
+
     /// Adds the hold of this name, or removes it. Both are idempotent.
     ///
     /// # Errors
-    /// `NotFound`, `Invalid`, a refusal of one hold too many, or no answer.
+    /// `NotFound`, `Invalid`, `Forbidden` if a tenant releases the provider's hold, a refusal of one
+    /// hold too many, or no answer.
     pub async fn set_hold(
         &self,
         snapshot: &Snapshot,
@@ -338,27 +359,60 @@ impl AdminClient {
         one_snapshot(self.call_snapshots(request).await?)
     }
 
-    /// Begins to revert a disk that has not been attached since `seen` was read. If the result is
-    /// still `reverting`, the work goes on in the background: see [`AdminClient::wait_for_disk`].
+    /// Begins to revert a disk that has not been attached since `seen` was read, after taking the
+    /// snapshot that undoes that. If the result is still `reverting`, the work goes on in the
+    /// background: see [`AdminClient::wait_for_disk`].
     ///
     /// # Errors
-    /// `InUse`, `Protected`, `NotFound`, a refusal because the disk has changed, or no answer.
+    /// `InUse`, `Protected`, `NotFound`, `QuotaExceeded`, a refusal because the disk has changed,
+    /// or no answer.
     pub async fn revert_disk(
         &self,
         seen: &Disk,
         snapshot: &Snapshot,
         nonce: Option<u64>,
     ) -> Result<DiskDetails, AdminError> {
+        self.request_revert(seen, snapshot, nonce, true).await
+    }
+
+    async fn request_revert(
+        &self,
+        seen: &Disk,
+        snapshot: &Snapshot,
+        nonce: Option<u64>,
+        takes_undo: bool,
+    ) -> Result<DiskDetails, AdminError> {
         if seen.id != snapshot.disk_id {
             let message = format!("{} was replaced by another disk of that name", seen.name);
             return Err(AdminError::new(ErrorCode::Changed, message));
         }
-        let request = SnapshotRequest::Revert {
-            nonce: self.nonce_or_drawn(nonce),
+        let (nonce, generation) = (self.nonce_or_drawn(nonce), seen.generation);
+        let request = AdminRequest::Snapshots(SnapshotRequest::RevertDisk {
+            nonce,
             snapshot: snapshot.reference(),
-            generation: seen.generation,
-        };
-        one_disk(self.call_snapshots(request).await?)
+            generation,
+            takes_undo,
+        });
+        // An older node takes no snapshot, so it is asked only if none is wanted.
+        let older = (!takes_undo).then(|| {
+            AdminRequest::Snapshots(SnapshotRequest::Revert {
+                nonce,
+                snapshot: snapshot.reference(),
+                generation,
+            })
+        });
+        match self.call_or(request, older).await {
+            Ok(AdminReply::Snapshots(reply)) => one_disk(*reply),
+            Ok(other) => Err(AdminError::unexpected(&other)),
+            Err(error) if error.code == ErrorCode::NeedsUpgrade && takes_undo => {
+                let message = format!(
+                    "{error}. An older node takes no snapshot that undoes a revert: take one \
+                     yourself, and add --no-undo"
+                );
+                Err(AdminError::new(ErrorCode::NeedsUpgrade, message))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// As [`AdminClient::revert_disk`], for the snapshot's disk as it is now.
@@ -370,10 +424,24 @@ impl AdminClient {
         snapshot: &Snapshot,
         nonce: Option<u64>,
     ) -> Result<DiskDetails, AdminError> {
+        self.revert_with(snapshot, nonce, true).await
+    }
+
+    /// As [`AdminClient::revert_to`]. Without `takes_undo`, what was written since the newest
+    /// snapshot is lost.
+    ///
+    /// # Errors
+    /// As [`AdminClient::revert_disk`].
+    pub async fn revert_with(
+        &self,
+        snapshot: &Snapshot,
+        nonce: Option<u64>,
+        takes_undo: bool,
+    ) -> Result<DiskDetails, AdminError> {
         let mut attempt = 1;
         loop {
             let seen = self.find_disk(&snapshot.disk).await?;
-            match self.revert_disk(&seen, snapshot, nonce).await {
+            match (self.request_revert(&seen, snapshot, nonce, takes_undo)).await {
                 Err(error) if error.code == ErrorCode::Changed && attempt < REVERT_ATTEMPTS => {
                     attempt += 1
                 }

@@ -100,6 +100,11 @@ async fn a_tenant_is_refused_and_an_operator_is_warned_and_audited() {
     acme.delete_disk(&view.disk).await.unwrap();
     assert_eq!(overrides(&admin).await, [""; 0]);
 
+    check_refused(&admin, &empty).await;
+    assert_eq!(admin.list_snapshots("worm", false).await.unwrap().len(), 1);
+    let allowing = admin.change_settings(|all| all.set_lock_override(Some(true)));
+    allowing.await.unwrap();
+    check_refused(&acme, &empty).await;
     let warnings = admin.revert_warnings(&empty).await;
     assert!(warnings[0].starts_with("reverting worm overrides its object lock"));
     let reverted = admin.revert_to(&empty, None).await.unwrap();
@@ -121,11 +126,12 @@ async fn a_tenant_is_refused_and_an_operator_is_warned_and_audited() {
 async fn without_the_override_a_bucket_goes_only_when_its_locks_have_ended() {
     let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
     let admin = n1.admin();
-    let set = |is_allowed| admin.change_settings(move |all| all.set_lock_override(is_allowed));
-    assert!(!set(false).await.unwrap().settings.lock_override);
-    assert_eq!(code(set(true).await), ErrorCode::Invalid);
+    let set = |chosen| admin.change_settings(move |all| all.set_lock_override(chosen));
+    set(Some(false)).await.unwrap();
+    assert_eq!(code(set(Some(true)).await), ErrorCode::Invalid);
+    assert_eq!(code(set(None).await), ErrorCode::Invalid);
     let other = admin.change_settings(|all| all.rebalance = false).await;
-    assert!(!other.unwrap().settings.lock_override);
+    assert_eq!(other.unwrap().settings.lock_override, Some(false));
 
     let (worm, empty) = create(&n2, &admin, "worm").await;
     put_locked(&n2, "worm", 60_000).await.unwrap();

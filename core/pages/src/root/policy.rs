@@ -7,10 +7,10 @@
 
 use hedgerow_env::Scheme;
 use hedgerow_protocol::{
-    DiskOptions, DiskRecord, DiskState, Erasure, LEVEL_CORRUPTION, LEVEL_ERASURE, LEVEL_SERVICES,
-    LEVEL_SOLE_HOLDER, NewDisk, NodeRecord, OptionsRow, PlacementRule, PolicyChange, RootOutcome,
-    RootRefusal, ServicesEdit, SetPolicy, TAG_ERASURE_EDIT, TAG_MAKE_CLUSTERED, TAG_SERVICES,
-    check_data_centre_names, encode,
+    DiskOptions, DiskRecord, DiskState, Erasure, LEVEL_CORRUPTION, LEVEL_ERASURE,
+    LEVEL_SAFE_DEFAULTS, LEVEL_SERVICES, LEVEL_SOLE_HOLDER, NewDisk, NodeRecord, OptionsRow,
+    PlacementRule, PolicyChange, RootOutcome, RootRefusal, ServicesEdit, SetPolicy,
+    TAG_ERASURE_EDIT, TAG_MAKE_CLUSTERED, TAG_SERVICES, check_data_centre_names, encode,
 };
 
 use super::sites::{self, Sites};
@@ -63,6 +63,9 @@ pub(super) fn change(
     let protected = change.protected.unwrap_or(present.options.protected);
     let mut extensions = present.options.extensions.clone();
     extensions.apply_options(&change.extensions);
+    if change.protected.is_some() && tables::feature_level(state)? >= LEVEL_SAFE_DEFAULTS {
+        extensions.set_protected_by(change.extensions.protected_by());
+    }
     let erasure = change.erasure().applied_to(present.options.erasure());
     let keeps_form = erasure == present.options.erasure()
         && extensions.has_options_of(&present.options.extensions);
@@ -73,6 +76,7 @@ pub(super) fn change(
             && record == before
             && keeps_form
             && protected == present.options.protected
+            && extensions.protected_by() == present.options.extensions.protected_by()
             && named.is_none_or(|named| sorted(named) == former);
         if is_retry {
             return Ok(record);

@@ -38,10 +38,11 @@ pub(super) fn set(
 
 fn check_lock_override(view: &dyn View, present: &Settings, wanted: &Settings) -> Result<(), Stop> {
     let (needed, committed) = (LEVEL_GUARDS, tables::feature_level(view)?);
-    if !wanted.lock_override() && committed < needed {
+    let is_off = |settings: &Settings| settings.chosen_lock_override() == Some(false);
+    if is_off(wanted) && committed < needed {
         return Err(RootRefusal::FeatureLevel { needed, committed }.into());
     }
-    if wanted.lock_override() && !present.lock_override() {
+    if is_off(present) && !is_off(wanted) {
         return Err(invalid("lock-override is off for good, and cannot be turned on again").into());
     }
     Ok(())

@@ -59,7 +59,9 @@ options:
     description: When O(tenant) changes, remove the grants, and the rules that the task lacks.
     type: bool
     default: false
-  protected: {description: Whether deletion is refused., type: bool}
+  protected:
+    description: Whether deletion is refused. A tenant cannot lift the provider's protection.
+    type: bool
   force:
     description: Delete it even if a host uses it, or if it is a bucket with objects.
     type: bool

@@ -129,6 +129,9 @@ class Volume(WithPolicy):
     def differs(self, field: str, current: Json) -> bool:
         if field == "size_bytes" and self.params["keep_larger"]:
             return bool(self.wanted[field] > current[field])
+        if field == "protected" and self.wanted[field] and current.get("protected_by_tenant"):
+            # The tenant can lift its own protection, so the provider's task sets it again.
+            return bool(self.api.request("GET", "/whoami")["role"] != "tenant")
         return super().differs(field, current)
 
     def check(self, changes: Json, current: Json) -> None:

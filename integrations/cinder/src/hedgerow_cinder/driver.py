@@ -316,7 +316,9 @@ class HedgerowDriver(driver.ISCSIDriver):
         deadline = time.monotonic() + self.configuration.hedgerow_retry_seconds
         while True:
             try:
-                self._api.request("POST", f"{path}/snapshots/{_snapshot_name(snapshot)}/revert", {})
+                # Cinder would not know of an undo snapshot, which counts against the quota.
+                revert = f"{path}/snapshots/{_snapshot_name(snapshot)}/revert?undo=false"
+                self._api.request("POST", revert, {})
                 break
             except ApiError as error:
                 # A host may still be logging out, or an attempt whose response was lost may run.

@@ -303,10 +303,11 @@ async fn revert_when_unused(workload: &Workload, snapshot: &View) -> Option<()> 
     (!is_used()?).then_some(())?;
     release(workload, snapshot).await;
     let show = || workload.console.show(&snapshot.name, snapshot.share);
-    let request = SnapshotRequest::Revert {
+    let request = SnapshotRequest::RevertDisk {
         nonce: workload.nonce(),
         snapshot: reference(&snapshot.name, &record(workload, snapshot)?),
         generation: show().await?.view.record.generation,
+        takes_undo: false,
     };
     match workload.console.snapshots(request).await {
         Answer::Done(_) => {}

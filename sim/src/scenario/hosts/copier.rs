@@ -366,10 +366,11 @@ impl Copier {
     async fn revert(&mut self, disk: &Disk) -> Option<()> {
         let (id, name, console) = (disk.record.disk, &disk.record.name, &self.workload.console);
         let (snapshot, mut slots) = disk.snapshot.clone()?;
-        let request = SnapshotRequest::Revert {
+        let request = SnapshotRequest::RevertDisk {
             nonce: self.random.bits(),
             snapshot: reference(name, &snapshot),
             generation: console.show(name, id).await?.view.record.generation,
+            takes_undo: false,
         };
         let mut was_unknown = false;
         loop {

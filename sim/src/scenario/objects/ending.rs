@@ -113,7 +113,9 @@ async fn tidy(workload: &Workload) -> Result<(), String> {
     for BucketEntry { disk, .. } in ranges::buckets(&workload.cluster).await? {
         let (id, name) = (disk.record.disk, &disk.record.name);
         if !workload.with(|state| state.buckets.contains_key(&id)) {
-            operator::delete(workload, name, id).await;
+            if operator::delete(workload, name, id).await.is_none() {
+                super::overriding::allow(workload).await;
+            }
             result = Err(format!("bucket {name} could not be deleted"));
             continue;
         }

@@ -260,10 +260,11 @@ async fn revert(workload: &Workload, random: &mut Random) -> Option<()> {
 async fn revert_to(workload: &Workload, snapshot: &Snapshot) -> Option<()> {
     let bucket = &snapshot.of;
     clients::release(workload, bucket).await;
-    let request = SnapshotRequest::Revert {
+    let request = SnapshotRequest::RevertDisk {
         nonce: workload.nonce(),
         snapshot: reference(&bucket.name, &snapshot.record),
         generation: show(workload, bucket).await?.view.record.generation,
+        takes_undo: false,
     };
     let change = workload.with(|state| state.keys.begin_revert(bucket.key, snapshot.image));
     workload.with(|state| state.events.begin_revert(&bucket.name, snapshot.asked));

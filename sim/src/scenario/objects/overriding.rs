@@ -1,6 +1,7 @@
 //! An admin overrides object lock, and reverts a bucket that has locked versions.
 //!
-//! Oracle `object-lock`: the bucket then has exactly the versions of its snapshot.
+//! Oracle `object-lock`: the revert is refused until `lock-override` is on; the bucket then has
+//! exactly the versions of its snapshot.
 
 use std::sync::Arc;
 
@@ -24,7 +25,14 @@ pub(super) async fn revert(workload: &Arc<Workload>, random: &mut Random) -> Opt
     workload.cluster.survival().spares_groups().then_some(())?;
     let bucket = operator::create(workload, Kind::Locked, random).await?;
     revert_in(workload, &bucket).await;
+    allow(workload).await;
     operator::delete(workload, &bucket.name, bucket.id).await
+}
+
+/// Lets an admin delete a bucket that has locked versions.
+pub(super) async fn allow(workload: &Workload) {
+    let console = &workload.console;
+    (console.configure(|all| all.set_lock_override(Some(true)))).await;
 }
 
 async fn revert_in(workload: &Arc<Workload>, bucket: &Known) -> Option<()> {
@@ -41,12 +49,21 @@ async fn revert_in(workload: &Arc<Workload>, bucket: &Known) -> Option<()> {
         return None;
     };
     let later = result_of(workload, bucket, put_held).await?;
-    let request = SnapshotRequest::Revert {
-        nonce: workload.nonce(),
-        snapshot: reference(name, &made[0].record),
-        generation: console.show(name, bucket.id).await?.view.record.generation,
-    };
-    console.snapshots(request).await.done()?;
+    for chosen in [None, Some(true)] {
+        (console.configure(|all| all.set_lock_override(chosen))).await;
+        let request = SnapshotRequest::RevertDisk {
+            nonce: workload.nonce(),
+            snapshot: reference(name, &made[0].record),
+            generation: console.show(name, bucket.id).await?.view.record.generation,
+            takes_undo: true,
+        };
+        let is_done = console.snapshots(request).await.done().is_some();
+        if is_done && chosen.is_none() {
+            let text = format!("{name} has locks, but was reverted while lock-override was unset");
+            (workload.cluster.alarm()).raise(Failure::correctness(ORACLE, text));
+        }
+        (is_done || chosen.is_none()).then_some(())?;
+    }
     for (stamp, is_wanted) in [(earlier, true), (later, false)] {
         let exists = move |session| exists(session, stamp);
         if result_of(workload, bucket, exists).await? != is_wanted {

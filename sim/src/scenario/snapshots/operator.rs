@@ -10,7 +10,7 @@ use hedgerow_env::{Random, WriterId};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, Codec, DiskEdit, Encryption, Extensions, KeyedRequest, NewClone,
     PlacementRule, Policy, PolicyChange, RootCommand, RootOutcome, SNAPSHOT_PAGE_MAX, Schedule,
-    SetPolicy, SnapshotReply, SnapshotRequest,
+    SetPolicy, SnapshotReply, SnapshotRequest, TAG_UNDO_SNAPSHOT,
 };
 
 use super::workload::{Disk, PREFIX, Snapshot, Workload};
@@ -277,11 +277,15 @@ async fn revert(workload: &Workload, random: &mut Random) -> Option<()> {
 
 async fn revert_to(workload: &Workload, disk: &Disk, snapshot: &Snapshot) -> Option<()> {
     clients::release(workload, disk).await;
-    let request = SnapshotRequest::Revert {
-        nonce: workload.nonce(),
+    let (nonce, asked) = (workload.nonce(), workload.tick());
+    let request = SnapshotRequest::RevertDisk {
+        nonce,
         snapshot: snapshot.reference(),
         generation: workload.show(disk).await?.view.record.generation,
+        takes_undo: nonce.is_multiple_of(2),
     };
+    // Nobody writes to the disk now, so this is what the undo snapshot must hold.
+    let before = workload.with(|state| state.model.add_images(&[disk.key], asked)[0]);
     let content = Content::Image(snapshot.image);
     let change = workload.with(|state| state.model.begin(disk.key, ALL_BLOCKS, content));
     let mut report = match workload.console.snapshots(request).await {
@@ -295,6 +299,11 @@ async fn revert_to(workload: &Workload, disk: &Disk, snapshot: &Snapshot) -> Opt
     };
     // Nobody can attach or snapshot the disk until every shard has finished.
     workload.with(|state| state.model.acknowledge(change));
+    let undo = (report.extensions.get(TAG_UNDO_SNAPSHOT)).map(String::from_utf8_lossy);
+    let undo = undo.map(|name| SnapshotRequest::Show {
+        disk: disk.name.clone(),
+        name: name.into_owned(),
+    });
     while report.ancestry().is_reverting {
         workload.pause().await;
         report = workload.show(disk).await?;
@@ -303,6 +312,12 @@ async fn revert_to(workload: &Workload, disk: &Disk, snapshot: &Snapshot) -> Opt
         disk.size_bytes = report.view.record.size_bytes
     });
     workload.count("revert");
+    if let Some(show) = undo
+        && let SnapshotReply::Snapshots(mut found) =
+            workload.console.snapshots(show).await.done()?
+    {
+        workload.with(|state| state.add_snapshot(found.remove(0).record, before));
+    }
     Some(())
 }
 

@@ -107,7 +107,8 @@ impl State {
     /// Whether nobody has asked for the snapshot's deletion, and it does not expire.
     pub(super) fn must_exist(&self, id: SnapshotId) -> bool {
         let snapshot = self.snapshots.get(&id);
-        snapshot.is_some_and(|one| !one.record.is_scheduled) || self.of_first_disk.contains_key(&id)
+        snapshot.is_some_and(|one| one.record.expires.is_none())
+            || self.of_first_disk.contains_key(&id)
     }
 }
 

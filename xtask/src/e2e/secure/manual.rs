@@ -172,7 +172,9 @@ impl Servers {
         self.followed.insert(line.clone());
         let mut text = line.text.replace(" TOKEN", &format!(" {}", self.token));
         // The reader would be asked at her terminal.
-        text = text.replace("--accept-loss", "--accept-loss --yes");
+        for asks in ["--accept-loss", "recover apply", "recover finish"] {
+            text = text.replace(asks, &format!("{asks} --yes"));
+        }
         for name in ["node-", "rack-", "10.0.0.", "10.0.1."] {
             text = text.replace(&format!("{name}{EXAMPLE}"), &format!("{name}{other}"));
         }

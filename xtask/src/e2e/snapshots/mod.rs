@@ -86,7 +86,9 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("snapshots show their changes and their space", || {
         changes(&site)
     })?;
-    step("a revert keeps later snapshots", || revert(&site))?;
+    step("a revert keeps later snapshots, and is undone", || {
+        revert(&site)
+    })?;
     step("an export refuses writes over NBD and iSCSI", || {
         read_only(&site)
     })?;
@@ -136,9 +138,14 @@ fn changes(site: &Site) -> anyhow::Result<()> {
 }
 
 fn revert(site: &Site) -> anyhow::Result<()> {
-    site.run("snapshot revert db a")?;
+    let reverted = site.run("snapshot revert db a")?;
     site.holds("db", &[1, 1, 1, 0])?;
-    site.run("snapshot revert db@b")?;
+    let undo = reverted["disk"]["undo_snapshot"].as_str();
+    let undo = undo.with_context(|| format!("no undo snapshot: {reverted}"))?;
+    site.run(&format!("snapshot revert db {undo} --no-undo"))?;
+    site.holds("db", &[3, 2, 0, 3])?;
+    site.run(&format!("snapshot delete db {undo}"))?;
+    site.run("snapshot revert db@b --no-undo")?;
     site.holds("db", &[1, 2, 0, 0])
 }
 

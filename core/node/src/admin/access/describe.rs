@@ -117,7 +117,7 @@ impl Description {
             .limit("split_after_blobs", settings.split_after_blobs)
             .given(
                 "lock_override",
-                (!settings.lock_override()).then_some("off"),
+                (settings.chosen_lock_override()).map(|is_on| if is_on { "on" } else { "off" }),
             )
             .given("new_disks_closed", settings.chosen_closing())
             .given("tier_window_ms", tiers.map(|tiers| tiers.window_ms))
@@ -409,6 +409,8 @@ fn describe_snapshots(request: &SnapshotRequest) -> Option<Description> {
         R::Hold { snapshot, hold, is_held: false } =>
             on_snapshot("snapshot.release", snapshot).with("hold", hold),
         R::Revert { snapshot, .. } => on_snapshot("snapshot.revert", snapshot),
+        R::RevertDisk { snapshot, takes_undo, .. } =>
+            on_snapshot("snapshot.revert", snapshot).flag("no_undo", !*takes_undo),
         R::Read { snapshot, .. } => on_snapshot("snapshot.read", snapshot),
         R::Clone(clone) => describe_clone(clone),
         R::Flatten { disk, .. } => on_disk("disk.flatten", disk),

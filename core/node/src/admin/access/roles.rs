@@ -234,6 +234,7 @@ fn allowed_snapshots(request: &SnapshotRequest) -> Allowed {
         | R::Delete { .. }
         | R::Hold { .. }
         | R::Revert { .. }
+        | R::RevertDisk { .. }
         | R::Clone(_)
         | R::Flatten { .. }
         | R::SetSchedule { .. }

@@ -90,9 +90,9 @@ impl Disks {
         let description = description.unwrap_or_default();
         let mut new = new_disk(request.nonce, name, size_bytes, policy, description);
         new.container_bytes = record.container_bytes;
-        new.options.protected = edit.protected.unwrap_or(false);
         new.options.extensions =
             services::options(edit, class.as_ref(), &parent.options.extensions);
+        (self.protect(owner, None, edit.protected, &mut new.options)).await?;
         let erasure = erasure::after_edit(edit, class.as_ref(), parent.options.erasure())?;
         new.options.set_erasure(erasure);
         if !data_centres.is_empty() {

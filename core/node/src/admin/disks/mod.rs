@@ -12,6 +12,7 @@ mod erasure;
 mod handover;
 mod paths;
 mod policy;
+mod protection;
 mod rename;
 mod report;
 mod resize;
@@ -330,14 +331,16 @@ impl Disks {
 
     pub(super) async fn set_options(
         &self,
+        owner: Option<TenantId>,
         disk: VirtualDiskId,
         revision: u64,
         protected: Option<bool>,
         extensions: &hedgerow_protocol::Extensions,
     ) -> Result<AdminReply, AdminError> {
         check_extensions(extensions)?;
-        let mut options = self.lookup.entry(disk).await?.options;
-        options.protected = protected.unwrap_or(options.protected);
+        let entry = self.lookup.entry_for(owner, disk).await?;
+        let mut options = entry.options.clone();
+        (self.protect(owner, Some(&entry), protected, &mut options)).await?;
         let protected = options.protected;
         let command = RootCommand::SetDiskOptions {
             disk,

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
+use hedgerow_env::TenantId;
 use hedgerow_pages::root::check_policy_change;
 use hedgerow_protocol::{
     AdminReply, DiskEntry, LEVEL_HEALING, LEVEL_SOLE_HOLDER, PlacementRule, PolicyChange,
@@ -21,10 +22,12 @@ use crate::control::AdminError;
 impl Disks {
     pub(in crate::admin) async fn set_policy(
         &self,
-        request: SetPolicy,
+        owner: Option<TenantId>,
+        mut request: SetPolicy,
     ) -> Result<AdminReply, AdminError> {
         check_policy_change(&request.change)?;
-        let entry = self.lookup.entry(request.disk).await?;
+        let entry = self.lookup.entry_for(owner, request.disk).await?;
+        (self.mark_protection(owner, &entry, &mut request.change)).await?;
         self.check_room_for_change(&entry, &request.change).await?;
         self.check_clustering(&entry, &request.change).await?;
         let mut options = entry.options;

@@ -67,8 +67,8 @@ impl Disks {
         }
         let description = edit.description.clone().unwrap_or_default();
         let mut new = new_disk(nonce, name, size_bytes, policy, description);
-        new.options.protected = edit.protected.unwrap_or(false);
         new.options.extensions = services::options(edit, class, &Extensions::default());
+        (self.protect(owner, None, edit.protected, &mut new.options)).await?;
         new.options
             .set_erasure(erasure::after_edit(edit, class, None)?);
         if let Some(names) = edit.data_centres.as_ref().filter(|names| !names.is_empty()) {
@@ -117,6 +117,7 @@ impl Disks {
         }
         let class = self.lookup.class_of(edit).await?;
         let mut policy = settings::policy_change(edit, class.as_ref(), &entry.record.policy)?;
+        self.mark_protection(owner, &entry, &mut policy).await?;
         let options = services::options(edit, class.as_ref(), &entry.options.extensions);
         (policy.extensions).ask_for_options(&entry.options.extensions, &options);
         let erasure = erasure::after_change(edit, class.as_ref(), &entry.options)?;

@@ -1,6 +1,7 @@
 //! Checks a deletion or a revert against a bucket's locked versions, and the operator's override.
 //!
-//! Invariants: only an operator overrides a lock, and only under an audit entry that says so.
+//! Invariants: only an operator overrides a lock, only where an admin has set `lock-override on`,
+//! and only under an audit entry that says so.
 //! Does not: close the race with a new lock. The root does, from feature level 11 on.
 
 use std::sync::Arc;
@@ -30,7 +31,13 @@ pub(in crate::admin) struct LockOverride {
 }
 
 /// Why a bucket with `locks` is not deleted or reverted for a caller who cannot override them.
-fn refusal(caller: &Principal, name: &str, locks: &BucketLocks, is_guarded: bool) -> AdminError {
+/// `chosen` is the setting `lock-override`.
+fn refusal(
+    caller: &Principal,
+    (name, locks): (&str, &BucketLocks),
+    is_guarded: bool,
+    chosen: Option<bool>,
+) -> AdminError {
     let versions = locks.summary().unwrap_or_default();
     let cause = format!("bucket {name} has {versions}");
     let cure = match (locks.is_locked(), caller.tenant()) {
@@ -41,6 +48,10 @@ fn refusal(caller: &Principal, name: &str, locks: &BucketLocks, is_guarded: bool
             "delete its versions first, or have an operator run `hedgerow cluster upgrade`"
         }
         (Some(_), Some(_)) => "it can be deleted or reverted when its locks have ended",
+        (Some(_), None) if chosen.is_none() => {
+            "it can be deleted or reverted when its locks have ended, or after an admin has run \
+             `hedgerow cluster set lock-override on`"
+        }
         (Some(_), None) => {
             "the cluster's setting lock-override is off, so it can be deleted or reverted only \
              when its locks have ended"
@@ -81,8 +92,9 @@ impl BucketGuards {
                 is_guarded,
             }));
         }
+        let chosen = self.chosen_override().await?;
         Err(match answer {
-            Ok(_) => refusal(caller, name, &locks, is_guarded),
+            Ok(_) => refusal(caller, (name, &locks), is_guarded, chosen),
             Err(error) => AdminError::TryAgain(format!(
                 "bucket {name} may have locked versions, and its holder cannot tell: {}",
                 error.text()
@@ -133,8 +145,12 @@ impl BucketGuards {
         if !matches!(caller.role, Role::Admin | Role::Operator) {
             return Ok(false);
         }
+        Ok(self.chosen_override().await? == Some(true))
+    }
+
+    async fn chosen_override(&self) -> Result<Option<bool>, AdminError> {
         let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
-        Ok(view.state.settings.settings.lock_override())
+        Ok(view.state.settings.settings.chosen_lock_override())
     }
 
     async fn guards_locks(&self) -> Result<bool, AdminError> {

@@ -26,7 +26,8 @@ impl Nodes {
     ) -> Result<AdminReply, AdminError> {
         settings.check().map_err(AdminError::invalid)?;
         settings.checked_tiers().map_err(AdminError::invalid)?;
-        if !settings.lock_override() || settings.chosen_closing() == Some(true) {
+        if settings.chosen_lock_override() == Some(false) || settings.chosen_closing() == Some(true)
+        {
             self.cluster.check_level(LEVEL_GUARDS).await?;
         }
         let feature_level = self.cluster.healing_view().await?.state.feature_level;

@@ -58,10 +58,10 @@ impl AdminService {
             R::ResizeSeenDisk { disk, from_bytes, generation, size_bytes } =>
                 self.disks.resize_seen(owner, disk, (from_bytes, generation), size_bytes).await,
             R::SetDiskOptions { disk, revision, protected, extensions } =>
-                self.disks.set_options(disk, revision, protected, &extensions).await,
+                self.disks.set_options(owner, disk, revision, protected, &extensions).await,
             R::RenameDisk { disk, revision, name } =>
                 self.disks.rename_disk(owner, disk, revision, name).await,
-            R::SetPolicy(change) => self.disks.set_policy(change).await,
+            R::SetPolicy(change) => self.disks.set_policy(owner, change).await,
             R::AdmitClients { disk, clients } => self.disks.admit(disk, clients).await,
             R::DeleteDisk { name } => self.disks.delete_named(caller, &name).await,
             R::DeleteDiskById { disk } => self.disks.delete(caller, disk).await,

@@ -10,6 +10,7 @@ mod diff;
 mod grants;
 mod list;
 mod point;
+mod revert;
 mod scheduler;
 mod transfer;
 
@@ -24,6 +25,7 @@ use hedgerow_protocol::{
 
 pub(super) use self::create::SnapshotSpec;
 pub(super) use self::point::{Occasion, PointTarget};
+use self::revert::Revert;
 pub(super) use self::scheduler::queue::{JobQueue, SnapshotJob};
 use self::transfer::{WriteHolders, Writing};
 use crate::admin::access::Access;
@@ -151,7 +153,9 @@ impl Snapshots {
             R::Hold { snapshot, hold, is_held } =>
                 self.hold_snapshot(owner, &snapshot, hold, is_held).await,
             R::Revert { nonce, snapshot, generation } =>
-                self.revert(caller, nonce, &snapshot, generation).await,
+                self.revert(caller, Revert { nonce, snapshot, generation, takes_undo: true }).await,
+            R::RevertDisk { nonce, snapshot, generation, takes_undo } =>
+                self.revert(caller, Revert { nonce, snapshot, generation, takes_undo }).await,
             R::Clone(new) => self.clone_disk(owner, &new).await,
             R::Flatten { name, disk } => self.begin_flatten(owner, (&name, disk)).await,
             R::SetSchedule { name, disk, revision, schedule } =>

@@ -83,6 +83,11 @@ impl TaskEffect {
                         nonce,
                         ref snapshot,
                         ..
+                    }
+                    | SnapshotRequest::RevertDisk {
+                        nonce,
+                        ref snapshot,
+                        ..
                     } => TaskWork::Revert {
                         disk: snapshot.id.disk,
                         nonce,

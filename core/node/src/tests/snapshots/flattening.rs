@@ -241,8 +241,7 @@ async fn dead_grains_are_freed_although_a_reverted_clone_refers_to_their_blob() 
     let first = snapshot(&client, "child", "first").await;
     write(&client, &child, 0, &[7, 7]).await;
     cluster.env.sleep(Duration::from_secs(15)).await;
-    let child = client.show_disk("child").await.unwrap().disk;
-    client.revert_disk(&child, &first, None).await.unwrap();
+    client.revert_with(&first, None, false).await.unwrap();
     // One of the two blocks is left to the clone's map, the other to its history.
     let second = snapshot(&client, "child", "second").await;
     let host = Host::open(&volumes, "child").await;

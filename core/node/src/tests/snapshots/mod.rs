@@ -7,10 +7,12 @@ mod conversions;
 mod flattening;
 mod late_writes;
 mod protection;
+mod provider;
 mod quota;
 mod schedules;
 mod services;
 mod taking;
+mod undo;
 mod unreadable;
 
 use std::fmt::Debug;

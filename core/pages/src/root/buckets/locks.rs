@@ -7,8 +7,8 @@
 
 use hedgerow_env::{Generation, VirtualDiskId};
 use hedgerow_protocol::{
-    BucketReport, DiskRecord, Extensions, LEVEL_GUARDS, RefusalKind, RootOutcome, SettingsRow,
-    SnapshotCommand, SnapshotId, TAG_UNLOCKED,
+    BucketReport, DiskRecord, Extensions, LEVEL_GUARDS, LEVEL_SAFE_DEFAULTS, RefusalKind,
+    RootOutcome, SettingsRow, SnapshotCommand, SnapshotId, TAG_UNLOCKED,
 };
 
 use super::row::Row;
@@ -78,10 +78,15 @@ pub(in crate::root) fn check_unlocked(view: &dyn View, record: &DiskRecord) -> R
 
 fn check_override(view: &dyn View) -> Result<(), Stop> {
     let row: SettingsRow = tables::read(view, &keys::settings())?.unwrap_or_default();
-    if row.settings.lock_override() {
-        return Ok(());
-    }
-    let message = "the cluster's setting lock-override is off: wait until the bucket's locks end";
+    let message = match row.settings.chosen_lock_override() {
+        Some(true) => return Ok(()),
+        // Older replicas accept it. At these levels only the node that is asked refuses.
+        None if tables::feature_level(view)? < LEVEL_SAFE_DEFAULTS => return Ok(()),
+        None => "the cluster's setting lock-override is not on: wait until the bucket's locks end",
+        Some(false) => {
+            "the cluster's setting lock-override is off: wait until the bucket's locks end"
+        }
+    };
     Err(refusal(RefusalKind::PROTECTED, message))
 }
 

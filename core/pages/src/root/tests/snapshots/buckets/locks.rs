@@ -1,6 +1,6 @@
 //! Buckets with locked versions: their deletion, their revert, and the override.
 
-use hedgerow_protocol::{LEVEL_GUARDS, Settings, TAG_UNLOCKED};
+use hedgerow_protocol::{LEVEL_GUARDS, LEVEL_SAFE_DEFAULTS, Settings, TAG_UNLOCKED};
 
 use super::*;
 
@@ -26,9 +26,9 @@ fn revert_locked(root: &Root, id: SnapshotId) -> RootCommand {
     })
 }
 
-fn lock_override(revision: u64, is_allowed: bool) -> RootCommand {
+fn lock_override(revision: u64, chosen: Option<bool>) -> RootCommand {
     let mut settings = Settings::default();
-    settings.set_lock_override(is_allowed);
+    settings.set_lock_override(chosen);
     RootCommand::SetSettings { revision, settings }
 }
 
@@ -74,14 +74,28 @@ fn only_an_override_deletes_or_reverts_a_locked_bucket() {
 }
 
 #[test]
-fn without_the_override_a_bucket_stays_until_its_holder_finds_no_lock() {
+fn from_level_25_the_root_itself_refuses_an_override_that_no_admin_has_allowed() {
     let (mut root, worm, [before, _]) = locked();
-    assert_eq!(root.run(lock_override(0, false)), RootOutcome::Done);
+    root.run(RootCommand::Finalise {
+        feature_level: LEVEL_SAFE_DEFAULTS,
+    });
     for command in [delete_locked(&worm), revert_locked(&root, before)] {
         assert_eq!(root.kind(command), RefusalKind::PROTECTED);
     }
-    // As a client that does not know the setting would write it.
-    assert_eq!(root.kind(lock_override(1, true)), RefusalKind::INVALID);
+    assert_eq!(root.run(lock_override(0, Some(true))), RootOutcome::Done);
+    root.disk(delete_locked(&worm));
+}
+
+#[test]
+fn without_the_override_a_bucket_stays_until_its_holder_finds_no_lock() {
+    let (mut root, worm, [before, _]) = locked();
+    assert_eq!(root.run(lock_override(0, Some(false))), RootOutcome::Done);
+    for command in [delete_locked(&worm), revert_locked(&root, before)] {
+        assert_eq!(root.kind(command), RefusalKind::PROTECTED);
+    }
+    for chosen in [None, Some(true)] {
+        assert_eq!(root.kind(lock_override(1, chosen)), RefusalKind::INVALID);
+    }
 
     let held = root.attached(&worm).0.disk;
     root.run(says_unlocked(&held, 1, true));
@@ -96,7 +110,7 @@ fn a_bucket_of_an_earlier_level_counts_as_locked_until_its_holder_has_looked() {
         root.held_bucket("empty", ACME),
     );
     root.run(says_unlocked(&old, 1, true));
-    let early = root.kind(lock_override(0, false));
+    let early = root.kind(lock_override(0, Some(false)));
     assert_eq!(early, RefusalKind::NEEDS_UPGRADE);
     root.run(GUARDS);
     assert_eq!(root.kind(delete_disk(&old)), RefusalKind::PROTECTED);

@@ -129,7 +129,10 @@ sub revert ($self, $name, $snapshot) {
     my $api = $self->{api};
     $self->get_snapshot($name, $snapshot);
     my $path = route('disks', $name, 'snapshots', $snapshot, 'revert');
-    $api->check($self->_when_released($name, 'POST', $path, json => {}, is_keyed => 1));
+
+    # Proxmox would not know of an undo snapshot, which counts against the quota.
+    my @options = (query => { undo => 'false' }, json => {}, is_keyed => 1);
+    $api->check($self->_when_released($name, 'POST', $path, @options));
     $api->extend($REVERT_SECONDS);
     while ($self->get($name)->{reverting}) {
         $api->pause or $self->{settings}->fail("the rollback of $name is still running");

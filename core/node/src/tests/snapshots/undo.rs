@@ -1,0 +1,91 @@
+//! The snapshot that undoes a revert, and the release of a hold that cannot be undone.
+
+use std::time::Duration;
+
+use hedgerow_admin::ErrorCode;
+use hedgerow_protocol::{AdminRequest, SnapshotRequest};
+use serde_json::json;
+
+use super::{Host, code, create, form, names, read, snapshot, volumes, write};
+use crate::tests::cluster::{A_WHILE, Cluster};
+
+const GIB: u64 = 1 << 30;
+const TRASH_TIME: Duration = Duration::from_secs(100);
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_can_be_undone_until_the_trash_time_has_passed() {
+    let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    let setting = admin.change_settings(|all| all.set_trash_time(TRASH_TIME));
+    setting.await.unwrap();
+    let disk = create(&admin, "a").await;
+    write(&admin, &disk, 0, &[1, 1]).await;
+    let old = snapshot(&admin, "a", "old").await;
+    write(&admin, &disk, 1, &[2]).await;
+
+    let reverted = admin.revert_to(&old, Some(7)).await.unwrap();
+    let name = reverted.undo_snapshot.unwrap();
+    admin.revert_to(&old, Some(7)).await.unwrap();
+    assert_eq!(names(&admin, "a").await, ["old", name.as_str()]);
+    let undo = admin.find_snapshot("a", &name).await.unwrap();
+    assert_eq!(read(&admin, &undo, 0, 2).await, [1, 2]);
+
+    let undone = admin.revert_with(&undo, None, false).await.unwrap();
+    assert_eq!(undone.undo_snapshot, None);
+    let host = Host::open(&volumes(&n2), "a").await;
+    assert_eq!(host.read(0, 2).await, [1, 2]);
+    assert_eq!(code(admin.revert_to(&old, None).await), ErrorCode::InUse);
+    assert_eq!(names(&admin, "a").await, ["old", name.as_str()]);
+    cluster.env.sleep(TRASH_TIME + A_WHILE).await;
+    assert_eq!(names(&admin, "a").await, ["old"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_request_of_an_older_command_line_takes_the_snapshot_too() {
+    let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    create(&admin, "a").await;
+    let old = snapshot(&admin, "a", "old").await;
+    let request = SnapshotRequest::Revert {
+        nonce: 1,
+        snapshot: old.reference(),
+        generation: admin.find_disk("a").await.unwrap().generation,
+    };
+    let reply = n1.node.admin(AdminRequest::Snapshots(request)).await;
+    assert_eq!(names(&admin, "a").await.len(), 2, "{reply:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_whose_snapshot_does_not_fit_names_the_flag() {
+    let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    let tenant = form(json!({"name": "acme", "quota_bytes": 2 * GIB}));
+    let counting = form(json!({"quota_counts_snapshots": true}));
+    let making = admin.create_tenant_with(tenant, counting, None);
+    making.await.unwrap();
+    let spec = form(json!({"name": "a", "size_bytes": GIB, "tenant": "acme"}));
+    admin.provision_disk(spec, None).await.unwrap();
+    let old = snapshot(&admin, "a", "old").await;
+
+    let refusal = admin.revert_to(&old, None).await.unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::QuotaExceeded);
+    assert!(refusal.message.contains("--no-undo"), "{refusal}");
+    admin.revert_with(&old, None, false).await.unwrap();
+    assert_eq!(names(&admin, "a").await, ["old"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_release_of_an_expired_snapshots_last_hold_destroys_something() {
+    let (cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    create(&admin, "a").await;
+    let new = form(json!({"name": "brief", "keep_seconds": 60}));
+    let brief = admin.create_snapshot("a", new, None).await.unwrap();
+    let held = admin.set_hold(&brief, "audit", true).await.unwrap();
+    assert_eq!(admin.release_consequence(&held, "audit"), None);
+    cluster.env.sleep(Duration::from_secs(120)).await;
+    assert!(admin.release_consequence(&held, "audit").is_some());
+    assert_eq!(admin.release_consequence(&held, "other"), None);
+    let twice = admin.set_hold(&brief, "legal", true).await.unwrap();
+    assert_eq!(admin.release_consequence(&twice, "audit"), None);
+}
