@@ -103,6 +103,7 @@ async fn mail(session: &Session, options: MailOptions) -> anyhow::Result<Mail> {
         let read = read_password(&path).map_err(|problem| anyhow!("{}: {problem}", path.display()));
         settings.password = Some(read?);
     }
+    let client = client.if_unchanged(Some(&present.etag));
     let setting = client.set_mail(Some(settings));
     let mail = session.wait("changing the settings", setting).await?;
     if let Some(user) = dropped {

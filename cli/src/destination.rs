@@ -118,6 +118,7 @@ pub(crate) fn run(
                     );
                     confirm::ask(&consequence, &format!("Delete {name}?"))?;
                 }
+                let client = client.if_unchanged(Some(&found.etag));
                 (session.wait("deleting the destination", client.delete_destination(&name)))
                     .await?;
                 (
@@ -137,7 +138,9 @@ pub(crate) fn run(
 async fn set(session: &Session, options: &SetDestination) -> anyhow::Result<Destination> {
     let (client, spec) = (&session.client, options.spec()?);
     let all = (session.wait("looking up the destination", client.destinations())).await?;
-    let is_replaced = all.iter().any(|one| one.name == options.name);
+    let former = all.iter().find(|one| one.name == options.name);
+    let is_replaced = former.is_some();
+    let client = client.if_unchanged(former.map(|one| one.etag.as_str()));
     let setting = client.set_destination(&options.name, spec);
     let set = session.wait("setting the destination", setting).await?;
     if is_replaced && options.token_file.is_none() {

@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{PEER_TOKEN_PREFIX, Peer, PeerChange};
+use hedgerow_protocol::Expectation;
 use serde_json::{Value, json};
 
 use crate::client::Session;
@@ -185,10 +186,16 @@ async fn answer(session: &Session, command: PeerCommand) -> anyhow::Result<(Stri
             shown(session.wait("changing", changing).await?)
         }
         PeerCommand::Remove { name, force, yes } => {
+            let mut expected = Expectation::default();
             if !yes && confirm::is_interactive() {
+                let seen = session
+                    .wait("calling the peer", client.show_peer(&name))
+                    .await?;
+                expected = Expectation::unchanged(Some(&seen.etag));
                 let consequence = "Nothing is mirrored until the clusters are paired again.";
                 confirm::ask(consequence, &format!("Remove peer {name}?"))?;
             }
+            let client = client.expecting(expected);
             let removing = client.remove_peer(&name, force);
             session.wait("removing", removing).await?;
             (printable(&format!("removed peer {name}")), json!({}))

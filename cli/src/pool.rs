@@ -7,8 +7,8 @@ use std::path::Path;
 
 use clap::{Args, Subcommand, ValueEnum};
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{DriveState, Pool};
-use hedgerow_protocol::{PoolChange, PoolSettings, Residence};
+use hedgerow_admin::{DriveState, Pool, PoolState};
+use hedgerow_protocol::{Expectation, PoolChange, PoolSettings, Residence};
 use serde_json::json;
 
 use crate::client::Session;
@@ -109,8 +109,7 @@ pub(crate) fn run(
                     Device::Hdd => Residence::Hdd,
                     Device::Flash => Residence::Flash,
                 });
-                pool.change(session, PoolChange::Add(settings)).await?;
-                pool.show(session, "serves").await
+                pool.add(session, settings).await
             }
             PoolCommand::Drain { pool, undo, .. } if undo => {
                 pool.change(session, PoolChange::CancelDrain).await?;
@@ -183,6 +182,32 @@ fn left(pool: &Pool) -> String {
 }
 
 impl Named {
+    /// Says so if the directory is a pool already, since the same command grows or reopens one.
+    async fn add(&self, session: &Session, settings: PoolSettings) -> anyhow::Result<()> {
+        let listing = session.client.pools_of(&self.node);
+        // The change itself reports a node that is unknown or down.
+        let pools = session
+            .wait("asking the node", listing)
+            .await
+            .unwrap_or_default();
+        let former = pools.iter().find(|pool| pool.label() == self.directory);
+        // A failed pool may open by itself meanwhile, which is what the command asks for.
+        let is_failed = former.is_some_and(|pool| pool.state == PoolState::Failed);
+        let is_listed = pools.iter().any(|pool| pool.etag.is_some());
+        let client = session.client.expecting(match is_listed && !is_failed {
+            true => Expectation::unchanged(former.and_then(|pool| pool.etag.as_deref())),
+            false => Expectation::default(),
+        });
+        let adding = client.change_pool(&self.node, &self.directory, PoolChange::Add(settings));
+        session.wait("asking the node", adding).await?;
+        if let Some(former) = former.filter(|_| is_listed && !is_failed) {
+            let (directory, capacity) =
+                (&self.directory, render::size(Some(former.capacity_bytes)));
+            crate::confirm::warn(&[format!("{directory} was a pool already, of {capacity}")]);
+        }
+        self.show(session, "serves").await
+    }
+
     async fn change(&self, session: &Session, change: PoolChange) -> anyhow::Result<()> {
         let changing = (session.client).change_pool(&self.node, &self.directory, change);
         Ok(session.wait("asking the node", changing).await?)

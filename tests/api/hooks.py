@@ -15,6 +15,9 @@ def before_call(context, case, kwargs):
     # The run's own token is listed by GET /tokens, so the run would try to revoke it.
     if case.path == "/api/v1/tokens/{name}" and (case.path_parameters or {}).get("name") == "dev":
         case.path_parameters["name"] = "not-dev"
+    # A generated tag is malformed or stale. test_conditions.py tests these headers.
+    for name in ("If-Match", "If-None-Match"):
+        (case.headers or {}).pop(name, None)
     # An image has its disk's size, which may be 1 EiB.
     if case.path.endswith("/{snapshot}/image"):
         case.headers = {**(case.headers or {}), "Range": "bytes=0-511"}

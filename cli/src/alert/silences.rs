@@ -32,14 +32,28 @@ pub(super) async fn set(session: &Session, options: SilenceOptions) -> anyhow::R
     let mut new = NewSilence::default();
     (new.pattern, new.duration_seconds) = (options.pattern, options.duration.as_secs());
     (new.critical, new.comment) = (options.critical, options.comment.unwrap_or_default());
-    let silence = session
-        .wait("silencing", session.client.silence(new))
-        .await?;
+    let reading = session.client.silences();
+    let mut all = session
+        .wait("reading the silences", reading)
+        .await?
+        .into_iter();
+    let former = all.find(|it| it.pattern == new.pattern.trim());
+    let client = (session.client).if_unchanged(former.as_ref().map(|it| it.etag.as_str()));
+    let silence = session.wait("silencing", client.silence(new)).await?;
     if session.options.json {
-        say!("{}", render::json(&json!({ "silence": silence })));
+        say!(
+            "{}",
+            render::json(&json!({ "silence": silence, "replaced": former }))
+        );
         return Ok(());
     }
     say!("{}", table(std::slice::from_ref(&silence)));
+    if let Some(former) = former {
+        let (author, until) = (former.author, in_seconds(&former.expires_at));
+        confirm::warn(&[format!(
+            "it replaces the silence that {author} had set until {until}"
+        )]);
+    }
     if let Ok(alerts) = session
         .wait("reading the alerts", session.client.alerts())
         .await

@@ -109,7 +109,8 @@ pub(super) async fn run(session: &Session, command: NotifyCommand) -> anyhow::Re
     }
     if rules != settings.notifications {
         let setting = BucketSetting::Notifications(rules);
-        let changing = session.client.configure_bucket(&bucket, setting);
+        let client = session.client.if_unchanged(Some(&settings.etag));
+        let changing = client.configure_bucket(&bucket, setting);
         settings = session.wait("changing the rules", changing).await?;
     }
     print(session, &bucket.name, &settings);

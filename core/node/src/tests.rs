@@ -19,6 +19,7 @@ mod conditions;
 mod corruption;
 mod drives;
 mod encryption;
+mod expectations;
 mod guards;
 mod handover;
 mod history;

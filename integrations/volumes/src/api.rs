@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, WARNING};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, IF_MATCH, WARNING};
 use hyper::{Method, Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::pem::PemObject as _;
@@ -116,6 +116,18 @@ impl Api {
         path: &str,
         body: &Value,
     ) -> Result<T> {
+        self.call_if(method, path, body, None).await
+    }
+
+    /// As [`Api::call`]. It fails with [`Kind::Busy`] if the object no longer has `etag`, which may
+    /// be the work of an earlier attempt whose answer was lost.
+    pub(crate) async fn call_if<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: &Value,
+        etag: Option<&str>,
+    ) -> Result<T> {
         let (token, first) = (self.token().await?, self.current.load(Relaxed));
         let count = self.nodes.len();
         let mut causes = vec![String::new(); count];
@@ -125,7 +137,10 @@ impl Api {
             }
             let index = (first + attempt) % count;
             let node = &self.nodes[index];
-            let request = node.request(method.clone(), path, &token, body)?;
+            let mut request = node.request(method.clone(), path, &token, body)?;
+            if let Some(etag) = etag.and_then(|etag| etag.parse().ok()) {
+                request.headers_mut().insert(IF_MATCH, etag);
+            }
             let answer = match timeout(REQUEST_TIMEOUT, self.send(node, request)).await {
                 Ok(Ok((status, bytes))) => read(status, &bytes),
                 Ok(Err(error)) => Err(Kind::Unavailable.because(format!("{error:#}"))),

@@ -41,6 +41,8 @@ pub(crate) struct Disk {
     pub(crate) urls: Vec<String>,
     pub(crate) attached_to: Vec<String>,
     pub(crate) clients: Option<Vec<Client>>,
+    /// Older clusters have none.
+    pub(crate) etag: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]

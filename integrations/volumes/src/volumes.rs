@@ -187,9 +187,29 @@ impl Volumes {
         changed.map(drop)
     }
 
-    pub(crate) async fn relabel(&self, disk: &Disk, label: &Label) -> Result<()> {
-        let description = json!(label).to_string();
-        (self.change(disk, json!({ "description": description }))).await
+    /// Stores the label that `edited` makes of a disk's, if it makes one. It runs again if another
+    /// host has changed the disk since it was `seen`.
+    pub(crate) async fn relabel(
+        &self,
+        seen: &Disk,
+        edited: impl Fn(&Disk) -> Option<Label>,
+    ) -> Result<()> {
+        let (path, patience) = (path(&seen.name)?, Patience::new(SETTLE_TIMEOUT));
+        let mut newer: Option<Disk> = None;
+        loop {
+            let disk = newer.as_ref().unwrap_or(seen);
+            let Some(label) = edited(disk) else {
+                return Ok(());
+            };
+            let change = json!({ "description": json!(label).to_string() });
+            let etag = disk.etag.as_deref();
+            let changed = (self.0.call_if::<Value>(Method::PATCH, &path, &change, etag)).await;
+            match changed {
+                Err(error) if error.kind == Kind::Busy && patience.wait().await => {}
+                changed => return changed.map(drop),
+            }
+            newer = Some(self.get(&seen.name).await?);
+        }
     }
 
     pub(crate) async fn grow(&self, disk: &Disk, size_bytes: u64) -> Result<()> {
@@ -328,11 +348,12 @@ impl Volumes {
             true => share.portals(Protocol::default(), &virtual_addresses)?,
             false => vec![share.sole_server(&virtual_addresses)?],
         };
-        if let Some(mut label) = share.label()
-            && label.server.replace(urls[0].clone()).as_ref() != Some(&urls[0])
-        {
-            self.relabel(share, &label).await?;
-        }
+        let with_server = |share: &Disk| {
+            let mut label = share.label()?;
+            let former = label.server.replace(urls[0].clone());
+            (former.as_ref() != Some(&urls[0])).then_some(label)
+        };
+        self.relabel(share, with_server).await?;
         Ok(Attachment {
             urls,
             protocol: Protocol::default(),

@@ -39,6 +39,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
             "-p",
             "no:cacheprovider",
             &file("test_walk.py"),
+            &file("test_conditions.py"),
         ])
     })?;
     let generated = step("run schemathesis", || {

@@ -1,6 +1,7 @@
 """The base of the REST modules: a client, and the comparison of wanted and current state.
 
 An option that is left out keeps its current value. Check mode sends only GET requests.
+A change names the entity tag of the state that it was compared with, so it undoes nobody else's.
 """
 
 from __future__ import annotations
@@ -27,6 +28,8 @@ Json = dict[str, Any]
 # With one second between attempts, this outlasts an election or a node's restart.
 ATTEMPTS = 15
 REQUEST_SECONDS = 60
+# Enough for the tasks of many hosts that change one object at once.
+COMPARISONS_MAX = 10
 # Options with a unit: the REST field of each, and its parser.
 QUANTITIES: dict[str, tuple[str, Callable[[str, str], int]]] = {
     "size": ("size_bytes", units.size),
@@ -53,6 +56,15 @@ COMMON_OPTIONS: Json = {
 }
 
 
+class Changed(Failure):
+    """The object is no longer as it was read."""
+
+
+def if_match(etag: str | None) -> dict[str, str]:
+    """The header that names a tag. A cluster of an earlier release gives none."""
+    return {"If-Match": etag} if etag else {}
+
+
 class Api:
     """A client of one node's REST API. It uses no proxy and follows no redirect."""
 
@@ -71,9 +83,16 @@ class Api:
         if not re.fullmatch(r"[!-~]+", self.token):
             raise Failure("api_token or api_token_file must hold one token")
 
-    def request(self, method: str, path: str, body: Json | None = None) -> Any:
+    def request(
+        self,
+        method: str,
+        path: str,
+        body: Json | None = None,
+        condition: dict[str, str] | None = None,
+    ) -> Any:
         """Returns the response, or None for a GET or DELETE of something that does not exist."""
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
+        headers |= condition or {}
         if method == "POST":
             headers["Idempotency-Key"] = uuid.uuid4().hex
         for _ in range(ATTEMPTS):
@@ -97,6 +116,8 @@ class Api:
                 cause = f"{problem.get('detail', error.reason)} ({error.code})"
                 if problem.get("code") == "not_found" and method in ("GET", "DELETE"):
                     return None
+                if error.code == 412:
+                    raise Changed(f"{method} {self.url}{path}: {cause}") from error
                 if error.code != 503 and problem.get("code") != "in_progress":
                     break
             except (OSError, HTTPException) as error:
@@ -171,6 +192,8 @@ class Resource:
         if self.name in ("", ".", ".."):
             raise Failure(f"{self.name!r} is not a usable name")
         self.path = f"/{self.collection}/{quote(self.name, safe=':')}"
+        # The entity tag of the object as it was last read or changed.
+        self.etag: str | None = None
         self.wanted: Json = {}
         for option in self.options:
             field, value = option, self.params[option]
@@ -194,7 +217,14 @@ class Resource:
 
     def read(self) -> Json | None:
         found: Json | None = self.api.request("GET", self.path)
+        self.etag = (found or {}).get("etag")
         return found
+
+    def change(self, method: str, path: str, body: Json | None = None) -> Any:
+        """Changes the object unless somebody else has since it was read."""
+        response = self.api.request(method, path, body, if_match(self.etag))
+        self.etag = (response or {}).get("etag")
+        return response
 
     def body(self, fields: Json) -> Json:
         """The request body that sets these fields."""
@@ -208,10 +238,10 @@ class Resource:
         return {"name": self.name, **self.body(given)}
 
     def update(self, changes: Json, current: Json) -> None:
-        self.api.request("PATCH", self.path, self.body(changes))
+        self.change("PATCH", self.path, self.body(changes))
 
     def delete(self, current: Json) -> None:
-        self.api.request("DELETE", self.path + ("?force=true" if self.params.get("force") else ""))
+        self.change("DELETE", self.path + ("?force=true" if self.params.get("force") else ""))
 
     def differs(self, field: str, current: Json) -> bool:
         return bool(self.wanted[field] != current.get(field))
@@ -240,29 +270,43 @@ class Resource:
 
     def reconcile(self) -> Json:
         """Brings the object to the wanted state, and returns the module's result."""
-        current, is_real = self.read(), not self.module.check_mode
-        before: Json = {}
-        after: Json = {}
+        current = self.read()
+        diff: Json = {"before": {}, "after": {}}
+        identity = (current or {}).get("id")
+        for remaining in reversed(range(COMPARISONS_MAX)):
+            try:
+                self._apply(current, diff)
+                break
+            except Changed:
+                # The task's own request may be the cause, if its first response was lost.
+                current = self.read()
+                if not remaining or (current or {}).get("id", identity) != identity:
+                    raise
+        changed = any(diff.values())
+        if changed and not self.module.check_mode:
+            current = self.read()
+        return {"changed": changed, "diff": diff, "resource": current}
+
+    def _apply(self, current: Json | None, diff: Json) -> None:
+        """Compares `current` with the wanted state, adds that to `diff`, and makes the change."""
+        is_real = not self.module.check_mode
         if self.params["state"] == "absent":
             if current is not None:
-                before = {"name": self.name}
+                diff["before"] = {"name": self.name}
                 if is_real:
                     self.delete(current)
         elif current is None:
             self.check_creation()
-            after = {"name": self.name, **self.wanted}
+            diff["after"] = {"name": self.name, **self.wanted}
             if is_real:
                 self.create()
         else:
-            after = self.changes(current)
-            before = {key: current.get(key) for key in after}
-            self.check(after, current)
-            if after and is_real:
-                self.update(dict(after), current)
-        changed = bool(before or after)
-        if changed and is_real:
-            current = self.read()
-        return {"changed": changed, "diff": {"before": before, "after": after}, "resource": current}
+            changes = self.changes(current)
+            diff["before"] |= {key: current.get(key) for key in changes}
+            diff["after"] |= changes
+            self.check(changes, current)
+            if changes and is_real:
+                self.update(dict(changes), current)
 
     @classmethod
     def main(cls) -> None:

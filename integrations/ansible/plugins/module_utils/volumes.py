@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from . import units
 from .errors import Failure
-from .rest import Json, Resource
+from .rest import Changed, Json, Resource
 
 # A shrink only deletes metadata, so even that of a large disk ends within this time.
 SHRINK_SECONDS = 3600
@@ -155,10 +155,18 @@ class Volume(WithPolicy):
         if "tenant" in changes:
             changes.update({flag: True for flag in HANDOVER if self.params[flag]})
         if changes:
-            self.api.request("PATCH", path, self.body(changes))
+            self.change("PATCH", path, self.body(changes))
         if size:
             body = {**size, "force": self.params["allow_shrink"]}
-            self._await(self.api.request("POST", f"{path}/resize", body))
+            if changes and not self.etag:
+                self._read_tag_after_task(current)
+            self._await(self.change("POST", f"{path}/resize", body))
+
+    def _read_tag_after_task(self, before: Json) -> None:
+        """A change that moves data answers with its task, which lacks the volume's new tag."""
+        now = self.read() or {}
+        if any(now.get(key) != before.get(key) for key in ("id", "size_bytes")):
+            raise Changed(f"{self.name} was resized or replaced while the task ran")
 
     def _await(self, response: Any) -> None:
         """Waits for the task, if the response is one."""

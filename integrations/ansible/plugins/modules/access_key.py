@@ -14,7 +14,7 @@ from urllib.parse import quote
 from ..module_utils.access import ANY
 from ..module_utils.errors import Failure
 from ..module_utils.key_file import saved_key_id, unused_name
-from ..module_utils.rest import Json, Resource
+from ..module_utils.rest import Json, Resource, if_match
 
 DOCUMENTATION = """
 module: access_key
@@ -144,7 +144,8 @@ class AccessKey(Resource):
             Path(temporary).unlink(missing_ok=True)
 
     def delete(self, current: Json) -> None:
-        self.api.request("DELETE", f"/keys/{quote(current['id'], safe='')}")
+        path = f"/keys/{quote(current['id'], safe='')}"
+        self.api.request("DELETE", path, condition=if_match(current.get("etag")))
 
 
 if __name__ == "__main__":

@@ -71,6 +71,7 @@ class BackupSchedule(Resource):
             is_inherited = kind == "disk" and item.get("class")
             if (item["kind"], item["name"]) == (kind, name) and not is_inherited:
                 self.stored_warning = item.get("warning")
+                self.etag = item.get("etag")
                 return dict(item["schedule"])
         return None
 
@@ -92,10 +93,10 @@ class BackupSchedule(Resource):
             )
 
     def create(self) -> None:
-        self.update(self.wanted, {})
+        self.api.request("PUT", self.path, self.wanted, {"If-None-Match": "*"})
 
     def update(self, changes: Json, current: Json) -> None:
-        self.api.request("PUT", self.path, {**current, **changes})
+        self.change("PUT", self.path, {**current, **changes})
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from ..module_utils.rest import Json
+from ..module_utils.rest import Json, if_match
 from ..module_utils.volumes import VOLUME_CONTROLS, VOLUME_OPTIONS, Volume, take
 
 DOCUMENTATION = """
@@ -54,11 +54,17 @@ class Bucket(Volume):
 
     def update(self, changes: Json, current: Json) -> None:
         if quotas := take(changes, "quota_bytes", "quota_objects"):
-            self.api.request("PATCH", self.path, quotas)
+            self.change("PATCH", self.path, quotas)
         if "versioning" in changes:
             body = {"enabled": changes.pop("versioning")}
             self.api.request("PUT", f"{self.path}/versioning", body)
-        super().update(changes, current)
+        if changes:
+            # Its disk has a tag of its own. The bucket's, read after it, shows that it is current.
+            bucket_tag = self.etag
+            disk = self.api.request("GET", self.path.replace("/buckets/", "/disks/", 1)) or {}
+            self.api.request("GET", self.path, condition=if_match(bucket_tag))
+            self.etag = disk.get("etag")
+            super().update(changes, current)
 
 
 if __name__ == "__main__":

@@ -39,10 +39,10 @@ class SnapshotSchedule(Resource):
         self.update(self.wanted, {})
 
     def update(self, changes: Json, current: Json) -> None:
-        self.api.request("PATCH", self.path, {"schedule": {**current, **changes}})
+        self.change("PATCH", self.path, {"schedule": {**current, **changes}})
 
     def delete(self, current: Json) -> None:
-        self.api.request("PATCH", self.path, {"schedule": None})
+        self.change("PATCH", self.path, {"schedule": None})
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ import json
 import logging
 import ssl
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -26,6 +26,8 @@ RESPONSE_TIMEOUT_SECONDS = 90.0
 PAUSE_SECONDS = 1.0
 # Far above the status of a cluster with the most disks.
 RESPONSE_BYTES_MAX = 64 << 20
+# The code of a request whose entity tag is no longer the object's.
+STALE = "stale"
 
 
 class ApiError(Exception):
@@ -62,7 +64,21 @@ class Client:
         self._retry_seconds = retry_seconds
         self._preferred = 0
 
-    def request(self, method: str, path: str, body: Json | None = None) -> Json:
+    def update(self, path: str, seen: Json, change: Callable[[Json], Json]) -> None:
+        """Patches the object `seen` with what `change` makes of it, and loses no other change."""
+        deadline = time.monotonic() + self._retry_seconds
+        while True:
+            try:
+                self.request("PATCH", path, change(seen), seen.get("etag"))
+                return
+            except ApiError as error:
+                if error.code != STALE or time.monotonic() >= deadline:
+                    raise
+            seen = self.request("GET", path)
+
+    def request(
+        self, method: str, path: str, body: Json | None = None, etag: str | None = None
+    ) -> Json:
         """Asks each node in turn, starting with the one that answered last."""
         deadline = time.monotonic() + self._retry_seconds
         count, first = len(self._urls), self._preferred
@@ -74,7 +90,7 @@ class Client:
                 time.sleep(PAUSE_SECONDS)
             index = (first + attempt) % count
             try:
-                answer = self._send(self._urls[index], method, path, body)
+                answer = self._send(self._urls[index], method, path, body, etag)
             except _Transient as error:
                 failures[self._urls[index]] = error
             else:
@@ -83,7 +99,7 @@ class Client:
         reasons = "; ".join(f"{url}: {error}" for url, error in failures.items())
         raise ApiError("unreachable", f"no node of the cluster can answer: {reasons}")
 
-    def _send(self, url: str, method: str, path: str, body: Json | None) -> Json:
+    def _send(self, url: str, method: str, path: str, body: Json | None, etag: str | None) -> Json:
         parts = urlsplit(url)
         connection = (
             http.client.HTTPSConnection(
@@ -93,6 +109,8 @@ class Client:
             else http.client.HTTPConnection(parts.netloc, timeout=CONNECT_TIMEOUT_SECONDS)
         )
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
+        if etag:
+            headers["If-Match"] = etag
         try:
             connection.connect()
             connection.sock.settimeout(RESPONSE_TIMEOUT_SECONDS)
@@ -122,6 +140,8 @@ def _decode(status: int, text: bytes) -> Json:
     if 200 <= status < 300:
         return answer
     code, detail = str(answer.get("code")), str(answer.get("detail"))
+    if status == http.client.PRECONDITION_FAILED:
+        raise ApiError(STALE, detail)
     if status >= 500 or code in ("changed", "too_many_connections"):
         raise _Transient(code, detail)
     raise ApiError(code, detail)

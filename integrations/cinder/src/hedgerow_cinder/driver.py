@@ -359,8 +359,7 @@ class HedgerowDriver(driver.ISCSIDriver):
             with _reported("needs_upgrade"):
                 paths = self._api.request("GET", f"{_path(volume)}/paths")["paths"]
             url = urlsplit(_choose_url(volume, disk, paths))
-            access = _masked(_admitted(disk) | {initiator})
-            self._api.request("PATCH", _path(volume), {"access": access})
+            self._admit(volume, disk, lambda admitted: admitted | {initiator})
         _, target, lun = url.path.split("/")
         method, user, secret = volume.provider_auth.split()
         data = {
@@ -396,6 +395,11 @@ class HedgerowDriver(driver.ISCSIDriver):
         if connector and len(users) > 1:
             return
         with coordination.COORDINATOR.get_lock(LOCK + volume.id):
-            admitted = _admitted(self._api.request("GET", _path(volume)))
-            access = _masked(admitted - {initiator} if connector else set())
-            self._api.request("PATCH", _path(volume), {"access": access})
+            disk = self._api.request("GET", _path(volume))
+            self._admit(volume, disk, lambda hosts: hosts - {initiator} if connector else set())
+
+    def _admit(
+        self, volume: objects.Volume, disk: Json, edit: Callable[[set[str]], set[str]]
+    ) -> None:
+        """Edits the hosts that `disk` admits. Another Cinder service may not share the lock."""
+        self._api.update(_path(volume), disk, lambda now: {"access": _masked(edit(_admitted(now)))})

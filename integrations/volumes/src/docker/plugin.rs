@@ -125,14 +125,17 @@ impl Plugin {
                 "its disk has a description in place of the list of its hosts",
             ));
         };
-        let count = label.hosts.len();
         label.hosts.retain(|host| host != self.host_name());
         if label.hosts.is_empty() {
             return Ok(());
         }
-        if label.hosts.len() < count {
-            self.volumes.relabel(disk, &label).await?;
-        }
+        let without_host = |disk: &Disk| {
+            let mut label = label_of(name, disk)?;
+            let place = label.hosts.iter().position(|it| it == self.host_name())?;
+            label.hosts.remove(place);
+            Some(label)
+        };
+        self.volumes.relabel(disk, without_host).await?;
         let hosts = label.hosts.join(", ");
         Err(kept(&format!("it has not been removed on {hosts}")))
     }
@@ -140,12 +143,11 @@ impl Plugin {
     /// Records in the cluster that this host uses the volume.
     async fn join(&self, name: &str, disk: &str) -> Result<()> {
         let disk = self.volumes.get(disk).await?;
-        if let Some(mut label) = label_of(name, &disk)
-            && label.add_host(self.host_name())
-        {
-            self.volumes.relabel(&disk, &label).await?;
-        }
-        Ok(())
+        let with_host = |disk: &Disk| {
+            let mut label = label_of(name, disk)?;
+            label.add_host(self.host_name()).then_some(label)
+        };
+        self.volumes.relabel(&disk, with_host).await
     }
 
     /// A volume in the catalogue exists until the cluster says otherwise. Its mount then fails, with

@@ -49,7 +49,8 @@ def add(content: Any, node: Node, token: str, request: Request) -> None:
     admitted = disk["access"]["initiators"]
     if admitted or disk.get("closed"):
         initiators = sorted({*admitted, *(adapter.iScsiName for adapter in adapters)})
-        node.request("PATCH", path, token, {"access": {"initiators": initiators}})
+        change = {"access": {"initiators": initiators}}
+        node.request("PATCH", path, token, change, disk.get("etag", ""))
     is_empty = node.request("GET", f"{path}/space", token)["mapped_bytes"] == 0
     for host, adapter in zip(hosts, adapters, strict=True):
         lun = _connect(host, adapter, url, login)

@@ -27,10 +27,14 @@ class Node:
         self.certificate: bytes | None = None
         self._tls = tls
 
-    def request(self, method: str, path: str, token: str = "", body: Json | None = None) -> Json:
+    def request(
+        self, method: str, path: str, token: str = "", body: Json | None = None, etag: str = ""
+    ) -> Json:
         headers = {"Content-Type": "application/json"}
         if token:
             headers["Authorization"] = f"Bearer {token}"
+        if etag:
+            headers["If-Match"] = etag
         try:
             connection = self._connect()
             connection.request(method, path, json.dumps(body) if body else None, headers)

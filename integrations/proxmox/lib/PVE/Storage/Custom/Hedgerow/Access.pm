@@ -51,10 +51,12 @@ sub grant ($self, $disk, @portals) {
         my @present = sort map { _plain($_) } $disk->{access}{ip_ranges}->@*;
         my @wanted  = $self->_wanted($disk, @present);
         return if "@present" eq "@wanted";
-        $api->call('PATCH', $path, json => { access => { ip_ranges => \@wanted } });
+        my $change = { access => { ip_ranges => \@wanted } };
+        my $answer = $api->ask('PATCH', $path, json => $change, if_match => $disk);
+        $api->check($answer, 'changed');
 
         # All hosts send the same configured ranges, which the cluster may spell differently.
-        return if $self->{settings}->ip_ranges;
+        return if $self->{settings}->ip_ranges && !$answer->{code};
         $disk = $api->call('GET', $path);
     }
     return $self->{settings}->fail("the IP ranges of $disk->{name} keep changing");

@@ -121,6 +121,7 @@ sub check ($self, $answer, @tolerated) {
 # node gave a final answer, and otherwise the API's. Options:
 #
 #   query, headers  hashes
+#   if_match        the object as it was read; the code is `changed` if it is no longer so
 #   json, bytes     the request's body
 #   is_raw          the answer's body is bytes, and one node at a time is asked for it
 #   is_keyed        every attempt has the same idempotency key
@@ -148,6 +149,8 @@ sub _request ($self, $method, $path, $options) {
         'Authorization' => 'Bearer ' . $self->{settings}->token,
         'Content-Type'  => $options->{json} ? 'application/json' : 'application/octet-stream',
     );
+    my $etag = ($options->{if_match} // {})->{etag};
+    $headers{'If-Match'}        = $etag          if $etag;
     $headers{'Idempotency-Key'} = random_hex(16) if $options->{is_keyed};
     return {
         method    => $method,

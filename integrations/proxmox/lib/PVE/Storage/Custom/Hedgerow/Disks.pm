@@ -77,12 +77,13 @@ sub remove_if_unused ($self, $name, $seconds) {
 }
 
 sub rename_to ($self, $name, $new_name) {
-    my $id = $self->get($name)->{id};
+    my $disk = $self->get($name);
     $self->{settings}->fail("the disk $new_name already exists") if $self->find($new_name);
     my $path    = route('disks', $name, 'rename');
-    my $answer  = $self->_when_released($name, 'POST', $path, json => { name => $new_name });
+    my @options = (json => { name => $new_name }, if_match => $disk);
+    my $answer  = $self->_when_released($name, 'POST', $path, @options);
     my $renamed = $answer->{code} && $self->find($new_name);
-    $self->{api}->check($answer) if !$renamed || $renamed->{id} != $id;
+    $self->{api}->check($answer) if !$renamed || $renamed->{id} != $disk->{id};
     return;
 }
 
