@@ -45,7 +45,7 @@ pub(super) fn order(lab: &mut Lab) -> anyhow::Result<()> {
     // A reboot: the guest's last write comes first, and the node is in maintenance until it is back.
     lab.cluster
         .wait_until("status", |it| it["health"] == "ok")?;
-    guest.run("server_power_off; server_await_off 'node-4 is in maintenance for 15min'")?;
+    guest.run("server_power_off; server_await_off 'node-4 is in maintenance for 15m'")?;
     expect_maintenance(lab, true)?;
 
     // A power-up, at which this server is the first.
