@@ -71,6 +71,12 @@ impl Job {
                     ("keep_last", number(rule.keep_last.map(u64::from))),
                     ("keep_within_seconds", number(rule.keep_within_seconds)),
                     ("disk", rule.disk.clone()),
+                    ("cluster", rule.cluster.clone()),
+                    (
+                        "disk_ids",
+                        (!rule.disk_ids.is_empty()).then(|| format!("{:?}", rule.disk_ids)),
+                    ),
+                    ("made_by", rule.made_by.clone()),
                     ("dry_run", flag(rule.dry_run)),
                 ],
             ),

@@ -78,6 +78,8 @@ pub struct Backup {
     pub master_key: Option<String>,
     /// Bytes that the cluster had lost when it was made. They may read as zeros.
     pub lost_bytes: u64,
+    /// `manual`, or the `mark` of the schedule that made it; `null` if 1.0.0 or an earlier release did.
+    pub made_by: Option<String>,
 }
 
 /// A backup as the repository has it.
@@ -132,6 +134,7 @@ impl Item {
             policy: manifest.map(|known| known.disk.policy.clone()),
             erasure: manifest.and_then(|known| known.disk.erasure.as_ref()?.parse().ok()),
             lost_bytes: manifest.and_then(|known| known.lost_bytes).unwrap_or(0),
+            made_by: manifest.and_then(|known| known.made_by.clone()),
             bucket: manifest.is_some_and(|known| known.bucket.is_some()),
             share: manifest.is_some_and(|known| known.share.is_some()),
             master_key: manifest

@@ -18,7 +18,7 @@ use crate::copy::{Run, Transferred};
 use crate::keys::{self, MaybeCipher};
 use crate::lock::{Lock, Mode};
 use crate::manifest::{
-    EXTENDED_VERSION, FORMAT_VERSION, HOST_LOGINS_VERSION, MANIFEST_BYTES_MAX, Manifest,
+    EXTENDED_VERSION, FORMAT_VERSION, HOST_LOGINS_VERSION, MANIFEST_BYTES_MAX, MANUAL, Manifest,
     OPTIONS_VERSION, SHARE_VERSION, SourceBucket, SourceDisk, SourceShare, SourceSnapshot,
     Unfinished, backup_id, image_bytes,
 };
@@ -109,6 +109,7 @@ struct Job<'a> {
     bucket: Option<SourceBucket>,
     cipher: MaybeCipher,
     skips_lost: bool,
+    made_by: &'a str,
     /// Of the chosen snapshot, if they are skipped or were in some earlier backup.
     lost: Vec<DamagedBytes>,
     /// The name of our holds, and the start of the names of the snapshots that we take.
@@ -146,15 +147,17 @@ impl Repository {
         options: BackupOptions,
         progress: &Progress,
     ) -> Result<CreatedBackup> {
-        self.create_boxed(client, new, options, progress).await
+        self.create_boxed(client, new, (options, MANUAL), progress)
+            .await
     }
 
+    /// `made_by` is the maker's mark.
     #[inline(never)]
-    fn create_boxed<'a>(
+    pub(crate) fn create_boxed<'a>(
         &'a self,
         client: &'a AdminClient,
         new: &'a NewBackup,
-        options: BackupOptions,
+        (options, made_by): (BackupOptions, &'a str),
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<CreatedBackup>> {
         Box::pin(async move {
@@ -208,6 +211,7 @@ impl Repository {
                     bucket,
                     cipher,
                     skips_lost: options.skip_lost,
+                    made_by,
                     lost: Vec::new(),
                     hold,
                     marks,
@@ -314,13 +318,18 @@ impl Job<'_> {
         if !existed {
             self.find_lost(&snapshot).await?;
         }
-        let (manifest, transferred, resumed) = match existing {
+        let (mut manifest, transferred, resumed) = match existing {
             Some(manifest) => (manifest, Transferred::default(), false),
             None => self.copy(&snapshot, new.full).await?,
         };
         self.progress.doing("finishing the backup");
         let store = &self.repository.store;
-        if !existed {
+        // What somebody has asked for is never a schedule's to delete, whoever began it.
+        let is_claimed = self.made_by == MANUAL && manifest.made_by.as_deref() != Some(MANUAL);
+        if is_claimed {
+            manifest.made_by = Some(MANUAL.to_owned());
+        }
+        if !existed || is_claimed {
             let file = manifest.encode();
             if file.len() > MANIFEST_BYTES_MAX {
                 return Err(BackupError::invalid(
@@ -460,6 +469,7 @@ impl Job<'_> {
             version: self.version(snapshot),
             lost_bytes: self.lost_bytes(),
             corrupt_bytes: None,
+            made_by: Some(self.made_by.to_owned()),
             bucket: self.bucket.clone(),
             share: snapshot.is_share.then_some(SourceShare { size_bytes }),
             encryption: None,

@@ -2,10 +2,11 @@
 //!
 //! Invariant: if a rule removes a good backup of a disk, it keeps a good one. Damage that nobody
 //! has found yet is no exception: what a kept backup does not share with a removed one is read
-//! first.
+//! first. A schedule removes and counts only the backups that have its mark.
 
 use std::collections::BTreeMap;
 
+use hedgerow_admin::ScheduledBackup;
 use hedgerow_env::{BoxFuture, ByteCount};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -13,9 +14,9 @@ use utoipa::ToSchema;
 use crate::catalog::{BACKUPS, COMPLETED, Item, UNFINISHED};
 use crate::collect::check_readable;
 use crate::lock::{Lock, Mode};
-use crate::manifest::id_parts;
+use crate::manifest::{MANUAL, UNMARKED, id_parts};
 use crate::verify::Checker;
-use crate::{Backup, BackupError, Progress, Repository, Result};
+use crate::{BackupError, Progress, Repository, Result};
 
 /// Which backups of each disk to keep. One that either limit covers is kept, and so is always the
 /// newest good one.
@@ -30,9 +31,68 @@ pub struct ExpiryRule {
     /// Expire only the backups of the disks of this name.
     #[schema(pattern = "^[a-z0-9.-]{1,128}$")]
     pub disk: Option<String>,
+    /// Expire only the backups of the cluster with this id.
+    pub cluster: Option<String>,
+    /// Expire only the backups of that cluster's disks with these ids, under any name.
+    #[serde(default)]
+    pub disk_ids: Vec<u64>,
+    /// Delete only the backups with this maker's mark: `manual`, that of a schedule, or `none` for
+    /// those without one. The others still count towards `keep_last`.
+    #[schema(pattern = "^(manual|none|schedule:.+|class:.+)$")]
+    pub made_by: Option<String>,
     /// Only report which backups would be deleted.
     #[serde(default)]
     pub dry_run: bool,
+}
+
+/// Who applies a rule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// A command or a request.
+    Request,
+    /// The schedule with the rule's mark. It knows its disk by id, and ignores backups of others.
+    Schedule,
+    /// A schedule that is to delete no backup. It still frees chunks.
+    Paused,
+}
+
+impl Scope {
+    /// Whether `rule` counts a backup with this mark.
+    pub(crate) fn counts(self, rule: &ExpiryRule, made_by: Option<&str>) -> bool {
+        match self {
+            Self::Request => true,
+            Self::Schedule => rule.may_delete(made_by),
+            Self::Paused => false,
+        }
+    }
+}
+
+/// What a rule goes by, of one backup.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Candidate<'a> {
+    pub(crate) taken_ms: u64,
+    /// No damage is known.
+    pub(crate) is_good: bool,
+    /// It is good, and has no zeros for lost data.
+    pub(crate) is_whole: bool,
+    pub(crate) made_by: Option<&'a str>,
+}
+
+impl Item {
+    /// Ascends with the snapshots of one disk.
+    pub(crate) fn position(&self) -> (u64, u64) {
+        let known = self.manifest.as_ref().map(|known| &known.snapshot);
+        known.map_or((0, 0), |snapshot| (snapshot.id, snapshot.created_ms))
+    }
+
+    pub(crate) fn candidate(&self) -> Candidate<'_> {
+        Candidate {
+            taken_ms: self.position().1,
+            is_good: self.good().is_some(),
+            is_whole: (self.good()).is_some_and(|known| known.lost_bytes.unwrap_or(0) == 0),
+            made_by: (self.manifest.as_ref()).and_then(|known| known.made_by.as_deref()),
+        }
+    }
 }
 
 /// What a deletion or an expiry did.
@@ -63,11 +123,38 @@ impl Removal {
 }
 
 impl ExpiryRule {
+    /// The rule by which `job`, of the cluster with this id, expires its backups.
+    pub(crate) fn of_job(job: &ScheduledBackup, cluster: &str) -> Self {
+        Self {
+            keep_last: job.schedule.keep_last,
+            keep_within_seconds: job.schedule.keep_within_seconds,
+            disk: job.disk_id.map(|_| job.name.clone()),
+            cluster: Some(cluster.to_owned()),
+            disk_ids: Vec::from_iter(job.disk_id),
+            made_by: Some(job.mark.clone().expect("a job has a mark")),
+            dry_run: false,
+        }
+    }
+
     /// Checks that it has a limit.
     ///
     /// # Errors
-    /// It has none, or would keep nothing.
+    /// It has none, would keep nothing, or names its backups wrongly.
     pub fn check(&self) -> Result<()> {
+        if !self.disk_ids.is_empty() && self.cluster.is_none() {
+            return Err(BackupError::invalid(
+                "a disk's id is unique only in its cluster: give the cluster's id too",
+            ));
+        }
+        let is_mark = |mark: &str| match mark.split_once(':') {
+            Some((kind, _)) => matches!(kind, "schedule" | "class"),
+            None => matches!(mark, MANUAL | UNMARKED),
+        };
+        if !self.made_by.as_deref().is_none_or(is_mark) {
+            return Err(BackupError::invalid(
+                "a maker is `manual`, `none`, or a schedule's mark from `hedgerow backup list`",
+            ));
+        }
         match (self.keep_last, self.keep_within_seconds) {
             (Some(0), _) => Err(BackupError::invalid(
                 "keep at least 1 backup; `hedgerow backup delete` removes a disk's last one",
@@ -77,6 +164,35 @@ impl ExpiryRule {
             )),
             _ => Ok(()),
         }
+    }
+
+    pub(crate) fn may_delete(&self, made_by: Option<&str>) -> bool {
+        (self.made_by.as_deref()).is_none_or(|mark| mark == made_by.unwrap_or(UNMARKED))
+    }
+
+    /// Whether `item` is of a cluster and a disk whose ids it names, if it names any.
+    fn has_source_of(&self, item: &Item) -> bool {
+        item.manifest.as_ref().is_some_and(|known| {
+            (self.cluster.iter()).all(|cluster| *cluster == known.disk.cluster)
+                && (self.disk_ids.is_empty() || self.disk_ids.contains(&known.disk.id))
+        })
+    }
+
+    /// Which of a disk's backups to keep; they are given by falling snapshot id. Also the one that is
+    /// kept only because it is the newest whole one.
+    pub(crate) fn select(
+        &self,
+        backups: &[Candidate<'_>],
+        now_ms: u64,
+    ) -> (Vec<bool>, Option<usize>) {
+        let facts = Vec::from_iter(backups.iter().map(|it| (it.taken_ms, it.is_good)));
+        let mut keeps = self.keeps_by_id_or_time(&facts, now_ms);
+        for (is_kept, backup) in keeps.iter_mut().zip(backups) {
+            *is_kept |= !self.may_delete(backup.made_by);
+        }
+        let spared = (backups.iter().position(|it| it.is_whole))
+            .filter(|newest| !std::mem::replace(&mut keeps[*newest], true));
+        (keeps, spared)
     }
 
     /// Which of a disk's backups to keep. They are given newest first, as (time, is good).
@@ -151,22 +267,23 @@ impl Repository {
     /// # Errors
     /// A manifest or a page is unreadable, another job uses the repository, or the store fails.
     pub async fn expire(&self, rule: &ExpiryRule, progress: &Progress) -> Result<Removal> {
-        self.expire_boxed(rule, None, true, progress).await
+        self.expire_boxed(rule, Scope::Request, true, progress)
+            .await
     }
 
-    /// With `like`, only among the backups of that one's disk and cluster. Chunks stay unless it `collects`.
+    /// Chunks stay unless it `collects`.
     #[inline(never)]
     pub(crate) fn expire_boxed<'a>(
         &'a self,
         rule: &'a ExpiryRule,
-        like: Option<&'a Backup>,
+        scope: Scope,
         collects: bool,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Removal>> {
         Box::pin(async move {
             rule.check()?;
             self.require().await?;
-            let plan = self.plan_expiry((rule, like), collects, progress);
+            let plan = self.plan_expiry((rule, scope), collects, progress);
             if rule.dry_run {
                 return self
                     .reading("an expiry's dry run", progress, Box::pin(plan))
@@ -190,7 +307,7 @@ impl Repository {
     /// The backups that are to go. If it `reads_all` manifests, an unreadable one of any disk stops it.
     async fn plan_expiry(
         &self,
-        (rule, like): (&ExpiryRule, Option<&Backup>),
+        (rule, scope): (&ExpiryRule, Scope),
         reads_all: bool,
         progress: &Progress,
     ) -> Result<Removal> {
@@ -199,10 +316,11 @@ impl Repository {
             .await?;
         check_readable(&items)?;
         let is_wanted = |item: &Item| rule.disk.iter().all(|name| name == item.disk_name());
-        // With `like` the disk is known by its id, so its backups under a former name count too.
-        items.retain(|item| item.is_finished && (like.is_some() || is_wanted(item)));
-        let source = |backup: &Backup| (backup.cluster.clone(), backup.disk_id);
-        items.retain(|item| like.is_none_or(|like| source(like) == source(&item.report())));
+        // A schedule knows its disk by id, so its backups under a former name count too.
+        items.retain(|item| item.is_finished && (scope != Scope::Request || is_wanted(item)));
+        items.retain(|item| {
+            rule.has_source_of(item) && scope.counts(rule, item.candidate().made_by)
+        });
         let mut checker = Checker::new(self, progress).await?;
         self.apply_marks(&mut items, &checker.marks).await?;
         let mut disks = BTreeMap::<_, Vec<Item>>::new();
@@ -229,27 +347,17 @@ impl Repository {
         checker: &mut Checker<'_>,
         removal: &mut Removal,
     ) -> Result<()> {
-        let snapshot = |item: &Item| {
-            let known = item.manifest.as_ref().map(|known| &known.snapshot);
-            known.map_or((0, 0), |snapshot| (snapshot.id, snapshot.created_ms))
-        };
-        items.sort_by_key(|item| std::cmp::Reverse(snapshot(item)));
+        items.sort_by_key(|item| std::cmp::Reverse(item.position()));
         // Each further round follows one more backup that was found damaged.
         'plan: loop {
-            let facts = (items.iter()).map(|item| (snapshot(item).1, item.good().is_some()));
-            let mut keeps = rule.keeps_by_id_or_time(
-                &facts.collect::<Vec<_>>(),
-                self.env.cluster_time().earliest.0,
-            );
-            let is_whole = |item: &Item| item.good().is_some() && item.report().lost_bytes == 0;
-            let spared = (items.iter().position(is_whole))
-                .filter(|newest| !std::mem::replace(&mut keeps[*newest], true));
+            let candidates = Vec::from_iter(items.iter().map(Item::candidate));
+            let (keeps, spared) = rule.select(&candidates, self.env.cluster_time().earliest.0);
             let (kept, removed): (Vec<usize>, Vec<usize>) =
                 (0..items.len()).partition(|index| keeps[*index]);
-            // The oldest shares most with those that go.
-            let survivor = kept
-                .into_iter()
-                .rfind(|index| items[*index].good().is_some());
+            // The oldest shares most with those that go. One with zeros replaces no whole one.
+            let survivor = (kept.into_iter())
+                .filter(|index| candidates[*index].is_good)
+                .max_by_key(|index| (candidates[*index].is_whole, *index));
             for &index in &removed {
                 let (Some(survivor), Some(old)) = (survivor, items[index].good()) else {
                     continue;

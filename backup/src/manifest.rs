@@ -27,6 +27,10 @@ pub(crate) const OPTIONS_VERSION: u32 = 4;
 pub(crate) const BUCKET_KEY_VERSION: u32 = 5;
 /// Of a disk or share that demands TLS or an NVMe secret, which an earlier release would restore without.
 pub(crate) const HOST_LOGINS_VERSION: u32 = 6;
+/// The mark of a backup that a command or a request has made.
+pub(crate) const MANUAL: &str = "manual";
+/// Stands for the mark of a backup that has none.
+pub(crate) const UNMARKED: &str = "none";
 /// A leaf page lists the chunks of this many bytes: at most 1,024 lines.
 pub(crate) const LEAF_BYTES: u64 = CHUNK_BYTES << 10;
 /// An index page lists the leaf pages of this many bytes: at most 1,024 lines.
@@ -242,6 +246,9 @@ pub(crate) struct Manifest {
     /// The part of `lost_bytes` that was corrupt, and not marked as lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) corrupt_bytes: Option<u64>,
+    /// Its maker's mark: [`MANUAL`], or that of a schedule. Absent from the backups of 1.0.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) made_by: Option<String>,
 }
 
 impl Manifest {

@@ -14,11 +14,12 @@ use hedgerow_protocol::{DumpPage, ROOT_GROUP, WrappedBackupKey, decode, encode};
 use serde::{Deserialize, Serialize};
 
 use crate::cipher::Cipher;
+use crate::expire::Scope;
 use crate::lock::Mode;
-use crate::manifest::{Protection, compact_time};
+use crate::manifest::{MANUAL, Protection, compact_time};
 use crate::object::{Hash, STORED_BYTES_MAX, is_hex, unhex};
 use crate::repository::SMALL_FILE_BYTES_MAX;
-use crate::{BackupError, ExpiryRule, Progress, Repository, Result};
+use crate::{BackupError, ExpiryRule, Progress, Removal, Repository, Result};
 
 /// The folder of the manifests.
 const MANIFESTS: &str = "metadata";
@@ -73,6 +74,9 @@ struct Manifest {
     #[serde(flatten)]
     contents: Contents,
     encryption: Protection,
+    /// Outside of the MAC, so that 1.0.0 can still verify it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    made_by: Option<String>,
 }
 
 /// A backup of a cluster's metadata. What only its manifest says is `None` if that is unreadable.
@@ -91,6 +95,8 @@ pub struct MetadataBackup {
     pub master_key: Option<String>,
     /// Why it is damaged.
     pub problem: Option<String>,
+    /// `manual`, or the mark of the schedule that made it; `None` if 1.0.0 or an earlier release did.
+    pub made_by: Option<String>,
     /// Whether its key shows that an admin made it. Known only once it is staged for a recovery.
     #[serde(skip)]
     pub is_of_admin: bool,
@@ -108,6 +114,7 @@ impl MetadataBackup {
             stored_bytes: contents.map(|it| it.stored_bytes),
             master_key: manifest.ok().map(|it| it.encryption.master_key.clone()),
             problem: manifest.err().map(ToString::to_string),
+            made_by: manifest.ok().and_then(|it| it.made_by.clone()),
             is_of_admin: false,
             taken: WallTime(contents.map_or(0, |it| it.taken_ms)),
         }
@@ -121,6 +128,11 @@ fn lineage(id: &str) -> Option<&str> {
         .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let (digits, _) = id.split_once('_')?;
     (is_plain && digits.len() == LINEAGE_DIGITS && is_hex(digits)).then_some(digits)
+}
+
+/// The start of the ids of a cluster's backups. The cluster's own id is a letter and 32 digits.
+fn lineage_of_cluster(cluster: &str) -> String {
+    cluster.chars().skip(1).take(LINEAGE_DIGITS).collect()
 }
 
 fn damaged(id: &str, cause: &str) -> BackupError {
@@ -166,6 +178,16 @@ impl Repository {
         client: &'a AdminClient,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<MetadataBackup>> {
+        self.back_up_metadata_as(client, MANUAL, progress)
+    }
+
+    /// `made_by` is the maker's mark.
+    pub(crate) fn back_up_metadata_as<'a>(
+        &'a self,
+        client: &'a AdminClient,
+        made_by: &'a str,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<MetadataBackup>> {
         Box::pin(async move {
             progress.doing("preparing the backup");
             let cluster = client.cluster_id().await?;
@@ -175,8 +197,7 @@ impl Repository {
                 self.refuse_if_expected()?;
                 self.new_id(progress).await?;
             }
-            // The id is a letter and 32 digits.
-            let digits: String = cluster.chars().skip(1).take(LINEAGE_DIGITS).collect();
+            let digits = lineage_of_cluster(&cluster);
             let mode = Mode::Backup(format!("{digits}/metadata"));
             let lock = &self
                 .lock(mode, "a backup of the metadata", progress)
@@ -203,6 +224,7 @@ impl Repository {
                     Manifest {
                         contents,
                         encryption,
+                        made_by: Some(made_by.to_owned()),
                     },
                 );
                 let line =
@@ -387,6 +409,7 @@ impl Repository {
             let Manifest {
                 contents,
                 encryption,
+                ..
             } = &manifest;
             let wrapped = WrappedBackupKey {
                 master: encryption.master_key.clone(),
@@ -421,28 +444,87 @@ impl Repository {
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Vec<String>>> {
         Box::pin(async move {
+            let rule = ExpiryRule {
+                cluster: newest.cluster.clone(),
+                ..rule.clone()
+            };
+            let expiry = self.expire_metadata_in(Scope::Request, Some(&newest.id), &rule, progress);
+            Ok(expiry.await?.deleted)
+        })
+    }
+
+    /// Deletes those of the metadata backups of `rule`'s cluster that it does not keep.
+    ///
+    /// # Errors
+    /// The rule names no cluster or keeps nothing, the newest backup is damaged, or the store fails.
+    #[must_use]
+    pub fn expire_cluster_metadata<'a>(
+        &'a self,
+        rule: &'a ExpiryRule,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Removal>> {
+        self.expire_metadata_in(Scope::Request, None, rule, progress)
+    }
+
+    /// The backup `newest` counts as the newest, whatever the clocks said.
+    pub(crate) fn expire_metadata_in<'a>(
+        &'a self,
+        scope: Scope,
+        newest: Option<&'a str>,
+        rule: &'a ExpiryRule,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Removal>> {
+        Box::pin(async move {
             rule.check()?;
-            let digits = lineage(&newest.id).unwrap_or_default();
+            let unnamed = || BackupError::invalid("name the cluster whose metadata backups expire");
+            let digits = &lineage_of_cluster(rule.cluster.as_deref().ok_or_else(unnamed)?);
+            self.require().await?;
+            let plan = self.plan_metadata_expiry(scope, newest, rule, progress);
+            if rule.dry_run {
+                return plan.await;
+            }
             let mode = Mode::Backup(format!("{digits}/metadata"));
             let lock = &self.lock(mode, "an expiry of metadata", progress).await?;
             let work = async move {
-                let mut backups = self.list_metadata(false, progress).await?;
-                backups.retain(|backup| backup.cluster == newest.cluster);
-                backups.sort_by_key(|it| std::cmp::Reverse((it.id == newest.id, it.taken)));
-                let facts = backups.iter().map(|it| (it.taken.0, it.problem.is_none()));
-                let keeps = rule.keeps(facts, self.env.cluster_time().earliest.0);
-                let gone = backups
-                    .into_iter()
-                    .zip(keeps)
-                    .filter(|(_, is_kept)| !is_kept);
-                let ids = Vec::from_iter(gone.map(|(backup, _)| backup.id));
-                for id in &ids {
+                let removal = plan.await?;
+                for id in &removal.deleted {
                     self.store.delete(&format!("{MANIFESTS}/{id}")).await?;
                 }
-                self.remove_stray_parts(digits).await.map(|()| ids)
+                self.remove_stray_parts(digits).await.map(|()| removal)
             };
             lock.during(Box::pin(work)).await
         })
+    }
+
+    /// The backups that are to go. Before any does, the newest is read, since it may be the only one left.
+    async fn plan_metadata_expiry(
+        &self,
+        scope: Scope,
+        newest: Option<&str>,
+        rule: &ExpiryRule,
+        progress: &Progress,
+    ) -> Result<Removal> {
+        let mut backups = self.list_metadata(false, progress).await?;
+        backups
+            .retain(|it| it.cluster == rule.cluster && scope.counts(rule, it.made_by.as_deref()));
+        backups.sort_by_key(|it| std::cmp::Reverse((Some(it.id.as_str()) == newest, it.taken)));
+        let facts = backups.iter().map(|it| (it.taken.0, it.problem.is_none()));
+        let keeps = rule.keeps(facts, self.env.cluster_time().earliest.0);
+        let mut removal = Removal {
+            dry_run: rule.dry_run,
+            ..Removal::default()
+        };
+        for (backup, is_kept) in backups.iter().zip(keeps) {
+            if !is_kept && rule.may_delete(backup.made_by.as_deref()) {
+                removal.deleted.push(backup.id.clone());
+                removal.freed_bytes += backup.stored_bytes.filter(|_| !rule.dry_run).unwrap_or(0);
+            }
+        }
+        if !removal.deleted.is_empty() {
+            let survivor = self.metadata_manifest(&backups[0].id).await?;
+            self.read_parts(&survivor.contents, None, progress).await?;
+        }
+        Ok(removal)
     }
 
     /// Deletes a cluster's parts that have no manifest. Needs that cluster's lock.

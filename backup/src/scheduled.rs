@@ -1,6 +1,6 @@
 //! Runs scheduled backups in a node's process, one at a time, under leases from the cluster.
 //!
-//! Invariants: old backups are deleted only after a good one; a job whose lease has ended stops.
+//! Invariants: old backups are deleted only after a good one, and by the schedule as it is then; a job whose lease has ended stops.
 //! Does not: decide what is due (the node does), or keep anything: the next attempt, on any node, goes on
 //! from the repository's checkpoint.
 
@@ -8,10 +8,11 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use hedgerow_admin::{AdminClient, ErrorCode};
+use hedgerow_admin::{AdminClient, ErrorCode, ScheduledBackup};
 use hedgerow_env::{BoxFuture, Env, WallTime, event};
 use hedgerow_protocol::{BackupJob, BackupOutcome, BackupScheduleReply, BackupSubject};
 
+use crate::expire::Scope;
 use crate::{
     Backup, BackupError, BackupOptions, BackupState, ExpiryRule, NewBackup, Progress, Repository,
     Result,
@@ -110,15 +111,57 @@ impl Attempt<'_> {
         Ok(here.find_map(|it| it.last_good))
     }
 
-    /// A backup finds its disk by name. The job's key ends in the id of the disk that is meant.
+    /// A backup finds its disk by name. The job knows the id of the disk that is meant.
     fn check_is_of_job(&self, backup: &Backup) -> Result<()> {
-        let id = backup.disk_id.unwrap_or(0).to_be_bytes();
-        match self.job.key.ends_with(&id) {
+        match backup.disk_id == self.job.disk_id() {
             true => Ok(()),
             false => Err(BackupError::invalid(
                 "another disk took this disk's name as its backup began",
             )),
         }
+    }
+
+    /// The rule to expire by. During a long backup, the schedule may have been changed or removed, or
+    /// its disk renamed.
+    async fn expiry(
+        &self,
+        disk: Option<&str>,
+        cluster: Option<&str>,
+    ) -> Result<(ExpiryRule, Scope)> {
+        let (client, cluster) = (self.client, cluster.unwrap_or_default());
+        let leased = ScheduledBackup::of_job(self.job.clone(), WallTime(0));
+        let listed = client
+            .with_retries(|| client.scheduled_backups(disk))
+            .await?;
+        let present = listed.iter().find(|it| {
+            (it.disk_id, &it.mark) == (leased.disk_id, &leased.mark)
+                && it.schedule.target == leased.schedule.target
+        });
+        Ok(match present.filter(|it| !it.expiry_paused) {
+            Some(present) => (ExpiryRule::of_job(present, cluster), Scope::Schedule),
+            None => (ExpiryRule::of_job(&leased, cluster), Scope::Paused),
+        })
+    }
+
+    /// Sets `good` before it deletes old backups.
+    async fn back_up_metadata(
+        &self,
+        repository: &Repository,
+        good: &mut Option<(String, WallTime)>,
+    ) -> Result<()> {
+        let (mark, progress) = (self.job.mark(), &self.progress);
+        let made = repository
+            .back_up_metadata_as(self.client, &mark, progress)
+            .await?;
+        *good = Some((made.id.clone(), made.taken));
+        let (rule, scope) = self.expiry(None, made.cluster.as_deref()).await?;
+        let removal = repository
+            .expire_metadata_in(scope, Some(&made.id), &rule, progress)
+            .await;
+        if matches!(removal, Err(BackupError::Damaged(_))) {
+            *good = None;
+        }
+        removal.map(drop)
     }
 
     /// Sets `good` before it deletes old backups.
@@ -136,18 +179,8 @@ impl Attempt<'_> {
                 repository.location()
             )));
         }
-        let mut rule = ExpiryRule {
-            keep_last: schedule.keep_last,
-            keep_within_seconds: schedule.keep_within_ms.map(|ms| ms / 1000),
-            ..ExpiryRule::default()
-        };
         let BackupSubject::Disk(disk) = &self.job.subject else {
-            let made = repository.back_up_metadata(client, progress).await?;
-            *good = Some((made.id.clone(), made.taken));
-            return repository
-                .expire_metadata(&made, &rule, progress)
-                .await
-                .map(drop);
+            return self.back_up_metadata(&repository, good).await;
         };
         let new = NewBackup {
             disk: disk.clone(),
@@ -157,13 +190,16 @@ impl Attempt<'_> {
             encrypt: schedule.encrypt,
             skip_lost: schedule.skip_lost,
         };
+        let mark = self.job.mark();
         let made = repository
-            .create_with(client, &new, options, progress)
+            .create_boxed(client, &new, (options, mark.as_str()), progress)
             .await?;
         self.check_is_of_job(&made.backup)?;
         *good = Some((made.backup.id.clone(), made.taken));
-        rule.disk = Some(new.disk);
-        let expiry = repository.expire_boxed(&rule, Some(&made.backup), self.collects, progress);
+        let (rule, scope) = self
+            .expiry(Some(disk), made.backup.cluster.as_deref())
+            .await?;
+        let expiry = repository.expire_boxed(&rule, scope, self.collects, progress);
         let removal = expiry.await;
         let mut notes = made.warnings;
         notes.extend(removal.iter().flat_map(|it| it.warnings.clone()));

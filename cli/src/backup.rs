@@ -147,6 +147,19 @@ pub(crate) struct Expire {
     /// Keep the backups whose snapshots are younger than this, such as 30d or 6mo
     #[arg(long, value_name = "TIME", group = "keep", value_parser = duration::parse_retention)]
     keep_within: Option<Duration>,
+    /// Only the backups of the cluster with this id, which `backup list --json` shows
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
+    /// Only the backups of that cluster's disks with these ids, under any name
+    #[arg(long, value_name = "IDS", value_delimiter = ',', requires = "cluster")]
+    disk_ids: Vec<u64>,
+    /// That cluster's backups of metadata, instead of those of disks
+    #[arg(long, requires = "cluster", conflicts_with_all = ["disk", "disk_ids"])]
+    metadata: bool,
+    /// Delete only the backups that `backup list` shows with this maker: manual, none, or a
+    /// schedule's mark. The others still count towards --keep-last
+    #[arg(long, value_name = "MARK")]
+    made_by: Option<String>,
     /// Only list what would be deleted
     #[arg(long)]
     dry_run: bool,
@@ -362,13 +375,23 @@ impl Runner {
             keep_last: expire.keep_last,
             keep_within_seconds: expire.keep_within.map(|time| time.as_secs()),
             disk: expire.disk,
+            cluster: expire.cluster,
+            disk_ids: expire.disk_ids,
+            made_by: expire.made_by,
             dry_run: expire.dry_run,
         };
         let warning = match rule.keep_within_seconds {
             Some(_) => self.consult_cluster_clock().await,
             None => None,
         };
-        let mut removal = self.wait(repository.expire(&rule, &self.progress)).await?;
+        let progress = &self.progress;
+        let mut removal = match expire.metadata {
+            true => {
+                self.wait(repository.expire_cluster_metadata(&rule, progress))
+                    .await?
+            }
+            false => self.wait(repository.expire(&rule, progress)).await?,
+        };
         removal.warnings.extend(warning);
         self.print_removal(&removal);
         Ok(())

@@ -617,13 +617,8 @@ pub(crate) async fn rename(
     accepted.check(&session.client, &seen.disk).await?;
     let renaming = session.client.rename_disk(&seen, new_name);
     print_details(session, &session.wait("renaming", renaming).await?);
-    let scheduled = session.client.scheduled_backups(Some(new_name)).await;
-    if !session.options.json && scheduled.is_ok_and(|backups| !backups.is_empty()) {
-        confirm::warn(&[format!(
-            "the backup schedule follows the disk to {new_name}, and goes on expiring its older \
-             backups; a disk that takes the name {name} needs a schedule of its own"
-        )]);
-    }
+    let warning = session.client.backup_rename_warning(name, new_name);
+    confirm::warn(&Vec::from_iter(warning.await));
     Ok(())
 }
 

@@ -288,6 +288,21 @@ step("a backup schedule is set, and says why its backup has failed", async () =>
   await page.getByText("Last good: None").waitFor();
 });
 
+step("a second schedule for a disk asks before it replaces the first", async () => {
+  const kept = async () =>
+    (await (await api("GET", "/backup-schedules")).json()).items[0].schedule.keep_last;
+  await visit("backups", "Backups");
+  await button("Add schedule").click();
+  await dialog.getByLabel("Disk", { exact: true }).selectOption(SHARE);
+  await dialog.getByLabel("Keep the newest").fill("2");
+  await button("Save schedule").click();
+  await dialog.getByText(/replaces the schedule to far every 1d .* keeping last 7/).waitFor();
+  assert.equal(await kept(), 7);
+  await button("Replace schedule").click();
+  await page.getByText("Every 1 day, keeping the newest 2").waitFor();
+  assert.equal(await kept(), 2);
+});
+
 step("the dashboard tells of an overcommit, and the history has the writes", async () => {
   await api("POST", "/disks", { name: "vast", size_bytes: 2 ** 50 });
   await visit("", "Dashboard");

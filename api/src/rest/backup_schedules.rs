@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
-use hedgerow_admin::{BackupSchedule, ScheduledBackup};
+use hedgerow_admin::{BackupSchedule, BackupSchedulePreview, ScheduledBackup};
 use hedgerow_protocol::BackupSubject;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -24,6 +24,7 @@ pub(super) fn routes() -> OpenApiRouter {
             set_backup_schedule,
             remove_backup_schedule
         ))
+        .routes(routes!(preview_backup_schedule))
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -107,7 +108,7 @@ async fn get_backup_schedule(
 /// Set a backup schedule
 ///
 /// Needs `keep_last`, a `keep_within_seconds` of at least one interval, or both. That of a class or
-/// of the metadata is for admins.
+/// of the metadata is for admins. `Warning` headers say what it replaces, and which backups expire.
 #[utoipa::path(
     put, path = "/backup-schedules/{subject}", tag = "backups", params(SubjectPath),
     request_body = BackupSchedule,
@@ -119,17 +120,42 @@ async fn set_backup_schedule(
     _: Query<Empty>,
     Body(schedule): Body<BackupSchedule>,
 ) -> Result<Response, Problem> {
-    (caller
-        .client
-        .set_backup_schedule(path.parsed()?, Some(schedule.clone())))
-    .await?;
-    let warnings = Vec::from_iter(schedule.retention_warning());
+    let client = &caller.client;
+    let preview = client
+        .preview_backup_schedule(path.parsed()?, &schedule)
+        .await?;
+    client
+        .set_backup_schedule(path.parsed()?, Some(schedule.clone()))
+        .await?;
+    let mut warnings = preview.warnings;
+    warnings.extend(schedule.retention_warning());
     Ok(with_warnings(Json(schedule), &warnings))
+}
+
+/// Preview a backup schedule
+///
+/// Says what setting this schedule would replace, and which backups would then expire. It changes
+/// nothing, and needs the same role as setting the schedule.
+#[utoipa::path(
+    post, path = "/backup-schedules/{subject}/preview", tag = "backups", params(SubjectPath),
+    request_body = BackupSchedule,
+    responses((status = 200, description = "What it would do.", body = BackupSchedulePreview))
+)]
+async fn preview_backup_schedule(
+    caller: Caller,
+    Path(path): Path<SubjectPath>,
+    _: Query<Empty>,
+    Body(schedule): Body<BackupSchedule>,
+) -> Result<Json<BackupSchedulePreview>, Problem> {
+    let preview = caller
+        .client
+        .preview_backup_schedule(path.parsed()?, &schedule);
+    Ok(Json(preview.await?))
 }
 
 /// Remove a backup schedule
 ///
-/// Its backups stay where they are.
+/// Its backups stay where they are. A later schedule does not expire them.
 #[utoipa::path(
     delete, path = "/backup-schedules/{subject}", tag = "backups", params(SubjectPath),
     responses((status = 204, description = "The schedule is removed."))

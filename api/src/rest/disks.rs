@@ -385,7 +385,8 @@ struct Renaming {
 
 /// Rename a disk or a share that no host uses
 ///
-/// It keeps its data, snapshots, clones, schedules and access rules. Its URLs change.
+/// It keeps its data, snapshots, clones, schedules and access rules. Its URLs change. Its backup
+/// schedule deletes no backup until it is set again.
 #[utoipa::path(
     post, path = "/disks/{name}/rename", tag = "disks", params(DiskPath), request_body = Renaming,
     responses((status = 200, description = "The disk.", body = DiskDetails))
@@ -394,7 +395,7 @@ async fn rename_disk(
     caller: Caller,
     Path(path): Path<DiskPath>,
     Body(new): Body<Renaming>,
-) -> Result<Json<DiskDetails>, Problem> {
+) -> Result<Response, Problem> {
     let seen = caller.client.show_expected_disk(&path.name).await?;
     let renamed = caller.client.rename_disk(&seen, &new.name).await;
     if caller.client.is_conditional()
@@ -404,7 +405,10 @@ async fn rename_disk(
     {
         return Err(error.into());
     }
-    Ok(Json(renamed?))
+    let renamed = renamed?;
+    let warning = caller.client.backup_rename_warning(&path.name, &new.name);
+    let warnings = Vec::from_iter(warning.await);
+    Ok(with_warnings(Json(renamed), &warnings))
 }
 
 /// The clients to admit. Give either `clients` or `all`.

@@ -1,11 +1,12 @@
 // The dialog that has the cluster back a disk, a class or its metadata up by itself.
 
-import { FormDialog } from "../components/dialog.js";
+import { FormDialog, openDialog } from "../components/dialog.js";
 import { Checkbox, Segments, TextField, useForm } from "../components/fields.js";
 import { NameChoice } from "../components/name-choice.js";
 import { useList } from "../components/pager.js";
 import { QuantityField, TIME_UNITS, quantity, valueOf } from "../components/quantity.js";
-import { path, send } from "../lib/api.js";
+import { exchange, path, send, warnings } from "../lib/api.js";
+import { capitalise } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { may } from "../lib/session.js";
 import { ENCRYPT_HINT } from "./backup.js";
@@ -21,6 +22,18 @@ const KINDS = [
 /** @param {{ kind: string, name: string }} subject */
 export function schedulePath({ kind, name }) {
   return path`/backup-schedules/${kind === "metadata" ? kind : `${kind}:${name}`}`;
+}
+
+/**
+ * Asks before a schedule replaces another, or expires backups.
+ * @param {{ preview: Api.BackupSchedulePreview, onSubmit: () => Promise<string> }} props
+ */
+function ConfirmSchedule({ preview, onSubmit }) {
+  const sentence = (/** @type {string} */ text) => html`<p>${capitalise(text)}.</p>`;
+  return html`<${FormDialog} title="Replace the schedule?" action="Replace schedule" danger
+    onSubmit=${onSubmit}>
+    ${preview.warnings.map(sentence)} ${preview.notes.map(sentence)}
+  <//>`;
 }
 
 /** @param {{ present?: Api.ScheduledBackup }} props */
@@ -55,8 +68,21 @@ export function ScheduleBackups({ present }) {
       encrypt: values.encrypt,
       skip_lost: old?.skip_lost ?? false,
     };
-    await send("PUT", schedulePath(values), schedule);
-    return `Scheduled backups to ${target}.`;
+    const where = schedulePath(values);
+    /** @type {Api.BackupSchedulePreview} */
+    const preview = await send("POST", `${where}/preview`, schedule);
+    const store = async () => {
+      const answer = await exchange("PUT", where, schedule);
+      // Those of the preview have been read, or are what the form shows.
+      const unseen = answer.warnings.filter((text) => !preview.warnings.includes(text));
+      if (unseen.length > 0) warnings.set(unseen);
+      return `Scheduled backups to ${target}.`;
+    };
+    const isEdit = present && schedulePath(present) === where;
+    const isPlainEdit = isEdit && !present.expiry_paused && old?.target === target;
+    const asks = preview.expiring_count !== 0 || (preview.replaces && !isPlainEdit);
+    if (!asks || preview.warnings.length === 0) return store();
+    return openDialog(ConfirmSchedule, { preview, onSubmit: store });
   };
   return html`<${FormDialog} title="Schedule backups" action="Save schedule" onSubmit=${save}
     disabled=${values.last === "" && values.age.amount === ""}>

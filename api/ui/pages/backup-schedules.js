@@ -39,10 +39,12 @@ function lastGood({ kind, last_good_at: time }) {
 }
 
 /** @param {Api.ScheduledBackup} one */
-function where({ schedule: { target, every_seconds: every }, class: from }) {
+function where({ schedule, class: from }) {
+  const { target, every_seconds: every, keep_last: last, keep_within_seconds: age } = schedule;
+  const kept = [last && `the newest ${last}`, age && period(age)].filter(Boolean).join(" and ");
   return twoLines(
     html`<a href=${link("backups", target)}>${target}</a>`,
-    `Every ${period(every)}${from ? `, by class ${from}` : ""}`,
+    `Every ${period(every)}, keeping ${kept}${from ? `, by class ${from}` : ""}`,
   );
 }
 
@@ -54,7 +56,7 @@ function actions(one) {
     confirmAction({
       title: `Remove the schedule of ${name}?`,
       action: "Remove schedule",
-      text: "No more backups are made or deleted by it. Those that exist stay.",
+      text: "It makes no more backups. Those that exist stay, and no later schedule deletes them.",
       onSubmit: () => send("DELETE", schedulePath(one)).then(() => "Removed the schedule."),
     });
   return html`<${Button} kind="small" label="Edit the schedule of ${name}"
@@ -94,5 +96,5 @@ export function DiskBackups({ disk }) {
   const one = data?.items[0];
   if (!one) return data ? html`<a href=${link("backups")}>No schedule</a>` : UNKNOWN;
   return html`${where(one)}<div>Last good: ${lastGood(one)}</div>
-    ${one.state !== "ok" && state(one)}`;
+    ${(one.state !== "ok" || one.warning) && state(one)}`;
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hedgerow_admin::{AdminClient, LocalNode};
+use hedgerow_admin::{AdminClient, LocalNode, ScheduledBackup};
 use hedgerow_env::{BoxFuture, WallTime};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, BackupJob, BackupJobRecord, BackupOutcome, BackupReply,
@@ -13,7 +13,8 @@ use hedgerow_protocol::{
 
 use super::cluster::Cluster;
 use super::{M, Rig};
-use crate::run_scheduled;
+use crate::manifest::Manifest;
+use crate::{ExpiryRule, Forecast, Progress, run_scheduled};
 
 /// The id of the good backup, and the error.
 type Ended = (Option<String>, Option<String>);
@@ -23,6 +24,8 @@ struct Scheduler {
     cluster: Arc<Cluster>,
     url: String,
     due: Mutex<Option<BackupJob>>,
+    /// The jobs as they are once the backup has ended.
+    listed: Vec<BackupJob>,
     ended: Mutex<Option<Ended>>,
 }
 
@@ -45,7 +48,7 @@ impl Scheduler {
             _ => BackupScheduleReply::Listed {
                 now: WallTime(0),
                 schedules: Vec::new(),
-                jobs: Vec::new(),
+                jobs: self.listed.clone(),
             },
         }
     }
@@ -77,9 +80,9 @@ impl LocalNode for Scheduler {
     }
 }
 
-/// Has a runner do the job of the disk with this `id`, called `db`, which keeps one backup.
-async fn run(rig: &Rig, id: u64, last_good: Option<&str>) -> Ended {
-    let job = BackupJob {
+/// The job of the disk with this `id`, called `db`, which keeps one backup.
+fn job(id: u64) -> BackupJob {
+    BackupJob {
         key: id.to_be_bytes().to_vec(),
         subject: BackupSubject::Disk("db".into()),
         class: None,
@@ -88,15 +91,30 @@ async fn run(rig: &Rig, id: u64, last_good: Option<&str>) -> Ended {
             keep_last: Some(1),
             ..BackupScheduleRecord::default()
         },
-        record: BackupJobRecord {
-            last_good: last_good.map(|id| (id.to_owned(), WallTime(0))),
-            ..BackupJobRecord::default()
-        },
-    };
+        record: BackupJobRecord::default(),
+    }
+}
+
+async fn run(rig: &Rig, id: u64, last_good: Option<&str>) -> Ended {
+    let mut job = job(id);
+    job.record.last_good = last_good.map(|id| (id.to_owned(), WallTime(0)));
+    run_job(rig, job.clone(), vec![job]).await
+}
+
+/// The id of the backup that `job` makes.
+async fn made_by(rig: &Rig, job: &BackupJob) -> String {
+    let (good, error) = run_job(rig, job.clone(), vec![job.clone()]).await;
+    assert_eq!(error, None);
+    good.unwrap()
+}
+
+/// Has a runner do `job`.
+async fn run_job(rig: &Rig, job: BackupJob, listed: Vec<BackupJob>) -> Ended {
     let scheduler = Arc::new(Scheduler {
         cluster: Arc::clone(&rig.cluster),
         url: rig.root.to_str().unwrap().into(),
         due: Mutex::new(Some(job)),
+        listed,
         ended: Mutex::default(),
     });
     let env = &rig.repository.env;
@@ -146,4 +164,136 @@ async fn a_schedule_begins_no_new_repository_where_its_last_backup_is_missing() 
     let (good, error) = run(&rig, disk_id(&rig), Some("earlier")).await;
     assert!(good.is_none() && error.unwrap().contains("Mount its file system"));
     assert_eq!(rig.repository.exists().await, Ok(false));
+}
+
+/// The backup of `job`, as 1.0.0 would have written it.
+async fn unmarked(rig: &Rig, job: &BackupJob) -> String {
+    let id = made_by(rig, job).await;
+    let mut manifest = Manifest::decode(&std::fs::read(rig.manifest(&id)).unwrap(), &id).unwrap();
+    manifest.made_by = None;
+    std::fs::write(rig.manifest(&id), manifest.encode()).unwrap();
+    id
+}
+
+fn exist<const N: usize>(rig: &Rig, ids: [&String; N]) -> [bool; N] {
+    ids.map(|id| rig.manifest(id).exists())
+}
+
+async fn forecast(rig: &Rig, job: &BackupJob) -> Forecast {
+    let cluster = rig.client.cluster_id().await.unwrap();
+    let jobs = [ScheduledBackup::of_job(job.clone(), WallTime(0))];
+    rig.repository
+        .forecast(&cluster, &jobs)
+        .await
+        .unwrap()
+        .remove(0)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_deletes_only_its_own_backups_as_its_forecast_says() {
+    let rig = Rig::new(M);
+    rig.write(0, M, 1);
+    let own = job(disk_id(&rig));
+    let (mut former, mut of_class) = (own.clone(), own.clone());
+    former.schedule = former.schedule.replacing(None, 7);
+    of_class.class = Some("gold".into());
+    let manual = rig.back_up().await.backup.id;
+    let old = unmarked(&rig, &own).await;
+    let (former, of_class) = (made_by(&rig, &former).await, made_by(&rig, &of_class).await);
+    let first = made_by(&rig, &own).await;
+
+    let said = forecast(&rig, &own).await;
+    assert_eq!(
+        (said.expiring, said.foreign_count),
+        (vec![first.clone()], 4)
+    );
+    let marks = [
+        "class:gold:0000000000000000",
+        "none",
+        "schedule:0000000000000007",
+    ];
+    assert_eq!(Vec::from_iter(said.leftovers.into_keys()), marks);
+    let second = made_by(&rig, &own).await;
+    assert_eq!(
+        exist(&rig, [&manual, &old, &former, &of_class, &second]),
+        [true; 5]
+    );
+    assert!(!rig.manifest(&first).exists());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_leaves_another_clusters_disk_of_its_name_and_id_alone() {
+    let rig = Rig::new(M);
+    rig.write(0, M, 1);
+    let job = job(disk_id(&rig));
+    let theirs = made_by(&rig, &job).await;
+    let their_old = unmarked(&rig, &job).await;
+    let their_new = made_by(&rig, &job).await;
+    assert!(!rig.manifest(&theirs).exists());
+    rig.cluster.state().id = "another".into();
+    let our_old = unmarked(&rig, &job).await;
+    made_by(&rig, &job).await;
+
+    // The command that `doctor` gives.
+    let rule = ExpiryRule {
+        keep_last: Some(1),
+        cluster: Some("another".into()),
+        disk_ids: vec![disk_id(&rig)],
+        made_by: Some("none".into()),
+        ..ExpiryRule::default()
+    };
+    let removal = rig.repository.expire(&rule, &Progress::default()).await;
+    assert_eq!(removal.unwrap().deleted, [our_old]);
+    assert_eq!(exist(&rig, [&their_old, &their_new]), [true; 2]);
+    assert!(forecast(&rig, &job).await.leftovers.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scheduled_backup_that_is_also_asked_for_by_hand_stays() {
+    let rig = Rig::new(M);
+    rig.write(0, M, 1);
+    let job = job(disk_id(&rig));
+    let first = made_by(&rig, &job).await;
+    let listed = rig.repository.list(None).await.unwrap().remove(0);
+    let snapshot = listed.snapshot.unwrap();
+    let again = rig
+        .try_back_up(&format!("db@{snapshot}"), false)
+        .await
+        .unwrap();
+    assert!(again.existed && again.backup.id == first);
+    made_by(&rig, &job).await;
+    rig.restore(&first).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_expires_by_what_it_is_when_its_backup_has_ended() {
+    let rig = Rig::new(M);
+    rig.write(0, M, 1);
+    let leased = job(disk_id(&rig));
+    let first = made_by(&rig, &leased).await;
+    let (mut renamed, mut longer) = (leased.clone(), leased.clone());
+    renamed.record.pause_expiry();
+    longer.schedule.keep_last = Some(9);
+    for listed in [vec![renamed], vec![longer], Vec::new()] {
+        let (good, error) = run_job(&rig, leased.clone(), listed).await;
+        assert!(good.is_some() && error.is_none() && rig.manifest(&first).exists());
+    }
+    made_by(&rig, &leased).await;
+    assert_eq!(rig.states().await.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_keeps_its_last_intact_backup() {
+    let rig = Rig::new(M);
+    let mut job = job(disk_id(&rig));
+    job.schedule.keep_last = Some(2);
+    rig.write(0, M, 1);
+    let intact = made_by(&rig, &job).await;
+    rig.write(0, M, 2);
+    made_by(&rig, &job).await;
+    // The next backup shares this chunk without reading it.
+    std::fs::write(rig.chunk(2), "rot").unwrap();
+    let (good, error) = run_job(&rig, job.clone(), vec![job]).await;
+    assert!(good.is_none() && error.unwrap().contains("is damaged"));
+    rig.restore(&intact).await.unwrap();
 }

@@ -95,6 +95,7 @@ fn table(backups: &[MetadataBackup], is_verified: bool) -> String {
         Column::Left("ID", 38),
         Column::Left("STATE", 9),
         Column::Right("SIZE", 9),
+        Column::Left("MADE BY", 7),
         Column::Left("MASTER KEY", 0),
     ];
     let row = |backup: &MetadataBackup| {
@@ -108,6 +109,7 @@ fn table(backups: &[MetadataBackup], is_verified: bool) -> String {
             backup.id.clone(),
             state.into(),
             render::size(backup.stored_bytes),
+            backup.made_by.clone().unwrap_or_else(|| "none".into()),
             key,
         ]
     };

@@ -5,22 +5,22 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand};
 use hedgerow_admin::{BackupSchedule, ScheduledBackup};
 use hedgerow_protocol::BackupSubject;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::ContentFlags;
 use crate::client::Session;
-use crate::duration;
 use crate::out::say;
 use crate::render::{self, Column};
+use crate::{confirm, duration};
 
 /// `hedgerow backup schedule ...`
 #[derive(Subcommand, Debug)]
 pub(crate) enum ScheduleCommand {
-    /// Set or replace a schedule. The first backup begins at once
+    /// Set or replace a schedule. The first backup begins at once. It expires only its own backups
     Set(SetSchedule),
     /// List the schedules, and each disk's last good backup
     List,
-    /// Remove a schedule. Its backups stay where they are
+    /// Remove a schedule. Its backups stay, and a later schedule does not expire them
     Remove(Subject),
 }
 
@@ -71,6 +71,12 @@ pub(crate) struct SetSchedule {
     keep_within: Option<Duration>,
     #[command(flatten)]
     flags: ContentFlags,
+    /// Only say what it would replace, and which backups would expire
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask, although backups will expire
+    #[arg(long, short = 'y')]
+    yes: bool,
 }
 
 /// In seconds after midnight.
@@ -87,20 +93,7 @@ fn time_of_day(text: &str) -> Result<u64, &'static str> {
 pub(super) async fn run(session: &Session, command: ScheduleCommand) -> anyhow::Result<()> {
     let client = &session.client;
     let (document, text) = match command {
-        ScheduleCommand::Set(set) => {
-            let mut schedule = BackupSchedule::default();
-            (schedule.target, schedule.keep_last) = (set.target, set.keep_last);
-            (schedule.every_seconds, schedule.at_seconds) = (set.every.as_secs(), set.at);
-            schedule.keep_within_seconds = set.keep_within.map(|time| time.as_secs());
-            (schedule.encrypt, schedule.skip_lost) = (set.flags.encrypt, set.flags.skip_lost);
-            let subject = BackupSubject::from(set.subject);
-            let text = format!("{subject} is backed up {}", summary(&schedule));
-            let setting = client.set_backup_schedule(subject, Some(schedule.clone()));
-            session.wait("setting the schedule", setting).await?;
-            let warnings = Vec::from_iter(schedule.retention_warning());
-            let text = render::printable(&text) + &render::warnings(&warnings);
-            (json!({ "schedule": schedule, "warnings": warnings }), text)
-        }
+        ScheduleCommand::Set(flags) => set(session, flags).await?,
         ScheduleCommand::List => {
             let all = session
                 .wait("listing the schedules", client.scheduled_backups(None))
@@ -120,24 +113,43 @@ pub(super) async fn run(session: &Session, command: ScheduleCommand) -> anyhow::
     Ok(())
 }
 
-fn every(schedule: &BackupSchedule) -> String {
-    let every = duration::text(schedule.every_seconds.saturating_mul(1000));
-    match schedule.at_seconds / 60 {
-        0 => every,
-        minutes => format!("{every} from {:02}:{:02} UTC", minutes / 60, minutes % 60),
+/// Returns its result as JSON and as text.
+async fn set(session: &Session, set: SetSchedule) -> anyhow::Result<(Value, String)> {
+    let mut schedule = BackupSchedule::default();
+    (schedule.target, schedule.keep_last) = (set.target, set.keep_last);
+    (schedule.every_seconds, schedule.at_seconds) = (set.every.as_secs(), set.at);
+    schedule.keep_within_seconds = set.keep_within.map(|time| time.as_secs());
+    (schedule.encrypt, schedule.skip_lost) = (set.flags.encrypt, set.flags.skip_lost);
+    let (client, subject) = (&session.client, BackupSubject::from(set.subject));
+    let previewing = client.preview_backup_schedule(subject.clone(), &schedule);
+    let preview = session.wait("reading the target", previewing).await?;
+    let mut warnings = preview.warnings.clone();
+    warnings.extend(schedule.retention_warning());
+    let asks = preview.may_delete() && !set.dry_run && !set.yes && confirm::is_interactive();
+    if asks {
+        let question = format!("Back {subject} up {}?", schedule.summary());
+        confirm::ask_warned(
+            &warnings,
+            "An expired backup cannot be restored.",
+            &question,
+        )?;
     }
-}
-
-fn keep(schedule: &BackupSchedule) -> String {
-    let last = schedule.keep_last.map(|count| format!("last {count}"));
-    let within = (schedule.keep_within_seconds).map(|it| duration::text(it.saturating_mul(1000)));
-    Vec::from_iter(last.into_iter().chain(within)).join(" and ")
-}
-
-fn summary(schedule: &BackupSchedule) -> String {
-    let encrypted = if schedule.encrypt { ", encrypted" } else { "" };
-    let (target, every, keep) = (&schedule.target, every(schedule), keep(schedule));
-    format!("to {target} every {every}{encrypted}, keeping {keep}")
+    if !set.dry_run {
+        let client = client.if_unchanged(preview.etag.as_deref());
+        let setting = client.set_backup_schedule(subject.clone(), Some(schedule.clone()));
+        session.wait("setting the schedule", setting).await?;
+    }
+    let verb = if set.dry_run { "would be" } else { "is" };
+    let mut lines = vec![format!("{subject} {verb} backed up {}", schedule.summary())];
+    lines.extend(preview.notes.iter().cloned());
+    let mut text = Vec::from_iter(lines.iter().map(|line| render::printable(line))).join("\n");
+    if !asks {
+        text += &render::warnings(&warnings);
+    }
+    let document = json!({
+        "schedule": schedule, "preview": preview, "dry_run": set.dry_run, "warnings": warnings,
+    });
+    Ok((document, text))
 }
 
 /// The lines of `disk show` and `bucket show`, each after a line break.
@@ -148,7 +160,7 @@ pub(crate) fn fields(backup: &ScheduledBackup) -> String {
     let mut fields = vec![
         (
             "backups",
-            format!("{state}; {}{class}", summary(&backup.schedule)),
+            format!("{state}; {}{class}", backup.schedule.summary()),
         ),
         ("last good backup", last),
     ];
@@ -194,8 +206,8 @@ fn table(all: &[ScheduledBackup]) -> String {
         [
             label(backup),
             schedule.target.clone(),
-            every(schedule),
-            keep(schedule),
+            schedule.every_text(),
+            schedule.keep_text(),
             backup.state.unwrap_or("-").into(),
             time(&backup.last_good_at),
             (backup.progress.clone()).unwrap_or_else(|| time(&backup.next_at)),
@@ -204,7 +216,8 @@ fn table(all: &[ScheduledBackup]) -> String {
     let mut problems = Vec::new();
     for backup in all {
         // A class's own row has the warning about its schedule.
-        let warning = backup.warning.as_ref().filter(|_| backup.class.is_none());
+        let is_own = backup.class.is_none() || backup.expiry_paused;
+        let warning = backup.warning.as_ref().filter(|_| is_own);
         let texts = backup.error.iter().chain(warning);
         problems.extend(texts.map(|text| format!("{}: {text}", label(backup))));
     }

@@ -12,6 +12,7 @@ pub(super) fn table(backups: &[Backup]) -> String {
         Column::Right("SIZE", 9),
         Column::Right("DATA", 9),
         Column::Left("KIND", 11),
+        Column::Left("MADE BY", 7),
         Column::Left("SNAPSHOT", 8),
     ];
     let size = |bytes: Option<u64>| bytes.map_or("-".into(), |bytes| ByteCount(bytes).to_string());
@@ -27,6 +28,7 @@ pub(super) fn table(backups: &[Backup]) -> String {
             (backup.size_bytes).map_or("-".into(), |bytes| render::disk_size(bytes, backup.bucket)),
             size(backup.data_bytes),
             kind.to_owned(),
+            backup.made_by.clone().unwrap_or_else(|| "none".into()),
             backup.snapshot.clone().unwrap_or_else(|| "-".into()),
         ]
     };

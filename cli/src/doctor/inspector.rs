@@ -4,17 +4,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join_all, join3};
-use hedgerow_admin::AdminClient;
+use futures_util::future::{join, join_all, join3};
+use hedgerow_admin::{AdminClient, ScheduledBackup};
 use hedgerow_env::{BoxFuture, Instant, StreamKind};
 use hedgerow_node::{Inspector, Node};
 use hedgerow_protocol::{
-    BackupTargetRecord, FEATURE_LEVEL, HostReport, InspectedPeer, Inspection,
-    InspectionFinding as Finding, NodeRecord, Principal, Roles, TargetProbe,
+    BackupForecast, BackupTargetRecord, FEATURE_LEVEL, HostReport, InspectedPeer, Inspection,
+    InspectionFinding as Finding, Liveness, NodeRecord, Principal, Roles, TargetProbe,
 };
 
 use super::server::Checker;
-use super::{redact, server, targets, warning};
+use super::{expiry, redact, server, targets, warning};
 use crate::api::NodeHost;
 use crate::{config_file, log, process_metrics};
 
@@ -92,9 +92,32 @@ impl Process {
         if !topology.nodes.iter().any(is_own_proxy) {
             return Vec::new();
         }
-        let (env, host) = (self.node.env(), Arc::new(NodeHost(self.node.clone())));
-        let client = AdminClient::local(env.clone(), host, Principal::local());
-        targets::check(env, &client, &self.name).await
+        let (env, client) = (self.node.env(), self.client());
+        // Every proxy would find the same, and reading all manifests is slow.
+        let is_first = self.is_first_proxy();
+        let of_expiry = async {
+            match is_first {
+                true => expiry::check(env, &client).await,
+                false => Vec::new(),
+            }
+        };
+        let (mut findings, more) = join(targets::check(env, &client, &self.name), of_expiry).await;
+        findings.extend(more);
+        findings
+    }
+
+    /// Whether this node comes first among the proxies that are up.
+    fn is_first_proxy(&self) -> bool {
+        let view = self.node.groups().directory().view();
+        let mut proxies = (view.topology.nodes.iter()).filter(|it| it.roles.contains(Roles::PROXY));
+        let first = proxies.find(|node| view.liveness_of(node) == Liveness::Up);
+        first.is_some_and(|node| node.name == self.name)
+    }
+
+    /// Acts as the node.
+    fn client(&self) -> AdminClient {
+        let host = Arc::new(NodeHost(self.node.clone()));
+        AdminClient::local(self.node.env().clone(), host, Principal::local())
     }
 
     async fn files(&self) -> Vec<(String, String)> {
@@ -162,6 +185,16 @@ impl Inspector for Process {
         step: hedgerow_protocol::ProbeStep,
     ) -> Option<BoxFuture<'_, TargetProbe>> {
         Some(Box::pin(targets::probe(self.node.env(), target, step)))
+    }
+
+    fn forecast_expiry(
+        &self,
+        target: String,
+        jobs: Vec<ScheduledBackup>,
+    ) -> BoxFuture<'_, Result<BackupForecast, String>> {
+        Box::pin(
+            async move { expiry::preview(self.node.env(), &self.client(), &target, &jobs).await },
+        )
     }
 
     fn inspect(&self, with_files: bool) -> BoxFuture<'_, Inspection> {

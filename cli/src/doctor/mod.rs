@@ -8,6 +8,7 @@ mod access;
 mod bundle;
 mod cluster;
 mod delivery;
+mod expiry;
 mod hosts;
 mod inspector;
 mod ownership;

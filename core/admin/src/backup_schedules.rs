@@ -1,9 +1,10 @@
 //! Backups that the cluster runs by itself: their schedules, and what has become of them. Level 14.
 
-use hedgerow_env::WallTime;
+use hedgerow_env::{WallTime, duration};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, BackupHealth, BackupJob, BackupJobState, BackupOutcome,
-    BackupScheduleRecord, BackupScheduleReply, BackupScheduleRequest, BackupSubject, Extensions,
+    BackupPreview, BackupScheduleRecord, BackupScheduleReply, BackupScheduleRequest, BackupSubject,
+    Extensions,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -39,6 +40,32 @@ pub struct BackupSchedule {
 }
 
 impl BackupSchedule {
+    /// Such as `1d from 02:30 UTC`.
+    #[must_use]
+    pub fn every_text(&self) -> String {
+        let every = duration::text(self.every_seconds.saturating_mul(1000));
+        match self.at_seconds / 60 {
+            0 => every,
+            minutes => format!("{every} from {:02}:{:02} UTC", minutes / 60, minutes % 60),
+        }
+    }
+
+    /// Such as `last 7 and 30d`.
+    #[must_use]
+    pub fn keep_text(&self) -> String {
+        let last = self.keep_last.map(|count| format!("last {count}"));
+        let within = (self.keep_within_seconds).map(|it| duration::text(it.saturating_mul(1000)));
+        Vec::from_iter(last.into_iter().chain(within)).join(" and ")
+    }
+
+    /// Such as `to offsite every 1d, keeping last 7`.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let encrypted = if self.encrypt { ", encrypted" } else { "" };
+        let (target, every, keep) = (&self.target, self.every_text(), self.keep_text());
+        format!("to {target} every {every}{encrypted}, keeping {keep}")
+    }
+
     /// Set if its age limit is shorter than its interval. Such a limit keeps none of the schedule's
     /// earlier backups, and is most often a number in the wrong unit.
     #[must_use]
@@ -110,10 +137,16 @@ pub struct ScheduledBackup {
     pub progress: Option<String>,
     /// Why the last attempt has failed.
     pub error: Option<String>,
-    /// Set if the schedule keeps backups for less than its interval.
+    /// Set if its expiry is paused, or the schedule keeps backups for less than its interval.
     pub warning: Option<String>,
     /// The entity tag of its schedule, for `If-Match`; `null` if that is its class's.
     pub etag: Option<String>,
+    /// The id of the disk.
+    pub disk_id: Option<u64>,
+    /// The `made_by` of the backups that it makes. It expires no others.
+    pub mark: Option<String>,
+    /// Whether the disk was renamed, so that no backup expires until the schedule is set again.
+    pub expiry_paused: bool,
 }
 
 impl ScheduledBackup {
@@ -138,15 +171,29 @@ impl ScheduledBackup {
             next_at: None,
             progress: None,
             error: None,
+            disk_id: None,
+            mark: None,
+            expiry_paused: false,
         }
     }
 
-    fn of_job(job: BackupJob, now: WallTime) -> Self {
+    /// What `job` looks like at `now`.
+    #[must_use]
+    pub fn of_job(job: BackupJob, now: WallTime) -> Self {
         let (state, due) = (job.state(now), job.due_at(now).max(now));
         let etag = crate::etag::backup_schedule(&job.subject, &job.key, &job.schedule);
+        let (disk_id, mark, expiry_paused) = (job.disk_id(), job.mark(), job.is_expiry_paused());
         let (last_good, taken) = job.record.last_good.unzip();
+        let plain = Self::of_schedule(job.subject, job.schedule);
+        let pause = expiry_paused.then(|| {
+            "the disk was renamed, so no backup expires until its schedule is set again".to_owned()
+        });
         Self {
             etag: job.class.is_none().then_some(etag),
+            disk_id,
+            mark: Some(mark),
+            expiry_paused,
+            warning: pause.or_else(|| plain.warning.clone()),
             class: job.class,
             state: Some(state.name()),
             last_good,
@@ -154,9 +201,107 @@ impl ScheduledBackup {
             next_at: Some(due.to_string()),
             progress: job.record.lease.map(|lease| lease.progress),
             error: job.record.failure.map(|failure| failure.message),
-            ..Self::of_schedule(job.subject, job.schedule)
+            ..plain
         }
     }
+}
+
+/// The backups that one sentence names.
+const IDS_SHOWN_MAX: usize = 3;
+
+/// What setting a schedule replaces, and which backups then expire.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct BackupSchedulePreview {
+    /// The schedule that is in force.
+    pub replaces: Option<BackupSchedule>,
+    /// The class that a disk has that schedule from.
+    pub replaces_class: Option<String>,
+    /// The entity tag of the subject's own schedule, for `If-Match`; `null` if it has none.
+    pub etag: Option<String>,
+    /// The ids of up to 100 backups that expire after the next one.
+    pub expiring: Vec<String>,
+    /// How many do; `null` if that is unknown, because the target could not be read.
+    pub expiring_count: Option<u64>,
+    /// What changes, in sentences: the schedule that is replaced, and the backups that expire.
+    pub warnings: Vec<String>,
+    /// What stays, in sentences.
+    pub notes: Vec<String>,
+}
+
+impl BackupSchedulePreview {
+    /// Whether setting the schedule deletes backups, or may.
+    #[must_use]
+    pub fn may_delete(&self) -> bool {
+        self.expiring_count != Some(0)
+    }
+
+    fn new(preview: BackupPreview, new: &BackupSchedule) -> Self {
+        let replaces = preview.replaces.map(BackupSchedule::from);
+        let (mut warnings, mut notes) = (Vec::new(), Vec::new());
+        match (&replaces, &preview.replaces_class) {
+            (Some(old), Some(class)) => warnings.push(format!(
+                "this replaces the schedule of class {class}: {}. The backups that it has made \
+                 stay, and no longer expire",
+                old.summary()
+            )),
+            (Some(old), None) if old.target != new.target => warnings.push(format!(
+                "this replaces the schedule {}. The backups at {} stay, and no longer expire",
+                old.summary(),
+                old.target
+            )),
+            (Some(old), None) if old != new => {
+                warnings.push(format!("this replaces the schedule {}", old.summary()));
+            }
+            _ => {}
+        }
+        if !preview.resumes.is_empty() {
+            let names = preview.resumes.join(", ");
+            warnings.push(format!(
+                "this resumes the expiry of {names}, which a rename had paused"
+            ));
+        }
+        match &preview.forecast {
+            Some(forecast) if forecast.expiring_count > 0 => {
+                warnings.push(expiry_warning(&forecast.expiring, forecast.expiring_count));
+            }
+            Some(_) => notes.push("no backup expires after the next one".to_owned()),
+            None => warnings.push(format!(
+                "it is unknown which backups expire after the next one: {}",
+                preview.problem.as_deref().unwrap_or_default()
+            )),
+        }
+        let foreign = preview.forecast.as_ref().map_or(0, |it| it.foreign_count);
+        match foreign {
+            0 => {}
+            1 => notes.push("1 backup that this schedule has not made stays".to_owned()),
+            _ => notes.push(format!(
+                "{foreign} backups that this schedule has not made stay"
+            )),
+        }
+        Self {
+            replaces,
+            replaces_class: preview.replaces_class,
+            etag: preview.etag,
+            expiring_count: preview.forecast.as_ref().map(|it| it.expiring_count),
+            expiring: preview.forecast.map(|it| it.expiring).unwrap_or_default(),
+            warnings,
+            notes,
+        }
+    }
+}
+
+fn expiry_warning(ids: &[String], count: u64) -> String {
+    let shown = &ids[..ids.len().min(IDS_SHOWN_MAX)];
+    let more = match count.saturating_sub(shown.len() as u64) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    let backups = match count {
+        1 => "1 backup expires".to_owned(),
+        _ => format!("{count} backups expire"),
+    };
+    format!("{backups} after the next one: {}{more}", shown.join(", "))
 }
 
 /// How many scheduled backups are in each state.
@@ -275,7 +420,54 @@ impl AdminClient {
         Ok(all.find(|it| it.kind == kind && it.name == name && it.class.is_none()))
     }
 
-    /// Sets or removes a schedule. Backups that exist stay.
+    /// What [`Self::set_backup_schedule`] would do. It changes nothing.
+    ///
+    /// # Errors
+    /// Those of setting the schedule.
+    pub async fn preview_backup_schedule(
+        &self,
+        subject: BackupSubject,
+        schedule: &BackupSchedule,
+    ) -> Result<BackupSchedulePreview, AdminError> {
+        let request = BackupScheduleRequest::Preview(subject, schedule.clone().into());
+        let preview = match self.call_schedules(request).await {
+            Ok(BackupScheduleReply::Previewed(preview)) => *preview,
+            Ok(other) => {
+                let reply = AdminReply::BackupSchedules(Box::new(other));
+                return Err(AdminError::unexpected(&reply));
+            }
+            // A node of 1.0.0 can still set the schedule.
+            Err(error) if error.code == ErrorCode::NeedsUpgrade => BackupPreview {
+                replaces: None,
+                replaces_class: None,
+                etag: None,
+                resumes: Vec::new(),
+                forecast: None,
+                problem: Some(error.message),
+            },
+            Err(error) => return Err(error),
+        };
+        Ok(BackupSchedulePreview::new(preview, schedule))
+    }
+
+    /// Says what the rename of the disk `former` to `name` means for its scheduled backups. `None`
+    /// without any, and if the caller may not see them.
+    pub async fn backup_rename_warning(&self, former: &str, name: &str) -> Option<String> {
+        let job = self.scheduled_backups(Some(name)).await.ok()?.pop()?;
+        let pause = match job.expiry_paused {
+            true => ", and deletes no backup until it is set again",
+            false => "",
+        };
+        (former != name).then(|| {
+            format!(
+                "the backup schedule follows the disk to {name}{pause}. A disk that takes the name \
+                 {former} does not inherit it"
+            )
+        })
+    }
+
+    /// Sets or removes a schedule. A schedule keeps its backups when it is changed; one that is
+    /// removed and set again is a new schedule.
     ///
     /// # Errors
     /// `NotFound`, `Invalid`, `Forbidden`, `NeedsUpgrade`, or no answer.

@@ -72,7 +72,7 @@ pub use alert_kind::AlertKind;
 pub use alert_log::*;
 pub use alerts::*;
 pub use backup::BackupTarget;
-pub use backup_schedules::{BackupSchedule, BackupSummary, ScheduledBackup};
+pub use backup_schedules::{BackupSchedule, BackupSchedulePreview, BackupSummary, ScheduledBackup};
 pub use buckets::*;
 pub use client::{AdminClient, LocalNode};
 pub use client_cache::ClientCache;

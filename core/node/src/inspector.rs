@@ -2,10 +2,11 @@
 
 use std::sync::{Arc, OnceLock};
 
+use hedgerow_admin::ScheduledBackup;
 use hedgerow_env::BoxFuture;
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, BackupTargetRecord, HostReport, Inspection, MonitoringReply,
-    MonitoringRequest, Principal, RefusalKind, Role, TargetProbe, decode,
+    AdminReply, AdminRequest, BackupForecast, BackupTargetRecord, HostReport, Inspection,
+    MonitoringReply, MonitoringRequest, Principal, RefusalKind, Role, TargetProbe, decode,
 };
 
 /// Looks at a node from outside its [`hedgerow_env::Env`].
@@ -25,6 +26,14 @@ pub trait Inspector: Send + Sync {
         _step: hedgerow_protocol::ProbeStep,
     ) -> Option<BoxFuture<'_, TargetProbe>> {
         None
+    }
+    /// Reads the backup target `_target`, to tell what `_jobs` would expire there.
+    fn forecast_expiry(
+        &self,
+        _target: String,
+        _jobs: Vec<ScheduledBackup>,
+    ) -> BoxFuture<'_, Result<BackupForecast, String>> {
+        Box::pin(std::future::ready(Err("this node reads no target".into())))
     }
 }
 

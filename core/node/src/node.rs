@@ -378,6 +378,7 @@ impl Node {
             .await?;
         parts.signer = Arc::clone(&inner.admin_state.signer);
         parts.dialer = Arc::clone(&inner.admin_state.peer_dialer);
+        parts.inspector = Arc::clone(&inner.admin_state.inspector);
         parts.webhooks = inner.running.objects.webhooks.clone();
         parts.objects = Some(inner.objects.store());
         parts.metadata_directory = inner.stores.metadata_directory();

@@ -316,6 +316,11 @@ impl AdminRequest {
             Self::Pairs(_) | Self::Paths(_) => 12,
             Self::ReportSavings { .. } => 10,
             Self::ChangePool { .. } => 15,
+            Self::BackupSchedules(request)
+                if matches!(**request, crate::BackupScheduleRequest::Preview(..)) =>
+            {
+                28
+            }
             Self::Recovery(_) | Self::BackupSchedules(_) => 16,
             Self::Damage(request) => request.since_version(),
             Self::Monitoring(_) => 18,
@@ -382,7 +387,8 @@ impl AdminRequest {
             Self::Mirrors(request) => return request.is_read_only(),
             Self::Monitoring(request) => return request.is_read_only(),
             Self::BackupSchedules(request) => {
-                return matches!(**request, crate::BackupScheduleRequest::List(_));
+                use crate::BackupScheduleRequest::{List, Preview};
+                return matches!(**request, List(_) | Preview(..));
             }
             Self::Damage(request) => {
                 use crate::DamageRequest::{Ranges, Rows};

@@ -12,6 +12,11 @@ use crate::{Extensions, HealthReport, decode, encode};
 
 /// The field of a [`HealthReport`] that holds the envelope [`BackupHealth`].
 pub const TAG_BACKUP_HEALTH: u16 = 172;
+/// The field of a [`BackupScheduleRecord`] that holds its id, which is drawn when it is first set.
+pub const TAG_BACKUP_SCHEDULE_ID: u16 = 390;
+/// The field of a [`BackupJobRecord`] that holds the disk's name under which its backups may expire.
+/// A rename empties it, so that renaming the disk back does not resume the expiry.
+pub const TAG_BACKUP_EXPIRY_NAME: u16 = 391;
 
 /// The shortest interval of a schedule.
 pub const BACKUP_EVERY_MIN_MS: u64 = 10_000;
@@ -64,11 +69,27 @@ pub struct BackupScheduleRecord {
     pub encrypt: bool,
     /// Whether ranges that are marked as lost are backed up as zeros.
     pub skip_lost: bool,
-    /// Later fields; none is defined.
+    /// Later fields: [`TAG_BACKUP_SCHEDULE_ID`].
     pub extensions: Extensions,
 }
 
 impl BackupScheduleRecord {
+    /// Tells it from earlier schedules of its subject. It is 0 if 1.0.0 has set the schedule.
+    #[must_use]
+    pub fn id(&self) -> u64 {
+        self.extensions.number(TAG_BACKUP_SCHEDULE_ID).unwrap_or(0)
+    }
+
+    /// It, as the successor of `stored`, whose id it keeps. A first schedule gets `new_id`.
+    #[must_use]
+    pub fn replacing(mut self, stored: Option<&Self>, new_id: u64) -> Self {
+        match stored.map_or(new_id, Self::id) {
+            0 => self.extensions.remove(TAG_BACKUP_SCHEDULE_ID),
+            id => self.extensions.set_number(TAG_BACKUP_SCHEDULE_ID, id),
+        }
+        self
+    }
+
     /// Checks its times and its retention.
     ///
     /// # Errors
@@ -132,8 +153,15 @@ pub struct BackupJobRecord {
     pub failure: Option<BackupFailure>,
     /// Set while a node runs it.
     pub lease: Option<BackupLease>,
-    /// Later fields; none is defined.
+    /// Later fields: [`TAG_BACKUP_EXPIRY_NAME`].
     pub extensions: Extensions,
+}
+
+impl BackupJobRecord {
+    /// Keeps the job's backups from expiring, until [`BackupJob::resume_expiry`].
+    pub fn pause_expiry(&mut self) {
+        self.extensions.set(TAG_BACKUP_EXPIRY_NAME, Vec::new());
+    }
 }
 
 /// The verdict on a job.
@@ -181,6 +209,40 @@ pub struct BackupJob {
 }
 
 impl BackupJob {
+    /// The id of its disk, in which its key ends.
+    #[must_use]
+    pub fn disk_id(&self) -> Option<u64> {
+        self.key.last_chunk().copied().map(u64::from_be_bytes)
+    }
+
+    /// The maker's mark in its backups. It expires only the backups that have this mark.
+    #[must_use]
+    pub fn mark(&self) -> String {
+        let id = self.schedule.id();
+        match &self.class {
+            Some(class) => format!("class:{class}:{id:016x}"),
+            None => format!("schedule:{id:016x}"),
+        }
+    }
+
+    /// Whether its disk has been renamed since its schedule was set. A renamed disk is often a
+    /// damaged one, whose new backups must not displace the good ones.
+    #[must_use]
+    pub fn is_expiry_paused(&self) -> bool {
+        let recorded = self.record.extensions.get(TAG_BACKUP_EXPIRY_NAME);
+        match (&self.subject, recorded) {
+            (BackupSubject::Disk(name), Some(recorded)) => name.as_bytes() != recorded,
+            _ => false,
+        }
+    }
+
+    /// Lets its backups expire for as long as its disk keeps its present name.
+    pub fn resume_expiry(&mut self) {
+        if let BackupSubject::Disk(name) = &self.subject {
+            (self.record.extensions).set(TAG_BACKUP_EXPIRY_NAME, name.clone().into_bytes());
+        }
+    }
+
     /// When its next attempt is to begin, if the cluster's time has never stepped back.
     #[must_use]
     pub fn due(&self) -> WallTime {
@@ -260,6 +322,37 @@ pub enum BackupScheduleRequest {
         /// The news.
         outcome: BackupOutcome,
     },
+    /// What setting this schedule would do; answered [`BackupScheduleReply::Previewed`]. Protocol
+    /// version 28.
+    Preview(BackupSubject, BackupScheduleRecord),
+}
+
+/// What a schedule would do to the backups at its target.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupForecast {
+    /// The ids of the first backups that would expire after the next one.
+    pub expiring: Vec<String>,
+    /// How many would.
+    pub expiring_count: u64,
+    /// The backups of its disks that it has not made, and so never deletes.
+    pub foreign_count: u64,
+}
+
+/// What setting a schedule would do.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupPreview {
+    /// The schedule that is in force.
+    pub replaces: Option<BackupScheduleRecord>,
+    /// The class that a disk has that schedule from.
+    pub replaces_class: Option<String>,
+    /// The entity tag of the subject's own schedule, if it has one.
+    pub etag: Option<String>,
+    /// The first disks whose paused expiry would resume.
+    pub resumes: Vec<String>,
+    /// `None` if the target could not be read, and the schedule may have backups there.
+    pub forecast: Option<BackupForecast>,
+    /// Why the target could not be read.
+    pub problem: Option<String>,
 }
 
 /// The answer to a [`BackupScheduleRequest`].
@@ -285,6 +378,8 @@ pub enum BackupScheduleReply {
     },
     /// Nothing is due: ask again after so many milliseconds.
     Idle(u64),
+    /// What setting a schedule would do. Protocol version 28.
+    Previewed(Box<BackupPreview>),
 }
 
 /// The scheduled backups of a cluster, in short.

@@ -179,3 +179,65 @@ async fn a_new_schedule_keeps_at_least_one_interval() {
     assert_eq!(set(None, 30).await, Err(ErrorCode::Invalid));
     assert_eq!(set(Some(7), 30).await, Ok(true));
 }
+
+async fn rename(admin: &AdminClient, from: &str, to: &str) {
+    let seen = admin.show_disk(from).await.unwrap();
+    admin.rename_disk(&seen, to).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rename_pauses_the_expiry_until_the_schedule_is_set_again() {
+    let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    schedule_by_class(&admin).await;
+    let listed = async |name: &str| admin.scheduled_backups(Some(name)).await.unwrap().remove(0);
+    assert!(!lease(&admin).await.unwrap().is_expiry_paused());
+    let before = listed("db").await;
+
+    rename(&admin, "db", "old").await;
+    assert!(listed("old").await.warning.unwrap().contains("renamed"));
+    rename(&admin, "old", "db").await;
+    assert!(lease(&admin).await.unwrap().is_expiry_paused());
+
+    let class = BackupSubject::Class("bronze".into());
+    let preview = admin.preview_backup_schedule(class.clone(), &before.schedule);
+    assert!(preview.await.unwrap().warnings[0].contains("resumes the expiry of db"));
+    assert!(listed("db").await.expiry_paused);
+    let setting = admin.set_backup_schedule(class, Some(before.schedule));
+    setting.await.unwrap();
+    let after = listed("db").await;
+    assert_eq!((after.expiry_paused, after.mark), (false, before.mark));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_keeps_its_mark_until_it_is_removed_and_a_preview_names_the_replaced_one() {
+    let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    schedule_by_class(&admin).await;
+    let listed = async || admin.scheduled_backups(Some("db")).await.unwrap().remove(0);
+    let (inherited, db) = (listed().await, BackupSubject::Disk("db".into()));
+    let set = async |schedule: Option<&BackupSchedule>| {
+        let setting = admin.set_backup_schedule(db.clone(), schedule.cloned());
+        setting.await.unwrap();
+        listed().await.mark
+    };
+    let mut schedule = inherited.schedule.clone();
+    let preview = admin
+        .preview_backup_schedule(db.clone(), &schedule)
+        .await
+        .unwrap();
+    assert!(preview.warnings[0].contains("class bronze") && !preview.may_delete());
+    let first = set(Some(&schedule)).await;
+    assert_ne!(first, inherited.mark);
+
+    schedule.keep_last = Some(1);
+    let preview = admin
+        .preview_backup_schedule(db.clone(), &schedule)
+        .await
+        .unwrap();
+    assert!(preview.warnings[0].ends_with("to far every 10min, keeping last 2"));
+    assert_eq!(preview.expiring_count, None, "this node reads no target");
+    assert_eq!(set(Some(&schedule)).await, first);
+    assert_eq!(set(None).await, inherited.mark);
+    assert_ne!(set(Some(&schedule)).await, first);
+}

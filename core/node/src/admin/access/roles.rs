@@ -264,8 +264,10 @@ fn allowed_backup_schedules(request: &BackupScheduleRequest) -> Allowed {
     use BackupScheduleRequest as R;
     match request {
         R::List(_) => Allowed::Viewers,
-        R::Set(BackupSubject::Disk(_), _) => Allowed::Operators,
-        R::Set(..) | R::Lease | R::Report { .. } => Allowed::Admins,
+        R::Set(BackupSubject::Disk(_), _) | R::Preview(BackupSubject::Disk(_), _) => {
+            Allowed::Operators
+        }
+        R::Set(..) | R::Preview(..) | R::Lease | R::Report { .. } => Allowed::Admins,
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod check;
 mod schedules;
+mod setting;
 mod targets;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use crate::admin::kms::Kms;
 use crate::admin::lookup::Lookup;
 use crate::admin::secrets::Secrets;
 use crate::admin::tasks::Tasks;
+use crate::inspector::InspectorSlot;
 
 /// Keeps the targets and the schedules of backups.
 pub(super) struct Backups {
@@ -27,6 +29,7 @@ pub(super) struct Backups {
     holders: Arc<Holders>,
     tasks: Arc<Tasks>,
     kms: Arc<Kms>,
+    inspector: InspectorSlot,
 }
 
 impl Backups {
@@ -37,6 +40,7 @@ impl Backups {
         holders: &Arc<Holders>,
         tasks: &Arc<Tasks>,
         kms: &Arc<Kms>,
+        inspector: InspectorSlot,
     ) -> Arc<Self> {
         Arc::new(Self {
             env: cluster.env().clone(),
@@ -48,6 +52,7 @@ impl Backups {
             holders: Arc::clone(holders),
             tasks: Arc::clone(tasks),
             kms: Arc::clone(kms),
+            inspector,
         })
     }
 }

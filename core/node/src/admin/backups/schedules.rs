@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hedgerow_admin::{BackupSchedule, INCOMPLETE_PREFIX, etag};
+use hedgerow_admin::INCOMPLETE_PREFIX;
 use hedgerow_env::WallTime;
 use hedgerow_protocol::{
     AdminReply, BACKUP_SILENCE_MAX_MS, BackupFailure, BackupJob, BackupJobRecord, BackupLease,
@@ -16,12 +16,12 @@ use hedgerow_protocol::{
 };
 
 use super::Backups;
-use crate::admin::cluster::{GROUP_TIMEOUT, check_extensions};
+use crate::admin::cluster::GROUP_TIMEOUT;
 use crate::admin::lookup::{BACKUP_SCHEDULES, schedule_key};
 use crate::control::AdminError;
 
-const JOBS: RecordTable = RecordTable::BACKUP_JOBS;
-const METADATA_KEY: &[u8] = b"m";
+pub(super) const JOBS: RecordTable = RecordTable::BACKUP_JOBS;
+pub(super) const METADATA_KEY: &[u8] = b"m";
 const CLASS_PREFIX: &[u8] = b"c";
 /// All proxies together ask for work once in this time, however many they are.
 const POLL_MS: u64 = 3000;
@@ -30,27 +30,12 @@ const UPKEEP_MAX: usize = 32;
 /// What is kept of a job's texts.
 const TEXT_BYTES_MAX: usize = 512;
 
-fn class_key(name: &str) -> Vec<u8> {
+pub(super) fn class_key(name: &str) -> Vec<u8> {
     [CLASS_PREFIX, name.as_bytes()].concat()
 }
 
 fn clipped(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
-}
-
-/// Refuses a retention that keeps less than one interval, unless the `stored` schedule has it.
-fn check_retention(
-    new: &BackupScheduleRecord,
-    stored: Option<&BackupScheduleRecord>,
-) -> Result<(), AdminError> {
-    let retention = |it: &BackupScheduleRecord| (it.every_ms, it.keep_last, it.keep_within_ms);
-    let is_new = stored.map(retention) != Some(retention(new));
-    match BackupSchedule::from(new.clone()).retention_warning() {
-        Some(problem) if is_new && new.keep_last.is_none() => Err(AdminError::invalid(format!(
-            "{problem}: keep them for at least one interval, or say how many to keep"
-        ))),
-        _ => Ok(()),
-    }
 }
 
 /// The two tables, joined with the disks.
@@ -103,6 +88,7 @@ impl Backups {
             R::Set(subject, schedule) => {
                 self.set_backup_schedule(&subject, schedule, expected).await
             }
+            R::Preview(subject, schedule) => self.preview_backup_schedule(&subject, schedule).await,
             R::Lease | R::Report { .. } if *principal != Principal::local() => {
                 let text = "only a node runs scheduled backups".into();
                 Err(AdminError::Refused(RefusalKind::FORBIDDEN, text))
@@ -124,13 +110,21 @@ impl Backups {
 
     /// Without a schedule it costs one small query.
     pub(in crate::admin) async fn scheduled_backups(&self) -> Result<ScheduledBackups, AdminError> {
+        self.scheduled_backups_with(None).await
+    }
+
+    /// As if the `proposed` schedule were stored under its key.
+    pub(super) async fn scheduled_backups_with(
+        &self,
+        proposed: Option<(Vec<u8>, BackupScheduleRecord)>,
+    ) -> Result<ScheduledBackups, AdminError> {
         let (mut all, now) = (ScheduledBackups::default(), self.backup_time());
         let reading = self.cluster.records(BACKUP_SCHEDULES, &[]);
-        let schedules: Vec<(_, BackupScheduleRecord)> = reading.await?;
+        let mut schedules: BTreeMap<_, BackupScheduleRecord> = BTreeMap::from_iter(reading.await?);
+        schedules.extend(proposed);
         if schedules.is_empty() {
             return Ok(all);
         }
-        let mut schedules = BTreeMap::from_iter(schedules);
         let records = self.cluster.records::<BackupJobRecord>(JOBS, &[]);
         let mut records = BTreeMap::from_iter(records.await?);
         let cluster = self.rpc.identity().cluster;
@@ -192,55 +186,6 @@ impl Backups {
         Ok(all)
     }
 
-    async fn set_backup_schedule(
-        &self,
-        subject: &BackupSubject,
-        schedule: Option<BackupScheduleRecord>,
-        expected: &Expectation,
-    ) -> Result<BackupScheduleReply, AdminError> {
-        self.cluster.check_level(LEVEL_RECOVERY).await?;
-        let key = match subject {
-            BackupSubject::Metadata => METADATA_KEY.to_vec(),
-            BackupSubject::Disk(name) => schedule_key(self.lookup.find(name).await?.disk),
-            // Disks keep the name of a class that is deleted, and so its schedule.
-            BackupSubject::Class(name) if schedule.is_none() => class_key(name),
-            BackupSubject::Class(name) => class_key(&self.lookup.class_named(name).await?.name),
-        };
-        let (stored, _) = self
-            .cluster
-            .record::<BackupScheduleRecord>(BACKUP_SCHEDULES, &key)
-            .await?;
-        if let Some(schedule) = &schedule {
-            check_extensions(&schedule.extensions)?;
-            schedule.check().map_err(AdminError::invalid)?;
-            check_retention(schedule, stored.as_ref())?;
-            self.backup_target(&schedule.target).await?;
-            if schedule.encrypt || *subject == BackupSubject::Metadata {
-                self.kms.require_key_service().await?;
-            }
-        } else if stored.is_none() {
-            let text = format!("{subject} has no backup schedule of its own");
-            return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text));
-        }
-        let what = format!("the backup schedule of {subject}");
-        let tag_of = |present: Option<BackupScheduleRecord>| {
-            present.map(|it| etag::backup_schedule(subject, &key, &it))
-        };
-        let row = (BACKUP_SCHEDULES, key.as_slice());
-        self.cluster
-            .replace_record(row, schedule.clone(), (expected, &what), tag_of)
-            .await?;
-        // An operator who has mended the cause need not wait for the retry.
-        let retried = |record: Option<BackupJobRecord>| {
-            Ok(record.filter(|_| schedule.is_some()).map(|mut record| {
-                (record.failure.iter_mut()).for_each(|failure| failure.at = WallTime(0));
-                record
-            }))
-        };
-        self.cluster.update_record(JOBS, &key, retried).await?;
-        Ok(BackupScheduleReply::Done)
-    }
-
     async fn lease_backup(&self) -> Result<BackupScheduleReply, AdminError> {
         let (view, own) = (self.groups.directory().view(), self.rpc.identity().node);
         let nodes = view.topology.nodes.iter();
@@ -287,6 +232,10 @@ impl Backups {
                 .find(is_beside)
                 .is_some_and(|first| first.key == job.key);
         let seen = job.record.clone();
+        if !job.is_expiry_paused() {
+            // Records the disk's name before a backup is made, so that any rename is noticed.
+            job.resume_expiry();
+        }
         job.record.lease = Some(BackupLease {
             node: own,
             nonce: self.env.random("backup-lease").bits(),
@@ -380,26 +329,5 @@ impl Backups {
         };
         self.cluster.update_record(JOBS, key, apply).await?;
         Ok(BackupScheduleReply::Done)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_stored_schedule_that_keeps_too_little_can_be_set_again_and_has_a_warning() {
-        let schedule = |target: &str, keep_within_seconds| {
-            let mut schedule = BackupSchedule::default();
-            (schedule.target, schedule.every_seconds) = (target.into(), 86_400);
-            schedule.keep_within_seconds = Some(keep_within_seconds);
-            schedule
-        };
-        let stored = schedule("far", 30);
-        let warning = stored.retention_warning().unwrap();
-        assert!(warning.ends_with("only the newest backup is kept"));
-        let stored = BackupScheduleRecord::from(stored);
-        assert!(check_retention(&schedule("near", 30).into(), Some(&stored)).is_ok());
-        assert!(check_retention(&schedule("far", 31).into(), Some(&stored)).is_err());
     }
 }

@@ -4,9 +4,12 @@
 
 use hedgerow_admin::INCOMPLETE_PREFIX;
 use hedgerow_env::{TenantId, VirtualDiskId};
-use hedgerow_protocol::{AdminReply, DiskEntry, LEVEL_OPERATIONS, RefusalKind, RootCommand};
+use hedgerow_protocol::{
+    AdminReply, BackupJobRecord, DiskEntry, LEVEL_OPERATIONS, RecordTable, RefusalKind, RootCommand,
+};
 
 use super::Disks;
+use crate::admin::lookup::schedule_key;
 use crate::control::AdminError;
 
 impl Disks {
@@ -43,8 +46,22 @@ impl Disks {
             name,
         };
         let record = self.cluster.disk_command(command).await?;
+        if record.name != entry.record.name {
+            self.pause_backup_expiry(disk).await;
+        }
         let report = self.report_of_changed(record, options.protected).await;
         Ok(AdminReply::DiskReport(report.into()))
+    }
+
+    /// If this fails, the expiry is still paused for as long as the disk has another name.
+    async fn pause_backup_expiry(&self, disk: VirtualDiskId) {
+        let pause = |mut record: Option<BackupJobRecord>| {
+            record.iter_mut().for_each(BackupJobRecord::pause_expiry);
+            Ok(record)
+        };
+        let key = schedule_key(disk);
+        let pausing = (self.cluster).update_record(RecordTable::BACKUP_JOBS, &key, pause);
+        drop(pausing.await);
     }
 
     /// Refuses a disk that a host or an import uses, and has an idle holder release it.

@@ -100,7 +100,8 @@ impl AdminService {
             &cluster, &lookup, &access, &holders, &guards, &surveyor, &disks,
         );
         let kms = Kms::new(&cluster, &lookup, &secrets, &pki, &peers, &holders, &surveyor);
-        let backups = Backups::new(&cluster, &lookup, &secrets, &holders, &tasks, &kms);
+        let backups =
+            Backups::new(&cluster, &lookup, &secrets, &holders, &tasks, &kms, parts.inspector);
         let buckets = Buckets::new(
             (&cluster, &lookup), &secrets, (&holders, &guards), &surveyor, (&disks, &snapshots),
             &kms, parts.webhooks,

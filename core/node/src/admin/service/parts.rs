@@ -7,6 +7,7 @@ use hedgerow_proxy::{Proxy, SecretKeys, Volumes};
 
 use crate::admin::peers::DialerSlot;
 use crate::admin::pki::SignerSlot;
+use crate::inspector::InspectorSlot;
 use crate::objects::events::Webhooks;
 
 /// What a node gives its admin service. The node fills it in while its roles start.
@@ -26,6 +27,7 @@ pub(crate) struct AdminParts {
     pub(crate) signer: SignerSlot,
     /// Set on a node that can have peers.
     pub(crate) dialer: DialerSlot,
+    pub(crate) inspector: InspectorSlot,
     pub(crate) webhooks: Webhooks,
     /// Where the node keeps the report of a recovery.
     pub(crate) metadata_directory: String,
@@ -44,6 +46,7 @@ impl AdminParts {
             objects: None,
             signer: SignerSlot::default(),
             dialer: DialerSlot::default(),
+            inspector: InspectorSlot::default(),
             webhooks: Webhooks::default(),
             metadata_directory: String::new(),
         }
