@@ -376,14 +376,18 @@ fn after<T>(changed: &[&str], result: Result<T, impl Into<anyhow::Error>>) -> an
 async fn delete(session: &Session, name: &str, flags: DeleteFlags) -> anyhow::Result<()> {
     let mut bucket = find(session, name).await?;
     let mut warnings = flags.warnings(session, name).await;
+    let mut revision = None;
     // Without force only an empty one is deleted, and a protected one is refused.
     if flags.force && flags.asks() && !bucket.protected {
         bucket = show(session, name).await?.bucket;
+        revision = Some(bucket.revision());
         let subject = text::delete_subject(&bucket);
         let consequence = flags.consequence(session, &subject).await;
         confirm::ask_warned(&warnings, &consequence, &format!("Delete {name}?"))?;
     }
-    let deleting = session.client.delete_bucket_with(&bucket, flags.options());
+    let deleting = session
+        .client
+        .delete_bucket_with(&bucket, flags.options(revision));
     let deleted = session.wait("deleting the bucket", deleting).await;
     let explain = |error| flags.explain(session, &format!("bucket delete {name}"), error);
     let deleted = deleted.map_err(explain)?;

@@ -582,7 +582,8 @@ pub(crate) async fn delete(
         confirm::ask_warned(&warnings, &consequence, &format!("Delete {name}?"))?;
     }
     let is_bucket = session.client.is_bucket(&disk).await?;
-    let deleting = session.client.delete_disk_with(&disk, flags.options());
+    let options = flags.options(details.as_ref().map(DiskDetails::revision));
+    let deleting = session.client.delete_disk_with(&disk, options);
     let deleted = session.wait("deleting the disk", deleting).await;
     let noun = match accepted {
         Accepted::Any => "disk",

@@ -210,9 +210,12 @@ async fn delete_bucket(
     Query(query): Query<DeleteQuery>,
 ) -> Result<Response, Problem> {
     let client = &caller.client;
-    let seen = client.find_bucket(&path.name).await?;
+    let seen = client.find_expected_bucket(&path.name).await?;
+    let revision = client.is_conditional().then(|| seen.revision());
     let warnings = query.warnings(client, &seen.name).await;
-    let deleted = client.delete_bucket_with(&seen, query.options()).await;
+    let deleted = client
+        .delete_bucket_with(&seen, query.options(revision))
+        .await;
     query.answer(deleted, warnings)
 }
 

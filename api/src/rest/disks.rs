@@ -268,9 +268,11 @@ async fn delete_disk(
     Query(query): Query<DeleteQuery>,
 ) -> Result<Response, Problem> {
     let client = &caller.client;
-    let disk = client.find_disk(&path.name).await?;
+    let (disk, revision) = client.find_expected_revision(&path.name).await?;
     let warnings = query.warnings(client, &disk.name).await;
-    let deleted = client.delete_disk_with(&disk, query.options()).await;
+    let deleted = client
+        .delete_disk_with(&disk, query.options(revision))
+        .await;
     query.answer(deleted, warnings)
 }
 

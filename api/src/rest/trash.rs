@@ -151,11 +151,12 @@ pub(super) struct DeleteQuery {
 }
 
 impl DeleteQuery {
-    pub(super) fn options(self) -> DeleteOptions {
+    /// `revision` is that of the disk which `If-Match` has named.
+    pub(super) fn options(self, revision: Option<u64>) -> DeleteOptions {
         DeleteOptions {
             force: self.force,
             purge: self.purge,
-            revision: None,
+            revision,
         }
     }
 

@@ -32,11 +32,12 @@ impl DeleteFlags {
         !self.yes && confirm::is_interactive()
     }
 
-    pub(crate) fn options(self) -> DeleteOptions {
+    /// `revision` is that of the disk which a question has described.
+    pub(crate) fn options(self, revision: Option<u64>) -> DeleteOptions {
         DeleteOptions {
             force: self.force,
             purge: self.purge,
-            revision: None,
+            revision,
         }
     }
 

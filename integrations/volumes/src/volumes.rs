@@ -229,12 +229,11 @@ impl Volumes {
             if !disk.holders().is_empty() {
                 return Err(disk.in_use_by(&disk.holders()));
             }
-            let path = path(name)?;
-            match found(
-                self.0
-                    .call::<Value>(Method::DELETE, &path, &Value::Null)
-                    .await,
-            ) {
+            // A host that reserves it meanwhile changes its tag.
+            let (path, etag) = (path(name)?, disk.etag.as_deref());
+            let deleting = (self.0).call_if::<Value>(Method::DELETE, &path, &Value::Null, etag);
+            match found(deleting.await) {
+                Err(error) if error.kind == Kind::Busy && patience.wait().await => {}
                 // The API's advice to use force is not for the users of a driver.
                 Err(error) if error.kind == Kind::InUse && !patience.wait().await => {
                     return Err(Kind::InUse.because(format!("{name} is in use by a host")));
