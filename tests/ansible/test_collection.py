@@ -270,8 +270,13 @@ def test_modules_destroy_nothing_unasked(controller: Controller) -> None:
 
 
 def test_modules_delete(controller: Controller) -> None:
+    controller.hedgerow("snapshot create vm kept")
     cases = reversed(objects(controller.folder))
-    check_changes(controller, [(module, first | {"state": "absent"}) for module, first, _ in cases])
+    *steps, (_, tenant) = [(module, first | {"state": "absent"}) for module, first, _ in cases]
+    check_changes(controller, steps)
+    [blocked] = controller.tasks([{"tenant": tenant}])
+    assert blocked["failed"] and "purge" in blocked["msg"], blocked
+    check_changes(controller, [("tenant", tenant | {"purge": True})])
 
 
 def publish_dependency(controller: Controller) -> None:

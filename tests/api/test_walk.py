@@ -131,6 +131,28 @@ def test_losing_data_needs_force():
         admin.expect(204, "DELETE", "/disks/cut?force=true")
 
 
+def test_a_deleted_disk_is_undeleted_or_purged():
+    disk = admin.create("/disks", name="slip", size_bytes=GIB)
+    admin.create("/disks/slip/snapshots", name="kept")
+    admin.send("PUT", "/disks/slip/snapshots/kept/holds/legal")
+    assert "legal" in admin.refused(409, "held", "DELETE", "/disks/slip")
+    headers = admin.expect(204, "DELETE", "/disks/slip?force=true").headers
+    entry = f"/trash/{disk['id']}"
+    assert headers["Hedgerow-Trash-Id"] == str(disk["id"]) and "legal" in headers["Warning"]
+    assert headers["Hedgerow-Trash-Expires"] > admin.get(entry)["deleted_at"]
+    assert admin.names("/trash")[0] == "slip"
+
+    admin.create("/disks", name="slip", size_bytes=GIB)
+    admin.refused(409, "exists", "POST", f"{entry}/undelete")
+    assert "Hedgerow-Trash-Id" not in admin.expect(204, "DELETE", "/disks/slip").headers
+    undeleted = admin.expect(200, "POST", f"{entry}/undelete", {"name": "saved"})
+    assert admin.get(undeleted.headers["Location"])["id"] == disk["id"]
+    assert admin.names("/disks/saved/snapshots") == ["kept"]
+    admin.expect(204, "DELETE", "/disks/saved?force=true")
+    admin.expect(204, "DELETE", entry)
+    admin.refused(404, "not_found", "POST", f"{entry}/undelete")
+
+
 def test_a_share_has_exports_and_shrinks_without_force():
     share = admin.create("/disks", name="files", type="nfs", size_bytes=GIB)
     assert (share["kind"], share["size_bytes"]) == ("share", GIB)
@@ -280,8 +302,15 @@ def test_a_tenant_sees_its_own_disks_and_stays_within_its_quota():
     assert acme.get("/tenants/acme")["snapshot_bytes"] == 3 * GIB
 
     admin.refused(409, "in_use", "DELETE", "/tenants/acme")
+    acme.refused(403, "forbidden", "DELETE", "/disks/acme-1?purge=true")
+    entry = "/trash/" + acme.expect(204, "DELETE", "/disks/acme-1").headers["Hedgerow-Trash-Id"]
+    assert acme.names("/trash") == ["acme-1"]
+    acme.refused(403, "forbidden", "DELETE", entry)
+    acme.expect(200, "POST", f"{entry}/undelete")
     acme.expect(204, "DELETE", "/disks/acme-1")
-    admin.expect(204, "DELETE", "/tenants/acme")
+    assert "?purge=true" in admin.refused(409, "blocked_by_trash", "DELETE", "/tenants/acme")
+    admin.expect(204, "DELETE", "/tenants/acme?purge=true")
+    admin.refused(404, "not_found", "GET", entry)
     acme.refused(401, "unauthenticated", "GET", "/disks")
 
 

@@ -248,6 +248,20 @@ def test_a_bad_spec_fails_with_its_reason_and_leaves_no_disk(
     cloud.delete(volume)
 
 
+def test_a_hold_keeps_a_volume_and_a_deleted_one_is_in_the_trash(
+    cloud: Cloud, admin: Client
+) -> None:
+    volume = cloud.create()
+    snapshots = f"/disks/{disk_name(volume)}/snapshots"
+    admin.request("POST", snapshots, {"name": "evidence"})
+    admin.request("PUT", f"{snapshots}/evidence/holds/legal")
+    with pytest.raises(exception.VolumeIsBusy):
+        cloud.manager.driver.delete_volume(volume)
+    admin.request("DELETE", f"{snapshots}/evidence/holds/legal")
+    cloud.delete(volume)
+    assert admin.request("GET", "/trash")["items"][0]["name"] == disk_name(volume)
+
+
 def test_a_lost_response_leaves_one_disk_and_one_snapshot(
     cloud: Cloud, admin: Client, relays: list[Relay]
 ) -> None:

@@ -32,7 +32,7 @@ class People:
 
     def replace(self, role):
         """Deletes a tenant, and creates another of its name."""
-        self.cluster.cli(f"tenant delete {self.tenant(role)}")
+        self.cluster.cli(f"tenant delete {self.tenant(role)} --purge")
         self.tenants.remove(role)
         self.callers = {who: one for who, one in self.callers.items() if who[0] != role}
 

@@ -138,7 +138,7 @@ def test_a_renewal_keeps_the_tenant_and_the_owner_of_the_folder_or_is_refused() 
     refused(AWAY.cli, f"{renew} {folder} --tenant twin-other", because="a host of tenant")
     refused(AWAY.cli, f"{renew} mistyped", because="no certificate whose tenant")
     refused(HOME.cli, f"{renew} {folder}", because="another cluster's host")
-    AWAY.cli("tenant delete twin-other")
+    AWAY.cli("tenant delete twin-other --purge")
     AWAY.cli("tenant create twin-other")
     refused(AWAY.cli, f"{renew} {other}", because="was deleted")
 

@@ -138,7 +138,7 @@ def test_a_deletion_bars_its_host(disk):
     with connect(disk) as controller:
         controller.write(0, BLOCK)
         await_client(disk)
-        disk.cli("disk delete NAME --yes")
+        disk.cli("disk delete NAME --force")
         await_end_of_io(controller)
     eventually(disk.create)
     refused(AWAY.over_nvme, subsystem, because="0x182")

@@ -194,7 +194,8 @@ def test_a_restore_keeps_its_tenant_by_id(s3, tmp_path: Path) -> None:
         hedgerow("bucket", "delete", former, "--force")
     hedgerow("bucket", "delete", "without-original", "--force")
 
-    hedgerow("tenant", "delete", "payer")
+    assert "--purge" in refusal("tenant", "delete", "payer")
+    hedgerow("tenant", "delete", "payer", "--purge")
     namesake = client(key=tenant("payer"))
     assert "has been deleted" in refusal(*restore, "chosen")
     hedgerow(*restore, "chosen", "--tenant=payer")

@@ -33,6 +33,7 @@ const PAGES = [
   ["backups", "Backups"],
   ["mirrors", "Mirrors"],
   ["classes", "Classes of service"],
+  ["trash", "Trash"],
   ["nodes", "Nodes"],
   ["drives", "Drives"],
   ["proxies", "Proxies"],
@@ -375,6 +376,25 @@ step("deleting a disk needs its name", async () => {
   await loaded(page, "Disks");
   assert.equal(await page.getByRole("link", { name: DISK }).count(), 0);
   assert.equal((await api("GET", `/disks/${DISK}`)).status, 404);
+});
+
+step("a deleted disk is undeleted under another name, and a purge needs the name", async () => {
+  await visit("trash", "Trash");
+  await button(`Undelete ${DISK}`).click();
+  await dialog.getByLabel("Name").fill("undeleted");
+  await button("Undelete").click();
+  await loaded(page, "undeleted");
+  await button("Delete").click();
+  await dialog.getByText("to the trash, for up to").waitFor();
+  await keyboard.type("undeleted");
+  await button("Delete disk").click();
+  await page.getByText("You can undelete it under Trash until").waitFor();
+  await visit("trash", "Trash");
+  await button("Purge undeleted").click();
+  assert.ok(await button("Purge").isDisabled());
+  await keyboard.type("undeleted");
+  await button("Purge").click();
+  await button("Undelete undeleted").waitFor({ state: "detached" });
 });
 
 step("a tenant sees only its own disks, and is signed out once its token is revoked", async () => {

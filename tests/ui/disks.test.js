@@ -186,7 +186,7 @@ test("several disks get a snapshot and a class, with a result for each", async (
   assert.equal((await api("GET", "/disks/many-c")).policy.replication_factor, 2);
 });
 
-test("deleting several disks names their holds, and keeps the protected ones", async () => {
+test("deleting several disks names their holds, and keeps the held and protected ones", async () => {
   await api("POST", "/disks", { ...size, name: "many-d" });
   await api("PUT", "/disks/many-b/snapshots/daily/holds/audit");
   await page.reload();
@@ -196,12 +196,14 @@ test("deleting several disks names their holds, and keeps the protected ones", a
   await page.reload();
   await page.getByLabel("Select all").check();
   await button("Delete").click();
-  await dialog.getByText("This destroys 1 snapshot held by audit").waitFor();
+  await dialog.getByText("This deletes 1 snapshot held by audit").waitFor();
   assert.ok(await button("Delete 2 disks").isDisabled());
   await dialog.getByRole("textbox").fill("delete 2 disks");
-  const [first, , ...kept] = await results("Delete 2 disks");
+  const [first, held, ...kept] = await results("Delete 2 disks");
+  assert.equal(held, "Not deleted: it has a held snapshot.");
   assert.deepEqual([first, ...kept], ["Deleted.", ...Array(2).fill("Skipped. It is protected.")]);
   const { items } = await api("GET", "/disks?search=many-");
   const left = items.filter(({ state }) => state !== "deleting").map(({ name }) => name);
-  assert.deepEqual([left, problems], [["many-c", "many-d"], []]);
+  assert.deepEqual(left, ["many-b", "many-c", "many-d"]);
+  assert.deepEqual(problems.filter((text) => !text.includes("409")), []);
 });

@@ -14,6 +14,8 @@ import { Notice } from "./layout.js";
 const PAGE_ITEMS = 500;
 /** A hold may be on thousands of snapshots. */
 const SNAPSHOTS_NAMED_MAX = 3;
+/** The hold of a backup on its base, which does not guard the disk. */
+const BACKUP_HOLD = /^backup-[0-9a-f]{16}$/i;
 
 /**
  * One sentence for each hold on a disk's snapshots.
@@ -30,14 +32,15 @@ async function holdWarnings(disk, signal) {
     /** @type {List<Api.Snapshot>} */
     const page = await get(withQuery(path`/disks/${disk}/snapshots`, query), signal);
     for (const { name, holds: names } of page.items) {
-      for (const hold of names) holds.set(hold, [...(holds.get(hold) ?? []), name]);
+      for (const hold of names.filter((one) => !BACKUP_HOLD.test(one)))
+        holds.set(hold, [...(holds.get(hold) ?? []), name]);
     }
     cursor = page.next_cursor;
   } while (cursor);
   return [...holds].map(([hold, names]) => {
     const named = names.slice(0, SNAPSHOTS_NAMED_MAX).join(", ");
     const more = names.length > SNAPSHOTS_NAMED_MAX ? ", …" : "";
-    return `This destroys ${plural(names.length, "snapshot")} held by ${hold}: ${named}${more}.`;
+    return `This deletes ${plural(names.length, "snapshot")} held by ${hold}: ${named}${more}.`;
   });
 }
 

@@ -5,7 +5,8 @@ import { Checkbox, NameField, TextField, useForm } from "../components/fields.js
 import { HoldWarnings, LockWarning } from "../components/guards.js";
 import { Notice } from "../components/layout.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
-import { path, send, withQuery } from "../lib/api.js";
+import { DeletionOutcome, deletionMessage } from "../components/trash.js";
+import { exchange, path, send, withQuery } from "../lib/api.js";
 import { changes, isUnchanged } from "../lib/changes.js";
 import { bytes, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
@@ -68,18 +69,23 @@ export function DeleteBucket({ bucket }) {
     <//>`;
   }
   const remove = async () => {
-    await send("DELETE", withQuery(path`/buckets/${bucket.name}`, { force: values.force }));
+    const target = withQuery(path`/buckets/${bucket.name}`, { force: values.force });
+    const answer = await exchange("DELETE", target);
     navigate(link("buckets"));
-    return `Deleted ${bucket.name}.`;
+    return deletionMessage(bucket.name, answer);
   };
   const contents = [plural(bucket.objects, "object"), plural(bucket.snapshots, "snapshot")];
   const hasContents = bucket.objects > 0 || bucket.snapshots > 0;
   return html`<${FormDialog} title=${title} action="Delete bucket" danger onSubmit=${remove}
     disabled=${values.name !== bucket.name || (hasContents && !values.force)}>
-    <p>It has ${contents.join(" and ")}. Deleting it cannot be undone.</p>
+    ${
+      hasContents || values.force
+        ? html`<${DeletionOutcome} subject="the bucket with its ${contents.join(" and ")}" />`
+        : html`<p>It has no objects or snapshots. An empty bucket is not kept in the trash.</p>`
+    }
     <${LockWarning} bucket=${bucket.name} />
     ${bucket.snapshots > 0 && html`<${HoldWarnings} disk=${bucket.name} />`}
     <${TextField} label="Type the bucket's name to confirm" ...${bind("name")} />
-    <${Checkbox} label="Destroy its objects, versions and snapshots" ...${bind("force")} />
+    <${Checkbox} label="Delete it with its objects, versions and snapshots" ...${bind("force")} />
   <//>`;
 }

@@ -10,6 +10,7 @@ import { NameChoice } from "../components/name-choice.js";
 import { useList } from "../components/pager.js";
 import { withCommands } from "../components/prose.js";
 import { QuantityField, TIME_UNITS, valueOf } from "../components/quantity.js";
+import { DeletionOutcome } from "../components/trash.js";
 import { exchange, hasCode, path, withQuery } from "../lib/api.js";
 import { changeEach } from "../lib/bulk.js";
 import { bytes, count, plural } from "../lib/format.js";
@@ -127,7 +128,7 @@ function deletionObstacle(disk) {
 
 /** @param {Api.DiskDetails} disk */
 function isAttached(disk) {
-  return disk.attached_to.length > 0;
+  return (disk.clients ?? []).length > 0;
 }
 
 /**
@@ -171,6 +172,9 @@ export function DeleteDisks({ disks, noun }) {
     try {
       return await exchange("DELETE", withQuery(path`/disks/${disk.name}`, { force }));
     } catch (error) {
+      if (hasCode(error, "held")) {
+        throw new Error("Not deleted: it has a held snapshot.", { cause: error });
+      }
       if (!hasCode(error, "force_required")) throw error;
       throw new Error("Not deleted: a host has connected to it meanwhile.", { cause: error });
     }
@@ -181,9 +185,10 @@ export function DeleteDisks({ disks, noun }) {
     <ul class="list">${disks.toSorted((a, b) => risk(a) - risk(b)).map(deletionEntry)}</ul>
     ${
       doomed.length > 0 &&
-      html`<p>
-          This destroys their data and snapshots, and cannot be undone. Clones and backups keep
-          ${" "}their data.
+      html`<${DeletionOutcome} subject="them and their snapshots" />
+        <p class="muted">
+          Clones and backups keep their data. One that has a held snapshot stays, unless you
+          ${" "}disconnect its hosts here.
         </p>
         <${TextField} label="Type “delete ${amount}” to confirm" ...${bind("typed")} />`
     }

@@ -13,7 +13,8 @@ import {
 import { HoldWarnings, LockWarning } from "../components/guards.js";
 import { Notice } from "../components/layout.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
-import { hasCode, path, send, withQuery } from "../lib/api.js";
+import { DeletionOutcome, deletionMessage } from "../components/trash.js";
+import { exchange, hasCode, path, send, withQuery } from "../lib/api.js";
 import { changes, isUnchanged } from "../lib/changes.js";
 import { bytes, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
@@ -189,17 +190,18 @@ export function ResizeDisk({ disk }) {
 /** @param {{ disk: Api.DiskDetails }} props */
 export function DeleteDisk({ disk }) {
   const { values, bind } = useForm({ name: "", force: false });
-  const [isAttached, setAttached] = useState(disk.attached_to.length > 0);
+  const [isInUse, setInUse] = useState((disk.clients ?? []).length > 0);
+  const [isHeld, setHeld] = useState(false);
   const remove = async () => {
-    try {
-      await send("DELETE", withQuery(path`/disks/${disk.name}`, { force: values.force }));
-    } catch (error) {
-      if (!hasCode(error, "force_required")) throw error;
-      setAttached(true);
-      throw new Error("A host has connected to the disk meanwhile.", { cause: error });
-    }
+    const target = withQuery(path`/disks/${disk.name}`, { force: values.force });
+    const answer = await exchange("DELETE", target).catch((cause) => {
+      if (hasCode(cause, "held")) setHeld(true);
+      else if (hasCode(cause, "force_required")) setInUse(true);
+      else throw cause;
+      throw new Error("Nothing was deleted: this needs your confirmation above.", { cause });
+    });
     navigate(link(disk.kind === "share" ? "shares" : "disks"));
-    return `Deleted ${disk.name}.`;
+    return deletionMessage(disk.name, answer);
   };
   if (disk.protected) {
     return html`<${FormDialog} title="Delete ${disk.name}?" action="Delete disk" danger disabled>
@@ -207,18 +209,19 @@ export function DeleteDisk({ disk }) {
     <//>`;
   }
   const clients = (disk.clients ?? []).map(({ name }) => name).join(", ");
-  const snapshots = !!disk.snapshots && `, its ${plural(disk.snapshots, "snapshot")}`;
+  const snapshots = disk.snapshots ? ` and its ${plural(disk.snapshots, "snapshot")}` : "";
+  const use = disk.kind === "bucket" ? "is not empty" : `is in use${clients && ` by ${clients}`}`;
+  const needsForce = isInUse || isHeld;
+  const consent =
+    isInUse && disk.kind !== "bucket" ? "Disconnect its hosts and delete it" : "Delete it anyway";
   return html`<${FormDialog} title="Delete ${disk.name}?" action="Delete disk" danger
-    disabled=${values.name !== disk.name || (isAttached && !values.force)} onSubmit=${remove}>
-    <p>This destroys the disk${snapshots} and all data on it. It cannot be undone.</p>
+    disabled=${values.name !== disk.name || (needsForce && !values.force)} onSubmit=${remove}>
+    <${DeletionOutcome} subject="${disk.name}${snapshots}" />
     ${!!disk.snapshots && html`<p class="muted">Its clones and backups keep their data.</p>`}
     ${disk.kind === "bucket" && html`<${LockWarning} bucket=${disk.name} />`}
     ${!!disk.snapshots && html`<${HoldWarnings} disk=${disk.name} />`}
     <${TextField} label="Type the disk's name to confirm" ...${bind("name")} />
-    ${
-      isAttached &&
-      html`<${Notice} tone="warn">The disk is in use${clients && ` by ${clients}`}.<//>
-      <${Checkbox} label="Disconnect its hosts and delete it" ...${bind("force")} />`
-    }
+    ${isInUse && html`<${Notice} tone="warn">The disk ${use}.<//>`}
+    ${needsForce && html`<${Checkbox} label=${consent} ...${bind("force")} />`}
   <//>`;
 }

@@ -174,7 +174,7 @@ export function DeleteMirror({ mirror: { name, peer, disks, serving } }) {
     ${
       serving
         ? html`<p>The disks stay, and are served as before.</p>`
-        : html`<${Checkbox} label="Destroy ${disks.join(", ") || "its disks"} in this cluster"
+        : html`<${Checkbox} label="Delete ${disks.join(", ") || "its disks"} in this cluster"
             hint="To keep the disks, promote the mirror first." ...${bind("with_disks")} />`
     }
     ${values.with_disks && disks.map((disk) => html`<${HoldWarnings} disk=${disk} />`)}

@@ -6,21 +6,23 @@ import { Checkbox, TextField, useForm } from "../components/fields.js";
 import { Notice } from "../components/layout.js";
 import { withCommands } from "../components/prose.js";
 import { QuantityField, TIME_UNITS, quantity, valueOf } from "../components/quantity.js";
-import { path, send } from "../lib/api.js";
+import { PurgingDialog } from "../components/trash.js";
+import { hasCode, path, send } from "../lib/api.js";
 import { html } from "../lib/html.js";
 import { link, navigate } from "../lib/router.js";
 
 /** @import * as Api from "hedgerow-api" */
+/** @typedef {(target: string) => string} WithPurge */
 
 const DEFAULT_MAINTENANCE_SECONDS = 3600;
 
 /** @param {{ node: Api.Node }} props */
 export function DrainNode({ node }) {
-  const drain = async () => {
-    await send("POST", path`/nodes/${node.id}/drain`);
+  const drain = async (/** @type {WithPurge} */ withPurge) => {
+    await send("POST", withPurge(path`/nodes/${node.id}/drain`));
     return `Draining ${node.name}. Follow it under Tasks.`;
   };
-  return html`<${FormDialog} title="Drain ${node.name}?" action="Drain" onSubmit=${drain}>
+  return html`<${PurgingDialog} title="Drain ${node.name}?" action="Drain" onSubmit=${drain}>
     <p>
       Its data and metadata move to other nodes while disks stay available. You can stop the drain
       at any time, and remove the node once it is complete.
@@ -52,16 +54,17 @@ export function RemoveNode({ node }) {
   const { values, bind } = useForm({ name: "" });
   const [obstacle, setObstacle] = useState("");
   useEffect(() => {
-    send("DELETE", path`/nodes/${node.id}?dry_run=true`).catch(({ message }) =>
-      setObstacle(message),
-    );
+    send("DELETE", path`/nodes/${node.id}?dry_run=true`).catch((error) => {
+      // The dialog offers to purge that.
+      if (!hasCode(error, "blocked_by_trash")) setObstacle(error.message);
+    });
   }, [node.id]);
-  const remove = async () => {
-    await send("DELETE", path`/nodes/${node.id}`);
+  const remove = async (/** @type {WithPurge} */ withPurge) => {
+    await send("DELETE", withPurge(path`/nodes/${node.id}`));
     navigate(link("nodes"));
     return `Removed ${node.name}.`;
   };
-  return html`<${FormDialog} title="Remove ${node.name}?" action="Remove node" danger
+  return html`<${PurgingDialog} title="Remove ${node.name}?" action="Remove node" danger
     disabled=${values.name !== node.name} onSubmit=${remove}>
     <p>The node leaves the cluster for good, and its certificate is refused from then on.</p>
     <${TextField} label="Type the node's name to confirm" ...${bind("name")} />

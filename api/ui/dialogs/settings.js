@@ -41,6 +41,7 @@ export function settingTexts({
     cold: duration(rest.tier_cold_after_ms / 1000),
     flash: `${rest.tier_flash_limit_percent} %`,
     newDisks: rest.new_disks_closed ? "Closed" : "Open to every host",
+    trash: rest.trash_time_ms > 0 ? duration(rest.trash_time_ms / 1000) : "No time",
   };
 }
 
@@ -51,6 +52,7 @@ export function EditSettings({ settings, defaults }) {
     rate: quantity(settings.background_bytes_per_second, RATE_UNITS),
     rebalance: settings.rebalance,
     opensNew: !settings.new_disks_closed,
+    trash: quantity(settings.trash_time_ms / 1000, TIME_UNITS),
     split: String(settings.split_after_blobs ?? ""),
     window: quantity(settings.tier_window_ms / 1000, TIME_UNITS),
     hot: String(settings.tier_hot_requests),
@@ -59,11 +61,12 @@ export function EditSettings({ settings, defaults }) {
   };
   const { values, bind } = useForm(before);
   /** @type {(values: typeof before) => Partial<Api.SettingValues>} */
-  const body = ({ rebuild, rate, rebalance, opensNew, split, ...tiers }) => ({
+  const body = ({ rebuild, rate, rebalance, opensNew, trash, split, ...tiers }) => ({
     rebuild_after_ms: (valueOf(rebuild) ?? 0) * 1000,
     background_bytes_per_second: valueOf(rate),
     rebalance,
     new_disks_closed: !opensNew,
+    trash_time_ms: (valueOf(trash) ?? 0) * 1000,
     split_after_blobs: split === "" ? null : Number(split),
     tier_window_ms: (valueOf(tiers.window) ?? 0) * 1000,
     tier_hot_requests: Number(tiers.hot),
@@ -85,6 +88,8 @@ export function EditSettings({ settings, defaults }) {
     <${TextField} label="Split a shard after this many rows" inputmode="numeric"
       pattern="[0-9]{1,15}"
       placeholder="Never" hint="Default: ${usual.split}." ...${bind("split")} />
+    <${QuantityField} label="Keep deleted disks in the trash for" required ...${bind("trash")}
+      hint="Default: ${usual.trash}. With 0, a deletion cannot be undone." />
     <${Checkbox} label="Rebalance" hint="Moves data to even out the pools."
       ...${bind("rebalance")} />
     <${Checkbox} label="Open new disks and shares to every host" ...${bind("opensNew")}

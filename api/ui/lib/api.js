@@ -124,7 +124,7 @@ export async function request(method, target, content, signal) {
  * @param {string} target below /api/v1
  * @param {object} [body]
  * @param {AbortSignal} [cancel]
- * @returns {Promise<{ json: any, warnings: string[] }>}
+ * @returns {Promise<{ json: any, warnings: string[], headers: Headers }>}
  */
 export async function exchange(method, target, body, cancel) {
   const limits = [AbortSignal.timeout(TIMEOUT_MS), leaving.signal];
@@ -132,7 +132,7 @@ export async function exchange(method, target, body, cancel) {
   const response = await request(method, target, body, signal);
   try {
     const json = JSON.parse((await response.text()) || "null");
-    return { json, warnings: warningsOf(response.headers) };
+    return { json, warnings: warningsOf(response.headers), headers: response.headers };
   } catch {
     throw unreachable(method);
   }

@@ -23,6 +23,7 @@ import { Settings } from "./settings.js";
 import { Tasks } from "./tasks.js";
 import { Tenants } from "./tenants.js";
 import { Credentials, Tokens } from "./tokens.js";
+import { Trash } from "./trash.js";
 
 /** @import { View } from "../lib/html.js" */
 
@@ -55,6 +56,7 @@ export const NAVIGATION = {
     },
     { id: "mirrors", label: "Mirrors", icon: "copy", page: Mirrors, detail: Mirror, needs: "view" },
     { id: "classes", label: "Classes", icon: "layers", page: Classes },
+    { id: "trash", label: "Trash", icon: "trash", page: Trash },
   ],
   Cluster: [
     { id: "nodes", label: "Nodes", icon: "node", page: Nodes, detail: Node, needs: "view" },

@@ -28,7 +28,7 @@ function Healing() {
   const edit =
     data && html`<${Button} icon="edit" onClick=${() => openDialog(EditSettings, data)}>Edit<//>`;
   const facts = (/** @type {Api.ClusterSettings} */ { settings }) => {
-    const { rebuild, rate, rebalance, split, newDisks, ...tiers } = settingTexts(settings);
+    const { rebuild, rate, rebalance, split, newDisks, trash, ...tiers } = settingTexts(settings);
     return html`<${Facts} rows=${[
       ["Rebuild a node after", rebuild],
       ["Rate on each node", rate],
@@ -38,6 +38,7 @@ function Healing() {
       ["Move to HDD after", tiers.cold],
       ["Fill flash up to", tiers.flash],
       ["New disks and shares", newDisks],
+      ["Keep the trash for", trash],
     ]} />`;
   };
   return html`<${Card} title="Background work" summary="How the cluster heals and spreads its data."

@@ -1,10 +1,11 @@
 // The tenants, with their quotas and proxies.
 
-import { confirmAction, openDialog } from "../components/dialog.js";
+import { openDialog } from "../components/dialog.js";
 import { Button, Card, Meter, Page } from "../components/layout.js";
-import { usePages } from "../components/pager.js";
+import { useList, usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
+import { PurgingDialog } from "../components/trash.js";
 import { EditTenant } from "../dialogs/tenant.js";
 import { path, send } from "../lib/api.js";
 import { bytes, plural } from "../lib/format.js";
@@ -29,16 +30,22 @@ function snapshots({ snapshot_bytes: counted, refused_schedules: refused }) {
   return twoLines(bytes(counted), problem);
 }
 
+/** @param {{ tenant: Api.Tenant }} props */
+function DeleteTenant({ tenant: { name } }) {
+  const remove = async (/** @type {(target: string) => string} */ withPurge) => {
+    await send("DELETE", withPurge(path`/tenants/${name}`));
+    return `Deleted ${name}.`;
+  };
+  return html`<${PurgingDialog} title="Delete ${name}?" action="Delete tenant" danger
+    onSubmit=${remove}>
+    <p>Its tokens stop working. A tenant that owns disks cannot be deleted.</p>
+  <//>`;
+}
+
 /** @param {Api.Tenant} tenant */
 function actions(tenant) {
   const { name } = tenant;
-  const remove = () =>
-    confirmAction({
-      title: `Delete ${name}?`,
-      action: "Delete tenant",
-      text: "Its tokens stop working. A tenant that owns disks cannot be deleted.",
-      onSubmit: () => send("DELETE", path`/tenants/${name}`).then(() => `Deleted ${name}.`),
-    });
+  const remove = () => openDialog(DeleteTenant, { tenant });
   return html`
     <${Button} kind="small" label="Edit ${name}"
       onClick=${() => openDialog(EditTenant, { tenant })}>
@@ -55,10 +62,17 @@ export function Tenants() {
     html`<${Button} kind="primary" icon="plus" onClick=${() => openDialog(EditTenant, {})}>
       Add tenant
     <//>`;
-  const disks = (/** @type {Api.Tenant} */ tenant) =>
-    html`<a class="nowrap" href=${link("disks") + path`?tenant=${tenant.name}`}>
-      ${plural(tenant.disks, "disk")}
-    </a>`;
+  /** @type {List<Api.TrashedDisk> | undefined} */
+  const trash = useList("/trash").data;
+  const disks = (/** @type {Api.Tenant} */ tenant) => {
+    const trashed = trash?.items.filter((entry) => entry.tenant === tenant.name).length;
+    return twoLines(
+      html`<a class="nowrap" href=${link("disks") + path`?tenant=${tenant.name}`}>
+        ${plural(tenant.disks, "disk")}
+      </a>`,
+      trashed ? `${trashed}${trash?.next_cursor ? " or more" : ""} in the trash` : "",
+    );
+  };
   const list = (/** @type {List<Api.Tenant>} */ { items }) =>
     items.length === 0
       ? html`<${Empty} icon="tenant" title="No tenants yet" action=${add}>

@@ -243,7 +243,7 @@ async fn exchange(
     tokio::spawn(connection);
     let line = format!("{} {}", request.method(), request.uri());
     let (head, body) = sender.send_request(request).await?.into_parts();
-    // Such as the holds on the snapshots of a deleted volume.
+    // Such as that a deleted volume cannot be undeleted.
     for warning in head.headers.get_all(WARNING) {
         eprintln!("{line}: {}", warning.to_str().unwrap_or_default());
     }

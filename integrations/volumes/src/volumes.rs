@@ -219,7 +219,8 @@ impl Volumes {
         grown.map(drop)
     }
 
-    /// Refuses a volume that a host holds or uses.
+    /// Moves a volume to the trash. Refuses one that a host holds or uses, or that has a held
+    /// snapshot.
     pub(crate) async fn delete(&self, name: &str) -> Result<()> {
         let patience = Patience::new(SETTLE_TIMEOUT);
         while let Some(disk) = found(self.get(name).await)? {

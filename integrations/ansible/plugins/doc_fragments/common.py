@@ -63,7 +63,11 @@ options:
     description: Whether deletion is refused. A tenant cannot lift the provider's protection.
     type: bool
   force:
-    description: Delete it even if a host uses it, or if it is a bucket with objects.
+    description: Delete it even if a host uses it, a snapshot is held, or a bucket has objects.
+    type: bool
+    default: false
+  purge:
+    description: Let a deletion destroy it, instead of moving it to the trash. Not for tenants.
     type: bool
     default: false
 notes:

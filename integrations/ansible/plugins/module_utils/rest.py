@@ -241,7 +241,8 @@ class Resource:
         self.change("PATCH", self.path, self.body(changes))
 
     def delete(self, current: Json) -> None:
-        self.change("DELETE", self.path + ("?force=true" if self.params.get("force") else ""))
+        query = "&".join(f"{flag}=true" for flag in ("force", "purge") if self.params.get(flag))
+        self.change("DELETE", self.path + (f"?{query}" if query else ""))
 
     def differs(self, field: str, current: Json) -> bool:
         return bool(self.wanted[field] != current.get(field))

@@ -29,7 +29,7 @@ POLICY_OPTIONS: Json = {
 }
 VOLUME_OPTIONS: Json = {**POLICY_OPTIONS, "class": {}, "tenant": {}, "protected": {"type": "bool"}}
 FLAG: Json = {"type": "bool", "default": False}
-VOLUME_CONTROLS: Json = {"force": FLAG, "keep_access": FLAG, "drop_access": FLAG}
+VOLUME_CONTROLS: Json = {"force": FLAG, "purge": FLAG, "keep_access": FLAG, "drop_access": FLAG}
 SIZE_CONTROLS: Json = {**VOLUME_CONTROLS, "allow_shrink": FLAG, "keep_larger": FLAG}
 # What becomes of the present access rules or grants when the tenant changes.
 HANDOVER = ("keep_access", "drop_access")

@@ -17,6 +17,10 @@ options:
   description: {description: Free text., type: str}
   quota: {description: "The total size of its disks, such as 1TiB. 0 removes the quota.", type: str}
   quota_counts_snapshots: {description: Whether snapshots count against the quota., type: bool}
+  purge:
+    description: Let a deletion destroy the tenant's disks in the trash, which otherwise block it.
+    type: bool
+    default: false
 """
 
 EXAMPLES = """
@@ -34,6 +38,7 @@ class Tenant(Resource):
         "quota": {},
         "quota_counts_snapshots": {"type": "bool"},
     }
+    controls: ClassVar[Json] = {"purge": {"type": "bool", "default": False}}
 
 
 if __name__ == "__main__":

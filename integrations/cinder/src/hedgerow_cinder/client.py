@@ -122,7 +122,7 @@ class Client:
             raise _Transient("connection", str(error)) from error
         finally:
             connection.close()
-        # Such as the holds on the snapshots of a deleted volume.
+        # Such as that a deleted volume cannot be undeleted.
         if warning := response.getheader("Warning"):
             LOG.warning("%s %s: %s", method, path, warning)
         return _decode(status, text)

@@ -274,8 +274,20 @@ class HedgerowDriver(driver.ISCSIDriver):
 
     @_reported("not_found")
     def delete_volume(self, volume: objects.Volume) -> None:
-        # Cinder knows that no host needs it; a node holds it a few seconds past the last logout.
-        self._api.request("DELETE", f"{_path(volume)}?force=true")
+        """Moves the disk to the trash. A host or a hold leaves the volume as it is."""
+        deadline = time.monotonic() + self.configuration.hedgerow_retry_seconds
+        while True:
+            try:
+                self._api.request("DELETE", _path(volume))
+                return
+            except ApiError as error:
+                if error.code not in ("force_required", "held"):
+                    raise
+                # A host may still be logging out, but a hold does not end by itself.
+                if error.code == "held" or time.monotonic() >= deadline:
+                    LOG.error("Hedgerow keeps %s: %s", disk_name(volume), error)
+                    raise exception.VolumeIsBusy(volume_name=volume.name) from error
+            time.sleep(PAUSE_SECONDS)
 
     @_reported()
     def extend_volume(self, volume: objects.Volume, new_size: int) -> None:

@@ -4,7 +4,8 @@ package PVE::Storage::Custom::Hedgerow::Disks;
 #
 # Each change begins with a read. That finds a node which answers, and tells what existed before:
 # if a repeated request then meets `exists` or `not_found`, its own earlier attempt was the cause.
-# Nothing here uses force, so a disk that a host uses is never deleted, renamed or reverted.
+# Nothing here uses force, so a disk that a host uses is never deleted, renamed or reverted, and
+# one with a held snapshot is never deleted.
 
 use v5.36;
 
