@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::s3::{ACCESS_KEY, S3, SECRET_KEY};
 use super::{Operator, text};
 use crate::cluster::wait_for;
-use crate::run::expected;
+use crate::run::{collected, expected};
 
 struct Client<'a> {
     api: &'a str,
@@ -98,5 +98,41 @@ pub(super) fn tell(operator: &Operator, s3: &S3, api: &str, token: &str) -> anyh
     for action in ["backup-target.add", "backup.create", "backup.restore"] {
         ensure!(audit.contains(action), "{action} is not audited: {audit}");
     }
-    Ok(())
+    schedules(operator, &worker)
+}
+
+/// A schedule says what it expires, and leaves the backups of others to the command of `doctor`.
+fn schedules(operator: &Operator, worker: &Client<'_>) -> anyhow::Result<()> {
+    let mut add = operator.command("backup target add nightly --dir data");
+    expected(add.arg(operator.folder.join("nightly")))?;
+    operator.ask("disk create tiny 1MiB --replication-factor 1 --dir data")?;
+    let manual = operator.ask("backup create tiny nightly --dir data")?["backup"]["id"].clone();
+    let set = "backup schedule set tiny --target nightly --every 366d --keep-last 1 --dir data";
+    let backed_up = || {
+        let made = |list: &Value| list["items"][0]["last_good"].as_str().map(str::to_owned);
+        wait_for(|| worker.get("/backup-schedules?disk=tiny"), made)
+    };
+    ensure!(operator.ask(set)?["preview"]["expiring_count"] == 0);
+    let former = backed_up()?;
+    let schedule = json!({ "target": "nightly", "every_seconds": 3600, "keep_last": 1 });
+    let preview = worker.send("POST /backup-schedules/disk:tiny/preview", &schedule, "200")?;
+    let is_right = preview["expiring"] == json!([former]) && preview["replaces"].is_object();
+    ensure!(is_right, "{preview}");
+
+    operator.ask("backup schedule remove tiny --dir data")?;
+    operator.ask(set)?;
+    let newest = backed_up()?;
+    let said = collected(&mut operator.command("doctor --dir data"))?.text;
+    let cure = (said.split('`')).find_map(|part| part.strip_prefix("hedgerow backup expire "));
+    let cure = cure.with_context(|| said.clone())?;
+    let removal = operator.ask(&format!("backup expire {cure} --dir data"))?;
+    ensure!(removal["deleted"] == json!([former]), "{removal}");
+    let left = worker.get("/backup-targets/nightly/backups")?.to_string();
+    ensure!(
+        left.contains(&text(&manual)?) && left.contains(&newest),
+        "{left}"
+    );
+    operator
+        .ask("backup schedule remove tiny --dir data")
+        .map(drop)
 }
