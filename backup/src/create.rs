@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hedgerow_admin::{AdminClient, AdminError, ErrorCode, NewSnapshot, Snapshot};
 use hedgerow_env::WallTime;
 use hedgerow_env::{BoxFuture, ByteCount};
-use hedgerow_protocol::{DamagedBytes, Encryption};
+use hedgerow_protocol::{BACKUP_HOLD_PREFIX, DamagedBytes, Encryption};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

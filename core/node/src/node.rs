@@ -399,6 +399,8 @@ impl Node {
             let removing = removal::remove_former_ids(env, Arc::clone(admin.nodes()), former);
             inner.env.spawn("former-ids", removing);
         }
+        let emptying = Arc::clone(admin.trash()).keep_emptied(inner.running.root_finder());
+        inner.env.spawn("trash", emptying);
         let kms = Arc::clone(admin.kms());
         let watching = Arc::clone(&kms).watch_bucket_keys(Arc::clone(&inner.running));
         inner.env.spawn("bucket-keys", watching);

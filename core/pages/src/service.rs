@@ -530,6 +530,9 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
             disk,
             after,
         } => crate::shard::copies::page(view, family, disk, after),
+        ShardRequest::StoreCopies(family, disk, after) => {
+            crate::shard::copies::page_by_store(view, family, disk, after)
+        }
         ShardRequest::History(query) => crate::shard::history::answer(view, index, &query),
         ShardRequest::Rows(query) => crate::shard::partition::answer(view, &query),
         ShardRequest::Dedup(query) => crate::shard::dedup::answer(view, &query),

@@ -328,7 +328,8 @@ impl GroupBody {
             Self::Shard(ShardRequest::Coding(_)) => 22,
             Self::Root(RootRequest::Query(RootQuery::Mirrors(_))) => 23,
             Self::Shard(ShardRequest::Rows(query)) if query.is_diff() => 23,
-            Self::Root(RootRequest::Query(RootQuery::Trash(_))) => 28,
+            Self::Root(RootRequest::Query(RootQuery::Trash(_)))
+            | Self::Shard(ShardRequest::StoreCopies(..)) => 28,
             Self::Shard(ShardRequest::Size) => 15,
             Self::Shard(ShardRequest::Damage(query)) => query.since_version(),
             Self::Shard(ShardRequest::Copies { .. }) => 6,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::envelope;
 use crate::{
     BlobGrains, Change, Digest, Layout, NameState, Placement, PlacementMember, Policy, Relocate,
-    ShardRange, Version,
+    ShardRange, ShardStatistics, Version,
 };
 
 /// Most extents in one commit: 1 MiB in 512-byte pieces of distinct units never needs more.
@@ -659,21 +659,8 @@ pub enum ShardRequest {
     Damage(Box<crate::DamageQuery>),
     /// Erasure coding. Since protocol version 22.
     Coding(crate::CodingQuery),
-}
-
-/// Counters of a shard.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct ShardStatistics {
-    /// Placed containers.
-    pub containers: u64,
-    /// Live blobs.
-    pub blobs: u64,
-    /// Stored bytes of live blobs, one copy.
-    pub stored_bytes: u64,
-    /// (blob, store) pairs in `incomplete`.
-    pub incomplete: u64,
-    /// Stored bytes of those pairs.
-    pub under_replicated_bytes: u64,
+    /// As `Copies`, for each store instead of each node. Since protocol version 28.
+    StoreCopies(FamilyId, VirtualDiskId, Option<ContainerIndex>),
 }
 
 /// The reply of a shard.
@@ -789,6 +776,8 @@ pub enum ShardReply {
     Damage(crate::DamageAnswer),
     /// To [`crate::CodingQuery::Jobs`].
     CodingJobs(crate::CodingJobs),
+    /// To `StoreCopies`: the stored bytes of each store, and where to go on.
+    StoreCopies(Vec<(StoreId, u64)>, Option<ContainerIndex>),
 }
 
 /// A batch of shard commands: one log entry.

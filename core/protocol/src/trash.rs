@@ -11,10 +11,12 @@ use hedgerow_env::{Generation, TenantId, VirtualDiskId, WallTime};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
-use crate::{DiskView, Extensions, MemberKind, Settings, SnapshotRecord};
+use crate::{DiskOptions, DiskView, Extensions, MemberKind, Settings, SnapshotRecord};
 
 /// The field of [`Settings`] that holds [`Settings::trash_time`], as a number of milliseconds.
 pub const TAG_TRASH_TIME: u16 = 350;
+/// The option of a bucket that was undeleted under another name: the generation that this gave it.
+pub const TAG_RENAMED_AT: u16 = 351;
 /// A mistake of one working day can be undone on the next.
 pub const TRASH_TIME_DEFAULT: Duration = Duration::from_hours(24);
 /// A year. Backups are the place for what must be kept longer.
@@ -47,6 +49,24 @@ impl Settings {
             true => self.extensions.remove(TAG_TRASH_TIME),
             false => self.extensions.set_number(TAG_TRASH_TIME, time_ms),
         }
+    }
+}
+
+impl DiskOptions {
+    /// Notes that the disk has got another name, if it is a bucket. As a clone does, it stops being
+    /// the Swift container of its former name.
+    pub fn rename_bucket(&mut self, generation: Generation) {
+        if let Some(mut shape) = self.bucket() {
+            shape.container = None;
+            self.set_bucket(&shape);
+            self.extensions.set_number(TAG_RENAMED_AT, generation.0);
+        }
+    }
+
+    /// The value of [`TAG_RENAMED_AT`].
+    #[must_use]
+    pub fn renamed_at(&self) -> Option<Generation> {
+        self.extensions.number(TAG_RENAMED_AT).map(Generation)
     }
 }
 
@@ -194,6 +214,10 @@ pub enum TrashFilter {
     Named(String),
     /// Those that block this command.
     Blocking(BlockedCommand),
+    /// Those that have no time of deletion, or have expired at this time.
+    Due(WallTime),
+    /// Those that must go because the root has no room for so many.
+    Overflow,
 }
 
 /// A linearizable question to the root: one page of the trash, in the order of the disks' ids.

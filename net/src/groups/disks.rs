@@ -57,7 +57,8 @@ impl GroupClient {
         }
     }
 
-    /// The deleted disks whose data clones still need. Linearizable; needs feature level 5.
+    /// The deleted disks that are in the trash, or whose data clones still need. Linearizable; needs
+    /// feature level 5.
     ///
     /// # Errors
     /// [`GroupError`].

@@ -66,9 +66,7 @@ pub fn carried_grants(config: &BucketConfig) -> Vec<&'static str> {
     present.map(|(_, kind)| kind).collect()
 }
 
-/// Removes the ACL, the `Allow` statements, the Swift ACLs, the keys of temporary URLs and the
-/// notification rules. The ACLs of objects are not part of the configuration.
-pub fn revoke(config: &mut BucketConfig) {
+pub(super) fn drop_notification_rules(config: &mut BucketConfig) {
     if let Ok(mut notifications) = Notifications::of(config)
         && !notifications.rules.is_empty()
     {
@@ -76,6 +74,12 @@ pub fn revoke(config: &mut BucketConfig) {
         notifications.rules.clear();
         notifications.store(config, 0);
     }
+}
+
+/// Removes the ACL, the `Allow` statements, the Swift ACLs, the keys of temporary URLs and the
+/// notification rules. The ACLs of objects are not part of the configuration.
+pub fn revoke(config: &mut BucketConfig) {
+    drop_notification_rules(config);
     let documents = &mut config.documents;
     documents.remove(ACL);
     let mut statements = policy::statements(documents);

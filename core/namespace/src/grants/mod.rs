@@ -10,6 +10,7 @@ mod container;
 mod handover;
 pub(crate) mod mirror;
 mod policy;
+mod rename;
 mod restore;
 mod review;
 
@@ -29,6 +30,7 @@ pub use self::handover::{
 };
 pub use self::mirror::unmirrored_settings;
 pub use self::policy::{POLICY, POLICY_KEYS, POLICY_TENANTS};
+pub use self::rename::{apply_rename, rename_warnings};
 pub use self::restore::GrantRestorer;
 pub use self::review::{Identities, kept_grants_warning, names_identities, review};
 use crate::events;

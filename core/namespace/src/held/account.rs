@@ -159,6 +159,25 @@ impl Holder {
         Ok(stored.unwrap_or_default().into())
     }
 
+    /// `config` without what the bucket loses by a new name. It is stored before anything is served.
+    pub(super) async fn config_after_rename(
+        &self,
+        mut config: BucketConfig,
+    ) -> Result<BucketConfig, ObjectError> {
+        let Some(rename) = self.geometry.rename else {
+            return Ok(config);
+        };
+        if crate::grants::apply_rename(&mut config, &self.name, rename) {
+            config.revision = (config.revision + 1).max(self.term() << REVISION_COUNT_BITS);
+            if !self.geometry.is_read_only {
+                let changes = vec![(Table::Config.prefix(), RowChange::Put(encode(&config)))];
+                let stored = self.change_rows(FIRST_PARTITION, changes).await;
+                stored.map_err(super::revoking::without_effect)?;
+            }
+        }
+        Ok(config)
+    }
+
     pub(super) async fn describe(&self, known: Option<u64>) -> Result<ObjectReply, ObjectError> {
         let config = self.exact_config().await?;
         let is_news = known != Some(config.revision);

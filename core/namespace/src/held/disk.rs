@@ -56,6 +56,8 @@ pub(super) struct Geometry {
     pub(super) stamp_offset: u64,
     /// Its id, if it is a clone that serves only once it has been given its access configuration.
     pub(super) guarded_clone: Option<VirtualDiskId>,
+    /// Its id and the generation at which it was undeleted under another name, if it was.
+    pub(super) rename: Option<(VirtualDiskId, hedgerow_env::Generation)>,
 }
 
 impl Geometry {

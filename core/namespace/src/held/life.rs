@@ -237,6 +237,7 @@ impl Holder {
         .await;
         let (totals, [config, cursors, scan, locks, floor]) = (totals?, singles?);
         let config = config.as_deref().map(read).transpose()?.unwrap_or_default();
+        let config = self.config_after_rename(config).await?;
         let notifications = Notifications::of(&config)?;
         let cursors = cursors.as_deref().map(read).transpose()?;
         let scan = scan.as_deref().map(read).transpose()?;

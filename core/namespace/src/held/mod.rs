@@ -163,6 +163,7 @@ impl HeldBucket {
             stamp_base: entry.shape.stamp_base(),
             stamp_offset: entry.shape.stamp_offset().unwrap_or(0),
             guarded_clone: entry.disk.options.awaits_access().then_some(record.disk),
+            rename: entry.disk.options.renamed_at().map(|at| (record.disk, at)),
         };
         Self::over(
             env,

@@ -92,7 +92,7 @@ impl Holder {
 }
 
 /// Whatever became of the log, no object has changed.
-fn without_effect(error: ObjectError) -> ObjectError {
+pub(super) fn without_effect(error: ObjectError) -> ObjectError {
     match error {
         ObjectError::Unknown(why) => ObjectError::Unavailable(why),
         other => other,

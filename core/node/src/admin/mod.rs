@@ -26,6 +26,7 @@ mod snapshots;
 mod survey;
 mod tasks;
 mod tenancy;
+mod trash;
 
 #[cfg(test)]
 pub(crate) use self::cluster::ClusterClient;

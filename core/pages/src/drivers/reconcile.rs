@@ -121,8 +121,8 @@ impl Drivers {
         }
     }
 
-    /// The disks, and the deleted ones that clones need. Those are asked for second: a disk only
-    /// ever moves from the first list to the second, so none is missed.
+    /// The disks, and the deleted ones whose data is kept. Those are asked for second, so a deletion
+    /// in between hides no disk. An undelete may, but it raises the policy index.
     async fn disks_with_data(&self) -> Option<DiskEntries> {
         let mut list = self.client.disk_entries(None, ROOT_TIMEOUT).await.ok()?;
         if list.has_retained() {

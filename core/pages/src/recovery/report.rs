@@ -6,9 +6,7 @@ use std::collections::BTreeSet;
 
 use hedgerow_env::{BLOCK_UNIT_BYTES, ByteCount, ContainerId, ContainerIndex};
 use hedgerow_net::GroupName;
-use hedgerow_protocol::{
-    DamagedBytes, DiskState, Extensions, GroupSource, RecoveredDisk, RecoveryReport,
-};
+use hedgerow_protocol::{DamagedBytes, Extensions, GroupSource, RecoveredDisk, RecoveryReport};
 
 use super::RecoveryError;
 use super::reconcile::Work;
@@ -34,7 +32,7 @@ pub(super) async fn write(
         if is_possibly_stale && disk.kind == "bucket" {
             guard_addresses(work, index, disk).await?;
         }
-        if record.state != DiskState::Ready {
+        if !record.is_kept() {
             continue;
         }
         let mut lost = lost_ranges(work, disk, &disk.chain).await?;
@@ -53,7 +51,7 @@ pub(super) async fn write(
             may_inherit_loss |= !lost_ranges(work, disk, chain).await?.is_empty();
         }
         disks.push(RecoveredDisk {
-            name: record.name.clone(),
+            name: record.label(),
             kind: disk.kind.into(),
             is_possibly_stale,
             lost_bytes,

@@ -155,6 +155,34 @@ pub(super) fn bar_at_rename(state: &mut dyn Update, record: &DiskRecord) -> Resu
     forget(state, record)
 }
 
+/// Whether some node has reported a client of the disk.
+pub(super) fn has_any(view: &dyn View, record: &DiskRecord) -> Result<bool, StateError> {
+    let is_own =
+        |row: &ClientsRow| row.report.disk == record.disk && !row.report.clients.is_empty();
+    Ok(rows_of(view, &record.name)?.iter().any(is_own))
+}
+
+/// Keeps the clients that a disk had at its deletion barred from its former name. Their writes have
+/// failed since, so their caches may be ahead of the data.
+pub(super) fn bar_at_undelete(
+    state: &mut dyn Update,
+    record: &DiskRecord,
+    is_renamed: bool,
+) -> Result<(), StateError> {
+    if is_renamed {
+        return bar_at_rename(state, record);
+    }
+    bar_at_revert(state, record)?;
+    // These were admitted to a successor. They must not outlast this disk's next deletion.
+    for mut row in rows_of(state, &record.name)? {
+        if row.report.disk == record.disk && !row.admitted.is_empty() {
+            row.admitted.clear();
+            state.put(&key_of(&row.report), &encode(&row))?;
+        }
+    }
+    Ok(())
+}
+
 /// Removes the rows of `record` and its predecessors that bar nobody, once it is dropped everywhere.
 pub(super) fn forget(state: &mut dyn Update, record: &DiskRecord) -> Result<(), StateError> {
     for row in rows_of(state, &record.name)? {

@@ -8,14 +8,14 @@
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ClusterId, GroupId, NodeId, ReplicaNumber, StoreId};
 use hedgerow_protocol::{
-    Drain, GroupMember, GroupRecord, NodeRecord, NodeState, ROOT_GROUP, Roles, RootOutcome,
-    RootRefusal, SLOTS_MAX, encode,
+    BlockedCommand, DiskRecord, Drain, GroupMember, GroupRecord, NodeRecord, NodeState, ROOT_GROUP,
+    Roles, RootOutcome, RootRefusal, SLOTS_MAX, encode,
 };
 
 use super::tables::{self, Stop, invalid};
 use super::{keys, lifecycle, status};
 use crate::fields::{Put, Take};
-use crate::{StateError, Update};
+use crate::{StateError, Update, View};
 
 /// Most stores of a node: the limit of a handshake.
 const STORES_MAX: usize = 64;
@@ -237,9 +237,13 @@ pub(super) fn set_node_state(
         return Ok(RootOutcome::Done);
     }
     if record.state != NodeState::Draining && node_state == NodeState::Draining {
-        check_others_suffice(state, &record)?;
-        super::policy::check_data_centres_suffice(state, &record)?;
-        super::erasure::check_drain(state, &record)?;
+        check_drain(state, &record, &super::query::disks_with_data(state)?)?;
+        let command = BlockedCommand::DrainNode(format!("{:016x}", node.0));
+        let cause = format!(
+            "{} cannot drain: too few nodes would be left for the copies of what is",
+            record.name
+        );
+        super::trash::check_unblocked(state, &command, &cause)?;
     }
     if node_state != NodeState::Draining {
         lifecycle::set_drained(state, index, node, false)?;
@@ -252,8 +256,23 @@ pub(super) fn set_node_state(
     Ok(RootOutcome::Done)
 }
 
+/// Refuses to drain `node` if the other nodes cannot take the copies or fragments of `disks`.
+pub(super) fn check_drain(
+    view: &dyn View,
+    node: &NodeRecord,
+    disks: &[DiskRecord],
+) -> Result<(), Stop> {
+    check_others_suffice(view, node, disks)?;
+    super::policy::check_data_centres_suffice(view, node, disks)?;
+    super::erasure::check_drain(view, node, disks)
+}
+
 /// Refuses to have `record` emptied when its copies have nowhere to go.
-fn check_others_suffice(state: &dyn Update, record: &NodeRecord) -> Result<(), Stop> {
+fn check_others_suffice(
+    state: &dyn View,
+    record: &NodeRecord,
+    disks: &[DiskRecord],
+) -> Result<(), Stop> {
     let nodes = tables::nodes(state)?;
     // Below feature level 3 no node is failed.
     let statuses = status::read(state)?;
@@ -264,7 +283,6 @@ fn check_others_suffice(state: &dyn Update, record: &NodeRecord) -> Result<(), S
     let others = keepers.filter(|node| node.node != record.node);
     let (draining, left): (Vec<_>, Vec<_>) =
         others.partition(|node| node.state == NodeState::Draining);
-    let disks = super::query::disks_with_data(state)?;
     let neediest = disks
         .iter()
         .max_by_key(|disk| disk.policy.replication_factor);

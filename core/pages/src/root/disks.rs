@@ -1,6 +1,6 @@
 //! Commands on virtual disks: create, resize, delete, and the shards' word that one is gone.
 //!
-//! Invariants: a name belongs to one disk that is not being deleted; ids are never reused; a
+//! Invariants: a name belongs to one disk that is ready; ids are never reused; a
 //! creation repeated with its nonce answers the disk made first; a disk's record stays until
 //! every shard has dropped it.
 
@@ -16,7 +16,7 @@ use super::leases::floor_pending;
 use super::snapshots::{reclaim, revert};
 use super::tables::{self, Stop, invalid};
 use super::tenancy::{self, quota};
-use super::{buckets, clients, domains, erasure, listing, options, policy, shares, status};
+use super::{buckets, clients, domains, erasure, listing, options, policy, shares, status, trash};
 use crate::{StateError, Update, View};
 
 /// Longest description, in bytes.
@@ -336,45 +336,63 @@ pub(super) fn cut_done(
     Ok(RootOutcome::Disk(record))
 }
 
+/// The record of a disk in any state.
+pub(super) fn existing(view: &dyn View, disk: VirtualDiskId) -> Result<DiskRecord, Stop> {
+    let record = tables::disk(view, disk)?;
+    let disk = disk.to_string();
+    record.ok_or_else(|| RootRefusal::NoSuchDisk { disk }.into())
+}
+
 /// `DeleteDisk`.
 pub(super) fn delete(
     state: &mut dyn Update,
     index: u64,
     disk: VirtualDiskId,
 ) -> Result<RootOutcome, Stop> {
-    let Some(record) = tables::disk(state, disk)? else {
-        return Err(RootRefusal::NoSuchDisk {
-            disk: disk.to_string(),
-        }
-        .into());
-    };
-    if record.state == DiskState::Deleting {
+    let record = existing(state, disk)?;
+    if record.state != DiskState::Ready {
         return Ok(RootOutcome::Disk(shares::as_deleted(state, record)?));
     }
-    super::mirrors::check_not_member(state, &record)?;
-    options::check_unprotected(state, &record)?;
-    buckets::check_unlocked(state, &record)?;
-    discard(state, index, record)
+    check_deletable(state, &record)?;
+    trash::put(state, index, record)
 }
 
-/// Deletes a disk that is ready, whatever protects it.
+/// The guards that no force passes.
+pub(super) fn check_deletable(state: &dyn Update, record: &DiskRecord) -> Result<(), Stop> {
+    super::mirrors::check_not_member(state, record)?;
+    options::check_unprotected(state, record)?;
+    buckets::check_unlocked(state, record)
+}
+
+/// Frees the name and the quota of a disk that is ready, and ends its attachments. The caller
+/// writes the record.
+pub(super) fn withdraw(state: &mut dyn Update, record: &mut DiskRecord) -> Result<(), StateError> {
+    state.delete(&keys::name(&record.name))?;
+    quota::remove_disk(state, record)?;
+    super::sole_holder::remove_disk(state, record.disk)?;
+    for attachment in std::mem::take(&mut record.attachments) {
+        state.delete(&keys::attached(attachment.session, record.disk))?;
+    }
+    Ok(())
+}
+
+/// Destroys a disk that is ready or in the trash, whatever protects it.
 pub(super) fn discard(
     state: &mut dyn Update,
     index: u64,
     mut record: DiskRecord,
 ) -> Result<RootOutcome, Stop> {
     let disk = record.disk;
-    state.delete(&keys::name(&record.name))?;
-    quota::remove_disk(state, &record)?;
+    match record.state {
+        DiskState::Ready => withdraw(state, &mut record)?,
+        DiskState::Trashed => trash::release(state, index, &record)?,
+        DiskState::Deleting => unreachable!("a disk is destroyed once"),
+    }
     buckets::remove(state, &record)?;
     shares::remove(state, &record)?;
     super::paths::remove_disk(state, disk)?;
-    super::sole_holder::remove_disk(state, disk)?;
     domains::remove(state, index, &record)?;
     state.delete(&keys::disk_access(disk))?;
-    for attachment in std::mem::take(&mut record.attachments) {
-        state.delete(&keys::attached(attachment.session, disk))?;
-    }
     record.state = DiskState::Deleting;
     record.generation.0 += 1;
     tables::write_disk(state, &record)?;
@@ -435,6 +453,7 @@ fn forget(state: &mut dyn Update, index: u64, disk: VirtualDiskId) -> Result<(),
         state.delete(&key)?;
     }
     state.delete(&keys::cut(disk))?;
+    trash::rows::forget(state, disk)?;
     if let Some(record) = tables::disk(state, disk)? {
         clients::forget(state, &record)?;
         domains::forget(state, &record)?;

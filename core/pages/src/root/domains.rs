@@ -10,12 +10,15 @@
 //! Does not: protect shared data when those two change later. The shards' reconcilers give it the
 //! highest protection that any disk of the domain, or any clone of one, asks for.
 
-use hedgerow_env::TenantId;
-use hedgerow_protocol::{DiskOptions, DiskRecord, PlacementRule, RefusalKind, Residence, digest};
+use hedgerow_env::{TenantId, VirtualDiskId};
+use hedgerow_protocol::{
+    BlockedCommand, DiskOptions, DiskRecord, DiskState, PlacementRule, RefusalKind, Residence,
+    digest,
+};
 
 use super::tables::{self, Stop, refusal};
-use super::{key_rings, options, status};
-use crate::fields::{Put, Take, after_prefix};
+use super::{key_rings, options, status, trash};
+use crate::fields::{Put, Take};
 use crate::{StateError, Update, View};
 
 const MEMBER: u8 = 110;
@@ -139,15 +142,41 @@ pub(super) fn hand_over(
     add(state, index, &moved)
 }
 
-/// Refuses to change `setting` of a disk that may share data with another live or retained disk.
-pub(super) fn check_alone(view: &dyn View, record: &DiskRecord, setting: &str) -> Result<(), Stop> {
+/// The other disks of a disk's domain.
+pub(super) fn others(
+    view: &dyn View,
+    record: &DiskRecord,
+) -> Result<Vec<VirtualDiskId>, StateError> {
     let Some(members) = members(view, record)?.map(Put::done) else {
-        return Ok(());
+        return Ok(Vec::new());
     };
-    if view.scan(&members, &after_prefix(&members), 2)?.len() < 2 {
+    let mut others = Vec::new();
+    for (key, _) in tables::rows(view, &members)? {
+        others.push(VirtualDiskId(tables::number(&key[members.len()..])?));
+    }
+    others.retain(|other| *other != record.disk);
+    Ok(others)
+}
+
+/// Refuses to change `setting` of a disk that may share data with another disk that is live, retained
+/// or in the trash.
+pub(super) fn check_alone(view: &dyn View, record: &DiskRecord, setting: &str) -> Result<(), Stop> {
+    let (name, mut is_shared) = (&record.name, false);
+    let others = others(view, record)?;
+    for other in &others {
+        is_shared = tables::disk(view, *other)?.is_none_or(|it| it.state != DiskState::Trashed);
+        if is_shared {
+            break;
+        }
+    }
+    if others.is_empty() {
         return Ok(());
     }
-    let name = &record.name;
+    if !is_shared {
+        let cause =
+            format!("the {setting} of {name} cannot change: it may share data with what is");
+        return trash::check_unblocked(view, &BlockedCommand::ChangeDisk(name.clone()), &cause);
+    }
     let message = format!(
         "{name} may share data with other deduplicated disks, so its {setting} cannot change: make \
          a clone with the new setting (`hedgerow disk clone {name} NEW`), and flatten it"

@@ -9,7 +9,7 @@ use hedgerow_protocol::{
 
 use super::sites::Sites;
 use super::tables::{self, Stop, invalid};
-use super::{options, policy, query, status};
+use super::{options, policy, status};
 use crate::View;
 
 /// Checks a new disk's option against the feature level and the disk's policy.
@@ -54,7 +54,11 @@ pub(super) fn check_clone(view: &dyn View, parent: &DiskRecord, new: &NewDisk) -
 }
 
 /// Refuses to drain `node` if its fragments of some disk have nowhere to go.
-pub(super) fn check_drain(view: &dyn View, node: &NodeRecord) -> Result<(), Stop> {
+pub(super) fn check_drain(
+    view: &dyn View,
+    node: &NodeRecord,
+    disks: &[DiskRecord],
+) -> Result<(), Stop> {
     if !node.keeps_data() || tables::feature_level(view)? < LEVEL_ERASURE {
         return Ok(());
     }
@@ -64,7 +68,7 @@ pub(super) fn check_drain(view: &dyn View, node: &NodeRecord) -> Result<(), Stop
         policy::read_sites(view)?,
         Sites::new(others, &status::read(view)?),
     );
-    for disk in query::disks_with_data(view)? {
+    for disk in disks {
         let options = options::read(view, disk.disk)?.options;
         let Some(scheme) = options.erasure().map(|it| it.scheme) else {
             continue;

@@ -49,8 +49,8 @@
 //! | 51 newest tenant | | the id handed out last |
 //! | 52 list summary | | log index of the newest change to the disk list, its disks, its bytes |
 //!
-//! Those from 60 on are in `snapshots/keys.rs`, from 80 on in `buckets/row.rs`, and from 100 on in
-//! `key_rings.rs`.
+//! Those from 60 on are in `snapshots/keys.rs`, from 80 on in `buckets/row.rs`, from 100 on in
+//! `key_rings.rs`, and from 180 on in `trash/rows.rs`.
 
 use hedgerow_env::{GroupId, NodeId, StoreId, TenantId, VirtualDiskId};
 use hedgerow_protocol::ProxySession;

@@ -13,7 +13,7 @@
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Generation, GroupId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{
-    AttachMode, Attachment, DiskRecord, ProxySession, RootOutcome, RootRefusal,
+    AttachMode, Attachment, DiskRecord, DiskState, ProxySession, RootOutcome, RootRefusal,
 };
 
 use super::disks::ready;
@@ -251,7 +251,7 @@ pub(super) fn grant_compactor(
     disk: VirtualDiskId,
 ) -> Result<RootOutcome, Stop> {
     let record = match tables::disk(state, disk)? {
-        Some(record) if is_retained(state, disk)? => record,
+        Some(record) if record.state == DiskState::Trashed || is_retained(state, disk)? => record,
         _ => ready(state, disk)?,
     };
     check_not_reverting(state, &record)?;

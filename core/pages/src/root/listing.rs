@@ -7,6 +7,7 @@
 //! Invariant: the summary exists from feature level 4 on, once [`SUMMARY_FROM_DISKS`] disks have
 //! been created, and is exact from then on.
 
+use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{LEVEL_MANAGEMENT, RefusalKind};
 
 use super::keys::{self, Counter};
@@ -73,12 +74,23 @@ pub(super) fn counted(view: &dyn View) -> Result<Summary, StateError> {
     Ok(summary)
 }
 
+/// What the rows of a disk take of the list, without its clients.
+pub(super) fn row_bytes(view: &dyn View, disk: VirtualDiskId) -> Result<u64, StateError> {
+    let mut bytes = 0;
+    for key in [keys::disk, keys::options, keys::disk_access] {
+        bytes += view.get(&key(disk))?.map_or(0, |row| row.len() as u64);
+    }
+    Ok(bytes)
+}
+
 /// Refuses to let the list grow once it is full, by `new_disks` disks or by longer rows.
 pub(super) fn check_room(view: &dyn View, new_disks: u64) -> Result<(), Stop> {
     let summary = summary(view)?.unwrap_or_default();
+    // The trash is not sent with the list, and has a limit of its own.
+    let trash_bytes = super::trash::rows::totals(view, None)?.row_bytes;
     let message = if new_disks > 0 && summary.disks + new_disks > DISKS_MAX {
         format!("a cluster has at most {DISKS_MAX} disks: delete some")
-    } else if summary.bytes >= LIST_BYTES_MAX {
+    } else if summary.bytes.saturating_sub(trash_bytes) >= LIST_BYTES_MAX {
         format!(
             "the names, descriptions and access rules of all disks take {} MiB, which is the \
              limit: delete disks, or shorten those",

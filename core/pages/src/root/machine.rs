@@ -242,6 +242,7 @@ fn apply_one(
         RootCommand::Buckets(command) => super::buckets::apply(state, index, command),
         RootCommand::Shares(command) => super::shares::apply(state, command),
         RootCommand::Mirrors(command) => super::mirrors::apply(state, index, command),
+        RootCommand::Trash(command) => super::trash::apply(state, index, command),
         RootCommand::Keys(command) => super::key_rings::apply(state, command),
         RootCommand::CreateShards { shards } => cluster::create_shards(state, shards),
         RootCommand::SetGroupMembers(record) => cluster::set_group_members(state, record),

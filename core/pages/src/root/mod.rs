@@ -1,8 +1,8 @@
 //! The root group's state machine and the questions to it.
 //!
 //! `machine` takes one log entry apart; `cluster`, `lifecycle`, `settings`, `disks`, `options`,
-//! `clients`, `leases`, `snapshots`, `buckets`, `shares`, `split` and `tenancy` hold one family of
-//! commands each; `query` answers.
+//! `clients`, `leases`, `snapshots`, `buckets`, `shares`, `split`, `tenancy` and `trash` hold one
+//! family of commands each; `query` answers.
 //!
 //! Invariants: docs/protocol/pages.md. Every command is a pure function of (command, state).
 //! Does not: know of time, Raft or the network; hold the authority over placements.
@@ -41,6 +41,7 @@ mod status;
 pub mod stop_check;
 mod tables;
 mod tenancy;
+mod trash;
 pub(crate) mod verdicts;
 
 pub use buckets::has_buckets;
@@ -50,6 +51,7 @@ pub use machine::RootMachine;
 pub use policy::check_policy_change;
 pub use shares::has_shares;
 pub use snapshots::{flattens, scheduled_name};
+pub use trash::choose_purges;
 
 #[expect(deprecated, reason = "former names stay exported")]
 pub use disks::MAXIMUM_DESCRIPTION_BYTES;

@@ -16,7 +16,7 @@ use hedgerow_protocol::{
 use super::sites::{self, Sites};
 use super::tables::{self, Stop, invalid};
 use super::tenancy::quota;
-use super::{disks, domains, keys, listing, options, query, sole_holder, status};
+use super::{disks, domains, keys, listing, options, sole_holder, status};
 use crate::{StateError, Update, View};
 
 /// Checks what can be checked of a change without the disk and the cluster.
@@ -263,14 +263,18 @@ pub(super) fn options_of_new(view: &dyn View, new: &NewDisk) -> Result<DiskOptio
 }
 
 /// Refuses to drain `node` if that leaves a disk too few nodes in its data centres.
-pub(super) fn check_data_centres_suffice(view: &dyn View, node: &NodeRecord) -> Result<(), Stop> {
+pub(super) fn check_data_centres_suffice(
+    view: &dyn View,
+    node: &NodeRecord,
+    disks: &[DiskRecord],
+) -> Result<(), Stop> {
     if !node.keeps_data() || !status::is_enabled(view)? {
         return Ok(());
     }
     let mut others = tables::nodes(view)?;
     others.retain(|other| other.node != node.node);
     let sites = Sites::new(others, &status::read(view)?);
-    for disk in query::disks_with_data(view)? {
+    for disk in disks {
         let data_centres = options::read(view, disk.disk)?.options.data_centres();
         let (copies, left) = (disk.policy.replication_factor, sites.count(&data_centres));
         if data_centres.contains(&node.location.data_centre) && left < usize::from(copies) {
@@ -279,6 +283,7 @@ pub(super) fn check_data_centres_suffice(view: &dyn View, node: &NodeRecord) -> 
                 DiskState::Ready => {
                     format!("move the disk with `hedgerow disk set {name} --data-centres`")
                 }
+                DiskState::Trashed => "purge it".into(),
                 DiskState::Deleting => "flatten or delete its clones".into(),
             };
             return Err(invalid(format!(

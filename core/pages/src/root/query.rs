@@ -43,6 +43,7 @@ pub fn answer(view: &dyn View, query: &RootQuery) -> Result<RootAnswer, StateErr
         RootQuery::Buckets(query) => RootAnswer::Buckets(super::buckets::answer(view, query)?),
         RootQuery::Shares(query) => RootAnswer::Shares(super::shares::answer(view, query)?),
         RootQuery::Mirrors(id) => RootAnswer::Mirrors(super::mirrors::list(view, *id)?),
+        RootQuery::Trash(query) => RootAnswer::Trash(super::trash::answer(view, query)?),
         RootQuery::Keys(query) => RootAnswer::Keys(super::key_rings::answer(view, *query)?),
         RootQuery::ClusterState => {
             RootAnswer::ClusterState(topology(view)?, Box::new(cluster_state(view)?))
@@ -87,7 +88,7 @@ pub(super) fn disks(view: &dyn View) -> Result<Vec<DiskRecord>, StateError> {
     Ok(found)
 }
 
-/// The disks whose policies a drain must leave enough nodes for. A retained disk is placed by the
+/// The live disks whose policies a drain must leave enough nodes for. A retained disk is placed by the
 /// policies of its live clones, so it counts only while older replicas may still count it.
 pub(super) fn disks_with_data(view: &dyn View) -> Result<Vec<DiskRecord>, StateError> {
     if tables::feature_level(view)? >= LEVEL_GUARDS {

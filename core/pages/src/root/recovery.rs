@@ -269,11 +269,12 @@ fn reconcile_disks(
     done: &mut Refounded,
 ) -> Result<(), Stop> {
     for record in records(state)? {
-        if record.state == DiskState::Ready && traces.deleted.contains(&record.disk) {
+        if record.is_kept() && traces.deleted.contains(&record.disk) {
             done.deleted.push(record.name.clone());
             disks::discard(state, index, record)?;
         }
     }
+    super::trash::note_recovery(state)?;
     super::mirrors::note_recovery(state, index, is_complete)?;
     for mut record in records(state)? {
         let disk = record.disk;

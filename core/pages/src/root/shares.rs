@@ -7,10 +7,10 @@
 
 use hedgerow_env::{ByteCount, Generation, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskRecord, Extensions, LEVEL_FILES, LEVEL_GUARDS, NewDisk, RefusalKind, RootOutcome,
-    RootRefusal, SHARE_ADDRESS_BYTES, ShareCommand, ShareQuery, ShareReport, ShareShape,
-    ShareStatus, ShareTotals, ShareUsage, SnapshotRecord, TAG_SHARE_EPOCH, TAG_SHARE_TOTALS,
-    check_share_size, decode, encode,
+    DiskRecord, DiskState, Extensions, LEVEL_FILES, LEVEL_GUARDS, NewDisk, RefusalKind,
+    RootOutcome, RootRefusal, SHARE_ADDRESS_BYTES, ShareCommand, ShareQuery, ShareReport,
+    ShareShape, ShareStatus, ShareTotals, ShareUsage, SnapshotRecord, TAG_SHARE_EPOCH,
+    TAG_SHARE_TOTALS, check_share_size, decode, encode,
 };
 
 use super::snapshots::revert;
@@ -388,6 +388,7 @@ pub(super) fn answer(view: &dyn View, query: &ShareQuery) -> Result<Vec<ShareSta
             for (key, value) in tables::rows(view, &[SHARE])? {
                 if is_all || !Row::decode(&value)?.is_settled {
                     let record = tables::disk(view, VirtualDiskId(tables::number(&key[1..])?))?;
+                    let record = record.filter(|record| record.state == DiskState::Ready);
                     let Some(record) = record else { continue };
                     let standby = options::read(view, record.disk)?.options.standby();
                     if is_all || (record.attachments.is_empty() && standby.is_none()) {

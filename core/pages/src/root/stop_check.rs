@@ -74,6 +74,10 @@ impl<'a> StopCheck<'a> {
                     thin_disks.insert(entry.record.disk, entry.record.name.clone());
                 }
             }
+            if entry.record.state == DiskState::Trashed && !is_redundant(policy) {
+                let label = format!("{}, or purge that", entry.record.label());
+                thin_disks.insert(entry.record.disk, label);
+            }
             let is_written =
                 entry.record.state == DiskState::Ready && !entry.options.is_read_only();
             if is_written && is_spread(policy) && !active(Mutant::LoneNodeMayStop) {

@@ -87,6 +87,10 @@ pub(super) fn tenant_name(view: &dyn View, tenant: TenantId) -> Result<Option<St
     Ok(tenants::read(view, tenant)?.map(|record| record.name))
 }
 
+pub(super) fn tenant_named(view: &dyn View, name: &str) -> Result<Option<TenantId>, StateError> {
+    Ok(tenants::named(view, name)?.map(|record| record.tenant))
+}
+
 /// Refuses a field that older replicas refuse as one that they do not know.
 fn check_guards_level(view: &dyn View) -> Result<(), Stop> {
     let (needed, committed) = (LEVEL_GUARDS, tables::feature_level(view)?);

@@ -37,13 +37,18 @@ pub(crate) struct Policies {
 }
 
 impl Policies {
-    /// `entries` must have been asked for after `state` was known, and list live disks first.
+    /// `entries` must have been asked for after `state` was known, and list live disks first. A disk
+    /// in the trash counts as live.
     pub(crate) fn new(state: &ClusterState, entries: &[DiskEntry]) -> Self {
         let mut policies = Self {
             state_index: state.index,
             ..Self::default()
         };
-        let live = (entries.iter()).filter(|entry| entry.record.state == DiskState::Ready);
+        let live = entries.iter().filter(|entry| match entry.record.state {
+            DiskState::Ready => true,
+            DiskState::Trashed => !active(Mutant::TrashNotHealed),
+            DiskState::Deleting => false,
+        });
         for entry in live.clone() {
             let domain = entry.options.dedup_domain().map(DomainId);
             policies.add(entry.record.disk, &Rules::of_entry(entry), domain);

@@ -268,6 +268,10 @@ impl Proxy {
         };
         for disk in stale {
             let entry = listed.entries.iter().find(|it| it.record.disk == disk.id());
+            if entry.is_none() && listed.feature_level >= hedgerow_protocol::LEVEL_SAFE_DEFAULTS {
+                // It may be undeleted and written elsewhere, so nothing cached may be served.
+                disk.lose("the disk was deleted");
+            }
             disk.lease().learn_policy(index, entry);
             self.follow_mode_of(&disk);
         }

@@ -36,6 +36,7 @@ const GEOMETRY: Geometry = Geometry {
     stamp_base: None,
     stamp_offset: 0,
     guarded_clone: None,
+    rename: None,
     partitions: 4,
     block_bytes: 4096,
     container_bytes: 1 << 30,

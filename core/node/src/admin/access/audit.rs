@@ -11,11 +11,11 @@ use hedgerow_net::{GroupClient, GroupError};
 use hedgerow_protocol::{
     AUDIT_NAME_BYTES_MAX, AUDIT_PAGE_MAX, AUDIT_TEXT_BYTES_MAX, AdminReply, AdminRequest,
     AuditAnswer, AuditCommand, AuditQuery, AuditRecord, AuditResult, Extensions, Principal,
-    RefusalKind, Role, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal,
+    RefusalKind, Role, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal, TrashEntry,
 };
 
 use super::Access;
-use super::describe::{Description, Target};
+use super::describe::{Description, Target, describe_purge};
 use crate::admin::cluster::{GROUP_TIMEOUT, check_extensions};
 use crate::control::AdminError;
 
@@ -182,7 +182,24 @@ impl Access {
         Ok(entry)
     }
 
-    /// As [`Self::audit_outcome`], for the `result` of an override.
+    /// Stores the entry of a purge that the cluster is about to make by itself. The caller passes it
+    /// to [`Self::audit_override_outcome`] afterwards.
+    pub(in crate::admin) async fn audit_purge_intent(
+        &self,
+        purged: &TrashEntry,
+        why_early: Option<&str>,
+    ) -> Result<PendingAudit, AdminError> {
+        let principal = Principal {
+            name: "cluster".into(),
+            ..Principal::local()
+        };
+        let description = describe_purge(purged, why_early);
+        let entry = self.audit_entry(&principal, description, &purged.name);
+        store(&self.env, &self.groups, &entry.record, GROUP_TIMEOUT).await?;
+        Ok(entry)
+    }
+
+    /// As [`Self::audit_outcome`], for the `result` of an override or a purge.
     pub(in crate::admin) async fn audit_override_outcome<T>(
         &self,
         entry: PendingAudit,

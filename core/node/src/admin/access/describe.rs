@@ -7,10 +7,10 @@ use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
     AccessRequest, AdminRequest, BackupAction, BackupRequest, BackupScheduleRequest, BackupSubject,
     BucketChange, BucketRef, BucketRequest, BucketTransfer, DamageCursor, DamageRequest,
-    DestinationRequest, DiskEdit, Edit, KmsRequest, MirrorAction, MirrorRequest, NewAccessKey,
-    NewClone, PkiRequest, PlacementRule, Policy, PolicyChange, PoolChange, RecoveryRequest,
-    Residence, Role, ScrubAction, Settings, SnapshotRef, SnapshotRequest, TenancyRequest,
-    TierSettings, TokenGrant,
+    DestinationRequest, DiskDeletion, DiskEdit, Edit, KmsRequest, MirrorAction, MirrorRequest,
+    NewAccessKey, NewClone, PkiRequest, PlacementRule, Policy, PolicyChange, PoolChange,
+    RecoveryRequest, Residence, Role, ScrubAction, Settings, SnapshotRef, SnapshotRequest,
+    TenancyRequest, TierSettings, TokenGrant, TrashEntry, TrashId, TrashRequest,
 };
 
 /// The object of a change, as the request names it.
@@ -120,6 +120,10 @@ impl Description {
                 (settings.chosen_lock_override()).map(|is_on| if is_on { "on" } else { "off" }),
             )
             .given("new_disks_closed", settings.chosen_closing())
+            .given(
+                "trash_time_ms",
+                (settings.extensions).number(hedgerow_protocol::TAG_TRASH_TIME),
+            )
             .given("tier_window_ms", tiers.map(|tiers| tiers.window_ms))
             .given("tier_hot_requests", tiers.map(|tiers| tiers.hot_requests))
             .given("tier_cold_after_ms", tiers.map(|tiers| tiers.cold_after_ms))
@@ -202,6 +206,7 @@ pub(in crate::admin) fn describe(request: &AdminRequest) -> Option<Description> 
         R::SetSettings { settings, .. } => Description::named("cluster.set", "").settings(settings),
         R::Access(request) => return describe_access(request),
         R::Tenancy(request) => return describe_tenancy(request),
+        R::Trash(request) => return describe_trash(request),
         R::Peers(request) => return describe_peers(request),
         R::Pki(request) => return describe_pki(request),
         R::Pairs(request) => return describe_pairs(request),
@@ -227,6 +232,32 @@ pub(in crate::admin) fn describe(request: &AdminRequest) -> Option<Description> 
         | R::ListShards | R::ShowSplit | R::Metrics(_) | R::WithErrorCodes { .. }
         | R::Conditional { .. } => return None,
     })
+}
+
+fn describe_trash(request: &TrashRequest) -> Option<Description> {
+    use TrashRequest as R;
+    let deleting = |action, it: &DiskDeletion| {
+        let description = Description::named(action, &it.name);
+        description.flag("force", it.force).flag("purge", it.purge)
+    };
+    let on =
+        |action, name: &str, id: &TrashId| Description::named(action, name).with("id", id.disk.0);
+    Some(match request {
+        R::Delete(deletion) => deleting("disk.delete", deletion),
+        R::DeleteBucket(deletion) => deleting("bucket.delete", deletion),
+        R::Undelete { id, name } => on("trash.undelete", name, id),
+        R::Purge { id, name } => on("trash.purge", name, id),
+        R::List { .. } => return None,
+    })
+}
+
+/// A purge by the cluster itself. `why_early` is set unless the entry has expired.
+pub(super) fn describe_purge(entry: &TrashEntry, why_early: Option<&str>) -> Description {
+    let action = why_early.map_or("trash.expire", |_| "trash.purge-early");
+    Description::named(action, &entry.name)
+        .with("id", entry.record.id.disk.0)
+        .given("tenant", entry.tenant.as_ref())
+        .given("reason", why_early)
 }
 
 #[rustfmt::skip] // One arm a line or two reads as a table.

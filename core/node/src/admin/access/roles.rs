@@ -7,7 +7,7 @@ use hedgerow_protocol::{
     AccessRequest, AdminRequest, AlertsRequest, BackupRequest, BackupScheduleRequest,
     BackupSubject, BucketRequest, DamageRequest, DestinationRequest, KmsRequest, MetricsRequest,
     MirrorAction, MirrorRequest, PkiRequest, PoolChange, Principal, RecoveryRequest, RefusalKind,
-    Role, ScrubAction, SnapshotRequest, TenancyRequest,
+    Role, ScrubAction, SnapshotRequest, TenancyRequest, TrashFilter, TrashRequest,
 };
 
 use super::describe::role_name;
@@ -110,6 +110,7 @@ fn allowed(request: &AdminRequest) -> Allowed {
         | R::Conditional { .. } => Allowed::Admins,
         R::Access(request) => allowed_access(request),
         R::Tenancy(request) => allowed_tenancy(request),
+        R::Trash(request) => allowed_trash(request),
         R::Snapshots(request) => allowed_snapshots(request),
         R::Pki(request) => allowed_pki(request),
         R::Pairs(hedgerow_protocol::PairRequest::List) => Allowed::Viewers,
@@ -200,6 +201,22 @@ fn allowed_access(request: &AccessRequest) -> Allowed {
         }
         // A viewer's creation claims its key too, and is then refused and audited as itself.
         R::Audit(_) | R::Tasks(_) | R::Idempotency(_) => Allowed::Everyone,
+    }
+}
+
+/// Only an operator destroys data at once, so that a tenant's leaked token destroys none.
+fn allowed_trash(request: &TrashRequest) -> Allowed {
+    use TrashRequest as R;
+    match request {
+        R::Delete(deletion) | R::DeleteBucket(deletion) if deletion.purge => Allowed::Operators,
+        R::Delete(_) | R::DeleteBucket(_) | R::Undelete { .. } => Allowed::OperatorsAndTenants,
+        R::Purge { .. } => Allowed::Operators,
+        R::List { filter, .. } => match filter {
+            TrashFilter::All | TrashFilter::Disk(_) | TrashFilter::Named(_) => Allowed::Everyone,
+            TrashFilter::Blocking(_) | TrashFilter::Due(_) | TrashFilter::Overflow => {
+                Allowed::Viewers
+            }
+        },
     }
 }
 

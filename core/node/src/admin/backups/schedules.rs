@@ -181,6 +181,7 @@ impl Backups {
             }
         }
         (all.orphans).extend(records.into_keys().map(|key| (JOBS, key)));
+        self.lookup.spare_trashed(&mut all.orphans).await?;
         all.schedules.sort_by(|one, other| one.0.cmp(&other.0));
         (all.jobs).sort_by(|one, other| one.subject.cmp(&other.subject));
         Ok(all)

@@ -23,7 +23,7 @@ use hedgerow_protocol::{
 };
 
 use crate::admin::cluster::ClusterClient;
-use crate::admin::disks::{BUCKET_RELEASE_TIMEOUT, Disks};
+use crate::admin::disks::Disks;
 use crate::admin::guards::BucketGuards;
 use crate::admin::holders::Holders;
 use crate::admin::kms::Kms;
@@ -112,10 +112,9 @@ impl Buckets {
                 BucketReply::Status(Box::new(self.bucket_status(principal, entry).await))
             }
             R::Delete { bucket, force } => {
-                match force {
-                    true => self.force_delete_bucket(principal, &bucket).boxed().await?,
-                    false => self.disks.delete_bucket(owner, &bucket).await?,
-                }
+                self.delete_bucket(principal, &bucket, force)
+                    .boxed()
+                    .await?;
                 BucketReply::Done
             }
             R::ListObjects { name, range } => self.list_objects(owner, &name, range).await?,
@@ -173,31 +172,19 @@ impl Buckets {
         Ok(BucketPage { buckets, next })
     }
 
-    async fn force_delete_bucket(
+    async fn delete_bucket(
         &self,
         caller: &Principal,
         seen: &BucketRef,
+        force: bool,
     ) -> Result<(), AdminError> {
-        if self
-            .lookup
-            .entries_by_id(seen.disk)
-            .await?
-            .entries
-            .is_empty()
-        {
+        if (self.lookup.entries_by_id(seen.disk).await?.entries).is_empty() {
             return Ok(());
         }
-        let entry = self.lookup.bucket_seen(caller.tenant(), seen).await?;
-        // One that may be locked is released only once its deletion is allowed.
-        let is_deletable = !entry.disk.options.protected && entry.is_unlocked();
-        if is_deletable && !entry.disk.record.attachments.is_empty() {
-            // Else its holder learns of the deletion by being fenced, and logs an error.
-            let released = self.holders.release_bucket(&seen.name).boxed();
-            self.env
-                .timeout(BUCKET_RELEASE_TIMEOUT, released)
-                .await
-                .ok();
-        }
-        self.disks.delete(caller, seen.disk).await.map(drop)
+        self.lookup.bucket_seen(caller.tenant(), seen).await?;
+        (self
+            .disks
+            .delete_called(caller, (&seen.name, seen.disk), force))
+        .await
     }
 }

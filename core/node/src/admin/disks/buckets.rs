@@ -5,20 +5,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    AccessRules, AdminReply, BUCKET_PAGE_MAX, BucketCommand, BucketQuery, BucketRef, BucketSummary,
-    BucketUsage, DiskEdit, DiskEntry, DiskRecord, LEVEL_GUARDS, ObjectAction, ObjectError,
-    Principal, RefusalKind, RootCommand, check_bucket_name, is_derived_bucket_name,
+    AccessRules, BUCKET_PAGE_MAX, BucketQuery, BucketRef, BucketSummary, BucketUsage, DiskEdit,
+    DiskEntry, DiskRecord, ObjectAction, ObjectError, RefusalKind, check_bucket_name,
+    is_derived_bucket_name,
 };
 
 use super::Disks;
-use crate::admin::lookup::{not_for_buckets, owns};
+use crate::admin::lookup::not_for_buckets;
 use crate::control::AdminError;
 
 /// A forced deletion waits this long for the holder, which may be dead.
-pub(in crate::admin) const BUCKET_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const BUCKET_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Rules for hosts would seem to protect a bucket, and would not.
 pub(in crate::admin) fn check_no_access_rules(
@@ -100,21 +99,12 @@ impl Disks {
         }
     }
 
-    /// Deletes a bucket if it is empty.
-    pub(in crate::admin) async fn delete_bucket(
+    /// Destroys a bucket if it is empty and has no snapshot.
+    pub(super) async fn delete_empty_bucket(
         &self,
         owner: Option<TenantId>,
         seen: &BucketRef,
     ) -> Result<(), AdminError> {
-        if self
-            .lookup
-            .entries_by_id(seen.disk)
-            .await?
-            .entries
-            .is_empty()
-        {
-            return Ok(());
-        }
         let entry = self.lookup.bucket_seen(owner, seen).await?;
         let (store, action) = (self.holders.objects()?, ObjectAction::DeleteBucket);
         match (store.service().call(&entry, action, Default::default())).await {
@@ -128,44 +118,5 @@ impl Disks {
             )),
             Err(error) => Err(error.into()),
         }
-    }
-
-    /// Deletes a disk by `command`, unless it is a bucket with locks that `caller` cannot override.
-    pub(super) async fn delete_unless_locked(
-        &self,
-        caller: &Principal,
-        disk: VirtualDiskId,
-        command: RootCommand,
-    ) -> Result<AdminReply, AdminError> {
-        if self.groups.directory().view().state.feature_level >= LEVEL_GUARDS {
-            match self.deletion(command.clone()).await {
-                Err(AdminError::Refused(RefusalKind::PROTECTED, _)) => {}
-                done => return done,
-            }
-        }
-        let entry = self.lookup.entries_by_id(disk).await?.entries.pop();
-        let entry = entry.filter(|it| it.options.is_bucket() && owns(caller.tenant(), &it.record));
-        let Some(entry) = entry.filter(|entry| !entry.options.protected) else {
-            return self.deletion(command).await;
-        };
-        let overriding = self.guards.check_locks(caller, &entry, "deleting").await?;
-        // Asking has attached it.
-        let released = self.holders.release_bucket(&entry.record.name).boxed();
-        self.env
-            .timeout(BUCKET_RELEASE_TIMEOUT, released)
-            .await
-            .ok();
-        let Some(overriding) = overriding else {
-            return self.deletion(command).await;
-        };
-        let deleting = self.deletion(match overriding.is_guarded {
-            true => RootCommand::Buckets(BucketCommand::DeleteLocked { disk }),
-            false => command,
-        });
-        let what = (entry.record.name.as_str(), overriding.warning.as_str());
-        let audit = self.access.audit_override_intent(caller, what).await?;
-        let deleted = deleting.await;
-        self.access.audit_override_outcome(audit, &deleted).await;
-        deleted
     }
 }

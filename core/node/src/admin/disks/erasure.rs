@@ -107,7 +107,9 @@ fn forced_to_copies(
     let is_forced = |ancestor: &&DiskEntry| {
         let own = ancestor.options.erasure();
         match ancestor.record.state {
-            DiskState::Ready => own.is_some_and(|it| it.scheme.parity() < losses),
+            DiskState::Ready | DiskState::Trashed => {
+                own.is_some_and(|it| it.scheme.parity() < losses)
+            }
             DiskState::Deleting => erasure.is_none() && own.or(source.options.erasure()).is_some(),
         }
     };
@@ -278,7 +280,7 @@ impl Disks {
         if copies.disks.iter().all(|disk| disk.coded().is_none()) {
             return Ok(None);
         }
-        let entries = self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries;
+        let entries = self.lookup.entries_with_trash().await?;
         let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
         let nodes = view.topology.nodes.iter();
         let nodes = nodes.filter(|it| it.keeps_data()).count();

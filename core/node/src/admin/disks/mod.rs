@@ -8,6 +8,7 @@ mod clones;
 mod closing;
 mod container_size;
 mod create;
+mod deletion;
 mod erasure;
 mod handover;
 mod paths;
@@ -30,19 +31,19 @@ use hedgerow_net::{GroupClient, Peer};
 use hedgerow_pages::root::DESCRIPTION_BYTES_MAX;
 use hedgerow_protocol::{
     AdminReply, DEFAULT_CONTAINER_BYTES, DiskOptions, DiskRecord, DiskReport, DiskTenancy,
-    DiskView, NewDisk, NodeRecord, NodeState, Policy, Principal, RefusalKind, Roles, RootCommand,
-    RootOutcome, RootRefusal, TAG_DATA_CENTRES, TAG_DISK_ANCESTRY, TAG_DISK_REPLICATION,
-    TAG_DISK_SHARE, TAG_DISK_TENANCY, TenancyCommand, Topology, check_disk_name,
+    DiskView, NewDisk, NodeRecord, NodeState, Policy, RefusalKind, Roles, RootCommand, RootRefusal,
+    TAG_DATA_CENTRES, TAG_DISK_ANCESTRY, TAG_DISK_REPLICATION, TAG_DISK_SHARE, TAG_DISK_TENANCY,
+    TenancyCommand, Topology, check_disk_name,
 };
 use hedgerow_proxy::Volumes;
 
-pub(super) use self::buckets::{BUCKET_RELEASE_TIMEOUT, check_chosen_name, check_no_access_rules};
+pub(super) use self::buckets::{check_chosen_name, check_no_access_rules};
 pub(super) use self::create::Creation;
 pub(super) use self::erasure::erasure_warning;
 use self::resize::Clearing;
 pub(super) use self::shares::make_share;
 use crate::admin::access::Access;
-use crate::admin::cluster::{ClusterClient, HEALTH_TIMEOUT, check_extensions, unexpected, view};
+use crate::admin::cluster::{ClusterClient, HEALTH_TIMEOUT, check_extensions, view};
 use crate::admin::guards::BucketGuards;
 use crate::admin::holders::Holders;
 use crate::admin::lookup::Lookup;
@@ -284,48 +285,6 @@ impl Disks {
             });
         if join_all(levels).await.contains(&Some(1)) {
             self.env.sleep(OLD_PORTAL_DELAY).await;
-        }
-    }
-
-    pub(super) async fn delete_named(
-        &self,
-        caller: &Principal,
-        name: &str,
-    ) -> Result<AdminReply, AdminError> {
-        let record = self.lookup.find_for(caller.tenant(), name).await?;
-        self.delete(caller, record.disk).await
-    }
-
-    /// Deletes a disk; for a tenant, only if it is that tenant's.
-    pub(super) async fn delete(
-        &self,
-        caller: &Principal,
-        disk: VirtualDiskId,
-    ) -> Result<AdminReply, AdminError> {
-        let owner = caller.tenant();
-        let command = match owner {
-            Some(_) => RootCommand::Tenancy(TenancyCommand::DeleteDisk {
-                disk,
-                owner,
-                unless_attached: false,
-            }),
-            None => RootCommand::DeleteDisk { disk },
-        };
-        Box::pin(self.delete_unless_locked(caller, disk, command)).await
-    }
-
-    /// Proposes a command that deletes a disk.
-    async fn deletion(&self, command: RootCommand) -> Result<AdminReply, AdminError> {
-        match self.cluster.command(command).await? {
-            RootOutcome::Disk(record) => Ok(AdminReply::Disk(view(
-                record,
-                &self.cluster.exports().await,
-            ))),
-            // The disk existed when its id was read, and ids are never reused: an earlier attempt
-            // whose answer was lost has deleted it, or somebody else has.
-            RootOutcome::Refused(RootRefusal::NoSuchDisk { .. }) => Ok(AdminReply::Done),
-            RootOutcome::Refused(refusal) => Err(refusal.into()),
-            other => Err(unexpected(&other)),
         }
     }
 

@@ -1,18 +1,15 @@
-//! Creates, changes, deletes and lists disks with their owners, classes and rules.
+//! Creates, changes and lists disks with their owners, classes and rules.
 //!
 //! Invariant: with an `owner`, which is the tenant that asks, only that tenant's disks are touched
 //! or shown, and they stay its own.
-
-use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_pages::root::check_policy_change;
 use hedgerow_protocol::{
-    AccessRules, BucketRef, ClassRecord, DISK_NAME_BYTES_MAX, DISK_PAGE_MAX, DiskEdit, DiskEntries,
-    DiskRange, DiskReport, DiskTenancy, Extensions, LEVEL_GUARDS, LEVEL_MANAGEMENT, NewDisk,
-    PolicyChange, RefusalKind, RootCommand, RootOutcome, RootRefusal, TAG_OPEN_ON_PURPOSE,
-    TenancyAnswer, TenancyCommand, TenancyQuery, TenancyReply,
+    AccessRules, ClassRecord, DISK_NAME_BYTES_MAX, DISK_PAGE_MAX, DiskEdit, DiskEntries, DiskRange,
+    DiskReport, DiskTenancy, Extensions, LEVEL_GUARDS, NewDisk, PolicyChange, RootCommand,
+    TAG_OPEN_ON_PURPOSE, TenancyAnswer, TenancyCommand, TenancyQuery, TenancyReply,
 };
 
 use super::buckets::check_no_access_rules;
@@ -20,21 +17,12 @@ use super::{
     Disks, LIST_REPLY_BYTES_MAX, erasure, handover, new_disk, report_bytes, services, settings,
     shares,
 };
-use crate::admin::cluster::{GROUP_TIMEOUT, changed_meanwhile, unexpected};
+use crate::admin::cluster::{GROUP_TIMEOUT, changed_meanwhile};
 use crate::admin::lookup::{no_such_disk, owns};
 use crate::control::AdminError;
 
-/// A node releases a disk within three seconds of its last session.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Pause between looks at whether it has.
-const RELEASE_PAUSE: Duration = Duration::from_millis(250);
 /// The largest sector that Windows supports.
 const CSV_BLOCK_BYTES_MAX: u32 = 4096;
-
-fn in_use(name: &str, how: &str) -> AdminError {
-    let text = format!("disk {name} is {how}: disconnect its hosts, or force the deletion");
-    AdminError::Refused(RefusalKind::IN_USE, text)
-}
 
 impl Disks {
     /// The disk that `edit` asks for, with its owner and rules, and the class that it names.
@@ -159,64 +147,6 @@ impl Disks {
         let mut report = self.report_of_changed(record, protected).await;
         report.warnings.extend(warning.into_iter().chain(grants));
         Ok(report)
-    }
-
-    pub(in crate::admin) async fn delete_unattached(
-        &self,
-        owner: Option<TenantId>,
-        (name, disk): (&str, VirtualDiskId),
-    ) -> Result<(), AdminError> {
-        let give_up = self.env.now() + RELEASE_TIMEOUT;
-        let feature_level = loop {
-            let mut listed = self.lookup.entries_by_id(disk).await?;
-            let Some(entry) = listed.entries.pop() else {
-                return Ok(());
-            };
-            if !owns(owner, &entry.record) || entry.record.name != name {
-                return Err(no_such_disk(name));
-            }
-            if entry.options.is_bucket() {
-                // Its clients have no sessions, so nothing tells whether it is in use.
-                return self
-                    .delete_bucket(
-                        owner,
-                        &BucketRef {
-                            name: name.into(),
-                            disk,
-                        },
-                    )
-                    .boxed()
-                    .await;
-            }
-            // A host that has logged in has not attached the disk before its first command.
-            if let Some(client) = self.holders.clients_of(disk).await.first() {
-                return Err(in_use(name, &format!("in use by {client}")));
-            }
-            if entry.record.attachments.is_empty() {
-                break listed.feature_level;
-            }
-            if self.env.now() >= give_up {
-                return Err(in_use(name, "attached"));
-            }
-            if entry.options.is_share() {
-                self.holders.ask_to_release(&entry.record).boxed().await?;
-            }
-            self.env.sleep(RELEASE_PAUSE).await;
-        };
-        let command = match feature_level < LEVEL_MANAGEMENT {
-            true => RootCommand::DeleteDisk { disk },
-            false => RootCommand::Tenancy(TenancyCommand::DeleteDisk {
-                disk,
-                owner,
-                unless_attached: true,
-            }),
-        };
-        match self.cluster.command(command).await? {
-            RootOutcome::Disk(_) | RootOutcome::Refused(RootRefusal::NoSuchDisk { .. }) => Ok(()),
-            RootOutcome::Refused(RootRefusal::Held { .. }) => Err(in_use(name, "attached")),
-            RootOutcome::Refused(refusal) => Err(refusal.into()),
-            other => Err(unexpected(&other)),
-        }
     }
 
     pub(in crate::admin) async fn page_disks(

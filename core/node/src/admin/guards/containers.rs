@@ -44,6 +44,23 @@ impl BucketGuards {
         Err(AdminError::Refused(RefusalKind::EXISTS, text))
     }
 
+    /// Refuses to undelete `bucket` while its tenant has a container of the same name among `disks`.
+    pub(in crate::admin) fn check_container_can_return(
+        disks: &[DiskEntry],
+        bucket: &DiskEntry,
+    ) -> Result<(), AdminError> {
+        let container = bucket.options.bucket().and_then(|shape| shape.container);
+        let container = container.as_ref().unwrap_or(&bucket.record.name);
+        let Some(other) = bucket_of(disks, bucket.record.tenant, container) else {
+            return Ok(());
+        };
+        let text = format!(
+            "{container} exists (the bucket {}): undelete it under another name, with --as",
+            other.record.name
+        );
+        Err(AdminError::Refused(RefusalKind::EXISTS, text))
+    }
+
     /// The name of the bucket for a standby copy of `container` that `tenant` is to own. `nonce` is
     /// that of its creation.
     pub(in crate::admin) async fn standby_container_bucket(

@@ -150,6 +150,33 @@ impl BucketGuards {
         }
     }
 
+    /// What a bucket that was called `former_name` grants after its undelete, and what it has lost.
+    /// Its holder applies a new name before it serves.
+    pub(in crate::admin) async fn undelete_warnings(
+        &self,
+        bucket: &DiskRecord,
+        former_name: &str,
+    ) -> Vec<String> {
+        let name = &bucket.name;
+        let mut config = match self.present_access(bucket).await {
+            Ok(rows) => rows.config().clone(),
+            Err(error) => {
+                let cause = error.text();
+                return vec![format!(
+                    "the grants of {name} could not be checked: {cause}"
+                )];
+            }
+        };
+        let mut warnings = Vec::new();
+        if former_name != name {
+            warnings = grants::rename_warnings(&config, former_name, name);
+            grants::apply_rename(&mut config, name, (bucket.disk, bucket.generation));
+        }
+        warnings.extend(self.review_grants(&config, name).await);
+        warnings.extend(grants::kept_grants_warning(&config, name));
+        warnings
+    }
+
     /// Marks the clone of a bucket if it must grant less than its rows do. Returns the warnings.
     pub(in crate::admin) async fn guard_clone(
         &self,

@@ -117,7 +117,7 @@ impl Lookup {
         Ok(listed.entries.pop())
     }
 
-    /// Adds the deleted disks whose data clones still read, if `view` knows of any.
+    /// Adds the deleted disks that are in the trash or that clones still read, if `view` knows of any.
     pub(in crate::admin) async fn add_retained(
         &self,
         view: &ClusterView,

@@ -11,6 +11,7 @@ mod mirrors;
 mod shares;
 mod snapshots;
 mod tenants;
+mod trash;
 
 use std::sync::Arc;
 

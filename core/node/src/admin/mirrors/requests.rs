@@ -201,6 +201,9 @@ impl Mirrors {
             A::Delete { with_disks } => {
                 let in_use = |text| AdminError::Refused(RefusalKind::IN_USE, text);
                 check_deletion(mirror, with_disks).map_err(in_use)?;
+                if with_disks {
+                    Box::pin(self.check_members_unheld(mirror)).await?;
+                }
                 Some(MirrorStep::Delete { with_disks })
             }
         };
@@ -208,6 +211,22 @@ impl Mirrors {
             Some(step) => self.mirror_step(mirror, Some(nonce), step).await,
             None => Ok(()),
         }
+    }
+
+    /// A mirror's deletion has no force, so it passes no hold on the snapshots of its disks.
+    async fn check_members_unheld(&self, mirror: &MirrorRecord) -> Result<(), AdminError> {
+        for member in &mirror.members {
+            let entry = self.lookup.entry(member.disk).await?;
+            let checked = self.disks.check_snapshots_unheld(&entry, None, false).await;
+            checked.map_err(|error| match error {
+                AdminError::Refused(RefusalKind::HELD, text) => {
+                    let cure = "which for a standby needs `hedgerow mirror promote --force` first";
+                    AdminError::Refused(RefusalKind::HELD, format!("{text}, {cure}"))
+                }
+                other => other,
+            })?;
+        }
+        Ok(())
     }
 
     /// The root refuses a repeated proposal, so only the record tells whether the point was taken.

@@ -12,9 +12,9 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{NodeId, StoreId};
 use hedgerow_pages::root::absence::{self, Holdings};
 use hedgerow_protocol::{
-    AdminReply, ClusterView, GroupRecord, Liveness, NodeRecord, NodeReport, NodeState,
-    ReplicationReport, RootCommand, RootOutcome, RootRefusal, ShardTable, SplitRecord, ViewIndex,
-    check_maintenance,
+    AdminReply, ClusterView, DiskRecord, DiskState, GroupRecord, Liveness, NodeRecord, NodeReport,
+    NodeState, RefusalKind, ReplicationReport, RootCommand, RootOutcome, RootRefusal, ShardTable,
+    SplitRecord, ViewIndex, check_maintenance,
 };
 
 use super::Nodes;
@@ -23,6 +23,8 @@ use crate::control::AdminError;
 
 /// A shard's leader must learn of the view and finish a walk before it reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(8);
+/// A removal waits so long for the shards to drop destroyed disks.
+const DROP_TIMEOUT: Duration = Duration::from_secs(2);
 /// No attempt begins later than this, so that the answer comes before the client gives up.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Views that one request reads: a check takes two, and each concurrent change one or two more.
@@ -214,6 +216,11 @@ impl Nodes {
         let (table, split) = self.cluster.table_and_split().await?;
         let groups = absence::groups(&table, split.as_ref());
         absence::check_removal(view, &groups, record).map_err(AdminError::invalid)?;
+        // The containers of a disk that was just purged count until the shards have dropped them.
+        let give_up = self.env.now() + DROP_TIMEOUT;
+        while self.lookup.is_dropping().await? && self.env.now() < give_up {
+            self.env.sleep(DROP_TIMEOUT / 20).await;
+        }
         let reports = self.complete_reports(view, &table, split.as_ref()).await?;
         let mut sum = ReplicationReport::default();
         for report in &reports {
@@ -225,7 +232,22 @@ impl Nodes {
         disks.retain(|disk| sum.disk(disk.disk).unavailable_bytes > 0);
         let names: Vec<String> = disks.iter().map(|disk| disk.label()).collect();
         let holdings = Holdings::of(view, record, &reports);
-        absence::check_removal_of_data(view, record, holdings, &names).map_err(AdminError::invalid)
+        let Err(reason) = absence::check_removal_of_data(view, record, holdings, &names) else {
+            return Ok(());
+        };
+        let lacks_data =
+            holdings.last_copy_containers > 0 && view.liveness_of(record) != Liveness::Up;
+        let is_trashed = |disk: &DiskRecord| disk.state == DiskState::Trashed;
+        if lacks_data && !disks.is_empty() && disks.iter().all(is_trashed) {
+            let text = format!(
+                "{} holds the last copy of data of {}: bring the node back, or add --purge to \
+                 destroy that now",
+                record.name,
+                names.join(", ")
+            );
+            return Err(AdminError::Refused(RefusalKind::BLOCKED_BY_TRASH, text));
+        }
+        Err(AdminError::invalid(reason))
     }
 
     /// Reports that cover every container. During a split some may be in no shard's report.

@@ -26,6 +26,9 @@ impl Nodes {
     ) -> Result<AdminReply, AdminError> {
         settings.check().map_err(AdminError::invalid)?;
         settings.checked_tiers().map_err(AdminError::invalid)?;
+        if settings.trash_time() > hedgerow_protocol::TRASH_TIME_MAX {
+            return Err(AdminError::invalid("trash-time must be at most 366 days"));
+        }
         if settings.chosen_lock_override() == Some(false) || settings.chosen_closing() == Some(true)
         {
             self.cluster.check_level(LEVEL_GUARDS).await?;

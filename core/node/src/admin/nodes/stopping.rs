@@ -12,7 +12,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_pages::root::absence::{self, stop_refusal};
 use hedgerow_pages::root::stop_check::{StopCheck, StopObstacle, is_redundant, is_spread};
 use hedgerow_protocol::{
-    ClusterView, DiskEntry, DiskRecord, DiskState, HealthReport, Liveness, NodeRecord, NodeRequest,
+    ClusterView, DiskEntry, DiskRecord, HealthReport, Liveness, NodeRecord, NodeRequest,
     PlacementRule, ReplicationReport, Topology,
 };
 
@@ -56,7 +56,7 @@ impl Nodes {
     ) -> Result<(), AdminError> {
         let (table, split) = self.cluster.table_and_split().await?;
         let groups = absence::groups(&table, split.as_ref());
-        let entries = self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries;
+        let entries = self.lookup.entries_with_trash().await?;
         let stop_check = StopCheck::new(view, &groups, &entries);
         let check = |reports: &[ReplicationReport]| {
             // Every obstacle refuses, so it does not matter here which disks are redundant.
@@ -142,10 +142,10 @@ impl Nodes {
         let is_agnostic = |disk: &DiskRecord| disk.policy.placement == PlacementRule::Agnostic;
         let entries = match disks.iter().all(is_agnostic) {
             true => Vec::from_iter(disks.iter().cloned().map(DiskEntry::from)),
-            false => self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries,
+            false => self.lookup.entries_with_trash().await?,
         };
         // A deleted disk has the copies that its clones ask for, which may be fewer than its own.
-        let live = disks.iter().filter(|disk| disk.state == DiskState::Ready);
+        let live = disks.iter().filter(|disk| disk.is_kept());
         let redundant = live.filter(|disk| is_redundant(&disk.policy));
         let redundant = redundant.map(|disk| disk.disk).collect();
         let table = self.groups.directory().table();

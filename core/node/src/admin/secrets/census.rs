@@ -15,7 +15,6 @@ use hedgerow_protocol::{
 };
 
 use super::{Secrets, unavailable};
-use crate::admin::cluster::GROUP_TIMEOUT;
 use crate::control::AdminError;
 
 /// For a node's answer. Its key service has failed by then, and other nodes have been asked.
@@ -143,13 +142,16 @@ impl Secrets {
     }
 
     async fn count_logins(&self, census: &mut SecretsCensus) -> Result<(), AdminError> {
-        for entry in self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries {
+        for entry in self.lookup.entries_with_trash().await? {
             let mut rules = entry.access_rules().map_err(AdminError::invalid)?;
-            census.count(&mut rules, &format!("CHAP of disk {}", entry.record.name));
+            census.count(
+                &mut rules,
+                &format!("CHAP of disk {}", entry.record.label()),
+            );
             let mut logins = rules.logins().map_err(AdminError::invalid)?;
             census.count(
                 &mut logins,
-                &format!("NVMe secret of disk {}", entry.record.name),
+                &format!("NVMe secret of disk {}", entry.record.label()),
             );
         }
         Ok(())

@@ -64,7 +64,7 @@ impl AdminService {
             R::SetPolicy(change) => self.disks.set_policy(owner, change).await,
             R::AdmitClients { disk, clients } => self.disks.admit(disk, clients).await,
             R::DeleteDisk { name } => self.disks.delete_named(caller, &name).await,
-            R::DeleteDiskById { disk } => self.disks.delete(caller, disk).await,
+            R::DeleteDiskById { disk } => self.disks.delete_by_id(caller, disk).await,
 
             // The cluster.
             R::Status => Ok(Reply::Status(self.health.status().await?.status.view)),
@@ -122,8 +122,9 @@ impl AdminService {
             R::Snapshots(r) =>
                 Ok(Reply::Snapshots(self.snapshots.answer_snapshots(caller, r).await?.into())),
             R::Tenancy(it) =>
-                Ok(Reply::Tenancy(self.tenancy.answer_tenancy(owner, it).await?.into())),
+                Ok(Reply::Tenancy(self.tenancy.answer_tenancy(caller, it).await?.into())),
             R::Conditional { .. } => Err(AdminError::invalid("Conditional cannot be nested")),
+            R::Trash(it) => Ok(Reply::Trash(self.trash.answer_trash(caller, *it).await?.into())),
             R::WithErrorCodes { .. } => Err(AdminError::invalid("WithErrorCodes cannot be nested")),
         })
     }

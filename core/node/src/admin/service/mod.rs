@@ -46,6 +46,7 @@ use crate::admin::snapshots::Snapshots;
 use crate::admin::survey::Surveyor;
 use crate::admin::tasks::Tasks;
 use crate::admin::tenancy::Tenancy;
+use crate::admin::trash::Trash;
 use crate::control::AdminError;
 use crate::mirroring::MirrorDriver;
 
@@ -65,6 +66,7 @@ pub(crate) struct AdminService {
     tasks: Arc<Tasks>,
     disks: Arc<Disks>,
     snapshots: Arc<Snapshots>,
+    trash: Arc<Trash>,
     kms: Arc<Kms>,
     backups: Arc<Backups>,
     buckets: Arc<Buckets>,
@@ -99,6 +101,7 @@ impl AdminService {
         let snapshots = Snapshots::new(
             &cluster, &lookup, &access, &holders, &guards, &surveyor, &disks,
         );
+        let trash = Trash::new((&cluster, &lookup), &access, &guards, &surveyor, &disks);
         let kms = Kms::new(&cluster, &lookup, &secrets, &pki, &peers, &holders, &surveyor);
         let backups =
             Backups::new(&cluster, &lookup, &secrets, &holders, &tasks, &kms, parts.inspector);
@@ -123,7 +126,7 @@ impl AdminService {
         Self {
             env, groups, cluster, lookup, secrets, pki, access, peers, holders, surveyor, nodes,
             tasks, disks, snapshots, kms, backups, buckets, tenancy, damage, health, mirrors,
-            mirror_driver, audited_transfers: AuditedTransfers::default(),
+            trash, mirror_driver, audited_transfers: AuditedTransfers::default(),
         }
     }
 
@@ -133,6 +136,10 @@ impl AdminService {
 
     pub(crate) fn nodes(&self) -> &Arc<Nodes> {
         &self.nodes
+    }
+
+    pub(crate) fn trash(&self) -> &Arc<Trash> {
+        &self.trash
     }
 
     pub(crate) fn kms(&self) -> &Arc<Kms> {

@@ -154,6 +154,7 @@ impl AdminService {
             | R::Paths(_)
             | R::ShareLocks(_)
             | R::Snapshots(_)
+            | R::Trash(_)
             | R::ReportSavings { disk: Some(_) } => Ok(()),
             R::Monitoring(it) if matches!(**it, MonitoringRequest::History { .. }) => Ok(()),
             R::Tenancy(request) => check_tenancy_scope(request),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hedgerow_env::{GroupId, NodeId};
+use hedgerow_env::{GroupId, NodeId, StoreId};
 use hedgerow_net::GroupError;
 use hedgerow_protocol::{
     CopiesReport, DiskRecord, Extensions, NodeHolding, NodeState, ShardReply, ShardRequest,
@@ -44,6 +44,32 @@ impl Surveyor {
         report.nodes = nodes.into_values().collect();
         (report.nodes).sort_by(|a, b| (&a.location, &a.name).cmp(&(&b.location, &b.name)));
         report
+    }
+
+    /// The stored bytes of a disk in each store. Needs feature level 25.
+    pub(in crate::admin) async fn bytes_by_store(
+        &self,
+        disk: &DiskRecord,
+    ) -> Result<BTreeMap<StoreId, u64>, GroupError> {
+        let mut sums = BTreeMap::new();
+        for group in self.groups.directory().shards() {
+            let mut after = None;
+            loop {
+                let request = ShardRequest::StoreCopies(disk.family, disk.disk, after);
+                let reply = self.groups.shard(group, request, LOCATE_TIMEOUT).await?;
+                let ShardReply::StoreCopies(held, next) = reply else {
+                    return Err(GroupError::Unexpected { group });
+                };
+                for (store, bytes) in held {
+                    *sums.entry(store).or_default() += bytes;
+                }
+                after = next;
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(sums)
     }
 
     async fn holdings(

@@ -3,13 +3,15 @@
 //! Invariant: a figure comes from every container or is not given. It is not of one instant while
 //! the disk is written.
 
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use hedgerow_env::{ContainerIndex, TenantId, VirtualDiskId, WriterId};
+use hedgerow_env::{ContainerIndex, LayerId, StoreId, TenantId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{
-    DiskRecord, HistoryAnswer, HistoryQuery, ReadSource, Retention, SNAPSHOT_PAGE_MAX, SpaceReport,
+    DiskRecord, HistoryAnswer, HistoryQuery, LayerView, ReadSource, Retention, SNAPSHOT_PAGE_MAX,
+    SpaceReport,
 };
 
 use super::Surveyor;
@@ -66,17 +68,50 @@ impl Surveyor {
         if kept.is_empty() {
             return Ok(0);
         }
-        let mut source = self.lookup.disk_source(None, &disk.name).await?;
-        if source.disk.disk != disk.disk {
-            return Err(no_such_disk(&disk.name));
+        Ok(self.tally_own(disk, kept).await?.snapshot_bytes)
+    }
+
+    /// What destroying a disk frees in each store: its stored bytes, less the part that its clones
+    /// keep. That part is taken to be the same in every store.
+    pub(in crate::admin) async fn freed_by_store(
+        &self,
+        disk: &DiskRecord,
+    ) -> Result<BTreeMap<StoreId, u64>, AdminError> {
+        let mut stores = self.bytes_by_store(disk).await?;
+        let all = self.kept_snapshots(disk.disk).await?;
+        let cloned = Vec::from_iter(all.iter().copied().filter(|one| one.has_clones));
+        if cloned.is_empty() {
+            return Ok(stores);
         }
-        // What it inherits is of no account here, and has no counter.
-        source.chain.truncate(1);
-        Ok(self
-            .tally(&source, Tally::new(kept))
-            .await?
-            .space
-            .snapshot_bytes)
+        let whole = self.tally_own(disk, all).await?;
+        let shared = self.tally_own(disk, cloned).await?;
+        let total = whole.mapped_bytes + whole.snapshot_bytes;
+        let kept = shared.mapped_bytes - shared.exclusive_bytes + shared.snapshot_bytes;
+        for bytes in stores.values_mut() {
+            let freed = u128::from(*bytes) * u128::from(total.saturating_sub(kept));
+            *bytes = u64::try_from(freed / u128::from(total.max(1))).expect("at most what it was");
+        }
+        Ok(stores)
+    }
+
+    /// The space of a disk's own layer. The disk may be in the trash, where no name finds it.
+    async fn tally_own(
+        &self,
+        disk: &DiskRecord,
+        kept: Vec<KeptSnapshot>,
+    ) -> Result<SpaceReport, AdminError> {
+        let own = |layer: &LayerId| LayerView {
+            disk: disk.disk,
+            layer: *layer,
+            watermark: None,
+        };
+        let source = ReadSource {
+            disk: disk.clone(),
+            snapshot: None,
+            chain: Vec::from_iter(disk.layers.first().map(own)),
+            retention: Retention::default(),
+        };
+        Ok(self.tally(&source, Tally::new(kept)).await?.space)
     }
 
     /// The blobs of a disk that has never had a snapshot or a parent tell all, in fewer requests.

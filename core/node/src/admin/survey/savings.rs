@@ -192,13 +192,13 @@ impl Surveyor {
         let space = self.measure_space(entry, BACKGROUND_TIMEOUT).await?;
         let snapshot_bytes = match (has_history, record.state) {
             (false, _) => Some(0),
-            (true, DiskState::Ready) => {
+            (true, DiskState::Ready | DiskState::Trashed) => {
                 let measured = Box::pin(self.measure_snapshots(&record));
                 let measured = self.env.timeout(BACKGROUND_TIMEOUT, measured).await;
                 measured.ok().and_then(Result::ok)
             }
             // A deleted disk is kept for the snapshots that have clones.
-            (true, _) => Some(space.logical_bytes),
+            (true, DiskState::Deleting) => Some(space.logical_bytes),
         };
         Ok((space, snapshot_bytes))
     }

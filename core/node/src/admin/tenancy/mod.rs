@@ -10,8 +10,7 @@ mod tenants;
 
 use std::sync::Arc;
 
-use hedgerow_env::TenantId;
-use hedgerow_protocol::{TenancyReply, TenancyRequest};
+use hedgerow_protocol::{Principal, TenancyReply, TenancyRequest};
 
 use crate::admin::buckets::Buckets;
 use crate::admin::cluster::ClusterClient;
@@ -52,10 +51,11 @@ impl Tenancy {
 
     pub(super) fn answer_tenancy<'a>(
         &'a self,
-        owner: Option<TenantId>,
+        caller: &'a Principal,
         request: TenancyRequest,
     ) -> Pending<'a, TenancyReply> {
         use TenancyRequest as R;
+        let owner = caller.tenant();
         let one_disk = |report| TenancyReply::Disk(Box::new(report));
         let one_tenant = |report| TenancyReply::Tenant(Box::new(report));
         let one_class = |class| TenancyReply::Class(Box::new(class));
@@ -68,7 +68,7 @@ impl Tenancy {
             R::ChangeDisk { name, disk, revision, edit } =>
                 self.disks.change_disk(owner, (&name, disk), revision, &edit).await.map(one_disk),
             R::DeleteUnattachedDisk { name, disk } =>
-                self.disks.delete_unattached(owner, (&name, disk)).await.map(done),
+                self.disks.delete_called(caller, (&name, disk), false).await.map(done),
             R::PageDisks { range, tenant } =>
                 self.disks.page_disks(owner, range, tenant.as_deref()).await,
             R::LocateDisk { name } => {

@@ -118,7 +118,7 @@ pub(super) fn revert_locked(
 }
 
 /// Runs `command` as if the bucket were unlocked, if the settings allow that.
-fn overriding(
+pub(in crate::root) fn overriding(
     state: &mut dyn Update,
     disk: VirtualDiskId,
     command: impl FnOnce(&mut dyn Update) -> Result<RootOutcome, Stop>,

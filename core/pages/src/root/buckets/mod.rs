@@ -1,7 +1,7 @@
 //! Buckets: their shape, reservation and totals. Feature level 6; docs/protocol/objects.md.
 //!
 //! Invariants: a disk is a bucket from its creation on or never, and has a [`Row`] until it is
-//! deleted; a bucket counts against its tenant with its reservation; a report writes no table that
+//! destroyed; a bucket counts against its tenant with its reservation; a report writes no table that
 //! the list of disks depends on.
 //! Does not: see objects. It takes the holder's word for the totals, and that a bucket is empty.
 
@@ -17,7 +17,7 @@ use hedgerow_protocol::{
     SnapshotRecord, TAG_BUCKET_TOTALS, TAG_UNLOCKED, check_bucket_name,
 };
 
-pub(super) use self::locks::check_unlocked;
+pub(super) use self::locks::{check_unlocked, overriding as overriding_locks};
 pub(super) use self::mirrored::{follow, unsettle};
 pub(super) use self::query::answer;
 pub use self::query::has_buckets;
@@ -109,9 +109,8 @@ fn delete(
     options::check_unprotected(state, &record)?;
     match snapshots::count(state, disk)? {
         0 => {
-            // It has no version at all.
-            locks::set_unlocked(state, disk, true)?;
-            disks::delete(state, index, disk)
+            // It has no version at all, so no lock and no use for the trash.
+            disks::discard(state, index, record)
         }
         count => {
             let plural = if count == 1 { "" } else { "s" };
@@ -168,10 +167,50 @@ pub(super) fn remove(state: &mut dyn Update, record: &DiskRecord) -> Result<(), 
     match Row::of(state, record)? {
         Some(_) => {
             locks::set_unlocked(state, record.disk, false)?;
-            state.delete(&row::key(&record.name))
+            state.delete(&row::key_of(record))
         }
         None => Ok(()),
     }
+}
+
+/// Frees the name of a bucket that is still ready. No query finds it then, so nobody visits it.
+pub(super) fn move_to_trash(state: &mut dyn Update, record: &DiskRecord) -> Result<(), StateError> {
+    match Row::of(state, record)? {
+        Some(_) => move_row(
+            state,
+            &row::key(&record.name),
+            &row::trashed_key(record.disk),
+        ),
+        None => Ok(()),
+    }
+}
+
+/// Undoes [`move_to_trash`], under the name that the disk has now.
+pub(super) fn take_from_trash(
+    state: &mut dyn Update,
+    record: &DiskRecord,
+) -> Result<(), StateError> {
+    move_row(
+        state,
+        &row::trashed_key(record.disk),
+        &row::key(&record.name),
+    )
+}
+
+fn move_row(state: &mut dyn Update, from: &[u8], to: &[u8]) -> Result<(), StateError> {
+    let Some(value) = state.get(from)? else {
+        return Ok(());
+    };
+    state.delete(from)?;
+    state.put(to, &value)
+}
+
+/// The bytes of a bucket's objects, with older versions; `None` for another kind of disk.
+pub(super) fn object_bytes(
+    view: &dyn View,
+    record: &DiskRecord,
+) -> Result<Option<u64>, StateError> {
+    Ok(Row::of(view, record)?.map(|row| row.totals.usage.total_bytes))
 }
 
 /// Follows a disk's change of owner, if it is a bucket.

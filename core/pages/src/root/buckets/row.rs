@@ -1,17 +1,31 @@
-//! The root's table of buckets: kind 80, by name. docs/format/pages-state.md has the layout.
+//! The root's table of buckets: kind 80, by name, and kind 183, by disk, for those in the trash.
+//! docs/format/pages-state.md has the layout.
 
 use hedgerow_env::{Generation, TenantId, VirtualDiskId, WallTime};
 use hedgerow_protocol::{
-    BUCKET_ADDRESS_BYTES, BucketUsage, DiskRecord, SnapshotRecord, TAG_BUCKET_TOTALS,
+    BUCKET_ADDRESS_BYTES, BucketUsage, DiskRecord, DiskState, SnapshotRecord, TAG_BUCKET_TOTALS,
 };
 
 use crate::fields::{Put, Take};
 use crate::{StateError, Update, View};
 
 const BUCKET: u8 = 80;
+const TRASHED_BUCKET: u8 = 183;
 
 pub(super) fn key(name: &str) -> Vec<u8> {
     Put::new(BUCKET).bytes(name.as_bytes()).done()
+}
+
+pub(super) fn trashed_key(disk: VirtualDiskId) -> Vec<u8> {
+    Put::new(TRASHED_BUCKET).u64(disk.0).done()
+}
+
+/// Another bucket may have the name of one that is in the trash.
+pub(super) fn key_of(record: &DiskRecord) -> Vec<u8> {
+    match record.state {
+        DiskState::Trashed => trashed_key(record.disk),
+        DiskState::Ready | DiskState::Deleting => key(&record.name),
+    }
 }
 
 /// What a bucket holds, and what it counts against its tenant's quota.
@@ -65,7 +79,8 @@ impl Row {
         if record.size_bytes != BUCKET_ADDRESS_BYTES {
             return Ok(None);
         }
-        Ok(Self::named(view, &record.name)?.filter(|row| row.disk == record.disk))
+        let row = view.get(&key_of(record))?.map(|value| Self::decode(&value));
+        Ok(row.transpose()?.filter(|row| row.disk == record.disk))
     }
 
     pub(super) fn named(view: &dyn View, name: &str) -> Result<Option<Self>, StateError> {

@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_protocol::MirrorRole::Secondary;
+use hedgerow_protocol::MirrorRole::{Demoted, Secondary};
 use hedgerow_protocol::{
     MemberIdentity, MemberKind, MirrorMember, MirrorPoint, MirrorRecord, RefusalKind,
 };
 
 use super::{members, require, roles, shapes};
 use crate::Update;
-use crate::root::snapshots::{points, revert};
+use crate::root::snapshots::{self, points, revert};
 use crate::root::tables::{Stop, invalid, refusal};
 use crate::root::{disks, options};
 
@@ -165,6 +165,32 @@ pub(super) fn forget_deleted(
     points.retain(|point| !mirror.members_in(point).is_empty());
     mirror.points = points;
     Ok(())
+}
+
+/// Before the standbys go to the trash: makes each what a forced promotion would, so that an
+/// undelete gives a consistent disk. Returns those that hold more than a part of their first copy.
+pub(super) fn settle_standbys(
+    state: &mut dyn Update,
+    mirror: &MirrorRecord,
+) -> Result<Vec<VirtualDiskId>, Stop> {
+    members::fence(state, mirror)?;
+    let point = mirror.points.last();
+    let copied = point.map_or(Vec::new(), |point| mirror.members_in(point));
+    let mut kept = Vec::new();
+    for member in &mirror.members {
+        let (_, is_reverting) = snapshots::retention_of(state, member.disk)?;
+        let point = point.filter(|_| copied.contains(member));
+        if let Some(point) = point.filter(|_| mirror.contents.is_partial && !is_reverting) {
+            roles::revert_member(state, mirror, member, point)?;
+        }
+        let was_served = matches!(mirror.role, Demoted(_));
+        if point.is_some() || was_served || snapshots::count(state, member.disk)? > 0 {
+            let record = disks::ready(state, member.disk)?;
+            shapes::serve(state, &record)?;
+            kept.push(member.disk);
+        }
+    }
+    Ok(kept)
 }
 
 /// Makes a fenced standby an ordinary disk.

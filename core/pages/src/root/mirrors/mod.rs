@@ -24,7 +24,7 @@ pub(super) use self::members::{
 pub(super) use self::roles::{note_recovery, note_reverted};
 use super::snapshots::points;
 use super::tables::{self, Stop, invalid, refusal};
-use super::{disks, options, records};
+use super::{disks, options, records, trash};
 use crate::fields::Put;
 use crate::{StateError, Update, View};
 
@@ -213,9 +213,17 @@ fn delete(
     for disk in &doomed {
         options::check_unprotected(state, disk)?;
     }
+    let mut kept = Vec::new();
+    if !doomed.is_empty() && trash::is_enabled(state)? {
+        kept = membership::settle_standbys(state, mirror)?;
+    }
     remove(state, index, mirror)?;
     for disk in doomed {
-        disks::discard(state, index, disk)?;
+        let record = disks::ready(state, disk.disk)?;
+        match kept.contains(&disk.disk) {
+            true => trash::put(state, index, record)?,
+            false => disks::discard(state, index, record)?,
+        };
     }
     Ok(())
 }

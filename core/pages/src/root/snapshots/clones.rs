@@ -124,6 +124,17 @@ pub(super) fn live_parent(summary: &Summary) -> Option<SnapshotId> {
     parent.filter(|_| summary.ancestry.flattening != Flattening::Done)
 }
 
+/// Whether the disk was cloned from a snapshot that is neither deleted nor in the trash.
+pub(in crate::root) fn has_live_parent(
+    view: &dyn View,
+    disk: VirtualDiskId,
+) -> Result<bool, StateError> {
+    match Summary::read(view, disk)?.ancestry.parent {
+        Some(link) => Ok(live_snapshot(view, link.id)?.is_some()),
+        None => Ok(false),
+    }
+}
+
 /// The snapshot that the snapshot `id` reads through.
 pub(super) fn parent_of(view: &dyn View, id: SnapshotId) -> Result<Option<SnapshotId>, StateError> {
     if view.get(&keys::of_snapshot(keys::DEPENDENT, id))?.is_none() {

@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Knob, TenantId, WallTime};
+use hedgerow_env::{Knob, TenantId, VirtualDiskId, WallTime};
 use hedgerow_protocol::{
-    DiskRecord, HOLDS_MAX, LEVEL_SAFE_DEFAULTS, RefusalKind, RootOutcome, SnapshotId,
+    DiskRecord, DiskState, HOLDS_MAX, LEVEL_SAFE_DEFAULTS, RefusalKind, RootOutcome, SnapshotId,
     SnapshotRecord, TAG_TENANT_HOLDS, check_snapshot_name,
 };
 
@@ -150,10 +150,15 @@ pub(super) fn expire(
 ) -> Result<RootOutcome, Stop> {
     let mut deleted = Vec::new();
     for (key, _) in expired(state, now, Knob::ExpireStep.of(EXPIRE_STEP))? {
-        match live_snapshot(state, keys::snapshot_in(&key)?)? {
-            Some((disk, snapshot)) => deleted.push(remove(state, &disk, snapshot)?),
-            // Its disk is deleted, and the sweep has not come this far.
-            None => state.delete(&key)?,
+        let id = keys::snapshot_in(&key)?;
+        if let Some((disk, snapshot)) = live_snapshot(state, id)? {
+            deleted.push(remove(state, &disk, snapshot)?);
+            continue;
+        }
+        // Its disk is in the trash, or is destroyed and the sweep has not come this far.
+        state.delete(&key)?;
+        if tables::disk(state, id.disk)?.is_some_and(|disk| disk.state == DiskState::Trashed) {
+            rows::set(state, &keys::of_snapshot(keys::PAUSED_EXPIRY, id), true)?;
         }
     }
     // Only now, so that a disk's gaps share one prune.
@@ -162,6 +167,18 @@ pub(super) fn expire(
         reclaim::advance(state, index, disk)?;
     }
     Ok(snapshots_outcome(deleted))
+}
+
+/// Lets the snapshots expire whose time came while their disk was in the trash.
+pub(in crate::root) fn resume_expiry(
+    state: &mut dyn Update,
+    disk: VirtualDiskId,
+) -> Result<(), StateError> {
+    for (key, _) in tables::rows(state, &keys::of_disk(keys::PAUSED_EXPIRY, disk))? {
+        state.delete(&key)?;
+        rows::review_expiry(state, Some(keys::snapshot_in(&key)?))?;
+    }
+    Ok(())
 }
 
 /// `Hold`.

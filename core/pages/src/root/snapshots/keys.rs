@@ -22,6 +22,7 @@
 //! | 77 sweep | disk | the watermark from which a deleted disk's snapshots are to be removed |
 //! | 165 counted | disk | its tenant, and the bytes that its snapshots count; never 0 |
 //! | 166 counted total | tenant | the sum of those; for each tenant whose quota counts snapshots |
+//! | 184 paused expiry | disk, watermark | nothing: it has expired while its disk was in the trash |
 
 use hedgerow_env::{FamilyId, TenantId, VirtualDiskId, WallTime, WriterId};
 use hedgerow_protocol::SnapshotId;
@@ -45,6 +46,7 @@ pub(super) const FLATTEN: u8 = 75;
 pub(super) const RETAINED: u8 = 76;
 pub(super) const SWEEP: u8 = 77;
 pub(super) const COUNTED: u8 = 165;
+pub(super) const PAUSED_EXPIRY: u8 = 184;
 
 /// A disk's row in the table `kind`, or the prefix of its rows there.
 pub(super) fn of_disk(kind: u8, disk: VirtualDiskId) -> Vec<u8> {

@@ -12,7 +12,7 @@ use hedgerow_protocol::{
 use super::rows::{self, Summary};
 use super::{clones, keys, live_disk, live_snapshot, quota, reclaim, schedule, work};
 use crate::root::listing::{self, LIST_BYTES_MAX};
-use crate::root::{options, query, tables};
+use crate::root::{options, query, tables, trash};
 use crate::{StateError, View};
 
 /// Clones of one answer to `Flattens`, each with up to 2 KiB of record and chain.
@@ -43,6 +43,15 @@ pub(in crate::root) fn answer(
         SnapshotQuery::Retained => {
             let entries = retained(view)?.into_iter().map(|one| entry(view, one));
             let mut list = list_of(view, entries.collect::<Result<_, _>>()?)?;
+            let mut trashed = Vec::new();
+            for entry in trash::rows::all(view)? {
+                trashed.extend(tables::disk(view, entry.id.disk)?);
+            }
+            if !trashed.is_empty() {
+                // With their access rules, whose secrets are still needed.
+                list.entries
+                    .extend(query::polled_entries_of(view, trashed)?.entries);
+            }
             add_ancestries(view, &mut list)?;
             Ok(SnapshotAnswer::Entries(list))
         }
@@ -60,7 +69,7 @@ fn page(
     with_deleted: bool,
 ) -> Result<SnapshotAnswer, StateError> {
     let limit = limit.clamp(1, Knob::RootAnswer.of(SNAPSHOT_PAGE_MAX)) as usize;
-    let is_live = live_disk(view, disk)?.is_some();
+    let is_live = tables::disk(view, disk)?.is_some_and(|record| record.is_kept());
     let mut is_left = is_live || with_deleted && reclaim::is_retained(view, disk)?;
     let (mut snapshots, mut after) = (Vec::new(), after);
     while is_left && snapshots.len() <= limit {
@@ -184,12 +193,13 @@ pub(in crate::root) fn retained(view: &dyn View) -> Result<Vec<DiskRecord>, Stat
     Ok(found)
 }
 
-/// Sets [`TAG_HAS_RETAINED`] if any disk is retained.
+/// Sets [`TAG_HAS_RETAINED`] if any disk is retained, or is in the trash.
 pub(in crate::root) fn flag_retained(
     view: &dyn View,
     extensions: &mut Extensions,
 ) -> Result<(), StateError> {
-    if !rows::first(view, &[keys::RETAINED], 1)?.is_empty() {
+    let has_trash = trash::rows::totals(view, None)?.entries > 0;
+    if has_trash || !rows::first(view, &[keys::RETAINED], 1)?.is_empty() {
         extensions.set(TAG_HAS_RETAINED, Vec::new());
     }
     Ok(())

@@ -4,7 +4,7 @@
 //! keep. No write therefore has to be measured or refused.
 //!
 //! Invariant: a snapshot counts for as long as it has a row, so also while it is deleted and kept
-//! for clones.
+//! for clones, unless its disk is in the trash.
 
 use std::collections::BTreeMap;
 
@@ -156,6 +156,31 @@ pub(in crate::root) fn hand_over(
         change(state, (former, record.disk), |_| 0)?;
     }
     change(state, (record.tenant, record.disk), |_| bytes)
+}
+
+/// What the snapshots of a disk count now.
+pub(in crate::root) fn counted_bytes(
+    view: &dyn View,
+    disk: VirtualDiskId,
+) -> Result<u64, StateError> {
+    Ok(counted(view, disk)?.map_or(0, |(_, bytes)| bytes))
+}
+
+/// Counts the snapshots of a disk that is being purged again, if clones will keep some of them.
+pub(in crate::root) fn count_for_clones(
+    state: &mut dyn Update,
+    record: &DiskRecord,
+) -> Result<(), StateError> {
+    if !rows::has(state, keys::LINK, record.disk)? {
+        return Ok(());
+    }
+    let room = u64::MAX - quota::used_bytes(state, record.tenant)?;
+    match bytes_for(state, record.tenant, record.disk) {
+        Ok(bytes) if bytes <= room => hand_over(state, record, bytes),
+        // A purge is never refused: what is too much to count stays uncounted.
+        Ok(_) | Err(Stop::Refused(_)) => Ok(()),
+        Err(Stop::State(error)) => Err(error),
+    }
 }
 
 /// The disks of a tenant that are not deleted, by name.

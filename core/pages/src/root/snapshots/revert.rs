@@ -1,7 +1,7 @@
 //! `Revert` and `Reverted`.
 //!
 //! Invariant: until every shard has finished a revert, the disk has no writer, its generation and
-//! size stay, and the snapshot is not deleted. Only the disk's deletion ends it early.
+//! size stay, and the snapshot is not deleted. Only destroying the disk ends it early.
 
 use hedgerow_env::{Generation, GroupId, TenantId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{
@@ -166,7 +166,8 @@ pub(super) fn reverted(
     if tables::read_number(state, &key)? != Some(writer.0) {
         return Ok(RootOutcome::Done);
     }
-    let record = disks::ready(state, disk)?;
+    // A revert goes on in the trash, and ends only when its disk is destroyed.
+    let record = disks::existing(state, disk)?;
     state.delete(&key)?;
     if !rows::has(state, keys::PENDING_REVERT, disk)? {
         let source = Revert::read(state, disk)?.map(|revert| revert.source);

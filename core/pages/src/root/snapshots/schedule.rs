@@ -116,7 +116,9 @@ pub(super) fn due(view: &dyn View, now: WallTime) -> Result<SnapshotAnswer, Stat
     let mut due = Vec::new();
     for (key, row) in tables::rows(view, &[keys::SCHEDULE])? {
         let (disk, timer) = (keys::disk_in(&key)?, Timer::decode(&row)?);
-        if is_due(timer, now) || is_due_after_step_back(view, disk, timer, now)? {
+        let is_due = is_due(timer, now) || is_due_after_step_back(view, disk, timer, now)?;
+        // A schedule rests in the trash, and must not take the place of a live one.
+        if is_due && live_disk(view, disk)?.is_some() {
             due.push(disk);
         }
     }

@@ -1,7 +1,7 @@
 //! What each tenant owns, and its quota.
 //!
 //! Invariants: a tenant's usage is the sum of the sizes of its disks and shares and the reservations
-//! of its buckets, without those that are being deleted, and of its snapshots if it counts them; only
+//! of its buckets, without those that are deleted, and of its snapshots if it counts them; only
 //! [`recount`] raises it above the quota.
 //! Tenant 0 has neither usage nor quota.
 
@@ -11,9 +11,9 @@ use hedgerow_protocol::{DiskRecord, RefusalKind};
 
 use super::tenants;
 use crate::fields::{Put, Take};
-use crate::root::listing::{DISKS_MAX, LIST_BYTES_MAX};
+use crate::root::listing::{self, DISKS_MAX, LIST_BYTES_MAX};
 use crate::root::tables::{self, Stop, refusal};
-use crate::root::{buckets, keys, shares, snapshots};
+use crate::root::{buckets, keys, shares, snapshots, trash};
 use crate::{StateError, Update, View};
 
 const NO_TENANT: TenantId = TenantId(0);
@@ -45,6 +45,10 @@ pub(super) fn usage(view: &dyn View, tenant: TenantId) -> Result<Usage, StateErr
     })
 }
 
+pub(in crate::root) fn used_bytes(view: &dyn View, tenant: TenantId) -> Result<u64, StateError> {
+    Ok(usage(view, tenant)?.bytes)
+}
+
 fn update(
     state: &mut dyn Update,
     tenant: TenantId,
@@ -59,8 +63,43 @@ fn update(
     )
 }
 
-/// Refuses unless `tenant` exists and has room for `more_bytes`.
+/// By how much the disks and the trash of `tenant` exceed twice its quota; 0 without any trash.
+pub(in crate::root) fn trash_excess(view: &dyn View, tenant: TenantId) -> Result<u128, StateError> {
+    let trashed = trash::rows::totals(view, Some(tenant))?.counted_bytes;
+    if trashed == 0 {
+        return Ok(0);
+    }
+    let Some(quota) = tenants::read(view, tenant)?.and_then(|it| it.quota_bytes) else {
+        return Ok(0);
+    };
+    let sum = trashed + u128::from(usage(view, tenant)?.bytes);
+    Ok(sum.saturating_sub(2 * u128::from(quota)))
+}
+
+/// Refuses unless `tenant` exists and has room for `more_bytes`. A tenant cannot purge, so the limit
+/// of twice its quota keeps it from filling the cluster by creating and deleting.
 pub(in crate::root) fn check(
+    view: &dyn View,
+    tenant: TenantId,
+    more_bytes: u64,
+) -> Result<(), Stop> {
+    check_without_trash(view, tenant, more_bytes)?;
+    let excess = trash_excess(view, tenant)?;
+    if excess == 0 {
+        return Ok(());
+    }
+    let message = format!(
+        "quota exceeded: the disks and the trash of tenant {} exceed twice its quota by {}; wait \
+         until entries of `hedgerow trash list` have expired, or have an operator purge some \
+         (`hedgerow trash purge`, or --purge)",
+        super::tenant_name(view, tenant)?.unwrap_or_default(),
+        ByteCount(u64::try_from(excess).unwrap_or(u64::MAX))
+    );
+    Err(refusal(RefusalKind::QUOTA_EXCEEDED, message))
+}
+
+/// As [`check`], for bytes that come out of the trash.
+pub(in crate::root) fn check_without_trash(
     view: &dyn View,
     tenant: TenantId,
     more_bytes: u64,
@@ -120,12 +159,7 @@ pub(in crate::root) fn count_rows(
     if record.tenant == NO_TENANT {
         return Ok(());
     }
-    let mut now = 0;
-    for key in [keys::disk, keys::options, keys::disk_access] {
-        now += state
-            .get(&key(record.disk))?
-            .map_or(0, |row| row.len() as u64);
-    }
+    let now = listing::row_bytes(state, record.disk)?;
     let key = keys::tenant_rows(record.tenant, record.disk);
     let before = tables::read_number(state, &key)?.unwrap_or(0);
     tables::write_number(state, &key, now)?;

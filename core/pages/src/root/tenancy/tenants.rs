@@ -1,17 +1,17 @@
 //! Creates, changes and deletes tenants.
 //!
 //! Invariants: an id is never used again, so a token of a deleted tenant opens nothing and a delayed
-//! creation brings no tenant back; a tenant that owns a disk is not deleted.
+//! creation brings no tenant back; a tenant that owns a disk, also in the trash, is not deleted.
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    DEDICATED_PROXIES_MAX, DedicatedProxies, RefusalKind, Roles, RootOutcome, TAG_COUNTS_SNAPSHOTS,
-    TENANTS_MAX, TenantRecord, check_label, encode,
+    BlockedCommand, DEDICATED_PROXIES_MAX, DedicatedProxies, RefusalKind, Roles, RootOutcome,
+    TAG_COUNTS_SNAPSHOTS, TENANTS_MAX, TenantRecord, check_label, encode,
 };
 
 use super::{check_guards_level, quota};
 use crate::root::tables::{self, Stop, invalid, refusal};
-use crate::root::{keys, snapshots};
+use crate::root::{keys, snapshots, trash};
 use crate::{StateError, Update, View};
 
 pub(super) fn read(view: &dyn View, tenant: TenantId) -> Result<Option<TenantRecord>, StateError> {
@@ -152,6 +152,8 @@ pub(super) fn delete(state: &mut dyn Update, tenant: TenantId) -> Result<RootOut
         );
         return Err(refusal(RefusalKind::IN_USE, message));
     }
+    let cause = format!("tenant {name} still owns what is");
+    trash::check_unblocked(state, &BlockedCommand::DeleteTenant(name.clone()), &cause)?;
     snapshots::quota::set_counted(state, tenant, false)?;
     state.delete(&keys::tenant_name(&name))?;
     state.delete(&keys::tenant_usage(tenant))?;
