@@ -52,7 +52,7 @@ pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     plan.losses = Vec::new();
     plan.erasure = Vec::new();
     plan.management = false;
-    plan.snapshots = false;
+    (plan.snapshots, plan.trash) = (false, false);
     (plan.objects, plan.events) = (false, false);
     (plan.files, plan.late_writes, plan.imports) = (false, false, false);
     (plan.clustered, plan.pair, plan.nvme) = (false, false, false);

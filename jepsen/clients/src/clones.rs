@@ -16,8 +16,9 @@ use hedgerow_jepsen::run::{Client, Completion, Operation};
 use hedgerow_net::admin::{self, AskError};
 use hedgerow_net::{CallError, Rpc};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskEdit, DiskRecord, DiskReport, Extensions, NewClone, Policy,
-    PolicyChange, SetPolicy, SnapshotRecord, SnapshotRef, SnapshotReply, SnapshotRequest,
+    AdminReply, AdminRequest, DiskDeletion, DiskEdit, DiskRecord, DiskReport, Extensions, NewClone,
+    Policy, PolicyChange, SetPolicy, SnapshotRecord, SnapshotRef, SnapshotReply, SnapshotRequest,
+    TrashRequest,
 };
 
 use crate::iscsi::{BlockClient, BlockClients, Portals};
@@ -373,8 +374,13 @@ impl CloneClients {
                 (self.ask_snapshots(SnapshotRequest::Flatten { name, disk })).await?;
             }
             DiskChange::Delete(number) => {
-                let disk = self.volume(number)?.record.disk;
-                self.ask(AdminRequest::DeleteDiskById { disk }).await?;
+                // Purged, so that freeing its data races with the clones that still read it.
+                let request = TrashRequest::Delete(DiskDeletion {
+                    force: true,
+                    purge: true,
+                    ..DiskDeletion::of(&self.volume(number)?.record)
+                });
+                self.ask(AdminRequest::Trash(Box::new(request))).await?;
                 self.state().volumes.remove(&number);
             }
             DiskChange::DeleteSnapshot(number) => {

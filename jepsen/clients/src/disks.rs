@@ -61,7 +61,7 @@ impl DiskClient {
             Ok(AdminReply::Disk(disk)) if show => match disk.record.state {
                 DiskState::Ready => Completion::Ok(int(disk.record.size_bytes)),
                 // Its name is taken until its data is gone, but it is no disk any more.
-                DiskState::Deleting => Completion::Ok(Value::Nil),
+                DiskState::Deleting | DiskState::Trashed => Completion::Ok(Value::Nil),
             },
             // Names are never refused for another reason than that there is no such disk.
             Ok(AdminReply::Refused(_)) if show => Completion::Ok(Value::Nil),

@@ -1,6 +1,6 @@
 //! The class `mirror`: two clusters mirror disks, a share and a bucket, and fail over under faults.
 //!
-//! `clients` write in both clusters, `operator` changes the roles, `upkeep` the rest, `nemesis`
+//! `clients` write in both clusters, `operator` changes the roles, `upkeep` and `trash` the rest, `nemesis`
 //! aims faults at the mirror's steps, and `oracle` compares what is read with the `model`.
 //! A *side* is 0 or 1.
 //!
@@ -17,6 +17,7 @@ mod requests;
 mod setup;
 #[cfg(test)]
 mod tests;
+mod trash;
 mod upkeep;
 mod wording;
 
@@ -27,7 +28,9 @@ use std::time::Duration;
 use hedgerow_env::{Env, event};
 use hedgerow_protocol::{MirrorRecord, PointId};
 
-use self::model::{Member, Tenure};
+use self::model::Tenure;
+pub(crate) use self::model::{Cell, Cells, Member};
+pub(crate) use self::mount::Mount;
 pub use self::plan::Mirroring;
 pub(crate) use self::wording::{OPERATION_LOG, RECORD_LOG, blocks_at};
 use crate::scenario::{Cluster, Failure, Plan, Report, check_invariants};
@@ -51,6 +54,7 @@ const RESYNC: &str = "resync";
 const ADDED_MEMBER: &str = "added member";
 const GUARDED_ROUND: &str = "guarded round";
 const ROUND_WITHOUT_ROOM: &str = "roomless round";
+const UNDELETED_COPY: &str = "undeleted standby";
 
 /// ` rounds=N resumed_rounds=N` and so on, for a run's summary. Empty for other classes.
 #[must_use]
@@ -70,6 +74,7 @@ pub fn counts(report: &Report) -> String {
         ADDED_MEMBER,
         GUARDED_ROUND,
         ROUND_WITHOUT_ROOM,
+        UNDELETED_COPY,
     ];
     names
         .map(|name| format!(" {}s={}", name.replace(' ', "_"), count(name)))

@@ -15,7 +15,7 @@ pub(super) const END: u64 = u64::MAX;
 
 /// A member of the mirror. It has the same name in both clusters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Member {
+pub(crate) enum Member {
     Disk(u8),
     Share,
     Bucket,
@@ -25,7 +25,7 @@ impl Member {
     /// Its blocks have 64 KiB. It is seldom written, and is read only when all members are.
     pub(super) const LARGE_DISK: Self = Self::Disk(3);
 
-    pub(super) fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         match self {
             Self::Disk(number) => format!("db-{number}"),
             Self::Share => "home".into(),
@@ -36,7 +36,7 @@ impl Member {
 
 /// A part of a member that changes atomically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Cell {
+pub(crate) enum Cell {
     /// A block, a file or a key's current version. Its value is the tag of a write.
     Slot(u64),
     /// The version that the write with this tag has made. Its value is that tag.
@@ -46,9 +46,9 @@ pub(super) enum Cell {
 }
 
 /// The values of one member. A cell that is left out has [`NOTHING`].
-pub(super) type Cells = BTreeMap<Cell, u64>;
+pub(crate) type Cells = BTreeMap<Cell, u64>;
 /// The members that were read.
-pub(super) type Image = BTreeMap<Member, Cells>;
+pub(crate) type Image = BTreeMap<Member, Cells>;
 
 /// One operation. Its cells may change separately.
 #[derive(Debug, Clone)]

@@ -1,4 +1,4 @@
-//! [`Mount`]: one client's use of the members through one node.
+//! [`Mount`]: one client's use of the members through one node. The trash workload uses it too.
 //!
 //! Invariant: a block, file or object begins with the tag of its write, which determines the rest.
 
@@ -103,7 +103,7 @@ pub(super) fn disk_cells(member: Member, size_bytes: u64, bytes: &[u8]) -> Cells
 }
 
 /// The members that a client has opened. It must call [`Mount::close`].
-pub(super) struct Mount {
+pub(crate) struct Mount {
     node: Node,
     /// Follows each member's name; empty but for clones.
     suffix: String,
@@ -112,14 +112,14 @@ pub(super) struct Mount {
     share: Option<VirtualDiskId>,
 }
 
-pub(super) enum Opened {
+pub(crate) enum Opened {
     Disk(Member, VirtualDisk),
     Share(FileSystem, FileHandle),
     Bucket(Box<Bucket>),
 }
 
 impl Mount {
-    pub(super) fn new(node: Node, suffix: String) -> Self {
+    pub(crate) fn new(node: Node, suffix: String) -> Self {
         Self {
             node,
             suffix,
@@ -128,7 +128,7 @@ impl Mount {
         }
     }
 
-    pub(super) async fn open(&mut self, member: Member) -> Result<&Opened, String> {
+    pub(crate) async fn open(&mut self, member: Member) -> Result<&Opened, String> {
         if self.opened.contains_key(&member) {
             return Ok(&self.opened[&member]);
         }
@@ -154,7 +154,7 @@ impl Mount {
         Ok(&self.opened[&member])
     }
 
-    pub(super) async fn read(&mut self, members: Vec<Member>) -> Result<Image, String> {
+    pub(crate) async fn read(&mut self, members: Vec<Member>) -> Result<Image, String> {
         let mut image = Image::new();
         for member in members {
             let cells = match self.open(member).await? {
@@ -175,7 +175,7 @@ impl Mount {
     }
 
     /// Detaches the disks and the share. A bucket's clients have no way to release it.
-    pub(super) async fn close(mut self) {
+    pub(crate) async fn close(mut self) {
         while let Some((_, opened)) = self.opened.pop_first() {
             let (Opened::Disk(_, disk), Some(proxy)) = (opened, self.node.proxy()) else {
                 continue;
@@ -204,7 +204,7 @@ impl Opened {
     }
 
     /// Gives `tags` to the slots from `first` on. Either all of them are [`NOTHING`] or none is.
-    pub(super) async fn write(&self, first: u64, tags: &[u64]) -> Result<(), String> {
+    pub(crate) async fn write(&self, first: u64, tags: &[u64]) -> Result<(), String> {
         let name = first.to_string();
         match self {
             Self::Disk(member, disk) => write_blocks(disk, (*member, first), tags).await,

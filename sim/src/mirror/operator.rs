@@ -401,6 +401,11 @@ impl Operator<'_> {
             })
             .await?;
         self.delete(1 - first).await?;
+        if sites.plan.undeletes {
+            let image = Box::pin(sites.read_trashed(secondary, &record)).await?;
+            let what = "the standby that was deleted with its mirror";
+            judge(("mirror-trash", what), &image, &tenure, &COMPLETE)?;
+        }
         let image = sites.read_all(primary, "").await?;
         judge(
             ("mirror-writer", "the primary in the end"),

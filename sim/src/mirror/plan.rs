@@ -57,6 +57,9 @@ pub struct Mirroring {
     pub(super) episodes: Vec<Episode>,
     #[serde(default)]
     pub(super) variety: Variety,
+    /// Deleted standby copies go to the trash, and are undeleted and read.
+    #[serde(default)]
+    pub(super) undeletes: bool,
 }
 
 /// Larger data, and clusters whose policies differ. The default has neither.
@@ -122,6 +125,7 @@ impl Mirroring {
             faults: [0, 1, 1, 2, 2, 3][random.index(6)],
             episodes,
             variety: Variety::draw(nodes, random),
+            undeletes: true,
         }
     }
 

@@ -1,10 +1,7 @@
 //! The operator's episodes that keep the roles: changes of members, guards, and a full secondary.
 
-use hedgerow_admin::{DiskChange, ErrorCode};
-use hedgerow_env::VirtualDiskId;
-use hedgerow_protocol::{
-    AdminRequest, MemberChange, MirrorAction, MirrorRecord, MirrorRequest, MirrorState,
-};
+use hedgerow_admin::DiskChange;
+use hedgerow_protocol::{MemberChange, MirrorAction, MirrorRecord, MirrorRequest, MirrorState};
 
 use super::model::{END, Member};
 use super::mount::BLOCKS;
@@ -46,8 +43,14 @@ impl Operator<'_> {
         }
         let is_released = |it: &MirrorRecord| it.members.iter().all(|it| it.disk != standby);
         sites.wait(secondary, "the removal", is_released).await?;
-        sites.check_released(secondary, member).await?;
+        sites.check_released(secondary, member, "").await?;
         sites.delete_copy(secondary, member, standby).await?;
+        if sites.plan.undeletes {
+            let suffix = format!("-undeleted{}", sites.number());
+            if (sites.undelete_copy(secondary, (member, standby), &suffix)).await? {
+                sites.check_released(secondary, member, &suffix).await?;
+            }
+        }
         if !is_added_at_once {
             (sites.change_members(primary, MirrorRequest::AddMembers, member)).await?;
         }
@@ -185,39 +188,20 @@ impl Sites {
         self.until(&what, attempt).await
     }
 
-    /// A released standby must equal the point that its cluster had then.
-    async fn check_released(&self, side: usize, member: Member) -> Result<(), Failure> {
-        let image = self.read_members(side, vec![member], "").await?;
+    /// A released standby, with `suffix` after its name, must equal its cluster's point then.
+    async fn check_released(
+        &self,
+        side: usize,
+        member: Member,
+        suffix: &str,
+    ) -> Result<(), Failure> {
+        let image = self.read_members(side, vec![member], suffix).await?;
         let point = self.with(|state| state.sides[side].released_in);
         let history = point.and_then(|point| self.history_of(point));
         let (mut source, seen_ns) = history.unwrap_or_else(|| (self.tenure(1 - side), END));
         source.writes.extend(self.tenure(side).successor().writes);
         let what = format!("{} in {} after its removal", member.name(), SIDES[side]);
         judge(("mirror-members", &what), &image, &source, &(0..=seen_ns))
-    }
-
-    async fn delete_copy(
-        &self,
-        side: usize,
-        member: Member,
-        disk: VirtualDiskId,
-    ) -> Result<(), Failure> {
-        if member != Member::Bucket {
-            return (self
-                .insist(side, AdminRequest::DeleteDiskById { disk })
-                .await)
-                .map(drop);
-        }
-        let (client, name) = (&self.client(side), &member.name());
-        let find = || async move { client.find_bucket(name).await.map_err(text) };
-        let bucket = &self.until("finding the released bucket", find).await?;
-        let delete = || async move {
-            match client.delete_bucket(bucket, true).await {
-                Err(error) if error.code != ErrorCode::NotFound => Err(text(error)),
-                _ => Ok(()),
-            }
-        };
-        self.until("deleting the released bucket", delete).await
     }
 
     async fn protect(&self, side: usize, disk: Member, is_protected: bool) -> Result<(), Failure> {

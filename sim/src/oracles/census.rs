@@ -121,9 +121,9 @@ pub(crate) struct Census {
     pub(crate) disks: BTreeMap<VirtualDiskId, Wanted>,
     /// The domains of those that deduplicate.
     pub(crate) domain_of: BTreeMap<VirtualDiskId, DomainId>,
-    /// The live disks.
+    /// The live disks, and those in the trash.
     pub(crate) entries: Vec<DiskEntry>,
-    /// The live disks, each with its ancestors.
+    /// The same disks, each with its ancestors.
     readers: BTreeMap<VirtualDiskId, Vec<VirtualDiskId>>,
     /// Their placed containers, and those of dropped disks that they refer to.
     pub(crate) containers: Vec<Placed>,
@@ -251,7 +251,7 @@ impl Census {
             if let Some(domain) = entry.options.dedup_domain() {
                 self.domain_of.insert(disk, DomainId(domain));
             }
-            if entry.record.state == DiskState::Ready {
+            if entry.record.is_kept() {
                 let ancestors = std::iter::successors(parent_of(&disk), parent_of);
                 self.readers.insert(disk, ancestors.collect());
                 self.entries.push(entry.clone());

@@ -13,9 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_disk::{ReadError, Store};
 use hedgerow_env::{BlobName, ContainerId, NodeId, StoreId};
-use hedgerow_protocol::{
-    BlobHeader, DiskRecord, DiskState, MapView, MemberState, Placement, Roles, decode,
-};
+use hedgerow_protocol::{BlobHeader, DiskRecord, MapView, MemberState, Placement, Roles, decode};
 
 use super::losses::Losses;
 use super::map::{self, Named, Units};
@@ -191,10 +189,7 @@ async fn check_policy(
         };
     }
     let factor = |disk: &DiskRecord| usize::from(disk.policy.replication_factor);
-    for disk in users
-        .into_iter()
-        .filter(|one| one.state == DiskState::Ready)
-    {
+    for disk in users.into_iter().filter(|one| one.is_kept()) {
         if members.len() < factor(disk) && members.len() < hosts(cluster, disk).await {
             let (members, copies, name) = (members.len(), factor(disk), &disk.name);
             return wrong(format!(

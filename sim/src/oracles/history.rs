@@ -39,7 +39,7 @@ async fn look(cluster: &Cluster) -> Result<(), String> {
     let mut clones = BTreeMap::<SnapshotId, u32>::new();
     for disk in disks(cluster.world(), cluster).await.map_err(text)? {
         let snapshots = snapshots(cluster, disk.disk).await.map_err(text)?;
-        if disk.state != DiskState::Ready && snapshots.is_empty() {
+        if !disk.is_kept() && snapshots.is_empty() {
             return Err(format!(
                 "the deleted disk {} is still retained, though it has no snapshot",
                 disk.name
@@ -149,14 +149,17 @@ pub(crate) async fn snapshots(
     }
 }
 
-/// `listed` and the retained disks, each as large as its largest snapshot: all that holds data.
+/// `listed` and the trashed and retained disks, each as large as its largest snapshot: all that holds data.
 pub(crate) async fn with_retained(
     cluster: &Cluster,
     mut listed: Vec<DiskRecord>,
 ) -> Result<Vec<DiskRecord>, Failure> {
     for DiskEntry { record, .. } in retained(cluster).await? {
         listed.retain(|other| other.disk != record.disk);
-        let state = DiskState::Deleting;
+        let state = match record.state {
+            DiskState::Trashed => DiskState::Trashed,
+            DiskState::Ready | DiskState::Deleting => DiskState::Deleting,
+        };
         listed.push(DiskRecord { state, ..record });
     }
     for disk in &mut listed {
@@ -167,9 +170,9 @@ pub(crate) async fn with_retained(
     Ok(listed)
 }
 
-/// Deleted disks that clones keep.
+/// Deleted disks that are in the trash, or that clones keep.
 pub(crate) async fn retained(cluster: &Cluster) -> Result<Vec<DiskEntry>, Failure> {
-    match cluster.plan().has_clones() {
+    match cluster.plan().has_clones() || cluster.has_retained() {
         true => entries(cluster, SnapshotQuery::Retained).await,
         false => Ok(Vec::new()),
     }

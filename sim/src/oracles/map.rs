@@ -12,9 +12,9 @@ use hedgerow_env::{
 use hedgerow_net::GroupClient;
 use hedgerow_pages::shard::query::LOOKUP_BLOCKS_MAX;
 use hedgerow_protocol::{
-    BUCKET_ADDRESS_BYTES, DEDUP_ITEMS_MAX, DedupAnswer, DedupQuery, DiskRecord, DiskState,
-    GrainMask, HistoryAnswer, HistoryQuery, LayerView, MapTarget, MapView, PARTITIONS_MAX,
-    Placement, RootAnswer, RootQuery, ShardRefusal, ShardReply, ShardRequest,
+    BUCKET_ADDRESS_BYTES, DEDUP_ITEMS_MAX, DedupAnswer, DedupQuery, DiskRecord, GrainMask,
+    HistoryAnswer, HistoryQuery, LayerView, MapTarget, MapView, PARTITIONS_MAX, Placement,
+    RootAnswer, RootQuery, ShardRefusal, ShardReply, ShardRequest,
 };
 
 use super::history;
@@ -143,7 +143,7 @@ pub(super) async fn named(
 ) -> Result<Named, Failure> {
     let snapshots = history::snapshots(cluster, disk.disk).await?;
     // Of a retained disk only the snapshots count.
-    let live = (disk.state == DiskState::Ready).then_some(None);
+    let live = disk.is_kept().then_some(None);
     let watermarks = snapshots.iter().map(|one| Some(one.id.watermark));
     let mut named = Named::default();
     for watermark in live.into_iter().chain(watermarks) {

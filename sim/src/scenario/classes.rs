@@ -152,6 +152,8 @@ classes! {
     LateWrites = "late-writes",
     /// Drives rot beneath their page caches, an operator scrubs, and nodes are lost. It takes the place of the usual workloads.
     Rot = "rot",
+    /// Disks, shares and buckets are deleted, undeleted and purged, and expire from the trash.
+    Trash = "trash",
 }
 
 impl Class {
@@ -168,8 +170,9 @@ impl Class {
             self,
             Self::RollingUpgrade | Self::Specialists | Self::Tiers | Self::ScatteredRot
         );
+        let needs_newest_release = wanted.contains(&Self::Imports) || wanted.contains(&Self::Trash);
         let yields = (excludes_incidents && wanted.contains(&Self::Incidents))
-            || (self == Self::RollingUpgrade && wanted.contains(&Self::Imports))
+            || (self == Self::RollingUpgrade && needs_newest_release)
             || (self.yields_to_events() && wanted.contains(&Self::Events))
             || (self.yields_to_late_writes() && wanted.contains(&Self::LateWrites));
         (drawn && !yields) || wanted.contains(&self)
@@ -191,6 +194,7 @@ impl Class {
                 | Self::Imports
                 | Self::Bursts
                 | Self::Tiers
+                | Self::Trash
         )
     }
 
@@ -256,6 +260,7 @@ impl Class {
                 | Self::Mirror
                 | Self::LateWrites
                 | Self::Rot
+                | Self::Trash
         )
     }
 }

@@ -174,6 +174,7 @@ impl Plan {
         super::services::draw(&mut stream(seed, 211), self, wanted);
         self.tuning = Some(tuning::draw(&mut stream(seed, 201), self, wanted));
         small_limits::draw(&mut stream(seed, 271), self, wanted);
+        super::trash::draw(&mut stream(seed, 421), self, wanted);
     }
 
     /// Draws what depends on the cluster and its faults.
@@ -218,6 +219,7 @@ impl Plan {
             small_limits::draw(&mut stream(seed, 271), self, wanted);
             super::erasure::draw(&mut stream(seed, 321), self, wanted);
             super::erasure::draw_compression(&mut stream(seed, 417), self);
+            super::trash::draw(&mut stream(seed, 421), self, wanted);
         }
         super::late_writes::draw(&mut stream(seed, 381), self, wanted);
     }

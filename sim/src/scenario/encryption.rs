@@ -18,6 +18,7 @@ use hedgerow_proxy::{OperationTag, Proxy, RingError, ask_proxies};
 
 use super::cluster::Cluster;
 use super::console::Console;
+use super::deletions::Disposal;
 use super::failure::Failure;
 use super::key_server::KeyFault;
 use super::keyless;
@@ -81,11 +82,14 @@ pub(super) async fn finish(cluster: &Cluster) -> Result<(), Failure> {
     console
         .until(ORACLE, async || rotation(&console).await)
         .await?;
-    let delete = AdminRequest::DeleteDisk {
+    let show = AdminRequest::ShowDisk {
         name: CANARY.into(),
     };
     let deleted = async || {
-        let answer = console.ask(&delete).await;
+        let answer = console.ask(&show).await;
+        if let Answer::Done(AdminReply::Disk(view)) = &answer {
+            console.delete_disk(view.record.disk, Disposal::Purge).await;
+        }
         let is_gone = matches!(answer, Answer::Refused(RefusalKind::NOT_FOUND));
         demand(is_gone, "the encrypted disk `canary` could not be deleted")
     };

@@ -37,7 +37,8 @@ const CIRCUMSTANCES: [(&str, Test); 5] = [
 ];
 
 /// What excludes some features.
-const EXCLUSIVE_CLASSES: [(&str, Test); 5] = [
+const EXCLUSIVE_CLASSES: [(&str, Test); 6] = [
+    ("trash", |plan| plan.trash),
     ("events", |plan| plan.events && plan.disaster.is_none()),
     ("erasure", Plan::has_erasure),
     ("incidents", |plan| plan.incidents.is_some()),

@@ -23,6 +23,7 @@ use super::changes::PolicyEdit;
 use super::clients::{Agents, DISK, fresh_process};
 use super::cluster::Cluster;
 use super::console::Console;
+use super::deletions::Disposal;
 use super::failure::Failure;
 use super::feature_levels::LevelOperator;
 use super::operations::identity_seed;
@@ -483,12 +484,9 @@ impl Operators {
             self.complain(text);
             return;
         }
-        let request = AdminRequest::DeleteDiskById { disk: record.disk };
-        loop {
-            match self.0.console.request(request.clone()).await {
-                Some(AdminReply::Disk(_) | AdminReply::Done) => break,
-                _ => self.0.world.sleep(LOOK_PAUSE).await,
-            }
+        let console = &self.0.console;
+        while (console.delete_disk(record.disk, Disposal::Purge).await).is_none() {
+            self.0.world.sleep(LOOK_PAUSE).await;
         }
         self.0.agents.with_others(|others| {
             if let Some(one) = others.get_mut(&disk) {

@@ -238,6 +238,9 @@ pub struct Plan {
     /// Whether the run ends with the trials of late writes, for which nodes serve NBD and NVMe/TCP.
     #[serde(default)]
     pub late_writes: bool,
+    /// Whether operators delete, undelete and purge, and other workloads leave disks in the trash.
+    #[serde(default)]
+    pub trash: bool,
     /// The nodes' optimisations. `None`: [`Tuning::PLAIN`].
     #[serde(default)]
     pub tuning: Option<Tuning>,
@@ -340,6 +343,7 @@ impl Plan {
             routed: false,
             nvme: false,
             late_writes: false,
+            trash: false,
             tuning: None,
             knobs: Knobs::default(),
             bursts: false,
@@ -370,7 +374,8 @@ impl Plan {
 
     /// Whether disks, buckets or shares are snapshotted and cloned.
     pub(crate) fn has_clones(&self) -> bool {
-        self.snapshots || self.has_rows() || self.has_hosts() || self.nvme || self.aged.is_some()
+        let of_disks = self.snapshots || self.nvme || self.trash || self.aged.is_some();
+        of_disks || self.has_rows() || self.has_hosts()
     }
 
     /// Where its faults strike.

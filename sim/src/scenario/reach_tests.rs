@@ -135,6 +135,7 @@ fn has(plan: &Plan, class: Class) -> bool {
         Class::WriteLog => plan.tuning.is_some_and(|it| it.parallel_commits),
         Class::Erasure => plan.has_erasure(),
         Class::LateWrites => plan.late_writes,
+        Class::Trash => plan.trash,
     }
 }
 

@@ -50,6 +50,7 @@ use super::service_watch::ServiceWatch;
 use super::snapshots::Snapshots;
 use super::splits::Splitter;
 use super::survival;
+use super::trash::Trash;
 use super::unstruck::{self, Evidence};
 
 /// After the last fault is healed the cluster serves again within this time: an election, the wait
@@ -412,6 +413,7 @@ async fn phases(
     let hosts = Hosts::start(cluster);
     let ageing = Ageing::start(cluster);
     let coding = Coding::start(cluster);
+    let trash = Trash::start(cluster);
     healing::watch(cluster);
     journal.begins(world, FAULTS);
     let rarely = plan.tunables.is_some_and(|it| it.sweeps_rarely());
@@ -433,6 +435,7 @@ async fn phases(
     management.finish().await?;
     coding.finish().await?;
     ageing.finish().await?;
+    trash.finish().await?;
     hosts.finish().await?;
     files.finish().await?;
     objects.finish().await?;
@@ -452,6 +455,7 @@ async fn phases(
     journal.begins(world, "judged");
     judge(world, script, cluster, agents, seen).await?;
     super::pool_retirement::run(cluster).await?;
+    trash.judge().await?;
     files.judge().await?;
     objects.judge().await?;
     snapshots.judge().await?;

@@ -267,6 +267,7 @@ impl Survival {
             "audit",
             "reservations",
             "pair",
+            "trash",
         ];
         let forgets = !self.spares_groups() && of_root.contains(&failure.oracle);
         !self.is_survivable() && (stops || forgets)

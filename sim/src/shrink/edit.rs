@@ -210,6 +210,8 @@ pub enum Feature {
     Nvme,
     /// No trials of late writes.
     LateWrites,
+    /// No workload on the trash.
+    Trash,
     /// No erasure coding.
     Erasure,
     /// This limit as on servers, or all of them.
@@ -331,6 +333,7 @@ impl Feature {
             Self::Files => plan.files = false,
             Self::Clustered => plan.clustered = false,
             Self::Pair => (plan.pair, plan.routed) = (false, false),
+            Self::Trash => plan.trash = false,
             Self::Imports => plan.imports = false,
             Self::Nvme => plan.nvme = false,
             Self::LateWrites => plan.late_writes = false,

@@ -396,6 +396,7 @@ fn features(script: &Script) -> Vec<Edit> {
         Feature::Imports,
         Feature::Nvme,
         Feature::LateWrites,
+        Feature::Trash,
         Feature::Erasure,
         Feature::Containers(1),
         Feature::Containers(2),

@@ -51,6 +51,7 @@ impl Size {
             plan.imports,
             plan.nvme,
             plan.late_writes,
+            plan.trash,
             plan.has_erasure(),
         ];
         let operators = plan.operators.len() + plan.splits.len() + plan.additions.len();

@@ -310,6 +310,7 @@ fn shape(plan: &Plan) -> String {
         } else {
             ""
         }
+        + ["", "operators delete, undelete and purge\n"][usize::from(plan.trash)]
         + &hosts(plan)
         + plan.flash.text()
         + &plan.tiers.text()

@@ -9,6 +9,7 @@
 //! Invariant: the plan has no other workload that stores more than a few blocks, and no fault that
 //! fills a disk.
 
+mod deletion;
 mod rotation;
 mod workload;
 mod writers;

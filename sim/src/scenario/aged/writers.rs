@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use hedgerow_env::Random;
-use hedgerow_protocol::{AdminRequest, Policy};
+use hedgerow_protocol::Policy;
 use hedgerow_proxy::{IoError, OperationTag};
 
-use super::rotation;
 use super::workload::{BLOCK_BYTES, PATIENCE, Workload, random_bytes};
+use super::{deletion, rotation};
 use crate::scenario::clients::all_of;
+use crate::scenario::deletions::Disposal;
 use crate::scenario::run::nanoseconds;
 
 const WRITERS: u64 = 4;
@@ -53,8 +54,9 @@ pub(super) async fn age(workload: Arc<Workload>) {
     .await;
 }
 
-/// Overwrites the disk at least once more, without pauses, and reads it. Then half of it is discarded, which must
-/// make room however full the pools are, and it is deleted.
+/// Overwrites the disk at least once more, without pauses, and reads it. Then half of it is
+/// discarded, which must make room however full the pools are, and it is deleted. With the class
+/// `trash` it is filled again before that.
 pub(super) async fn finish(workload: Arc<Workload>) {
     let written = || workload.with(|state| state.written_blocks);
     let end = (written() + workload.blocks()).max((1 + OVERWRITES_MIN) * workload.blocks());
@@ -77,17 +79,22 @@ pub(super) async fn finish(workload: Arc<Workload>) {
         write(&workload, blocks).await;
     }
     read_all(&workload).await;
-    if let Some(record) = workload.with(|state| state.record.clone()) {
-        let request = AdminRequest::DeleteDiskById { disk: record.disk };
-        while workload
-            .console
-            .show(&record.name, record.disk)
-            .await
-            .is_some()
-        {
-            workload.console.ask(&request).await;
-            workload.pause().await;
+    let Some(record) = workload.with(|state| state.record.clone()) else {
+        return;
+    };
+    if workload.cluster.plan().trash {
+        for blocks in runs(quarter / 2..half) {
+            if !write(&workload, blocks).await {
+                break;
+            }
         }
+        if Box::pin(deletion::round_trip(&workload, &record)).await {
+            read_all(&workload).await;
+        }
+    }
+    let console = &workload.console;
+    while (console.delete_disk(record.disk, Disposal::Purge).await).is_none() {
+        workload.pause().await;
     }
 }
 

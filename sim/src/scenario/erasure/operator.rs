@@ -10,7 +10,7 @@ use std::time::Duration;
 use hedgerow_env::{Random, Scheme};
 use hedgerow_protocol::{
     AdminRequest, Codec, DiskEntry, DiskState, Erasure, LEVEL_ERASURE, PolicyChange, SetPolicy,
-    Topology,
+    Topology, TrashFilter,
 };
 
 use crate::oracles::census::{ASK_TIMEOUT, Census, Host, Wanted, running_hosts};
@@ -198,13 +198,21 @@ async fn set(console: &Console, entry: &DiskEntry, change: PolicyChange) -> Resu
         .ok_or_else(|| format!("disk {name} does not accept a change of its scheme"))
 }
 
-/// Turns erasure coding off where the nodes that stay cannot hold the fragments. Returns the census before that.
+/// Turns erasure coding off where the nodes that stay cannot hold the fragments, and purges such
+/// disks from the trash. Returns the census before that.
 pub(in crate::scenario) async fn give_way(console: &Console) -> Result<Census, String> {
     let census = Census::take(console.cluster()).await?;
     let cramped = census.cramped_families(&staying(console.cluster()));
     for entry in &census.entries {
         if entry.options.erasure().is_some() && cramped.contains(&entry.record.family) {
-            set(console, entry, change_to(None, 0)).await?;
+            if entry.record.state == DiskState::Trashed {
+                let purged = console
+                    .purge_all(TrashFilter::Disk(entry.record.disk))
+                    .await;
+                purged.ok_or("a coded disk in the trash cannot be purged")?;
+            } else {
+                set(console, entry, change_to(None, 0)).await?;
+            }
         }
     }
     Ok(census)

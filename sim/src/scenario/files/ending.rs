@@ -15,6 +15,7 @@ use super::workload::Workload;
 use super::{CLIENTS, clients, failovers, open_files, operator, reading};
 use crate::oracles::ranges::audit_share;
 use crate::oracles::{blobs, history};
+use crate::scenario::deletions::Disposal;
 use crate::scenario::failure::Failure;
 use crate::scenario::operating::disks;
 use crate::scenario::requests::{any, demand};
@@ -158,7 +159,7 @@ async fn tidy(workload: &Workload) -> Result<(), String> {
         }
         let (id, name) = (disk.disk, &disk.name);
         if !workload.with(|state| state.shares.contains_key(&id)) {
-            operator::delete(workload, id).await;
+            operator::delete(workload, id, Disposal::Purge).await;
             result = Err(format!("share {name} could not be deleted"));
             continue;
         }

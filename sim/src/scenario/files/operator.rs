@@ -21,6 +21,7 @@ use super::clients::{SHARED, home};
 use super::session::Session;
 use super::workload::{Share, Snapshot, View, Workload};
 use crate::oracles::trees::{File, History, Tree, WINDOWS};
+use crate::scenario::deletions::Disposal;
 use crate::scenario::objects::any_settings;
 use crate::scenario::requests::{Answer, any};
 use crate::scenario::run::{ASK_TIMEOUT, LOOK_PAUSE};
@@ -72,7 +73,10 @@ async fn step(workload: &Workload, random: &mut Random) -> Option<()> {
         0..5 if snapshots.len() < SNAPSHOTS_MAX => snapshot(workload, &share).await,
         0..6 => delete_snapshot(workload, &one.name, &record(workload, &one)?).await,
         6..10 if shares.len() < SHARES_MAX => clone(workload, &one, random).await,
-        6..11 if shares.len() > 1 => delete(workload, share.share).await,
+        6..11 if shares.len() > 1 => {
+            let disposal = Disposal::draw(&workload.cluster, random);
+            delete(workload, share.share, disposal).await
+        }
         11..13 => flatten(workload, &share).await,
         _ => revert(workload, &one).await,
     }
@@ -258,10 +262,13 @@ pub(super) async fn clone(workload: &Workload, of: &View, random: &mut Random) -
 }
 
 /// Deletes a share with its snapshots, while clients may be using it.
-pub(super) async fn delete(workload: &Workload, disk: VirtualDiskId) -> Option<()> {
+pub(super) async fn delete(
+    workload: &Workload,
+    disk: VirtualDiskId,
+    disposal: Disposal,
+) -> Option<()> {
     workload.with(|state| state.shares.remove(&disk));
-    let request = AdminRequest::DeleteDiskById { disk };
-    workload.console.retry(&request).await.done()?;
+    workload.console.delete_disk(disk, disposal).await?;
     workload.count("delete-share");
     Some(())
 }
@@ -312,7 +319,7 @@ async fn revert_when_unused(workload: &Workload, snapshot: &View) -> Option<()> 
     match workload.console.snapshots(request).await {
         Answer::Done(_) => {}
         Answer::Refused(_) => return None,
-        Answer::Unknown => return delete(workload, snapshot.share).await,
+        Answer::Unknown => return delete(workload, snapshot.share, Disposal::Purge).await,
     }
     let trees = copies(workload, snapshot)?;
     let undone = workload.share(snapshot, |share| std::mem::replace(&mut share.trees, trees))?;

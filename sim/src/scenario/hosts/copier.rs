@@ -13,7 +13,7 @@ use std::sync::Arc;
 use hedgerow_env::{Random, VirtualDiskId};
 use hedgerow_iscsi::initiator::{Command, InitiatorSession};
 use hedgerow_protocol::{
-    AdminRequest, DiskEdit, DiskRecord, DiskState, Extensions, NewClone, RootCommand, RootOutcome,
+    DiskEdit, DiskRecord, DiskState, Extensions, NewClone, RootCommand, RootOutcome,
     SnapshotRecord, SnapshotReply, SnapshotRequest,
 };
 
@@ -21,6 +21,7 @@ use super::clients::{ANSWER_TIMEOUT, log_in};
 use super::fencing::insist;
 use super::offloads::{self, ORWRITE, WRITE_AND_VERIFY, WRITE_SAME};
 use super::workload::{CONTAINER_BYTES, Workload};
+use crate::scenario::deletions::Disposal;
 use crate::scenario::operating::disks;
 use crate::scenario::requests::{Answer, any};
 use crate::scenario::run::ask;
@@ -87,8 +88,7 @@ async fn delete_all(workload: &Workload) -> Option<()> {
         .ok()?;
     left.retain(|disk| disk.name.starts_with(PREFIX) && disk.state == DiskState::Ready);
     for DiskRecord { disk, .. } in &left {
-        let request = AdminRequest::DeleteDiskById { disk: *disk };
-        workload.console.ask(&request).await;
+        workload.console.delete_disk(*disk, Disposal::Purge).await;
     }
     left.is_empty().then_some(())
 }

@@ -16,7 +16,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, join, join_all, select};
-use hedgerow_admin::{AdminClient, AdminError, Disk, DiskSpec, ErrorCode, IncompleteDisk};
+use hedgerow_admin::{
+    AdminClient, AdminError, DeleteOptions, Disk, DiskSpec, ErrorCode, IncompleteDisk,
+};
 use hedgerow_env::{BoxFuture, Random};
 use hedgerow_protocol::PlacementRule;
 use hedgerow_proxy::{IoError, OperationTag, VirtualDisk};
@@ -33,6 +35,11 @@ use crate::world::{FaultAction, FaultNumber, NodeIndex, NodeStatus};
 const DISK: &str = "imported";
 const ORACLE: &str = "late-fills";
 const SERVICE: &str = "import-service";
+const DESTROY: DeleteOptions = DeleteOptions {
+    force: true,
+    purge: true,
+    revision: None,
+};
 /// Of so many mixed seeds without older nodes, one has the class.
 const ONE_SEED_OF: u64 = 6;
 /// The most is beyond what a holder accepts at once.
@@ -172,7 +179,8 @@ impl Round {
         self.judge(&expected, false, "after the first node had returned")
             .await;
         let client = self.client(&self.others);
-        self.insist(|| client.delete_disk(&disk)).await;
+        self.insist(|| client.delete_disk_with(&disk, DESTROY))
+            .await;
         workload.count(match self.ending {
             Ending::Completed => "completed",
             Ending::Retried => "retried",
@@ -353,7 +361,8 @@ impl Round {
                 .as_ref()
                 .is_err_and(|error| error.code == ErrorCode::Exists)
             {
-                client.delete_disk(&client.find_disk(DISK).await?).await?;
+                let found = client.find_disk(DISK).await?;
+                client.delete_disk_with(&found, DESTROY).await?;
             }
             created
         })

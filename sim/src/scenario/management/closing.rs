@@ -16,6 +16,7 @@ use hedgerow_protocol::{
 use super::caller::Caller;
 use super::rules::{change, logs_in};
 use super::tenants::host_of;
+use crate::scenario::deletions::Disposal;
 use crate::scenario::upgrades::Release;
 
 const ORACLE: &str = "closing";
@@ -126,9 +127,7 @@ pub(super) async fn finish(caller: &Caller) {
             caller.insist(Role::Admin, show.clone()).await
         {
             let disk = report.view.record.disk;
-            caller
-                .call(Role::Admin, AdminRequest::DeleteDiskById { disk })
-                .await;
+            caller.console.delete_disk(disk, Disposal::Purge).await;
             caller.pause().await;
         }
     }

@@ -1,6 +1,6 @@
 //! The management workload: tenants, tokens and access rules under the faults of a run.
 //!
-//! `tenants`, `tokens`, `records`, `rules` and `closing` each have their actors and oracles. All make their requests
+//! `tenants`, `trash`, `tokens`, `records`, `rules` and `closing` each have their actors and oracles. All make their requests
 //! through `caller`, whose record of answers `audit` compares with the audit log.
 //!
 //! Invariants: what the actors do is a function of the seed, so a tape needs one flag for it; a
@@ -13,6 +13,7 @@ mod records;
 mod rules;
 mod tenants;
 mod tokens;
+mod trash;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -16,6 +16,7 @@ use hedgerow_protocol::{
 };
 
 use super::caller::{Answer, Caller};
+use super::trash;
 use crate::scenario::clients::DISK;
 
 const MIB: u64 = 1 << 20;
@@ -23,6 +24,7 @@ const MIB: u64 = 1 << 20;
 const QUOTA_BYTES: u64 = 12 * MIB;
 const DISK_NAMES: u64 = 4;
 const DISK_MIB_MAX: u64 = 8;
+pub(super) const DISK_BYTES_MAX: u64 = DISK_MIB_MAX * MIB;
 /// Concurrent actors of a tenant.
 const ACTORS: u64 = 2;
 
@@ -47,6 +49,10 @@ pub(super) async fn work(caller: &Caller, tenants: &[Tenant]) {
         let (tenant, other) = (&tenants[own], &tenants[1 - own]);
         let mut random = caller.random("tenant", number);
         while caller.next_step(&mut random).await {
+            if caller.cluster.plan().trash && random.chance(2, 5) {
+                tenant.use_trash(caller, other, &mut random).await;
+                continue;
+            }
             match random.below(16) {
                 0 => tenant.raise_quota(caller).await,
                 1..4 => tenant.trespass(caller, &other.kept, &mut random).await,
@@ -145,6 +151,19 @@ impl Tenant {
         &self.name
     }
 
+    pub(super) fn role(&self) -> Role {
+        Role::Tenant(self.id)
+    }
+
+    pub(super) fn highest_quota(&self) -> u64 {
+        self.quota_bytes.load(Ordering::Relaxed)
+    }
+
+    /// One of the few names that its disks share.
+    pub(super) fn any_name(&self, random: &mut Random) -> String {
+        format!("{}-{}", self.name, random.below(DISK_NAMES))
+    }
+
     /// Checks the disks in an answer to this tenant, and returns them.
     fn judge(&self, caller: &Caller, answer: Answer) -> Vec<DiskRecord> {
         let (name, disks) = (&self.name, shown(answer));
@@ -161,7 +180,7 @@ impl Tenant {
             caller.fail("tenants", format!("a name is listed twice: {disks:?}"));
         }
         let sum: u64 = disks.iter().map(|disk| disk.size_bytes).sum();
-        let quota = self.quota_bytes.load(Ordering::Relaxed);
+        let quota = self.highest_quota();
         if sum > quota {
             caller.fail(
                 "quota",
@@ -177,7 +196,7 @@ impl Tenant {
         }
     }
 
-    async fn disks(&self, caller: &Caller) -> Vec<DiskRecord> {
+    pub(super) async fn disks(&self, caller: &Caller) -> Vec<DiskRecord> {
         let answer = caller.insist(Role::Tenant(self.id), AdminRequest::ListDisks);
         self.judge(caller, answer.await)
     }
@@ -216,7 +235,7 @@ impl Tenant {
 
     /// Gives one of its disks a name that may be taken. If it lacks that disk, it tries `victim`.
     async fn rename(&self, caller: &Caller, victim: &DiskRecord, random: &mut Random) {
-        let [from, name] = [(); 2].map(|()| format!("{}-{}", self.name, random.below(DISK_NAMES)));
+        let [from, name] = [(); 2].map(|()| self.any_name(random));
         let report = AdminRequest::ReportDisk { name: from };
         let (disk, revision) = match caller.call(Role::Tenant(self.id), report).await {
             Some(Ok(AdminReply::DiskReport(report))) => (report.view.record.disk, report.revision),
@@ -293,7 +312,7 @@ impl Tenant {
         self.attempt(caller, request).await;
     }
 
-    /// Checks the kept disk and the usage, deletes all disks, and checks the usage again.
+    /// Checks the kept disk and the usage, deletes and purges all disks, and checks the usage again.
     pub(super) async fn check_and_delete(&self, caller: &Caller) {
         let mut disks = self.disks_with_usage_checked(caller).await;
         if !disks.contains(&self.kept) {
@@ -305,10 +324,9 @@ impl Tenant {
             // Not `tenants`, which is never excused: a root that lost its majority may forget a disk.
             caller.fail("operators", text);
         }
-        while !disks.is_empty() {
-            for DiskRecord { disk, .. } in disks {
-                self.attempt(caller, AdminRequest::DeleteDiskById { disk })
-                    .await;
+        while !self.empty_trash(caller).await || !disks.is_empty() {
+            for record in disks {
+                self.attempt(caller, trash::deletion(&record)).await;
             }
             caller.pause().await;
             disks = self.disks_with_usage_checked(caller).await;

@@ -11,7 +11,8 @@ use hedgerow_env::{Random, VirtualDiskId};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, BucketConfig, BucketRef, BucketReply, BucketRequest, DiskEdit,
     DiskRecord, DiskReport, Encryption, ExpiryRule, Extensions, LOCK_DOCUMENT, NewBucket, NewClone,
-    ObjectError, ServicesEdit, SnapshotRecord, SnapshotReply, SnapshotRequest, Versioning,
+    ObjectError, ServicesEdit, SnapshotRecord, SnapshotReply, SnapshotRequest, TrashFilter,
+    Versioning,
 };
 
 use super::calls::Session;
@@ -19,6 +20,7 @@ use super::workload::{Kind, Known, Snapshot, Workload};
 use super::{bodies, clients, events};
 use crate::oracles::images::ImageKey;
 use crate::oracles::keys::Found;
+use crate::scenario::deletions::Disposal;
 use crate::scenario::plan::Plan;
 use crate::scenario::requests::{Answer, any};
 use crate::scenario::run::LOOK_PAUSE;
@@ -67,7 +69,10 @@ async fn step(workload: &Workload, random: &mut Random) -> Option<()> {
         5..9 if buckets < BUCKETS_MAX => clone(workload, &one, random).await,
         5..10 => {
             let bucket = workload.any_bucket(random)?;
-            delete(workload, &bucket.name, bucket.id).await
+            match Disposal::draw(&workload.cluster, random) {
+                Disposal::Trash => move_to_trash(workload, &bucket.name, bucket.id).await,
+                Disposal::Purge => delete(workload, &bucket.name, bucket.id).await,
+            }
         }
         10..12 => flatten(workload, random).await,
         _ => revert(workload, random).await,
@@ -223,8 +228,13 @@ pub(super) async fn clone(workload: &Workload, of: &Snapshot, random: &mut Rando
     Some(())
 }
 
-/// Deletes a bucket with all that it holds.
+/// Destroys a bucket with all that it holds.
 pub(super) async fn delete(workload: &Workload, name: &str, disk: VirtualDiskId) -> Option<()> {
+    move_to_trash(workload, name, disk).await?;
+    workload.console.purge_all(TrashFilter::Disk(disk)).await
+}
+
+async fn move_to_trash(workload: &Workload, name: &str, disk: VirtualDiskId) -> Option<()> {
     workload.with(|state| {
         state.buckets.remove(&disk);
         state.snapshots.retain(|one| one.of.id != disk);

@@ -11,6 +11,7 @@ use hedgerow_protocol::{DiskRecord, DiskState, SnapshotRequest};
 use super::workload::{Disk, PREFIX, Workload, reference};
 use super::{clients, first_disk, operator, readers};
 use crate::oracles::{blobs, history, linearizability, map};
+use crate::scenario::deletions::Disposal;
 use crate::scenario::failure::Failure;
 use crate::scenario::operating::disks;
 use crate::scenario::requests::demand;
@@ -57,7 +58,7 @@ pub(super) async fn judge(workload: &Workload) -> Result<(), Failure> {
     let mut random = workload.random("snapshot ending", 1);
     let deletes_all = random.chance(1, 2);
     while deletes_all && let Some(disk) = workload.any_disk(&mut random) {
-        workload.delete_disk(disk.id).await;
+        workload.delete_disk(disk.id, Disposal::Purge).await;
         // What is left must not have lost anything with it.
         if random.chance(1, 3) {
             until(workload, async || settle(workload).await).await?;
@@ -97,7 +98,11 @@ fn known_disks(workload: &Workload) -> Vec<Disk> {
 
 /// Ends each schedule once it has taken a snapshot.
 async fn end_schedules(workload: &Workload) -> Result<(), String> {
-    workload.with(|state| state.snapshots.retain(|_, one| !one.record.is_scheduled));
+    workload.with(|state| {
+        state
+            .snapshots
+            .retain(|_, one| one.record.expires.is_none())
+    });
     for disk in known_disks(workload) {
         let report = workload
             .show(&disk)
@@ -158,7 +163,7 @@ async fn tidy(workload: &Workload, record: &DiskRecord) -> Result<(), String> {
     let name = &record.name;
     if name.starts_with(PREFIX) {
         if !workload.with(|state| state.disks.contains_key(&record.disk)) {
-            workload.delete_disk(record.disk).await;
+            workload.delete_disk(record.disk, Disposal::Purge).await;
             return Err(format!("disk {name} could not be deleted"));
         }
         demand(

@@ -16,6 +16,7 @@ use hedgerow_protocol::{
 use super::workload::{Disk, PREFIX, Snapshot, Workload};
 use super::{clients, layout, readers};
 use crate::oracles::images::{ALL_BLOCKS, Content};
+use crate::scenario::deletions::Disposal;
 use crate::scenario::plan::Plan;
 use crate::scenario::requests::{Answer, any};
 use crate::scenario::run::ask;
@@ -59,7 +60,8 @@ async fn step(workload: &Workload, random: &mut Random) -> Option<()> {
         16..22 if disks < DISKS_MAX => clone(workload, random).await,
         16..24 => {
             let disk = workload.any_disk(random)?;
-            workload.delete_disk(disk.id).await;
+            let disposal = Disposal::draw(&workload.cluster, random);
+            workload.delete_disk(disk.id, disposal).await;
             Some(())
         }
         24 | 25 => flatten(workload, random).await,

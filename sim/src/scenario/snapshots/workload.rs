@@ -7,8 +7,7 @@ use std::time::Duration;
 use hedgerow_env::{NodeId, Random, VirtualDiskId};
 use hedgerow_node::Node;
 use hedgerow_protocol::{
-    AdminRequest, DiskRecord, DiskReport, SnapshotId, SnapshotRecord, SnapshotRef, SnapshotReply,
-    SnapshotRequest,
+    DiskRecord, DiskReport, SnapshotId, SnapshotRecord, SnapshotRef, SnapshotReply, SnapshotRequest,
 };
 
 use super::duplicates::Originals;
@@ -18,6 +17,7 @@ use crate::oracles::images::{DiskKey, ImageKey, Images};
 use crate::scenario::clients::Agents;
 use crate::scenario::cluster::Cluster;
 use crate::scenario::console::Console;
+use crate::scenario::deletions::Disposal;
 use crate::scenario::failure::Failure;
 use crate::scenario::operations::identity_seed;
 use crate::scenario::requests::any;
@@ -234,16 +234,12 @@ impl Workload {
         }
     }
 
-    pub(super) async fn delete_disk(&self, disk: VirtualDiskId) {
+    pub(super) async fn delete_disk(&self, disk: VirtualDiskId, disposal: Disposal) {
         self.with(|state| {
             state.disks.remove(&disk);
             state.snapshots.retain(|id, _| id.disk != disk);
         });
-        let answer = self
-            .console
-            .retry(&AdminRequest::DeleteDiskById { disk })
-            .await;
-        if answer.done().is_some() {
+        if self.console.delete_disk(disk, disposal).await.is_some() {
             self.count("delete-disk");
         }
     }
