@@ -15,7 +15,7 @@ use hedgerow_protocol::{
     DamageReply, DamagedBytes, DiskRecord, DiskReport, DiskState, DiskView, Extensions, KmsReply,
     KmsRequest, Policy, Principal, RefusalKind, RestoreStep, RowPage, SHARE_ADDRESS_BYTES,
     ShareTotals, SnapshotId, SnapshotRecord, SnapshotReply, SnapshotReport, SnapshotRequest,
-    StatusView, TenancyReply, TenancyRequest, WrappedBackupKey, decode,
+    StatusView, TenancyReply, TenancyRequest, TrashReply, TrashRequest, WrappedBackupKey, decode,
 };
 
 use super::BLOCK;
@@ -315,9 +315,17 @@ impl State {
                 disk.record.description = set.change.description?;
                 view(disk)
             }
-            AdminRequest::DeleteDiskById { disk } => {
+            AdminRequest::Trash(request) => {
+                let TrashRequest::Delete(deletion) = *request else {
+                    panic!("{request:?}");
+                };
+                let disk = deletion.disk;
                 self.disks.retain(|other| other.record.disk != disk);
-                AdminReply::Done
+                AdminReply::Trash(Box::new(TrashReply::Deleted {
+                    disk: None,
+                    entry: None,
+                    warnings: Vec::new(),
+                }))
             }
             AdminRequest::Snapshots(request) => {
                 AdminReply::Snapshots(Box::new(self.answer_snapshots(request)?))

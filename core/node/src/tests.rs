@@ -57,6 +57,7 @@ mod tenants;
 mod watching;
 mod write_log;
 
+use hedgerow_admin::DeleteOptions;
 use hedgerow_env::{
     ClusterId, FamilyId, Generation, GroupId, LayerId, NodeId, ReplicaNumber, StoreId, TenantId,
     VirtualDiskId,
@@ -69,6 +70,17 @@ use hedgerow_protocol::{
 use crate::config::{GroupTiming, NodeConfig, PoolConfig, StoreScale};
 
 const ADDRESS: &str = "node:1";
+/// Moves a disk to the trash even if it is in use.
+const FORCE: DeleteOptions = DeleteOptions {
+    force: true,
+    purge: false,
+    revision: None,
+};
+/// Destroys a disk even if it is in use.
+const PURGE: DeleteOptions = DeleteOptions {
+    purge: true,
+    ..FORCE
+};
 
 /// A node with two pools that is its own only seed.
 pub(crate) fn config() -> NodeConfig {

@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 
 use super::{DiskAccessChange, QosChange, former_access, nullable, unexpected};
 use crate::{
-    AdminClient, AdminError, Disk, DiskDetails, DiskType, ErrorCode, HasPolicy as _, node_id,
+    AdminClient, AdminError, DiskDetails, DiskType, ErrorCode, HasPolicy as _, node_id,
     with_policy_fields,
 };
 

@@ -8,7 +8,7 @@ use hedgerow_net::testing::MemoryNetwork;
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskView, Extensions, MemberKind, MirrorMember, MirrorPoint,
     MirrorRecord, MirrorReply, MirrorReport, PointId, Principal, RefusalKind, SnapshotReply,
-    SnapshotRequest, decode,
+    SnapshotRequest, TrashReply, TrashRequest, decode,
 };
 
 use super::view;
@@ -97,9 +97,17 @@ impl World {
             }
             AdminRequest::Snapshots(request) => self.change(request),
             AdminRequest::ShowDisk { name } => AdminReply::Disk(self.disks[&name].clone()),
-            AdminRequest::DeleteDiskById { disk } => {
+            AdminRequest::Trash(request) => {
+                let TrashRequest::Delete(deletion) = *request else {
+                    panic!("{request:?}");
+                };
+                let disk = deletion.disk;
                 self.disks.retain(|_, one| one.record.disk != disk);
-                AdminReply::Done
+                AdminReply::Trash(Box::new(TrashReply::Deleted {
+                    disk: None,
+                    entry: None,
+                    warnings: Vec::new(),
+                }))
             }
             other => panic!("{other:?}"),
         }

@@ -14,6 +14,7 @@ use serde_json::json;
 use super::bucket_management::{code, form, tenant};
 use super::bucket_restore::{PARTITIONS, steps};
 use super::cluster::{Cluster, Machine};
+use crate::tests::FORCE;
 
 const YEAR_MS: u64 = 365 * 86_400_000;
 
@@ -64,7 +65,7 @@ async fn check_refused(client: &AdminClient, snapshot: &Snapshot) {
     let disk = client.find_disk(&snapshot.disk).await.unwrap();
     for refusal in [
         client.delete_bucket(&bucket, true).await,
-        client.delete_disk(&disk).await.map(drop),
+        client.delete_disk_with(&disk, FORCE).await.map(drop),
         client.revert_to(snapshot, None).await.map(drop),
     ] {
         let error = refusal.unwrap_err();
@@ -97,7 +98,7 @@ async fn a_tenant_is_refused_and_an_operator_is_warned_and_audited() {
     check_refused(&acme, &take(&acme, "copy", "s").await).await;
     let view = form(json!({ "name": "view", "read_only": true }));
     let view = acme.clone_disk("worm", view, None).await.unwrap();
-    acme.delete_disk(&view.disk).await.unwrap();
+    acme.delete_disk_with(&view.disk, FORCE).await.unwrap();
     assert_eq!(overrides(&admin).await, [""; 0]);
 
     check_refused(&admin, &empty).await;
@@ -118,7 +119,7 @@ async fn a_tenant_is_refused_and_an_operator_is_warned_and_audited() {
     let warnings = admin.deletion_warnings("copy").await;
     assert!(warnings[0].starts_with("deleting copy overrides its object lock"));
     let copy = admin.find_disk("copy").await.unwrap();
-    admin.delete_disk(&copy).await.unwrap();
+    admin.delete_disk_with(&copy, FORCE).await.unwrap();
     assert_eq!(overrides(&admin).await, ["copy", "worm"]);
 }
 
@@ -152,7 +153,7 @@ async fn without_the_override_a_bucket_goes_only_when_its_locks_have_ended() {
 
     cluster.env.sleep(Duration::from_secs(60)).await;
     admin.delete_bucket(&worm, true).await.unwrap();
-    admin.delete_disk(&restored).await.unwrap();
+    admin.delete_disk_with(&restored, FORCE).await.unwrap();
     assert_eq!(overrides(&admin).await, [""; 0]);
 }
 

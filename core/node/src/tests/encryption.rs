@@ -19,6 +19,7 @@ use serde_json::{Value, from_value, json};
 
 use super::bucket_restore::{PARTITIONS, steps};
 use super::cluster::{A_WHILE, Cluster, Machine};
+use crate::tests::PURGE;
 
 const TEXT: &str = "no node may store this sentence.";
 const KIB: usize = 1 << 10;
@@ -215,7 +216,7 @@ async fn a_proxy_compacts_and_flattens_for_nodes_without_one_and_no_file_has_pla
     stage.cluster.env.sleep(A_WHILE).await;
     let flattening = admin.show_disk("child").await.unwrap().flattening;
     assert_ne!(flattening, FlatteningState::Running);
-    admin.delete_disk(&parent).await.unwrap();
+    admin.delete_disk_with(&parent, PURGE).await.unwrap();
     stage.cluster.env.sleep(A_WHILE).await;
 
     let snapshot = admin.create_snapshot("child", form(json!({"name": "now"})), None);

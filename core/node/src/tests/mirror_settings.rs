@@ -161,7 +161,7 @@ async fn a_resync_does_not_shrink_a_protected_disk() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deleting_standbys_is_refused_for_protection_and_warns_of_holds() {
+async fn deleting_standbys_is_refused_for_protection_and_for_holds() {
     let (_world, _ams, fra, _) = paired(json!({"protected": true})).await;
     let (admin, delete) = (fra.admin(), MirrorAction::Delete { with_disks: true });
     assert_eq!(code(request(&fra, delete).await), ErrorCode::Protected);
@@ -179,6 +179,9 @@ async fn deleting_standbys_is_refused_for_protection_and_warns_of_holds() {
     };
     assert_eq!(records().await.unwrap().len(), 1);
     set(&admin, "db", json!({"protected": false})).await;
+    assert_eq!(code(request(&fra, delete).await), ErrorCode::Held);
+    admin.set_hold(&held, "audit", false).await.unwrap();
     change(&fra, delete).await;
+    assert_eq!(admin.list_trash().await.unwrap()[0].name, "db");
     assert!(records().await.unwrap().is_empty());
 }

@@ -9,6 +9,7 @@ use hedgerow_protocol::Location;
 use serde_json::{Value, from_value, json};
 
 use super::cluster::{A_WHILE, Cluster, Machine};
+use crate::tests::PURGE;
 
 const CONTAINER_BYTES: u64 = 1 << 30;
 const CONTAINERS: u64 = 4;
@@ -169,7 +170,7 @@ async fn no_single_copy_lands_on_a_node_whose_maintenance_is_granted() {
         let nodes = admin.status().await.unwrap().nodes;
         assert_eq!(nodes.iter().any(|node| node.maintenance), is_granted);
         cluster.env.sleep(A_WHILE).await;
-        admin.delete_disk(&disk).await.unwrap();
+        admin.delete_disk_with(&disk, PURGE).await.unwrap();
         admin.set_maintenance("n3", None, false).await.unwrap();
         cluster.env.sleep(A_WHILE).await;
     }

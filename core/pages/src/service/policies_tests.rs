@@ -142,3 +142,10 @@ fn the_most_demanding_of_ten_thousand_clones_is_named() {
     );
     assert_eq!(policies.kept(VirtualDiskId(2), None), None);
 }
+
+#[test]
+fn a_disk_in_the_trash_keeps_its_copies_and_those_of_what_it_inherits() {
+    let mut clone = disk(2, 1, 3);
+    clone.record.state = DiskState::Trashed;
+    assert_eq!(factors(&[disk(1, 0, 1), clone]), [3, 3, 0]);
+}

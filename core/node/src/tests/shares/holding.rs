@@ -65,7 +65,10 @@ async fn a_forced_deletion_ends_the_attachment() {
     mount.write("a", "text").await;
     let files = mount.files().await.unwrap();
     let _locks = files.keep_attached();
-    n1.admin().delete_disk(&home).await.unwrap();
+    n1.admin()
+        .delete_disk_with(&home, crate::tests::FORCE)
+        .await
+        .unwrap();
     cluster.env.sleep(A_WHILE).await;
     assert!(files.is_lost());
     assert_eq!(mount.try_read("a").await, Err(FileError::Stale));

@@ -1,6 +1,7 @@
 //! Snapshots of shares: browsing, schedules, clones, flattening and reverts.
 
 use super::*;
+use crate::tests::PURGE;
 use crate::tests::cluster::{A_WHILE, Cluster};
 
 #[tokio::test(start_paused = true)]
@@ -72,7 +73,7 @@ async fn a_clone_has_its_parents_files_size_and_exports_also_once_it_is_flattene
     let frozen = admin.show_disk("frozen").await.unwrap();
     assert_eq!(frozen.attached_to, [""; 0]);
     admin.delete_disk(&frozen.disk).await.unwrap();
-    admin.delete_disk(&home).await.unwrap();
+    admin.delete_disk_with(&home, PURGE).await.unwrap();
     cluster.env.sleep(2 * A_WHILE).await;
     assert_eq!(
         [mount.read("a").await, mount.read("b").await],

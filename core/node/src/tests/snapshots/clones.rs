@@ -8,6 +8,7 @@ use serde_json::json;
 use super::{
     BLOCK, BORDER, Host, blocks, clone, code, create, form, names, snapshot, volumes, write,
 };
+use crate::tests::PURGE;
 use crate::tests::cluster::{A_WHILE, Cluster, Machine};
 
 /// Each disk, whether it is deleted, and its parent.
@@ -60,7 +61,7 @@ async fn clones_of_clones_outlive_their_parents_and_the_last_deletion_frees_ever
 
     drop(on_b);
     for parent in [&a, &b] {
-        admin.delete_disk(parent).await.unwrap();
+        admin.delete_disk_with(parent, PURGE).await.unwrap();
     }
     cluster.env.sleep(A_WHILE).await;
     let expected = ["a deleted", "b deleted of a", "c of b"];
@@ -82,7 +83,7 @@ async fn clones_of_clones_outlive_their_parents_and_the_last_deletion_frees_ever
     assert_eq!(space.exclusive_bytes, 4 * BLOCK);
 
     assert!(live_blobs(&n1).await > 0);
-    admin.delete_disk(&c).await.unwrap();
+    admin.delete_disk_with(&c, PURGE).await.unwrap();
     cluster.env.sleep(A_WHILE).await;
     assert_eq!(live_blobs(&n1).await, 0);
 }

@@ -6,6 +6,7 @@ use hedgerow_admin::{AdminClient, Coding, Disk, DiskDetails, TaskKind, TaskState
 use serde_json::{Value, json};
 
 use super::{BLOCK, Host, clone, form, volumes, write};
+use crate::tests::PURGE;
 use crate::tests::cluster::{A_WHILE, Cluster};
 
 fn with(mut spec: Value, more: &Value) -> Value {
@@ -91,7 +92,7 @@ async fn data_that_a_clone_keeps_as_copies_waits_and_health_says_why() {
     let warnings = admin.status().await.unwrap().warnings;
     let is_named = |text: &String| text.contains("a clone has to survive 2 losses");
     assert!(warnings.iter().any(is_named), "{warnings:?}");
-    admin.delete_disk(&heir).await.unwrap();
+    admin.delete_disk_with(&heir, PURGE).await.unwrap();
     cluster.env.sleep(A_WHILE).await;
     assert_eq!(state(&coding(&admin, "a").await), (true, false));
 }
@@ -112,10 +113,10 @@ async fn a_deleted_ancestor_follows_the_clones_that_are_left_and_they_show_its_c
         all.values().any(|it| it.coded_bytes > 0)
     };
     for disk in [&parent, &child] {
-        admin.delete_disk(disk).await.unwrap();
+        admin.delete_disk_with(disk, PURGE).await.unwrap();
     }
     assert!(!is_coded().await, "c has to survive two losses");
-    admin.delete_disk(&sibling).await.unwrap();
+    admin.delete_disk_with(&sibling, PURGE).await.unwrap();
     assert!(coding(&admin, "d").await.waiting_bytes > 0);
     assert!(is_coded().await);
     assert_eq!(coding(&admin, "d").await.waiting_bytes, 0);

@@ -7,6 +7,7 @@ use hedgerow_admin::FlatteningState;
 use hedgerow_protocol::{ROOT_GROUP, ShardReply, ShardRequest};
 
 use super::*;
+use crate::tests::PURGE;
 use crate::tests::cluster::{A_WHILE, Cluster};
 
 const MIB: u64 = 1 << 20;
@@ -126,7 +127,7 @@ async fn a_detached_clone_is_flattened_across_a_change_of_leader_and_outlives_it
     flattened(&cluster, &client).await;
 
     assert_eq!(client.show_disk("child").await.unwrap().parent, None);
-    client.delete_disk(&parent).await.unwrap();
+    client.delete_disk_with(&parent, PURGE).await.unwrap();
     cluster.env.sleep(A_WHILE).await;
     assert_eq!(stored_bytes(other).await, PARENT_BYTES);
     let volumes = volumes(other);
@@ -164,7 +165,7 @@ async fn an_attached_clone_is_flattened_under_writes_and_snapshots() {
     };
     join(writes, flattened(&cluster, &client)).await;
 
-    client.delete_disk(&parent).await.unwrap();
+    client.delete_disk_with(&parent, PURGE).await.unwrap();
     for (made, contents) in taken {
         cluster.env.sleep(Duration::from_secs(3)).await;
         for (index, run) in (0..).zip(contents.chunks(RUN as usize)) {
@@ -223,7 +224,7 @@ async fn a_deleted_disk_is_compacted_down_to_what_its_clone_sees() {
     let child = Host::open(&volumes, "child").await;
     assert_eq!(child.read(0, 3).await, [1, 2, 0]);
 
-    client.delete_disk(&disk).await.unwrap();
+    client.delete_disk_with(&disk, PURGE).await.unwrap();
     cluster.env.sleep(A_WHILE).await;
     assert_eq!(stored_bytes(&n1).await, 2 * BLOCK);
     assert_eq!(child.read(0, 3).await, [1, 2, 0]);
@@ -248,7 +249,7 @@ async fn dead_grains_are_freed_although_a_reverted_clone_refers_to_their_blob() 
     host.write(1, &[8]).await;
     assert_eq!(host.read(0, 3).await, [1, 8, 0]);
 
-    client.delete_disk(&disk).await.unwrap();
+    client.delete_disk_with(&disk, PURGE).await.unwrap();
     cluster.env.sleep(A_WHILE).await;
     // Two blocks for the parent's snapshot and the clone's rows, and the clone's own.
     assert_eq!(stored_bytes(&n1).await, 3 * BLOCK);

@@ -12,6 +12,7 @@ mod quota;
 mod schedules;
 mod services;
 mod taking;
+mod trash;
 mod undo;
 mod unreadable;
 

@@ -6,6 +6,7 @@ use hedgerow_admin::{AdminClient, AlertKind, DiskDetails, FaultySource, Health, 
 use serde_json::{Value, json};
 
 use super::{BLOCK, Host, clone, form, volumes, write};
+use crate::tests::PURGE;
 use crate::tests::bucket_management::put;
 use crate::tests::cluster::{A_WHILE, Cluster, Machine};
 
@@ -80,12 +81,12 @@ async fn a_template_has_the_copies_that_its_most_demanding_clone_asks_for() {
     let spec = json!({"name": "gold", "replication_factor": 3});
     let gold = clone(&admin, "img", spec).await.unwrap().disk;
     until_copies(&cluster, &admin, 3).await;
-    admin.delete_disk(&gold).await.unwrap();
+    admin.delete_disk_with(&gold, PURGE).await.unwrap();
     until_copies(&cluster, &admin, 2).await;
 
     set_copies(&admin, "template", 3).await;
     until_copies(&cluster, &admin, 3).await;
-    admin.delete_disk(&template).await.unwrap();
+    admin.delete_disk_with(&template, PURGE).await.unwrap();
     until_copies(&cluster, &admin, 2).await;
     set_copies(&admin, &img.name, 3).await;
     until_copies(&cluster, &admin, 3).await;
@@ -116,7 +117,7 @@ async fn a_clone_is_as_ill_as_the_deleted_ancestor_that_it_reads() {
     clone(&admin, "a", json!({"name": "b"})).await.unwrap();
     clone(&admin, "b", json!({"name": "c"})).await.unwrap();
     create(&admin, "other", json!({"replication_factor": 1})).await;
-    admin.delete_disk(&a.disk).await.unwrap();
+    admin.delete_disk_with(&a.disk, PURGE).await.unwrap();
     let holder = until_copies(&cluster, &admin, 1).await.remove(0);
     let admin = kill(&cluster, &machines, &holder).await;
 

@@ -6,6 +6,7 @@ use hedgerow_protocol::LEVEL_SERVICES;
 use serde_json::{Value, json};
 
 use super::{BLOCK, Host, clone, code, form, volumes, write};
+use crate::tests::PURGE;
 use crate::tests::cluster::{A_WHILE, Cluster};
 
 const SIZE_BYTES: u64 = 1 << 20;
@@ -124,7 +125,7 @@ async fn each_saving_is_counted_once_also_after_the_first_writer_is_deleted() {
     let shown = admin.show_disk("b").await.unwrap();
     assert_eq!(shown.used_bytes, Some(data_bytes));
 
-    admin.delete_disk(&disks[0]).await.unwrap();
+    admin.delete_disk_with(&disks[0], PURGE).await.unwrap();
     cluster.env.sleep(A_WHILE).await;
     let one = of_cluster().await;
     assert_eq!(saved(one), (empty_bytes, 0));
@@ -183,7 +184,7 @@ async fn a_deleted_parent_is_coded_by_the_placement_rule_of_its_clone() {
     });
     clone(&admin, "parent", spec).await.unwrap();
     cluster.env.sleep(A_WHILE).await;
-    admin.delete_disk(&parent).await.unwrap();
+    admin.delete_disk_with(&parent, PURGE).await.unwrap();
     cluster.env.sleep(A_WHILE).await;
 
     let coding = admin.status().await.unwrap().outlook.disk_coding;

@@ -177,3 +177,24 @@ fn copies_and_the_cache_change_within_the_domain_and_the_rest_is_fixed() {
     });
     check_refused(&mut root, command, "deduplication is fixed");
 }
+
+#[test]
+fn a_disk_in_the_trash_keeps_the_others_in_its_domain_until_it_is_purged() {
+    use hedgerow_protocol::{LEVEL_SAFE_DEFAULTS, RefusalKind, TrashCommand, TrashId};
+    let mut root = cluster(LEVEL_SAFE_DEFAULTS);
+    assert_eq!(
+        made(&mut root, "a", 0, |_| {}),
+        made(&mut root, "b", 0, |_| {})
+    );
+    let used = root.named("b");
+    root.run(attach(&used, session(1, 1), 1));
+    let disk = used.disk;
+    let generation = root.disk(RootCommand::DeleteDisk { disk }).generation;
+    let refusal = root.refused(change(&root, "a", 1, |_| {}));
+    assert_eq!(RefusalKind::from(&refusal), RefusalKind::BLOCKED_BY_TRASH);
+    root.run(RootCommand::Trash(TrashCommand::Purge(TrashId {
+        disk,
+        generation,
+    })));
+    root.disk(change(&root, "a", 1, |_| {}));
+}

@@ -11,6 +11,7 @@ mod scale;
 mod schedules;
 mod shares;
 mod taking;
+mod trash;
 
 use hedgerow_env::{TenantId, WallTime};
 use hedgerow_protocol::{

@@ -342,3 +342,32 @@ fn a_mirrored_buckets_stamps_rise_above_its_peers_and_it_awaits_no_restore() {
     assert_eq!(shape.stamp_base(), None);
     assert_eq!(shape.stamp_offset().unwrap() + writer.0, 1001);
 }
+
+#[test]
+fn a_bucket_in_the_trash_keeps_its_totals_beside_a_successor_and_an_empty_one_skips_it() {
+    let mut root = at_level_6();
+    root.run(trash::UPGRADE);
+    let first = root.held_bucket("logs", ACME);
+    root.run(report(&first, 1, 2, 3));
+    let id = root.trashed(&first);
+    let (now, after) = (WallTime(0), String::new());
+    let due = root.buckets(BucketQuery::Due { now, after });
+    assert!(due.buckets.is_empty(), "nobody visits it");
+
+    let second = root.held_bucket("logs", ACME);
+    let entries = root.trash_entries(hedgerow_protocol::TrashFilter::All);
+    assert_eq!(entries[0].size_bytes, 2 * GIB);
+    assert_eq!(root.kind(trash::undelete(id, "x")), RefusalKind::INVALID);
+    root.disk(trash::undelete(id, "former"));
+    let former = root.bucket_entry("former");
+    assert_eq!((former.usage.objects, former.shape.container), (2, None));
+    assert!(former.disk.options.renamed_at().is_some());
+
+    let id = root.trashed(&first);
+    assert_eq!(root.run(trash::purge(id)), RootOutcome::Done);
+    assert_eq!(root.bucket_entry("logs").disk.record.disk, second.disk);
+    assert_eq!(
+        root.disk(delete_empty(&second, 1)).state,
+        DiskState::Deleting
+    );
+}

@@ -275,3 +275,19 @@ fn a_member_does_not_become_clustered_on_either_side() {
         assert!(refusal.contains("member of a mirror"), "{refusal}");
     }
 }
+
+#[test]
+fn standbys_go_to_the_trash_as_of_their_last_point() {
+    let (mut root, disks) = mirrored(false);
+    root.run(trash::UPGRADE);
+    root.begin_round(2, 12 * GIB);
+    root.step(MirrorStep::Delete { with_disks: true });
+    assert_eq!(root.work().1.len(), 2, "the open round is undone");
+    root.settle();
+    let entry = root
+        .trash_entries(hedgerow_protocol::TrashFilter::All)
+        .remove(0);
+    let back = root.disk(trash::undelete(entry.record.id, "a"));
+    assert_eq!((back.disk, back.size_bytes), (disks[0].disk, 10 * GIB));
+    assert!(!root.is_standby("a"));
+}
