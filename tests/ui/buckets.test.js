@@ -97,7 +97,12 @@ test("a tenant enables versioning, and a refused policy stays in its field", asy
   assert.match(problems.pop() ?? "", /422/);
   assert.equal(await dialog.getByRole("textbox").inputValue(), policy("other"));
   await fill("Policy", policy("logs"));
-  await submit("Save");
+  await api("PUT", `${BUCKET}/event-queue`, { limit: 77 });
+  await click("Save");
+  await dialog.getByRole("alert").getByText("was changed by somebody else").waitFor();
+  assert.match(problems.pop() ?? "", /412/);
+  assert.equal((await settings()).policy, null);
+  await submit("Save my policy anyway");
   const stored = await settings();
   assert.deepEqual([stored.versioning, stored.policy], ["enabled", policy("logs")]);
 });

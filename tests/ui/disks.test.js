@@ -207,3 +207,93 @@ test("deleting several disks names their holds, and keeps the held and protected
   assert.deepEqual(left, ["many-b", "many-c", "many-d"]);
   assert.deepEqual(problems.filter((text) => !text.includes("409")), []);
 });
+
+/** Submits the dialog, and returns the text of the conflict that it then shows. */
+async function conflict(action) {
+  await button(action, dialog).click();
+  const text = await dialog.getByRole("alert").filter({ hasText: "Nothing was" }).innerText();
+  assert.equal(await overflow(page), 0);
+  assert.match(problems.pop() ?? "", /412/);
+  return text.replace(/\s+/g, " ");
+}
+
+/** Gives each of two disks the other's name. */
+async function swap(one, other) {
+  await api("POST", `/disks/${one}/rename`, { name: "aside" });
+  await api("POST", `/disks/${other}/rename`, { name: one });
+  await api("POST", "/disks/aside/rename", { name: other });
+}
+
+test("after a swap of names, neither deletion takes the other disk", async () => {
+  await api("POST", "/disks", { name: "seen-a", size_bytes: 2 ** 26 });
+  await api("POST", "/disks", { name: "seen-b", size_bytes: 2 ** 27 });
+  await visit("disks/seen-a", "seen-a");
+  await button("Delete").click();
+  await dialog.getByRole("textbox").fill("seen-a");
+  await swap("seen-a", "seen-b");
+  assert.match(await conflict("Delete disk"), /another has its name now.* 128 MiB Was: 64 MiB/);
+  assert.equal(await button("Start again").count(), 0);
+  await button("Cancel").click();
+
+  await visit("disks?search=seen-", "Disks");
+  await page.getByLabel("Select seen-b").check();
+  await button("Delete").click();
+  await dialog.getByRole("textbox").fill("delete 1 disk");
+  await swap("seen-a", "seen-b");
+  assert.match((await results("Delete 1 disk"))[0], /another has its name now/);
+  assert.match(problems.pop() ?? "", /412/);
+  assert.equal((await api("GET", "/disks?search=seen-")).total, 2);
+});
+
+test("a resize starts again from the present size, and shows the true loss", async () => {
+  await visit("disks/seen-a", "seen-a");
+  await button("Resize").click();
+  await api("POST", "/disks/seen-a/resize", { size_bytes: 2 ** 28 });
+  await dialog.getByLabel("New size", { exact: true }).fill("48");
+  await dialog.getByLabel("Destroy the data beyond the new size").check();
+  assert.match(await conflict("Shrink"), /changed by somebody else.* Size 256 MiB Was: 64 MiB/);
+  await button("Start again").click();
+  await dialog.getByText("It is 256 MiB now.").waitFor();
+  await dialog.getByLabel("New size", { exact: true }).fill("48");
+  await dialog.getByText("destroys the last 208 MiB").waitFor();
+  await button("Cancel").click();
+});
+
+test("saving exports does not undo what somebody else has changed", async () => {
+  const access = (...hosts) => ({ exports: hosts.map((host) => ({ clients: `10.0.0.${host}` })) });
+  await api("PATCH", "/disks/new-share", { access: access(1, 2) });
+  await visit("shares/new-share", "new-share");
+  await button("Edit exports").click();
+  await api("PATCH", "/disks/new-share", { access: access(1, 3) });
+  const edit = () => dialog.getByLabel("Clients").first().fill("10.0.0.9");
+  await edit();
+  assert.match(await conflict("Save"), /10\.0\.0\.3.* Was: .*10\.0\.0\.2/);
+  await button("Start again").click();
+  await edit();
+  await button("Save").click();
+  await dialog.waitFor({ state: "detached" });
+  const { exports } = (await api("GET", "/disks/new-share")).access;
+  assert.deepEqual(exports.map(({ clients }) => clients.split(/[./]/)[3]).sort(), ["3", "9"]);
+});
+
+test("a silence or a pool that exists is not replaced without a word", async () => {
+  const theirs = { pattern: "mirror_*", duration_seconds: 600, comment: "their reason" };
+  await api("POST", "/alerts/silences", theirs);
+  await visit("alerts", "Alerts");
+  await button("Add silence").click();
+  await dialog.getByLabel("Pattern").fill("mirror_*");
+  assert.match(await conflict("Silence"), /exists already.* their reason/);
+  await button("Replace that silence").click();
+  await dialog.waitFor({ state: "detached" });
+  assert.equal((await api("GET", "/alerts/silences")).items[0].comment, "");
+
+  const [{ id, name }] = (await api("GET", "/nodes")).items;
+  const { directory, capacity_bytes: capacity } = (await api("GET", `/nodes/${id}`)).pools.at(-1);
+  await visit(`nodes/${id}`, name);
+  await button("Add pool").click();
+  await dialog.getByLabel("Directory", { exact: true }).fill(directory);
+  await dialog.getByLabel("Capacity", { exact: true }).fill("900");
+  assert.match(await conflict("Add pool"), /exists already.* Capacity/);
+  const pool = await api("GET", `/nodes/${id}/pools/${directory}`);
+  assert.deepEqual([pool.capacity_bytes, problems], [capacity, []]);
+});

@@ -4,17 +4,21 @@ import { useId, useLayoutEffect, useRef, useState } from "../vendor/preact-hooks
 import { html } from "../lib/html.js";
 import { whileChanging } from "../lib/resource.js";
 import { route } from "../lib/router.js";
+import { Conflict } from "../lib/seen.js";
 import { session } from "../lib/session.js";
 import { Store, useStore } from "../lib/store.js";
 import { Checkbox } from "./fields.js";
-import { Button, Notice } from "./layout.js";
+import { Button, Facts, Notice } from "./layout.js";
 import { withCommands } from "./prose.js";
 import { toast } from "./toasts.js";
 
 /** @import { View } from "../lib/html.js" */
+/** @import { Tagged } from "../lib/seen.js" */
 /** @typedef {{ warning: string, label: string }} Question a risk, and the words that accept it */
 
 const current = new Store(/** @type {View} */ (null));
+/** @type {{ component: (props: any) => View, props: any }} */
+let opened = { component: () => null, props: {} };
 route.subscribe(closeDialog);
 // Work that a sign-out has ended may open a dialog with its results.
 session.subscribe(closeDialog);
@@ -26,7 +30,39 @@ session.subscribe(closeDialog);
  * @param {P} props
  */
 export function openDialog(component, props) {
+  opened = { component, props };
   current.set(html`<${component} key=${Symbol()} ...${props} />`);
+}
+
+/**
+ * Returns what opens the dialog again with its object's present state, if the object is a prop.
+ * @param {Conflict} conflict
+ */
+function restart({ was, now, isNewer }) {
+  const { component, props } = opened;
+  const key = Object.keys(props).find((name) => props[name] === was);
+  return isNewer && key ? () => openDialog(component, { ...props, [key]: now }) : undefined;
+}
+
+/**
+ * Says how the object differs from what the dialog shows, and offers a way on.
+ * @param {{ conflict: Conflict, overwrite?: string, onOverwrite: () => void }} props
+ */
+function ConflictNotice({ conflict, overwrite, onOverwrite }) {
+  const rows = conflict.differences.map(([label, now, was]) => [
+    label,
+    html`${now}${was && html`<div class="muted small">Was: ${was}</div>`}`,
+  ]);
+  const canOverwrite = overwrite && conflict.now && (conflict.isNewer || !conflict.was);
+  const label = canOverwrite ? overwrite : "Start again";
+  const onClick = canOverwrite ? onOverwrite : restart(conflict);
+  return html`<${Notice} tone="bad">
+    <div class="stack tight conflict">
+      <p>${conflict.message}</p>
+      ${rows.length > 0 && html`<${Facts} rows=${rows} />`}
+      ${onClick && html`<div><${Button} kind="small" onClick=${onClick}>${label}<//></div>`}
+    </div>
+  <//>`;
 }
 
 export function closeDialog() {
@@ -96,33 +132,42 @@ function Consent({ warning, ...field }) {
  * A dialog that makes a change. It stays open with the error if `onSubmit` rejects. Otherwise it
  * closes, unless `onSubmit` opened another, and shows the text that `onSubmit` resolves to.
  * With a `question`, the first submission only asks it, and the next needs the user's consent.
+ * After a `Conflict`, the button `overwrite` submits again, and gives `onSubmit` the present state.
  * @param {{ title: string, action: string, danger?: boolean, wide?: boolean, note?: View,
- *   disabled?: boolean, question?: Question | false, onSubmit: () => Promise<string | void>,
- *   children: View }} props
+ *   disabled?: boolean, question?: Question | false, overwrite?: string,
+ *   onSubmit: (present?: Tagged | null) => Promise<string | void>, children: View }} props
  */
 export function FormDialog({ title, action, danger, wide, note, onSubmit, children, ...props }) {
   const consent = useConsent(props.question);
   const disabled = props.disabled || consent.isAwaited;
   const [busy, setBusy] = useState(false);
-  const [error, setError] = useState("");
-  const submit = async (/** @type {Event} */ event) => {
-    event.preventDefault();
+  const [error, setError] = useState(/** @type {Error | null} */ (null));
+  const save = async (/** @type {Tagged | null | undefined} */ present) => {
     if (busy || disabled) return;
     if (consent.ask) return consent.ask();
     const own = current.value;
     setBusy(true);
-    setError("");
+    setError(null);
     try {
-      const message = await whileChanging(onSubmit);
+      const message = await whileChanging(() => onSubmit(present));
       if (message) toast(message);
       if (current.value === own) closeDialog();
     } catch (cause) {
-      const { message } = /** @type {Error} */ (cause);
-      if (current.value === own) setError(message);
-      else toast(message, "bad");
+      const failure = /** @type {Error} */ (cause);
+      if (current.value === own) setError(failure);
+      else toast(failure.message, "bad");
     }
     setBusy(false);
   };
+  const submit = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    void save(undefined);
+  };
+  const notice =
+    error instanceof Conflict
+      ? html`<${ConflictNotice} conflict=${error} overwrite=${props.overwrite}
+          onOverwrite=${() => save(error.now)} />`
+      : error && html`<${Notice} tone="bad">${withCommands(error.message)}<//>`;
   // A field in a closed <details> cannot show why it is invalid.
   const reveal = (/** @type {Event} */ event) =>
     /** @type {Element} */ (event.target).closest("details")?.setAttribute("open", "");
@@ -130,7 +175,7 @@ export function FormDialog({ title, action, danger, wide, note, onSubmit, childr
     <form onSubmit=${submit} onInvalidCapture=${reveal} autocomplete="off">
       <div class="dialog-body">${children}</div>
       ${consent.view}
-      ${error && html`<${Notice} tone="bad">${withCommands(error)}<//>`}
+      ${notice}
       <footer>
         ${note && html`<p class="muted small grow">${note}</p>`}
         <${Button} onClick=${closeDialog}>Cancel<//>

@@ -5,9 +5,10 @@ import { Checkbox, Segments, TextField, useForm } from "../components/fields.js"
 import { NameChoice } from "../components/name-choice.js";
 import { useList } from "../components/pager.js";
 import { QuantityField, TIME_UNITS, quantity, valueOf } from "../components/quantity.js";
-import { exchange, path, send, warnings } from "../lib/api.js";
+import { path, send, warnings } from "../lib/api.js";
 import { capitalise } from "../lib/format.js";
 import { html } from "../lib/html.js";
+import { exchangeIf, seen } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 import { ENCRYPT_HINT } from "./backup.js";
 
@@ -34,6 +35,32 @@ function ConfirmSchedule({ preview, onSubmit }) {
     onSubmit=${onSubmit}>
     ${preview.warnings.map(sentence)} ${preview.notes.map(sentence)}
   <//>`;
+}
+
+/**
+ * Sets the schedule at `where`, after a question if that replaces another or expires backups.
+ * @param {string} where
+ * @param {Api.BackupSchedule} schedule
+ * @param {Api.ScheduledBackup} [present] the schedule that the dialog was opened with
+ */
+async function saveSchedule(where, schedule, present) {
+  /** @type {Api.BackupSchedulePreview} */
+  const preview = await send("POST", `${where}/preview`, schedule);
+  const isEdit = present && schedulePath(present) === where;
+  const replaced = preview.etag ? { etag: preview.etag, schedule: preview.replaces } : null;
+  const what = seen.backupSchedule(where, isEdit ? present : replaced);
+  const store = async () => {
+    const answer = await exchangeIf(what, "PUT", where, schedule);
+    // Those of the preview have been read, or are what the form shows.
+    const unseen = answer.warnings.filter((text) => !preview.warnings.includes(text));
+    if (unseen.length > 0) warnings.set(unseen);
+    return `Scheduled backups to ${schedule.target}.`;
+  };
+  const isPlainEdit =
+    isEdit && !present.expiry_paused && present.schedule.target === schedule.target;
+  const asks = preview.expiring_count !== 0 || (preview.replaces && !isPlainEdit);
+  if (!asks || preview.warnings.length === 0) return store();
+  return openDialog(ConfirmSchedule, { preview, onSubmit: store });
 }
 
 /** @param {{ present?: Api.ScheduledBackup }} props */
@@ -68,21 +95,7 @@ export function ScheduleBackups({ present }) {
       encrypt: values.encrypt,
       skip_lost: old?.skip_lost ?? false,
     };
-    const where = schedulePath(values);
-    /** @type {Api.BackupSchedulePreview} */
-    const preview = await send("POST", `${where}/preview`, schedule);
-    const store = async () => {
-      const answer = await exchange("PUT", where, schedule);
-      // Those of the preview have been read, or are what the form shows.
-      const unseen = answer.warnings.filter((text) => !preview.warnings.includes(text));
-      if (unseen.length > 0) warnings.set(unseen);
-      return `Scheduled backups to ${target}.`;
-    };
-    const isEdit = present && schedulePath(present) === where;
-    const isPlainEdit = isEdit && !present.expiry_paused && old?.target === target;
-    const asks = preview.expiring_count !== 0 || (preview.replaces && !isPlainEdit);
-    if (!asks || preview.warnings.length === 0) return store();
-    return openDialog(ConfirmSchedule, { preview, onSubmit: store });
+    return saveSchedule(schedulePath(values), schedule, present);
   };
   return html`<${FormDialog} title="Schedule backups" action="Save schedule" onSubmit=${save}
     disabled=${values.last === "" && values.age.amount === ""}>

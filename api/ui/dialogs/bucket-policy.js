@@ -1,11 +1,12 @@
 // The dialog that sets a bucket's policy, and the field for a policy document.
 
-import { useRef } from "../vendor/preact-hooks.js";
 import { FormDialog } from "../components/dialog.js";
 import { TextField, useForm } from "../components/fields.js";
-import { get, path, send } from "../lib/api.js";
+import { path } from "../lib/api.js";
 import { html } from "../lib/html.js";
+import { seen, sendIf } from "../lib/seen.js";
 
+/** @import * as Api from "hedgerow-api" */
 /** @import { FieldProps } from "../components/fields.js" */
 
 /** @param {FieldProps<string>} props others go to the element */
@@ -14,20 +15,16 @@ export function PolicyField(props) {
     placeholder='{"Version": "2012-10-17", "Statement": […]}' ...${props} />`;
 }
 
-/** @param {{ bucket: string, policy: string }} props */
-export function EditPolicy({ bucket, policy }) {
-  const { values, bind } = useForm({ policy });
-  const known = useRef(policy);
-  const save = async () => {
-    const present = (await get(path`/buckets/${bucket}/settings`)).policy ?? "";
-    if (present !== known.current) {
-      known.current = present;
-      throw new Error("The policy was changed meanwhile. Save again to replace that change.");
-    }
-    await send("PUT", path`/buckets/${bucket}/policy`, values);
+/** @param {{ bucket: string, settings: Api.BucketSettings }} props */
+export function EditPolicy({ bucket, settings }) {
+  const { values, bind } = useForm({ policy: settings.policy ?? "" });
+  const save = async (present = settings) => {
+    const what = seen.bucketSettings(bucket, present);
+    await sendIf(what, "PUT", path`/buckets/${bucket}/policy`, values);
     return "Saved the policy.";
   };
-  return html`<${FormDialog} title="Policy of ${bucket}" action="Save" wide onSubmit=${save}>
+  return html`<${FormDialog} title="Policy of ${bucket}" action="Save" wide onSubmit=${save}
+    overwrite="Save my policy anyway">
     <${PolicyField} label="Policy" rows="16" required ...${bind("policy")}
       hint="An S3 bucket policy in JSON. The bucket's ARN is arn:aws:s3:::${bucket}." />
   <//>`;

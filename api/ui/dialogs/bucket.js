@@ -6,11 +6,12 @@ import { HoldWarnings, LockWarning } from "../components/guards.js";
 import { Notice } from "../components/layout.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
 import { DeletionOutcome, deletionMessage } from "../components/trash.js";
-import { exchange, path, send, withQuery } from "../lib/api.js";
+import { path, send, withQuery } from "../lib/api.js";
 import { changes, isUnchanged } from "../lib/changes.js";
 import { bytes, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { link, navigate } from "../lib/router.js";
+import { exchangeIf, seen, sendIf } from "../lib/seen.js";
 import { DiskFields, diskValues, settingsOf } from "./disk-fields.js";
 import { qosOf } from "./policy-fields.js";
 
@@ -47,7 +48,8 @@ export function EditQuotas({ bucket }) {
     quota_objects: objects === "" ? null : Number(objects),
   });
   const save = async () => {
-    await send("PATCH", path`/buckets/${bucket.name}`, changes(body(before), body(values)));
+    const change = changes(body(before), body(values));
+    await sendIf(seen.bucket(bucket), "PATCH", path`/buckets/${bucket.name}`, change);
     return `Saved ${bucket.name}.`;
   };
   return html`<${FormDialog} title="Quotas of ${bucket.name}" action="Save" onSubmit=${save}
@@ -70,7 +72,7 @@ export function DeleteBucket({ bucket }) {
   }
   const remove = async () => {
     const target = withQuery(path`/buckets/${bucket.name}`, { force: values.force });
-    const answer = await exchange("DELETE", target);
+    const answer = await exchangeIf(seen.bucket(bucket), "DELETE", target);
     navigate(link("buckets"));
     return deletionMessage(bucket.name, answer);
   };

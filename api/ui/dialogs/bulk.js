@@ -16,6 +16,7 @@ import { changeEach } from "../lib/bulk.js";
 import { bytes, count, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { policySummary, qosSummary } from "../lib/labels.js";
+import { exchangeIf, seen } from "../lib/seen.js";
 import { timedName } from "../lib/snapshots.js";
 import { COPIES_HINTS } from "./policy-fields.js";
 import { SnapshotNameField } from "./snapshot.js";
@@ -60,8 +61,8 @@ function names(disks) {
 
 /** @param {Api.DiskChange} change */
 function patch(change) {
-  return (/** @type {Api.DiskDetails} */ { name }) =>
-    exchange("PATCH", path`/disks/${name}`, change);
+  return (/** @type {Api.DiskDetails} */ disk) =>
+    exchangeIf(seen.disk(disk), "PATCH", path`/disks/${disk.name}`, change);
 }
 
 /** @param {Props} props */
@@ -170,7 +171,8 @@ export function DeleteDisks({ disks, noun }) {
     // The consent covers only the disks that the dialog shows as in use.
     const force = values.force && isAttached(disk);
     try {
-      return await exchange("DELETE", withQuery(path`/disks/${disk.name}`, { force }));
+      const target = withQuery(path`/disks/${disk.name}`, { force });
+      return await exchangeIf(seen.disk(disk), "DELETE", target);
     } catch (error) {
       if (hasCode(error, "held")) {
         throw new Error("Not deleted: it has a held snapshot.", { cause: error });

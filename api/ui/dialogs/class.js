@@ -5,6 +5,7 @@ import { NameField, TextField, useForm } from "../components/fields.js";
 import { path, send } from "../lib/api.js";
 import { changes, isUnchanged } from "../lib/changes.js";
 import { html } from "../lib/html.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { PolicyFields, QosFields, policyOf, policyValues, qosOf } from "./policy-fields.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -26,8 +27,8 @@ export function EditClass({ stored }) {
     qos: qosOf(one),
   });
   const save = async () => {
-    if (stored)
-      await send("PATCH", path`/classes/${stored.name}`, changes(body(before), body(values)));
+    const change = changes(body(before), body(values));
+    if (stored) await sendIf(seen.class(stored), "PATCH", path`/classes/${stored.name}`, change);
     else await send("POST", "/classes", body(values));
     return `Saved ${values.name}.`;
   };

@@ -4,22 +4,11 @@ import { FormDialog } from "../components/dialog.js";
 import { SelectField, TextField, useForm } from "../components/fields.js";
 import { Notice } from "../components/layout.js";
 import { useList } from "../components/pager.js";
-import { get, path, send, withQuery } from "../lib/api.js";
+import { path } from "../lib/api.js";
 import { html } from "../lib/html.js";
+import { seen, sendIf } from "../lib/seen.js";
 
 /** @import * as Api from "hedgerow-api" */
-
-/** @param {string} name */
-async function exists(name) {
-  let cursor = "";
-  do {
-    /** @type {import("../components/pager.js").List<Api.Destination>} */
-    const page = await get(withQuery("/destinations", { cursor }));
-    if (page.items.some((one) => one.name === name)) return true;
-    cursor = page.next_cursor ?? "";
-  } while (cursor);
-  return false;
-}
 
 /** @param {{ destination?: Api.Destination }} props */
 export function SetDestination({ destination: old }) {
@@ -36,8 +25,6 @@ export function SetDestination({ destination: old }) {
   if (old?.tenant) owners.add(old.tenant);
   const save = async () => {
     const { name, url, token, authority, tenant } = values;
-    // The API would replace it, and redirect its events.
-    if (!old && (await exists(name))) throw new Error(`A destination called ${name} exists.`);
     /** @type {Api.DestinationSpec} */
     const spec = {
       url: url.trim(),
@@ -45,7 +32,7 @@ export function SetDestination({ destination: old }) {
       ca_pem: authority.trim() || null,
       tenant: tenant || null,
     };
-    await send("PUT", path`/destinations/${name}`, spec);
+    await sendIf(seen.destination(name, old), "PUT", path`/destinations/${name}`, spec);
     return `Saved ${name}.`;
   };
   return html`<${FormDialog} title=${old ? `Replace ${old.name}` : "Add a destination"}

@@ -14,11 +14,12 @@ import { HoldWarnings, LockWarning } from "../components/guards.js";
 import { Notice } from "../components/layout.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
 import { DeletionOutcome, deletionMessage } from "../components/trash.js";
-import { exchange, hasCode, path, send, withQuery } from "../lib/api.js";
+import { hasCode, path, send, withQuery } from "../lib/api.js";
 import { changes, isUnchanged } from "../lib/changes.js";
 import { bytes, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { link, navigate } from "../lib/router.js";
+import { exchangeIf, seen, sendIf } from "../lib/seen.js";
 import {
   RuleFields,
   accessChange,
@@ -106,7 +107,7 @@ export function EditDisk({ disk }) {
       ...changes({ schedule: scheduleOf(before) }, { schedule: scheduleOf(values) }),
       ...changes({ clustered: before.clustered }, { clustered: values.clustered }),
     };
-    const answer = await send("PATCH", path`/disks/${disk.name}`, change);
+    const answer = await sendIf(seen.disk(disk), "PATCH", path`/disks/${disk.name}`, change);
     return `Saved ${disk.name}.${"progress" in answer ? " Its data moves in the background." : ""}`;
   };
   const clustering =
@@ -132,7 +133,7 @@ export function EditAccess({ disk }) {
   const save = async () => {
     /** @type {Api.DiskChange} */
     const change = { access: accessChange(before, values) };
-    await send("PATCH", path`/disks/${disk.name}`, change);
+    await sendIf(seen.disk(disk), "PATCH", path`/disks/${disk.name}`, change);
     return `Saved the ${rules} of ${disk.name}.`;
   };
   return html`<${FormDialog} title="${title} ${disk.name}" action="Save" wide onSubmit=${save}
@@ -146,7 +147,7 @@ export function EditAccess({ disk }) {
 export function RenameDisk({ disk }) {
   const { values, bind } = useForm({ name: disk.name });
   const rename = async () => {
-    await send("POST", path`/disks/${disk.name}/rename`, values);
+    await sendIf(seen.disk(disk), "POST", path`/disks/${disk.name}/rename`, values);
     navigate(link(disk.share ? "shares" : "disks", values.name));
     return `Renamed ${disk.name} to ${values.name}.`;
   };
@@ -168,7 +169,8 @@ export function ResizeDisk({ disk }) {
     ? `Its files take ${bytes(disk.share.used_bytes)}.`
     : "Connected hosts must rescan it to see it grow.";
   const resize = async () => {
-    await send("POST", path`/disks/${disk.name}/resize`, { size_bytes: size, force: isSmaller });
+    const body = { size_bytes: size, force: isSmaller };
+    await sendIf(seen.disk(disk), "POST", path`/disks/${disk.name}/resize`, body);
     return `Resized ${disk.name} to ${bytes(size)}.`;
   };
   return html`<${FormDialog} title="Resize ${disk.name}" action=${isSmaller ? "Shrink" : "Resize"}
@@ -194,7 +196,7 @@ export function DeleteDisk({ disk }) {
   const [isHeld, setHeld] = useState(false);
   const remove = async () => {
     const target = withQuery(path`/disks/${disk.name}`, { force: values.force });
-    const answer = await exchange("DELETE", target).catch((cause) => {
+    const answer = await exchangeIf(seen.disk(disk), "DELETE", target).catch((cause) => {
       if (hasCode(cause, "held")) setHeld(true);
       else if (hasCode(cause, "force_required")) setInUse(true);
       else throw cause;

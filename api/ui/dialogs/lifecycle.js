@@ -6,10 +6,11 @@ import { useState } from "../vendor/preact-hooks.js";
 import { FormDialog } from "../components/dialog.js";
 import { Checkbox, SelectField, TextField, useForm } from "../components/fields.js";
 import { Notice } from "../components/layout.js";
-import { get, path, send } from "../lib/api.js";
+import { get, path } from "../lib/api.js";
 import { conditions, withRule } from "../lib/bucket-rules.js";
 import { plural, printable } from "../lib/format.js";
 import { html } from "../lib/html.js";
+import { seen, sendIf } from "../lib/seen.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @typedef {{ bucket: string, settings: Api.BucketSettings, rule?: Api.LifecycleRule }} Props */
@@ -37,7 +38,8 @@ function useLifecycle({ bucket, settings, rule }) {
       setDisabled(present.disabled_lifecycle_rules);
       throw new Error("A disabled rule was stored meanwhile. Confirm again to remove it.");
     }
-    await send("PUT", path`/buckets/${bucket}/lifecycle`, { rules });
+    const what = seen.bucketSettings(bucket, present);
+    await sendIf(what, "PUT", path`/buckets/${bucket}/lifecycle`, { rules });
   };
   const warning =
     disabled > 0 &&

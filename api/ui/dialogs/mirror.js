@@ -12,6 +12,7 @@ import { atMost } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { useResource } from "../lib/resource.js";
 import { link, navigate } from "../lib/router.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -48,11 +49,23 @@ export function AddMirror() {
   <//>`;
 }
 
+/**
+ * @param {Api.Mirror} mirror as the dialog shows it
+ * @param {import("../lib/api.js").Method} method
+ * @param {string} target
+ * @param {object} [body]
+ */
+function change(mirror, method, target, body) {
+  return sendIf(seen.mirror(mirror), method, target, body);
+}
+
 /** @param {Props} props */
-export function EditMirror({ mirror: { name, every_seconds: every } }) {
+export function EditMirror({ mirror }) {
+  const { name, every_seconds: every } = mirror;
   const { values, bind } = useForm({ every: quantity(every, TIME_UNITS) });
   const save = async () => {
-    await send("PATCH", path`/mirrors/${name}`, { every_seconds: valueOf(values.every) });
+    const body = { every_seconds: valueOf(values.every) };
+    await change(mirror, "PATCH", path`/mirrors/${name}`, body);
     return `Changed the interval of ${name}.`;
   };
   return html`<${FormDialog} title="Edit ${name}" action="Save" onSubmit=${save}>
@@ -61,11 +74,12 @@ export function EditMirror({ mirror: { name, every_seconds: every } }) {
 }
 
 /** @param {Props} props */
-export function AddMirrorDisk({ mirror: { name, peer } }) {
+export function AddMirrorDisk({ mirror }) {
+  const { name, peer } = mirror;
   const { values, bind } = useForm({ disk: "" });
   const disks = useList("/disks");
   const add = async () => {
-    await send("POST", path`/mirrors/${name}/disks`, { disks: [values.disk] });
+    await change(mirror, "POST", path`/mirrors/${name}/disks`, { disks: [values.disk] });
     return `Added ${values.disk} to ${name}.`;
   };
   return html`<${FormDialog} title="Add a disk to ${name}" action="Add disk" onSubmit=${add}>
@@ -75,11 +89,12 @@ export function AddMirrorDisk({ mirror: { name, peer } }) {
 }
 
 /** @param {Props} props */
-export function RemoveMirrorDisk({ mirror: { name, peer, disks } }) {
+export function RemoveMirrorDisk({ mirror }) {
+  const { name, peer, disks } = mirror;
   const { values, bind } = useForm({ disk: "" });
   const options = [["", "Choose one"], ...disks.map((disk) => [disk, disk])];
   const remove = async () => {
-    await send("DELETE", path`/mirrors/${name}/disks/${values.disk}`);
+    await change(mirror, "DELETE", path`/mirrors/${name}/disks/${values.disk}`);
     return `Removed ${values.disk} from ${name}.`;
   };
   return html`<${FormDialog} title="Remove a disk from ${name}" action="Remove disk" danger
@@ -90,8 +105,10 @@ export function RemoveMirrorDisk({ mirror: { name, peer, disks } }) {
 }
 
 /** @param {Props} props */
-export function DemoteMirror({ mirror: { name, peer, disks } }) {
-  const demote = () => send("POST", path`/mirrors/${name}/demote`).then(() => `Demoted ${name}.`);
+export function DemoteMirror({ mirror }) {
+  const { name, peer, disks } = mirror;
+  const demote = () =>
+    change(mirror, "POST", path`/mirrors/${name}/demote`).then(() => `Demoted ${name}.`);
   return html`<${FormDialog} title="Demote ${name}?" action="Demote" danger onSubmit=${demote}>
     <p>This cluster stops serving ${disks.join(", ")}. Disconnect their hosts first.</p>
     <p>To finish a planned failover, promote the mirror at ${peer}.</p>
@@ -115,7 +132,9 @@ export function PromoteMirror({ mirror }) {
   // The point ages while the dialog is open.
   const current = useResource(path`/mirrors/${name}`).data ?? mirror;
   const promote = () =>
-    send("POST", path`/mirrors/${name}/promote`, values).then(() => `Promoting ${name}.`);
+    change(mirror, "POST", path`/mirrors/${name}/promote`, values).then(
+      () => `Promoting ${name}.`,
+    );
   return html`<${FormDialog} title="Promote ${name}?" danger=${values.force} onSubmit=${promote}
     action=${values.force ? "Promote by force" : "Promote"}>
     <p>This cluster becomes the primary. To lose nothing, demote the mirror at ${peer} first.</p>
@@ -134,10 +153,13 @@ export function PromoteMirror({ mirror }) {
 }
 
 /** @param {Props} props */
-export function ResyncMirror({ mirror: { name, peer, disks } }) {
+export function ResyncMirror({ mirror }) {
+  const { name, peer, disks } = mirror;
   const { values, bind } = useForm({ full: false });
   const resync = () =>
-    send("POST", path`/mirrors/${name}/resync`, values).then(() => `Resyncing ${name}.`);
+    change(mirror, "POST", path`/mirrors/${name}/resync`, values).then(
+      () => `Resyncing ${name}.`,
+    );
   return html`<${FormDialog} title="Resync ${name}?" action="Resync" danger onSubmit=${resync}>
     <p>The data of ${peer} replaces that of ${disks.join(", ")}.</p>
     <p>What only this cluster has is kept as snapshots.</p>
@@ -161,10 +183,11 @@ export function DrillMirror({ mirror: { name } }) {
 }
 
 /** @param {Props} props */
-export function DeleteMirror({ mirror: { name, peer, disks, serving } }) {
+export function DeleteMirror({ mirror }) {
+  const { name, peer, disks, serving } = mirror;
   const { values, bind } = useForm({ with_disks: false });
   const remove = async () => {
-    await send("DELETE", withQuery(path`/mirrors/${name}`, values));
+    await change(mirror, "DELETE", withQuery(path`/mirrors/${name}`, values));
     navigate(link("mirrors"));
     return `Deleted mirror ${name}.`;
   };

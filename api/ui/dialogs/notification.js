@@ -4,25 +4,27 @@ import { FormDialog, confirmAction } from "../components/dialog.js";
 import { Checkbox, SelectField, TextField, useForm } from "../components/fields.js";
 import { Notice } from "../components/layout.js";
 import { useList } from "../components/pager.js";
-import { get, path, send } from "../lib/api.js";
+import { get, path } from "../lib/api.js";
 import { EVENT_FAMILIES, eventLabel, withRule } from "../lib/bucket-rules.js";
 import { printable } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { link } from "../lib/router.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
 
 /**
  * @param {string} bucket
- * @param {Api.NotificationRule | undefined} seen
+ * @param {Api.NotificationRule | undefined} former
  * @param {Api.NotificationRule | undefined} wanted
  */
-async function replaceRule(bucket, seen, wanted) {
+async function replaceRule(bucket, former, wanted) {
   /** @type {Api.BucketSettings} */
-  const { notifications } = await get(path`/buckets/${bucket}/settings`);
-  const rules = withRule(notifications, seen, wanted);
-  await send("PUT", path`/buckets/${bucket}/notifications`, { rules });
+  const present = await get(path`/buckets/${bucket}/settings`);
+  const rules = withRule(present.notifications, former, wanted);
+  const what = seen.bucketSettings(bucket, present);
+  await sendIf(what, "PUT", path`/buckets/${bucket}/notifications`, { rules });
 }
 
 function noDestination() {
@@ -91,11 +93,12 @@ export function removeNotificationRule(bucket, rule) {
   });
 }
 
-/** @param {{ bucket: string, limit: number }} props */
-export function EditQueueLimit({ bucket, limit }) {
-  const { values, bind } = useForm({ limit: String(limit) });
+/** @param {{ bucket: string, settings: Api.BucketSettings }} props */
+export function EditQueueLimit({ bucket, settings }) {
+  const { values, bind } = useForm({ limit: String(settings.event_queue.limit) });
   const save = async () => {
-    await send("PUT", path`/buckets/${bucket}/event-queue`, { limit: Number(values.limit) });
+    const [what, limit] = [seen.bucketSettings(bucket, settings), Number(values.limit)];
+    await sendIf(what, "PUT", path`/buckets/${bucket}/event-queue`, { limit });
     return "Saved the limit.";
   };
   return html`<${FormDialog} title="Event queue of ${bucket}" action="Save" onSubmit=${save}>

@@ -10,6 +10,7 @@ import { path, send, withQuery } from "../lib/api.js";
 import { changes } from "../lib/changes.js";
 import { absoluteTime } from "../lib/format.js";
 import { html } from "../lib/html.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { ShowSecret } from "./secret.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -91,7 +92,8 @@ export function EditPeer({ peer }) {
     prefix: form.prefix,
   });
   const save = async () => {
-    await send("PATCH", path`/peers/${peer.name}`, changes(settings(initial), settings(values)));
+    const change = changes(settings(initial), settings(values));
+    await sendIf(seen.peer(peer), "PATCH", path`/peers/${peer.name}`, change);
     return `Changed ${peer.name}.`;
   };
   return html`<${FormDialog} title="Edit ${peer.name}" action="Save" onSubmit=${save}>
@@ -107,10 +109,13 @@ export function EditPeer({ peer }) {
 }
 
 /** @param {{ peer: Api.Peer }} props */
-export function RemovePeer({ peer: { name } }) {
+export function RemovePeer({ peer }) {
+  const { name } = peer;
   const { values, bind } = useForm({ force: false });
   const remove = () =>
-    send("DELETE", withQuery(path`/peers/${name}`, values)).then(() => `Removed ${name}.`);
+    sendIf(seen.peer(peer), "DELETE", withQuery(path`/peers/${name}`, values)).then(
+      () => `Removed ${name}.`,
+    );
   return html`<${FormDialog} title="Remove ${name}?" action="Remove peer" danger onSubmit=${remove}>
     <p>That cluster can read nothing more. It keeps the copies that it has.</p>
     <${Checkbox} label="Even if it has mirrors" ...${bind("force")}

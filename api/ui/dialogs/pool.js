@@ -3,12 +3,13 @@
 import { FormDialog } from "../components/dialog.js";
 import { SelectField, TextField, useForm } from "../components/fields.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
-import { path, send } from "../lib/api.js";
+import { path } from "../lib/api.js";
 import { html } from "../lib/html.js";
 import { RESIDENCES } from "../lib/labels.js";
+import { seen, sendIf } from "../lib/seen.js";
 
 /** @import * as Api from "hedgerow-api" */
-/** @typedef {{ node: Api.Node, directory: string }} Named */
+/** @typedef {{ node: Api.Node, directory: string, pool: Api.Pool }} Named */
 
 /** @param {{ node: Api.Node }} props */
 export function AddPool({ node }) {
@@ -19,15 +20,17 @@ export function AddPool({ node }) {
     journal: "",
   });
   const isHdd = values.residence === "hdd";
-  const add = async () => {
-    await send("PUT", path`/nodes/${node.id}/pools/${values.directory}`, {
+  const add = async (/** @type {Api.Pool | undefined} */ present) => {
+    const what = seen.pool(node, values.directory, present);
+    await sendIf(what, "PUT", path`/nodes/${node.id}/pools/${values.directory}`, {
       capacity_bytes: valueOf(values.capacity),
       residence: values.residence,
       journal_directory: (isHdd && values.journal) || null,
     });
     return `${node.name} has the pool ${values.directory}.`;
   };
-  return html`<${FormDialog} title="Add a pool to ${node.name}" action="Add pool" onSubmit=${add}>
+  return html`<${FormDialog} title="Add a pool to ${node.name}" action="Add pool" onSubmit=${add}
+    overwrite="Apply these settings to that pool">
     <p>The node goes on serving, and data moves to the new pool by itself.</p>
     <${TextField} label="Directory" required placeholder="pool-3"
       hint="Where the drive is mounted or linked, below the node's data directory."
@@ -44,11 +47,12 @@ export function AddPool({ node }) {
 }
 
 /** @param {Named} props */
-export function GrowPool({ node, directory }) {
+export function GrowPool({ node, directory, pool }) {
   const { values, bind } = useForm({ capacity: quantity(null, SIZE_UNITS) });
   const grow = async () => {
     const body = { capacity_bytes: valueOf(values.capacity) };
-    await send("PUT", path`/nodes/${node.id}/pools/${directory}`, body);
+    const target = path`/nodes/${node.id}/pools/${directory}`;
+    await sendIf(seen.pool(node, directory, pool), "PUT", target, body);
     return `${directory} has its new capacity.`;
   };
   return html`<${FormDialog} title="Grow ${directory}" action="Grow" onSubmit=${grow}>
@@ -58,9 +62,10 @@ export function GrowPool({ node, directory }) {
 }
 
 /** @param {Named} props */
-export function ReopenPool({ node, directory }) {
+export function ReopenPool({ node, directory, pool }) {
   const reopen = async () => {
-    await send("PUT", path`/nodes/${node.id}/pools/${directory}`, {});
+    const target = path`/nodes/${node.id}/pools/${directory}`;
+    await sendIf(seen.pool(node, directory, pool), "PUT", target, {});
     return `${directory} serves again.`;
   };
   return html`<${FormDialog} title="Open ${directory} again?" action="Open" onSubmit=${reopen}>
@@ -72,9 +77,10 @@ export function ReopenPool({ node, directory }) {
 }
 
 /** @param {Named} props */
-export function DrainPool({ node, directory }) {
+export function DrainPool({ node, directory, pool }) {
   const drain = async () => {
-    await send("POST", path`/nodes/${node.id}/pools/${directory}/drain`);
+    const target = path`/nodes/${node.id}/pools/${directory}/drain`;
+    await sendIf(seen.pool(node, directory, pool), "POST", target);
     return `Draining ${directory}.`;
   };
   return html`<${FormDialog} title="Drain ${directory}?" action="Drain" onSubmit=${drain}>
@@ -83,9 +89,10 @@ export function DrainPool({ node, directory }) {
 }
 
 /** @param {Named} props */
-export function RemovePool({ node, directory }) {
+export function RemovePool({ node, directory, pool }) {
   const remove = async () => {
-    await send("DELETE", path`/nodes/${node.id}/pools/${directory}`);
+    const target = path`/nodes/${node.id}/pools/${directory}`;
+    await sendIf(seen.pool(node, directory, pool), "DELETE", target);
     return `Removed ${directory}. Its drive can be unmounted.`;
   };
   return html`<${FormDialog} title="Remove ${directory}?" action="Remove pool" danger

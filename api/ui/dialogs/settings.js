@@ -14,6 +14,7 @@ import { send } from "../lib/api.js";
 import { changes, isUnchanged } from "../lib/changes.js";
 import { count, duration, throughput } from "../lib/format.js";
 import { html } from "../lib/html.js";
+import { seen, sendIf } from "../lib/seen.js";
 
 /** @import * as Api from "hedgerow-api" */
 
@@ -45,8 +46,9 @@ export function settingTexts({
   };
 }
 
-/** @param {Api.ClusterSettings} props */
-export function EditSettings({ settings, defaults }) {
+/** @param {{ all: Api.ClusterSettings }} props */
+export function EditSettings({ all }) {
+  const { settings, defaults } = all;
   const before = {
     rebuild: quantity(settings.rebuild_after_ms / 1000, TIME_UNITS),
     rate: quantity(settings.background_bytes_per_second, RATE_UNITS),
@@ -74,7 +76,7 @@ export function EditSettings({ settings, defaults }) {
     tier_flash_limit_percent: Number(tiers.flash),
   });
   const save = () =>
-    send("PATCH", "/settings", changes(body(before), body(values))).then(
+    sendIf(seen.settings(all), "PATCH", "/settings", changes(body(before), body(values))).then(
       () => "Saved the settings.",
     );
   const usual = settingTexts(defaults);
@@ -107,12 +109,12 @@ export function EditSettings({ settings, defaults }) {
   <//>`;
 }
 
-/** @param {{ isOn: boolean }} props */
-export function SetLockOverride({ isOn }) {
+/** @param {{ all: Api.ClusterSettings, isOn: boolean }} props */
+export function SetLockOverride({ all, isOn }) {
   const verb = isOn ? "Allow" : "Refuse";
   const can = isOn ? "can" : "cannot";
   const save = () =>
-    send("PATCH", "/settings", { lock_override: isOn || null }).then(
+    sendIf(seen.settings(all), "PATCH", "/settings", { lock_override: isOn || null }).then(
       () => `Operators ${can} override object locks.`,
     );
   return html`<${FormDialog} title="${verb} overrides of object locks?" action=${verb}

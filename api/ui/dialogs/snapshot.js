@@ -20,6 +20,7 @@ import { absoluteTime, bytes, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { SLOW_POLL_MS, useResource } from "../lib/resource.js";
 import { link, navigate } from "../lib/router.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { snapshotLabel, snapshotPath, timedName } from "../lib/snapshots.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -97,11 +98,11 @@ export function EditHolds({ snapshot }) {
   const isDue = Date.parse(snapshot.expires_at ?? "") < Date.now();
   const willExpire = isDue && released.length > 0 && kept.length === 0 && !added;
   const save = async () => {
-    const holds = `${snapshotPath(snapshot)}/holds`;
+    const [what, holds] = [seen.snapshot(snapshot), `${snapshotPath(snapshot)}/holds`];
     // First, so that an expired snapshot is never without a hold.
-    if (added) await send("PUT", holds + path`/${added}`);
+    if (added) await sendIf(what, "PUT", holds + path`/${added}`);
     const force = willExpire ? "?force=true" : "";
-    for (const hold of released) await send("DELETE", holds + path`/${hold}` + force);
+    for (const hold of released) await sendIf(what, "DELETE", holds + path`/${hold}` + force);
     return `Saved the holds of ${snapshot.name}.`;
   };
   return html`<${FormDialog} title="Holds of ${snapshot.name}" action="Save" onSubmit=${save}
@@ -124,7 +125,7 @@ export function DeleteSnapshot({ snapshot }) {
   const { exclusive_bytes: freed, clones } = snapshot;
   const remove = async () => {
     try {
-      await send("DELETE", withQuery(snapshotPath(snapshot), { force }));
+      await sendIf(seen.snapshot(snapshot), "DELETE", withQuery(snapshotPath(snapshot), { force }));
     } catch (error) {
       if (!hasCode(error, "force_required")) throw error;
       setHolds((await get(snapshotPath(snapshot))).holds);
@@ -157,7 +158,7 @@ export function RevertDisk({ disk, snapshot }) {
     : hosts && `Disconnect its hosts first: ${hosts}.`;
   const revert = async () => {
     const target = `${snapshotPath(snapshot)}/revert${isKept ? "" : "?undo=false"}`;
-    const answer = await send("POST", target);
+    const answer = await sendIf(seen.snapshot(snapshot), "POST", target);
     if (disk.kind === "bucket") warn(answer.warnings);
     const verb = "progress" in answer ? "Reverting" : "Reverted";
     const undo = answer.undo_snapshot ? ` The snapshot ${answer.undo_snapshot} undoes that.` : "";

@@ -7,6 +7,7 @@ import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quan
 import { path, send } from "../lib/api.js";
 import { changes, isUnchanged } from "../lib/changes.js";
 import { html } from "../lib/html.js";
+import { seen, sendIf } from "../lib/seen.js";
 
 /** @import * as Api from "hedgerow-api" */
 
@@ -35,8 +36,8 @@ export function EditTenant({ tenant }) {
   });
   const losesProxies = before.proxies.length > 0 && values.proxies.length === 0;
   const save = async () => {
-    if (tenant)
-      await send("PATCH", path`/tenants/${tenant.name}`, changes(body(before), body(values)));
+    const change = changes(body(before), body(values));
+    if (tenant) await sendIf(seen.tenant(tenant), "PATCH", path`/tenants/${tenant.name}`, change);
     else await send("POST", "/tenants", body(values));
     return `Saved ${values.name}.`;
   };

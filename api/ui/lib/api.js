@@ -102,10 +102,11 @@ function unreachable(method) {
  * @param {string} target below /api/v1
  * @param {object | undefined} content sent as JSON, unless it is a Uint8Array
  * @param {AbortSignal} signal
+ * @param {Record<string, string>} [condition] the header If-Match or If-None-Match
  */
-export async function request(method, target, content, signal) {
+export async function request(method, target, content, signal, condition) {
   const used = token.value;
-  const headers = new Headers({ Authorization: `Bearer ${used}` });
+  const headers = new Headers({ ...condition, Authorization: `Bearer ${used}` });
   const isRaw = content instanceof Uint8Array;
   if (content) headers.set("Content-Type", `application/${isRaw ? "octet-stream" : "json"}`);
   const body = isRaw ? /** @type {BodyInit} */ (content) : content && JSON.stringify(content);
@@ -124,12 +125,13 @@ export async function request(method, target, content, signal) {
  * @param {string} target below /api/v1
  * @param {object} [body]
  * @param {AbortSignal} [cancel]
+ * @param {Record<string, string>} [condition]
  * @returns {Promise<{ json: any, warnings: string[], headers: Headers }>}
  */
-export async function exchange(method, target, body, cancel) {
+export async function exchange(method, target, body, cancel, condition) {
   const limits = [AbortSignal.timeout(TIMEOUT_MS), leaving.signal];
   const signal = AbortSignal.any(cancel ? [...limits, cancel] : limits);
-  const response = await request(method, target, body, signal);
+  const response = await request(method, target, body, signal, condition);
   try {
     const json = JSON.parse((await response.text()) || "null");
     return { json, warnings: warningsOf(response.headers), headers: response.headers };

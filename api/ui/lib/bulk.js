@@ -3,6 +3,7 @@
 // Invariant: one disk's failure does not keep the others from their change.
 
 import { capitalise } from "./format.js";
+import { Conflict } from "./seen.js";
 
 /** @typedef {{ name: string, tone: "ok" | "warn" | "bad" | "info", text: string }} Result */
 
@@ -30,7 +31,9 @@ export async function changeEach(disks, { apply, done, obstacle }, cancel) {
       const warnings = (await apply(disk)).warnings.map((text) => `${capitalise(text)}.`);
       return { tone: warnings.length > 0 ? "warn" : "ok", text: [done, ...warnings].join(" ") };
     } catch (error) {
-      return { tone: "bad", text: /** @type {Error} */ (error).message };
+      const facts = error instanceof Conflict ? error.differences : [];
+      const present = facts.map(([label, now, was]) => ` ${label}: ${now} (was ${was}).`).join("");
+      return { tone: "bad", text: /** @type {Error} */ (error).message + present };
     }
   };
   /** @type {Result[]} */

@@ -4,6 +4,7 @@
 // import ends, and a file gets its contents only when all of them have arrived.
 
 import { ApiError, get, hasCode, path, request, send } from "./api.js";
+import { seen, sendIf } from "./seen.js";
 import { INCOMPLETE, snapshotLabel, snapshotPath } from "./snapshots.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -67,9 +68,9 @@ export function dataRanges(piece) {
  * @param {Api.DiskDetails} disk
  */
 async function checkSame({ name, id }) {
-  if ((await get(path`/disks/${name}`)).id !== id) {
-    throw new ApiError(404, "not_found", `${name} was deleted meanwhile.`);
-  }
+  const now = await get(path`/disks/${name}`);
+  if (now.id !== id) throw new ApiError(404, "not_found", `${name} was deleted meanwhile.`);
+  return seen.disk(now);
 }
 
 /**
@@ -141,7 +142,7 @@ export async function prepareImport(file, spec) {
       await upload(file, disk, progress);
     } catch (cause) {
       const outcome = await checkSame(disk)
-        .then(() => send("DELETE", `${target}?force=true`))
+        .then((now) => sendIf(now, "DELETE", `${target}?force=true`))
         .then(() => "The disk is deleted.")
         .catch((error) => (hasCode(error, "not_found") ? "" : "Delete the incomplete disk."));
       const reason = progress.signal.aborted ? "" : /** @type {Error} */ (cause).message;
@@ -149,8 +150,8 @@ export async function prepareImport(file, spec) {
     }
     // All data has arrived: it is too late to cancel.
     await withRetries(disk, new AbortController().signal, async () => {
-      await checkSame(disk);
-      await send("PATCH", target, { description, protected: isProtected, schedule });
+      const change = { description, protected: isProtected, schedule };
+      await sendIf(await checkSame(disk), "PATCH", target, change);
     });
   };
 }

@@ -13,6 +13,8 @@ export const POLL_MS = 5000;
 export const SLOW_POLL_MS = 30_000;
 /** The interval for shared space: measuring it reads a disk's whole map. */
 export const SPACE_POLL_MS = 120_000;
+/** How long a change waits for the page to show its result. Measuring space may take longer. */
+const RELOAD_WAIT_MS = 2000;
 
 /**
  * @template T
@@ -21,6 +23,8 @@ export const SPACE_POLL_MS = 120_000;
 
 const reloads = new Store(0);
 let changesUnderWay = 0;
+/** @type {Set<Promise<void>>} */
+const loads = new Set();
 
 /** Loads every resource on the page again, now. */
 export function reloadAll() {
@@ -29,6 +33,7 @@ export function reloadAll() {
 
 /**
  * Stops polling during a change, so that a page does not show it half made, and reloads afterwards.
+ * It ends after that reload, so that the user's next dialog does not start from the former state.
  * @template T
  * @param {() => Promise<T>} change
  */
@@ -39,10 +44,11 @@ export async function whileChanging(change) {
     return await change();
   } finally {
     // After the next render: the change may have left the page of an object that it deleted.
-    setTimeout(() => {
-      changesUnderWay -= 1;
-      reloadAll();
-    });
+    await new Promise((resolve) => setTimeout(resolve));
+    changesUnderWay -= 1;
+    reloadAll();
+    const limit = new Promise((resolve) => setTimeout(resolve, RELOAD_WAIT_MS));
+    await Promise.race([Promise.all(loads), limit]);
   }
 }
 
@@ -63,7 +69,10 @@ function poll(load, intervalMs) {
     cancel();
     if (document.hidden || changesUnderWay > 0) return;
     const { signal } = (round = new AbortController());
-    await load(signal);
+    const loading = load(signal);
+    loads.add(loading);
+    await loading;
+    loads.delete(loading);
     if (!signal.aborted) timer = window.setTimeout(run, intervalMs);
   };
   const unsubscribe = reloads.subscribe(run);

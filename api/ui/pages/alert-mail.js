@@ -4,9 +4,9 @@ import { FormDialog, confirmAction, openDialog } from "../components/dialog.js";
 import { Segments, TextField, useForm } from "../components/fields.js";
 import { Ago, Button, Card, Facts, Notice } from "../components/layout.js";
 import { Loaded } from "../components/states.js";
-import { send } from "../lib/api.js";
 import { html } from "../lib/html.js";
 import { useResource } from "../lib/resource.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -15,8 +15,9 @@ import { may } from "../lib/session.js";
 const MAIL = "/alerts/mail";
 const SECURITIES = { starttls: "STARTTLS", tls: "TLS", none: "None" };
 
-/** @param {{ settings?: Api.MailSettings | null }} props */
-function SetMail({ settings }) {
+/** @param {{ mail: Api.Mail }} props */
+function SetMail({ mail }) {
+  const { settings } = mail;
   const { values, bind } = useForm({
     to: settings?.to.join(", ") ?? "",
     from: settings?.from ?? "",
@@ -29,7 +30,8 @@ function SetMail({ settings }) {
   const save = async () => {
     const login = user && security !== "none" && { user, password };
     const recipients = to.split(/[\s,;]+/).filter(Boolean);
-    await send("PUT", MAIL, { to: recipients, from, server: server.trim(), security, ...login });
+    const body = { to: recipients, from, server: server.trim(), security, ...login };
+    await sendIf(seen.mail(mail), "PUT", MAIL, body);
     return "Saved. The present alerts are mailed within seconds.";
   };
   return html`<${FormDialog} title="Mail alerts" action="Save" onSubmit=${save}>
@@ -48,12 +50,14 @@ function SetMail({ settings }) {
   <//>`;
 }
 
-function stop() {
+/** @param {Api.Mail} mail */
+function stop(mail) {
   confirmAction({
     title: "Stop mailing alerts?",
     action: "Stop",
     text: "The cluster forgets the recipients and the password.",
-    onSubmit: () => send("DELETE", MAIL).then(() => "Alerts are no longer mailed."),
+    onSubmit: () =>
+      sendIf(seen.mail(mail), "DELETE", MAIL).then(() => "Alerts are no longer mailed."),
   });
 }
 
@@ -73,15 +77,14 @@ function state({ settings, delivered_at: delivered, error }) {
 export function AlertMail() {
   /** @type {Resource<Api.Mail>} */
   const mail = useResource(MAIL);
-  const settings = mail.data?.settings;
-  const actions = html`
-    <${Button} onClick=${() => openDialog(SetMail, { settings })}>
-      ${settings ? "Change mail" : "Set up mail"}
+  const actions = (/** @type {Api.Mail} */ shown) => html`
+    <${Button} onClick=${() => openDialog(SetMail, { mail: shown })}>
+      ${shown.settings ? "Change mail" : "Set up mail"}
     <//>
-    ${settings && html`<${Button} kind="danger" onClick=${stop}>Stop<//>`}
+    ${shown.settings && html`<${Button} kind="danger" onClick=${() => stop(shown)}>Stop<//>`}
   `;
   return html`<${Card} title="Mail" summary="A message when an alert starts or clears."
-    actions=${may("administer") && actions}>
+    actions=${may("administer") && mail.data && actions(mail.data)}>
     <${Loaded} resource=${mail}>${state}<//>
   <//>`;
 }

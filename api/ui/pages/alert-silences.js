@@ -6,10 +6,11 @@ import { Button, Card } from "../components/layout.js";
 import { useList } from "../components/pager.js";
 import { Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
-import { send, withQuery } from "../lib/api.js";
+import { withQuery } from "../lib/api.js";
 import { absoluteTime } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { POLL_MS } from "../lib/resource.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -32,12 +33,14 @@ export function SetSilence({ alert }) {
     critical: alert?.severity === "critical",
     comment: "",
   });
-  const save = async () => {
+  const save = async (/** @type {Api.Silence | undefined} */ present) => {
     const { hours, ...silence } = values;
-    await send("POST", SILENCES, { ...silence, duration_seconds: Number(hours) * 3600 });
+    const body = { ...silence, duration_seconds: Number(hours) * 3600 };
+    await sendIf(seen.silence(silence.pattern.trim(), present), "POST", SILENCES, body);
     return `Silenced ${silence.pattern}.`;
   };
-  return html`<${FormDialog} title="Silence alerts" action="Silence" onSubmit=${save}>
+  return html`<${FormDialog} title="Silence alerts" action="Silence" onSubmit=${save}
+    overwrite="Replace that silence">
     <${TextField} label="Pattern" required ...${bind("pattern")}
       hint="An id (node_down:node-3), a kind (node_down), or the start of an id (mirror_*)." />
     <${SelectField} label="Duration" options=${HOURS} ...${bind("hours")} />
@@ -48,14 +51,17 @@ export function SetSilence({ alert }) {
 }
 
 /** @param {Api.Silence} silence */
-function endButton({ pattern }) {
+function endButton(silence) {
+  const { pattern } = silence;
   const end = () =>
     confirmAction({
       title: "End the silence?",
       action: "End",
       text: `Alerts that match ${pattern} will be sent again.`,
-      onSubmit: () =>
-        send("DELETE", withQuery(SILENCES, { pattern })).then(() => "Ended the silence."),
+      onSubmit: async () => {
+        await sendIf(seen.silence(pattern, silence), "DELETE", withQuery(SILENCES, { pattern }));
+        return "Ended the silence.";
+      },
     });
   return html`<${Button} kind="small" label="End the silence of ${pattern}" onClick=${end}>End<//>`;
 }

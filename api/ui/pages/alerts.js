@@ -8,10 +8,10 @@ import { usePages } from "../components/pager.js";
 import { withCommands } from "../components/prose.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
-import { send } from "../lib/api.js";
 import { absoluteTime, capitalise, duration, words } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { useResource } from "../lib/resource.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 import { AlertMail } from "./alert-mail.js";
 import { SetSilence, Silences } from "./alert-silences.js";
@@ -95,10 +95,11 @@ function historyTable({ items }) {
   ]);
 }
 
-function SetWebhook() {
+/** @param {{ webhook: Api.Webhook }} props */
+function SetWebhook({ webhook }) {
   const { values, bind } = useForm({ url: "" });
   const save = async () => {
-    await send("PUT", WEBHOOK, values);
+    await sendIf(seen.webhook(webhook), "PUT", WEBHOOK, values);
     return "Saved the webhook.";
   };
   return html`<${FormDialog} title="Set the webhook" action="Save" onSubmit=${save}>
@@ -107,12 +108,14 @@ function SetWebhook() {
   <//>`;
 }
 
-function removeWebhook() {
+/** @param {Api.Webhook} webhook */
+function removeWebhook(webhook) {
   confirmAction({
     title: "Remove the webhook?",
     action: "Remove",
     text: "Alerts will no longer be posted.",
-    onSubmit: () => send("DELETE", WEBHOOK).then(() => "Removed the webhook."),
+    onSubmit: () =>
+      sendIf(seen.webhook(webhook), "DELETE", WEBHOOK).then(() => "Removed the webhook."),
   });
 }
 
@@ -133,16 +136,17 @@ export function Alerts() {
   const history = usePages("/alerts/history");
   /** @type {Resource<Api.Webhook>} */
   const webhook = useResource(WEBHOOK);
-  const isSet = Boolean(webhook.data?.url);
-  const actions = html`
-    <${Button} onClick=${() => openDialog(SetWebhook, {})}>${isSet ? "Change" : "Set webhook"}<//>
-    ${isSet && html`<${Button} kind="danger" onClick=${removeWebhook}>Remove<//>`}
+  const actions = (/** @type {Api.Webhook} */ shown) => html`
+    <${Button} onClick=${() => openDialog(SetWebhook, { webhook: shown })}>
+      ${shown.url ? "Change" : "Set webhook"}
+    <//>
+    ${shown.url && html`<${Button} kind="danger" onClick=${() => removeWebhook(shown)}>Remove<//>`}
   `;
   return html`<${Page} title="Alerts" summary="An alert clears by itself when its cause is gone.">
     <${Card}><${Loaded} resource=${alerts}>${alertList}<//>${alerts.pager}<//>
     <${Silences} />
     <${Card} title="Webhook" summary="Receives a POST when an alert starts or clears."
-      actions=${may("administer") && actions}>
+      actions=${may("administer") && webhook.data && actions(webhook.data)}>
       <${Loaded} resource=${webhook}>${webhookState}<//>
     <//>
     <${AlertMail} />

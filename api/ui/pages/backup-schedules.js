@@ -6,11 +6,12 @@ import { useList, usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { ScheduleBackups, schedulePath } from "../dialogs/backup-schedule.js";
-import { send, withQuery } from "../lib/api.js";
+import { withQuery } from "../lib/api.js";
 import { UNKNOWN, capitalise, period } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { POLL_MS } from "../lib/resource.js";
 import { link } from "../lib/router.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -57,7 +58,11 @@ function actions(one) {
       title: `Remove the schedule of ${name}?`,
       action: "Remove schedule",
       text: "It makes no more backups. Those that exist stay, and no later schedule deletes them.",
-      onSubmit: () => send("DELETE", schedulePath(one)).then(() => "Removed the schedule."),
+      onSubmit: async () => {
+        const target = schedulePath(one);
+        await sendIf(seen.backupSchedule(target, one), "DELETE", target);
+        return "Removed the schedule.";
+      },
     });
   return html`<${Button} kind="small" label="Edit the schedule of ${name}"
       onClick=${() => openDialog(ScheduleBackups, { present: one })}>Edit<//>

@@ -11,11 +11,12 @@ import { table } from "../components/table.js";
 import { EditPolicy } from "../dialogs/bucket-policy.js";
 import { EditLifecycleRule, RemoveLifecycleRule } from "../dialogs/lifecycle.js";
 import * as notification from "../dialogs/notification.js";
-import { path, send } from "../lib/api.js";
+import { path } from "../lib/api.js";
 import { conditions, deletions, eventLabel } from "../lib/bucket-rules.js";
 import { capitalise, count, plural, printable, shellQuote } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { POLL_MS, SLOW_POLL_MS, useResource } from "../lib/resource.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -97,7 +98,8 @@ export function Endpoints({ bucket: { name } }) {
 }
 
 /** @param {Props} props */
-function Versioning({ bucket, settings: { versioning, object_lock: isLocked } }) {
+function Versioning({ bucket, settings }) {
+  const { versioning, object_lock: isLocked } = settings;
   const enabled = versioning !== "enabled";
   const verb = enabled ? "Enable" : "Suspend";
   const text = enabled
@@ -112,7 +114,8 @@ function Versioning({ bucket, settings: { versioning, object_lock: isLocked } })
       danger: !enabled,
       children: html`<p>${text}</p>`,
       onSubmit: async () => {
-        await send("PUT", path`/buckets/${bucket.name}/versioning`, { enabled });
+        const what = seen.bucketSettings(bucket.name, settings);
+        await sendIf(what, "PUT", path`/buckets/${bucket.name}/versioning`, { enabled });
         return `Versioning is ${enabled ? "enabled" : "suspended"}.`;
       },
     });
@@ -124,15 +127,19 @@ function Versioning({ bucket, settings: { versioning, object_lock: isLocked } })
 }
 
 /** @param {Props} props */
-function Policy({ bucket, settings: { policy } }) {
-  const edit = () => openDialog(EditPolicy, { bucket: bucket.name, policy: policy ?? "" });
+function Policy({ bucket, settings }) {
+  const { policy } = settings;
+  const edit = () => openDialog(EditPolicy, { bucket: bucket.name, settings });
   const remove = () =>
     confirmAction({
       title: `Remove the policy of ${bucket.name}?`,
       action: "Remove policy",
       text: "The access that it grants ends, and it no longer denies anything.",
-      onSubmit: () =>
-        send("DELETE", path`/buckets/${bucket.name}/policy`).then(() => "Removed the policy."),
+      onSubmit: async () => {
+        const what = seen.bucketSettings(bucket.name, settings);
+        await sendIf(what, "DELETE", path`/buckets/${bucket.name}/policy`);
+        return "Removed the policy.";
+      },
     });
   const actions = html`
     <${Button} icon="edit" onClick=${edit}>${policy ? "Edit policy" : "Set policy"}<//>
@@ -198,7 +205,7 @@ function NotificationRules({ bucket, settings: { notifications: rules } }) {
 /** @param {Props} props */
 function EventQueue({ bucket, settings }) {
   const { queued, limit, oldest, failures } = settings.event_queue;
-  const edit = () => openDialog(notification.EditQueueLimit, { bucket: bucket.name, limit });
+  const edit = () => openDialog(notification.EditQueueLimit, { bucket: bucket.name, settings });
   return html`<${Card} title="Event queue" summary="Events wait until their destination accepts."
     actions=${mayEdit(bucket) && html`<${Button} icon="edit" onClick=${edit}>Edit limit<//>`}>
     ${

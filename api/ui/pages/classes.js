@@ -5,11 +5,12 @@ import { Badge, Button, Card, Facts, Page } from "../components/layout.js";
 import { usePages } from "../components/pager.js";
 import { Loaded } from "../components/states.js";
 import { EditClass } from "../dialogs/class.js";
-import { path, send } from "../lib/api.js";
+import { path } from "../lib/api.js";
 import { bytes } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { PLACEMENTS, RESIDENCES, erasureSummary, qosSummary, serviceFacts } from "../lib/labels.js";
 import { SLOW_POLL_MS } from "../lib/resource.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -23,7 +24,8 @@ function actions(stored) {
       title: `Delete ${name}?`,
       action: "Delete class",
       text: "Disks of this class keep their settings.",
-      onSubmit: () => send("DELETE", path`/classes/${name}`).then(() => `Deleted ${name}.`),
+      onSubmit: () =>
+        sendIf(seen.class(stored), "DELETE", path`/classes/${name}`).then(() => `Deleted ${name}.`),
     });
   return html`
     <${Button} kind="small" icon="edit" label="Edit ${name}"

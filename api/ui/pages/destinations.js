@@ -12,6 +12,7 @@ import { SetDestination } from "../dialogs/destination.js";
 import { path, send } from "../lib/api.js";
 import { html } from "../lib/html.js";
 import { SLOW_POLL_MS } from "../lib/resource.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -50,7 +51,10 @@ function actions(destination) {
       text: `The events that wait for it are discarded in every bucket that has no rule for it. A
         bucket that has one keeps queueing events, until the rule is removed or the name is defined
         again.`,
-      onSubmit: () => send("DELETE", path`/destinations/${name}`).then(() => `Deleted ${name}.`),
+      onSubmit: async () => {
+        await sendIf(seen.destination(name, destination), "DELETE", path`/destinations/${name}`);
+        return `Deleted ${name}.`;
+      },
     });
   return html`
     <${TestButton} name=${name} />

@@ -7,12 +7,13 @@ import { useList } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
 import { taskProgress } from "../components/tasks.js";
 import { CloneDisk } from "../dialogs/clone.js";
-import { path, send, withQuery } from "../lib/api.js";
+import { path, withQuery } from "../lib/api.js";
 import { bytes, count, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { policySummary } from "../lib/labels.js";
 import { POLL_MS, SPACE_POLL_MS, useResource } from "../lib/resource.js";
 import { link } from "../lib/router.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 import { parentLabel } from "../lib/snapshots.js";
 
@@ -21,9 +22,10 @@ import { parentLabel } from "../lib/snapshots.js";
 /** @import { View } from "../lib/html.js" */
 
 /** @param {{ disk: Api.DiskDetails, inherited?: number }} props */
-function Flatten({ disk: { name, policy }, inherited }) {
+function Flatten({ disk, inherited }) {
+  const { name, policy } = disk;
   const start = async () => {
-    const answer = await send("POST", path`/disks/${name}/flatten`);
+    const answer = await sendIf(seen.disk(disk), "POST", path`/disks/${name}/flatten`);
     return "progress" in answer ? `Flattening ${name}.` : `${name} has all its data.`;
   };
   const raw = inherited && `Takes up to ${bytes(inherited * policy.replication_factor)}, raw.`;

@@ -19,7 +19,7 @@ import { Empty, Loaded } from "../components/states.js";
 import { CloneDisk } from "../dialogs/clone.js";
 import { DeleteDisk, EditAccess, EditDisk, RenameDisk, ResizeDisk } from "../dialogs/disk.js";
 import { TakeSnapshot } from "../dialogs/snapshot.js";
-import { hasCode, path, send } from "../lib/api.js";
+import { hasCode, path } from "../lib/api.js";
 import { bytes, capitalise, count, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import {
@@ -34,6 +34,7 @@ import {
 } from "../lib/labels.js";
 import { SLOW_POLL_MS, useResource } from "../lib/resource.js";
 import { link, route } from "../lib/router.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 import { INCOMPLETE, scheduleSummary } from "../lib/snapshots.js";
 import { useStore } from "../lib/store.js";
@@ -210,14 +211,15 @@ function problemsOf({ replication: copies, faulty_sources: sources, condition, w
  * @param {Api.DiskDetails} disk
  * @param {string} client
  */
-function refusedClient({ name }, client) {
+function refusedClient(disk, client) {
+  const { name } = disk;
   const ask = () =>
     confirmAction({
       title: `Admit ${client}?`,
       action: "Admit",
       text: "If it still has the former contents mounted, its cached writes will damage this disk.",
       onSubmit: async () => {
-        await send("POST", path`/disks/${name}/admit`, { clients: [client] });
+        await sendIf(seen.disk(disk), "POST", path`/disks/${name}/admit`, { clients: [client] });
         return `Admitted ${client}.`;
       },
     });

@@ -7,10 +7,11 @@ import { usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { CreateKey, ShowKey } from "../dialogs/key.js";
-import { path, send } from "../lib/api.js";
+import { path } from "../lib/api.js";
 import { UNKNOWN, printable } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { SLOW_POLL_MS } from "../lib/resource.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -29,13 +30,15 @@ function addButton() {
 }
 
 /** @param {Api.AccessKey} key */
-function deleteButton({ id, name }) {
+function deleteButton(key) {
+  const { id, name } = key;
   const ask = () =>
     confirmAction({
       title: `Delete ${name}?`,
       action: "Delete key",
       text: "Its clients lose access, and its presigned URLs stop working. This cannot be undone.",
-      onSubmit: () => send("DELETE", path`/keys/${id}`).then(() => `Deleted ${name}.`),
+      onSubmit: () =>
+        sendIf(seen.key(key), "DELETE", path`/keys/${id}`).then(() => `Deleted ${name}.`),
     });
   return html`<${Button} kind="small danger" label="Delete ${name}" onClick=${ask}>Delete<//>`;
 }

@@ -92,11 +92,12 @@ function poolStatus(pool) {
  * @param {Api.Node} node
  * @param {Api.Pool} pool
  */
-function poolActions(node, { directory, state, draining, system, containers, holds_data }) {
+function poolActions(node, pool) {
+  const { directory, state, draining, system, containers, holds_data } = pool;
   if (directory == null || state === "unknown") return null;
   /** @type {(icon: string, label: string, dialog: (props: any) => View, kind?: string) => View} */
   const entry = (icon, label, dialog, kind) => html`<${Button} icon=${icon} kind=${kind}
-    onClick=${() => openDialog(dialog, { node, directory })}>${label}<//>`;
+    onClick=${() => openDialog(dialog, { node, directory, pool })}>${label}<//>`;
   const route = path`/nodes/${node.id}/pools/${directory}/drain`;
   const stop = () => report(send("DELETE", route), `Ended the drain of ${directory}.`);
   const hasFailed = state === "failed";

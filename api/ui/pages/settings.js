@@ -26,7 +26,8 @@ function Healing() {
   const resource = useResource("/settings", SLOW_POLL_MS);
   const { data } = resource;
   const edit =
-    data && html`<${Button} icon="edit" onClick=${() => openDialog(EditSettings, data)}>Edit<//>`;
+    data &&
+    html`<${Button} icon="edit" onClick=${() => openDialog(EditSettings, { all: data })}>Edit<//>`;
   const facts = (/** @type {Api.ClusterSettings} */ { settings }) => {
     const { rebuild, rate, rebalance, split, newDisks, trash, ...tiers } = settingTexts(settings);
     return html`<${Facts} rows=${[
@@ -50,9 +51,10 @@ function Healing() {
 function ObjectLock() {
   /** @type {Resource<Api.ClusterSettings>} */
   const resource = useResource("/settings", SLOW_POLL_MS);
-  const chosen = resource.data?.settings.lock_override;
+  const all = resource.data;
+  const chosen = all?.settings.lock_override;
   const actions = html`
-    <${Button} onClick=${() => openDialog(SetLockOverride, { isOn: !chosen })}>
+    <${Button} onClick=${() => all && openDialog(SetLockOverride, { all, isOn: !chosen })}>
       ${chosen ? "Refuse overrides" : "Allow overrides"}
     <//>
     <${Button} onClick=${() => openDialog(EndLockOverride, {})}>Make locks absolute<//>`;

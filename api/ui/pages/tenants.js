@@ -7,10 +7,11 @@ import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { PurgingDialog } from "../components/trash.js";
 import { EditTenant } from "../dialogs/tenant.js";
-import { path, send } from "../lib/api.js";
+import { path } from "../lib/api.js";
 import { bytes, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { link } from "../lib/router.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -31,9 +32,10 @@ function snapshots({ snapshot_bytes: counted, refused_schedules: refused }) {
 }
 
 /** @param {{ tenant: Api.Tenant }} props */
-function DeleteTenant({ tenant: { name } }) {
+function DeleteTenant({ tenant }) {
+  const { name } = tenant;
   const remove = async (/** @type {(target: string) => string} */ withPurge) => {
-    await send("DELETE", withPurge(path`/tenants/${name}`));
+    await sendIf(seen.tenant(tenant), "DELETE", withPurge(path`/tenants/${name}`));
     return `Deleted ${name}.`;
   };
   return html`<${PurgingDialog} title="Delete ${name}?" action="Delete tenant" danger

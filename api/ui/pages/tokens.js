@@ -13,6 +13,7 @@ import { path, send } from "../lib/api.js";
 import { capitalise } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { SLOW_POLL_MS } from "../lib/resource.js";
+import { seen, sendIf } from "../lib/seen.js";
 import { session } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -22,9 +23,13 @@ import { session } from "../lib/session.js";
  * @param {string} name
  * @param {string} target the path to delete
  * @param {string} text the consequence
+ * @param {Api.Token} [token] a token's name may be used again, unlike a serial number or an id
  */
-function revokeButton(name, target, text) {
-  const onSubmit = () => send("DELETE", target).then(() => `Revoked ${name}.`);
+function revokeButton(name, target, text, token) {
+  const onSubmit = async () => {
+    await (token ? sendIf(seen.token(token), "DELETE", target) : send("DELETE", target));
+    return `Revoked ${name}.`;
+  };
   const ask = () => confirmAction({ title: `Revoke ${name}?`, action: "Revoke", text, onSubmit });
   return html`<${Button} kind="small danger" label="Revoke ${name}" onClick=${ask}>Revoke<//>`;
 }
@@ -46,7 +51,7 @@ function tokenTable({ items }) {
     const text = isOwn(token)
       ? "You are signed in with this token, and will be signed out."
       : "Whoever uses it loses access. This cannot be undone.";
-    return revokeButton(token.name, path`/tokens/${token.name}`, text);
+    return revokeButton(token.name, path`/tokens/${token.name}`, text, token);
   };
   return table("Access tokens", items, ({ name }) => name, [
     { title: "Name", cell: (one) => html`${one.name} ${isOwn(one) && html`<${Badge}>You<//>`}` },
