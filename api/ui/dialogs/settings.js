@@ -120,8 +120,8 @@ export function SetLockOverride({ all, isOn }) {
   return html`<${FormDialog} title="${verb} overrides of object locks?" action=${verb}
     danger=${isOn} onSubmit=${save}>
     <p>
-      An operator ${can} then delete or revert a bucket that has locked versions. An admin can change
-      this again.
+      An operator ${can} then delete or revert a bucket that has locked versions. An admin can
+      change this again.
     </p>
   <//>`;
 }
