@@ -108,12 +108,7 @@ async fn list(session: &Session, tenant: Option<String>) -> anyhow::Result<()> {
 
 async fn purge(session: &Session, entries: &[TrashedDisk], yes: bool) -> anyhow::Result<()> {
     if !yes && !entries.is_empty() {
-        let consequence = purge_consequence(entries);
-        if !confirm::is_interactive() {
-            let message = format!("{consequence} Add --yes to confirm");
-            return Err(AdminError::new(ErrorCode::Invalid, message).into());
-        }
-        confirm::ask(&consequence, "Purge?")?;
+        confirm::require(&purge_consequence(entries), "Purge?")?;
     }
     for (done, entry) in entries.iter().enumerate() {
         let purged = session.wait("purging", session.client.purge(entry)).await;
