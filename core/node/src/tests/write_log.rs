@@ -96,6 +96,28 @@ async fn the_log_of_a_dead_holder_is_replayed_and_freed_without_a_client() {
     assert_eq!(contents(&attach(&two, "busy").await).await, [10; 3]);
 }
 
+/// An open log in the trash would be neither healed nor moved off a draining node.
+#[tokio::test(start_paused = true)]
+async fn a_disk_enters_the_trash_with_its_log_drained() {
+    let plain = hedgerow_admin::DeleteOptions::default();
+    for (is_holder_dead, options) in [(false, super::FORCE), (true, super::FORCE), (true, plain)] {
+        let (cluster, [one, two, three], _) = cluster_with_disk().await;
+        let admin = two.admin();
+        let seen = admin.show_disk("busy").await.unwrap().disk;
+        let disk = attach(&one, "busy").await;
+        keep_busy(&one, &disk).await;
+        if is_holder_dead {
+            disk.lose("the test kills it");
+            cluster.kill(1, one);
+        }
+        let deleted = admin.delete_disk_with(&seen, options).await.unwrap();
+        cluster.env.sleep(A_WHILE).await;
+        assert!(!has_log_blobs(&two) && !has_log_blobs(&three));
+        admin.undelete(&deleted.trash.unwrap(), None).await.unwrap();
+        assert_eq!(contents(&attach(&two, "busy").await).await, [10; 3]);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_has_the_logged_writes_and_the_log_opens_again() {
     let (cluster, [one, two, _three], record) = cluster_with_disk().await;

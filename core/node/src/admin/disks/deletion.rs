@@ -7,18 +7,19 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use hedgerow_env::{TenantId, VirtualDiskId, WriterId};
+use hedgerow_env::{ContainerId, TenantId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{
-    AdminReply, BucketCommand, BucketRef, DiskDeletion, DiskEntry, DiskRecord, DiskState,
-    LEVEL_MANAGEMENT, LEVEL_SAFE_DEFAULTS, Principal, RefusalKind, RootCommand, RootOutcome,
-    RootRefusal, SNAPSHOT_PAGE_MAX, SnapshotRecord, TenancyCommand, TrashCommand, is_backup_hold,
+    AdminReply, BucketCommand, BucketRef, DamageAnswer, DamageQuery, DiskDeletion, DiskEntry,
+    DiskRecord, DiskState, HolderAction, HolderReply, LEVEL_MANAGEMENT, LEVEL_SAFE_DEFAULTS,
+    LOG_INDEX, Principal, RefusalKind, RootCommand, RootOutcome, RootRefusal, SNAPSHOT_PAGE_MAX,
+    ShardReply, ShardRequest, SnapshotRecord, TenancyCommand, TrashCommand, is_backup_hold,
 };
 
 use super::Disks;
 use super::buckets::BUCKET_RELEASE_TIMEOUT;
-use crate::admin::cluster::{check_extensions, unexpected, view};
+use crate::admin::cluster::{GROUP_TIMEOUT, check_extensions, unexpected, view};
 use crate::admin::lookup::{no_such_disk, owns};
-use crate::control::AdminError;
+use crate::control::{AdminError, unexpected_answer};
 
 /// A node releases a disk within three seconds of its last session, and the lease of a dead node
 /// ends within six.
@@ -27,6 +28,10 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(7);
 const RELEASE_PAUSE: Duration = Duration::from_millis(100);
 /// A host that has just closed its connection may still be listed for so long.
 const LOGOUT_TIME: Duration = Duration::from_millis(500);
+/// For the lease of a dead holder to end, and for its successor to replay the write log.
+const LOG_TIMEOUT: Duration = Duration::from_secs(9);
+/// For one holder to drain the write log.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn in_use(name: &str, how: &str) -> AdminError {
     let text = format!("{name} is {how}: disconnect its hosts, or force the deletion");
@@ -175,9 +180,8 @@ impl Disks {
             return self.propose_deletion(&deletion.name, plain).await;
         }
         if !entry.options.is_bucket() {
-            if !deletion.force {
-                self.await_idle(entry.record).boxed().await?;
-            }
+            let is_kept = level >= LEVEL_SAFE_DEFAULTS && !deletion.purge;
+            (self.quiesce(entry.record, deletion.force, is_kept).boxed()).await?;
             return self.propose_deletion(&deletion.name, plain).await;
         }
         if deletion.force {
@@ -217,6 +221,68 @@ impl Disks {
             has_more = is_full;
         }
         Ok(())
+    }
+
+    /// Without `force`, waits until the disk is idle. If it `is_kept` in the trash, has its write
+    /// log closed: nothing replays a log there, and an open log is neither healed nor moved.
+    async fn quiesce(
+        &self,
+        record: DiskRecord,
+        force: bool,
+        is_kept: bool,
+    ) -> Result<(), AdminError> {
+        if !force {
+            self.await_idle(record.clone()).await?;
+        }
+        if !is_kept {
+            return Ok(());
+        }
+        // A disk whose log cannot be closed must still be deletable. An undelete replays the log.
+        let closing = self.close_log(&record).boxed();
+        self.env.timeout(LOG_TIMEOUT, closing).await.ok();
+        if force {
+            return Ok(());
+        }
+        // A replay has attached the disk.
+        match self.lookup.entries_by_id(record.disk).await?.entries.pop() {
+            Some(entry) if !entry.record.attachments.is_empty() => {
+                self.await_idle(entry.record).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Has the holder close the write log, which then stays closed for 10 s. A dead holder's
+    /// successor replays the log first.
+    async fn close_log(&self, record: &DiskRecord) -> Result<(), AdminError> {
+        while self.is_log_open(record).await? {
+            let present = self.lookup.entry(record.disk).await?.record;
+            let mut holder = self.holders.holder_of(&present).await?;
+            let closing =
+                self.holders
+                    .follow_holder(&mut holder, HolderAction::Prepare, PREPARE_TIMEOUT);
+            match closing.await {
+                HolderReply::Done | HolderReply::Gone | HolderReply::Refused(_) => break,
+                _ => self.env.sleep(RELEASE_PAUSE).await,
+            }
+        }
+        Ok(())
+    }
+
+    async fn is_log_open(&self, record: &DiskRecord) -> Result<bool, AdminError> {
+        let log = ContainerId {
+            family: record.family,
+            disk: record.disk,
+            index: LOG_INDEX,
+        };
+        let group = self.cluster.shard_for(log)?;
+        let request = ShardRequest::Damage(Box::new(DamageQuery::Log(log)));
+        match self.groups.shard(group, request, GROUP_TIMEOUT).await? {
+            ShardReply::Damage(DamageAnswer::Log { opened_under, .. }) => {
+                Ok(opened_under.is_some())
+            }
+            _ => Err(unexpected_answer()),
+        }
     }
 
     /// Waits until no host has a session with the disk, and no proxy has it attached.
