@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use hedgerow_admin::ErrorCode;
+use hedgerow_admin::{BlockedCommand, ErrorCode};
 use hedgerow_iscsi::initiator::{
     Command, InitiatorConfig, InitiatorSession, RawCommand, ReserveAction, ReserveOut,
 };
@@ -234,6 +234,33 @@ async fn the_only_node_that_demands_a_disks_chap_is_not_removed() {
     super::handover::change(&admin, "db", login).await.unwrap();
     admin.remove_node("n1").await.unwrap();
     assert!(log_in(&cluster, ("n2", "db"), None).await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_does_not_lose_its_nodes_chap_by_way_of_the_trash() {
+    let (cluster, [one, two, _three]) = cluster_of(with_chap).with_three().await;
+    let _four = cluster.add(4).await;
+    create(&one, "db", json!({})).await;
+    let admin = two.admin();
+    // An attachment, so that it does not count as empty.
+    let _attached = two.node.proxy().unwrap().attach("db").await.unwrap();
+    let disk = admin.show_disk("db").await.unwrap().disk;
+    let deleted = admin.delete_disk_with(&disk, super::FORCE).await.unwrap();
+    let entry = deleted.trash.unwrap();
+    for (name, reason) in [("db2", "iscsi.exports"), ("..", "URL")] {
+        let refusal = admin.undelete(&entry, Some(name)).await.unwrap_err();
+        assert!(refusal.message.contains(reason), "{refusal}");
+    }
+
+    let leaving = || BlockedCommand::DrainNode("n1".into());
+    assert!(admin.trash_blocking(leaving()).await.unwrap().is_empty());
+    admin.set_draining("n1", true).await.unwrap();
+    admin.wait_until_drained("n1", |_| {}).await.unwrap();
+    let refusal = admin.remove_node("n1").await.unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::BlockedByTrash, "{refusal}");
+    let purged = admin.purge_blocking(leaving(), refusal).await.unwrap();
+    assert_eq!(purged.len(), 1);
+    admin.remove_node("n1").await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

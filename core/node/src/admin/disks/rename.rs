@@ -21,22 +21,11 @@ impl Disks {
         name: String,
     ) -> Result<AdminReply, AdminError> {
         self.cluster.check_level(LEVEL_OPERATIONS).await?;
-        if matches!(name.as_str(), "." | "..") {
-            return Err(AdminError::invalid(format!(
-                "name {name:?}: a URL's path cannot hold it"
-            )));
-        }
         let entry = self.lookup.entry_for(owner, disk).await?;
         // The root answers a retry as done, and refuses a bucket or a mirrored disk.
         let options = &entry.options;
         if entry.record.name != name && !options.is_bucket() && options.mirrored().is_none() {
-            if self.escapes_node_chap(&entry, &name).await? {
-                return Err(AdminError::invalid(format!(
-                    "{} relies on a node's CHAP, which does not cover the name {name}: add that name \
-                     to the node's iscsi.exports, or give the disk a login of its own",
-                    entry.record.name
-                )));
-            }
+            self.check_new_name(&entry, &name).await?;
             self.await_unused(&entry).await?;
         }
         let command = RootCommand::RenameDisk {
@@ -53,8 +42,29 @@ impl Disks {
         Ok(AdminReply::DiskReport(report.into()))
     }
 
+    /// Refuses a name that a disk or share must not get, by a rename or by an undelete.
+    pub(in crate::admin) async fn check_new_name(
+        &self,
+        entry: &DiskEntry,
+        name: &str,
+    ) -> Result<(), AdminError> {
+        if matches!(name, "." | "..") {
+            return Err(AdminError::invalid(format!(
+                "name {name:?}: a URL's path cannot hold it"
+            )));
+        }
+        if self.escapes_node_chap(entry, name).await? {
+            return Err(AdminError::invalid(format!(
+                "{} relies on a node's CHAP, which does not cover the name {name}: add that name \
+                 to the node's iscsi.exports, or give the disk a login of its own",
+                entry.record.name
+            )));
+        }
+        Ok(())
+    }
+
     /// If this fails, the expiry is still paused for as long as the disk has another name.
-    async fn pause_backup_expiry(&self, disk: VirtualDiskId) {
+    pub(in crate::admin) async fn pause_backup_expiry(&self, disk: VirtualDiskId) {
         let pause = |mut record: Option<BackupJobRecord>| {
             record.iter_mut().for_each(BackupJobRecord::pause_expiry);
             Ok(record)

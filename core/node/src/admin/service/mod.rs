@@ -101,7 +101,8 @@ impl AdminService {
         let snapshots = Snapshots::new(
             &cluster, &lookup, &access, &holders, &guards, &surveyor, &disks,
         );
-        let trash = Trash::new((&cluster, &lookup), &access, &guards, &surveyor, &disks);
+        let trash =
+            Trash::new((&cluster, &lookup), &access, &guards, &surveyor, (&nodes, &disks));
         let kms = Kms::new(&cluster, &lookup, &secrets, &pki, &peers, &holders, &surveyor);
         let backups =
             Backups::new(&cluster, &lookup, &secrets, &holders, &tasks, &kms, parts.inspector);

@@ -7,6 +7,7 @@
 mod expiry;
 mod pressure;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use hedgerow_env::{Env, TenantId, VirtualDiskId};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
     BlockedCommand, DiskDeletion, DiskEntry, DiskRecord, DiskState, LEASE_WAIT_MS,
-    LEVEL_SAFE_DEFAULTS, MemberKind, Principal, RefusalKind, RootCommand, RootOutcome,
+    LEVEL_SAFE_DEFAULTS, MemberKind, NodeState, Principal, RefusalKind, RootCommand, RootOutcome,
     TrashCommand, TrashEntry, TrashFilter, TrashId, TrashPage, TrashQuery, TrashReply,
     TrashRequest, no_trash_warning,
 };
@@ -26,6 +27,7 @@ use crate::admin::cluster::{ClusterClient, GROUP_TIMEOUT, id_of, member, unexpec
 use crate::admin::disks::{Disks, check_chosen_name};
 use crate::admin::guards::BucketGuards;
 use crate::admin::lookup::{Lookup, no_such_disk, owns, shown_disk_size};
+use crate::admin::nodes::Nodes;
 use crate::admin::survey::Surveyor;
 use crate::control::AdminError;
 
@@ -38,6 +40,7 @@ pub(crate) struct Trash {
     access: Arc<Access>,
     guards: Arc<BucketGuards>,
     surveyor: Arc<Surveyor>,
+    nodes: Arc<Nodes>,
     disks: Arc<Disks>,
 }
 
@@ -47,7 +50,7 @@ impl Trash {
         access: &Arc<Access>,
         guards: &Arc<BucketGuards>,
         surveyor: &Arc<Surveyor>,
-        disks: &Arc<Disks>,
+        (nodes, disks): (&Arc<Nodes>, &Arc<Disks>),
     ) -> Arc<Self> {
         Arc::new(Self {
             env: cluster.env().clone(),
@@ -57,6 +60,7 @@ impl Trash {
             access: Arc::clone(access),
             guards: Arc::clone(guards),
             surveyor: Arc::clone(surveyor),
+            nodes: Arc::clone(nodes),
             disks: Arc::clone(disks),
         })
     }
@@ -186,7 +190,7 @@ impl Trash {
         Ok(page)
     }
 
-    /// What keeps a node from draining or, if it is down, from being removed.
+    /// What keeps a node from draining or, if it drains already or is down, from being removed.
     async fn blocking_node(
         &self,
         named: &str,
@@ -195,20 +199,24 @@ impl Trash {
         let cluster = self.groups.cluster_view(GROUP_TIMEOUT).await?;
         let node = member(&cluster, named)?;
         let is_up = cluster.liveness_of(node) == hedgerow_protocol::Liveness::Up;
-        let query = TrashQuery {
-            filter: match is_up {
-                true => TrashFilter::Blocking(BlockedCommand::DrainNode(id_of(node.node))),
-                false => TrashFilter::All,
-            },
-            owner: None,
+        let mut query = TrashQuery {
             after,
+            ..TrashQuery::default()
         };
+        if is_up && node.state != NodeState::Draining {
+            query.filter = TrashFilter::Blocking(BlockedCommand::DrainNode(id_of(node.node)));
+            return self.lookup.trash_page(query).await;
+        }
         let mut page = self.lookup.trash_page(query).await?;
+        let relying = self.nodes.relying_on_chap(node).await?;
+        let mut blockers = BTreeSet::from_iter(relying.iter().map(|entry| entry.record.disk));
         if !is_up {
             let mut copies = self.surveyor.copies(&cluster).await.sum;
             (self.surveyor.add_inherited_faults(&cluster, &mut copies)).await?;
-            (page.entries).retain(|entry| copies.disk(entry.record.id.disk).unavailable_bytes > 0);
+            let listed = page.entries.iter().map(|entry| entry.record.id.disk);
+            blockers.extend(listed.filter(|disk| copies.disk(*disk).unavailable_bytes > 0));
         }
+        (page.entries).retain(|entry| blockers.contains(&entry.record.id.disk));
         Ok(page)
     }
 
@@ -223,13 +231,16 @@ impl Trash {
         let entry = self.lookup.trash_entry(owner, id.disk).await?;
         let former_name = entry.as_ref().map_or(&name, |entry| &entry.name).clone();
         if let Some(entry) = entry.filter(|entry| entry.record.id == id) {
-            if matches!(entry.kind, MemberKind::Bucket(_)) {
-                self.check_bucket_name(&entry, &name).boxed().await?;
+            if name != entry.name || matches!(entry.kind, MemberKind::Bucket(_)) {
+                self.check_name(&entry, &name).boxed().await?;
             }
             self.await_former_holders(&entry).await;
         }
         let command = RootCommand::Trash(TrashCommand::Undelete { id, owner, name });
         let mut record = self.cluster.disk_command(command).await?;
+        if record.name != former_name {
+            self.disks.pause_backup_expiry(record.disk).await;
+        }
         // The undelete is committed, so a failure to describe it is only a warning.
         let warnings = match self.lookup.entry(record.disk).await {
             Ok(entry) => {
@@ -242,19 +253,23 @@ impl Trash {
         Ok(TrashReply::Undeleted { disk, warnings })
     }
 
-    /// A bucket must not take the name of a Swift container that its tenant uses.
-    async fn check_bucket_name(&self, entry: &TrashEntry, name: &str) -> Result<(), AdminError> {
+    /// A disk or share takes only a name that a rename could give it. A bucket must not take the
+    /// name of a Swift container that its tenant uses.
+    async fn check_name(&self, entry: &TrashEntry, name: &str) -> Result<(), AdminError> {
         let mut disks = self.lookup.entries_with_trash().await?;
         let own = (disks.iter()).position(|it| it.record.disk == entry.record.id.disk);
-        let Some(mut bucket) = own.map(|position| disks.swap_remove(position)) else {
+        let Some(mut own) = own.map(|position| disks.swap_remove(position)) else {
             return Ok(());
         };
+        if !own.options.is_bucket() {
+            return self.disks.check_new_name(&own, name).await;
+        }
         if name != entry.name {
             check_chosen_name(name).map_err(AdminError::invalid)?;
-            bucket.options.rename_bucket(entry.record.id.generation);
-            name.clone_into(&mut bucket.record.name);
+            own.options.rename_bucket(entry.record.id.generation);
+            name.clone_into(&mut own.record.name);
         }
-        BucketGuards::check_container_can_return(&disks, &bucket)
+        BucketGuards::check_container_can_return(&disks, &own)
     }
 
     /// A forced deletion ends attachments without waiting for their leases. A former holder must
