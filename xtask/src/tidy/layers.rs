@@ -40,7 +40,7 @@ const STACKS: &[Stack] = &[
         modules: "cluster:ClusterClient lookup:Lookup secrets:Secrets pki:Pki access:Access
             peers:Peers holders:Holders guards:BucketGuards survey:Surveyor nodes:Nodes tasks:Tasks
             disks:Disks snapshots:Snapshots kms:Kms backups:Backups buckets:Buckets tenancy:Tenancy
-            damage:Damage health:Health mirrors:Mirrors service:AdminService .",
+            damage:Damage health:Health mirrors:Mirrors trash:Trash service:AdminService .",
     },
 ];
 
