@@ -145,13 +145,18 @@ fn pause_finding(job: &ScheduledBackup) -> Finding {
             ""
         },
     );
+    // A restored disk and the damaged one that it replaces are both renamed, and share their class.
+    let others = match job.class {
+        Some(_) => ". That also resumes the expiry of the class's other renamed disks",
+        None => "",
+    };
     warning(
         "backups",
         format!(
             "{name} was renamed, so its backups at {} do not expire",
             schedule.target
         ),
-        format!("once you no longer need those from before the rename, run `{command}`"),
+        format!("once you no longer need those from before the rename, run `{command}`{others}"),
     )
 }
 
@@ -255,5 +260,15 @@ mod tests {
         assert_eq!(Vec::from_iter(findings.iter().map(command)), expected);
         assert!(findings[1].message.contains("4 old backups of a, b"));
         assert!(command(&pause_finding(&jobs[1])).contains("set a --target far --every 1min"));
+    }
+
+    #[test]
+    fn the_cure_for_a_disk_of_a_class_says_that_it_resumes_the_others() {
+        let mut disk = job(&3_u64.to_be_bytes(), BackupSubject::Disk("db".into()));
+        assert!(!pause_finding(&disk).cure.contains("other renamed disks"));
+        disk.class = Some("gold".into());
+        let finding = pause_finding(&disk);
+        assert!(command(&finding).contains("set --class gold --target far"));
+        assert!(finding.cure.ends_with("other renamed disks"));
     }
 }
