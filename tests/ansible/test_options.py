@@ -9,6 +9,7 @@ from ansible.module_utils.basic import AnsibleModule
 from ansible.module_utils.testing import patch_module_args
 from plugins.modules.access_key import AccessKey
 from plugins.modules.backup_schedule import BackupSchedule
+from plugins.modules.bucket import Bucket
 from plugins.modules.disk import Disk
 from plugins.modules.share import Share
 from plugins.modules.snapshot_schedule import SnapshotSchedule
@@ -21,14 +22,25 @@ SCHEDULE = {"name": "disk:db", "target": "offsite", "every": "1d"}
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
+        if self.is_stale():
+            return self.reply(412, {"code": "changed", "detail": "it was changed"})
         found = self.server.objects.get(self.path.removeprefix("/api/v1").partition("?")[0])
-        self.reply(*((404, {"code": "not_found"}) if found is None else (200, found)))
+        self.server.objects |= self.server.after_read
+        return self.reply(*((404, {"code": "not_found"}) if found is None else (200, found)))
 
     def do_POST(self):
-        self.server.sent.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
-        self.reply(200, {"id": "NEW", "secret": "new secret"}, self.server.warning_headers)
+        body = json.loads(self.rfile.read(int(self.headers["Content-Length"] or 0)) or "null")
+        if self.is_stale():
+            return self.reply(412, {"code": "changed", "detail": "it was changed"})
+        self.server.sent.append(body)
+        self.server.tags.append(self.headers["If-Match"])
+        return self.reply(200, {"id": "NEW", "secret": "new secret"}, self.server.warning_headers)
 
-    do_PUT = do_PATCH = do_POST
+    do_PUT = do_PATCH = do_DELETE = do_POST
+
+    def is_stale(self):
+        tags = [found.get("etag") for found in self.server.objects.values()]
+        return self.headers["If-Match"] not in (None, *tags)
 
     def reply(self, status, body, warnings=()):
         self.send_response(status)
@@ -46,6 +58,8 @@ class Api(HTTPServer):
         empty = {"items": [], "next_cursor": None}
         self.objects = {"/whoami": {}, "/keys": empty, "/backup-schedules": empty}
         self.sent, self.warning_headers, self.warnings = [], [], []
+        # The `If-Match` of each of `sent`, and what somebody else changes after the first GET.
+        self.tags, self.after_read = [], {}
 
     def run(self, module, **options):
         """Returns the module's error message, or an empty string."""
@@ -283,3 +297,43 @@ def test_no_secret_file_is_overwritten(api, tmp_path):
     assert api.run(AccessKey, **task) == ""
     assert json.loads(path.read_text())["id"] == "NEW"
     assert (tmp_path / "key.json.1~").read_text() == old
+
+
+def test_a_disk_that_grows_during_the_task_is_not_shrunk(api):
+    disk = {"id": 1, "block_size": 512}
+    api.objects["/disks/db"] = disk | {"size_bytes": GIB // 2, "etag": '"small"'}
+    api.after_read["/disks/db"] = disk | {"size_bytes": 3 * GIB, "etag": '"grown"'}
+    assert "set size: 3GiB" in api.run(Disk, **DISK)
+    assert api.sent == []
+
+
+def test_an_export_keeps_what_somebody_changes_during_the_task(api):
+    def share(tag, read_only):
+        exports = [{"clients": "*", "read_only": read_only, "squash": "root"}]
+        return {"id": 1, "kind": "share", "etag": tag, "access": {"exports": exports}}
+
+    api.objects["/disks/files"] = share('"writable"', False)
+    api.after_read["/disks/files"] = share('"read-only"', True)
+    assert api.run(Share, name="files", exports=[{"clients": "any", "squash": "all"}]) == ""
+    exports = [{"clients": "*", "read_only": True, "squash": "all"}]
+    assert (api.sent, api.tags) == ([{"access": {"exports": exports}}], ['"read-only"'])
+
+
+@pytest.mark.parametrize(
+    ("module", "path", "options", "tag"),
+    [
+        (Disk, "/disks/db", {"state": "absent"}, '"first"'),
+        (Disk, "/disks/db", {"protected": True}, '"first"'),
+        (Bucket, "/buckets/db", {"quota": "1G"}, '"first"'),
+        (Bucket, "/buckets/db", {"versioning": True}, '"settings"'),
+        (Bucket, "/buckets/db", {"protected": True}, '"disk"'),
+    ],
+)
+def test_a_task_leaves_alone_what_takes_the_name_while_it_runs(api, module, path, options, tag):
+    api.objects |= {"/buckets/db/settings": {"etag": '"settings"'}, "/disks/db": {"etag": '"disk"'}}
+    api.objects[path] = {"id": 1, "etag": '"first"'}
+    assert api.run(module, name="db", **options) == ""
+    assert api.tags == [tag]
+    api.after_read[path] = {"id": 2, "etag": '"second"'}
+    assert "it was changed (412)" in api.run(module, name="db", **options)
+    assert api.tags == [tag]

@@ -57,14 +57,17 @@ class Bucket(Volume):
             self.change("PATCH", self.path, quotas)
         if "versioning" in changes:
             body = {"enabled": changes.pop("versioning")}
-            self.api.request("PUT", f"{self.path}/versioning", body)
+            condition = if_match(self._tag_of(f"{self.path}/settings"))
+            self.api.request("PUT", f"{self.path}/versioning", body, condition)
         if changes:
-            # Its disk has a tag of its own. The bucket's, read after it, shows that it is current.
-            bucket_tag = self.etag
-            disk = self.api.request("GET", self.path.replace("/buckets/", "/disks/", 1)) or {}
-            self.api.request("GET", self.path, condition=if_match(bucket_tag))
-            self.etag = disk.get("etag")
+            self.etag = self._tag_of(self.path.replace("/buckets/", "/disks/", 1))
             super().update(changes, current)
+
+    def _tag_of(self, part: str) -> str | None:
+        """The tag of the bucket's settings or disk, if the bucket is still as it was read."""
+        tag: str | None = (self.api.request("GET", part) or {}).get("etag")
+        self.api.request("GET", self.path, condition=if_match(self.etag))
+        return tag
 
 
 if __name__ == "__main__":
