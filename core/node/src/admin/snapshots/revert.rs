@@ -118,7 +118,7 @@ impl Snapshots {
     }
 
     /// Takes the snapshot that undoes `revert`, unless it is known that the revert is refused.
-    /// `None` if the revert has begun already, or if the cluster keeps no trash.
+    /// `None` if the revert has begun already.
     async fn take_undo(
         self: &Arc<Self>,
         caller: &Principal,
@@ -126,11 +126,6 @@ impl Snapshots {
         revert: &Revert,
     ) -> Result<Option<SnapshotRecord>, AdminError> {
         let (owner, record) = (caller.tenant(), &disk.record);
-        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
-        let keep_ms = view.state.settings.settings.trash_time_ms();
-        if keep_ms == 0 {
-            return Ok(None);
-        }
         // A disk with a snapshot is past generation 0, so the root accepts this only as a retry.
         let trial = revert.command(owner, Generation(0));
         match self.cluster.disk_command(trial).await {
@@ -143,6 +138,12 @@ impl Snapshots {
             self.guards.check_locks(caller, disk, "reverting").await?;
         } else {
             self.holders.refuse_clients(record, "reverted").await?;
+        }
+        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+        let keep_ms = view.state.settings.settings.trash_time_ms();
+        if keep_ms == 0 {
+            let cause = AdminError::invalid("the cluster's trash-time is 0");
+            return Err(without_undo(&record.name, &cause));
         }
         let time = self.env.cluster_time().latest.to_string();
         let spec = SnapshotSpec {
