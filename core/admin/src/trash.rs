@@ -351,8 +351,10 @@ impl AdminClient {
         command: BlockedCommand,
         error: AdminError,
     ) -> Result<Vec<TrashedDisk>, AdminError> {
+        // A refusal by the quota itself has the same code, but no purge would lift it.
         let is_quota = matches!(command, BlockedCommand::Provision(_))
-            && error.code == ErrorCode::QuotaExceeded;
+            && error.code == ErrorCode::QuotaExceeded
+            && error.message.contains("--purge");
         if error.code != ErrorCode::BlockedByTrash && !is_quota {
             return Err(error);
         }

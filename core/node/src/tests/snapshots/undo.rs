@@ -1,8 +1,8 @@
-//! The snapshot that undoes a revert, and the release of a hold that cannot be undone.
+//! The snapshot that undoes a revert, and the releases and purges that cannot be undone.
 
 use std::time::Duration;
 
-use hedgerow_admin::ErrorCode;
+use hedgerow_admin::{BlockedCommand, DeleteOptions, ErrorCode};
 use hedgerow_protocol::{AdminRequest, SnapshotRequest};
 use serde_json::json;
 
@@ -88,4 +88,53 @@ async fn only_the_release_of_an_expired_snapshots_last_hold_destroys_something()
     assert_eq!(admin.release_consequence(&held, "other"), None);
     let twice = admin.set_hold(&brief, "legal", true).await.unwrap();
     assert_eq!(admin.release_consequence(&twice, "audit"), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_in_a_cluster_without_a_trash_needs_the_flag() {
+    let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    let setting = admin.change_settings(|all| all.set_trash_time(Duration::ZERO));
+    setting.await.unwrap();
+    let disk = create(&admin, "a").await;
+    let old = snapshot(&admin, "a", "old").await;
+    write(&admin, &disk, 0, &[1]).await;
+
+    let refusal = admin.revert_to(&old, None).await.unwrap_err();
+    assert!(refusal.message.contains("--no-undo"), "{refusal}");
+    let kept = snapshot(&admin, "a", "kept").await;
+    assert_eq!(read(&admin, &kept, 0, 1).await, [1]);
+    admin.revert_with(&old, None, false).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_purged_for_a_disk_that_the_quota_refuses_anyway() {
+    let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    let tenant = form(json!({"name": "acme", "quota_bytes": GIB}));
+    let counting = form(json!({"quota_counts_snapshots": false}));
+    let making = admin.create_tenant_with(tenant, counting, None);
+    making.await.unwrap();
+    let provide = |size_bytes: u64| {
+        let spec = form(json!({"name": "a", "size_bytes": size_bytes, "tenant": "acme"}));
+        admin.provision_disk(spec, None)
+    };
+    for _ in 0..3 {
+        provide(GIB).await.unwrap();
+        snapshot(&admin, "a", "old").await;
+        let disk = admin.find_disk("a").await.unwrap();
+        let deleting = admin.delete_disk_with(&disk, DeleteOptions::default());
+        deleting.await.unwrap();
+    }
+
+    let command = || BlockedCommand::Provision("acme".into());
+    let too_large = provide(2 * GIB).await.unwrap_err();
+    let purged = admin.purge_blocking(command(), too_large).await;
+    assert_eq!(code(purged), ErrorCode::QuotaExceeded);
+    assert_eq!(admin.list_trash().await.unwrap().len(), 3);
+
+    let blocked = provide(GIB).await.unwrap_err();
+    admin.purge_blocking(command(), blocked).await.unwrap();
+    assert_eq!(admin.list_trash().await.unwrap().len(), 2);
+    provide(GIB).await.unwrap();
 }
