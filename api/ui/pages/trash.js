@@ -6,6 +6,7 @@ import { Ago, Button, Card, Page } from "../components/layout.js";
 import { usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
+import { warn } from "../components/toasts.js";
 import { path, send } from "../lib/api.js";
 import { absoluteTime, bytes, capitalise, count, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
@@ -34,7 +35,9 @@ function described(entry) {
 function Undelete({ entry }) {
   const { values, bind } = useForm({ name: entry.name });
   const undelete = async () => {
-    await send("POST", path`/trash/${entry.id}/undelete`, values);
+    /** @type {Api.Undeleted} */
+    const undeleted = await send("POST", path`/trash/${entry.id}/undelete`, values);
+    warn(undeleted.warnings);
     navigate(link(`${noun(entry)}s`, values.name));
     return `Undeleted ${values.name}.`;
   };
