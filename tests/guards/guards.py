@@ -317,13 +317,18 @@ class Lock(Guard):
 
 
 class Hold(Guard):
+    refusal = "hold audit, which a tenant can neither release nor force"
+
     def set(self, subject):
         subject.cli("snapshot hold NAME before --by audit")
 
     def check(self, subject):
         path = f"/disks/{subject.name}/snapshots/before"
         refused(subject.cli, "snapshot delete NAME before", because="audit")
+        refused(subject.cli, "disk delete NAME", because="audit")
         refused(subject.owner.rest, "DELETE", path, because="audit")
+        for lifted in [path, f"{path}/holds/audit", f"/disks/{subject.name}"]:
+            refused(subject.owner.rest, "DELETE", f"{lifted}?force=true", because=self.refusal)
 
 
 class Protect(Guard):
@@ -334,6 +339,7 @@ class Protect(Guard):
 
     def check(self, subject):
         name, owner = subject.name, subject.owner
+        refused(owner.rest, "PATCH", f"/disks/{name}", b'{"protected": false}', because="provider")
         refused(subject.cli, "disk delete NAME", because="protected")
         refused(owner.rest, "DELETE", f"/disks/{name}?force=true", because="protected")
         if subject.kind == "bucket":

@@ -32,7 +32,7 @@ TABLE = [
     (g.EndedKey, BUCKET, [H, H, S, H, H, E]),
     (g.Notifications, BUCKET, [H, H, H, H, H, E]),
     (g.Lock, BUCKET, [H, H, H, R, H, R]),
-    (g.Hold, ALL, [S, S, S, H, H, E]),
+    (g.Hold, ALL, [S, S, S, H, H, R]),
     (g.Protect, ALL, [S, S, S, R, H, R]),
     (g.Initiators, DISK, [H, H, H, H, H, E]),
     (g.Addresses, DISK + SHARE, [H, H, H, H, H, E]),
