@@ -302,6 +302,8 @@ impl DiskDetails {
             bucket: None,
             share: None,
             protected: false,
+            protected_by_tenant: false,
+            undo_snapshot: None,
             codec: hedgerow_protocol::Codec::Snappy,
             erasure: None,
             erasure_after_seconds: None,

@@ -316,18 +316,13 @@ impl AdminRequest {
             Self::Pairs(_) | Self::Paths(_) => 12,
             Self::ReportSavings { .. } => 10,
             Self::ChangePool { .. } => 15,
-            Self::BackupSchedules(request)
-                if matches!(**request, crate::BackupScheduleRequest::Preview(..)) =>
-            {
-                28
-            }
-            Self::Recovery(_) | Self::BackupSchedules(_) => 16,
+            Self::BackupSchedules(request) => request.since_version(),
+            Self::Recovery(_) => 16,
             Self::Damage(request) => request.since_version(),
             Self::Monitoring(_) => 18,
-            Self::Conditional { .. } => 28,
             Self::Mirrors(request) => request.since_version(),
             Self::Peers(_) => 23,
-            Self::Trash(_) => 28,
+            Self::Conditional { .. } | Self::Trash(_) => 28,
             Self::ReportDrives { .. } | Self::AlertLog(_) | Self::RenameDisk { .. } => 26,
             Self::ReportRefusedHosts | Self::Kms(crate::KmsRequest::ReadKeyFile) => 28,
             Self::ShareLocks(_) | Self::Backup(crate::BackupRequest::CheckTarget(_)) => 19,
@@ -350,13 +345,8 @@ impl AdminRequest {
             | Self::Pki(_)
             | Self::Metrics(_)
             | Self::Alerts(_) => 6,
-            Self::Snapshots(
-                crate::SnapshotRequest::Fill { .. }
-                | crate::SnapshotRequest::RenewGrants { .. }
-                | crate::SnapshotRequest::FindUnreadable { .. },
-            ) => 27,
-            Self::Snapshots(crate::SnapshotRequest::RevertDisk { .. }) => 28,
-            Self::Snapshots(_) | Self::Backup(_) => 7,
+            Self::Snapshots(request) => request.since_version(),
+            Self::Backup(_) => 7,
             Self::Kms(_) | Self::Buckets(crate::BucketRequest::Transfer(_)) => 10,
             Self::Buckets(
                 crate::BucketRequest::ShowConfig { .. }

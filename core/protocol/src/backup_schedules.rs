@@ -327,6 +327,16 @@ pub enum BackupScheduleRequest {
     Preview(BackupSubject, BackupScheduleRecord),
 }
 
+impl BackupScheduleRequest {
+    /// The protocol version that brought this request.
+    pub(crate) const fn since_version(&self) -> u16 {
+        match self {
+            Self::Preview(..) => 28,
+            _ => 16,
+        }
+    }
+}
+
 /// What a schedule would do to the backups at its target.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupForecast {

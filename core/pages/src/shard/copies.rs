@@ -1,13 +1,13 @@
-//! What each node or store holds of a disk in a shard, summed from its container rows one page at a time.
+//! What each node or store holds of a disk in a shard, summed from its container rows by pages.
 
 use std::collections::BTreeMap;
 
 use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, Knob, VirtualDiskId};
-use hedgerow_protocol::{PlacementMember, ShardReply};
+use hedgerow_protocol::ShardReply;
 
 use super::keys;
 use super::moving::Own;
-use super::rows::ContainerRow;
+use super::rows::{ContainerRow, MemberRow};
 use super::tables::walk;
 use crate::fields::after_prefix;
 use crate::{StateError, View};
@@ -56,7 +56,7 @@ fn sum<K: Ord>(
     view: &dyn View,
     (family, disk): (FamilyId, VirtualDiskId),
     after: Option<ContainerIndex>,
-    holder: fn(&PlacementMember) -> K,
+    holder: fn(&MemberRow) -> K,
 ) -> Result<Sums<K>, StateError> {
     let from = after.map(|index| {
         let last = ContainerId {

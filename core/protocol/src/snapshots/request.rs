@@ -191,6 +191,15 @@ pub enum SnapshotRequest {
 }
 
 impl SnapshotRequest {
+    /// The protocol version that brought this request.
+    pub(crate) const fn since_version(&self) -> u16 {
+        match self {
+            Self::RevertDisk { .. } => 28,
+            Self::Fill { .. } | Self::RenewGrants { .. } | Self::FindUnreadable { .. } => 27,
+            _ => 7,
+        }
+    }
+
     /// Whether it certainly changes nothing.
     #[must_use]
     pub const fn is_read_only(&self) -> bool {
