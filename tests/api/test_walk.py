@@ -227,6 +227,11 @@ def test_backup_software_reads_the_blocks_that_changed():
     undo = f"{snapshots}/{reverted.body['undo_snapshot']}"
     assert admin.get(undo)["expires_at"]
     admin.expect(204, "DELETE", undo)
+    admin.refused(400, "malformed", "POST", f"{snapshots}/monday/revert?undoo=false")
+    reverted = admin.send("POST", f"{snapshots}/monday/revert?undo=false")
+    assert reverted.status == 200 or admin.finish(reverted)["state"] == "succeeded"
+    assert not reverted.body.get("undo_snapshot")
+    admin.expect(200, "PATCH", "/disks/source?purge=true", {"description": "reverted"})
     assert admin.get("/disks/source/space")["mapped_bytes"] == 4 * MIB
 
     admin.refused(422, "invalid", "POST", "/disks/source/clones", {"name": "x", "snapshot": "no"})

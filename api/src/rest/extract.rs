@@ -46,12 +46,19 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T>
 /// The parameters in the query.
 pub(super) struct Query<T>(pub(super) T);
 
+/// Marks a request whose handler has read the query.
+#[derive(Clone, Copy)]
+struct QueryRead;
+
 impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         match axum::extract::Query::try_from_uri(&parts.uri) {
-            Ok(query) => Ok(Self(query.0)),
+            Ok(query) => {
+                parts.extensions.insert(QueryRead);
+                Ok(Self(query.0))
+            }
             Err(rejection) => {
                 let text = rejection.body_text();
                 let cause = text.trim_start_matches("Failed to deserialize query string: ");
@@ -77,9 +84,10 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
     }
 }
 
-/// The body of a request that takes all its arguments there.
+/// The body of a request. A query that no [`Query`] has read is refused.
 pub(super) async fn json(request: Request) -> Result<Value, Problem> {
-    if request.uri().query().is_some_and(|query| !query.is_empty()) {
+    let has_query = request.uri().query().is_some_and(|query| !query.is_empty());
+    if has_query && request.extensions().get::<QueryRead>().is_none() {
         return Err(Problem::malformed(
             "this request takes no query: its arguments go in the body",
         ));
@@ -122,4 +130,23 @@ fn is_json(headers: &HeaderMap) -> bool {
     JSON_TYPES
         .iter()
         .any(|known| known.eq_ignore_ascii_case(essence.trim()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_body_comes_with_a_query_only_if_the_handler_reads_both() {
+        let request = || {
+            let builder = axum::http::Request::builder().uri("/revert?undo=false");
+            builder.body(axum::body::Body::empty()).unwrap()
+        };
+        assert!(json(request()).await.is_err());
+
+        let (mut parts, body) = request().into_parts();
+        let query = Query::<Vec<(String, String)>>::from_request_parts(&mut parts, &()).await;
+        assert!(query.is_ok());
+        assert!(json(Request::from_parts(parts, body)).await.is_ok());
+    }
 }

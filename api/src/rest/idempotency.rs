@@ -59,7 +59,7 @@ impl IdempotencyKey {
 /// A POST with the body `T` that may have an idempotency key.
 pub(super) struct Keyed<T> {
     key: Option<String>,
-    /// The path and the body, whatever its spacing and the order of its fields.
+    /// The path, the query and the body, whatever its spacing and the order of its fields.
     fingerprint: String,
     body: T,
 }
@@ -69,7 +69,10 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Keyed<T> {
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
         let key = IdempotencyKey::of(request.headers())?.key;
-        let path = request.uri().path().to_owned();
+        let path = match request.uri().query() {
+            None | Some("") => request.uri().path().to_owned(),
+            Some(query) => format!("{}?{query}", request.uri().path()),
+        };
         let mut json = extract::json(request).await?;
         json.sort_all_objects();
         let (fingerprint, body) = (format!("{path} {json}"), extract::form(&json)?);
