@@ -31,4 +31,4 @@ def services(tmp_path_factory: pytest.TempPathFactory, admin: Client, relays: li
 def cloud(services: Cloud, relays: list[Relay]) -> Iterator[Cloud]:
     yield services
     for relay in relays:
-        relay.is_down, relay.lose = False, None
+        relay.is_down, relay.is_older, relay.lose = False, False, None

@@ -8,13 +8,16 @@ from urllib.parse import urlsplit
 
 
 class Relay(ThreadingHTTPServer):
-    """`lose` is a method: the next such request is carried out, and gets no response."""
+    """`lose` is a method: the next such request is carried out, and gets no response.
+
+    With `is_older` it refuses the query of a revert, as a node of 1.0.0 does.
+    """
 
     def __init__(self, node_url: str) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
         self.node = urlsplit(node_url).netloc
         self.url = f"http://127.0.0.1:{self.server_port}"
-        self.is_down = False
+        self.is_down = self.is_older = False
         self.lose: str | None = None
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
@@ -27,7 +30,8 @@ class _Handler(BaseHTTPRequestHandler):
         if self.server.is_down:
             return
         node = http.client.HTTPConnection(self.server.node)
-        node.request(self.command, self.path, body, dict(self.headers))
+        path = self.path.replace("?undo=", "?unknown=") if self.server.is_older else self.path
+        node.request(self.command, path, body, dict(self.headers))
         response = node.getresponse()
         content = response.read()
         node.close()

@@ -93,6 +93,15 @@ def test_a_revert_leaves_exactly_the_snapshot_also_after_an_extension_and_a_lost
     assert not cloud.manager.driver.get_volume_stats()["sparse_copy_volume"]
 
 
+def test_a_revert_works_through_an_older_node(cloud: Cloud, relays: list[Relay]) -> None:
+    volume = cloud.create()
+    snapshot = cloud.snapshot(volume)
+    use(cloud, volume, "write -P 2 0 64k")
+    relays[0].is_older = relays[1].is_older = True
+    cloud.manager.driver.revert_to_snapshot(cloud.context, volume, snapshot)
+    use(cloud, volume, "read -P 0 0 64k")
+
+
 def test_only_attached_hosts_with_the_secret_log_in(cloud: Cloud, admin: Client) -> None:
     volume = cloud.create(volume_type=cloud.volume_type(MULTIATTACH))
     first, second = cloud.attach(volume, HOST_A), cloud.attach(volume, HOST_A)

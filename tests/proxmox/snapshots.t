@@ -37,6 +37,20 @@ subtest 'a rollback waits for a killed guest, and keeps newer snapshots' => sub 
     cmp_ok(abs($snapshots->{second}{timestamp} - time()), '<', 600, 'with their time');
 };
 
+subtest 'a rollback works through a node that refuses its query' => sub {
+    my $ask = PVE::Storage::Custom::Hedgerow::Api->can('ask');
+    local *PVE::Storage::Custom::Hedgerow::Api::ask = sub ($api, $method, $path, %options) {
+        $options{query} = { unknown => 'false' } if ($options{query} // {})->{undo};
+        return $ask->($api, $method, $path, %options);
+    };
+    my $other = $storage->allocate(101);
+    $storage->call('volume_snapshot', $other, 'empty');
+    ok($storage->io($other, 'write -P 2 0 1M'), 'write');
+    $storage->call('volume_snapshot_rollback', $other, 'empty');
+    ok($storage->io($other, 'read -P 0 0 1M'), 'the older data');
+    $storage->call('free_image', $other);
+};
+
 subtest 'an active snapshot leaves nothing behind' => sub {
     my $before = $storage->disk_count;
     $storage->call('activate_volume', $volume, $_) for 'First_1', 'second';

@@ -328,9 +328,7 @@ class HedgerowDriver(driver.ISCSIDriver):
         deadline = time.monotonic() + self.configuration.hedgerow_retry_seconds
         while True:
             try:
-                # Cinder would not know of an undo snapshot, which counts against the quota.
-                revert = f"{path}/snapshots/{_snapshot_name(snapshot)}/revert?undo=false"
-                self._api.request("POST", revert, {})
+                self._begin_revert(f"{path}/snapshots/{_snapshot_name(snapshot)}/revert")
                 break
             except ApiError as error:
                 # A host may still be logging out, or an attempt whose response was lost may run.
@@ -346,6 +344,16 @@ class HedgerowDriver(driver.ISCSIDriver):
         # A node that is down still lists its hosts, but Cinder reverts only a detached volume.
         if disk["refused_clients"]:
             self._api.request("POST", f"{path}/admit", {"all": True})
+
+    def _begin_revert(self, route: str) -> None:
+        """Without an undo snapshot: Cinder would not know of it, and it counts against a quota."""
+        try:
+            self._api.request("POST", f"{route}?undo=false", {})
+        except ApiError as error:
+            # A node of 1.0.0 refuses the query, and takes no such snapshot.
+            if error.code != "malformed":
+                raise
+            self._api.request("POST", route, {})
 
     def create_export(self, context: Any, volume: objects.Volume, connector: Json) -> None:
         """A disk is exported for as long as it exists."""

@@ -133,8 +133,12 @@ sub revert ($self, $name, $snapshot) {
     my $path = route('disks', $name, 'snapshots', $snapshot, 'revert');
 
     # Proxmox would not know of an undo snapshot, which counts against the quota.
-    my @options = (query => { undo => 'false' }, json => {}, is_keyed => 1);
-    $api->check($self->_when_released($name, 'POST', $path, @options));
+    my @request = ('POST', $path, json => {}, is_keyed => 1);
+    my $answer  = $self->_when_released($name, @request, query => { undo => 'false' });
+
+    # A node of 1.0.0 refuses the query, and takes no such snapshot.
+    $answer = $self->_when_released($name, @request) if $answer->{code} eq 'malformed';
+    $api->check($answer);
     $api->extend($REVERT_SECONDS);
     while ($self->get($name)->{reverting}) {
         $api->pause or $self->{settings}->fail("the rollback of $name is still running");
