@@ -12,7 +12,7 @@ use super::plan::Episode;
 use super::{SIDES, Sites, UNDELETED_COPY, text};
 use crate::scenario::Failure;
 use crate::scenario::deletions::{
-    EARLY_PURGE, audit_of, is_audited, trash_entries, trash_listing, undelete_of,
+    EARLY_PURGE, actions_on, audit_of, audit_page, trash_entries, trash_listing, undelete_of,
 };
 
 impl Sites {
@@ -65,8 +65,8 @@ impl Sites {
             return Ok(true);
         }
         let audited = self.insist(side, audit_of(&member.name())).await?;
-        if self.plan.episodes.contains(&Episode::FullSecondary) && is_audited(&audited, EARLY_PURGE)
-        {
+        let audited = actions_on(&member.name(), audit_page(audited));
+        if self.plan.episodes.contains(&Episode::FullSecondary) && audited.contains(EARLY_PURGE) {
             return Ok(false);
         }
         let (name, cluster) = (member.name(), SIDES[side]);

@@ -3,11 +3,13 @@
 //! Each method returns `None` if its outcome is unknown. Below the feature level of the trash, the
 //! trash reads as empty.
 
+use std::collections::BTreeSet;
+
 use hedgerow_env::{Random, VirtualDiskId};
 use hedgerow_protocol::{
-    AUDIT_PAGE_MAX, AccessReply, AccessRequest, AdminReply, AdminRequest, AuditQuery, AuditResult,
-    DiskDeletion, DiskRecord, DiskState, RefusalKind, RootAnswer, RootQuery, TrashEntry,
-    TrashFilter, TrashReply, TrashRequest,
+    AUDIT_PAGE_MAX, AccessReply, AccessRequest, AdminReply, AdminRequest, AuditAnswer, AuditQuery,
+    AuditResult, DiskDeletion, DiskRecord, DiskState, RefusalKind, RootAnswer, RootQuery,
+    TrashEntry, TrashFilter, TrashPage, TrashReply, TrashRequest,
 };
 
 use super::cluster::Cluster;
@@ -18,8 +20,10 @@ use super::run::{ASK_TIMEOUT, on_node};
 /// The audited actions by which the cluster itself empties the trash.
 pub(super) const EXPIRY: &str = "trash.expire";
 pub(crate) const EARLY_PURGE: &str = "trash.purge-early";
+/// The audited action of an operator who purges an entry.
+pub(super) const PURGE: &str = "trash.purge";
 /// A pool that is fuller than this makes the cluster purge early.
-const FULL_PERCENT: u8 = 80;
+pub(super) const FULL_PERCENT: u64 = 80;
 
 /// Where a deleted disk goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +46,7 @@ pub(crate) fn trash_request(request: TrashRequest) -> AdminRequest {
     AdminRequest::Trash(Box::new(request))
 }
 
-/// Asks for the entries that match `filter`. A run has fewer than fill a page.
+/// Asks for the first page of the entries that match `filter`. Under small limits it has one entry.
 pub(crate) fn trash_listing(filter: TrashFilter) -> AdminRequest {
     let after = None;
     trash_request(TrashRequest::List { filter, after })
@@ -50,9 +54,13 @@ pub(crate) fn trash_listing(filter: TrashFilter) -> AdminRequest {
 
 /// The entries in the reply to a [`trash_listing`].
 pub(crate) fn trash_entries(reply: AdminReply) -> Vec<TrashEntry> {
+    trash_page(reply).entries
+}
+
+fn trash_page(reply: AdminReply) -> TrashPage {
     match reply {
         AdminReply::Trash(reply) => match *reply {
-            TrashReply::Page(page) => page.entries,
+            TrashReply::Page(page) => page,
             other => panic!("unexpected reply to a listing of the trash: {other:?}"),
         },
         other => panic!("unexpected reply to a listing of the trash: {other:?}"),
@@ -89,25 +97,36 @@ pub(crate) fn audit_of(name: &str) -> AdminRequest {
     }))
 }
 
-/// Whether the reply to an [`audit_of`] has an entry of `action` that may have taken effect.
-pub(crate) fn is_audited(reply: &AdminReply, action: &str) -> bool {
-    let AdminReply::Access(reply) = reply else {
-        panic!("unexpected reply to a request for the audit log: {reply:?}");
-    };
-    let AccessReply::Audit(page) = &**reply else {
-        panic!("unexpected reply to a request for the audit log: {reply:?}");
-    };
-    let mut entries = page.entries.iter().map(|(_, entry)| entry);
-    entries.any(|entry| entry.action == action && entry.result != AuditResult::Refused)
+/// The page in the reply to a request for the audit log.
+pub(crate) fn audit_page(reply: AdminReply) -> AuditAnswer {
+    match reply {
+        AdminReply::Access(reply) => match *reply {
+            AccessReply::Audit(page) => page,
+            other => panic!("unexpected reply to a request for the audit log: {other:?}"),
+        },
+        other => panic!("unexpected reply to a request for the audit log: {other:?}"),
+    }
+}
+
+/// The actions in `page` on the disk `name` that may have taken effect.
+pub(crate) fn actions_on(name: &str, page: AuditAnswer) -> BTreeSet<String> {
+    let entries = page.entries.into_iter().map(|(_, entry)| entry);
+    let own = entries.filter(|it| it.target == name && it.result != AuditResult::Refused);
+    own.map(|entry| entry.action).collect()
 }
 
 impl Cluster {
-    /// Whether any node has been told of a pool that makes the cluster purge early.
-    pub(super) fn has_full_pool(&self) -> bool {
-        self.nodes().iter().any(|(_, node)| {
-            let view = node.groups().directory().view();
-            (view.state.stores.iter()).any(|row| row.used_percent > FULL_PERCENT)
-        })
+    /// The fill level of the fullest running pool, rounded down. It asks the stores, as an early
+    /// purge does: the level in the cluster's state may be off by two points.
+    pub(super) fn fullest_pool_percent(&self) -> u64 {
+        let nodes = self.nodes().into_iter();
+        let stores = nodes.flat_map(|(index, node)| self.stores_of(index, &node));
+        let running = stores.filter(|store| store.journal().is_stopped().is_none());
+        let levels = running.map(|store| {
+            let space = store.space();
+            space.used_bytes() * 100 / (space.used_bytes() + space.available_bytes).max(1)
+        });
+        levels.max().unwrap_or(0)
     }
 
     /// Whether any node has been told of a disk in the trash, or of one that clones keep.
@@ -160,10 +179,20 @@ impl Console {
     }
 
     pub(super) async fn list_trash(&self, filter: TrashFilter) -> Option<Vec<TrashEntry>> {
-        match self.ask(&trash_listing(filter)).await {
-            Answer::Done(reply) => Some(trash_entries(reply)),
-            Answer::Refused(RefusalKind::NEEDS_UPGRADE) => Some(Vec::new()),
-            Answer::Refused(_) | Answer::Unknown => None,
+        let (mut entries, mut after) = (Vec::new(), None);
+        loop {
+            let filter = filter.clone();
+            let request = trash_request(TrashRequest::List { filter, after });
+            let page = match self.ask(&request).await {
+                Answer::Done(reply) => trash_page(reply),
+                Answer::Refused(RefusalKind::NEEDS_UPGRADE) => TrashPage::default(),
+                Answer::Refused(_) | Answer::Unknown => return None,
+            };
+            entries.extend(page.entries);
+            after = page.next;
+            if after.is_none() {
+                return Some(entries);
+            }
         }
     }
 
@@ -175,9 +204,22 @@ impl Console {
         Some(())
     }
 
-    /// Whether the audit log has an entry of `action` for the disk `name`.
-    pub(super) async fn has_audited(&self, name: &str, action: &str) -> Option<bool> {
-        let reply = self.ask(&audit_of(name)).await.done()?;
-        Some(is_audited(&reply, action))
+    /// The audited actions on the disk `name` that may have taken effect. It reads the whole log,
+    /// since under small limits a filter costs a round trip for every two entries.
+    pub(super) async fn audited_actions(&self, name: &str) -> Option<BTreeSet<String>> {
+        let mut actions = BTreeSet::new();
+        let mut query = AuditQuery {
+            limit: AUDIT_PAGE_MAX,
+            ..AuditQuery::default()
+        };
+        loop {
+            let request = AdminRequest::Access(AccessRequest::Audit(query.clone()));
+            let page = audit_page(self.ask(&request).await.done()?);
+            query.before = page.next;
+            actions.extend(actions_on(name, page));
+            if query.before.is_none() {
+                return Some(actions);
+            }
+        }
     }
 }

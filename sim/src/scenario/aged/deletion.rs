@@ -7,7 +7,7 @@ use std::time::Duration;
 use hedgerow_protocol::{DiskRecord, TrashFilter};
 
 use super::workload::Workload;
-use crate::scenario::deletions::{Disposal, EARLY_PURGE, undelete_of};
+use crate::scenario::deletions::{Disposal, EARLY_PURGE, FULL_PERCENT, undelete_of};
 use crate::scenario::requests::Answer;
 use crate::scenario::run::nanoseconds;
 use crate::scenario::trash::ORACLE;
@@ -25,7 +25,7 @@ pub(super) async fn round_trip(workload: &Workload, record: &DiskRecord) -> bool
     loop {
         let listed = console.list_trash(TrashFilter::Disk(disk)).await;
         match listed.as_deref() {
-            Some([entry]) if !cluster.has_full_pool() => {
+            Some([entry]) if cluster.fullest_pool_percent() <= FULL_PERCENT => {
                 console.ask(&undelete_of(entry, record.name.clone())).await;
             }
             Some([_]) if cluster.world().now_ns() >= give_up_ns => {
@@ -46,7 +46,7 @@ pub(super) async fn round_trip(workload: &Workload, record: &DiskRecord) -> bool
         workload.pause().await;
     }
     // An entry that is never written ends the run for lack of progress.
-    while console.has_audited(&record.name, EARLY_PURGE).await != Some(true) {
+    while (console.audited_actions(&record.name).await).is_none_or(|it| !it.contains(EARLY_PURGE)) {
         console.note("the aged disk has left the trash without an audited early purge".into());
         workload.pause().await;
     }

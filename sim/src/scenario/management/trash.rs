@@ -25,7 +25,7 @@ pub(super) fn deletion(record: &DiskRecord) -> AdminRequest {
     }))
 }
 
-/// What `role` sees of the trash. Nothing below its feature level.
+/// The first page of what `role` sees of the trash. Nothing below its feature level.
 async fn entries(caller: &Caller, role: Role) -> Vec<TrashEntry> {
     let answer = caller.insist(role, trash_listing(TrashFilter::All)).await;
     answer.map(trash_entries).unwrap_or_default()

@@ -1,7 +1,7 @@
 //! Watches the entries of the trash, and judges each that leaves it unasked.
 //!
 //! Oracle `trash`: such an entry has expired after its trash time, or was purged early while a pool
-//! was past 80 %. The audit log says which.
+//! was past 80 %. The operator of erasure coding may also have purged it. The audit log says which.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use hedgerow_protocol::TrashFilter;
 
 use super::workload::Workload;
-use crate::scenario::deletions::{EARLY_PURGE, EXPIRY};
+use crate::scenario::deletions::{EARLY_PURGE, EXPIRY, FULL_PERCENT, PURGE};
 use crate::scenario::plan::Plan;
 use crate::scenario::run::nanoseconds;
 use crate::scenario::survival::with_nested;
@@ -17,6 +17,8 @@ use crate::world::FaultAction;
 
 /// Covers the clocks that count as equal, and the drift of a peer's reading.
 const SLACK: Duration = Duration::from_secs(4);
+/// Pools are sampled, so the cluster may have seen one a little fuller than it is seen here.
+const NEARLY_FULL_PERCENT: u64 = FULL_PERCENT - 2;
 /// Between two listings of the trash.
 const LIST_PAUSE_MS: u64 = 1_500;
 
@@ -36,7 +38,7 @@ pub(super) struct Departure {
     stay: Stay,
     /// When the entry was first missed.
     missed_ns: u64,
-    /// When a pool was last reported as full before that.
+    /// When a pool was last seen full before that.
     full_ns: Option<u64>,
 }
 
@@ -69,7 +71,7 @@ pub(super) fn skew(plan: &Plan) -> Duration {
 /// Notes that the entry of `stay` is gone.
 pub(super) fn miss(workload: &Workload, stay: Stay) {
     let missed_ns = workload.now_ns();
-    let is_full = workload.cluster.has_full_pool();
+    let is_full = workload.cluster.fullest_pool_percent() >= NEARLY_FULL_PERCENT;
     workload.with(|state| {
         state.departures.push(Departure {
             stay,
@@ -82,7 +84,7 @@ pub(super) fn miss(workload: &Workload, stay: Stay) {
 /// Runs for the rest of the run, and sends nothing.
 pub(super) async fn watch_pools(workload: Arc<Workload>) {
     loop {
-        if workload.cluster.has_full_pool() {
+        if workload.cluster.fullest_pool_percent() >= NEARLY_FULL_PERCENT {
             let now_ns = workload.now_ns();
             workload.with(|state| state.full_ns = Some(now_ns));
         }
@@ -116,14 +118,12 @@ pub(super) async fn look(workload: &Workload) -> Option<()> {
 pub(super) async fn judge(workload: &Workload) -> Option<()> {
     let skew = skew(workload.cluster.plan());
     while let Some(departure) = workload.with(|state| state.departures.last().cloned()) {
-        let (stay, mut audited) = (&departure.stay, Vec::new());
-        for action in [EXPIRY, EARLY_PURGE] {
-            if workload.console.has_audited(&stay.name, action).await? {
-                audited.push(action);
-            }
-        }
-        let allowed = departure.allowed_actions(skew);
-        match allowed.iter().find(|action| audited.contains(action)) {
+        let stay = &departure.stay;
+        let audited = workload.console.audited_actions(&stay.name).await?;
+        let mut allowed = departure.allowed_actions(skew);
+        // `erasure::give_way` purges coded entries whose fragments have too few nodes left.
+        allowed.extend(workload.cluster.plan().has_erasure().then_some(PURGE));
+        match allowed.iter().copied().find(|it| audited.contains(*it)) {
             Some(action) => workload.count(action),
             None => workload.fail(format!(
                 "{} is not in the trash {:?} after its deletion, though no operator has purged it\n  \

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use crate::scenario::{Class, Plan, step_coverage};
+use hedgerow_env::Knob;
+
+use crate::scenario::{Class, Plan, run_plan, step_coverage};
+use crate::world::Recording;
 
 #[test]
 fn about_one_seed_in_four_has_the_trash_and_any_can() {
@@ -19,9 +22,8 @@ fn the_default_seeds_have_it_with_full_pools_clones_and_tenants() {
     assert!(plans.iter().any(|plan| plan.management));
 }
 
-#[test]
-fn without_faults_every_kind_of_step_succeeds() {
-    let plan = Plan {
+fn faultless() -> Plan {
+    Plan {
         seed: 1,
         nodes: 3,
         shards: 2,
@@ -29,9 +31,22 @@ fn without_faults_every_kind_of_step_succeeds() {
         safety: Duration::from_secs(60),
         trash: true,
         ..Plan::plain()
-    };
+    }
+}
+
+#[test]
+fn entries_beyond_the_first_page_are_not_taken_for_purged() {
+    let mut plan = faultless();
+    for knob in [Knob::RootAnswer, Knob::AuditPage] {
+        plan.knobs.insert(knob, knob.least());
+    }
+    assert_eq!(run_plan(&plan, Recording::HashOnly, false).verdict, Ok(()));
+}
+
+#[test]
+fn without_faults_every_kind_of_step_succeeds() {
     let steps = "delete-disk delete-share delete-bucket force undelete undelete-as undelete-clone \
                  read-clone read-snapshot skip-trash purge leave bar-host undelete-at-rest \
                  trash.expire";
-    step_coverage::check(plan, "trash workload", steps);
+    step_coverage::check(faultless(), "trash workload", steps);
 }

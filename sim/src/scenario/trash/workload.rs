@@ -27,7 +27,7 @@ pub(super) struct State {
     pub(super) departures: Vec<Departure>,
     /// The volumes that stay in the trash until the run is judged.
     pub(super) left: Vec<Trashed>,
-    /// When a pool was last reported as full enough for an early purge.
+    /// When a pool was last seen full enough for an early purge.
     pub(super) full_ns: Option<u64>,
     /// How often each kind of step has succeeded.
     pub(super) counts: BTreeMap<&'static str, u64>,
