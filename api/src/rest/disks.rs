@@ -8,7 +8,6 @@ use std::pin::pin;
 use std::time::Duration;
 
 use axum::Json;
-use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hedgerow_admin::{
     AdminError, BlockedCommand, Diagnosis, Disk, DiskChange, DiskCopies, DiskDetails, DiskFilter,

@@ -296,7 +296,7 @@ async fn revert_disk(
         // The attempt reports that, unless it repeats an earlier answer.
         Err(_) => Vec::new(),
     };
-    let reverting = request.once(caller, |attempt| async move {
+    let reverting = request.once(caller, move |attempt| async move {
         let (client, name) = (&attempt.client, path.name.as_str());
         let snapshot = client.find_snapshot(name, &path.snapshot).await?;
         check_seen(client, &snapshot)?;

@@ -35,7 +35,7 @@ use hedgerow_protocol::{
 use tokio::sync::Notify;
 
 use crate::root::RootMachine;
-use crate::shard::{ShardMachine, garbage, moving, query, split, usage};
+use crate::shard::{ShardMachine, copies, garbage, moving, query, split, usage};
 use crate::{GroupReplica, Leadership, ProposeError, StateError, View, root};
 
 use proposals::{Proposals, RootKind, ShardKind};
@@ -487,9 +487,7 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
         } => query::look_up(view, index, container, &layers, first_block, blocks),
         ShardRequest::Names { store: _, names } => query::names(view, &names),
         ShardRequest::LiveGrains(names) => query::trimmed(view, &names),
-        ShardRequest::Containers { .. } => Ok(ShardReply::Refused(ShardRefusal::Malformed {
-            reason: "ask for the containers of a disk page by page".into(),
-        })),
+        ShardRequest::Containers { .. } => Ok(ask_by_pages()),
         ShardRequest::ContainersAfter {
             family,
             disk,
@@ -529,10 +527,8 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
             family,
             disk,
             after,
-        } => crate::shard::copies::page(view, family, disk, after),
-        ShardRequest::StoreCopies(family, disk, after) => {
-            crate::shard::copies::page_by_store(view, family, disk, after)
-        }
+        } => copies::page(view, family, disk, after),
+        ShardRequest::StoreCopies(family, disk, at) => copies::by_store(view, family, disk, at),
         ShardRequest::History(query) => crate::shard::history::answer(view, index, &query),
         ShardRequest::Rows(query) => crate::shard::partition::answer(view, &query),
         ShardRequest::Dedup(query) => crate::shard::dedup::answer(view, &query),
@@ -547,6 +543,11 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
         | ShardRequest::Heat(_)
         | ShardRequest::Pull { .. } => unreachable!("answered before"),
     }
+}
+
+fn ask_by_pages() -> ShardReply {
+    let reason = "ask for the containers of a disk page by page".into();
+    ShardReply::Refused(ShardRefusal::Malformed { reason })
 }
 
 /// Runs `ask` on the local state as it is: for the drivers of a leader, whose proposals are

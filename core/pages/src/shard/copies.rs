@@ -40,7 +40,7 @@ pub(crate) fn page(
 }
 
 /// Answers `StoreCopies`.
-pub(crate) fn page_by_store(
+pub(crate) fn by_store(
     view: &dyn View,
     family: FamilyId,
     disk: VirtualDiskId,

@@ -14,6 +14,7 @@ use super::session::Session;
 use super::workload::Workload;
 use super::{nfs4, operator, overtaking, reading, sparse, writing};
 use crate::oracles::trees::{File, Tree, is_within};
+use crate::scenario::deletions::Disposal;
 use crate::scenario::requests::any;
 
 const PAUSE_MS_MAX: u64 = 300;
@@ -132,7 +133,7 @@ pub(super) async fn change(
     }
     if is_version_4 && session.has_strays {
         // A copy may yet undo a later change, and the model has no loose attributes or names.
-        operator::delete(session.workload, session.view.share).await;
+        operator::delete(session.workload, session.view.share, Disposal::Purge).await;
         return None;
     }
     if let Some(path) = created.filter(|_| is_version_4) {

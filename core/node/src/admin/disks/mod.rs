@@ -31,7 +31,7 @@ use hedgerow_net::{GroupClient, Peer};
 use hedgerow_pages::root::DESCRIPTION_BYTES_MAX;
 use hedgerow_protocol::{
     AdminReply, DEFAULT_CONTAINER_BYTES, DiskOptions, DiskRecord, DiskReport, DiskTenancy,
-    DiskView, NewDisk, NodeRecord, NodeState, Policy, RefusalKind, Roles, RootCommand, RootRefusal,
+    DiskView, NewDisk, NodeRecord, NodeState, Policy, RefusalKind, Roles, RootCommand,
     TAG_DATA_CENTRES, TAG_DISK_ANCESTRY, TAG_DISK_REPLICATION, TAG_DISK_SHARE, TAG_DISK_TENANCY,
     TenancyCommand, Topology, check_disk_name,
 };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hedgerow_admin::{BlockedCommand, DeleteOptions, ErrorCode};
-use hedgerow_protocol::{AdminRequest, SnapshotRequest};
+use hedgerow_protocol::{AdminReply, AdminRequest, SnapshotRequest};
 use serde_json::json;
 
 use super::{Host, code, create, form, names, read, snapshot, volumes, write};
@@ -46,10 +46,14 @@ async fn the_request_of_an_older_command_line_takes_the_snapshot_too() {
     let admin = n1.admin();
     create(&admin, "a").await;
     let old = snapshot(&admin, "a", "old").await;
+    let shown = n1.node.admin(AdminRequest::ShowDisk { name: "a".into() });
+    let AdminReply::Disk(view) = shown.await else {
+        panic!("the disk is not shown");
+    };
     let request = SnapshotRequest::Revert {
         nonce: 1,
         snapshot: old.reference(),
-        generation: admin.find_disk("a").await.unwrap().generation,
+        generation: view.record.generation,
     };
     let reply = n1.node.admin(AdminRequest::Snapshots(request)).await;
     assert_eq!(names(&admin, "a").await.len(), 2, "{reply:?}");

@@ -243,7 +243,11 @@ pub(in crate::root) fn add_ancestries(
 /// [`StateError`].
 pub fn flattens(view: &dyn View) -> Result<Vec<PendingFlatten>, StateError> {
     let mut found = Vec::new();
-    for (key, _) in rows::first(view, &[keys::FLATTEN], FLATTENS_MAX)? {
+    // Clones in the trash keep their rows, and must not take the places of those that can go on.
+    for (key, _) in rows::first(view, &[keys::FLATTEN], usize::MAX)? {
+        if found.len() == FLATTENS_MAX {
+            break;
+        }
         let disk = keys::disk_in(&key)?;
         let summary = Summary::read(view, disk)?;
         if let Some(disk) = live_disk(view, disk)?.filter(|_| !summary.ancestry.is_reverting) {
