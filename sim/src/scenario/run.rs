@@ -399,10 +399,7 @@ async fn phases(
     journal: &Journal,
 ) -> Result<(), Failure> {
     let (plan, service) = (&script.plan, script.service);
-    journal.begins(world, "formation");
-    let faults = shifted(&plan.formation, world.now_ns(), cluster);
-    world.schedule_at(unstruck::FORMATION, faults);
-    form(world, plan, cluster).await?;
+    form_under_faults(world, plan, cluster, journal).await?;
     agents.begin_safety();
     let operators = Operators::start(world, plan, cluster, agents);
     let repairs = Repairs::start(cluster, agents);
@@ -468,6 +465,18 @@ async fn phases(
         snapshots.read_all().await
     };
     take_away(cluster, agents, journal, image, read_workloads).await
+}
+
+async fn form_under_faults(
+    world: &World,
+    plan: &Plan,
+    cluster: &Cluster,
+    journal: &Journal,
+) -> Result<(), Failure> {
+    journal.begins(world, "formation");
+    let faults = shifted(&plan.formation, world.now_ns(), cluster);
+    world.schedule_at(unstruck::FORMATION, faults);
+    form(world, plan, cluster).await
 }
 
 /// The last phase, which may cost the cluster drives and nodes: incidents, an old image, or departures.

@@ -365,7 +365,7 @@ mod tests {
         new.options.protected = true;
         let needed = create_command(new).level();
         assert_eq!(needed, 2);
-        let refusal = RootRefusal::FeatureLevel {
+        let refusal = hedgerow_protocol::RootRefusal::FeatureLevel {
             needed,
             committed: 1,
         };
