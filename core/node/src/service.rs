@@ -150,15 +150,10 @@ impl NodeService {
             NodeRequest::Path(call) => self.path(*call).await,
             NodeRequest::Keyed(request) => self.keyed(request).await,
             NodeRequest::SecretsKey(request) => self.secrets_key(request).await,
-            NodeRequest::Kms(call) => {
-                let answer = crate::admin::answer_call(&self.env, self.running.proxy(), *call);
-                NodeReply::Kms(Box::pin(answer).await)
-            }
+            NodeRequest::Kms(call) => Box::pin(self.kms(*call)).await,
             NodeRequest::Heartbeat { .. } => NodeReply::Alive,
             NodeRequest::Vitals => self.vitals(),
-            NodeRequest::Health => NodeReply::Healthy {
-                damaged: self.running.damaged(),
-            },
+            NodeRequest::Health => self.healthy(),
             NodeRequest::FeatureLevel => NodeReply::FeatureLevel(self.feature_level()),
             NodeRequest::Exports => self.exports(None).await,
             NodeRequest::ExportsOf(names) => self.exports(Some(&names)).await,
@@ -181,6 +176,16 @@ impl NodeService {
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
             NodeRequest::ProbeTarget { target, step } => self.probe(*target, step).await,
             NodeRequest::Recovery(call) => Box::pin(self.recovery(*call)).await,
+        }
+    }
+
+    async fn kms(&self, call: hedgerow_protocol::KmsCall) -> NodeReply {
+        NodeReply::Kms(crate::admin::answer_call(&self.env, self.running.proxy(), call).await)
+    }
+
+    fn healthy(&self) -> NodeReply {
+        NodeReply::Healthy {
+            damaged: self.running.damaged(),
         }
     }
 

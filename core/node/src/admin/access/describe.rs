@@ -225,12 +225,11 @@ pub(in crate::admin) fn describe(request: &AdminRequest) -> Option<Description> 
         R::Alerts(request) => return request.describe().map(on_url),
         R::ListDisks | R::ShowDisk { .. } | R::ReportDisk { .. } | R::ReportDisks
         | R::Status | R::StatusInFull | R::ReportCluster | R::ReportHealth | R::ReportLevels
-        | R::ReportRefusedHosts
         | R::ReportSettings | R::ReportNode { .. } | R::RemoveNode { check_only: true, .. }
         | R::ReportSavings { .. } | R::ReportDrives { .. } | R::Paths(_) | R::ShareLocks(_)
         | R::Scrub { action: ScrubAction::Follow { .. } | ScrubAction::Latest, .. }
-        | R::ListShards | R::ShowSplit | R::Metrics(_) | R::WithErrorCodes { .. }
-        | R::Conditional { .. } => return None,
+        | R::ReportRefusedHosts | R::ListShards | R::ShowSplit | R::Metrics(_)
+        | R::WithErrorCodes { .. } | R::Conditional { .. } => return None,
     })
 }
 

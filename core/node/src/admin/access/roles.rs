@@ -88,17 +88,11 @@ fn allowed(request: &AdminRequest) -> Allowed {
         | R::ReportDrives { .. }
         | R::ListShards
         | R::ShowSplit => Allowed::Viewers,
-        R::Scrub { action, .. } => match action {
-            ScrubAction::Start { .. } => Allowed::Operators,
-            ScrubAction::Follow { .. } | ScrubAction::Latest => Allowed::Viewers,
-        },
+        R::Scrub { action, .. } => allowed_scrub(action),
         R::SetDraining { .. } | R::SetMaintenance { .. } | R::SplitShard { .. } => {
             Allowed::Operators
         }
-        R::ChangePool { change, .. } => match change {
-            PoolChange::Drain | PoolChange::CancelDrain => Allowed::Operators,
-            _ => Allowed::Admins,
-        },
+        R::ChangePool { change, .. } => allowed_pool_change(change),
         R::RemoveNode { check_only, .. } => match check_only {
             true => Allowed::Viewers,
             false => Allowed::Admins,
@@ -130,6 +124,20 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Kms(request) => allowed_kms(request),
         R::Alerts(request) => allowed_webhook(request),
         R::AlertLog(request) => allowed_alert_log(request),
+    }
+}
+
+fn allowed_scrub(action: &ScrubAction) -> Allowed {
+    match action {
+        ScrubAction::Start { .. } => Allowed::Operators,
+        ScrubAction::Follow { .. } | ScrubAction::Latest => Allowed::Viewers,
+    }
+}
+
+fn allowed_pool_change(change: &PoolChange) -> Allowed {
+    match change {
+        PoolChange::Drain | PoolChange::CancelDrain => Allowed::Operators,
+        _ => Allowed::Admins,
     }
 }
 

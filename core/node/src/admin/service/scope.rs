@@ -161,14 +161,12 @@ impl AdminService {
             R::ResizeSeenDisk { disk, .. } => self.lookup.entry_for(owner, *disk).await.map(drop),
             R::SetDiskOptions { disk, revision, .. }
             | R::SetPolicy(SetPolicy { disk, revision, .. }) => {
-                // The root applies it only at `revision`, which must not be that of a later owner.
-                let is_ahead = *revision > self.lookup.entry_for(owner, *disk).await?.revision;
-                (!is_ahead).then_some(()).ok_or(changed_meanwhile("disk"))
+                let entry = self.lookup.entry_for(owner, *disk).await?;
+                check_revision(*revision, entry.revision)
             }
             R::AdmitClients { disk, .. } => {
                 self.lookup.entry_for(owner, *disk).await?;
-                let text = "only an operator can admit the hosts of a deleted disk";
-                Err(AdminError::Refused(RefusalKind::FORBIDDEN, text.into()))
+                Err(only_operators_admit())
             }
             R::ReportSavings { disk: None }
             | R::Status
@@ -206,4 +204,17 @@ impl AdminService {
             | R::WithErrorCodes { .. } => Err(forbidden()),
         }
     }
+}
+
+/// The root applies a change only at the revision that it `names`, which must not be that of a
+/// later owner.
+fn check_revision(names: u64, present: u64) -> Result<(), AdminError> {
+    (names <= present)
+        .then_some(())
+        .ok_or(changed_meanwhile("disk"))
+}
+
+fn only_operators_admit() -> AdminError {
+    let text = "only an operator can admit the hosts of a deleted disk";
+    AdminError::Refused(RefusalKind::FORBIDDEN, text.into())
 }
