@@ -36,6 +36,7 @@ mod encryption;
 mod erasure;
 mod failure;
 mod fault_kinds;
+mod fault_times;
 mod feature_levels;
 mod features;
 mod files;

@@ -12,8 +12,8 @@ use hedgerow_protocol::{RootCommand, RootOutcome};
 use crate::oracles;
 use crate::oracles::copies::PATIENCE;
 use crate::world::{
-    CallLog, Chronicle, Coverage, DiskFaults, FaultAction, Ledger, NodeIndex, Recording, Strike,
-    TimedFault, TraceEvent, TraceSummary, World, WorldConfig, run_in_world,
+    CallLog, Chronicle, Coverage, Ledger, NodeIndex, Recording, Strike, TimedFault, TraceEvent,
+    TraceSummary, World, WorldConfig, run_in_world,
 };
 
 use super::abandonment;
@@ -27,6 +27,7 @@ use super::convergence::converge;
 use super::departures;
 use super::erasure::{self, Coding};
 use super::failure::{Failure, FailureKind};
+use super::fault_times::{heal, shifted};
 use super::files::Files;
 use super::formation::form;
 use super::healing;
@@ -691,45 +692,6 @@ async fn strike(
         }
     }
     Ok(image)
-}
-
-/// The faults at their true times. The initiators' machine is on every side of a partition, and has faults of its own
-/// ([`client_links`](super::client_links)).
-fn shifted(faults: &[TimedFault], began_ns: u64, cluster: &Cluster) -> Vec<TimedFault> {
-    let shift = |fault: &TimedFault| {
-        let mut action = fault.action.clone();
-        if let FaultAction::Partition(groups) = action.innermost_mut() {
-            for group in groups {
-                group.push(cluster.machine());
-            }
-        }
-        for machine in action.machines_mut() {
-            if *machine == NodeIndex::INITIATORS {
-                *machine = cluster.machine();
-            }
-        }
-        TimedFault {
-            at_ns: began_ns + fault.at_ns,
-            action,
-        }
-    };
-    faults.iter().map(shift).collect()
-}
-
-/// Ends every fault and starts every node.
-fn heal(world: &World, plan: &Plan, cluster: &Cluster) {
-    additions::start_due(cluster, &plan.additions, u64::MAX);
-    world.end_all_standing();
-    world.guard_images(Some(Arc::new(|_| false)));
-    world.reset_links();
-    for index in cluster.indexes() {
-        world.set_disk_faults(index, DiskFaults::default());
-        // A crash that is still armed never comes.
-        world.disarm_crash(index);
-        world.set_drift(index, plan.drift(index));
-        world.resume(index);
-        cluster.start_again(index);
-    }
 }
 
 /// Waits until clients succeed again, `wanted` times; for zero, until the listed operations ended. Some nodes may stay

@@ -19,6 +19,7 @@ use crate::scenario::operations::Op;
 use crate::scenario::residences::Flash;
 use crate::scenario::{OperatorAction, OperatorOp, Split};
 use crate::world::{Crash, DiskIndex, LinkRules, NodeStatus};
+use crate::world::{DiskFaults, FaultAction};
 
 const FIRST: NodeIndex = NodeIndex(0);
 const SECOND_NS: u64 = 1_000_000_000;
