@@ -32,7 +32,8 @@ impl Forecast {
         let (own, foreign): (Vec<&(&str, Candidate<'_>)>, Vec<_>) =
             (backups.iter()).partition(|(_, it)| rule.may_delete(it.made_by));
         let next = Candidate {
-            taken_ms: now_ms,
+            // The clock here may be behind the one that dates the backups.
+            taken_ms: (own.iter().map(|it| it.1.taken_ms)).fold(now_ms, u64::max),
             is_good: true,
             is_whole: true,
             made_by: rule.made_by.as_deref(),

@@ -385,7 +385,7 @@ step("a deleted disk is undeleted under another name, and a purge needs the name
   await button("Undelete").click();
   await loaded(page, "undeleted");
   await button("Delete").click();
-  await dialog.getByText("to the trash, for up to").waitFor();
+  await dialog.getByText("or less if a pool is over").waitFor();
   await keyboard.type("undeleted");
   await button("Delete disk").click();
   await page.getByText("You can undelete it under Trash until").waitFor();

@@ -32,7 +32,8 @@ export function DeletionOutcome({ subject }) {
   const keptMs = hasTrash ? data.settings.trash_time_ms : 0;
   let text = `This deletes ${subject}.`;
   if (keptMs) {
-    text = `This moves ${subject} to the trash, for up to ${duration(keptMs / 1000)}.`;
+    const time = `${duration(keptMs / 1000)}, or less if a pool is over 80\u00a0% full`;
+    text = `This moves ${subject} to the trash, for ${time}.`;
   } else if (data && isTenant) {
     text = `This moves ${subject} to the trash, for the time that your provider has set.`;
   } else if (data || hasCode(error, "needs_upgrade")) {

@@ -80,6 +80,7 @@ export function Trash() {
         <//>`
       : table("Trash", items, ({ id }) => id, [
           { title: "Name", cell: ({ name, description }) => twoLines(name, description) },
+          { title: "Id", kind: "number", cell: ({ id }) => String(id) },
           { title: "Kind", cell: (entry) => capitalise(noun(entry)) },
           items.some(({ tenant }) => tenant) &&
             may("view") && { title: "Tenant", cell: ({ tenant }) => tenant ?? "None" },
@@ -90,7 +91,7 @@ export function Trash() {
           may("provision") && { title: "Actions", kind: "actions", cell: actions },
         ]);
   return html`<${Page} title="Trash"
-    summary="What is here still takes space. A pool that is 80 % full purges it early.">
+    summary="What is here still takes space. A pool that is 80\u00a0% full purges it early.">
     <${Card}><${Loaded} resource=${entries}>${list}<//>${entries.pager}<//>
   <//>`;
 }

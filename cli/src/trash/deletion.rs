@@ -4,7 +4,7 @@
 //! cluster has made an entry.
 
 use clap::Args;
-use hedgerow_admin::{AdminError, DeleteOptions, Deleted, ErrorCode};
+use hedgerow_admin::{AdminError, DeleteOptions, Deleted, ErrorCode, USED_PERCENT_WARNING};
 use hedgerow_protocol::LEVEL_SAFE_DEFAULTS;
 
 use super::{undelete_command, whole_seconds};
@@ -72,6 +72,9 @@ impl DeleteFlags {
     /// Says on standard error whether, how and until when the deletion of `name` can be undone.
     pub(crate) fn print_notice(self, session: &Session, name: &str, deleted: &Deleted) {
         let notice = match &deleted.trash {
+            Some(entry) if entry.expires_at == entry.deleted_at => {
+                format!("{name} is purged within seconds, because trash-time is 0")
+            }
             Some(entry) => format!(
                 "{name} is in the trash until {}; to bring it back, run `{}`",
                 whole_seconds(&entry.expires_at),
@@ -105,7 +108,8 @@ fn fate(subject: &str, kept_ms: Option<u64>) -> String {
     match kept_ms {
         Some(0) => format!("This destroys {subject}, and cannot be undone."),
         Some(ms) => format!(
-            "This moves {subject} to the trash, which keeps it for up to {}.",
+            "This moves {subject} to the trash, which keeps it for {}, or less if a pool is over \
+             {USED_PERCENT_WARNING} % full.",
             duration::text(ms)
         ),
         None => format!("This moves {subject} to the trash, for the time that the cluster sets."),

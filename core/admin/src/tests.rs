@@ -221,7 +221,7 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
         extensions: Extensions::default(),
     });
     let added = json!({
-        "protected": true, "protected_by_tenant": false,
+        "protected": true, "protected_by_tenant": false, "etag": "\"f6394921d82c7783\"",
         "used_bytes": 8192, "stored_bytes": null, "attached_to": ["a"],
         "clients": [{"name": "iqn.host", "node": "a"}], "refused_clients": ["iqn.old"],
         "warnings": [], "data_centres": [], "health": null, "replication": null,

@@ -139,7 +139,10 @@ fn only_entry(mut found: Vec<TrashedDisk>, wanted: &str) -> Result<TrashedDisk, 
         return Err(AdminError::new(ErrorCode::Invalid, message));
     }
     found.pop().ok_or_else(|| {
-        let message = format!("the trash has no entry {wanted}; `hedgerow trash list` shows them");
+        let message = format!(
+            "the trash has no entry {wanted}; `hedgerow trash list` shows what it has, and \
+             `hedgerow audit` what has expired or was purged"
+        );
         AdminError::new(ErrorCode::NotFound, message)
     })
 }
@@ -180,7 +183,14 @@ impl AdminClient {
         let disk = match self.find_disk(&seen.name).await {
             Ok(disk) if disk.id == seen.id => disk,
             Err(error) if error.code != ErrorCode::NotFound => return Err(error),
-            _ => return Ok(Deleted::default()),
+            // It is gone, or is another tenant's: the node knows which.
+            _ => {
+                let (name, disk) = (seen.name.clone(), VirtualDiskId(seen.id));
+                let (bucket, force) = (BucketRef { name, disk }, false);
+                let request = BucketRequest::Delete { bucket, force };
+                let deleting = self.call(AdminRequest::Buckets(request));
+                return deleting.await.map(|_| Deleted::default());
+            }
         };
         let request = TrashRequest::DeleteBucket(deletion(&disk, options));
         Box::pin(self.request_deletion(request, &disk, options.force)).await

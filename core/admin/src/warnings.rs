@@ -29,7 +29,7 @@ fn hold_warnings<'a>(disk: &str, holds: impl Iterator<Item = (&'a str, &'a str)>
             (_, 0) => format!("snapshots {}", named.join(", ")),
             (_, more) => format!("snapshots {} and {more} more", named.join(", ")),
         };
-        format!("deleting {disk} destroys its {which}, held by {hold}")
+        format!("deleting {disk} also deletes its {which}, held by {hold}")
     };
     let mut warnings: Vec<String> = by_hold.iter().take(HOLDS_NAMED_MAX).map(warning).collect();
     if by_hold.len() > HOLDS_NAMED_MAX {
@@ -135,8 +135,8 @@ mod tests {
     fn each_hold_is_named_once_with_its_first_snapshots() {
         let audit = ["a", "b", "c", "d", "e"].map(|snapshot| ("audit", snapshot));
         let expected = [
-            "deleting db destroys its snapshots a, b, c and 2 more, held by audit",
-            "deleting db destroys its snapshot b, held by legal",
+            "deleting db also deletes its snapshots a, b, c and 2 more, held by audit",
+            "deleting db also deletes its snapshot b, held by legal",
         ];
         let holds = audit.into_iter().chain([("legal", "b")]);
         assert_eq!(hold_warnings("db", holds), expected);

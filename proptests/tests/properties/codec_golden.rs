@@ -79,7 +79,7 @@ macro_rules! for_each_kind {
             hedgerow_protocol::MemberIdentity,
             hedgerow_protocol::AlertRecord, hedgerow_protocol::SilenceRecord,
             hedgerow_protocol::HostLogins, hedgerow_protocol::HostLoginsEdit,
-            hedgerow_protocol::HostCertificateRecord)
+            hedgerow_protocol::HostCertificateRecord, hedgerow_protocol::TrashRecord)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {
         $(for_each_kind!(# $action $arguments $type);)+

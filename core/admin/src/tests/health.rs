@@ -113,6 +113,7 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
         "used_bytes": 100, "available_bytes": 700, "used_percent": 12, "file_system_bytes": 1000,
         "suspect": null, "flash": null, "space": null, "scrub": null, "draining": false,
         "system": true, "containers": null, "warning_percent": 80,
+        "etag": "\"4fb896f4279dee9c\"",
     });
     assert_eq!(status["pools"].take()[0], pool);
     assert_eq!(status["outlook"].take()["usable_capacity_bytes"], 800);

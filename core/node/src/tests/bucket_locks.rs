@@ -111,8 +111,8 @@ async fn a_tenant_is_refused_and_an_operator_is_warned_and_audited() {
     let reverted = admin.revert_to(&empty, None).await.unwrap();
     assert!(reverted.warnings.contains(&warnings[0]));
     assert!(!has_object(&n2, "worm").await);
-    admin.set_hold(&empty, "audit", true).await.unwrap();
-    let hold = "deleting worm destroys its snapshot empty, held by audit";
+    acme.set_hold(&empty, "audit", true).await.unwrap();
+    let hold = "deleting worm also deletes its snapshot empty, held by audit";
     assert_eq!(acme.deletion_warnings("worm").await, [hold]);
     acme.delete_bucket(&worm, true).await.unwrap();
 

@@ -168,7 +168,7 @@ async fn deleting_standbys_is_refused_for_protection_and_for_holds() {
     let held = snapshot(&admin, "db", "evidence").await;
     admin.set_hold(&held, "audit", true).await.unwrap();
     let seen = admin.show_mirror("db").await.unwrap();
-    let warning = "deleting db destroys its snapshot evidence, held by audit";
+    let warning = "deleting db also deletes its snapshot evidence, held by audit";
     assert_eq!(admin.mirror_deletion_warnings(&seen).await, [warning]);
 
     let service = fra.service();

@@ -37,7 +37,7 @@ pub(super) async fn work(workload: Arc<Workload>) {
         Some(_) => vec![vec![DISK]],
         None => vec![vec![DISK], vec![Member::Share, Member::Bucket]],
     };
-    if members.len() > 1 && workload.random("trash time", 0).chance(1, ONE_IS_SHORT_OF) {
+    if members.len() > 1 && (workload.cluster.plan().seed).is_multiple_of(ONE_IS_SHORT_OF) {
         workload.set_trash_time(SHORT_TIME).await;
     }
     let mut operators = Vec::new();

@@ -180,6 +180,11 @@ impl Disks {
             return self.propose_deletion(&deletion.name, plain).await;
         }
         if !entry.options.is_bucket() {
+            if !deletion.force
+                && let Some(client) = self.holders.stalled_client(&entry).boxed().await
+            {
+                return Err(in_use(&entry.record.name, &format!("in use by {client}")));
+            }
             let is_kept = level >= LEVEL_SAFE_DEFAULTS && !deletion.purge;
             (self.quiesce(entry.record, deletion.force, is_kept).boxed()).await?;
             return self.propose_deletion(&deletion.name, plain).await;

@@ -93,6 +93,28 @@ impl Disks {
         self.resize(owner, disk, seen, size_bytes).await
     }
 
+    /// The root refuses to shrink an attached disk, but a stalled node's attachment ends with its
+    /// lease. A disk of another size is left to the root, since this may be a retry.
+    async fn refuse_stalled_client(
+        &self,
+        owner: Option<TenantId>,
+        disk: VirtualDiskId,
+        from_bytes: u64,
+    ) -> Result<(), AdminError> {
+        let entry = self.lookup.entry_for(owner, disk).await?;
+        if entry.record.size_bytes == from_bytes
+            && let Some(client) = self.holders.stalled_client(&entry).await
+        {
+            let how = format!("in use by {client}");
+            return Err(crate::admin::holders::in_use(
+                &entry.record.name,
+                &how,
+                "shrunk",
+            ));
+        }
+        Ok(())
+    }
+
     /// With an `owner`, resizes the disk only if it is that tenant's.
     async fn resize(
         self: &Arc<Self>,
@@ -112,6 +134,9 @@ impl Disks {
             return Err(AdminError::invalid(
                 "to shrink a disk, ask a node with the role proxy",
             ));
+        }
+        if size_bytes < from_bytes {
+            Box::pin(self.refuse_stalled_client(owner, disk, from_bytes)).await?;
         }
         let answer_by = self.env.now() + ANSWER_TIMEOUT;
         loop {

@@ -5,7 +5,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_env::{Generation, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskEntry, DiskRecord, NodeReply, NodeRequest, NodeState, RefusalKind, Roles, Topology,
+    DiskEntry, DiskRecord, Liveness, NodeReply, NodeRequest, NodeState, RefusalKind, Roles,
+    Topology,
 };
 
 use super::Holders;
@@ -69,6 +70,24 @@ impl Holders {
         let sessions = self.sessions(&*self.cluster.known_topology().await).await;
         let open = sessions.open.into_iter().filter(|open| open.0 == disk);
         open.map(|(_, _, client)| client).collect()
+    }
+
+    /// A host that the root lists for `disk` at a node that does not answer, and that node's name.
+    /// The host resumes when the node does, so it counts as connected until the node has failed.
+    pub(in crate::admin) async fn stalled_client(&self, disk: &DiskEntry) -> Option<String> {
+        let cluster = self.groups.directory().view();
+        for node in &cluster.topology.nodes {
+            let Some((_, client)) = disk.clients.iter().find(|(at, _)| *at == node.node) else {
+                continue;
+            };
+            if cluster.liveness_of(node) != Liveness::Failed
+                && (self.cluster.ask_node(node, &NodeRequest::Clients).await).is_none()
+            {
+                let node = &node.name;
+                return Some(format!("{client} at node {node}, which does not answer"));
+            }
+        }
+        None
     }
 
     /// Refuses `change` while a host has a session with the disk.

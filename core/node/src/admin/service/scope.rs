@@ -165,8 +165,7 @@ impl AdminService {
                 check_revision(*revision, entry.revision)
             }
             R::AdmitClients { disk, .. } => {
-                self.lookup.entry_for(owner, *disk).await?;
-                Err(only_operators_admit())
+                (self.lookup.entry_for(owner, *disk).await).and(Err(only_operators_admit()))
             }
             R::ReportSavings { disk: None }
             | R::Status

@@ -136,8 +136,10 @@ impl Snapshots {
         }
         if disk.options.is_bucket() {
             self.guards.check_locks(caller, disk, "reverting").await?;
-        } else {
+        } else if disk.options.is_share() {
             self.holders.refuse_clients(record, "reverted").await?;
+        } else {
+            self.holders.await_release(record, "reverted").await?;
         }
         let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
         let keep_ms = view.state.settings.settings.trash_time_ms();

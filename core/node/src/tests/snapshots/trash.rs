@@ -58,6 +58,29 @@ async fn a_disk_in_use_needs_force_and_comes_back_with_every_acknowledged_write(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_host_whose_node_does_not_answer_still_keeps_its_disk_from_deletion_and_shrinking() {
+    let (cluster, [n1, _n2, n3]) = Cluster::of_three().await;
+    let (admin, on_n3) = (n1.admin(), volumes(&n3));
+    create(&admin, "db").await;
+    let host = Host::open(&on_n3, "db").await;
+    host.write(0, &[1]).await;
+    cluster.env.sleep(Duration::from_secs(5)).await;
+    n3.process.kill();
+    cluster.env.sleep(Duration::from_secs(20)).await;
+
+    let disk = admin.find_disk("db").await.unwrap();
+    let purge = DeleteOptions {
+        purge: true,
+        ..DeleteOptions::default()
+    };
+    let refused = admin.delete_disk_with(&disk, purge).await.unwrap_err();
+    assert_eq!(refused.code, ErrorCode::InUse);
+    assert!(refused.message.contains("does not answer"), "{refused}");
+    assert_eq!(code(admin.resize_disk(&disk, MIB).await), ErrorCode::InUse);
+    trashed(&admin, &disk, FORCE).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hold_needs_force_unless_it_is_a_backups_and_a_tenant_passes_none_of_the_providers() {
     let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
     let (acme, admin) = (tenant(&n1, "acme").await, n1.admin());

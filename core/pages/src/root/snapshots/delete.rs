@@ -169,14 +169,18 @@ pub(super) fn expire(
     Ok(snapshots_outcome(deleted))
 }
 
-/// Lets the snapshots expire whose time came while their disk was in the trash.
+/// Lets the snapshots whose time came while their disk was in the trash expire `later_ms` after it.
 pub(in crate::root) fn resume_expiry(
     state: &mut dyn Update,
     disk: VirtualDiskId,
+    later_ms: u64,
 ) -> Result<(), StateError> {
     for (key, _) in tables::rows(state, &keys::of_disk(keys::PAUSED_EXPIRY, disk))? {
         state.delete(&key)?;
-        rows::review_expiry(state, Some(keys::snapshot_in(&key)?))?;
+        if let Some(mut record) = rows::snapshot(state, keys::snapshot_in(&key)?)? {
+            record.expires = (record.expires).map(|at| WallTime(at.0.saturating_add(later_ms)));
+            rows::write_snapshot(state, &record)?;
+        }
     }
     Ok(())
 }

@@ -204,6 +204,8 @@ fn undelete(
     }
     let snapshot_bytes = check_undelete(state, &record, name)?;
 
+    let stay_ms_max = (rows::read(state, id.disk)?).map_or(0, |entry| entry.keep_ms);
+    let stay_ms_max = stay_ms_max.max(settings(state)?.trash_time_ms());
     rows::remove(state, id.disk)?;
     rows::note_undeleted(state, id)?;
     let is_renamed = record.name != name;
@@ -227,7 +229,8 @@ fn undelete(
     quota::add_disk(state, &record)?;
     quota::count_rows(state, &record)?;
     snapshots::quota::hand_over(state, &record, snapshot_bytes)?;
-    snapshots::resume_expiry(state, id.disk)?;
+    // Each keeps at least the time that it had left at the deletion.
+    snapshots::resume_expiry(state, id.disk, stay_ms_max)?;
     // A shard that read the disks and then the trash may have found it in neither.
     status::touch_policies(state, index)?;
     Ok(RootOutcome::Disk(record))
@@ -269,7 +272,7 @@ fn purge(state: &mut dyn Update, index: u64, id: TrashId) -> Result<RootOutcome,
 /// Removes what only a disk in the trash has, before it is destroyed.
 pub(super) fn release(state: &mut dyn Update, index: u64, record: &DiskRecord) -> Result<(), Stop> {
     rows::remove(state, record.disk)?;
-    snapshots::resume_expiry(state, record.disk)?;
+    snapshots::resume_expiry(state, record.disk, 0)?;
     snapshots::quota::count_for_clones(state, record)?;
     // The cluster state says whether there is any.
     Ok(status::touch(state, index)?)

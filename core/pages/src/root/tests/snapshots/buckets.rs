@@ -354,7 +354,8 @@ fn a_bucket_in_the_trash_keeps_its_totals_beside_a_successor_and_an_empty_one_sk
     let due = root.buckets(BucketQuery::Due { now, after });
     assert!(due.buckets.is_empty(), "nobody visits it");
 
-    let second = root.held_bucket("logs", ACME);
+    let second = root.disk(bucket_with("logs", ACME, |new| new.nonce += 1));
+    let second = root.attached(&second).0.disk;
     let entries = root.trash_entries(hedgerow_protocol::TrashFilter::All);
     assert_eq!(entries[0].size_bytes, 2 * GIB);
     assert_eq!(root.kind(trash::undelete(id, "x")), RefusalKind::INVALID);

@@ -264,7 +264,10 @@ fn schedules_and_expiry_rest_and_a_revert_goes_on() {
     root.disk(undelete(id, "a"));
     assert!(!root.ancestry("a").is_reverting);
     assert_eq!(due(&root).0.len(), 1);
-    assert_eq!(root.records(expire())[0].name, "brief");
+    assert!(root.records(expire()).is_empty());
+    let now = WallTime(10 + hedgerow_protocol::Settings::default().trash_time_ms());
+    let expired = root.records(command(SnapshotCommand::Expire { now }));
+    assert_eq!(expired[0].name, "brief");
 }
 
 #[test]
