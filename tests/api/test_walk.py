@@ -381,7 +381,8 @@ def test_a_drain_can_be_cancelled():
     for name in admin.names("/disks"):
         admin.expect(204, "DELETE", f"/disks/{name}?force=true")
     # It cannot finish: with three nodes, the metadata replicas have nowhere to go.
-    drain = admin.expect(202, "POST", "/nodes/node-3/drain")
+    assert "purge=true" in admin.refused(409, "blocked_by_trash", "POST", "/nodes/node-3/drain")
+    drain = admin.expect(202, "POST", "/nodes/node-3/drain?purge=true")
     assert [task["id"] for task in admin.get("/tasks?state=running")["items"]] == [drain.body["id"]]
     admin.refused(422, "invalid", "DELETE", "/nodes/node-3?dry_run=true")
     # The root's leader may be moving off the node, and the answer then asks for a retry.

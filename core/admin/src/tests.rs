@@ -221,7 +221,7 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
         extensions: Extensions::default(),
     });
     let added = json!({
-        "protected": true, "protected_by_tenant": false, "etag": "\"f6394921d82c7783\"",
+        "protected": true, "protected_by_tenant": false,
         "used_bytes": 8192, "stored_bytes": null, "attached_to": ["a"],
         "clients": [{"name": "iqn.host", "node": "a"}], "refused_clients": ["iqn.old"],
         "warnings": [], "data_centres": [], "health": null, "replication": null,
@@ -245,6 +245,7 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
     });
     let keys = expected.as_object_mut().unwrap();
     keys.extend(added.as_object().unwrap().clone());
+    keys.insert("etag".into(), json!("\"f6394921d82c7783\""));
     assert_eq!(to_value(details).unwrap(), expected);
 }
 

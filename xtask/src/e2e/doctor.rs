@@ -72,7 +72,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     server.ask(&format!(
         "disk create open 1GiB --allow-ip any --description {SECRET}"
     ))?;
-    server.ask("disk clone open view --read-only")?;
+    server.ask("disk clone open view --read-only --allow-ip any")?;
     step("risks have a cure, and are no failure", || {
         let open = "may write open\n           cure: name the hosts";
         let unsaved = "no backup is scheduled";

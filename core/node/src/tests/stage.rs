@@ -110,6 +110,11 @@ impl State {
                 named.entries.retain(|entry| entry.record.name == name);
                 RootReply::Answer(RootAnswer::Entries(named))
             }
+            RootRequest::Query(RootQuery::Entries { name: None }) if self.resized.is_some() => {
+                let mut listed = self.entries();
+                listed.entries.push(self.disk().into());
+                RootReply::Answer(RootAnswer::Entries(listed))
+            }
             RootRequest::Query(RootQuery::Entries { name: None }) => {
                 RootReply::Outcomes(Vec::new())
             }

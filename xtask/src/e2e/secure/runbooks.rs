@@ -87,7 +87,7 @@ fn join_during_rotation(servers: &Servers) -> anyhow::Result<()> {
 /// A proxy whose own configuration lacks `[kms]` gets both the table and the key file.
 fn join_without_key_service(servers: &Servers) -> anyhow::Result<()> {
     let config = "/etc/hedgerow/node.toml";
-    let forget = format!("rm {KEY_FILE}; sed -i '/^.kms.$/d; /^file = .*master.keys/d' {config}");
+    let forget = format!("rm {KEY_FILE}; sed -i '/kms]$/d; /^file = .*master.keys/d' {config}");
     let find_table = format!("grep -A 3 '^.kms.$' {config} | grep master.keys");
     servers.run(3, &forget)?;
     ensure!(servers.run(3, &find_table).is_err());

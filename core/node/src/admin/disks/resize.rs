@@ -94,15 +94,16 @@ impl Disks {
     }
 
     /// The root refuses to shrink an attached disk, but a stalled node's attachment ends with its
-    /// lease. A disk of another size is left to the root, since this may be a retry.
+    /// lease. The root judges the rest: a disk of another size may be a retry.
     async fn refuse_stalled_client(
         &self,
         owner: Option<TenantId>,
         disk: VirtualDiskId,
         from_bytes: u64,
     ) -> Result<(), AdminError> {
-        let entry = self.lookup.entry_for(owner, disk).await?;
-        if entry.record.size_bytes == from_bytes
+        if let Some(entry) = self.lookup.entries_by_id(disk).await?.entries.pop()
+            && crate::admin::lookup::owns(owner, &entry.record)
+            && entry.record.size_bytes == from_bytes
             && let Some(client) = self.holders.stalled_client(&entry).await
         {
             let how = format!("in use by {client}");

@@ -53,6 +53,10 @@ impl Nodes {
         let pool = pools.iter().find(|pool| pool.directory == directory);
         let is_first_drive = (pools.first())
             .is_some_and(|first| Path::new(&first.directory).starts_with(&directory));
+        if pool.is_some() || matches!(change, PoolChange::Add(_)) {
+            let what = format!("pool {directory} of {name}");
+            check_expected(expected, &what, pool.map(etag::pool).as_slice())?;
+        }
         match (&change, &pool) {
             (PoolChange::Add(_), _) => {}
             (_, None) => {
@@ -68,8 +72,6 @@ impl Nodes {
             }
             _ => {}
         }
-        let what = format!("pool {directory} of {name}");
-        check_expected(expected, &what, pool.map(etag::pool).as_slice())?;
         let restarts = is_first_drive && change == PoolChange::Remove;
         if restarts {
             self.check_restart(&view, record, &directory).await?;
