@@ -189,7 +189,10 @@ def test_every_operation_that_takes_a_tag_checks_it(target: str, address: str) -
     names = {
         "id": admin.create("/keys", name="if-all")["id"],
         "pool": admin.get("/nodes/node-1")["pools"][0]["directory"],
-        **{"node": "node-1", "snapshot": "s", "hold": "h", "subject": "class:if-all"},
+        "node": "node-1",
+        "snapshot": "s",
+        "hold": "h",
+        "subject": "class:if-all",
     }
     bodies = {
         "set_mail": {"server": address, "from": "a@example.org", "to": ["b@example.org"]},

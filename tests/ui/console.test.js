@@ -7,46 +7,12 @@ import { once } from "node:events";
 import { readFile } from "node:fs/promises";
 import { after, test } from "node:test";
 import { loaded, openBrowser, overflow, tabTo } from "./browser.js";
+import { BUCKET, DISK, FOLDER, PAGES, SHARE } from "./console-pages.js";
 
 const { origin } = new URL(process.env.HEDGEROW_API ?? "");
 const token = process.env.HEDGEROW_TOKEN ?? "";
 
-const DISK = "made-in-the-browser";
-const SHARE = "files";
-const BUCKET = "photos";
-const FOLDER = "a #?%+ü/";
 const DESCRIPTION = `<img src="/nowhere"><b>bold</b> &amp; ${"long".repeat(30)}`;
-
-/** The route and the heading of every page. */
-const PAGES = [
-  ["", "Dashboard"],
-  ["disks", "Disks"],
-  [`disks/${DISK}`, DISK],
-  [`disks/${DISK}?tab=snapshots`, DISK],
-  [`disks/${DISK}?tab=clones`, DISK],
-  ["shares", "Shares"],
-  [`shares/${SHARE}`, SHARE],
-  ["?period=month", "Dashboard"],
-  ["buckets", "Buckets"],
-  [`buckets/${BUCKET}?prefix=${encodeURIComponent(FOLDER)}`, BUCKET],
-  ["keys", "Access keys"],
-  ["backups", "Backups"],
-  ["mirrors", "Mirrors"],
-  ["classes", "Classes of service"],
-  ["trash", "Trash"],
-  ["nodes", "Nodes"],
-  ["drives", "Drives"],
-  ["proxies", "Proxies"],
-  ["tasks", "Tasks"],
-  ["alerts", "Alerts"],
-  ["damage", "Damage"],
-  ["tenants", "Tenants"],
-  ["tokens", "Tokens"],
-  ["credentials", "Credentials"],
-  ["kms", "Key service"],
-  ["audit", "Audit log"],
-  ["settings", "Settings"],
-];
 
 const { browser, page, problems } = await openBrowser(origin);
 const { keyboard } = page;

@@ -186,7 +186,7 @@ test("several disks get a snapshot and a class, with a result for each", async (
   assert.equal((await api("GET", "/disks/many-c")).policy.replication_factor, 2);
 });
 
-test("deleting several disks names their holds, and keeps the held and protected ones", async () => {
+test("deleting several disks names their holds, and keeps held and protected ones", async () => {
   await api("POST", "/disks", { ...size, name: "many-d" });
   await api("PUT", "/disks/many-b/snapshots/daily/holds/audit");
   await page.reload();

@@ -166,6 +166,7 @@ function textOf(key, value) {
  * @param {string} keys
  */
 function fields(object, keys) {
+  /** @type {[string, unknown][]} */
   const entries = keys.split(" ").flatMap((key) => {
     const value = key.split(".").reduce((holder, part) => holder?.[part], object);
     const isNested = value && typeof value === "object" && !Array.isArray(value);

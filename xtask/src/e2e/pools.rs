@@ -137,7 +137,8 @@ impl Site {
         let line = "pool add node-2 pool-0 --capacity 3GiB";
         self.cluster.refused(line, "raise its capacity there")?;
         self.cluster.nodes[1].reconfigure(|config| config.pools[0].capacity = "3GiB")?;
-        self.cluster.ask(line)?;
+        let said = expected(&mut self.cluster.command(line))?;
+        ensure!(said.contains("pool-0 was a pool already"), "{said}");
         self.await_pool("pool-0", |pool| pool["capacity_bytes"] == 3_u64 << 30)
     }
 
