@@ -354,7 +354,8 @@ step("a deleted disk is undeleted under another name, and a purge needs the name
   await dialog.getByText("or less if a pool is over").waitFor();
   await keyboard.type("undeleted");
   await button("Delete disk").click();
-  await page.getByText("You can undelete it under Trash until").waitFor();
+  await loaded(page, "Disks");
+  await page.getByText("You can undelete it under Trash until").last().waitFor();
   await visit("trash", "Trash");
   await button("Purge undeleted").click();
   assert.ok(await button("Purge").isDisabled());
