@@ -362,6 +362,7 @@ step("a deleted disk is undeleted under another name, and a purge needs the name
   await keyboard.type("undeleted");
   await button("Purge").click();
   await button("Undelete undeleted").waitFor({ state: "detached" });
+  await visit("disks", "Disks");
 });
 
 step("a tenant sees only its own disks, and is signed out once its token is revoked", async () => {
