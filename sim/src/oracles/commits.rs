@@ -107,10 +107,8 @@ impl Commits {
                 self.follow(&topology);
                 let is_behind = self.is_behind(replica.group(), index);
                 if sound {
-                    found
-                        .blobs
-                        .iter()
-                        .try_for_each(|held| has_quorum(cluster, held))?;
+                    let mut served = found.blobs.iter().filter(|held| !held.is_elsewhere);
+                    served.try_for_each(|held| has_quorum(cluster, held))?;
                 }
                 self.judge(found.blobs, &topology, rule, is_behind)?;
                 shared.add(found.shared);
@@ -296,6 +294,7 @@ mod tests {
     fn held(sequence: u64, holders: &[u64]) -> Held {
         Held {
             is_marked: true,
+            is_elsewhere: false,
             name: BlobName {
                 container: ContainerId {
                     family: FamilyId(1),

@@ -169,6 +169,7 @@ mod tests {
             writable: ids(&[1, 2, 4]),
             holders: ids(holders),
             is_marked: true,
+            is_elsewhere: false,
         };
         let stores = Stores {
             live: ids(&[1, 2, 3, 4]).into_iter().collect(),

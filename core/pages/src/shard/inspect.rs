@@ -37,6 +37,8 @@ pub struct Held {
     /// The shard remembers that its name was applied, or need not: its writer is fenced, or the
     /// container is another shard's.
     pub is_marked: bool,
+    /// Another shard serves its container. During a split, rows of different ages may be here.
+    pub is_elsewhere: bool,
 }
 
 /// What a replica has.
@@ -119,6 +121,7 @@ pub fn contents(view: &dyn View) -> Result<Contents, StateError> {
                     .collect(),
                 holders: holders.map(|member| member.store).collect(),
                 is_marked: marking.is_marked(name)?,
+                is_elsewhere: marking.is_elsewhere(name.container),
             });
         }
     }
