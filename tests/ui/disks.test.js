@@ -205,7 +205,8 @@ test("deleting several disks names their holds, and keeps held and protected one
   const { items } = await api("GET", "/disks?search=many-");
   const left = items.filter(({ state }) => state !== "deleting").map(({ name }) => name);
   assert.deepEqual(left, ["many-b", "many-c", "many-d"]);
-  assert.deepEqual(problems.filter((text) => !text.includes("409")), []);
+  assert.match(problems.pop() ?? "", /409/);
+  assert.deepEqual(problems, []);
 });
 
 /** Submits the dialog, and returns the text of the conflict that it then shows. */

@@ -119,6 +119,21 @@ async fn a_disk_enters_the_trash_with_its_log_drained() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_holder_opens_no_log_before_it_learns_of_a_forced_deletion() {
+    let (cluster, [one, two, three], _) = cluster_with_disk().await;
+    let admin = two.admin();
+    let seen = admin.show_disk("busy").await.unwrap().disk;
+    let disk = attach(&one, "busy").await;
+    disk.write(0, vec![1; 4096].into(), TAG).await.unwrap();
+    admin.delete_disk_with(&seen, super::FORCE).await.unwrap();
+    for fill in 2..=10 {
+        disk.write(0, vec![fill; 4096].into(), TAG).await.ok();
+    }
+    cluster.env.sleep(A_WHILE).await;
+    assert!(![one, two, three].iter().any(has_log_blobs));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_has_the_logged_writes_and_the_log_opens_again() {
     let (cluster, [one, two, _three], record) = cluster_with_disk().await;
     let disk = attach(&one, "busy").await;

@@ -90,6 +90,15 @@ fn command_at(
     }
 }
 
+/// For a forced deletion into the trash, the same command without force.
+fn unforced(command: &RootCommand) -> Option<RootCommand> {
+    let mut command = command.clone();
+    let RootCommand::Trash(TrashCommand::Delete { deletion, .. }) = &mut command else {
+        return None;
+    };
+    (std::mem::take(&mut deletion.force) && !deletion.purge).then_some(command)
+}
+
 /// The root checks this too, from feature level 25 on.
 fn check_as_seen(entry: &DiskEntry, seen: &DiskDeletion) -> Result<(), AdminError> {
     let is_same = entry.record.name == seen.name
@@ -187,7 +196,10 @@ impl Disks {
             }
             let is_kept = level >= LEVEL_SAFE_DEFAULTS && !deletion.purge;
             (self.quiesce(entry.record, deletion.force, is_kept).boxed()).await?;
-            return self.propose_deletion(&deletion.name, plain).await;
+            return self
+                .propose_with_log_closed(disk, &deletion.name, plain)
+                .boxed()
+                .await;
         }
         if deletion.force {
             let commands = (plain, command(true));
@@ -239,7 +251,8 @@ impl Disks {
         if !force {
             self.await_idle(record.clone()).await?;
         }
-        if !is_kept {
+        // The holder of an attached disk is asked when the root has refused the deletion.
+        if !is_kept || force && !record.attachments.is_empty() {
             return Ok(());
         }
         // A disk whose log cannot be closed must still be deletable. An undelete replays the log.
@@ -257,21 +270,47 @@ impl Disks {
         }
     }
 
-    /// Has the holder close the write log, which then stays closed for 10 s. A dead holder's
-    /// successor replays the log first.
+    /// Has a proxy replay the write log that a dead holder has left open.
     async fn close_log(&self, record: &DiskRecord) -> Result<(), AdminError> {
-        while self.is_log_open(record).await? {
-            let present = self.lookup.entry(record.disk).await?.record;
+        match self.is_log_open(record).await? {
+            true => self.keep_log_closed(record.disk).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Has the holder close the write log, and not open it for 10 s. A dead holder's successor
+    /// replays the log first.
+    async fn keep_log_closed(&self, disk: VirtualDiskId) -> Result<(), AdminError> {
+        loop {
+            let present = self.lookup.entry(disk).await?.record;
             let mut holder = self.holders.holder_of(&present).await?;
             let closing =
                 self.holders
                     .follow_holder(&mut holder, HolderAction::Prepare, PREPARE_TIMEOUT);
             match closing.await {
-                HolderReply::Done | HolderReply::Gone | HolderReply::Refused(_) => break,
+                HolderReply::Done | HolderReply::Gone | HolderReply::Refused(_) => return Ok(()),
                 _ => self.env.sleep(RELEASE_PAUSE).await,
             }
         }
-        Ok(())
+    }
+
+    /// A holder goes on writing until it learns of a forced deletion, and could open its log
+    /// meanwhile. So force is used only if the root finds a holder, and after it was told not to.
+    async fn propose_with_log_closed(
+        &self,
+        disk: VirtualDiskId,
+        name: &str,
+        command: RootCommand,
+    ) -> Result<Option<DiskRecord>, AdminError> {
+        if let Some(unforced) = unforced(&command) {
+            match self.propose_deletion(name, unforced).await {
+                Err(AdminError::Refused(RefusalKind::IN_USE, _)) => {}
+                ended => return ended,
+            }
+            let closing = self.keep_log_closed(disk).boxed();
+            self.env.timeout(LOG_TIMEOUT, closing).await.ok();
+        }
+        self.propose_deletion(name, command).await
     }
 
     async fn is_log_open(&self, record: &DiskRecord) -> Result<bool, AdminError> {
@@ -331,18 +370,24 @@ impl Disks {
         entry: &DiskEntry,
         (plain, locked): (RootCommand, RootCommand),
     ) -> Result<Option<DiskRecord>, AdminError> {
-        let name = entry.record.name.as_str();
+        let (disk, name) = (entry.record.disk, entry.record.name.as_str());
         let overriding = self.guards.check_locks(caller, entry, "deleting").await?;
         // Else its holder learns of the deletion by being fenced, and logs an error.
         let released = self.holders.release_bucket(name).boxed();
         (self.env.timeout(BUCKET_RELEASE_TIMEOUT, released).await).ok();
         let Some(overriding) = overriding else {
-            return self.propose_deletion(name, plain).await;
+            return self
+                .propose_with_log_closed(disk, name, plain)
+                .boxed()
+                .await;
         };
         let what = (name, overriding.warning.as_str());
         let audit = self.access.audit_override_intent(caller, what).await?;
         let command = if overriding.is_guarded { locked } else { plain };
-        let deleted = self.propose_deletion(name, command).await;
+        let deleted = self
+            .propose_with_log_closed(disk, name, command)
+            .boxed()
+            .await;
         self.access.audit_override_outcome(audit, &deleted).await;
         deleted
     }
