@@ -66,8 +66,10 @@ impl Sites {
         );
         let seen_ns = self.world.now_ns();
         self.with(|state| {
-            let tenure = state.sides[if is_copy { 1 - side } else { side }].tenure;
             for point in &record.points {
+                // A full resync keeps the cluster's own last point, which no look may have seen.
+                let is_own = !is_copy || record.diverged.as_ref() == Some(&point.name);
+                let tenure = state.sides[if is_own { side } else { 1 - side }].tenure;
                 state
                     .origins
                     .entry(point.id)
