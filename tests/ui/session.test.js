@@ -88,6 +88,7 @@ test("the next user sees no message of the last one, not even a late one", async
   const warned = { headers: { Warning: '299 - "private matter"' }, json: {} };
   await resize((route) => route.fulfill(warned));
   await page.getByText("Warning: private matter.").waitFor();
+  await page.getByRole("dialog").waitFor({ state: "detached" });
   const late = await new Promise((resolve) => void resize(resolve));
   await page.keyboard.press("Escape");
   await page.evaluate(() => (location.hash = "#/disks"));
