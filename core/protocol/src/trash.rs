@@ -265,6 +265,16 @@ pub enum TrashCommand {
     Purge(TrashId),
     /// Gives those of these entries that have no time of deletion this one. The root has no clock.
     Stamp(Vec<TrashId>, WallTime),
+    /// As [`crate::RootCommand::Attach`], for a disk in the trash. Its holder only replays the
+    /// write log.
+    Attach {
+        /// The disk.
+        disk: VirtualDiskId,
+        /// The proxy that asks.
+        session: crate::ProxySession,
+        /// From the sequence that the session uses for every attach.
+        nonce: u64,
+    },
 }
 
 /// An operator's or a tenant's request. RPC version 28.

@@ -98,7 +98,7 @@ async fn the_log_of_a_dead_holder_is_replayed_and_freed_without_a_client() {
 
 /// An open log in the trash would be neither healed nor moved off a draining node.
 #[tokio::test(start_paused = true)]
-async fn a_disk_enters_the_trash_with_its_log_drained() {
+async fn the_log_of_a_disk_in_the_trash_is_replayed() {
     let plain = hedgerow_admin::DeleteOptions::default();
     for (is_holder_dead, options) in [(false, super::FORCE), (true, super::FORCE), (true, plain)] {
         let (cluster, [one, two, three], _) = cluster_with_disk().await;
@@ -119,7 +119,7 @@ async fn a_disk_enters_the_trash_with_its_log_drained() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_opens_no_log_before_it_learns_of_a_forced_deletion() {
+async fn a_log_that_is_opened_just_after_a_forced_deletion_is_replayed() {
     let (cluster, [one, two, three], _) = cluster_with_disk().await;
     let admin = two.admin();
     let seen = admin.show_disk("busy").await.unwrap().disk;

@@ -184,8 +184,17 @@ pub(super) fn create_for(
 
 /// The record of a disk that can be used.
 pub(super) fn ready(state: &dyn Update, disk: VirtualDiskId) -> Result<DiskRecord, Stop> {
+    in_state(state, disk, DiskState::Ready)
+}
+
+/// The record of a disk that is in the state `wanted`.
+pub(super) fn in_state(
+    state: &dyn Update,
+    disk: VirtualDiskId,
+    wanted: DiskState,
+) -> Result<DiskRecord, Stop> {
     match tables::disk(state, disk)? {
-        Some(record) if record.state == DiskState::Ready => Ok(record),
+        Some(record) if record.state == wanted => Ok(record),
         _ => Err(RootRefusal::NoSuchDisk {
             disk: disk.to_string(),
         }
@@ -369,11 +378,7 @@ pub(super) fn check_deletable(state: &dyn Update, record: &DiskRecord) -> Result
 pub(super) fn withdraw(state: &mut dyn Update, record: &mut DiskRecord) -> Result<(), StateError> {
     state.delete(&keys::name(&record.name))?;
     quota::remove_disk(state, record)?;
-    super::sole_holder::remove_disk(state, record.disk)?;
-    for attachment in std::mem::take(&mut record.attachments) {
-        state.delete(&keys::attached(attachment.session, record.disk))?;
-    }
-    Ok(())
+    super::leases::end_attachments(state, record).map(drop)
 }
 
 /// Destroys a disk that is ready or in the trash, whatever protects it.
@@ -385,7 +390,7 @@ pub(super) fn discard(
     let disk = record.disk;
     match record.state {
         DiskState::Ready => withdraw(state, &mut record)?,
-        DiskState::Trashed => trash::release(state, index, &record)?,
+        DiskState::Trashed => trash::release(state, index, &mut record)?,
         DiskState::Deleting => unreachable!("a disk is destroyed once"),
     }
     buckets::remove(state, &record)?;

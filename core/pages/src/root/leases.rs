@@ -16,7 +16,7 @@ use hedgerow_protocol::{
     AttachMode, Attachment, DiskRecord, DiskState, ProxySession, RootOutcome, RootRefusal,
 };
 
-use super::disks::ready;
+use super::disks::{in_state, ready};
 use super::keys::{self, Counter};
 use super::snapshots::clones::granted;
 use super::snapshots::reclaim::is_retained;
@@ -66,15 +66,15 @@ fn check_cut_is_known(state: &dyn Update, record: &DiskRecord) -> Result<(), Sto
     .into())
 }
 
-/// Attach.
+/// Attaches a disk that is in the state `wanted`: ready, or in the trash for a replay of its log.
 pub(super) fn attach(
     state: &mut dyn Update,
     index: u64,
-    disk: VirtualDiskId,
-    session: ProxySession,
-    nonce: u64,
+    (disk, session, nonce): (VirtualDiskId, ProxySession, u64),
+    wanted: DiskState,
 ) -> Result<RootOutcome, Stop> {
-    answer(state, index, (disk, session, nonce), |state, record| {
+    let request = (disk, session, nonce);
+    answer(state, index, request, wanted, |state, record| {
         let mut others = record.attachments.iter();
         if let Some(other) = others.find(|held| held.session != session) {
             let has_room = has_room(state, record, session)?;
@@ -102,7 +102,8 @@ pub(super) fn attach_as(
     writer: WriterId,
     mode: AttachMode,
 ) -> Result<RootOutcome, Stop> {
-    answer(state, index, (disk, session, nonce), |state, record| {
+    let request = (disk, session, nonce);
+    answer(state, index, request, DiskState::Ready, |state, record| {
         check_not_overtaken(state, disk, session, nonce)?;
         let mut holders = record.attachments.iter();
         let holds = holders.any(|held| (held.session, held.writer) == (session, writer));
@@ -126,10 +127,11 @@ fn answer(
     state: &mut dyn Update,
     index: u64,
     (disk, session, nonce): (VirtualDiskId, ProxySession, u64),
+    wanted: DiskState,
     admit: impl FnOnce(&mut dyn Update, &DiskRecord) -> Result<AttachMode, Stop>,
 ) -> Result<RootOutcome, Stop> {
     check_lease_not_ended(state, session)?;
-    let outcome = ready(state, disk).and_then(|mut record| {
+    let outcome = in_state(state, disk, wanted).and_then(|mut record| {
         let repeated = record.attachments.iter().find(|held| {
             held.session == session && (held.nonce == nonce || active(Mutant::AttachNonceIgnored))
         });
@@ -145,8 +147,38 @@ fn answer(
     });
     if let Err(Stop::Refused(_)) = &outcome {
         note_refused(state, disk, session, nonce)?;
+        end_earlier_replay(state, disk, session, nonce)?;
     }
     outcome
+}
+
+/// A session that has not heard of a grant asks again, and takes a refusal to mean that it holds
+/// nothing. That must also be true in the trash.
+fn end_earlier_replay(
+    state: &mut dyn Update,
+    disk: VirtualDiskId,
+    session: ProxySession,
+    nonce: u64,
+) -> Result<(), Stop> {
+    let trashed = tables::disk(state, disk)?.filter(|it| it.state == DiskState::Trashed);
+    let mut held = trashed.into_iter().flat_map(|record| record.attachments);
+    match held.find(|held| held.session == session && held.nonce < nonce) {
+        Some(held) => abandon(state, disk, held.writer),
+        None => Ok(()),
+    }
+}
+
+/// Ends every attachment of `record`, which the caller writes. Returns whether it had one.
+pub(super) fn end_attachments(
+    state: &mut dyn Update,
+    record: &mut DiskRecord,
+) -> Result<bool, StateError> {
+    sole_holder::remove_disk(state, record.disk)?;
+    let ended = std::mem::take(&mut record.attachments);
+    for attachment in &ended {
+        state.delete(&keys::attached(attachment.session, record.disk))?;
+    }
+    Ok(!ended.is_empty())
 }
 
 /// Gives `session` a new attachment, which releases its former one.

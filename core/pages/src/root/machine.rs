@@ -193,7 +193,12 @@ fn apply_leases(
             disk,
             session,
             nonce,
-        } => leases::attach(state, index, *disk, *session, *nonce),
+        } => leases::attach(
+            state,
+            index,
+            (*disk, *session, *nonce),
+            hedgerow_protocol::DiskState::Ready,
+        ),
         RootCommand::Detach { disk, writer } => leases::detach(state, *disk, *writer),
         RootCommand::GrantCompactor { disk } => leases::grant_compactor(state, *disk),
         RootCommand::Renew(session) => leases::renew(state, index, *session),

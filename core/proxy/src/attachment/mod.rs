@@ -136,6 +136,11 @@ impl VirtualDisk {
         self.0.lease.record()
     }
 
+    /// Whether it was attached in the trash, only to replay its write log.
+    pub(crate) fn is_in_trash(&self) -> bool {
+        self.record().state == hedgerow_protocol::DiskState::Trashed
+    }
+
     /// The disk.
     #[must_use]
     pub fn id(&self) -> VirtualDiskId {

@@ -103,8 +103,11 @@ impl Proxy {
         let _phase = self.0.env.phase(Phase::Attach);
         let inflight = self.0.session.inflight(disk);
         let _one = inflight.attaching.lock().await;
-        let attached = self.attach_locked(name, disk, &inflight).await?;
-        if let Some(standby) = attached.standby().filter(|_| usage != Ownership::Held) {
+        let attached = self.attach_locked(name, disk, &inflight, usage).await?;
+        if let Some(standby) = attached
+            .standby()
+            .filter(|_| !matches!(usage, Ownership::Held | Ownership::InTrash))
+        {
             self.release_soon(disk);
             return Err(AttachError::TryAgain(standby.refusal(name)));
         }
@@ -189,6 +192,7 @@ impl Proxy {
         name: &str,
         disk: VirtualDiskId,
         inflight: &Arc<InflightOperations>,
+        usage: Ownership,
     ) -> Result<VirtualDisk, AttachError> {
         if self.0.session.is_stopping() {
             return Err(AttachError::TryAgain("the node is stopping".into()));
@@ -200,7 +204,10 @@ impl Proxy {
         let sent = self.0.env.now();
         // Until the root has answered, which whoever asks may not wait for.
         let end = self.0.session.doubt_grant(disk);
-        let outcome = self.0.session.grant_reclaiming(disk).await;
+        let outcome = match usage {
+            Ownership::InTrash => self.0.session.grant_in_trash(disk).await,
+            _ => self.0.session.grant_reclaiming(disk).await,
+        };
         let outcome = outcome.map_err(retry_attach)?;
         if let Some(grant) = grant_of(&outcome) {
             let received = self.0.env.now();
@@ -241,4 +248,6 @@ pub(crate) enum Ownership {
     Borrowed,
     /// As `Borrowed`, for a holder request. Nobody else gets a standby copy.
     Held,
+    /// As `Held`, to replay the write log of a disk in the trash.
+    InTrash,
 }

@@ -16,7 +16,9 @@ use futures_util::future::join;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, Instant, VirtualDiskId, event};
 use hedgerow_ports::OperationTag;
-use hedgerow_protocol::{HolderAction, HolderReply, HolderRequest, LOG_INDEX, TRANSFER_BYTES_MAX};
+use hedgerow_protocol::{
+    HolderAction, HolderReply, HolderRequest, LEVEL_SAFE_DEFAULTS, LOG_INDEX, TRANSFER_BYTES_MAX,
+};
 
 use super::Proxy;
 use super::attach::Ownership;
@@ -232,9 +234,11 @@ impl Proxy {
 
 impl Hold {
     pub(crate) async fn attach(&self) -> Result<VirtualDisk, HolderReply> {
-        let attaching = self
-            .proxy
-            .attach_found(&self.name, self.disk, Ownership::Held);
+        self.attach_as(Ownership::Held).await
+    }
+
+    async fn attach_as(&self, usage: Ownership) -> Result<VirtualDisk, HolderReply> {
+        let attaching = self.proxy.attach_found(&self.name, self.disk, usage);
         attaching.await.map_err(|error| match error {
             AttachError::NoSuchDisk(_) => HolderReply::Gone,
             AttachError::Held { holder } if holder.node != self.proxy.session().node => {
@@ -256,12 +260,20 @@ impl Hold {
     }
 
     async fn prepare(self) -> Result<HolderReply, HolderReply> {
-        let disk = self.attach().await?;
+        let level = self.proxy.groups().directory().view().state.feature_level;
+        let disk = match self.attach().await {
+            // An open log is neither healed nor moved, so it must be closed in the trash too.
+            Err(HolderReply::Gone) if level >= LEVEL_SAFE_DEFAULTS => {
+                self.attach_as(Ownership::InTrash).await?
+            }
+            attached => attached?,
+        };
         let fencing = async {
             disk.fence_former_writers().await?;
             disk.close_log().await
         };
         let reason = match self.proxy.env().timeout(SETTLE_TIMEOUT, fencing).await {
+            Ok(Ok(())) if disk.is_in_trash() => return Ok(HolderReply::Gone),
             Ok(Ok(())) => return Ok(HolderReply::Done),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "some of the disk's containers are not fenced or drained yet".into(),

@@ -268,7 +268,8 @@ impl Proxy {
         };
         for disk in stale {
             let entry = listed.entries.iter().find(|it| it.record.disk == disk.id());
-            if entry.is_none() && listed.feature_level >= hedgerow_protocol::LEVEL_SAFE_DEFAULTS {
+            let is_deleted = entry.is_none() && !disk.is_in_trash();
+            if is_deleted && listed.feature_level >= hedgerow_protocol::LEVEL_SAFE_DEFAULTS {
                 // It may be undeleted and written elsewhere, so nothing cached may be served.
                 disk.lose("the disk was deleted");
             }

@@ -6,7 +6,7 @@ use hedgerow_env::{Instant, VirtualDiskId};
 use hedgerow_net::GroupError;
 use hedgerow_protocol::{
     AttachMode, ConditionCause, Grant, Lineage, PathCommand, ProxySession, RootCommand,
-    RootOutcome, RootRefusal,
+    RootOutcome, RootRefusal, TrashCommand,
 };
 
 use super::Session;
@@ -19,6 +19,19 @@ impl Session {
     /// Asks the root for a disk, under a nonce of its own.
     pub(super) async fn grant(&self, disk: VirtualDiskId) -> Result<RootOutcome, GroupError> {
         self.root(self.attach_command(disk, self.id())).await
+    }
+
+    /// As [`Self::grant`], for a disk in the trash.
+    pub(crate) async fn grant_in_trash(
+        &self,
+        disk: VirtualDiskId,
+    ) -> Result<RootOutcome, GroupError> {
+        let command = TrashCommand::Attach {
+            disk,
+            session: self.id(),
+            nonce: self.next_nonce(),
+        };
+        self.root(RootCommand::Trash(command)).await
     }
 
     fn next_nonce(&self) -> u64 {

@@ -143,9 +143,10 @@ impl Session {
         self.with(|state| state.disks.values().cloned().collect())
     }
 
-    /// The attachment of `disk`, unless it is lost.
+    /// The attachment of `disk`, unless it is lost or only replays the log of a disk in the trash.
     pub(crate) fn attachment_of(&self, disk: VirtualDiskId) -> Option<VirtualDisk> {
-        self.unreleased(disk).filter(|disk| !disk.is_lost())
+        self.unreleased(disk)
+            .filter(|disk| !disk.is_lost() && !disk.is_in_trash())
     }
 
     /// Keeps `disk`, which was granted to `session`, in place of an earlier attachment.

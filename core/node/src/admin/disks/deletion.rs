@@ -7,19 +7,18 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use hedgerow_env::{ContainerId, TenantId, VirtualDiskId, WriterId};
+use hedgerow_env::{TenantId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{
-    AdminReply, BucketCommand, BucketRef, DamageAnswer, DamageQuery, DiskDeletion, DiskEntry,
-    DiskRecord, DiskState, HolderAction, HolderReply, LEVEL_MANAGEMENT, LEVEL_SAFE_DEFAULTS,
-    LOG_INDEX, Principal, RefusalKind, RootCommand, RootOutcome, RootRefusal, SNAPSHOT_PAGE_MAX,
-    ShardReply, ShardRequest, SnapshotRecord, TenancyCommand, TrashCommand, is_backup_hold,
+    AdminReply, BucketCommand, BucketRef, DiskDeletion, DiskEntry, DiskRecord, DiskState,
+    LEVEL_MANAGEMENT, LEVEL_SAFE_DEFAULTS, Principal, RefusalKind, RootCommand, RootOutcome,
+    RootRefusal, SNAPSHOT_PAGE_MAX, SnapshotRecord, TenancyCommand, TrashCommand, is_backup_hold,
 };
 
 use super::Disks;
 use super::buckets::BUCKET_RELEASE_TIMEOUT;
-use crate::admin::cluster::{GROUP_TIMEOUT, check_extensions, unexpected, view};
+use crate::admin::cluster::{check_extensions, unexpected, view};
 use crate::admin::lookup::{no_such_disk, owns};
-use crate::control::{AdminError, unexpected_answer};
+use crate::control::AdminError;
 
 /// A node releases a disk within three seconds of its last session, and the lease of a dead node
 /// ends within six.
@@ -28,10 +27,6 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(7);
 const RELEASE_PAUSE: Duration = Duration::from_millis(100);
 /// A host that has just closed its connection may still be listed for so long.
 const LOGOUT_TIME: Duration = Duration::from_millis(500);
-/// For the lease of a dead holder to end, and for its successor to replay the write log.
-const LOG_TIMEOUT: Duration = Duration::from_secs(9);
-/// For one holder to drain the write log.
-const PREPARE_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn in_use(name: &str, how: &str) -> AdminError {
     let text = format!("{name} is {how}: disconnect its hosts, or force the deletion");
@@ -88,15 +83,6 @@ fn command_at(
     } else {
         RootCommand::DeleteDisk { disk }
     }
-}
-
-/// For a forced deletion into the trash, the same command without force.
-fn unforced(command: &RootCommand) -> Option<RootCommand> {
-    let mut command = command.clone();
-    let RootCommand::Trash(TrashCommand::Delete { deletion, .. }) = &mut command else {
-        return None;
-    };
-    (std::mem::take(&mut deletion.force) && !deletion.purge).then_some(command)
 }
 
 /// The root checks this too, from feature level 25 on.
@@ -189,17 +175,13 @@ impl Disks {
             return self.propose_deletion(&deletion.name, plain).await;
         }
         if !entry.options.is_bucket() {
-            if !deletion.force
-                && let Some(client) = self.holders.stalled_client(&entry).boxed().await
-            {
-                return Err(in_use(&entry.record.name, &format!("in use by {client}")));
+            if !deletion.force {
+                if let Some(client) = self.holders.stalled_client(&entry).boxed().await {
+                    return Err(in_use(&entry.record.name, &format!("in use by {client}")));
+                }
+                self.await_idle(entry.record).boxed().await?;
             }
-            let is_kept = level >= LEVEL_SAFE_DEFAULTS && !deletion.purge;
-            (self.quiesce(entry.record, deletion.force, is_kept).boxed()).await?;
-            return self
-                .propose_with_log_closed(disk, &deletion.name, plain)
-                .boxed()
-                .await;
+            return self.propose_deletion(&deletion.name, plain).await;
         }
         if deletion.force {
             let commands = (plain, command(true));
@@ -238,95 +220,6 @@ impl Disks {
             has_more = is_full;
         }
         Ok(())
-    }
-
-    /// Without `force`, waits until the disk is idle. If it `is_kept` in the trash, has its write
-    /// log closed: nothing replays a log there, and an open log is neither healed nor moved.
-    async fn quiesce(
-        &self,
-        record: DiskRecord,
-        force: bool,
-        is_kept: bool,
-    ) -> Result<(), AdminError> {
-        if !force {
-            self.await_idle(record.clone()).await?;
-        }
-        // The holder of an attached disk is asked when the root has refused the deletion.
-        if !is_kept || force && !record.attachments.is_empty() {
-            return Ok(());
-        }
-        // A disk whose log cannot be closed must still be deletable. An undelete replays the log.
-        let closing = self.close_log(&record).boxed();
-        self.env.timeout(LOG_TIMEOUT, closing).await.ok();
-        if force {
-            return Ok(());
-        }
-        // A replay has attached the disk.
-        match self.lookup.entries_by_id(record.disk).await?.entries.pop() {
-            Some(entry) if !entry.record.attachments.is_empty() => {
-                self.await_idle(entry.record).await
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Has a proxy replay the write log that a dead holder has left open.
-    async fn close_log(&self, record: &DiskRecord) -> Result<(), AdminError> {
-        match self.is_log_open(record).await? {
-            true => self.keep_log_closed(record.disk).await,
-            false => Ok(()),
-        }
-    }
-
-    /// Has the holder close the write log, and not open it for 10 s. A dead holder's successor
-    /// replays the log first.
-    async fn keep_log_closed(&self, disk: VirtualDiskId) -> Result<(), AdminError> {
-        loop {
-            let present = self.lookup.entry(disk).await?.record;
-            let mut holder = self.holders.holder_of(&present).await?;
-            let closing =
-                self.holders
-                    .follow_holder(&mut holder, HolderAction::Prepare, PREPARE_TIMEOUT);
-            match closing.await {
-                HolderReply::Done | HolderReply::Gone | HolderReply::Refused(_) => return Ok(()),
-                _ => self.env.sleep(RELEASE_PAUSE).await,
-            }
-        }
-    }
-
-    /// A holder goes on writing until it learns of a forced deletion, and could open its log
-    /// meanwhile. So force is used only if the root finds a holder, and after it was told not to.
-    async fn propose_with_log_closed(
-        &self,
-        disk: VirtualDiskId,
-        name: &str,
-        command: RootCommand,
-    ) -> Result<Option<DiskRecord>, AdminError> {
-        if let Some(unforced) = unforced(&command) {
-            match self.propose_deletion(name, unforced).await {
-                Err(AdminError::Refused(RefusalKind::IN_USE, _)) => {}
-                ended => return ended,
-            }
-            let closing = self.keep_log_closed(disk).boxed();
-            self.env.timeout(LOG_TIMEOUT, closing).await.ok();
-        }
-        self.propose_deletion(name, command).await
-    }
-
-    async fn is_log_open(&self, record: &DiskRecord) -> Result<bool, AdminError> {
-        let log = ContainerId {
-            family: record.family,
-            disk: record.disk,
-            index: LOG_INDEX,
-        };
-        let group = self.cluster.shard_for(log)?;
-        let request = ShardRequest::Damage(Box::new(DamageQuery::Log(log)));
-        match self.groups.shard(group, request, GROUP_TIMEOUT).await? {
-            ShardReply::Damage(DamageAnswer::Log { opened_under, .. }) => {
-                Ok(opened_under.is_some())
-            }
-            _ => Err(unexpected_answer()),
-        }
     }
 
     /// Waits until no host has a session with the disk, and no proxy has it attached.
@@ -370,24 +263,18 @@ impl Disks {
         entry: &DiskEntry,
         (plain, locked): (RootCommand, RootCommand),
     ) -> Result<Option<DiskRecord>, AdminError> {
-        let (disk, name) = (entry.record.disk, entry.record.name.as_str());
+        let name = entry.record.name.as_str();
         let overriding = self.guards.check_locks(caller, entry, "deleting").await?;
         // Else its holder learns of the deletion by being fenced, and logs an error.
         let released = self.holders.release_bucket(name).boxed();
         (self.env.timeout(BUCKET_RELEASE_TIMEOUT, released).await).ok();
         let Some(overriding) = overriding else {
-            return self
-                .propose_with_log_closed(disk, name, plain)
-                .boxed()
-                .await;
+            return self.propose_deletion(name, plain).await;
         };
         let what = (name, overriding.warning.as_str());
         let audit = self.access.audit_override_intent(caller, what).await?;
         let command = if overriding.is_guarded { locked } else { plain };
-        let deleted = self
-            .propose_with_log_closed(disk, name, command)
-            .boxed()
-            .await;
+        let deleted = self.propose_deletion(name, command).await;
         self.access.audit_override_outcome(audit, &deleted).await;
         deleted
     }

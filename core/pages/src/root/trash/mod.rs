@@ -1,7 +1,7 @@
 //! The trash: `Delete`, `Undelete`, `Purge` and `Stamp`. Feature level 25; docs/protocol/trash.md.
 //!
 //! A disk in the trash keeps all its rows, except those by which it is found: its name, its place
-//! among its tenant's disks, and its attachments.
+//! among its tenant's disks, and its attachments. A proxy attaches it only to replay its write log.
 //!
 //! Invariants: a disk has the state `Trashed` exactly if it has a row in [`rows`]; a command that
 //! was requested before an undelete has no effect after it; nothing is purged, and no entry ages,
@@ -51,6 +51,11 @@ pub(super) fn apply(
         TrashCommand::Undelete { id, owner, name } => undelete(state, index, *id, *owner, name),
         TrashCommand::Purge(id) => purge(state, index, *id),
         TrashCommand::Stamp(ids, now) => stamp(state, ids, *now),
+        TrashCommand::Attach {
+            disk,
+            session,
+            nonce,
+        } => leases::attach(state, index, (*disk, *session, *nonce), DiskState::Trashed),
     }
 }
 
@@ -215,6 +220,10 @@ fn undelete(
     name.clone_into(&mut record.name);
     record.state = DiskState::Ready;
     record.generation.0 += UNDELETE_RISES;
+    if leases::end_attachments(state, &mut record)? {
+        // A replay serves no reads, so its lease need not end. The next writer finishes it.
+        leases::floor_pending(state, &record)?;
+    }
     tables::write_disk(state, &record)?;
     tables::write_number(state, &keys::name(name), id.disk.0)?;
     let mut row = options::read(state, id.disk)?;
@@ -270,7 +279,12 @@ fn purge(state: &mut dyn Update, index: u64, id: TrashId) -> Result<RootOutcome,
 }
 
 /// Removes what only a disk in the trash has, before it is destroyed.
-pub(super) fn release(state: &mut dyn Update, index: u64, record: &DiskRecord) -> Result<(), Stop> {
+pub(super) fn release(
+    state: &mut dyn Update,
+    index: u64,
+    record: &mut DiskRecord,
+) -> Result<(), Stop> {
+    leases::end_attachments(state, record)?;
     rows::remove(state, record.disk)?;
     snapshots::resume_expiry(state, record.disk, 0)?;
     snapshots::quota::count_for_clones(state, record)?;

@@ -375,3 +375,38 @@ fn the_trash_takes_no_room_from_live_disks_and_overflows_at_its_own_limit() {
     let overflow = root.trash_entries(TrashFilter::Overflow);
     assert_eq!(overflow[0].record.id.disk, VirtualDiskId(2));
 }
+
+#[test]
+fn an_attachment_in_the_trash_ends_with_a_later_attach_an_undelete_or_a_purge() {
+    for end in ["attach", "undelete", "purge"] {
+        let (mut root, disk) = with_trash();
+        let for_replay = |nonce| {
+            let (disk, session) = (disk.disk, HOLDER);
+            RootCommand::Trash(TrashCommand::Attach {
+                disk,
+                session,
+                nonce,
+            })
+        };
+        assert!(matches!(
+            root.run(for_replay(1000)),
+            RootOutcome::Refused(_)
+        ));
+        let id = root.trashed(&disk);
+        let RootOutcome::Granted(grant) = root.run(for_replay(1002)) else {
+            panic!("a disk in the trash is attached for a replay");
+        };
+        let late = root.run(attach(&disk, HOLDER, 1001));
+        assert!(matches!(late, RootOutcome::Refused(_)));
+        assert_eq!(root.record(disk.disk).attachments.len(), 1);
+
+        root.run(match end {
+            "attach" => attach(&disk, HOLDER, 1003),
+            "undelete" => undelete(id, "back"),
+            _ => purge(id),
+        });
+        let record = root.record(disk.disk);
+        assert_eq!(record.attachments, [], "{end}");
+        assert!(record.generation > grant.disk.generation, "{end}");
+    }
+}
