@@ -6,6 +6,7 @@
 //! accepted for which no segment file exists.
 //! Does not: touch files or wait; `driver` performs the [`Action`]s and reports back.
 
+mod copy_forward;
 mod evacuate;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -259,7 +260,7 @@ impl Core {
             Class::Data => MARK_SEGMENTS + self.config.reserve_segments,
         };
         if segment + kept_free >= self.available_end {
-            self.ask_for_space();
+            self.ask_if_crowded();
             return Err(AppendError::Full);
         }
         if close {
@@ -620,60 +621,7 @@ impl Core {
             "records are never appended behind the head"
         );
         self.head = head;
-        if self.is_short_of_space() {
-            self.ask_for_space();
-        }
-    }
-
-    pub(super) fn is_short_of_space(&self) -> bool {
-        let (segment, _) = locate(self.building.start, self.config.segment_bytes);
-        let free = self.available_end.saturating_sub(segment + 1);
-        free < self.config.copy_forward_segments()
-    }
-
-    /// Asks the owners of the oldest segment's live records to copy them forward.
-    pub(super) fn ask_for_space(&mut self) {
-        let (building_segment, _) = locate(self.building.start, self.config.segment_bytes);
-        let Some((&oldest, _)) = self.live_in_segment.first_key_value() else {
-            return;
-        };
-        if oldest >= building_segment {
-            return;
-        }
-        let end = Position((oldest + 1) * self.config.segment_bytes);
-        let mut wanted: BTreeMap<StreamTag, Vec<Position>> = BTreeMap::new();
-        let mut forgotten = Vec::new();
-        for (position, live) in self.live.range(..end) {
-            if active(Mutant::VoteNotCopiedForward) && is_like_a_vote(live) {
-                forgotten.push(*position);
-            } else {
-                wanted.entry(live.stream).or_default().push(*position);
-            }
-        }
-        for (stream, positions) in wanted {
-            if self.asked.get(&stream) == Some(&oldest) {
-                continue;
-            }
-            let Some(owner) = self.owners.get(&stream) else {
-                continue;
-            };
-            // A full channel means that the owner has yet to handle the previous request.
-            if owner.try_send(CopyForward { stream, positions }).is_ok() {
-                self.asked.insert(stream, oldest);
-            }
-        }
-        // Only the mutant forgets.
-        for position in forgotten {
-            self.release(position);
-        }
-    }
-
-    pub(super) fn register(&mut self, stream: StreamTag, owner: mpsc::Sender<CopyForward>) {
-        self.owners.insert(stream, owner);
-        self.asked.remove(&stream);
-        if self.is_short_of_space() {
-            self.ask_for_space();
-        }
+        self.ask_if_crowded();
     }
 
     /// Every live record of `stream`, ascending.
@@ -790,11 +738,4 @@ impl Core {
             .start
             .saturating_sub(self.head * self.config.segment_bytes)
     }
-}
-
-/// What the mutant takes for a vote: a small control record of somebody else than the journal's
-/// store.
-fn is_like_a_vote(live: &Live) -> bool {
-    const VOTE_BYTES_MAX: usize = 256;
-    live.class == Class::Control && live.stream != StreamTag::BLOBS && live.length <= VOTE_BYTES_MAX
 }
