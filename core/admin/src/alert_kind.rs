@@ -63,7 +63,7 @@ alert_kinds! {
     ClockSkew = "clock_skew", "nodes.md#clocks";
     /// A tenant's quota has no room for its scheduled snapshots.
     SnapshotsRefused = "snapshots_refused", "tenants.md#counting-snapshots";
-    /// The last attempt at a scheduled backup has failed.
+    /// The last attempt at a scheduled backup has failed, or its last backup is damaged or gone.
     BackupFailed = "backup_failed", "backup.md#on-a-schedule";
     /// A scheduled backup has missed a whole interval.
     BackupOverdue = "backup_overdue", "backup.md#on-a-schedule";

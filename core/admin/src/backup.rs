@@ -28,7 +28,7 @@ pub struct BackupTarget {
     pub access_key_id: Option<String>,
     /// When it was added (RFC 3339).
     pub created_at: String,
-    /// The directory had a repository when it was added, so a backup that finds none is refused.
+    /// A node has seen a repository there, so a list or a backup that finds none fails.
     pub has_repository: bool,
     /// Only in the answer that adds it: the nodes that have not checked it, or can only restore.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -2,9 +2,9 @@
 
 use hedgerow_env::{WallTime, duration};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, BackupHealth, BackupJob, BackupJobState, BackupOutcome,
-    BackupPreview, BackupScheduleRecord, BackupScheduleReply, BackupScheduleRequest, BackupSubject,
-    Extensions,
+    AdminReply, AdminRequest, BackupFaultKind, BackupHealth, BackupJob, BackupJobState,
+    BackupOutcome, BackupPreview, BackupScheduleRecord, BackupScheduleReply, BackupScheduleRequest,
+    BackupSubject, Extensions,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -127,7 +127,7 @@ pub struct ScheduledBackup {
     pub schedule: BackupSchedule,
     /// `ok`, `pending` (no backup yet), `failed` or `overdue`; `null` for a class, as is all below.
     pub state: Option<&'static str>,
-    /// The id of the last good backup that the schedule has made.
+    /// The id of the schedule's last backup; `null` while that is damaged or gone.
     pub last_good: Option<String>,
     /// The time of its snapshot (RFC 3339).
     pub last_good_at: Option<String>,
@@ -135,7 +135,7 @@ pub struct ScheduledBackup {
     pub next_at: Option<String>,
     /// What the running backup is doing.
     pub progress: Option<String>,
-    /// Why the last attempt has failed.
+    /// What is wrong with the last backup, and why the last attempt has failed.
     pub error: Option<String>,
     /// Set if its expiry is paused, or the schedule keeps backups for less than its interval.
     pub warning: Option<String>,
@@ -183,7 +183,8 @@ impl ScheduledBackup {
         let (state, due) = (job.state(now), job.due_at(now).max(now));
         let etag = crate::etag::backup_schedule(&job.subject, &job.key, &job.schedule);
         let (disk_id, mark, expiry_paused) = (job.disk_id(), job.mark(), job.is_expiry_paused());
-        let (last_good, taken) = job.record.last_good.unzip();
+        let (last_good, taken) = job.record.still_good().cloned().unzip();
+        let error = job.record.problem();
         let plain = Self::of_schedule(job.subject, job.schedule);
         let pause = expiry_paused.then(|| {
             "the disk was renamed, so no backup expires until its schedule is set again".to_owned()
@@ -200,7 +201,7 @@ impl ScheduledBackup {
             last_good_at: taken.map(|taken| taken.to_string()),
             next_at: Some(due.to_string()),
             progress: job.record.lease.map(|lease| lease.progress),
-            error: job.record.failure.map(|failure| failure.message),
+            error,
             ..plain
         }
     }
@@ -312,7 +313,7 @@ pub struct BackupSummary {
     pub ok: u64,
     /// They have none yet, and are not late.
     pub pending: u64,
-    /// Their last attempt has failed.
+    /// Their last attempt has failed, or their last backup is damaged or gone.
     pub failed: u64,
     /// They have missed a whole interval.
     pub overdue: u64,
@@ -486,6 +487,48 @@ impl AdminClient {
     /// `Forbidden` for any other client, or no answer.
     pub async fn lease_backup(&self) -> Result<BackupScheduleReply, AdminError> {
         self.call_schedules(BackupScheduleRequest::Lease).await
+    }
+
+    /// For a node's own client: the jobs at `target`, or those that this node is to watch.
+    ///
+    /// # Errors
+    /// `Forbidden` for any other client, or no answer.
+    pub async fn backups_to_check(
+        &self,
+        target: Option<&str>,
+    ) -> Result<Vec<BackupJob>, AdminError> {
+        let request = BackupScheduleRequest::ToCheck(target.map(str::to_owned));
+        match self.call_schedules(request).await? {
+            BackupScheduleReply::Listed { jobs, .. } => Ok(jobs),
+            other => {
+                let reply = AdminReply::BackupSchedules(Box::new(other));
+                Err(AdminError::unexpected(&reply))
+            }
+        }
+    }
+
+    /// For a node's own client: records the `fault` of the backup `id`, if that is the last of `job`.
+    ///
+    /// # Errors
+    /// `Forbidden` for any other client, `NeedsUpgrade`, or no answer.
+    pub async fn report_backup_check(
+        &self,
+        job: &BackupJob,
+        id: &str,
+        fault: Option<(BackupFaultKind, String)>,
+    ) -> Result<(), AdminError> {
+        let (key, id) = (job.key.clone(), id.to_owned());
+        let request = BackupScheduleRequest::Checked { key, id, fault };
+        self.call_schedules(request).await.map(drop)
+    }
+
+    /// For a node's own client: sets [`crate::BackupTarget::has_repository`].
+    ///
+    /// # Errors
+    /// `Forbidden` for any other client, or no answer.
+    pub async fn report_repository(&self, target: &str) -> Result<(), AdminError> {
+        let request = BackupScheduleRequest::FoundRepository(target.to_owned());
+        self.call_schedules(request).await.map(drop)
     }
 
     /// For a node's own client: renews or ends the lease of `job`.

@@ -377,8 +377,8 @@ impl AdminRequest {
             Self::Mirrors(request) => return request.is_read_only(),
             Self::Monitoring(request) => return request.is_read_only(),
             Self::BackupSchedules(request) => {
-                use crate::BackupScheduleRequest::{List, Preview};
-                return matches!(**request, List(_) | Preview(..));
+                use crate::BackupScheduleRequest::{List, Preview, ToCheck};
+                return matches!(**request, List(_) | Preview(..) | ToCheck(_));
             }
             Self::Damage(request) => {
                 use crate::DamageRequest::{Ranges, Rows};

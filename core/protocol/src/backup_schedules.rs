@@ -17,6 +17,8 @@ pub const TAG_BACKUP_SCHEDULE_ID: u16 = 390;
 /// The field of a [`BackupJobRecord`] that holds the disk's name under which its backups may expire.
 /// A rename empties it, so that renaming the disk back does not resume the expiry.
 pub const TAG_BACKUP_EXPIRY_NAME: u16 = 391;
+/// The field of a [`BackupJobRecord`] that holds the envelope [`BackupFault`]. Feature level 25.
+pub const TAG_BACKUP_FAULT: u16 = 450;
 
 /// The shortest interval of a schedule.
 pub const BACKUP_EVERY_MIN_MS: u64 = 10_000;
@@ -125,6 +127,30 @@ pub struct BackupFailure {
     pub message: String,
 }
 
+/// Why a backup that a job has made is no longer good.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupFaultKind {
+    /// One of its files is damaged. The job replaces it without waiting for its next interval.
+    Damaged,
+    /// It was deleted. The job replaces it likewise.
+    Gone,
+    /// It has zeros for data that its disk has lost, as another backup would.
+    Partial,
+    /// Its repository cannot be read. The backup may be intact.
+    Unreachable,
+}
+
+/// What a check has found wrong with the last backup of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupFault {
+    /// The kind of fault.
+    pub kind: BackupFaultKind,
+    /// When it was found.
+    pub at: WallTime,
+    /// The fault, for people.
+    pub message: String,
+}
+
 /// A node's lease on a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupLease {
@@ -147,13 +173,13 @@ pub struct BackupJobRecord {
     pub cluster: Option<ClusterId>,
     /// When a node first saw the job.
     pub since: WallTime,
-    /// The id of the last good backup, and the time of its snapshot.
+    /// The id of the last backup that was good when it was made, and the time of its snapshot.
     pub last_good: Option<(String, WallTime)>,
     /// Set unless the last attempt has succeeded.
     pub failure: Option<BackupFailure>,
     /// Set while a node runs it.
     pub lease: Option<BackupLease>,
-    /// Later fields: [`TAG_BACKUP_EXPIRY_NAME`].
+    /// Later fields: [`TAG_BACKUP_EXPIRY_NAME`], [`TAG_BACKUP_FAULT`].
     pub extensions: Extensions,
 }
 
@@ -161,6 +187,39 @@ impl BackupJobRecord {
     /// Keeps the job's backups from expiring, until [`BackupJob::resume_expiry`].
     pub fn pause_expiry(&mut self) {
         self.extensions.set(TAG_BACKUP_EXPIRY_NAME, Vec::new());
+    }
+
+    /// What is wrong with the backup [`Self::last_good`].
+    #[must_use]
+    pub fn fault(&self) -> Option<BackupFault> {
+        decode(self.extensions.get(TAG_BACKUP_FAULT)?).ok()
+    }
+
+    /// Sets [`Self::fault`].
+    pub fn set_fault(&mut self, fault: Option<&BackupFault>) {
+        match fault {
+            Some(fault) => self
+                .extensions
+                .set(TAG_BACKUP_FAULT, encode(fault).to_vec()),
+            None => self.extensions.remove(TAG_BACKUP_FAULT),
+        }
+    }
+
+    /// [`Self::last_good`], unless it is known not to restore the whole disk.
+    #[must_use]
+    pub fn still_good(&self) -> Option<&(String, WallTime)> {
+        let may_be_intact = |fault: BackupFault| fault.kind == BackupFaultKind::Unreachable;
+        (self.last_good.as_ref()).filter(|_| self.fault().is_none_or(may_be_intact))
+    }
+
+    /// What is wrong with its last backup, and why its last attempt has failed.
+    #[must_use]
+    pub fn problem(&self) -> Option<String> {
+        let failure = self.failure.as_ref().map(|it| it.message.clone());
+        let mut causes =
+            Vec::from_iter(self.fault().map(|it| it.message).into_iter().chain(failure));
+        causes.dedup();
+        (!causes.is_empty()).then(|| causes.join("; "))
     }
 }
 
@@ -171,7 +230,7 @@ pub enum BackupJobState {
     Ok,
     /// It has no backup yet, and is not late.
     Pending,
-    /// Its last attempt has failed.
+    /// Its last attempt has failed, or its last backup has a fault.
     Failed,
     /// It has missed a whole interval.
     Overdue,
@@ -262,6 +321,13 @@ impl BackupJob {
             None if is_past(record.since) => record.since.0,
             _ => 0,
         };
+        // The pause leaves time to remove the schedule of a disk whose backups are being deleted.
+        let next = match record.fault().map(|fault| (fault.kind, fault.at)) {
+            Some((BackupFaultKind::Damaged | BackupFaultKind::Gone, at)) => {
+                next.min(at.0.saturating_add(RETRY_FIRST_MS))
+            }
+            _ => next,
+        };
         let failure = record.failure.as_ref().filter(|it| is_past(it.at));
         let retry = failure.map_or(0, |failure| {
             let pause = RETRY_FIRST_MS << failure.count.saturating_sub(1).min(16);
@@ -282,7 +348,7 @@ impl BackupJob {
         let off_ms = (now.0.saturating_sub(due)).max(recorded.0.saturating_sub(now.0));
         match good {
             _ if off_ms > schedule.every_ms + GRACE_MS => BackupJobState::Overdue,
-            _ if record.failure.is_some() => BackupJobState::Failed,
+            _ if record.problem().is_some() => BackupJobState::Failed,
             Some(_) => BackupJobState::Ok,
             None => BackupJobState::Pending,
         }
@@ -325,13 +391,31 @@ pub enum BackupScheduleRequest {
     /// What setting this schedule would do; answered [`BackupScheduleReply::Previewed`]. Protocol
     /// version 28.
     Preview(BackupSubject, BackupScheduleRecord),
+    /// From the node's own process: the jobs whose last backups it is to check. These are the jobs
+    /// at the named target, or else all jobs on one node and none on the others. Answered
+    /// [`BackupScheduleReply::Listed`]. Protocol version 28, as are the next two.
+    ToCheck(Option<String>),
+    /// From there: what a check has found.
+    Checked {
+        /// The job's key.
+        key: Vec<u8>,
+        /// The backup's id. The news is ignored if the job has a later backup.
+        id: String,
+        /// Its fault, if any.
+        fault: Option<(BackupFaultKind, String)>,
+    },
+    /// From there: the target of this name has a repository, whose absence is an error from now on.
+    FoundRepository(String),
 }
 
 impl BackupScheduleRequest {
     /// The protocol version that brought this request.
     pub(crate) const fn since_version(&self) -> u16 {
         match self {
-            Self::Preview(..) => 28,
+            Self::Preview(..)
+            | Self::ToCheck(_)
+            | Self::Checked { .. }
+            | Self::FoundRepository(_) => 28,
             _ => 16,
         }
     }
@@ -413,15 +497,14 @@ impl BackupHealth {
         let mut health = Self::default();
         for job in jobs {
             let (state, record) = (job.state(now), &job.record);
-            let taken = record.last_good.as_ref().map(|(_, taken)| *taken);
+            let taken = record.still_good().map(|(_, taken)| *taken);
             health.counts[state as usize] += 1;
             health.oldest_age_ms = health
                 .oldest_age_ms
                 .max(taken.map(|it| now.0.saturating_sub(it.0)));
             if state >= BackupJobState::Failed && health.troubled.len() < Self::TROUBLED_MAX {
-                let cause = record.failure.as_ref().map_or(String::new(), |it| {
-                    let end = it.message.floor_char_boundary(Self::CAUSE_BYTES_MAX);
-                    format!(": {}", &it.message[..end])
+                let cause = record.problem().map_or(String::new(), |it| {
+                    format!(": {}", &it[..it.floor_char_boundary(Self::CAUSE_BYTES_MAX)])
                 });
                 let verdict = if state == BackupJobState::Failed {
                     "has failed"
@@ -455,6 +538,7 @@ impl HealthReport {
 }
 
 envelope! { BackupScheduleRecord = 343 v 1, BackupJobRecord = 344 v 1, BackupHealth = 345 v 1 }
+envelope! { BackupFault = 595 v 1 }
 
 #[cfg(test)]
 mod tests {

@@ -63,6 +63,7 @@ macro_rules! for_each_kind {
             hedgerow_protocol::RecoveryRecord, hedgerow_protocol::RecoveryReport,
             hedgerow_protocol::DumpPage, hedgerow_protocol::BackupScheduleRecord,
             hedgerow_protocol::BackupJobRecord, hedgerow_protocol::BackupHealth,
+            hedgerow_protocol::BackupFault,
             hedgerow_protocol::ShareForward, hedgerow_protocol::ShareForwardReply,
             hedgerow_protocol::HistorySample, hedgerow_protocol::SpaceTrend,
             hedgerow_protocol::HostReport, hedgerow_protocol::MetadataScrub,

@@ -292,7 +292,13 @@ fn allowed_backup_schedules(request: &BackupScheduleRequest) -> Allowed {
         R::Set(BackupSubject::Disk(_), _) | R::Preview(BackupSubject::Disk(_), _) => {
             Allowed::Operators
         }
-        R::Set(..) | R::Preview(..) | R::Lease | R::Report { .. } => Allowed::Admins,
+        R::Set(..)
+        | R::Preview(..)
+        | R::Lease
+        | R::Report { .. }
+        | R::ToCheck(_)
+        | R::Checked { .. }
+        | R::FoundRepository(_) => Allowed::Admins,
     }
 }
 

@@ -1,6 +1,7 @@
 //! [`Backups`]: named targets, schedules, and the leases of scheduled jobs.
 
 mod check;
+mod faults;
 mod schedules;
 mod setting;
 mod targets;

@@ -6,13 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hedgerow_admin::INCOMPLETE_PREFIX;
-use hedgerow_env::WallTime;
+use hedgerow_env::{NodeId, WallTime};
 use hedgerow_protocol::{
     AdminReply, BACKUP_SILENCE_MAX_MS, BackupFailure, BackupJob, BackupJobRecord, BackupLease,
     BackupOutcome, BackupScheduleRecord, BackupScheduleReply, BackupScheduleRequest, BackupSubject,
     Encryption, Expectation, LEVEL_RECOVERY, Liveness, Principal, RECORDS_MAX, RecordTable,
-    RefusalKind, Roles,
+    RefusalKind, Roles, is_unfinished,
 };
 
 use super::Backups;
@@ -34,7 +33,7 @@ pub(super) fn class_key(name: &str) -> Vec<u8> {
     [CLASS_PREFIX, name.as_bytes()].concat()
 }
 
-fn clipped(text: &str) -> String {
+pub(super) fn clipped(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }
 
@@ -89,7 +88,7 @@ impl Backups {
                 self.set_backup_schedule(&subject, schedule, expected).await
             }
             R::Preview(subject, schedule) => self.preview_backup_schedule(&subject, schedule).await,
-            R::Lease | R::Report { .. } if *principal != Principal::local() => {
+            _ if *principal != Principal::local() => {
                 let text = "only a node runs scheduled backups".into();
                 Err(AdminError::Refused(RefusalKind::FORBIDDEN, text))
             }
@@ -99,6 +98,9 @@ impl Backups {
                 nonce,
                 outcome,
             } => self.report_backup(&key, nonce, &outcome).await,
+            R::ToCheck(target) => self.jobs_to_check(target.as_deref()).await,
+            R::Checked { key, id, fault } => self.record_check(&key, &id, fault).await,
+            R::FoundRepository(target) => self.expect_repository(&target).await,
         }
     }
 
@@ -132,7 +134,7 @@ impl Backups {
         // Last, so that a record without a disk is that of a deleted one.
         let listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
         let disks = listed.entries.into_iter().map(|entry| {
-            let is_filled = !entry.record.description.starts_with(INCOMPLETE_PREFIX);
+            let is_filled = !is_unfinished(&entry.record.description);
             let class = entry.labels().class.filter(|_| is_filled);
             let is_encrypted = entry.record.policy.encryption != Encryption::None;
             let subject = BackupSubject::Disk(entry.record.name);
@@ -187,13 +189,19 @@ impl Backups {
         Ok(all)
     }
 
-    async fn lease_backup(&self) -> Result<BackupScheduleReply, AdminError> {
-        let (view, own) = (self.groups.directory().view(), self.rpc.identity().node);
+    /// The nodes that are up and can run a job.
+    pub(super) fn runners(&self) -> BTreeSet<NodeId> {
+        let view = self.groups.directory().view();
         let nodes = view.topology.nodes.iter();
-        let up = BTreeSet::from_iter(nodes.filter_map(|node| {
+        BTreeSet::from_iter(nodes.filter_map(|node| {
             let is_up = view.liveness_of(node) == Liveness::Up;
             (is_up && node.roles.contains(Roles::PROXY)).then_some(node.node)
-        }));
+        }))
+    }
+
+    async fn lease_backup(&self) -> Result<BackupScheduleReply, AdminError> {
+        let (view, own) = (self.groups.directory().view(), self.rpc.identity().node);
+        let up = self.runners();
         let idle = BackupScheduleReply::Idle(POLL_MS * up.len().max(1) as u64);
         let is_held = view.state.settings.settings.is_held();
         if view.state.feature_level < LEVEL_RECOVERY || self.holders.proxy().is_none() {
@@ -322,6 +330,9 @@ impl Backups {
                         count: earlier.map_or(1, |it| it.count.saturating_add(1)),
                         message: clipped(message),
                     });
+                    if good.is_some() {
+                        record.set_fault(None);
+                    }
                     record.last_good = good.clone().or(record.last_good);
                     record.lease = None;
                 }
