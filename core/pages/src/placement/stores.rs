@@ -27,6 +27,8 @@ pub(crate) struct Store {
     pub(crate) capacity_bytes: u64,
     pub(crate) used_percent: u8,
     pub(crate) liveness: Liveness,
+    /// Its node is up, though the store itself may have failed.
+    pub(crate) is_node_up: bool,
     pub(crate) is_draining: bool,
     /// The root reports its node as empty, so an operator may stop the node at any time.
     pub(crate) is_drained: bool,
@@ -50,6 +52,14 @@ pub(crate) enum Fitness {
 impl Store {
     pub(crate) fn is_up(&self) -> bool {
         self.liveness == Liveness::Up
+    }
+
+    /// What to name when its state is the cause: the node if that is away, else the pool.
+    pub(crate) fn culprit(&self) -> String {
+        match self.is_node_up {
+            true => format!("a pool of {}", self.node_name),
+            false => self.node_name.clone(),
+        }
     }
 
     /// Whether it is neither draining nor failed. It may be down.
@@ -129,6 +139,7 @@ impl Stores {
                         true => Liveness::Failed,
                         false => view.liveness_of(node),
                     },
+                    is_node_up: view.liveness_of(node) == Liveness::Up,
                     is_draining: node.state == NodeState::Draining
                         || (record.is_draining() && !active(Mutant::PoolDrainIgnored)),
                     is_drained: status.is_some_and(|row| row.drained),

@@ -452,7 +452,7 @@ impl Draft<'_> {
     fn blocked(&self) -> Option<String> {
         let writable = self.writable();
         let name = |member: &Member| match self.store(member) {
-            Some(store) => store.node_name.clone(),
+            Some(store) => store.culprit(),
             None => member.store.to_string(),
         };
         if !self.has_source() || self.container.unavailable_bytes(&self.cluster.stores) > 0 {
@@ -537,14 +537,15 @@ impl Draft<'_> {
             .filter(|member| self.fault(member).is_none())
             .find_map(|member| {
                 let better = self.better_than(member, |store| !store.is_draining)?;
-                let state = match better.fitness() {
-                    Fitness::Failed => "has failed",
-                    Fitness::Down => "is down",
-                    Fitness::Good if better.may_stop() => "is in maintenance",
-                    _ if better.is_suspect => "is suspect",
-                    _ => "is nearly full",
+                let (culprit, node) = (better.culprit(), better.node_name.clone());
+                let (to, state) = match better.fitness() {
+                    Fitness::Failed => (culprit, "has failed"),
+                    Fitness::Down => (node, "is down"),
+                    Fitness::Good if better.may_stop() => (node, "is in maintenance"),
+                    _ if better.is_suspect => (culprit, "is suspect"),
+                    _ => (culprit, "is nearly full"),
                 };
-                let (from, to) = (&self.store(member)?.node_name, &better.node_name);
+                let from = &self.store(member)?.node_name;
                 let why = format!(
                     "the copy on {from} would suit the policy better on {to}, which {state}"
                 );

@@ -191,3 +191,15 @@ fn a_container_with_too_few_members_gets_the_quorum_of_a_lowered_factor() {
     assert_eq!(world.settle(), 1);
     assert_eq!(world.placement(0).write_quorum, 2);
 }
+
+#[test]
+fn a_failed_pool_is_not_called_a_failed_node() {
+    let mut world = three_and(0);
+    world.add_store(2, StoreId(21), Residence::Flash);
+    world.pool(store(2)).failure = Some("unplugged".into());
+    world.settle();
+    assert_eq!(
+        world.report().blocked_reason.unwrap(),
+        "the copy on n2 would suit the policy better on a pool of n2, which has failed"
+    );
+}
