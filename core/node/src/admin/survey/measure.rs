@@ -68,7 +68,13 @@ impl Surveyor {
         if kept.is_empty() {
             return Ok(0);
         }
-        Ok(self.tally_own(disk, kept).await?.snapshot_bytes)
+        Ok(self.tally_own(disk, kept).await?.space.snapshot_bytes)
+    }
+
+    /// The space of a disk's own layer and of its snapshots. The caller sets the time-out.
+    pub(super) async fn measure_history(&self, disk: &DiskRecord) -> Result<Tally, AdminError> {
+        let kept = self.kept_snapshots(disk.disk).await?;
+        self.tally_own(disk, kept).await
     }
 
     /// What destroying a disk frees in each store: its stored bytes, less the part that its clones
@@ -83,8 +89,8 @@ impl Surveyor {
         if cloned.is_empty() {
             return Ok(stores);
         }
-        let whole = self.tally_own(disk, all).await?;
-        let shared = self.tally_own(disk, cloned).await?;
+        let whole = self.tally_own(disk, all).await?.space;
+        let shared = self.tally_own(disk, cloned).await?.space;
         let total = whole.mapped_bytes + whole.snapshot_bytes;
         let kept = shared.mapped_bytes - shared.exclusive_bytes + shared.snapshot_bytes;
         for bytes in stores.values_mut() {
@@ -99,7 +105,7 @@ impl Surveyor {
         &self,
         disk: &DiskRecord,
         kept: Vec<KeptSnapshot>,
-    ) -> Result<SpaceReport, AdminError> {
+    ) -> Result<Tally, AdminError> {
         let own = |layer: &LayerId| LayerView {
             disk: disk.disk,
             layer: *layer,
@@ -111,7 +117,7 @@ impl Surveyor {
             chain: Vec::from_iter(disk.layers.first().map(own)),
             retention: Retention::default(),
         };
-        Ok(self.tally(&source, Tally::new(kept)).await?.space)
+        self.tally(&source, Tally::new(kept)).await
     }
 
     /// The blobs of a disk that has never had a snapshot or a parent tell all, in fewer requests.

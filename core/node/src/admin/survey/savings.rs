@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hedgerow_env::{Instant, TenantId};
 use hedgerow_protocol::{
-    AdminReply, DiskEntry, DiskState, DiskUsage, LEVEL_SERVICES, SavingsReport, Space,
+    AdminReply, DiskEntry, DiskState, DiskUsage, LEVEL_SERVICES, SavingsReport, Space, TAG_SHARING,
 };
 use tokio::sync::Notify;
 
@@ -75,12 +75,24 @@ impl SavingsState {
     }
 }
 
+/// After a revert, the map and the history both count a block that is stored once. Takes what
+/// exceeds `own_bytes` out of `usage`. A deduplicating disk has counted that as references first.
+fn count_once(usage: &mut DiskUsage, own_bytes: u64) {
+    let excess = usage.logical_bytes().saturating_sub(own_bytes);
+    let mut sharing = usage.sharing();
+    let of_references = excess.min(sharing.referenced_bytes);
+    sharing.referenced_bytes -= of_references;
+    usage.used_bytes -= excess - of_references;
+    usage.extensions.remove(TAG_SHARING);
+    usage.set_sharing(sharing);
+}
+
 /// The space of a disk whose blobs sum up to `usage`.
 fn space_of(entry: &DiskEntry, mut usage: DiskUsage) -> Space {
     let (record, policy) = (&entry.record, &entry.record.policy);
     let has_size = record.state == DiskState::Ready && !entry.options.is_bucket();
-    if !policy.compression && !policy.deduplication && entry.ancestry().has_history {
-        // After a revert, the map and the history both count a block that is stored once.
+    if !policy.compression && !policy.deduplication && record.state == DiskState::Deleting {
+        // A deleted disk that clones keep has no map by which to count its blocks once.
         usage.used_bytes = usage.used_bytes.min(usage.stored_bytes);
     }
     let size_bytes = shown_disk_size(entry);
@@ -116,7 +128,7 @@ impl Surveyor {
         let entry = entries.find(|entry| owns(owner, &entry.record));
         let entry = entry.ok_or_else(|| no_such_disk(name))?;
         Ok(SavingsReport {
-            space: Some(self.measure_space(entry, DISK_TIMEOUT).await?),
+            space: Some(self.measure_space(entry, DISK_TIMEOUT).await?.0),
             ..SavingsReport::default()
         })
     }
@@ -134,7 +146,7 @@ impl Surveyor {
                 let began = this.env.now();
                 let found = this.measure_cluster().await.ok();
                 let mut state = this.savings.state();
-                state.snapshot_bytes = found.map_or(state.snapshot_bytes, |(_, bytes)| bytes);
+                state.snapshot_bytes = found.map(|(_, bytes)| bytes).or(state.snapshot_bytes);
                 state.end(found.map(|(space, _)| space), began, this.env.now());
                 drop(state);
                 this.savings.measured.notify_waiters();
@@ -157,8 +169,8 @@ impl Surveyor {
         report
     }
 
-    /// Also returns what only snapshots keep, if that could be measured.
-    async fn measure_cluster(&self) -> Result<(Space, Option<u64>), AdminError> {
+    /// Also returns what only snapshots keep.
+    async fn measure_cluster(&self) -> Result<(Space, u64), AdminError> {
         let mut entries = self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries;
         let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
         if view.state.has_retained() {
@@ -175,41 +187,40 @@ impl Surveyor {
             sum.stored_bytes = orphans.stored_bytes;
         }
         let spaces = stream::iter(entries)
-            .map(|entry| self.measure_with_history(entry))
+            .map(|entry| self.measure_space(entry, BACKGROUND_TIMEOUT))
             .buffer_unordered(DISKS_AT_ONCE);
-        let add = |(mut sum, kept): (Space, Option<u64>), (space, own): (Space, Option<u64>)| async move {
+        let add = |(mut sum, kept): (Space, u64), (space, own): (Space, u64)| async move {
             sum += space;
-            Ok((sum, kept.zip(own).map(|(kept, own)| kept + own)))
+            Ok((sum, kept + own))
         };
-        spaces.try_fold((sum, Some(0)), add).await
+        spaces.try_fold((sum, 0), add).await
     }
 
-    async fn measure_with_history(
-        &self,
-        entry: DiskEntry,
-    ) -> Result<(Space, Option<u64>), AdminError> {
-        let (record, has_history) = (entry.record.clone(), entry.ancestry().has_history);
-        let space = self.measure_space(entry, BACKGROUND_TIMEOUT).await?;
-        let snapshot_bytes = match (has_history, record.state) {
-            (false, _) => Some(0),
-            (true, DiskState::Ready | DiskState::Trashed) => {
-                let measured = Box::pin(self.measure_snapshots(&record));
-                let measured = self.env.timeout(BACKGROUND_TIMEOUT, measured).await;
-                measured.ok().and_then(Result::ok)
-            }
-            // A deleted disk is kept for the snapshots that have clones.
-            (true, DiskState::Deleting) => Some(space.logical_bytes),
-        };
-        Ok((space, snapshot_bytes))
-    }
-
+    /// Also returns what only the disk's snapshots keep.
     async fn measure_space(
         &self,
         entry: DiskEntry,
         timeout: Duration,
-    ) -> Result<Space, AdminError> {
-        let usage = self.groups.disk_usage(&entry.record, timeout).await?;
-        Ok(space_of(&entry, usage))
+    ) -> Result<(Space, u64), AdminError> {
+        let (record, began) = (&entry.record, self.env.now());
+        let mut usage = self.groups.disk_usage(record, timeout).await?;
+        let snapshot_bytes = match (entry.ancestry().has_history, record.state) {
+            (false, _) => Some(0),
+            (true, DiskState::Ready | DiskState::Trashed) => {
+                let measured = Box::pin(self.measure_history(record));
+                let left = timeout.saturating_sub(self.env.now().since(began));
+                let tally = self.env.timeout(left, measured).await.map_err(|_| {
+                    let name = record.label();
+                    AdminError::TryAgain(format!("measuring the snapshots of {name} timed out"))
+                })??;
+                count_once(&mut usage, tally.own_bytes);
+                Some(tally.space.snapshot_bytes)
+            }
+            // A deleted disk is kept for the snapshots that have clones.
+            (true, DiskState::Deleting) => None,
+        };
+        let space = space_of(&entry, usage);
+        Ok((space, snapshot_bytes.unwrap_or(space.logical_bytes)))
     }
 }
 

@@ -20,6 +20,8 @@ pub(in crate::admin) struct Tally {
     /// Oldest first, each with the bytes that only it sees.
     snapshots: Vec<(KeptSnapshot, u64)>,
     pub(in crate::admin) space: SpaceReport,
+    /// The disk's own blocks that its map or its history refers to, each counted once.
+    pub(super) own_bytes: u64,
 }
 
 impl Tally {
@@ -29,6 +31,7 @@ impl Tally {
         Self {
             snapshots: snapshots.into_iter().map(|one| (one, 0)).collect(),
             space: SpaceReport::default(),
+            own_bytes: 0,
         }
     }
 
@@ -39,6 +42,7 @@ impl Tally {
 
     pub(super) fn add(&mut self, lifetime: &Lifetime) {
         let bytes = lifetime.blocks * BLOCK_UNIT_BYTES;
+        self.own_bytes += bytes;
         let up_to =
             |writer| (self.snapshots).partition_point(|(one, _)| one.id.watermark <= writer);
         let first = up_to(lifetime.written);

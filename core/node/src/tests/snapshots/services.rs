@@ -5,7 +5,7 @@ use hedgerow_net::VersionRange;
 use hedgerow_protocol::LEVEL_SERVICES;
 use serde_json::{Value, json};
 
-use super::{BLOCK, Host, clone, code, form, volumes, write};
+use super::{BLOCK, Host, clone, code, form, snapshot, volumes, write};
 use crate::tests::PURGE;
 use crate::tests::cluster::{A_WHILE, Cluster};
 
@@ -131,6 +131,32 @@ async fn each_saving_is_counted_once_also_after_the_first_writer_is_deleted() {
     assert_eq!(saved(one), (empty_bytes, 0));
     assert_eq!(one.stored_bytes, both.stored_bytes);
     assert_eq!(Host::open(&volumes, "b").await.read(0, 8).await, fills);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_saves_nothing() {
+    let (cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let (admin, mut random) = (n1.admin(), hedgerow_env::Random::from_seed(1));
+    for service in ["compression", "deduplication"] {
+        let made = create(&admin, service, json!({ service: true })).await;
+        let disk = made.unwrap().disk;
+        let mut overwrite = async || {
+            let mut data = vec![0; 8 * 4096];
+            random.fill(&mut data);
+            admin.write_disk(&disk, 0, data.into()).await.unwrap();
+        };
+        overwrite().await;
+        let taken = snapshot(&admin, service, "first").await;
+        overwrite().await;
+        cluster.env.sleep(2 * A_WHILE).await;
+        admin.revert_to(&taken, None).await.unwrap();
+        cluster.env.sleep(A_WHILE).await;
+        let own = admin.disk_savings(service).await.unwrap();
+        let saved = (own.compression_bytes, own.deduplication_bytes);
+        assert_eq!((saved, own.logical_bytes), ((0, 0), 16 * BLOCK), "{own:?}");
+    }
+    let all = admin.status_with_savings().await.unwrap().savings.unwrap();
+    assert_eq!((all.compression_bytes, all.deduplication_bytes), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
