@@ -40,7 +40,7 @@ pub(crate) enum PoolCommand {
         /// The most that the pool takes of its drive, such as 7TiB. A new pool needs it
         #[arg(long, value_name = "SIZE", value_parser = parse_capacity)]
         capacity: Option<u64>,
-        /// The kind of drive [default: hdd]
+        /// The kind of drive [default: flash if all other pools of the node are, else hdd]
         #[arg(long)]
         residence: Option<Device>,
         /// A directory on flash, below the node's data directory, for the journal of an HDD pool
@@ -181,6 +181,19 @@ fn left(pool: &Pool) -> String {
     }
 }
 
+/// A disk's copy moves to the kind of pool that the disk prefers, as soon as the node has one.
+fn takeover_warning(added: &Pool, others: &[Pool]) -> Option<String> {
+    let (kind, node) = (added.residence.name(), &added.node);
+    let is_first = !others.is_empty() && others.iter().all(|it| it.residence != added.residence);
+    is_first.then(|| {
+        format!(
+            "{} is the only {kind} pool of {node}, so it takes that node's data of all disks with \
+             the residence {kind}",
+            added.label()
+        )
+    })
+}
+
 impl Named {
     /// Says so if the directory is a pool already, since the same command grows or reopens one.
     async fn add(&self, session: &Session, settings: PoolSettings) -> anyhow::Result<()> {
@@ -205,7 +218,14 @@ impl Named {
                 (&self.directory, render::size(Some(former.capacity_bytes)));
             crate::confirm::warn(&[format!("{directory} was a pool already, of {capacity}")]);
         }
-        self.show(session, "serves").await
+        let asking = session.client.pool(&self.node, &self.directory);
+        let pool = session.wait("asking the node", asking).await?;
+        if former.is_none() {
+            crate::confirm::warn(takeover_warning(&pool, &pools).as_slice());
+        }
+        let text = format!("serves, as {}", pool.residence.name());
+        self.print(session, Some(&pool), &text);
+        Ok(())
     }
 
     async fn change(&self, session: &Session, change: PoolChange) -> anyhow::Result<()> {

@@ -415,6 +415,7 @@ pub(crate) fn pools(pools: &[Pool]) -> String {
         Right("USED", 10),
         Right("AVAILABLE", 10),
         Right("USE%", 5),
+        Left("KIND", 5),
     ];
     let row = |pool: &Pool| {
         [
@@ -430,6 +431,7 @@ pub(crate) fn pools(pools: &[Pool]) -> String {
             size(pool.used_bytes),
             size(pool.available_bytes),
             percent(pool.used_percent),
+            pool.residence.name().into(),
         ]
     };
     render::table(columns, pools.iter().map(row))
@@ -571,7 +573,7 @@ mod tests {
             "used              unknown",
             "no answer from node-2: the damaged copies above lack theirs",
             "node-2           down      10.0.0.2:7100          pages+hblock+proxy     /  (no heartbeat)",
-            "0000000000000014 node-2    unknown      1 GiB    unknown    unknown     -",
+            "0000000000000014 node-2    unknown      1 GiB    unknown    unknown     - hdd",
             "warning: node node-2 is down",
         ] {
             assert!(text.lines().any(|shown| shown == line), "{line}\n{text}");

@@ -60,7 +60,8 @@ struct NewPool {
     /// The most that it takes of its device. A new pool needs it.
     #[schema(minimum = 1, example = 8_000_000_000_000_u64)]
     capacity_bytes: Option<u64>,
-    /// `hdd` by default.
+    /// By default `flash` if all other pools of the node are and this one has no
+    /// `journal_directory`, else `hdd`.
     residence: Option<PoolDevice>,
     /// A directory on flash for the journal of an HDD pool.
     journal_directory: Option<String>,

@@ -170,6 +170,9 @@ fn cure(kind: AlertKind) -> &'static str {
         K::BackupOverdue => {
             "mend what `hedgerow backup schedule list` names, or back up less often"
         }
+        K::NotExported => "compare `hedgerow tenant list` with the nodes' names and `exports`",
+        K::DataDirectoryFull => "delete other files there, such as logs, or grow the file system",
+        K::UpgradeUnfinished => "`hedgerow cluster upgrade --check` shows what is left to do",
         K::SnapshotsRefused => "delete snapshots, or raise the tenant's quota",
         K::DataUnavailable => {
             "`hedgerow disk damage` lists it: start the nodes that are down, or give up corrupt data with --accept-loss"
@@ -201,7 +204,9 @@ fn of_alert(alert: &Alert) -> Finding {
         K::CertificateExpiring => ("certificates", false),
         K::KeyUnavailable => ("keys", true),
         K::PoolFailed | K::DriveHung => ("file_systems", true),
-        K::NearlyFull | K::DriveFailing => ("file_systems", false),
+        K::NearlyFull | K::DriveFailing | K::DataDirectoryFull => ("file_systems", false),
+        K::NotExported => ("exports", false),
+        K::UpgradeUnfinished => ("configuration", false),
         K::BackupOverdue => ("backups", true),
         K::BackupFailed | K::SnapshotsRefused => ("backups", false),
         K::DataLost => ("data", true),

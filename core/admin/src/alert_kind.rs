@@ -101,4 +101,10 @@ alert_kinds! {
     WritesMissing = "writes_missing", "recovery.md#a-lost-or-corrupt-write-log";
     /// A member of a pair cannot move its address; critical if clients may not reach the active one.
     PairAddress = "pair_address", "clouds.md#when-the-command-fails";
+    /// No node can serve a disk, share or bucket.
+    NotExported = "not_exported", "alerts.md#a-disk-that-no-node-exports";
+    /// The file system of a node's data directory is nearly full; critical once it is full.
+    DataDirectoryFull = "data_directory_full", "alerts.md#a-full-data-directory";
+    /// Nodes run a release whose feature level the cluster has not committed to.
+    UpgradeUnfinished = "upgrade_unfinished", "alerts.md#an-unfinished-upgrade";
 }

@@ -77,6 +77,7 @@ pub(crate) fn firing(status: &ClusterStatus, now: WallTime) -> Vec<Alert> {
     alerts.extend(crate::conditions::alerts(status).cloned());
     alerts.extend(copies(status));
     alerts.extend(crate::erasure::alerts(status));
+    alerts.extend(crate::upgrade::unfinished(status));
     alerts.extend(certificates(status, now));
     let is_of_schedule = |alert: &&Alert| {
         use AlertKind::{BackupFailed, BackupOverdue, SnapshotsRefused};

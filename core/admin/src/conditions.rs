@@ -125,6 +125,18 @@ const fn explain_other(condition: &Condition) -> (&'static str, &'static str) {
             },
             "see `hedgerow proxy list`, and check that node's interface and `pair.route_command`",
         ),
+        ConditionCause::NOT_EXPORTED => (
+            "no node exports it",
+            "start a proxy, correct the tenant's with `hedgerow tenant set --proxies`, or correct \
+             the gateways in their configuration",
+        ),
+        ConditionCause::DATA_DIRECTORY => (
+            match condition.is_critical {
+                true => "the data directory is full, so certificates cannot be renewed",
+                false => "the data directory is nearly full",
+            },
+            "free space on the file system of that node's `data_directory`",
+        ),
         ConditionCause::BUCKET_KEY => (
             "its objects with server-side encryption cannot be read, since their master key is lost",
             "give the key service that key and run `hedgerow kms rotate`, or delete the bucket",
@@ -191,6 +203,10 @@ fn alert(condition: &Condition) -> Alert {
             let text = format!("disk {disk}: {text}");
             (AlertKind::JobStalled, disk.as_str(), text)
         }
+        (Some((_, disk)), ConditionCause::NOT_EXPORTED) => {
+            let text = format!("disk {disk}: {text}");
+            (AlertKind::NotExported, disk.as_str(), text)
+        }
         (Some((_, disk)), _) => {
             let text = format!("disk {disk}: {text}");
             (AlertKind::IoBlocked, disk.as_str(), text)
@@ -204,6 +220,7 @@ fn alert(condition: &Condition) -> Alert {
         (None, ConditionCause::REPLICA_DAMAGED) => (AlertKind::ReplicaDamaged, node, text),
         (None, ConditionCause::MTU) => (AlertKind::MtuMismatch, node, text),
         (None, ConditionCause::ADDRESS) => (AlertKind::PairAddress, node, text),
+        (None, ConditionCause::DATA_DIRECTORY) => (AlertKind::DataDirectoryFull, node, text),
         (None, ConditionCause::DRIVE_HUNG) => (AlertKind::DriveHung, node, text),
         (None, ConditionCause::DRIVE_FAILING) => {
             let subject = format!("{node}/{}", condition.drive().unwrap_or_default());
@@ -254,19 +271,22 @@ pub(crate) fn alerts(status: &ClusterStatus) -> impl Iterator<Item = &Alert> {
                 | JobStalled
                 | AlertKind::WritesMissing
                 | AlertKind::PairAddress
+                | AlertKind::NotExported
+                | AlertKind::DataDirectoryFull
         )
     })
 }
 
 /// A finding for each of those alerts, but only for the worst few about disks, events, drives and jobs.
 pub(crate) fn findings(status: &ClusterStatus) -> Vec<(Health, String)> {
-    const COUNTED: [(AlertKind, &str, &str); 5] = [
+    const COUNTED: [(AlertKind, &str, &str); 6] = [
         (
             AlertKind::WritesMissing,
             "writes may be missing from",
             "more disk",
         ),
         (AlertKind::IoBlocked, "hosts wait for", "more disk"),
+        (AlertKind::NotExported, "no node exports", "more disk"),
         (
             AlertKind::EventsUndelivered,
             "events wait in",
@@ -282,6 +302,13 @@ pub(crate) fn findings(status: &ClusterStatus) -> Vec<(Health, String)> {
     let health = |alert: &Alert| match alert.kind {
         // No copy is missing yet, and no host waits.
         AlertKind::DriveFailing | AlertKind::WritesMissing | AlertKind::JobStalled => Health::Ok,
+        AlertKind::NotExported | AlertKind::DataDirectoryFull
+            if alert.severity == Severity::Warning =>
+        {
+            Health::Ok
+        }
+        // Hosts are served until the node's certificate expires.
+        AlertKind::DataDirectoryFull => Health::Degraded,
         _ => health(alert.severity == Severity::Critical),
     };
     let finding = |alert: &Alert| (health(alert), alert.message.clone());

@@ -58,6 +58,7 @@ pub(crate) fn assess(
     findings.extend(pools.iter().filter_map(space));
     findings.extend(pools.iter().filter_map(oversized));
     findings.extend(pools.iter().filter_map(flash));
+    findings.extend(idle_flash(pools));
     findings.extend(unreported(pools));
     findings.extend(suspects(status));
     findings.extend(protection(status));
@@ -68,6 +69,7 @@ pub(crate) fn assess(
     findings.extend(lacking_gateways(&status.nodes));
     findings.extend(status.nodes.iter().filter_map(client_cache));
     findings.extend(level(report.feature_level));
+    findings.extend(crate::upgrade::unfinished(status).map(|alert| (Health::Ok, alert.message)));
     findings.extend(healing.and_then(needed_nodes));
     findings.sort_by_key(|(health, _)| std::cmp::Reverse(*health));
     let health = findings.first().map_or(Health::Ok, |(health, _)| *health);
@@ -409,6 +411,31 @@ fn space(pool: &Pool) -> Option<Finding> {
 fn flash(pool: &Pool) -> Option<Finding> {
     let problem = pool.flash.as_ref()?.problem.as_ref()?;
     Some((Health::Ok, format!("{}: {problem}", name(pool))))
+}
+
+/// Disks prefer HDD pools by default, so a drive of the wrong kind takes all of its node's data.
+fn idle_flash(pools: &[Pool]) -> Option<Finding> {
+    let serving = |kind| {
+        let serves = |pool: &&Pool| pool.holds_data && !pool.draining && pool.reason.is_none();
+        let pools = pools.iter().filter(serves);
+        pools.filter(move |pool| pool.residence == kind)
+    };
+    let is_idle = |pool: &Pool| pool.containers == Some(0);
+    let is_used = |pool: &&Pool| pool.containers.is_some_and(|count| count > 0);
+    let (flash, hdd) = serving(Residence::Hdd).filter(is_used).find_map(|hdd| {
+        let mut own = serving(Residence::Flash).filter(|flash| flash.node == hdd.node);
+        Some((
+            own.next().filter(|it| is_idle(it) && own.all(is_idle))?,
+            hdd,
+        ))
+    })?;
+    let text = format!(
+        "{} is flash and holds no data, while the hdd pool {} beside it does: a disk prefers hdd \
+         pools unless its residence is flash or auto",
+        name(flash),
+        hdd.label()
+    );
+    Some((Health::Ok, text))
 }
 
 fn oversized(pool: &Pool) -> Option<Finding> {

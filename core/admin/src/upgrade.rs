@@ -1,5 +1,5 @@
-//! Feature levels: which level each node supports, whom the next would refuse, and raising the
-//! cluster's.
+//! Feature levels: which level each node supports, whom the next would refuse, raising the
+//! cluster's, and the reminder to do so.
 //!
 //! Does not: decide whether the level may be raised. The node checks every node again.
 
@@ -9,7 +9,40 @@ use hedgerow_protocol::{
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::{AdminClient, AdminError, ErrorCode, node_id};
+use crate::{
+    AdminClient, AdminError, Alert, AlertKind, ClusterStatus, ErrorCode, Node, Severity, node_id,
+};
+
+/// A rolling upgrade that has lasted this long has been interrupted.
+const ROLL_SECONDS_MAX: u64 = 86_400;
+
+/// The alert for a cluster whose nodes support a higher feature level than it has. A rolling
+/// upgrade that is under way raises none.
+pub(crate) fn unfinished(status: &ClusterStatus) -> Option<Alert> {
+    let nodes = status.nodes.iter().filter(|it| it.replaced_by.is_none());
+    let hosts = nodes.clone().filter_map(|node| node.host.as_ref());
+    let (level, newest) = (
+        status.feature_level,
+        hosts.clone().map(|host| host.feature_level).max()?,
+    );
+    let is_behind = |node: &&Node| (node.host.as_ref()).is_none_or(|it| it.feature_level < newest);
+    let behind = Vec::from_iter(nodes.filter(is_behind).map(|node| node.name.as_str()));
+    let mut upgraded = hosts.filter(|host| host.feature_level == newest);
+    let is_rolling = !behind.is_empty() && upgraded.all(|it| it.uptime_seconds < ROLL_SECONDS_MAX);
+    if newest <= level || is_rolling {
+        return None;
+    }
+    let first = match behind.is_empty() {
+        true => String::new(),
+        false => format!("start the new release on {}, and ", behind.join(", ")),
+    };
+    let message = format!(
+        "the upgrade is not finished, so the cluster stays at feature level {level}, without the \
+         features and safeguards of level {newest}: {first}run `hedgerow cluster upgrade`"
+    );
+    let kind = AlertKind::UpgradeUnfinished;
+    Some(Alert::new(kind, Severity::Warning, "", message))
+}
 
 /// The highest feature level that a node's build supports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]

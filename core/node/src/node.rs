@@ -165,6 +165,8 @@ impl Node {
         let forwarding = Forwarding::new(&rpc, &limits, stores.system().session());
         let running = Running::new(env.clone(), forwarding, groups.clone());
         running.set_client_cache(options.client_cache.clone());
+        let exports = || crate::gateways::configured_exports(&config, options.nfs.as_ref());
+        running.conditions.exports.get_or_init(exports);
         running.set_nfs(options.nfs.clone());
         running.set_nvme(options.nvme.clone());
         let route = options.route;

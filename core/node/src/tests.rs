@@ -4,6 +4,7 @@ mod access;
 mod access_rules;
 mod admissions;
 mod alert_log;
+mod announcements;
 mod attachments;
 mod backup;
 mod bucket_grants;

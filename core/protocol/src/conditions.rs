@@ -59,6 +59,10 @@ impl ConditionCause {
     pub const DRIVE_FAILING: Self = Self(150);
     /// A pair's address may not reach its active proxy, or a member cannot move it.
     pub const ADDRESS: Self = Self(160);
+    /// No node can serve a disk, share or bucket. The node that collects the status finds that.
+    pub const NOT_EXPORTED: Self = Self(170);
+    /// The file system of a node's data directory is nearly full; critical once it is full.
+    pub const DATA_DIRECTORY: Self = Self(180);
     /// A background job on a disk keeps skipping unreadable data, or failing. No host waits for it.
     pub const JOB: Self = Self(210);
     /// A disk may lack writes that were acknowledged. The root stores that; no node reports it.
@@ -83,6 +87,7 @@ impl ConditionCause {
         (Self::EVENTS, "events"),
         (Self::DRIVE_FAILING, "drive_failing"),
         (Self::ADDRESS, "address"),
+        (Self::DATA_DIRECTORY, "data_directory"),
         (Self::JOB, "job"),
     ];
 

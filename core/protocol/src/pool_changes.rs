@@ -26,7 +26,7 @@ pub enum PoolChange {
 pub struct PoolSettings {
     /// Needed for a pool that the node does not know.
     pub capacity_bytes: Option<u64>,
-    /// The kind of device; HDD by default.
+    /// The kind of device. By default it is flash if all other pools of the node are, else HDD.
     pub residence: Option<Residence>,
     /// A directory on flash for its journal.
     pub journal_directory: Option<String>,

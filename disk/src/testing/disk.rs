@@ -53,6 +53,8 @@ struct State {
     failing_syncs: Option<String>,
     failing_reads: Option<String>,
     capacity: u64,
+    /// The free and the total bytes of the root directory, if it has a file system of its own.
+    root_space: Option<(u64, u64)>,
     writes_in_flight: usize,
     most_writes_in_flight: usize,
     held_syncs: Option<String>,
@@ -91,6 +93,7 @@ impl FaultDisk {
             failing_syncs: None,
             failing_reads: None,
             capacity: u64::MAX,
+            root_space: None,
             writes_in_flight: 0,
             most_writes_in_flight: 0,
             held_syncs: None,
@@ -178,6 +181,11 @@ impl FaultDisk {
     /// All files together may have this many bytes.
     pub fn limit(&self, capacity: u64) {
         self.state().capacity = capacity;
+    }
+
+    /// Reports this space for the root directory, as if each directory below it were a mount point.
+    pub fn set_root_space(&self, free_bytes: u64, total_bytes: u64) {
+        self.state().root_space = Some((free_bytes, total_bytes));
     }
 
     /// Bytes of all files.
@@ -440,10 +448,17 @@ impl Disk for FaultDisk {
         })
     }
 
-    fn free_bytes(&self, _directory: &str) -> BoxFuture<'static, Result<u64, DiskError>> {
-        self.perform(false, |state| {
-            Ok(state.capacity.saturating_sub(used(state)).min(1 << 40))
+    fn free_bytes(&self, directory: &str) -> BoxFuture<'static, Result<u64, DiskError>> {
+        let is_root = directory.is_empty();
+        self.perform(false, move |state| match state.root_space {
+            Some((free_bytes, _)) if is_root => Ok(free_bytes),
+            _ => Ok(state.capacity.saturating_sub(used(state)).min(1 << 40)),
         })
+    }
+
+    fn total_bytes(&self, directory: &str) -> BoxFuture<'static, Result<Option<u64>, DiskError>> {
+        let space = self.state().root_space.filter(|_| directory.is_empty());
+        Box::pin(async move { Ok(space.map(|(_, total_bytes)| total_bytes)) })
     }
 
     fn open_blocking(

@@ -80,3 +80,34 @@ fn an_outside_authority_gets_an_alert_a_month_before_it_expires() {
     check(expiring(29), &[(id, Warning)]);
     check(expiring(0), &[(id, Critical)]);
 }
+
+#[test]
+fn an_upgrade_is_unfinished_once_its_roll_has_ended_or_was_interrupted() {
+    // The cluster is at level 24.
+    let status = |levels: [u16; 3], uptime_seconds| {
+        let mut report = healthy();
+        report.feature_level = 24;
+        for ((_, pools), feature_level) in report.pools.iter_mut().zip(levels) {
+            let host = hedgerow_protocol::HostReport {
+                feature_level,
+                uptime_seconds,
+                ..Default::default()
+            };
+            host.attach_to(pools);
+        }
+        let mut status = crate::ClusterStatus::from(report);
+        status.alerts = firing(&status, NOW);
+        status
+    };
+    assert_eq!(status([24, 24, 24], 100_000).alerts, []);
+    assert_eq!(status([25, 25, 24], 600).alerts, []);
+    let interrupted = status([25, 25, 24], 100_000).alerts.remove(0).message;
+    assert!(interrupted.contains("new release on n3,"), "{interrupted}");
+
+    let rolled = status([25, 25, 25], 5);
+    assert_eq!(rolled.alerts[0].id, "upgrade_unfinished");
+    assert_eq!(rolled.warnings, [rolled.alerts[0].message.clone()]);
+    assert!(rolled.warnings[0].ends_with(": run `hedgerow cluster upgrade`"));
+    assert_eq!(rolled.health, crate::Health::Ok);
+    assert_eq!(crate::roll_obstacle(&rolled, &[]), None);
+}

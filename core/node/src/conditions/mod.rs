@@ -3,6 +3,7 @@
 //! Invariant: a report waits for nothing, since the checks behind it run in tasks of their own.
 //! Does not: judge the cluster (`admin/survey/conditions.rs` does).
 
+mod data_directory;
 pub(crate) mod drives;
 mod keys;
 mod lag;
@@ -16,8 +17,8 @@ use hedgerow_env::Env;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    CONDITIONS_MAX, CatchingUp, Condition, ConditionCause, Liveness, NodeConditions, NodeDrives,
-    NodeRecord, Roles,
+    CONDITIONS_MAX, CatchingUp, Condition, ConditionCause, ConfiguredExports, Liveness,
+    NodeConditions, NodeDrives, NodeRecord, Roles,
 };
 use hedgerow_proxy::Stalls;
 
@@ -33,6 +34,7 @@ const SAMPLE_PERIOD: Duration = Duration::from_secs(5);
 /// What the node's checks have found.
 #[derive(Default)]
 pub(crate) struct Conditions {
+    data_directory: Mutex<Option<data_directory::DirectorySpace>>,
     drives: Mutex<drives::Survey>,
     keys: Mutex<KeyWatch>,
     lag: Mutex<LagWatch>,
@@ -40,6 +42,8 @@ pub(crate) struct Conditions {
     pub(crate) buckets: Mutex<Vec<Condition>>,
     /// The watched nodes that do not answer this one.
     pub(crate) silent_peers: Mutex<Vec<hedgerow_env::NodeId>>,
+    /// Set when the node starts.
+    pub(crate) exports: OnceLock<ConfiguredExports>,
     /// Those of the compactor of detached disks.
     pub(crate) recoveries: OnceLock<Arc<Stalls>>,
 }
@@ -68,6 +72,8 @@ pub(crate) fn start(env: &Env, groups: &GroupClient, running: &Arc<Running>) {
     }
     let sampling = sample(env.clone(), groups.clone(), Arc::clone(running));
     env.spawn("lag-watch", sampling);
+    let watching = data_directory::watch(env.clone(), Arc::clone(running));
+    env.spawn("data-directory-watch", watching);
 }
 
 async fn sample(env: Env, groups: GroupClient, running: Arc<Running>) {
@@ -100,6 +106,7 @@ pub(crate) fn report(
             .and_then(|pages| replicas::condition(&pages, name)),
     );
     all.extend(drive_watch::condition(stores, name));
+    all.extend(locked(&own.data_directory).and_then(|space| space.condition(name)));
     all.extend(black_holes(groups, name));
     all.extend(running.pair().and_then(|pair| pair.condition(name)));
     let mut of_disks = (running.proxy()).map_or_else(Vec::new, |proxy| proxy.conditions(name));
@@ -117,6 +124,9 @@ pub(crate) fn report(
     let mut report = NodeConditions::default();
     (report.has_key_service, report.conditions) = (env.key_service().is_ok(), all);
     report.set_has_gateways(!running.gateways().is_empty());
+    if let Some(exports) = own.exports.get() {
+        exports.attach_to(&mut report);
+    }
     if let Some(hblock) = running.hblock() {
         hblock.unrepairable().attach_to(&mut report);
         hblock.corrupt().attach_to(&mut report);

@@ -14,9 +14,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use hedgerow_env::{Env, HostTls, VirtualDiskId};
-use hedgerow_protocol::{DiskRecord, RefusedHost};
+use hedgerow_protocol::{ConfiguredExports, DiskRecord, ExportedNames, RefusedHost};
 use hedgerow_proxy::{VolumeCatalog, Volumes};
 
+use crate::config::nfs::NfsConfig;
 use crate::config::nvme::NvmeConfig;
 use crate::config::{Exports, NodeConfig};
 use crate::error::RolesError;
@@ -71,6 +72,23 @@ pub(crate) async fn start_all(
         all.push(nvme::start(env, (config, portal), server, (volumes, groups)).await?);
     }
     Ok(all)
+}
+
+/// What the gateways of this configuration export. NVMe/TCP serves the disks of iSCSI.
+pub(crate) fn configured_exports(
+    config: &NodeConfig,
+    nfs: Option<&NfsConfig>,
+) -> ConfiguredExports {
+    let add = |names: &mut ExportedNames, exports: Option<&Exports>| match exports {
+        Some(Exports::All) => names.add(None),
+        Some(Exports::Names(some)) => names.add(Some(some.as_slice())),
+        None => {}
+    };
+    let mut all = ConfiguredExports::default();
+    add(&mut all.disks, config.iscsi.as_ref().map(|it| &it.exports));
+    add(&mut all.disks, config.nbd.as_ref().map(|it| &it.exports));
+    add(&mut all.shares, nfs.map(|it| &it.exports));
+    all
 }
 
 /// The connected hosts whose certificates the next feature level would refuse. A refused handshake

@@ -3,7 +3,7 @@
 //! Invariant: a label with a fixed set of values has a sample for each, so that rules see zeros.
 
 use hedgerow_admin::{
-    BackupSummary, ClusterStatus, Coding, Exposition, Health, Mirror, Savings, Severity,
+    AlertKind, BackupSummary, ClusterStatus, Coding, Exposition, Health, Mirror, Savings, Severity,
     mirror_alerts,
 };
 use hedgerow_env::{Scheme, WallTime};
@@ -262,5 +262,16 @@ fn alerts(page: &mut Exposition, status: &ClusterStatus, mirrors: &[Mirror], now
             &[("severity", name)],
             firing,
         );
+        let unexported = (alerts.iter())
+            .filter(|alert| alert.kind == AlertKind::NotExported && alert.severity == severity);
+        let (metric, help) = (
+            "hedgerow_cluster_unexported_disks",
+            "Disks, shares and buckets that no node can serve, up to 256.",
+        );
+        page.gauge(metric, help, &[("severity", name)], unexported.count());
     }
+    let is_unfinished = (alerts.iter()).any(|alert| alert.kind == AlertKind::UpgradeUnfinished);
+    let help = "Whether the nodes run a new release, and `hedgerow cluster upgrade` is still due.";
+    let name = "hedgerow_cluster_upgrade_unfinished";
+    page.gauge(name, help, &[], u8::from(is_unfinished));
 }

@@ -57,6 +57,9 @@ pub(super) fn certificates(page: &mut Exposition, node: &str, security: &Securit
 pub(super) fn pools(page: &mut Exposition, node: &str, pools: &[PoolReport]) {
     for pool in pools {
         let labels = [("node", node), ("pool", &pool.directory)];
+        let with_kind = [labels[0], labels[1], ("residence", pool.residence.name())];
+        let help = "Always 1, with the pool's kind of drive.";
+        page.gauge("hedgerow_pool_info", help, &with_kind, 1_u8);
         let mut gauge = |name, help, value: Option<u64>| {
             if let Some(value) = value {
                 page.gauge(name, help, &labels, value);

@@ -134,7 +134,9 @@ impl Stores {
             return Ok(Some(known));
         }
         let former = present.map(|pool| pool.listed.settings());
-        let settings = merged(settings, &former.unwrap_or_default());
+        let mut settings = merged(settings, &former.unwrap_or_default());
+        let residence = list::residence_beside(&self.listed(), &settings);
+        settings.residence = Some(residence);
         if settings.capacity_bytes.is_none() {
             return Err(format!("{directory} is a new pool, and needs a capacity"));
         }

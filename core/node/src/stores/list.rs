@@ -71,6 +71,18 @@ impl Listed {
     }
 }
 
+/// The kind of a pool that is added to `others`. Disks prefer HDD pools by default, so the only HDD
+/// pool of a node would take all of its data. Only an HDD pool has its journal elsewhere.
+pub(super) fn residence_beside(others: &[Listed], settings: &PoolSettings) -> Residence {
+    let mut others = others.iter().filter(|pool| !pool.is_nested());
+    let is_flash = settings.journal_directory.is_none()
+        && others.all(|pool| pool.config.residence == Residence::Flash);
+    settings.residence.unwrap_or(match is_flash {
+        true => Residence::Flash,
+        false => Residence::Hdd,
+    })
+}
+
 fn number(position: usize) -> u16 {
     u16::try_from(position).expect("a node has few pools")
 }

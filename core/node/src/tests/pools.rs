@@ -7,7 +7,7 @@ use hedgerow_admin::{AlertKind, DriveHealth, ErrorCode, Health, PoolState};
 use hedgerow_disk::testing::FaultDisk;
 use hedgerow_env::{Disk as _, OpenMode};
 use hedgerow_ports::{BlockSession, OperationTag};
-use hedgerow_protocol::{DriveReport, PoolChange, PoolSettings, SmartVerdict};
+use hedgerow_protocol::{DriveReport, PoolChange, PoolSettings, Residence, SmartVerdict};
 use hedgerow_proxy::Volumes;
 use serde_json::{from_value, json};
 
@@ -295,4 +295,38 @@ async fn each_failing_drive_has_an_alert_that_outlasts_a_stuck_survey() {
     assert_eq!(admin.status().await.unwrap().health, Health::Ok);
     reporter.publish(Vec::new());
     assert!(alerted().await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_added_drive_is_of_its_nodes_kind_and_one_that_takes_all_data_is_named() {
+    let mut cluster = Cluster::empty();
+    cluster.configure = |config| {
+        for pool in &mut config.pools {
+            pool.residence = Residence::Flash;
+        }
+    };
+    let (cluster, [n1, n2, n3]) = cluster.with_three().await;
+    let (admin, session) = (n1.admin(), written(&n1).await);
+    mount(&n2.disk, "new").await;
+    let adding = admin.change_pool("n2", "new", add(Some(64 << 20)));
+    adding.await.unwrap();
+    let _n2 = cluster.restart(2, n2).await;
+    cluster.env.sleep(4 * A_WHILE).await;
+    let added = admin.pool("n2", "new").await.unwrap();
+    assert_eq!(added.residence, Residence::Flash);
+    assert!(added.containers.unwrap() < CONTAINERS);
+    let names_idle_flash = async || {
+        let warnings = admin.status().await.unwrap().warnings;
+        (warnings.iter()).any(|text| text.contains("is flash and holds no data"))
+    };
+    assert!(!names_idle_flash().await);
+
+    mount(&n3.disk, "slow").await;
+    let mut settings = PoolSettings::default();
+    (settings.capacity_bytes, settings.residence) = (Some(64 << 20), Some(Residence::Hdd));
+    let adding = admin.change_pool("n3", "slow", PoolChange::Add(settings));
+    adding.await.unwrap();
+    cluster.env.sleep(8 * A_WHILE).await;
+    assert!(names_idle_flash().await);
+    check(&session).await;
 }

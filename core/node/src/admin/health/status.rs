@@ -148,6 +148,8 @@ impl Health {
             }
             health.set_conditions(&of_cluster);
             self.damage.add_missing_writes(&disks, &mut health).await?;
+            let proxies = (&cluster, &conditions.exports);
+            Box::pin(self.surveyor.add_unexported(proxies, &disks, &mut health)).await?;
             self.nodes
                 .add_stop_warning(&cluster, &disks, &mut health)
                 .await?;

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BoxFuture, KeyError, VirtualDiskId};
+use hedgerow_env::{BoxFuture, KeyError, NodeId, VirtualDiskId};
 use hedgerow_protocol::{
     CONDITIONS_MAX, CatchingUp, ClusterConditions, ClusterView, Condition, ConditionCause,
-    CorruptBlob, CorruptBlobs, DiskRecord, Encryption, Liveness, NodeConditions, NodeRecord,
-    NodeReply, NodeRequest, Roles, UnrepairableBlobs,
+    ConfiguredExports, CorruptBlob, CorruptBlobs, DiskRecord, Encryption, Liveness, NodeConditions,
+    NodeRecord, NodeReply, NodeRequest, Roles, UnrepairableBlobs,
 };
 
 use super::Surveyor;
@@ -31,6 +31,8 @@ pub(in crate::admin) struct ConditionSurvey {
     unready: Vec<String>,
     pub(in crate::admin) unrepairable: UnrepairableBlobs,
     corrupt: CorruptBlobs,
+    /// Of the nodes that have told theirs.
+    pub(in crate::admin) exports: BTreeMap<NodeId, ConfiguredExports>,
 }
 
 impl Surveyor {
@@ -135,6 +137,10 @@ impl ConditionSurvey {
         };
         let some_has_keys = proxies.iter().flatten().any(has_keys);
 
+        let exports = replies.iter().filter_map(|(node, report)| {
+            Some((node.node, ConfiguredExports::attached_to(report.as_ref()?)?))
+        });
+        let exports = exports.collect();
         let reports = replies.iter().filter_map(|(_, report)| report.as_ref());
         let unrepairable = UnrepairableBlobs::attached_to(reports.clone());
         let corrupt = CorruptBlobs::attached_to(reports.clone());
@@ -163,6 +169,7 @@ impl ConditionSurvey {
             unready,
             unrepairable,
             corrupt,
+            exports,
             of_nodes,
             of_disks: (of_disks.filter_map(|one| Some((one.disk.as_ref()?.0, one)))).collect(),
             unconfigured,
@@ -239,7 +246,6 @@ fn is_encrypted(record: &DiskRecord) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use hedgerow_env::NodeId;
     use hedgerow_protocol::{Location, NodeState};
 
     use super::*;

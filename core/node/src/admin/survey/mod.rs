@@ -11,6 +11,7 @@ mod measure;
 mod savings;
 mod sources;
 mod space;
+mod unexported;
 mod usage;
 
 use std::sync::Arc;
