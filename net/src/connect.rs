@@ -170,7 +170,7 @@ pub(crate) async fn greet(
 ) -> Result<(Agreement, Stream, Decoder), Failure> {
     let authentication = stream.reader.authentication();
     if let Some(denial) = trust::denial(&inner.env, &authentication) {
-        let reason = format!("refusing the peer: {}", trust::reason(denial));
+        let reason = format!("refusing the peer: {}", denial.reason());
         return Err(Failure::Untrusted(reason));
     }
     let hello = Hello {

@@ -292,10 +292,7 @@ impl Job {
         caller.tenant = self.header.tenant;
         caller.class = self.header.class;
         if let Some(denial) = trust::denial(&self.link.env, &self.link.origin.authentication) {
-            return Err(Refusal::new(
-                RefusalCode::Unauthenticated,
-                trust::reason(denial),
-            ));
+            return Err(Refusal::new(RefusalCode::Unauthenticated, denial.reason()));
         }
         let service = self.inner.service(self.header.service)?;
         if self.admission.trust != Trust::Node && !service.open_to_clients() {

@@ -390,7 +390,7 @@ impl Link {
                 Step::Dead => return self.close(CloseReason::Silent),
                 Step::Wait(until) => {
                     if let Some(denial) = trust::denial(&self.env, &self.origin.authentication) {
-                        return self.close(CloseReason::Denied(trust::reason(denial)));
+                        return self.close(CloseReason::Denied(denial.reason()));
                     }
                     if let Some(reason) = self.handler.unneeded(now) {
                         return self.close(reason);

@@ -30,14 +30,6 @@ pub(crate) fn denial(env: &Env, peer: &Authentication) -> Option<Denial> {
     }
 }
 
-/// `denial` for people.
-pub(crate) const fn reason(denial: Denial) -> &'static str {
-    match denial {
-        Denial::Removed => "the certificate's node was removed from the cluster",
-        Denial::Revoked => "the certificate was revoked",
-    }
-}
-
 /// Judges the caller that introduced itself as `claimed`.
 pub(crate) fn of_caller(
     authentication: &Authentication,
@@ -70,8 +62,8 @@ pub(crate) fn of_caller(
         Authentication::Certificate(certificate) => Some(&certificate.subject),
     };
     match (denial, subject) {
-        (Some(denial @ Denial::Removed), _) => refuse(Verdict::Removed, reason(denial)),
-        (Some(denial), _) => refuse(Verdict::Unauthenticated, reason(denial)),
+        (Some(denial @ Denial::Removed), _) => refuse(Verdict::Removed, denial.reason()),
+        (Some(denial), _) => refuse(Verdict::Unauthenticated, denial.reason()),
         (None, None) if is_client => Ok(Trust::Anonymous),
         // A node's certificate also serves as a credential for commands on its host.
         (None, Some(_)) if is_client => Ok(Trust::Client),

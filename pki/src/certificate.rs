@@ -29,12 +29,13 @@ pub struct Certificate {
     pub hosts: Vec<String>,
 }
 
-/// When the first certificate in `pem` expires.
+/// The earliest expiry among the certificates in `pem`, which is that of the whole chain.
 ///
 /// # Errors
 /// There is none.
 pub fn pem_expiry(pem: &str) -> Result<WallTime, PkiError> {
-    Ok(Certificate::from_pem(pem)?.expires)
+    let all = Certificate::all_from_pem(pem)?;
+    Ok((all.iter()).fold(WallTime(u64::MAX), |first, one| first.min(one.expires)))
 }
 
 fn wall(time: ASN1Time) -> WallTime {

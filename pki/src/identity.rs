@@ -32,6 +32,7 @@ pub fn identify(der: &[u8]) -> Result<CertificateInfo, String> {
     Ok(CertificateInfo {
         subject: subject.ok_or("it does not name one node or client of a Hedgerow cluster")?,
         serial: serial.map_err(|_| "its serial number is longer than 16 bytes")?,
+        issued: issued(&certificate),
         expires: not_after(&certificate),
     })
 }
@@ -56,6 +57,20 @@ pub(crate) fn path_in<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a st
 /// It is unreadable.
 pub fn expiry(der: &[u8]) -> Result<WallTime, String> {
     Ok(not_after(&parse(der)?))
+}
+
+/// When the certificate `der` was issued, if a cluster's authority issued it, and when it expires.
+///
+/// # Errors
+/// It is unreadable.
+pub fn lifetime(der: &[u8]) -> Result<(WallTime, WallTime), String> {
+    let certificate = parse(der)?;
+    Ok((issued(&certificate), not_after(&certificate)))
+}
+
+fn issued(certificate: &X509Certificate<'_>) -> WallTime {
+    let seconds = u64::try_from(certificate.validity().not_before.timestamp()).unwrap_or(0);
+    WallTime((seconds + crate::authority::BACKDATE.as_secs()).saturating_mul(1000))
 }
 
 pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, String> {

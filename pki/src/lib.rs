@@ -21,7 +21,7 @@ pub use certificate::{Certificate, pem_expiry};
 pub use error::PkiError;
 pub use file::{MODE_PUBLIC, MODE_SECRET, create_file, read_pem, replace_entry, replace_file};
 pub use host::{identify_host, outside_host_name};
-pub use identity::{expiry, identify, subject_uri};
+pub use identity::{expiry, identify, lifetime, subject_uri};
 pub use key::{PrivateKey, PublicKey};
 pub use outside::{HostAuthorities, read_authorities};
 pub use pem::normalize_pem;

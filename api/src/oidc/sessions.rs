@@ -11,7 +11,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 /// The creator of those tokens, and the start of their names.
-pub(super) const CREATOR: &str = "oidc";
+pub(super) const CREATOR: &str = hedgerow_protocol::SESSION_CREATOR;
 /// Of one user.
 const SESSIONS_MAX: usize = 8;
 /// Tokens that one login removes.

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use hedgerow_env::{CertificateSubject, Env, WallTime, event};
+use hedgerow_env::{CertificateSubject, Env, SuspendedCertificates, WallTime, event};
 use hedgerow_node::{CertificateOrder, HostOrder, LocalAuthority, Signer, TrustedAuthority};
 use hedgerow_pki::{Authority, Certificate, Order, PublicKey, read_pem};
 use hedgerow_protocol::{
@@ -181,5 +181,9 @@ impl Signer for NodeSigner {
         let mut known = self.revoked.lock().expect("no panic under this lock");
         known.extend(revoked.certificates.iter().map(|(serial, _)| *serial));
         self.tls.set_revoked(known.clone());
+    }
+
+    fn suspend(&self, suspended: &SuspendedCertificates) {
+        self.tls.suspend(suspended);
     }
 }

@@ -1,11 +1,12 @@
 //! A node's copy of the deny list, so that it refuses those certificates from the moment it starts.
 //!
-//! Each line is `removed NODE` or `revoked SERIAL`, in hexadecimal. The root has the original.
+//! Each line is `removed NODE`, `revoked SERIAL`, `suspended TIME` or `confirmed SERIAL`, in
+//! hexadecimal. The root has the original.
 
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use hedgerow_env::NodeId;
+use hedgerow_env::{NodeId, WallTime};
 use hedgerow_net::tls::DenyList;
 
 /// The list at `path`; empty if there is no file.
@@ -30,17 +31,25 @@ pub(super) fn write(path: &Path, list: &DenyList) -> io::Result<()> {
 fn text(list: &DenyList) -> String {
     let removed = (list.removed.iter()).map(|node| format!("removed {:016x}\n", node.0));
     let revoked = (list.revoked.iter()).map(|serial| format!("revoked {serial:x}\n"));
-    removed.chain(revoked).collect()
+    let before = list.suspended.before.0;
+    let suspended = (before > 0).then(|| format!("suspended {before:x}\n"));
+    let confirmed = list.suspended.confirmed.iter();
+    let confirmed = confirmed.map(|serial| format!("confirmed {serial:x}\n"));
+    (removed.chain(revoked).chain(suspended).chain(confirmed)).collect()
 }
 
 fn parse(text: &str) -> Option<DenyList> {
     let mut list = DenyList::default();
     for line in text.lines() {
-        match line.split_once(' ')? {
-            ("removed", id) => (list.removed).insert(NodeId(u64::from_str_radix(id, 16).ok()?)),
-            ("revoked", serial) => list.revoked.insert(u128::from_str_radix(serial, 16).ok()?),
+        let (word, number) = line.split_once(' ')?;
+        let number = u128::from_str_radix(number, 16).ok()?;
+        match word {
+            "removed" => list.removed.extend([NodeId(number.try_into().ok()?)]),
+            "revoked" => list.revoked.extend([number]),
+            "suspended" => list.suspended.before = WallTime(number.try_into().ok()?),
+            "confirmed" => list.suspended.confirmed.extend([number]),
             _ => return None,
-        };
+        }
     }
     Some(list)
 }
@@ -54,6 +63,10 @@ mod tests {
         let list = DenyList {
             removed: [NodeId(0xab)].into(),
             revoked: [1, u128::MAX].into(),
+            suspended: hedgerow_env::SuspendedCertificates {
+                before: WallTime(5000),
+                confirmed: [7].into(),
+            },
         };
         assert!(text(&list).starts_with("removed 00000000000000ab\nrevoked 1\n"));
         assert_eq!(parse(&text(&list)), Some(list));

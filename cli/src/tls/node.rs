@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use hedgerow_env::{CertificateInfo, CertificateSubject, Env, NodeId, WallTime, event};
+use hedgerow_env::{
+    CertificateInfo, CertificateSubject, Env, NodeId, SuspendedCertificates, WallTime, event,
+};
 use hedgerow_net::tls::{Credential, DenyList, HostAcceptor, HostIdentifiers, Plaintext, Tls};
 use hedgerow_node::Node;
 use hedgerow_protocol::{LEVEL_SAFE_DEFAULTS, TlsMode};
@@ -113,12 +115,13 @@ impl NodeTls {
             format!("{path} cannot be read (if it is deleted, the node fetches it again)")
         })?;
         tls.set_deny_list(denied.clone());
-        let own = hedgerow_pki::identify_host;
-        let hosts = HostAcceptor::new(env, HostIdentifiers { own });
+        let (own, lifetime) = (hedgerow_pki::identify_host, hedgerow_pki::lifetime);
+        let hosts = HostAcceptor::new(env, HostIdentifiers { own, lifetime });
         let outside = config.outside.read()?;
         (hosts.configure(&loaded.credential, &outside.pki()))
             .map_err(|it| anyhow::anyhow!("[tls]: {it}"))?;
         hosts.set_revoked(&denied.revoked);
+        hosts.set_suspended(&denied.suspended);
         if let Some((_, key)) = &config.outside.server {
             secret_file::warn_if_readable(env, key);
         }
@@ -203,6 +206,14 @@ impl NodeTls {
         self.change_denied(|list| list.revoked = serials);
     }
 
+    /// Adds what the root says of a suspension to what the node knows.
+    pub(crate) fn suspend(&self, suspended: &SuspendedCertificates) {
+        self.change_denied(|list| {
+            list.suspended.merge(suspended);
+            self.0.hosts.set_suspended(&list.suspended);
+        });
+    }
+
     /// Admits hosts' certificates, by the rules of the cluster's feature `level`. Call it only after
     /// [`NodeTls::set_revoked`] has got the root's lists.
     pub(crate) fn admit_hosts(&self, level: u16) {
@@ -236,6 +247,8 @@ impl NodeTls {
             (saved, content, problem) = files.await;
             self.publish(&node);
             node.update_security(|it| locked(&self.0.outside).publish(it, problem.as_deref()));
+            let connected = self.0.hosts.expiries();
+            node.update_security(|it| it.set_expiries("host", connected));
         }
     }
 

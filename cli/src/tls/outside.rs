@@ -57,8 +57,9 @@ impl Outside {
         let server = self.server.as_ref();
         let expires = server.and_then(|(chain, _)| hedgerow_pki::pem_expiry(chain).ok());
         report.set_gateways(expires, problem);
-        let first = (self.authorities.as_ref()).and_then(|it| it.0.expiries().first());
-        report.set_host_authority(first.map(|(expires, name)| (*expires, name.as_str())));
+        let all = (self.authorities.as_ref()).map_or(&[][..], |it| it.0.expiries());
+        report.set_host_authority(all.first().map(|(expires, name)| (*expires, name.as_str())));
+        report.set_expiries("host_authority", all.iter().skip(1).cloned().collect());
     }
 }
 

@@ -39,7 +39,9 @@ mod tuning;
 mod units;
 
 pub use backoff::Backoff;
-pub use certificate::{Authentication, CertificateInfo, CertificateSubject, ClientRole, Denial};
+pub use certificate::{
+    Authentication, CertificateInfo, CertificateSubject, ClientRole, Denial, SuspendedCertificates,
+};
 pub use client_memory::{Account, ClientMemory, ClientMemoryUsage, Direction, Grant};
 pub use clock::{Clock, Instant, WallTime};
 pub use cluster_time::{ClockReading, ClusterTime};

@@ -24,6 +24,12 @@ pub enum CredentialError {
     /// The key has expired.
     #[error("the access key expired at {0}")]
     KeyExpired(WallTime),
+    /// A recovery has suspended the key with this id, and with it the key's sessions.
+    #[error(
+        "the access key is suspended, because a recovery may have undone its deletion: get a new \
+         one, or have an admin run `hedgerow recover confirm access-key {0}`"
+    )]
+    Suspended(String),
     /// The token was not issued here, or its key is gone.
     #[error("the session token is not valid, or its access key was deleted")]
     InvalidSession,
@@ -57,6 +63,9 @@ impl Caller {
         stated.extensions.check(&[]).map_err(unreadable)?;
         if let Some(expires) = stated.expires.filter(|expires| *expires <= now) {
             return Err(CredentialError::KeyExpired(expires));
+        }
+        if key.view.extensions.is_suspended() {
+            return Err(CredentialError::Suspended(key.view.id.clone()));
         }
         Ok(Self {
             limits: Limits::of_key(&stated).map_err(unreadable)?,

@@ -769,7 +769,7 @@ impl Node {
         principal: &hedgerow_protocol::Principal,
         request: AdminRequest,
     ) -> AdminReply {
-        self.0.admin_state.reply(principal, request).await
+        self.0.admin_state.reply(principal, None, request).await
     }
 
     /// Stops in order: clients first, then the data service, then the groups, then the stores.

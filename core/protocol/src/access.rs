@@ -10,8 +10,8 @@ use subtle::ConstantTimeEq;
 
 use crate::codec::envelope;
 use crate::{
-    AuditAnswer, AuditQuery, Extensions, IdempotencyAnswer, IdempotencyRequest, Role, TaskQuery,
-    TaskRecord,
+    AuditAnswer, AuditQuery, Extensions, IdempotencyAnswer, IdempotencyRequest, Issued, IssuedKind,
+    Role, TaskQuery, TaskRecord,
 };
 
 /// Most tokens of a cluster. Authentication compares with each of them.
@@ -145,6 +145,11 @@ pub enum AccessRequest {
     Tasks(TaskQuery),
     /// Answered [`AccessReply::Idempotency`].
     Idempotency(IdempotencyRequest),
+    /// Answered [`AccessReply::Issued`] with what is suspended. Protocol version 28, like the next.
+    ListSuspended,
+    /// Lifts the suspension of what has this kind, and this id or name; `None` for all that
+    /// [`AccessRequest::ListSuspended`] lists. Answered [`AccessReply::Issued`] with those.
+    Confirm(Option<(IssuedKind, String)>),
 }
 
 impl AccessRequest {
@@ -152,8 +157,15 @@ impl AccessRequest {
     #[must_use]
     pub const fn is_read_only(&self) -> bool {
         match self {
-            Self::Authenticate(_) | Self::ListTokens | Self::Audit(_) | Self::Tasks(_) => true,
-            Self::CreateToken(_) | Self::RevokeToken { .. } | Self::Idempotency(_) => false,
+            Self::Authenticate(_)
+            | Self::ListTokens
+            | Self::Audit(_)
+            | Self::Tasks(_)
+            | Self::ListSuspended => true,
+            Self::CreateToken(_)
+            | Self::RevokeToken { .. }
+            | Self::Idempotency(_)
+            | Self::Confirm(_) => false,
         }
     }
 }
@@ -178,6 +190,8 @@ pub enum AccessReply {
     Tasks(Vec<TaskRecord>),
     /// The state of an idempotency key.
     Idempotency(IdempotencyAnswer),
+    /// Tokens, access keys, credentials and hosts' certificates.
+    Issued(Vec<Issued>),
 }
 
 envelope! { TokenRecord = 91 v 1 }

@@ -340,6 +340,9 @@ impl AdminRequest {
                 | crate::PkiRequest::ListHostCertificates
                 | crate::PkiRequest::RevokeHostCertificate { .. },
             ) => 27,
+            Self::Access(
+                crate::AccessRequest::ListSuspended | crate::AccessRequest::Confirm(_),
+            ) => 28,
             Self::Access(_)
             | Self::Tenancy(_)
             | Self::Pki(_)

@@ -60,6 +60,8 @@ impl RecordTable {
     pub const SILENCES: Self = Self(18);
     /// The disks that may lack acknowledged writes, by id. Level 24.
     pub const MISSING_WRITES: Self = Self(19);
+    /// The suspension after a recovery from a stale root, and its confirmations. Level 25.
+    pub const SUSPENSION: Self = Self(24);
 }
 
 /// Writes or deletes one record, if it is still as the requester saw it.

@@ -3,6 +3,8 @@
 //! The report travels as a field of the node's first [`PoolReport`], which `status` collects anyway
 //! and which a node of an earlier release passes on unchanged.
 
+use std::collections::BTreeSet;
+
 use hedgerow_env::WallTime;
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +17,11 @@ const TAG_GATEWAY_PROBLEM: u16 = 285;
 /// The outside authority of hosts that expires first: when, and its name.
 const TAG_HOST_AUTHORITY_EXPIRY: u16 = 300;
 const TAG_HOST_AUTHORITY_NAME: u16 = 301;
+/// The field of a [`SecurityReport`] that holds its [`Expiries`].
+const TAG_EXPIRIES: u16 = 442;
 const PROBLEM_CHARACTERS_MAX: usize = 200;
+/// Most expiries of one kind that a node reports. The earliest are kept.
+const EXPIRIES_MAX: usize = 256;
 
 /// The field of a node's first [`PoolReport`] that holds its [`SecurityReport`].
 pub const TAG_SECURITY: u16 = 32;
@@ -45,6 +51,21 @@ impl TlsMode {
     }
 }
 
+/// When a certificate that a node uses expires.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Expiry {
+    /// When.
+    pub expires: WallTime,
+    /// Its use, as alerts and metrics name it. Text, so that a later release can add kinds.
+    pub kind: String,
+    /// Tells several of one kind apart; otherwise empty.
+    pub name: String,
+}
+
+/// The expiries that have no field of their own in a [`SecurityReport`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiries(pub Vec<Expiry>);
+
 /// The transport security of one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecurityReport {
@@ -58,7 +79,8 @@ pub struct SecurityReport {
     pub authority_expires: Option<WallTime>,
     /// When the certificate of its REST API expires, if that has one of its own.
     pub api_certificate_expires: Option<WallTime>,
-    /// Later fields: [`SecurityReport::set_gateways`] and [`SecurityReport::set_host_authority`].
+    /// Later fields: [`SecurityReport::set_gateways`], [`SecurityReport::set_host_authority`] and
+    /// [`SecurityReport::set_expiries`].
     pub extensions: Extensions,
 }
 
@@ -116,6 +138,53 @@ impl SecurityReport {
         Some((self.extensions.time(TAG_HOST_AUTHORITY_EXPIRY)?, name))
     }
 
+    fn further_expiries(&self) -> Vec<Expiry> {
+        let field = self.extensions.get(TAG_EXPIRIES);
+        let list = field.and_then(|field| decode::<Expiries>(field).ok());
+        list.unwrap_or_default().0
+    }
+
+    /// Replaces the further expiries of `kind` by these times and names. Of several with one name
+    /// the earliest counts.
+    pub fn set_expiries(&mut self, kind: &str, mut new: Vec<(WallTime, String)>) {
+        new.sort();
+        let mut names = BTreeSet::new();
+        let new = new.into_iter().map(|(expires, name)| Expiry {
+            expires,
+            kind: kind.into(),
+            name: name.chars().take(PROBLEM_CHARACTERS_MAX).collect(),
+        });
+        let new = new.filter(|one| names.insert(one.name.clone()));
+        let mut all = self.further_expiries();
+        all.retain(|one| one.kind != kind);
+        all.extend(new.take(EXPIRIES_MAX));
+        match all.is_empty() {
+            true => self.extensions.remove(TAG_EXPIRIES),
+            false => (self.extensions).set(TAG_EXPIRIES, encode(&Expiries(all)).to_vec()),
+        }
+    }
+
+    /// Every expiry in the report.
+    #[must_use]
+    pub fn expiries(&self) -> Vec<Expiry> {
+        let unnamed = |time: Option<WallTime>| Some((time?, ""));
+        let own = [
+            ("node", unnamed(self.certificate_expires)),
+            ("authority", unnamed(self.authority_expires)),
+            ("api", unnamed(self.api_certificate_expires)),
+            ("gateway", unnamed(self.gateway_certificate_expires())),
+            ("host_authority", self.host_authority()),
+        ];
+        let own = own.into_iter().filter_map(|(kind, found)| {
+            found.map(|(expires, name)| Expiry {
+                expires,
+                kind: kind.into(),
+                name: name.into(),
+            })
+        });
+        own.chain(self.further_expiries()).collect()
+    }
+
     /// Adds the report to a node's `pools`.
     pub fn attach_to(&self, pools: &mut [PoolReport]) {
         if let Some(first) = pools.first_mut() {
@@ -130,4 +199,4 @@ impl SecurityReport {
     }
 }
 
-envelope! { SecurityReport = 106 v 1 }
+envelope! { SecurityReport = 106 v 1, Expiries = 592 v 1 }

@@ -19,7 +19,7 @@ use std::sync::{Arc, RwLock};
 
 use hedgerow_env::{
     AddressAction, BoxFuture, CertificateInfo, CertificateSubject, Denial, Env, Listener, Network,
-    NetworkError, NodeId, Stream, StreamKind, VirtualAddress, event,
+    NetworkError, NodeId, Stream, StreamKind, SuspendedCertificates, VirtualAddress, event,
 };
 
 use self::config::Configs;
@@ -51,6 +51,8 @@ pub struct DenyList {
     pub removed: BTreeSet<NodeId>,
     /// The serial numbers of revoked certificates.
     pub revoked: BTreeSet<u128>,
+    /// The credentials that await a confirmation. No node's certificate is suspended.
+    pub suspended: SuspendedCertificates,
 }
 
 /// The TLS settings of one process, which can change while it runs. Clones share them.
@@ -209,7 +211,14 @@ impl Network for TlsNetwork {
             CertificateSubject::Node(node) if denied.removed.contains(&node) => {
                 Some(Denial::Removed)
             }
-            _ => (denied.revoked.contains(&certificate.serial)).then_some(Denial::Revoked),
+            _ if denied.revoked.contains(&certificate.serial) => Some(Denial::Revoked),
+            CertificateSubject::Node(_) => None,
+            CertificateSubject::Client { .. } => {
+                let is_suspended = denied
+                    .suspended
+                    .contains(certificate.serial, certificate.issued);
+                is_suspended.then_some(Denial::Suspended)
+            }
         }
     }
 }

@@ -79,6 +79,8 @@ macro_rules! for_each_kind {
             hedgerow_protocol::MemberSettings, hedgerow_protocol::Membership,
             hedgerow_protocol::MemberIdentity,
             hedgerow_protocol::AlertRecord, hedgerow_protocol::SilenceRecord,
+            hedgerow_protocol::Suspension, hedgerow_protocol::IssuedList,
+            hedgerow_protocol::Expiries,
             hedgerow_protocol::HostLogins, hedgerow_protocol::HostLoginsEdit,
             hedgerow_protocol::HostCertificateRecord, hedgerow_protocol::TrashRecord)
     };

@@ -139,13 +139,14 @@ impl RecoveryMode {
         }
     }
 
-    /// Answers an operator.
+    /// Answers an operator, whose `credential` has this serial number.
     pub(crate) async fn answer(
         self: &Arc<Self>,
         request: RecoveryRequest,
+        credential: Option<u128>,
     ) -> Result<RecoveryReply, String> {
         match request {
-            RecoveryRequest::Run(run) => self.poll(run).await,
+            RecoveryRequest::Run(run) => self.poll(run, credential).await,
             RecoveryRequest::Stage { nonce, page } => self.stage(nonce, page).await,
             RecoveryRequest::Report => self.stored_report().await.map(RecoveryReply::Report),
             RecoveryRequest::Finish | RecoveryRequest::Dump { .. } => Err(format!(
@@ -170,7 +171,11 @@ impl RecoveryMode {
     }
 
     /// Begins `run` unless one is under way, and tells how far it is.
-    async fn poll(self: &Arc<Self>, run: RecoveryRun) -> Result<RecoveryReply, String> {
+    async fn poll(
+        self: &Arc<Self>,
+        run: RecoveryRun,
+        credential: Option<u128>,
+    ) -> Result<RecoveryReply, String> {
         let nonce = Some(run.nonce);
         {
             let mut job = self.job();
@@ -178,7 +183,7 @@ impl RecoveryMode {
                 (job.nonce, job.outcome) = (nonce, None);
                 let this = Arc::clone(self);
                 self.env.spawn("recovery", async move {
-                    let outcome = Box::pin(this.run(&run)).await;
+                    let outcome = Box::pin(this.run(&run, credential)).await;
                     this.job().outcome = Some(outcome);
                 });
             }
@@ -195,7 +200,11 @@ impl RecoveryMode {
         }
     }
 
-    async fn run(&self, run: &RecoveryRun) -> Result<RecoveryReport, String> {
+    async fn run(
+        &self,
+        run: &RecoveryRun,
+        credential: Option<u128>,
+    ) -> Result<RecoveryReport, String> {
         let is_own = |record: &RecoveryRecord| record.coordinator.node == self.own.node;
         if let Some(record) = self.applied().filter(is_own).filter(|_| run.applies) {
             self.announce(record, &run.lost).await?;
@@ -209,7 +218,7 @@ impl RecoveryMode {
         let progress = move |text| job.lock().expect("no panic under this lock").progress = text;
         let (files, own) = (self.stores.state_files(), (self.own.clone(), self.cluster));
         let coordinator = Coordinator::new(files, self.groups.clone(), own, Box::new(progress));
-        let outcome = coordinator.run(run, &dumps.1).await;
+        let outcome = coordinator.run(run, &dumps.1, credential).await;
         dumps.1.clear().await;
         let (report, record) = outcome.map_err(text)?;
         if let Some(record) = record {

@@ -33,6 +33,7 @@ use crate::StateError;
 use crate::raft::draft::Draft;
 use crate::raft::{HostError, StateFiles};
 use crate::root::recovery::{Founding, Outline};
+use crate::root::suspension::suspend;
 
 /// Above the replica numbers that the former cluster may have handed out unseen.
 const REPLICA_JUMP: u64 = 1000;
@@ -84,7 +85,7 @@ impl Coordinator {
     }
 
     /// Plans a recovery. If `run` applies it, the new states stay, durably, and the record says how to
-    /// use them.
+    /// use them. `credential` is the serial number of the operator's, which is not suspended.
     ///
     /// # Errors
     /// [`RecoveryError`].
@@ -92,9 +93,10 @@ impl Coordinator {
         &self,
         run: &RecoveryRun,
         dumps: &StagedDumps,
+        credential: Option<u128>,
     ) -> Result<(RecoveryReport, Option<RecoveryRecord>), RecoveryError> {
         let mut drafts = Vec::new();
-        let outcome = Box::pin(self.build(run, dumps, &mut drafts)).await;
+        let outcome = Box::pin(self.build((run, credential), dumps, &mut drafts)).await;
         let is_kept = outcome.is_ok() && run.applies;
         for draft in drafts.into_iter().filter_map(Arc::into_inner) {
             draft.close(is_kept).await?;
@@ -106,7 +108,7 @@ impl Coordinator {
 
     async fn build(
         &self,
-        run: &RecoveryRun,
+        (run, credential): (&RecoveryRun, Option<u128>),
         dumps: &StagedDumps,
         drafts: &mut Vec<Arc<Draft>>,
     ) -> Result<(RecoveryReport, RecoveryRecord), RecoveryError> {
@@ -149,6 +151,13 @@ impl Coordinator {
         let inputs = (&survivors, &former);
         let work = reconcile::Work::new(self, inputs, (root, root_group), shards, index);
         let mut work = Box::pin(work.run(founding)).await?;
+        if !work.root_group.is_complete {
+            let (index, now) = (work.next_index(), self.files.env.cluster_time().estimate);
+            (work
+                .root
+                .edit(move |it| suspend(it, index, now, credential)))
+            .await?;
+        }
         let report = Box::pin(report::write(&mut work, lost_nodes)).await?;
         for draft in drafts.iter() {
             draft.seal(work.index + 1, &me).await?;

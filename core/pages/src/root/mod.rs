@@ -39,6 +39,7 @@ mod sole_holder;
 pub(crate) mod split;
 mod status;
 pub mod stop_check;
+pub(crate) mod suspension;
 mod tables;
 mod tenancy;
 mod trash;

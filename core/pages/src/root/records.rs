@@ -110,6 +110,22 @@ pub(super) fn remove(state: &mut dyn Update, table: RecordTable, key: Vec<u8>) -
     change(state, &deletion).map(drop)
 }
 
+/// Every record of `table`, by key.
+pub(super) fn all(
+    view: &dyn View,
+    table: RecordTable,
+) -> Result<Vec<(Vec<u8>, RecordRow)>, StateError> {
+    let prefix = row_key(table, &[]);
+    let rows = tables::rows(view, &prefix)?.into_iter();
+    rows.map(|(key, value)| Ok((key[prefix.len()..].to_vec(), tables::read_value(&value)?)))
+        .collect()
+}
+
+/// The revision of every key of `table` that has no row.
+pub(super) fn absent_revision(view: &dyn View, table: RecordTable) -> Result<u64, StateError> {
+    Ok(summary(view, table)?.deleted_at)
+}
+
 /// `RootQuery::Records`.
 pub(super) fn page(view: &dyn View, query: &RecordQuery) -> Result<RecordPage, StateError> {
     let prefix = row_key(query.table, &[]);
@@ -120,6 +136,6 @@ pub(super) fn page(view: &dyn View, query: &RecordQuery) -> Result<RecordPage, S
         rows.map(|(key, value)| Ok((key[prefix.len()..].to_vec(), tables::read_value(&value)?)));
     Ok(RecordPage {
         rows: rows.collect::<Result<_, StateError>>()?,
-        absent_revision: summary(view, query.table)?.deleted_at,
+        absent_revision: absent_revision(view, query.table)?,
     })
 }

@@ -90,7 +90,7 @@ pub(crate) struct Refounded {
     pub(crate) highest_writer: WriterId,
 }
 
-fn edit<T>(
+pub(super) fn edit<T>(
     state: &mut dyn Update,
     index: u64,
     change: impl FnOnce(&mut dyn Update) -> Result<T, Stop>,

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use hedgerow_iam::{Caller, is_session_token};
+use hedgerow_iam::{Caller, CredentialError, is_session_token};
 use hedgerow_protocol::AccessKeyView;
 use hmac::Hmac;
 use hyper::StatusCode;
@@ -109,10 +109,14 @@ pub(crate) fn sign((id, secret): (&str, &str), expires: u64) -> String {
 
 /// The holder of a key's id or of a session token, if that is valid now.
 async fn find_caller(gateway: &Gateway, id: &str) -> Result<Option<Caller>> {
-    Ok(match is_session_token(id) {
-        true => gateway.store.session_holder(id).await?.ok(),
-        false => gateway.store.key_holder(id).await?.ok(),
-    })
+    let found = match is_session_token(id) {
+        true => gateway.store.session_holder(id).await?,
+        false => gateway.store.key_holder(id).await?,
+    };
+    match found {
+        Err(error @ CredentialError::Suspended(_)) => Err(Error::unauthorized(error.to_string())),
+        found => Ok(found.ok()),
+    }
 }
 
 fn tenant_of(key: &AccessKeyView) -> Option<Tenant> {

@@ -2,7 +2,8 @@
 //! handshakes with real clients.
 
 use hedgerow_env::{
-    ClockReading, HostCertificate, HostProtocol, HostTls as _, Stream, StreamKind, TenantId,
+    ClockReading, HostCertificate, HostProtocol, HostTls as _, Stream, StreamKind,
+    SuspendedCertificates, TenantId,
 };
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -33,6 +34,7 @@ async fn handshakes_are_limited_in_number_time_and_size() {
     let env = crate::testing::MemoryNetwork::default().env();
     let identifiers = HostIdentifiers {
         own: |_| Err(String::new()),
+        lifetime: |_| Err(String::new()),
     };
     let (acceptor, node) = (
         HostAcceptor::new(&env, identifiers),
@@ -92,8 +94,9 @@ impl Gateways {
             let host = HostCertificate::new("kvm", TenantId::default());
             Ok((host, identify(der)?.serial))
         };
+        let lifetime = |der: &[u8]| identify(der).map(|it| (it.issued, it.expires));
         let gateways = Self {
-            acceptor: HostAcceptor::new(&env, HostIdentifiers { own }),
+            acceptor: HostAcceptor::new(&env, HostIdentifiers { own, lifetime }),
             authority: Authority::new(),
             env,
         };
@@ -174,4 +177,29 @@ async fn a_host_that_the_strict_checks_refuse_is_named_and_served_until_they_beg
     acceptor.open(true);
     assert!(!is_open(&mut doubtful).await && is_open(&mut own).await);
     assert!(gateways.connect(&outside, 4).await.1.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_that_was_certified_before_a_suspension_is_refused_until_it_is_confirmed() {
+    let gateways = Gateways::new(|_, _| Ok("outside".into()));
+    // These certificates are issued at the time of their serial numbers.
+    let (before, confirmed) = (WallTime(4), [3].into());
+    let suspended = SuspendedCertificates { before, confirmed };
+    gateways.acceptor.set_suspended(&suspended);
+    gateways.acceptor.open(true);
+    let connect = |number| gateways.connect(&gateways.authority, number);
+    let refusal = connect(2).await.1.err().unwrap();
+    assert!(refusal.contains("recover confirm host-certificate kvm"));
+    assert!(connect(3).await.1.is_ok() && connect(4).await.1.is_ok());
+    assert!(gateways.connect(&Authority::new(), 1).await.1.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_expiry_of_a_certificate_is_reported_while_its_stream_is_open() {
+    let gateways = Gateways::new(|_, _| Ok("web".into()));
+    gateways.acceptor.open(true);
+    let streams = gateways.connect(&Authority::new(), 2).await;
+    assert_eq!(gateways.acceptor.expiries(), [(WallTime(0), "web".into())]);
+    drop(streams);
+    assert!(gateways.acceptor.expiries().is_empty());
 }

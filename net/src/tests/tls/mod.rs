@@ -85,6 +85,7 @@ fn identify(der: &[u8]) -> Result<CertificateInfo, String> {
     Ok(CertificateInfo {
         subject,
         serial: number.into(),
+        issued: WallTime(u64::from(number)),
         expires: WallTime(0),
     })
 }

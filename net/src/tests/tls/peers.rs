@@ -290,6 +290,24 @@ async fn a_removed_node_is_refused_in_both_directions_and_is_told() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_suspension_refuses_older_credentials_unless_confirmed_and_no_node() {
+    let (cluster, authority) = (Cluster::new(), Authority::new());
+    let server = authority.node(1);
+    cluster.secured(&server, 1).await;
+    // These certificates are issued at the time of their serial numbers.
+    let (before, confirmed) = (WallTime(7), [6].into());
+    server.set_deny_list(DenyList {
+        suspended: hedgerow_env::SuspendedCertificates { before, confirmed },
+        ..DenyList::default()
+    });
+    let suspended = cluster.tool(&authority.client(5));
+    assert_refused(ask(&suspended, 1, DOOR).await, "hedgerow recover confirm");
+    for working in [authority.client(6), authority.client(7), authority.node(2)] {
+        ask(&cluster.tool(&working), 1, DOOR).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_revoked_credential_is_refused_at_once_and_a_replaced_one_works() {
     let (cluster, authority) = (Cluster::new(), Authority::new());
     let (server, client) = (authority.node(1), authority.client(5));

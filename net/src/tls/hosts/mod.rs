@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::{
     BoxFuture, Env, HostProtocol, HostSecurity, HostTls, Latch, NetworkError, RefusedCertificate,
-    Stream,
+    Stream, SuspendedCertificates, WallTime,
 };
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -199,6 +199,20 @@ impl HostAcceptor {
         }
     }
 
+    /// Refuses these certificates of the cluster's authority. A node learns of a suspension before
+    /// [`HostAcceptor::open`], so no stream has to end.
+    pub fn set_suspended(&self, suspended: &SuspendedCertificates) {
+        (self.0.rules.suspended.write().expect(NO_PANIC)).clone_from(suspended);
+    }
+
+    /// For each open stream with a certificate: when its host could no longer connect again, and
+    /// the host's name.
+    #[must_use]
+    pub fn expiries(&self) -> Vec<(WallTime, String)> {
+        let open = self.open_streams();
+        open.iter().filter_map(|it| it.expiry.clone()).collect()
+    }
+
     /// Takes a place among the handshakes. The latch is set when a newer one needs that place.
     fn begin(&self) -> (Arc<Latch<()>>, Option<Arc<Configs>>) {
         let (displaced, mut state) = (Arc::new(Latch::new()), self.state());
@@ -230,6 +244,12 @@ impl HostAcceptor {
             Ok(None) => (HostSecurity::Encrypted, None),
             Err(error) => return Err(stream::broken(&error)),
         };
+        let expiry = match &security {
+            HostSecurity::Certified(host) => {
+                (trust.expiry(&chain, serial.is_some())).map(|time| (time, host.name.clone()))
+            }
+            _ => None,
+        };
         let ended = Latch::new();
         let ticket = Arc::new(Ticket {
             address,
@@ -237,6 +257,7 @@ impl HostAcceptor {
             chain,
             serial,
             verified,
+            expiry,
             ended,
         });
         state.open.retain(|it| it.strong_count() > 0);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hedgerow_env::{
     BoxFuture, HostProtocol, Latch, NetworkError, PeerProbe, Stream, StreamReader, StreamWriter,
+    WallTime,
 };
 use rustls::pki_types::{CertificateDer, UnixTime};
 
@@ -24,6 +25,8 @@ pub(super) struct Ticket {
     pub(super) serial: Option<u128>,
     /// When it was verified. Its later expiry does not end the stream.
     pub(super) verified: UnixTime,
+    /// When the host's certificate or its chain expires, and the host's name.
+    pub(super) expiry: Option<(WallTime, String)>,
     /// Why the stream has ended.
     pub(super) ended: Latch<&'static str>,
 }

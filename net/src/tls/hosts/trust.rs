@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 
-use hedgerow_env::{Env, HostCertificate, TenantId};
+use hedgerow_env::{Env, HostCertificate, SuspendedCertificates, TenantId, WallTime};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
@@ -28,6 +28,8 @@ type Reader<T> = fn(&[u8]) -> Result<T, String>;
 pub struct HostIdentifiers {
     /// The host and the serial number in a certificate of the cluster's authority.
     pub own: Reader<(HostCertificate, u128)>,
+    /// When a certificate was issued, if the cluster's authority issued it, and when it expires.
+    pub lifetime: Reader<(WallTime, WallTime)>,
 }
 
 /// Authorities other than the cluster's.
@@ -51,6 +53,8 @@ pub trait OutsideVerifier: Send + Sync {
 pub(super) struct Rules {
     /// The serial numbers that the cluster's authority has revoked.
     pub(super) revoked: RwLock<BTreeSet<u128>>,
+    /// Those of its certificates that await a confirmation.
+    pub(super) suspended: RwLock<SuspendedCertificates>,
     /// See [`OutsideVerifier::verify`].
     pub(super) is_strict: AtomicBool,
 }
@@ -83,6 +87,14 @@ fn is_other_authority(error: &Error) -> bool {
     )
 }
 
+fn suspended(host: &str) -> Error {
+    let reason = std::io::Error::other(format!(
+        "it is suspended since a recovery: run `hedgerow recover confirm host-certificate {host}`, \
+         or issue a new one"
+    ));
+    CertificateError::Other(rustls::OtherError(Arc::new(reason))).into()
+}
+
 impl Trust {
     pub(super) fn now(&self) -> UnixTime {
         let since_epoch = std::time::Duration::from_millis(self.env.cluster_time().estimate.0);
@@ -99,10 +111,14 @@ impl Trust {
         let no_host = |_| Error::from(CertificateError::InvalidPurpose);
         let Err(refusal) = self.own.verify_client_cert(certificate, &[], time) else {
             let (host, serial) = (self.identifiers.own)(certificate).map_err(no_host)?;
-            return match self.rules.revoked.read().expect(NO_PANIC).contains(&serial) {
-                true => Err(CertificateError::Revoked.into()),
-                false => Ok((host, Some(serial))),
-            };
+            let (issued, _) = (self.identifiers.lifetime)(certificate).map_err(no_host)?;
+            if self.rules.revoked.read().expect(NO_PANIC).contains(&serial) {
+                return Err(CertificateError::Revoked.into());
+            }
+            if (self.rules.suspended.read().expect(NO_PANIC)).contains(serial, issued) {
+                return Err(suspended(&host.name));
+            }
+            return Ok((host, Some(serial)));
         };
         let Some(outside) = &self.outside else {
             return Err(refusal);
@@ -113,6 +129,13 @@ impl Trust {
             Err(error) if is_other_authority(&refusal) => Err(error.into()),
             Err(_) => Err(refusal),
         }
+    }
+
+    /// The earliest expiry in `chain`. The cluster's own authority has no intermediates.
+    pub(super) fn expiry(&self, chain: &[CertificateDer<'_>], is_own: bool) -> Option<WallTime> {
+        let used = chain.iter().take(if is_own { 1 } else { chain.len() });
+        let lifetimes = used.filter_map(|one| (self.identifiers.lifetime)(one).ok());
+        lifetimes.map(|(_, expires)| expires).min()
     }
 
     /// Whether an open stream may stay. An expiry since its handshake does not count, and neither

@@ -396,7 +396,14 @@ fn describe_access(request: &AccessRequest) -> Option<Description> {
             Some(description.flag("replace", token.replace))
         }
         AccessRequest::RevokeToken { name, .. } => Some(Description::named("token.revoke", name)),
+        AccessRequest::Confirm(None) => {
+            Some(Description::named("recovery.confirm", "").flag("all", true))
+        }
+        AccessRequest::Confirm(Some((kind, name))) => {
+            Some(Description::named("recovery.confirm", name).with("kind", kind.name()))
+        }
         AccessRequest::Authenticate(_)
+        | AccessRequest::ListSuspended
         | AccessRequest::ListTokens
         | AccessRequest::Audit(_)
         | AccessRequest::Tasks(_)

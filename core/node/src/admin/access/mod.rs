@@ -1,11 +1,12 @@
-//! [`Access`]: the audit log, bearer tokens and idempotency keys. Also the pure tables that give
-//! each request its roles and its audit entry.
+//! [`Access`]: the audit log, bearer tokens, idempotency keys, and the list of all that the cluster
+//! has issued. Also the pure tables that give each request its roles and its audit entry.
 //!
 //! Does not: apply those tables to a request (`service/gate.rs` does).
 
 mod audit;
 mod describe;
 mod idempotency;
+mod issued;
 mod roles;
 mod tokens;
 
@@ -19,6 +20,7 @@ pub(super) use self::describe::{Description, Target, describe};
 pub(super) use self::roles::check_role;
 use crate::admin::cluster::ClusterClient;
 use crate::admin::lookup::Lookup;
+use crate::admin::pki::Pki;
 
 /// Keeps the audit log, bearer tokens and idempotency keys.
 pub(super) struct Access {
@@ -26,15 +28,21 @@ pub(super) struct Access {
     groups: GroupClient,
     cluster: Arc<ClusterClient>,
     lookup: Arc<Lookup>,
+    pki: Arc<Pki>,
 }
 
 impl Access {
-    pub(super) fn new(cluster: &Arc<ClusterClient>, lookup: &Arc<Lookup>) -> Arc<Self> {
+    pub(super) fn new(
+        cluster: &Arc<ClusterClient>,
+        lookup: &Arc<Lookup>,
+        pki: &Arc<Pki>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             env: cluster.env().clone(),
             groups: cluster.groups().clone(),
             cluster: Arc::clone(cluster),
             lookup: Arc::clone(lookup),
+            pki: Arc::clone(pki),
         })
     }
 }

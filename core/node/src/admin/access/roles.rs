@@ -207,6 +207,7 @@ fn allowed_access(request: &AccessRequest) -> Allowed {
         R::Authenticate(_) | R::CreateToken(_) | R::ListTokens | R::RevokeToken { .. } => {
             Allowed::Admins
         }
+        R::ListSuspended | R::Confirm(_) => Allowed::Admins,
         // A viewer's creation claims its key too, and is then refused and audited as itself.
         R::Audit(_) | R::Tasks(_) | R::Idempotency(_) => Allowed::Everyone,
     }
@@ -410,6 +411,7 @@ mod tests {
             ("a   ", R::Finalise { level: 4, ignore_down: false }),
             ("a   ", R::SetSettings { revision: 0, settings: Settings::default() }),
             ("a   ", R::Access(AccessRequest::ListTokens)),
+            ("a   ", R::Access(AccessRequest::Confirm(None))),
             ("a   ", R::Access(AccessRequest::Authenticate(Sha256Hash::of(b"")))),
             ("a   ", R::Access(AccessRequest::RevokeToken { name: name(), id: 1 })),
             ("a   ", R::Tenancy(TenancyRequest::DeleteClass { name: name(), nonce: 1 })),

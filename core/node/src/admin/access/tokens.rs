@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use hedgerow_env::{TenantId, WallTime};
 use hedgerow_protocol::{
-    CreateToken, Extensions, Principal, RecordTable, RefusalKind, Role, Sha256Hash,
+    CreateToken, Extensions, IssuedKind, Principal, RecordTable, RefusalKind, Role, Sha256Hash,
     TOKEN_LIFETIME_SECONDS_MAX, TOKENS_MAX, TokenGrant, TokenRecord, TokenView, check_token_name,
 };
 
@@ -70,6 +70,14 @@ impl Access {
         {
             return Err(unauthenticated("the token's tenant was deleted".into()));
         }
+        let is_suspended = (self.cluster).is_suspended(IssuedKind::Token, &view.name, view.created);
+        if is_suspended.await? {
+            return Err(unauthenticated(format!(
+                "the token is suspended, because a recovery may have undone its revocation: get a \
+                 new one, or have an admin run `hedgerow recover confirm token {}`",
+                view.name
+            )));
+        }
         check_extensions(&view.extensions)?;
         Ok(view)
     }
@@ -94,7 +102,13 @@ impl Access {
 
     pub(in crate::admin) async fn list_tokens(&self) -> Result<Vec<TokenView>, AdminError> {
         let (live, _) = self.live_and_dead().await?;
-        Ok(live.into_iter().map(|record| record.view).collect())
+        let suspended = self.cluster.suspended(&[IssuedKind::Token]).await?;
+        let mark = |TokenRecord { mut view, .. }| {
+            let is_suspended = suspended.contains(IssuedKind::Token, &view.name, view.created);
+            view.extensions.set_suspended(is_suspended);
+            view
+        };
+        Ok(live.into_iter().map(mark).collect())
     }
 
     async fn granted(&self, grant: TokenGrant) -> Result<(Role, Option<String>), AdminError> {

@@ -7,9 +7,10 @@ use hedgerow_env::TenantId;
 use hedgerow_iam::{checked_limits, level_of_limits};
 use hedgerow_protocol::{
     ACCESS_KEYS_MAX, ACCESS_SECRET_BYTES, AccessKeyRecord, AccessKeyView, BucketReply, DiskEdit,
-    Extensions, KeyLimits, NewAccessKey, Principal, RecordChange, RefusalKind, RootCommand,
-    RootOutcome, TAG_GRANTED_BY_ID, TAG_IMPORTED_ID, TAG_KEY_LIMITS, TAG_TENANT_GRANTED_BY_ID,
-    TENANT_ACCESS_KEYS_MAX, check_access_key_name, check_imported_key, encode, is_access_key_id,
+    Extensions, IssuedKind, KeyLimits, NewAccessKey, Principal, RecordChange, RefusalKind,
+    RootCommand, RootOutcome, TAG_GRANTED_BY_ID, TAG_IMPORTED_ID, TAG_KEY_LIMITS,
+    TAG_TENANT_GRANTED_BY_ID, TENANT_ACCESS_KEYS_MAX, check_access_key_name, check_imported_key,
+    encode, is_access_key_id,
 };
 
 use super::Buckets;
@@ -81,7 +82,8 @@ fn check_room(live: &[AccessKeyView], new: &AccessKeyView) -> Result<(), AdminEr
 }
 
 impl Buckets {
-    /// The key with this id and its clear secret, unless it or its tenant was deleted. Linearizable.
+    /// The key with this id and its clear secret, unless it or its tenant was deleted. It is marked
+    /// if it is suspended. Linearizable.
     pub(in crate::admin) async fn access_key(
         &self,
         id: &str,
@@ -89,6 +91,9 @@ impl Buckets {
         let Some(mut record) = self.stored_key(id).await? else {
             return Ok(None);
         };
+        let is_suspended =
+            (self.cluster).is_suspended(IssuedKind::AccessKey, id, record.view.created);
+        record.view.extensions.set_suspended(is_suspended.await?);
         // The client is not authenticated yet, so it is not told where the key service is.
         let text = "the key service (KMS) is needed to verify this access key, and is unavailable";
         let unwrapped = self.secrets.unwrap_secrets(&mut record).await;
@@ -134,7 +139,7 @@ impl Buckets {
             .cluster
             .record::<AccessKeyRecord>(ACCESS_KEYS, &[])
             .await?;
-        let (mut keys, _) = self.lookup.live_and_orphaned_keys().await?;
+        let mut keys = self.lookup.list_access_keys().await?;
         keys.retain(|key| owner.is_none_or(|owner| owner == key.tenant));
         keys.sort_by(|a, b| (&a.tenant_name, &a.name).cmp(&(&b.tenant_name, &b.name)));
         Ok(BucketReply::Keys { keys, revision })
@@ -255,7 +260,7 @@ impl Buckets {
             tenant_name,
             class: self.lookup.class_of(&edit).await?.map(|class| class.name),
             read_only: new.read_only,
-            created: self.env.wall(),
+            created: self.env.cluster_time().estimate,
             created_by: principal.name.clone(),
             extensions: self.marks_of_new_key(tenant).await?,
         })

@@ -6,6 +6,7 @@ mod levels;
 pub(super) mod naming;
 mod records;
 mod shards;
+mod suspension;
 
 use std::sync::Arc;
 use std::time::Duration;

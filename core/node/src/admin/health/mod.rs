@@ -13,6 +13,7 @@ use hedgerow_env::Env;
 use hedgerow_net::{GroupClient, Rpc};
 use hedgerow_proxy::Volumes;
 
+use crate::admin::access::Access;
 use crate::admin::backups::Backups;
 use crate::admin::cluster::ClusterClient;
 use crate::admin::damage::Damage;
@@ -30,6 +31,7 @@ pub(super) struct Health {
     cluster: Arc<ClusterClient>,
     lookup: Arc<Lookup>,
     secrets: Arc<Secrets>,
+    access: Arc<Access>,
     surveyor: Arc<Surveyor>,
     nodes: Arc<Nodes>,
     disks: Arc<Disks>,
@@ -42,7 +44,7 @@ pub(super) struct Health {
 impl Health {
     pub(super) fn new(
         (cluster, lookup): (&Arc<ClusterClient>, &Arc<Lookup>),
-        secrets: &Arc<Secrets>,
+        (secrets, access): (&Arc<Secrets>, &Arc<Access>),
         surveyor: &Arc<Surveyor>,
         (nodes, disks): (&Arc<Nodes>, &Arc<Disks>),
         backups: &Arc<Backups>,
@@ -56,6 +58,7 @@ impl Health {
             cluster: Arc::clone(cluster),
             lookup: Arc::clone(lookup),
             secrets: Arc::clone(secrets),
+            access: Arc::clone(access),
             surveyor: Arc::clone(surveyor),
             nodes: Arc::clone(nodes),
             disks: Arc::clone(disks),

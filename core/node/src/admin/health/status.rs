@@ -154,6 +154,7 @@ impl Health {
                 .add_stop_warning(&cluster, &disks, &mut health)
                 .await?;
             self.add_refused_schedules(&disks, &mut health).await?;
+            health.set_issued(self.access.issued().await?);
             if health.cluster.feature_level >= LEVEL_RECOVERY {
                 let jobs = self.backups.scheduled_backups().await?.jobs;
                 health.set_backups(&BackupHealth::of(&jobs, self.backups.backup_time()));

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, BUCKET_ADDRESS_BYTES, BucketEntry, BucketPage, BucketQuery,
-    BucketRef, DISK_NAME_BYTES_MAX, RecordTable, RefusalKind, RootAnswer, RootQuery,
+    BucketRef, DISK_NAME_BYTES_MAX, IssuedKind, RecordTable, RefusalKind, RootAnswer, RootQuery,
 };
 
 use super::Lookup;
@@ -103,6 +103,19 @@ impl Lookup {
         }
         let views = records.into_iter().map(|(_, record)| record.view);
         Ok(views.partition(|view| tenants.contains(&view.tenant)))
+    }
+
+    /// As [`Lookup::access_keys`], and the suspended ones are marked.
+    pub(in crate::admin) async fn list_access_keys(
+        &self,
+    ) -> Result<Vec<AccessKeyView>, AdminError> {
+        const KIND: IssuedKind = IssuedKind::AccessKey;
+        let mut keys = self.access_keys().await?;
+        let suspended = self.cluster.suspended(&[KIND]).await?;
+        for key in &mut keys {
+            (key.extensions).set_suspended(suspended.contains(KIND, &key.id, key.created));
+        }
+        Ok(keys)
     }
 
     /// The keys whose tenants exist.

@@ -13,6 +13,7 @@ mod hosts;
 mod nodes;
 mod rules;
 pub(crate) mod signer;
+mod suspension;
 
 use std::sync::{Arc, OnceLock};
 
@@ -129,7 +130,7 @@ impl Pki {
                     .await
             }
             PkiRequest::ListCredentials => {
-                Ok(PkiReply::Credentials(self.credentials(signer).await?))
+                Ok(PkiReply::Credentials(self.list_credentials().await?))
             }
             PkiRequest::RevokeCredential { credential } => {
                 self.revoke_credential(signer, &credential).await
@@ -143,9 +144,9 @@ impl Pki {
                 let order = (lifetime_seconds, signing_request.as_str());
                 self.certify_host(signer, (&name, tenant), order).await
             }
-            PkiRequest::ListHostCertificates => Ok(PkiReply::HostCertificates(
-                self.host_certificates(signer).await?,
-            )),
+            PkiRequest::ListHostCertificates => {
+                Ok(PkiReply::HostCertificates(self.list_hosts().await?))
+            }
             PkiRequest::RevokeHostCertificate { certificate } => {
                 self.revoke_host(signer, &certificate).await
             }

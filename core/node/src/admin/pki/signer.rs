@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use hedgerow_env::{CertificateSubject, HostCertificate, WallTime};
+use hedgerow_env::{CertificateSubject, HostCertificate, SuspendedCertificates, WallTime};
 use hedgerow_protocol::{AuthorityRecord, CredentialRecord, JoinSecret, RevocationList};
 
 /// The authority that a node trusts.
@@ -114,4 +114,7 @@ pub trait Signer: Send + Sync {
 
     /// Refuses these certificates on this node from now on.
     fn refuse(&self, revoked: &RevocationList);
+
+    /// Refuses these certificates on this node, until a later call confirms them.
+    fn suspend(&self, suspended: &SuspendedCertificates);
 }

@@ -105,7 +105,8 @@ impl AdminState {
         Some((self.state().admin.clone()?, self.signer.get()?.as_ref()))
     }
 
-    /// Passes the root's revocation lists to the signer. Returns whether the root gave them all.
+    /// Passes the root's revocation lists and its suspension to the signer. Returns whether the
+    /// root gave them all.
     #[inline(never)]
     pub(crate) fn load_revocations(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
@@ -116,7 +117,8 @@ impl AdminState {
                 return false;
             };
             let of_hosts = admin.pki().host_revocations().await;
-            let is_whole = of_hosts.is_ok();
+            let suspension = admin.pki().load_suspension().await;
+            let is_whole = of_hosts.is_ok() && suspension.is_ok();
             revoked.certificates.extend(of_hosts.unwrap_or_default());
             signer.refuse(&revoked);
             self.has_revocations.fetch_or(is_whole, Ordering::SeqCst);
@@ -124,8 +126,8 @@ impl AdminState {
         })
     }
 
-    /// Refuses a credential that was revoked while this node was off. If the root does not answer,
-    /// the list that the node has saved decides, so that an admin can still repair the cluster.
+    /// Refuses a credential that was revoked or suspended while this node was off. If the root does
+    /// not answer, the node's saved list decides, so that an admin can still repair the cluster.
     async fn check_revocation(&self, origin: &Origin) -> Result<(), Refusal> {
         let Authentication::Certificate(certificate) = &origin.authentication else {
             return Ok(());
@@ -133,11 +135,12 @@ impl AdminState {
         if !self.has_revocations.load(Ordering::SeqCst) {
             self.load_revocations().await;
         }
-        if self.env.network().denial(certificate) == Some(Denial::Revoked) {
-            let text = "the certificate was revoked";
-            return Err(Refusal::new(RefusalCode::Unauthenticated, text));
+        match self.env.network().denial(certificate) {
+            Some(denial @ (Denial::Revoked | Denial::Suspended)) => {
+                Err(Refusal::new(RefusalCode::Unauthenticated, denial.reason()))
+            }
+            Some(Denial::Removed) | None => Ok(()),
         }
-        Ok(())
     }
 
     /// Warns of what the node waits for, as long as it does.
@@ -160,11 +163,12 @@ impl AdminState {
         self.state().admin.clone()
     }
 
-    /// Answers a request, or says why not yet.
+    /// Answers a request, or says why not yet. `credential` is the serial number of the caller's.
     #[inline(never)]
     pub(crate) fn reply<'a>(
         &'a self,
         principal: &'a Principal,
+        credential: Option<u128>,
         request: AdminRequest,
     ) -> BoxFuture<'a, AdminReply> {
         Box::pin(async move {
@@ -172,7 +176,9 @@ impl AdminState {
                 return reply;
             }
             if let Some(mode) = &self.recovery {
-                return self.reply_in_recovery_mode(mode, principal, request).await;
+                return self
+                    .reply_in_recovery_mode(mode, (principal, credential), request)
+                    .await;
             }
             let wants_advice = quorum::is_advised(&request);
             let mut reply = match self.service() {
@@ -198,7 +204,7 @@ impl AdminState {
     async fn reply_in_recovery_mode(
         &self,
         mode: &Arc<RecoveryMode>,
-        principal: &Principal,
+        (principal, credential): (&Principal, Option<u128>),
         request: AdminRequest,
     ) -> AdminReply {
         let answer = match unwrapped(request) {
@@ -208,7 +214,8 @@ impl AdminState {
                 Err("a recovery needs a credential with the role admin".into())
             }
             Some(AdminRequest::Recovery(request)) => {
-                (mode.answer(*request).await).map(|reply| AdminReply::Recovery(reply.into()))
+                let answer = mode.answer(*request, credential).await;
+                answer.map(|reply| AdminReply::Recovery(reply.into()))
             }
             Some(AdminRequest::Kms(KmsRequest::OpenBackupKey { key, .. })) => {
                 let opened = open_backup_key(&self.env, &key).await;
@@ -301,6 +308,7 @@ impl AdminEndpoint {
                 let reply = encode(&AdminReply::Refused(text.into()));
                 return Ok(Message::new(reply, Bytes::new()));
             }
+            let credential = origin.as_ref().and_then(serial_of);
             let principal = match origin {
                 Some(origin) => {
                     admin_state.check_revocation(&origin).await?;
@@ -315,7 +323,7 @@ impl AdminEndpoint {
             env.spawn("admin-request", async move {
                 // An operator who went away does not want to know.
                 answer
-                    .send(admin_state.reply(&principal, request).await)
+                    .send(admin_state.reply(&principal, credential, request).await)
                     .ok();
             });
             let stopping = |_| Refusal::new(RefusalCode::Internal, "the node is stopping");
@@ -395,6 +403,14 @@ fn principal(origin: Origin, request: &AdminRequest, now: WallTime) -> Result<Pr
     Ok(Principal { name, role, source })
 }
 
+/// The serial number of the caller's certificate.
+fn serial_of(origin: &Origin) -> Option<u128> {
+    match &origin.authentication {
+        Authentication::Certificate(certificate) => Some(certificate.serial),
+        _ => None,
+    }
+}
+
 fn is_join(request: &AdminRequest) -> bool {
     let is_bare_join = |request: &_| matches!(request, AdminRequest::Pki(PkiRequest::Join { .. }));
     match request {
@@ -433,6 +449,7 @@ mod tests {
             Authentication::Certificate(Arc::new(CertificateInfo {
                 subject: CertificateSubject::Client { name, role },
                 serial: 1,
+                issued: WallTime(0),
                 expires: WallTime(expires),
             }))
         };

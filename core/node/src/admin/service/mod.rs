@@ -87,7 +87,7 @@ impl AdminService {
         let lookup = Lookup::new(&cluster);
         let secrets = Secrets::new(&cluster, &lookup, parts.secret_keys.clone());
         let pki = Pki::new(&cluster, &lookup, &secrets, parts.signer);
-        let access = Access::new(&cluster, &lookup);
+        let access = Access::new(&cluster, &lookup, &pki);
         let peers = Peers::new(&cluster, &lookup, &secrets, &pki, &access, parts.dialer);
         let holders = Holders::new(&cluster, &lookup, parts.proxy.clone(), parts.objects);
         let guards = BucketGuards::new(&cluster, &lookup, &holders);
@@ -113,8 +113,8 @@ impl AdminService {
         let tenancy = Tenancy::new(&cluster, &lookup, &peers, &surveyor, &disks, &buckets);
         let damage = Damage::new(&cluster, &lookup, &holders, &surveyor);
         let health = Health::new(
-            (&cluster, &lookup), &secrets, &surveyor, (&nodes, &disks), &backups, &damage,
-            parts.catalog,
+            (&cluster, &lookup), (&secrets, &access), &surveyor, (&nodes, &disks), &backups,
+            &damage, parts.catalog,
         );
         let mirrors = Mirrors::new(
             (&cluster, &lookup), &peers, (&holders, &guards), &surveyor, &disks, &snapshots,

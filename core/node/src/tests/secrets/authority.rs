@@ -72,6 +72,8 @@ impl Signer for Notary {
         Err("it signs nothing".into())
     }
 
+    fn suspend(&self, _: &hedgerow_env::SuspendedCertificates) {}
+
     fn refuse(&self, _: &RevocationList) {}
 }
 

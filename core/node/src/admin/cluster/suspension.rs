@@ -1,0 +1,92 @@
+//! The suspension that a recovery from a stale root has stored, and its confirmations.
+//!
+//! Invariant: a confirmation counts only for the suspension under which it was made.
+
+use std::collections::BTreeSet;
+
+use hedgerow_env::{SuspendedCertificates, WallTime};
+use hedgerow_protocol::{Issued, IssuedKind, RecordTable, Suspension};
+
+use super::ClusterClient;
+use crate::control::AdminError;
+
+const TABLE: RecordTable = RecordTable::SUSPENSION;
+
+/// What is suspended. The default suspends nothing.
+#[derive(Default)]
+pub(in crate::admin) struct Suspended {
+    before: WallTime,
+    confirmations: BTreeSet<Vec<u8>>,
+}
+
+impl Suspended {
+    /// Whether that holds for `id`, which was issued at `created`.
+    pub(in crate::admin) fn contains(&self, kind: IssuedKind, id: &str, created: WallTime) -> bool {
+        created < self.before && !self.confirmations.contains(&kind.confirmation_key(id))
+    }
+
+    /// The same by serial numbers, as TLS checks it.
+    pub(in crate::admin) fn certificates(&self) -> SuspendedCertificates {
+        let serials = |kind: IssuedKind| {
+            let prefix = kind.confirmation_key("");
+            self.confirmations.iter().filter_map(move |key| {
+                let id = str::from_utf8(key.strip_prefix(prefix.as_slice())?).ok()?;
+                u128::from_str_radix(id, 16).ok()
+            })
+        };
+        let kinds = [IssuedKind::Credential, IssuedKind::HostCertificate];
+        SuspendedCertificates {
+            before: self.before,
+            confirmed: kinds.into_iter().flat_map(serials).collect(),
+        }
+    }
+}
+
+impl ClusterClient {
+    async fn suspension_row(&self, key: &[u8]) -> Result<Option<Suspension>, AdminError> {
+        Ok(self.record(TABLE, key).await?.0)
+    }
+
+    /// What is suspended of these kinds. It is one read of the root unless there is a suspension.
+    pub(in crate::admin) async fn suspended(
+        &self,
+        kinds: &[IssuedKind],
+    ) -> Result<Suspended, AdminError> {
+        let Some(suspension) = self.suspension_row(Suspension::ROW).await? else {
+            return Ok(Suspended::default());
+        };
+        let mut confirmations = BTreeSet::new();
+        for kind in kinds {
+            let prefix = kind.confirmation_key("");
+            let rows = self.records::<Suspension>(TABLE, &prefix).await?;
+            let rows = rows.into_iter().filter(|(_, row)| *row == suspension);
+            confirmations.extend(rows.map(|(key, _)| key));
+        }
+        Ok(Suspended {
+            before: suspension.before,
+            confirmations,
+        })
+    }
+
+    /// As [`Suspended::contains`], without reading the confirmations of others. Linearizable.
+    pub(in crate::admin) async fn is_suspended(
+        &self,
+        kind: IssuedKind,
+        id: &str,
+        created: WallTime,
+    ) -> Result<bool, AdminError> {
+        let suspension = self.suspension_row(Suspension::ROW).await?;
+        if suspension.as_ref().is_none_or(|it| it.before <= created) {
+            return Ok(false);
+        }
+        Ok(self.suspension_row(&kind.confirmation_key(id)).await? != suspension)
+    }
+
+    /// Lifts the suspension of `issued`. Idempotent.
+    pub(in crate::admin) async fn confirm(&self, issued: &Issued) -> Result<(), AdminError> {
+        let suspension = self.suspension_row(Suspension::ROW).await?;
+        let key = issued.kind.confirmation_key(&issued.id);
+        let storing = self.update_record(TABLE, &key, |_| Ok(suspension.clone()));
+        storing.await.map(drop)
+    }
+}
