@@ -10,6 +10,8 @@ pub trait Host: LocalNode {
     fn metrics(&self) -> BoxFuture<'static, String>;
     /// Whether it serves, and can reach the cluster's metadata. Answers within a second or so.
     fn is_ready(&self) -> BoxFuture<'static, bool>;
+    /// Whether it is the standby of a pair, whose gateways serve no client.
+    fn is_standby(&self) -> bool;
     /// Its part in the root group.
     fn root_role(&self) -> RootRole;
     /// The cluster's buckets. Without them, objects can be neither uploaded nor downloaded.

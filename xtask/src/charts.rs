@@ -169,7 +169,7 @@ fn check_settings(server: &Server) -> anyhow::Result<()> {
     expect("hedgerow-csi", options, field, "--allow-ip=::1,::2")?;
     let probe = "/spec/template/spec/containers/0/readinessProbe/httpGet";
     for (values, field, wanted) in [
-        ("tls.mode=", "path", "/readyz"),
+        ("tls.mode=", "path", "/readyz?standby=ok"),
         ("tls.mode=", "scheme", "HTTPS"),
         ("tls.mode=off", "scheme", "HTTP"),
         ("tls.mode=off,api.certificateSecret=a", "scheme", "HTTPS"),

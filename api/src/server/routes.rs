@@ -103,8 +103,14 @@ async fn api(State(routes): State<Arc<Routes>>, request: Request) -> Response {
     }
 }
 
-async fn ready(State(routes): State<Arc<Routes>>) -> (StatusCode, &'static str) {
+/// A load balancer must avoid the standby of a pair. A supervisor must not, so it asks with
+/// `?standby=ok`.
+async fn ready(State(routes): State<Arc<Routes>>, uri: Uri) -> (StatusCode, &'static str) {
     match routes.host.is_ready().await {
+        true if routes.host.is_standby() && uri.query() != Some("standby=ok") => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "not ready: the node is the standby of its pair, and serves no clients\n",
+        ),
         true => (StatusCode::OK, "ok\n"),
         false => (
             StatusCode::SERVICE_UNAVAILABLE,

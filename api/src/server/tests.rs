@@ -27,6 +27,7 @@ fn secret(digit: &str) -> String {
 #[derive(Default)]
 struct OneToken {
     has_lost_quorum: AtomicBool,
+    is_standby: AtomicBool,
     is_revoked: AtomicBool,
 }
 
@@ -65,6 +66,10 @@ impl Host for OneToken {
 
     fn is_ready(&self) -> BoxFuture<'static, bool> {
         Box::pin(std::future::ready(!self.has_lost_quorum.load(Relaxed)))
+    }
+
+    fn is_standby(&self) -> bool {
+        self.is_standby.load(Relaxed)
     }
 
     fn root_role(&self) -> RootRole {
@@ -156,7 +161,16 @@ async fn without_a_quorum_only_the_metrics_take_a_remembered_token() {
     assert_eq!(stage.get("/metrics", "2").await, 503);
     assert_eq!(stage.get("/api/v1/whoami", "1").await, 503);
     assert_eq!(stage.get("/readyz", "1").await, 503);
+    assert_eq!(stage.get("/readyz?standby=ok", "1").await, 503);
     assert_eq!(stage.get("/healthz", "1").await, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_is_ready_only_for_a_probe_that_accepts_standbys() {
+    let stage = Stage::new().await;
+    stage.node.is_standby.store(true, Relaxed);
+    assert_eq!(stage.get("/readyz", "1").await, 503);
+    assert_eq!(stage.get("/readyz?standby=ok", "1").await, 200);
 }
 
 #[tokio::test(start_paused = true)]

@@ -71,6 +71,10 @@ impl Host for NodeHost {
         })
     }
 
+    fn is_standby(&self) -> bool {
+        !self.0.is_active()
+    }
+
     fn objects(&self) -> Option<hedgerow_namespace::ObjectStore> {
         Some(self.0.objects())
     }

@@ -128,9 +128,10 @@ spec:
             {{- end }}
             {{- end }}
           # The port is open before the node has joined, and the disruption budget counts ready pods.
+          # The standby of a pair fails a plain /readyz, which would stop every rollout.
           readinessProbe:
             httpGet:
-              path: /readyz
+              path: /readyz?standby=ok
               port: api
               scheme: {{ or .Values.api.certificateSecret $authority | empty | ternary "HTTP" "HTTPS" }}
             timeoutSeconds: 5
