@@ -114,12 +114,14 @@ impl Bucket {
         action: ObjectAction,
         data: Bytes,
     ) -> hedgerow_env::BoxFuture<'static, Result<(ObjectReply, Bytes), ObjectError>> {
-        self.store.service().call(&self.entry, action, data)
+        self.store.call(&self.entry, action, data)
     }
 
     /// Ends a stage or a reader in the background. If that fails, the holder's time limit does.
     pub(crate) fn close(&self, transfer: TransferId) {
-        let closing = self.call(ObjectAction::Close(transfer), Bytes::new());
+        // Not traced: the client does not wait for it.
+        let (service, close) = (self.store.service(), ObjectAction::Close(transfer));
+        let closing = service.call(&self.entry, close, Bytes::new());
         self.store.env().spawn("object-close", async move {
             let _closed_or_left_to_expire = closing.await;
         });

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, KeyError, Secret, TenantId};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, AccountRecord, BucketEntry, ClassRecord, DestinationView,
-    NewBucket, ObjectAction, ObjectError, ObjectReply, Principal, swift_containers,
+    IoKind, NewBucket, ObjectAction, ObjectError, ObjectReply, Principal, RequestTrace,
+    swift_containers,
 };
 
 type Answer<T> = BoxFuture<'static, Result<T, ObjectError>>;
@@ -33,6 +34,22 @@ pub trait ObjectService: Send + Sync {
         action: ObjectAction,
         data: Bytes,
     ) -> Answer<(ObjectReply, Bytes)>;
+
+    /// Begins to time a client's request, for `hedgerow why`.
+    fn trace(&self, _kind: IoKind) -> RequestTrace {
+        RequestTrace::default()
+    }
+
+    /// As [`ObjectService::call`], with its waits counted in `trace`.
+    fn call_traced(
+        &self,
+        bucket: &BucketEntry,
+        action: ObjectAction,
+        data: Bytes,
+        _trace: &RequestTrace,
+    ) -> Answer<(ObjectReply, Bytes)> {
+        self.call(bucket, action, data)
+    }
 
     /// The bucket of this name. Unless `fresh`, it may be a cached one that has been deleted, but
     /// its owner is at most a second or two old. That there is none is never cached.

@@ -8,7 +8,8 @@ use futures_util::FutureExt as _;
 use hedgerow_env::{BoxFuture, Env, Knob, VirtualDiskId};
 use hedgerow_iam::{Caller, CredentialError, key_of_session};
 use hedgerow_protocol::{
-    BucketConfig, BucketEntry, ObjectAction, ObjectError, ObjectReply, encode, is_access_key_id,
+    BucketConfig, BucketEntry, ObjectAction, ObjectError, ObjectReply, RequestTrace, encode,
+    is_access_key_id,
 };
 
 use crate::{Bucket, ObjectService};
@@ -42,7 +43,7 @@ impl Configs {
 
 /// The buckets of a cluster. Clones share one cache.
 #[derive(Clone)]
-pub struct ObjectStore(Arc<Inner>);
+pub struct ObjectStore(Arc<Inner>, RequestTrace);
 
 struct Inner {
     env: Env,
@@ -55,12 +56,28 @@ impl ObjectStore {
     /// The buckets that `service` reaches.
     #[must_use]
     pub fn new(env: Env, service: Arc<dyn ObjectService>) -> Self {
-        Self(Arc::new(Inner {
+        let inner = Inner {
             env,
             service,
             configs: Mutex::default(),
             handing_over: tokio::sync::Mutex::default(),
-        }))
+        };
+        Self(Arc::new(inner), RequestTrace::default())
+    }
+
+    /// The same buckets for one client's request, whose waits for them count in `trace`.
+    #[must_use]
+    pub fn traced(&self, trace: &RequestTrace) -> Self {
+        Self(Arc::clone(&self.0), trace.clone())
+    }
+
+    pub(crate) fn call(
+        &self,
+        bucket: &BucketEntry,
+        action: ObjectAction,
+        data: Bytes,
+    ) -> BoxFuture<'static, Result<(ObjectReply, Bytes), ObjectError>> {
+        self.service().call_traced(bucket, action, data, &self.1)
     }
 
     /// The node's environment.
@@ -157,7 +174,7 @@ impl ObjectStore {
                 .map(|one| Arc::clone(&one.0));
             let known = cached.as_ref().map(|config| config.revision);
             let action = ObjectAction::Describe { known };
-            let (reply, _) = self.service().call(&entry, action, Bytes::new()).await?;
+            let (reply, _) = self.call(&entry, action, Bytes::new()).await?;
             let config = match (reply, cached) {
                 (ObjectReply::Config(None), Some(cached)) => cached,
                 (ObjectReply::Config(Some(config)), _) => {

@@ -282,9 +282,14 @@ impl NodeService {
     }
 
     fn metrics(&self, query: &hedgerow_protocol::MetricsQuery) -> NodeReply {
-        match self.running.proxy() {
-            Some(proxy) => NodeReply::Metrics(Box::new(proxy.metrics().answer(query))),
-            None => NodeReply::Refused("the proxy is not running".into()),
+        let of_proxy = (self.running.proxy()).map(|proxy| proxy.metrics().answer(query));
+        let is_off = of_proxy.as_ref().is_some_and(|it| it.disk_metrics_off);
+        match (query, of_proxy) {
+            (hedgerow_protocol::MetricsQuery::GatewayRequests { disk }, _) if !is_off => {
+                NodeReply::Metrics(Box::new(self.running.objects.slow_requests(*disk)))
+            }
+            (_, Some(answer)) => NodeReply::Metrics(Box::new(answer)),
+            (_, None) => NodeReply::Refused("the proxy is not running".into()),
         }
     }
 

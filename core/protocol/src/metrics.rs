@@ -129,6 +129,12 @@ pub enum MetricsQuery {
         /// The disk.
         disk: VirtualDiskId,
     },
+    /// The same of a bucket, as the node's S3 and Swift gateways timed them. Any node answers. It
+    /// needs feature level 25.
+    GatewayRequests {
+        /// The bucket's disk.
+        disk: VirtualDiskId,
+    },
 }
 
 /// The answer to a [`MetricsQuery`]. What was not asked for is empty.
@@ -301,7 +307,8 @@ fn latency_bucket(latency_us: u64) -> u8 {
     u8::try_from(bucket.min(LATENCY_BUCKETS as u64 - 1)).unwrap_or(u8::MAX)
 }
 
-/// Where a request spends time in a proxy.
+/// Where a request spends time in a proxy or an object gateway. Those after `Read` need feature
+/// level 25.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum IoStage {
     /// Work in the proxy itself, and waiting for its CPU.
@@ -328,6 +335,16 @@ pub enum IoStage {
     Lookup,
     /// Reading from a member.
     Read,
+    /// Waiting for the client to send a body, or to take one.
+    Client,
+    /// Waiting for the gateway's memory for bodies.
+    Memory,
+    /// Between the gateway and the bucket's holder.
+    Network,
+    /// Served by the bucket's holder, with its waits for stores and shards.
+    Holder,
+    /// Sending a piece of a body from the gateway to a write quorum.
+    Store,
 }
 
 impl IoStage {
@@ -347,6 +364,11 @@ impl IoStage {
             Self::Commit => "commit",
             Self::Lookup => "lookup",
             Self::Read => "read",
+            Self::Client => "client",
+            Self::Memory => "memory",
+            Self::Network => "network",
+            Self::Holder => "holder",
+            Self::Store => "store",
         }
     }
 }

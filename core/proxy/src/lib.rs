@@ -97,7 +97,7 @@ pub use gate::{Gate, NotActive, Ticket};
 pub use hedgerow_ports::OperationTag;
 pub use io::WriteRequest;
 pub use lease::Lease;
-pub use metrics::{DiskTotals, IoMetrics};
+pub use metrics::{DiskTotals, GatewayMeter, IoMetrics};
 pub use pieces::{Piece, pieces};
 pub use proxy::{Proxy, StandbyWriter};
 pub use read::{CacheAudit, SnapshotReadError, SnapshotReader};

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use hedgerow_env::{InFlight, Instant};
+use hedgerow_protocol::{IoKind, IoStage, RequestTrace, RequestWait};
 use http_body_util::{BodyExt as _, Empty, Full};
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use hyper::header::{self, HeaderValue};
@@ -89,6 +90,7 @@ pub(crate) struct Exchange {
     /// Shared with the frames that wait to be written.
     memory: Option<Arc<Reservation>>,
     in_flight: Option<InFlight>,
+    trace: RequestTrace,
 }
 
 impl Exchange {
@@ -111,13 +113,14 @@ impl Exchange {
             accounts,
             memory: None,
             in_flight: None,
+            trace: RequestTrace::default(),
         }
     }
 
     /// Answers `request`, with `refusal` if there is one.
     pub(crate) async fn run(
         mut self,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
         mut refusal: Option<Refusal>,
     ) -> Result<Response<ResponseBody>, Unanswered> {
         if let Some(drain) = self.server.drain.get() {
@@ -125,7 +128,11 @@ impl Exchange {
             refusal = refusal.or((!is_admitted).then_some(Refusal::HandingOver));
         }
         let (server, received) = (Arc::clone(&self.server), Arc::clone(&self.received));
-        let request = request.map(|body| RequestBody::new(server, body, received).boxed_unsync());
+        self.trace = server.handler.trace(kind_of(&request));
+        request.extensions_mut().insert(self.trace.clone());
+        let trace = self.trace.clone();
+        let request =
+            request.map(|body| RequestBody::new(server, body, received, trace).boxed_unsync());
         let mut response = match refusal {
             Some(refusal) => refusal.response(),
             None => self.handle(request).await.ok_or(Unanswered)?,
@@ -139,6 +146,7 @@ impl Exchange {
         Ok(response.map(|body| ResponseBody {
             body,
             exchange: self,
+            sending: None,
         }))
     }
 
@@ -207,6 +215,7 @@ impl Exchange {
         if let Some(memory) = reserving.as_mut().now_or_never() {
             return Some(memory);
         }
+        let _wait = self.trace.wait(IoStage::Memory, None);
         let reserved = self.server.env.timeout(MEMORY_TIMEOUT, reserving).await;
         reserved
             .inspect_err(|_| self.server.metrics.limited("memory"))
@@ -221,13 +230,25 @@ impl Drop for Exchange {
             let time = DELIVERY_TIMES[usize::from(self.sent_bytes > SMALL_BODY_BYTES)];
             request.delivered_by(self.server.env.now() + time);
         }
+        let received_bytes = self.received.bytes.load(Relaxed);
+        if self.status.is_some_and(|status| !status.is_server_error()) {
+            self.trace.succeed(received_bytes + self.sent_bytes);
+        }
         self.server.metrics.record(&Sample {
             operation: self.operation,
             status: self.status,
             duration: self.server.env.now().since(self.began),
-            received_bytes: self.received.bytes.load(Relaxed),
+            received_bytes,
             sent_bytes: self.sent_bytes,
         });
+    }
+}
+
+fn kind_of(request: &Request<Incoming>) -> IoKind {
+    match *request.method() {
+        Method::GET => IoKind::Read,
+        _ if request.body().is_end_stream() => IoKind::Other,
+        _ => IoKind::Write,
     }
 }
 
@@ -254,6 +275,7 @@ fn response_length(response: &Response<Body>) -> Option<u64> {
 struct Paid {
     data: Bytes,
     _memory: Arc<Reservation>,
+    _sending: Arc<RequestWait>,
 }
 
 impl AsRef<[u8]> for Paid {
@@ -266,6 +288,8 @@ impl AsRef<[u8]> for Paid {
 pub(crate) struct ResponseBody {
     body: Body,
     exchange: Exchange,
+    /// The client is waited for until a frame is written and the next one is asked for.
+    sending: Option<Arc<RequestWait>>,
 }
 
 impl hyper::body::Body for ResponseBody {
@@ -276,7 +300,10 @@ impl hyper::body::Body for ResponseBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        self.sending = None;
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        let sending = Arc::new(self.exchange.trace.wait(IoStage::Client, None));
+        self.sending = Some(Arc::clone(&sending));
         let exchange = &mut self.exchange;
         let count = |data: Bytes| {
             exchange.sent_bytes += data.len() as u64;
@@ -284,6 +311,7 @@ impl hyper::body::Body for ResponseBody {
                 Some(memory) if data.len() as u64 > SMALL_BODY_BYTES => Bytes::from_owner(Paid {
                     data,
                     _memory: Arc::clone(memory),
+                    _sending: sending,
                 }),
                 _ => data,
             }

@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hedgerow_env::BoxFuture;
+use hedgerow_protocol::{IoKind, RequestTrace};
 
 pub use self::server::Server;
 
@@ -64,6 +65,11 @@ pub trait Handler: Send + Sync + 'static {
         client: Client,
         request: hyper::Request<Body>,
     ) -> BoxFuture<'static, Option<hyper::Response<Body>>>;
+
+    /// Begins to time a request. [`Handler::handle`] finds the trace in the request's extensions.
+    fn trace(&self, _kind: IoKind) -> RequestTrace {
+        RequestTrace::default()
+    }
 
     /// Whether the body of `request` may be read whole, up to 4 MiB, and not piece by piece.
     fn may_buffer_body(&self, request: &hyper::Request<Body>) -> bool {

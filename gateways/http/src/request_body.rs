@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use hedgerow_env::BoxFuture;
+use hedgerow_protocol::{IoStage, RequestTrace, RequestWait};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
 use crate::BodyError;
@@ -29,13 +30,21 @@ pub(crate) struct RequestBody {
     incoming: Incoming,
     received: Arc<Received>,
     pace: Pace,
+    trace: RequestTrace,
+    /// While the handler waits for the next frame.
+    waiting: Option<RequestWait>,
     /// Set for an earlier deadline, which is never later than the present one.
     timer: Option<BoxFuture<'static, ()>>,
     error: Option<BodyError>,
 }
 
 impl RequestBody {
-    pub(crate) fn new(server: Arc<Shared>, incoming: Incoming, received: Arc<Received>) -> Self {
+    pub(crate) fn new(
+        server: Arc<Shared>,
+        incoming: Incoming,
+        received: Arc<Received>,
+        trace: RequestTrace,
+    ) -> Self {
         received
             .is_complete
             .store(incoming.is_end_stream(), Relaxed);
@@ -44,6 +53,8 @@ impl RequestBody {
             incoming,
             received,
             pace: Pace::new(SENDING_LAG_MAX),
+            trace,
+            waiting: None,
             timer: None,
             error: None,
         }
@@ -75,7 +86,11 @@ impl Body for RequestBody {
         if let Some(error) = &this.error {
             return Poll::Ready(Some(Err(error.clone())));
         }
-        let error = match Pin::new(&mut this.incoming).poll_frame(context) {
+        let polled = Pin::new(&mut this.incoming).poll_frame(context);
+        let (earlier, trace) = (this.waiting.take(), &this.trace);
+        let wait = || earlier.unwrap_or_else(|| trace.wait(IoStage::Client, None));
+        this.waiting = polled.is_pending().then(wait);
+        let error = match polled {
             Poll::Ready(Some(Ok(frame))) => {
                 let bytes = frame.data_ref().map_or(0, Bytes::len);
                 this.pace.advance(this.server.env.now(), bytes);

@@ -9,7 +9,9 @@ use futures_util::{StreamExt as _, stream};
 use hedgerow_env::{BoxFuture, Env};
 use hedgerow_http::{Body, BodyError, Client, Handler};
 use hedgerow_namespace::{Bucket, ObjectStore};
-use hedgerow_protocol::{AccessKeyView, EventOrigin, UploadMethod, check_bucket_name};
+use hedgerow_protocol::{
+    AccessKeyView, EventOrigin, IoKind, RequestTrace, UploadMethod, check_bucket_name,
+};
 use hedgerow_swift::LargeObjects;
 use http_body_util::BodyExt as _;
 use hyper::{Method, Uri};
@@ -92,6 +94,10 @@ impl Call {
 }
 
 impl Handler for Gateway {
+    fn trace(&self, kind: IoKind) -> RequestTrace {
+        self.store.service().trace(kind)
+    }
+
     fn handle(
         self: Arc<Self>,
         client: Client,
@@ -146,9 +152,11 @@ impl Gateway {
         })
     }
 
-    pub(crate) async fn bucket(&self, name: &str) -> Result<Bucket> {
+    /// The bucket `name`, for `request`.
+    pub(crate) async fn bucket(&self, name: &str, request: &Request) -> Result<Bucket> {
         check_bucket_name(name).map_err(|reason| error!(InvalidBucketName, "{reason}"))?;
-        Ok(self.store.bucket(name).await?)
+        let store = self.store.traced(&request.trace);
+        Ok(store.bucket(name).await?)
     }
 
     async fn respond(

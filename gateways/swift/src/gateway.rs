@@ -7,6 +7,7 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, event};
 use hedgerow_http::{Body, Client, Handler, Operation};
 use hedgerow_namespace::ObjectStore;
+use hedgerow_protocol::{IoKind, RequestTrace};
 use hyper::{Method, StatusCode, Uri};
 
 use crate::auth::{self, Caller, Keystone, temp_url, token};
@@ -37,6 +38,10 @@ impl Handler for Gateway {
 
     fn has_title_case_headers(&self) -> bool {
         true
+    }
+
+    fn trace(&self, kind: IoKind) -> RequestTrace {
+        self.store.service().trace(kind)
     }
 
     fn handle(

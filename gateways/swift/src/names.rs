@@ -14,8 +14,8 @@ use hedgerow_env::TenantId;
 use hedgerow_namespace::grants::TenantIds;
 use hedgerow_namespace::{Account, Bucket, ObjectStore};
 use hedgerow_protocol::{
-    BucketEntry, DiskEdit, Edit, NewBucket, ObjectError, Principal, check_bucket_name, check_label,
-    derived_bucket_name, is_derived_bucket_name, swift_containers,
+    BucketEntry, DiskEdit, Edit, NewBucket, ObjectError, Principal, RequestTrace,
+    check_bucket_name, check_label, derived_bucket_name, is_derived_bucket_name, swift_containers,
 };
 
 use crate::cache::Cache;
@@ -106,24 +106,35 @@ impl Names {
 
     /// The bucket that is the container `name` of `tenant`.
     pub(crate) async fn bucket(&self, tenant: TenantId, name: &str) -> Result<Option<Bucket>> {
+        self.traced_bucket(tenant, name, &RequestTrace::default())
+            .await
+    }
+
+    /// As [`Names::bucket`], for a request whose waits for the bucket count in `trace`.
+    pub(crate) async fn traced_bucket(
+        &self,
+        tenant: TenantId,
+        name: &str,
+        trace: &RequestTrace,
+    ) -> Result<Option<Bucket>> {
         let (key, now) = ((tenant, name.to_owned()), self.store.env().now());
         if let Some(known) = self.buckets.get(&key, now)
-            && let Some(bucket) = self.bucket_as(&known, tenant, name).await?
+            && let Some(bucket) = self.bucket_as(&known, tenant, name, trace).await?
         {
             return Ok(Some(bucket));
         }
         let derived = derived_bucket_name(tenant, name, 0);
-        if let Some(bucket) = self.bucket_as(&derived, tenant, name).await? {
+        if let Some(bucket) = self.bucket_as(&derived, tenant, name, trace).await? {
             return Ok(Some(bucket));
         }
         let mut found = match check_bucket_name(name) {
-            Ok(()) => self.bucket_as(name, tenant, name).await?,
+            Ok(()) => self.bucket_as(name, tenant, name, trace).await?,
             Err(_) => None,
         };
         if found.is_none()
             && let Some(listed) = self.store.service().container_bucket(tenant, name).await?
         {
-            found = self.bucket_as(&listed, tenant, name).await?;
+            found = self.bucket_as(&listed, tenant, name, trace).await?;
         }
         if let Some(bucket) = &found {
             let known = bucket.entry().disk.record.name.clone();
@@ -138,7 +149,9 @@ impl Names {
         bucket: &str,
         tenant: TenantId,
         name: &str,
+        trace: &RequestTrace,
     ) -> Result<Option<Bucket>> {
+        let store = self.store.traced(trace);
         for is_fresh in [false, true] {
             let entry = match self.store.service().find(bucket, is_fresh).await {
                 Err(ObjectError::NoSuchBucket) => return Ok(None),
@@ -146,7 +159,7 @@ impl Names {
             };
             // Checked first: another tenant's bucket is not attached, and need not be available.
             if entry.disk.record.tenant == tenant && answers_to(&entry, name) {
-                match self.store.describe(entry).await {
+                match store.describe(entry).await {
                     Err(ObjectError::NoSuchBucket) => {}
                     described => return Ok(Some(described?)),
                 }

@@ -68,7 +68,8 @@ pub struct SlowDiskRequest {
 #[non_exhaustive]
 pub struct StageShare {
     /// `proxy`, `throttle`, `attach`, `range_lock`, `queue`, `pacing`, `space`, `placement`,
-    /// `replication`, `commit`, `lookup` or `read`.
+    /// `replication`, `commit`, `lookup` or `read`; for a bucket also `client`, `memory`,
+    /// `network`, `holder` or `store`.
     pub stage: String,
     /// The node; null if it is not known, and for a tenant.
     pub node: Option<String>,
@@ -151,10 +152,13 @@ fn shares(report: &MetricsReport, requests: &[SlowRequest]) -> Vec<(IoStage, Sta
     sums.into_iter().map(share).collect()
 }
 
-/// Whether the stage waits within the proxy.
+/// Whether the stage is that of the proxy or gateway which serves the request.
 const fn is_local(stage: IoStage) -> bool {
-    use IoStage::{Pacing, Proxy, Queue, RangeLock, Throttle};
+    use IoStage::{
+        Client, Holder, Memory, Network, Pacing, Proxy, Queue, RangeLock, Store, Throttle,
+    };
     matches!(stage, Proxy | Throttle | RangeLock | Queue | Pacing)
+        || matches!(stage, Client | Memory | Network | Holder | Store)
 }
 
 fn verdict(disk: &str, report: &MetricsReport, cause: Option<&(IoStage, StageShare)>) -> String {
@@ -198,6 +202,7 @@ fn explain(stage: IoStage, node: Option<&str>) -> (String, String) {
         None => "check `hedgerow status` for nodes that are down or suspect".to_owned(),
     };
     let metadata = || check("metadata drive, load and network");
+    let gateway = node.unwrap_or("the gateway");
     let (what, advice) = match stage {
         IoStage::Proxy => ("in the proxy itself", check("CPU load")),
         IoStage::Throttle => ("held back by the disk's QoS limits", "raise the limits, or lower the load".into()),
@@ -211,6 +216,11 @@ fn explain(stage: IoStage, node: Option<&str>) -> (String, String) {
         IoStage::Commit => ("committing metadata", metadata()),
         IoStage::Lookup => ("looking up the block map", metadata()),
         IoStage::Read => ("reading data", check("drives, load and network")),
+        IoStage::Client => ("waiting for the client to send or take data", format!("check the client, and the network between it and {gateway}")),
+        IoStage::Memory => ("waiting for memory for transfers", format!("run fewer transfers at once through {gateway}, or give it more memory")),
+        IoStage::Network => ("in transit between the bucket's holder and the gateway", format!("check the network of {gateway}, and the holder's if other gateways are slow too")),
+        IoStage::Holder => ("reading or writing at the bucket's holder", format!("{}, then `hedgerow status` for slow drives and nodes", check("load and network"))),
+        IoStage::Store => ("sending data to the write quorum from the gateway", format!("check the network of {gateway}, and the stores' drives if other gateways are slow too")),
     };
     (format!("{what}{on}"), advice)
 }

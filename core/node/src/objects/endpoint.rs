@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use hedgerow_env::{Account, BoxFuture, Instant};
-use hedgerow_net::{Caller, Message, Refusal, RefusalCode, Service};
+use hedgerow_net::{Caller, Directory, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
-    LEVEL_OBJECTS, ObjectError, ObjectRequest, ObjectResponse, decode, encode, protocol_version_of,
+    LEVEL_OBJECTS, LEVEL_SAFE_DEFAULTS, ObjectError, ObjectRequest, ObjectResponse, decode, encode,
+    protocol_version_of,
 };
 
 use super::holder::Holder;
@@ -19,16 +20,18 @@ use crate::forwarding::Nonces;
 
 pub(super) struct ObjectEndpoint {
     holder: Arc<Holder>,
+    directory: Arc<Directory>,
     /// Pays for the data of replies until they have been sent.
     account: Account,
     nonces: Mutex<Nonces>,
 }
 
 impl ObjectEndpoint {
-    pub(super) fn new(holder: Arc<Holder>, account: Account) -> Self {
+    pub(super) fn new(holder: Arc<Holder>, directory: Arc<Directory>, account: Account) -> Self {
         let nonces = Mutex::default();
         Self {
             holder,
+            directory,
             account,
             nonces,
         }
@@ -60,21 +63,27 @@ impl Service for ObjectEndpoint {
         let request = parse(&caller, &message.head);
         let is_duplicate = (request.as_ref()).is_ok_and(|one| self.is_duplicate(&caller, one));
         let (holder, account) = (Arc::clone(&self.holder), self.account.clone());
+        let is_timed = self.directory.view().state.feature_level >= LEVEL_SAFE_DEFAULTS;
         Box::pin(async move {
             let ObjectRequest {
                 disk, name, action, ..
             } = request?;
-            let outcome = if is_duplicate {
-                ObjectError::Unknown("the request reached its holder twice".into()).into()
+            let (outcome, stages) = if is_duplicate {
+                let error = ObjectError::Unknown("the request reached its holder twice".into());
+                (Outcome::from(error), Vec::new())
             } else {
                 let target = Target { disk, name };
                 holder
                     .serve(&target, action, message.payload, Some(&account))
                     .await
             };
+            let served = |reply| match is_timed {
+                true => ObjectResponse::Timed(reply, stages),
+                false => ObjectResponse::Served(reply),
+            };
             let (response, data) = match outcome {
-                Outcome::Served(Ok((reply, data))) => (ObjectResponse::Served(Ok(reply)), data),
-                Outcome::Served(Err(error)) => (ObjectResponse::Served(Err(error)), Bytes::new()),
+                Outcome::Served(Ok((reply, data))) => (served(Ok(reply)), data),
+                Outcome::Served(Err(error)) => (served(Err(error)), Bytes::new()),
                 Outcome::HeldBy(node) => (ObjectResponse::HeldBy(node), Bytes::new()),
             };
             Ok(Message::new(encode(&response), data))

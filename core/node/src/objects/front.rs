@@ -1,20 +1,23 @@
 //! [`ObjectFront`]: what the object service and the rest of a node tell each other.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
-use hedgerow_protocol::ObjectEndpoint;
+use hedgerow_env::VirtualDiskId;
+use hedgerow_protocol::{NodeMetrics, ObjectEndpoint};
+use hedgerow_proxy::GatewayMeter;
 
 use super::events::{EventQueue, Webhooks};
 
 type QueueReader = Box<dyn Fn() -> Vec<EventQueue> + Send + Sync>;
 
-/// The node's webhook sender, its object gateways' URLs, and its buckets' queues of events.
+/// The node's webhook sender, its object gateways' URLs and meter, and its buckets' event queues.
 #[derive(Default)]
 pub(crate) struct ObjectFront {
     pub(crate) webhooks: Webhooks,
     endpoints: Mutex<BTreeSet<ObjectEndpoint>>,
     pub(super) queues: OnceLock<QueueReader>,
+    pub(super) meter: OnceLock<Arc<GatewayMeter>>,
 }
 
 impl ObjectFront {
@@ -37,6 +40,12 @@ impl ObjectFront {
     pub(crate) fn endpoints(&self) -> Vec<ObjectEndpoint> {
         let endpoints = self.endpoints.lock().expect("no panic under this lock");
         endpoints.iter().cloned().collect()
+    }
+
+    /// The slowest requests to `bucket` that the node's gateways have timed.
+    pub(crate) fn slow_requests(&self, bucket: VirtualDiskId) -> NodeMetrics {
+        let meter = self.meter.get();
+        meter.map_or_else(NodeMetrics::default, |meter| meter.slow_requests(bucket))
     }
 
     /// Those of the held buckets that have undelivered events.

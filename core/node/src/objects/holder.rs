@@ -14,14 +14,15 @@ use hedgerow_env::{Account, Env, Instant, NodeId, TenantId, VirtualDiskId};
 use hedgerow_namespace::HeadCaches;
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    ConditionCause, DedicatedProxies, DiskEntry, DiskRecord, Liveness, ObjectAction, ObjectError,
-    ObjectReply, RATE_HISTORY_SECONDS, Roles,
+    ConditionCause, DedicatedProxies, DiskEntry, DiskRecord, IoStage, Liveness, ObjectAction,
+    ObjectError, ObjectReply, RATE_HISTORY_SECONDS, Roles, StageTime,
 };
 use hedgerow_proxy::{AttachError, Proxy, Traffic, VirtualDisk};
 use tokio::sync::OwnedMutexGuard;
 
 use super::events::{Destinations, EventQueue};
 use super::holding::{Holding, IF_QUIET};
+use super::timing::HolderTimes;
 use super::{Outcome, Parts, ROOT_TIMEOUT, Target, root_unavailable, unavailable};
 use crate::roles::Running;
 
@@ -143,12 +144,27 @@ impl Holder {
         action: ObjectAction,
         data: Bytes,
         payer: Option<&Account>,
+    ) -> (Outcome, Vec<StageTime>) {
+        let mut times = HolderTimes::begin(&self.env, self.own);
+        let outcome = self.answer(target, action, data, payer, &mut times).await;
+        (outcome, times.end())
+    }
+
+    async fn answer(
+        self: &Arc<Self>,
+        target: &Target,
+        action: ObjectAction,
+        data: Bytes,
+        payer: Option<&Account>,
+        times: &mut HolderTimes<'_>,
     ) -> Outcome {
         let holding = match self.holding(target.disk) {
             Some(holding) => holding,
             None => {
                 let otherwise = without_holder(&action);
-                match Box::pin(self.acquire(target, otherwise.is_none())).await {
+                let acquired = Box::pin(self.acquire(target, otherwise.is_none())).await;
+                times.note(IoStage::Attach);
+                match acquired {
                     Ok(Some(holding)) => holding,
                     Ok(None) => return otherwise.expect("it would have been attached"),
                     Err(Miss::HeldBy(node)) => return Outcome::HeldBy(node),
@@ -157,7 +173,7 @@ impl Holder {
             }
         };
         if action != ObjectAction::Release {
-            return Outcome::Served(holding.serve(action, data, payer).await);
+            return Outcome::Served(holding.serve(action, data, payer, times).await);
         }
         if data == IF_QUIET && !holding.is_quiet() {
             return ObjectError::Conflict.into();

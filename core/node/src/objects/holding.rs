@@ -14,7 +14,7 @@ use hedgerow_env::{Account, Env, Instant, event};
 use hedgerow_namespace::{HeadCaches, HeldBucket};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    BucketQuery, DiskEntry, IoKind, OBJECT_PIECE_BYTES, ObjectAction, ObjectError,
+    BucketQuery, DiskEntry, IoKind, IoStage, OBJECT_PIECE_BYTES, ObjectAction, ObjectError,
 };
 use hedgerow_proxy::{Proxy, Traffic, VirtualDisk};
 use tokio::sync::Notify;
@@ -23,6 +23,7 @@ use super::catalog::ask_buckets;
 use super::events::{Destinations, EventQueue};
 use super::holder::look_up;
 use super::ledger::RootLedger;
+use super::timing::HolderTimes;
 use super::{Served, Target, unavailable};
 
 /// How long a request waits for QoS limits before it is refused as too many.
@@ -220,6 +221,7 @@ impl Holding {
         action: ObjectAction,
         data: Bytes,
         payer: Option<&Account>,
+        times: &mut HolderTimes<'_>,
     ) -> Served {
         let _entered = self.enter(&action)?;
         if matches!(&action, ObjectAction::Configure(config) if config.has_object_lock()) {
@@ -231,7 +233,9 @@ impl Holding {
         let request = self.traffic.begin(kind, bytes);
         if request.is_limited() {
             let admitted = (self.env).timeout(THROTTLE_TIMEOUT, request.admitted(operations));
-            admitted.await.map_err(|_| ObjectError::Busy)?;
+            let admitted = admitted.await;
+            times.note(IoStage::Throttle);
+            admitted.map_err(|_| ObjectError::Busy)?;
         }
         let payer = payer.filter(|_| kind == IoKind::Read);
         let served = self.serve_in_time(action, data, payer).await;

@@ -5,6 +5,7 @@
 //! and releases it, `ledger` reports on it to the root, and `reservation` decides what it reserves.
 //! `catalog` has the names, keys and accounts behind `cache`, and `visits` is the root leader's duty.
 //! `container_names` finds Swift containers. `events` connects held buckets to their destinations.
+//! `timing` tells a gateway where its request's time went at the holder.
 //!
 //! Invariants: a change is executed at most once; nothing runs until there is a bucket.
 //! Does not: know rows or ranges (`hedgerow_namespace` does), or decide who may do what.
@@ -22,6 +23,7 @@ mod ledger;
 mod peers;
 mod reservation;
 mod router;
+mod timing;
 mod visits;
 
 use std::sync::{Arc, Weak};
@@ -32,10 +34,10 @@ use hedgerow_env::{BoxFuture, Env, NodeId, Secret, TenantId, VirtualDiskId};
 use hedgerow_namespace::{Account, ObjectService, ObjectStore};
 use hedgerow_net::{GroupClient, GroupError, Rpc, ServiceId};
 use hedgerow_protocol::{
-    AccessKeyRecord, AccessKeyView, BucketEntry, ClassRecord, DestinationView, NewBucket,
-    ObjectAction, ObjectError, ObjectReply, Principal, SERVICE_OBJECTS,
+    AccessKeyRecord, AccessKeyView, BucketEntry, ClassRecord, DestinationView, IoKind, NewBucket,
+    ObjectAction, ObjectError, ObjectReply, Principal, RequestTrace, SERVICE_OBJECTS,
 };
-use hedgerow_proxy::Gate;
+use hedgerow_proxy::{Gate, GatewayMeter};
 
 use self::catalog::Catalog;
 use self::events::Destinations;
@@ -117,10 +119,13 @@ impl Objects {
         let queues = move || weak.upgrade().map_or_else(Vec::new, |it| it.event_queues());
         front.queues.get_or_init(|| Box::new(queues));
         let account = parts.env.client_memory().account_for_peers();
-        let endpoint = endpoint::ObjectEndpoint::new(Arc::clone(&holder), account);
+        let directory = Arc::clone(parts.groups.directory());
+        let endpoint = endpoint::ObjectEndpoint::new(Arc::clone(&holder), directory, account);
         (parts.rpc).serve(ServiceId(SERVICE_OBJECTS), Arc::new(endpoint));
         let router = Arc::new(Router::new(parts, Arc::clone(&holder), Peers::new(parts)));
+        let meter = || GatewayMeter::new(parts.env.clone(), parts.node);
         let service = Service {
+            meter: Arc::clone(front.meter.get_or_init(meter)),
             router: Arc::clone(&router),
             catalog,
             gate: None,
@@ -153,6 +158,7 @@ impl Objects {
 
 #[derive(Clone)]
 struct Service {
+    meter: Arc<GatewayMeter>,
     router: Arc<Router>,
     catalog: Arc<Catalog>,
     gate: Option<Gate>,
@@ -179,7 +185,23 @@ impl ObjectService for Service {
         action: ObjectAction,
         data: Bytes,
     ) -> Answer<(ObjectReply, Bytes)> {
-        self.guarded(Box::pin(self.router.call(bucket, None, action, data)))
+        self.call_traced(bucket, action, data, &RequestTrace::default())
+    }
+
+    fn trace(&self, kind: IoKind) -> RequestTrace {
+        self.meter.begin(kind)
+    }
+
+    fn call_traced(
+        &self,
+        bucket: &BucketEntry,
+        action: ObjectAction,
+        data: Bytes,
+        trace: &RequestTrace,
+    ) -> Answer<(ObjectReply, Bytes)> {
+        trace.count_for(bucket.disk.record.disk);
+        let call = self.router.call(bucket, None, action, data, trace.clone());
+        self.guarded(Box::pin(call))
     }
 
     fn find(&self, name: &str, fresh: bool) -> Answer<Arc<BucketEntry>> {

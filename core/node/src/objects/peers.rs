@@ -9,11 +9,12 @@ use bytes::Bytes;
 use hedgerow_env::{Env, NodeId};
 use hedgerow_net::{CallError, CallOptions, Directory, Message, Peer, ServiceId};
 use hedgerow_protocol::{
-    LEVEL_OBJECTS, ObjectAction, ObjectError, ObjectRequest, ObjectResponse, SERVICE_OBJECTS,
-    decode, encode, protocol_version_of,
+    IoStage, LEVEL_OBJECTS, ObjectAction, ObjectError, ObjectRequest, ObjectResponse, RequestTrace,
+    SERVICE_OBJECTS, StageTime, decode, encode, protocol_version_of,
 };
 
 use super::holding::{SERVE_TIMEOUT, THROTTLE_TIMEOUT};
+use super::timing::with_network;
 use super::{Outcome, Parts, ROOT_TIMEOUT, Target, unavailable};
 use crate::forwarding::Forwarding;
 
@@ -40,7 +41,7 @@ impl Peers {
     pub(super) async fn ask(
         &self,
         node: NodeId,
-        (target, is_limited): (&Target, bool),
+        (target, is_limited, trace): (&Target, bool, &RequestTrace),
         action: ObjectAction,
         data: Bytes,
     ) -> Outcome {
@@ -48,12 +49,17 @@ impl Peers {
             return unavailable(format!("the bucket's holder, {node}, is not known")).into();
         };
         let (share, taken) = self.forwarding.pool(node, is_limited, data.len());
+        let queued = match is_limited {
+            true => trace.wait(IoStage::Throttle, Some(node)),
+            false => trace.wait(IoStage::Queue, None),
+        };
         let turn = self
             .env
             .timeout(THROTTLE_TIMEOUT, share.acquire_many(taken));
         let Ok(Ok(_slots)) = turn.await else {
             return ObjectError::Busy.into();
         };
+        drop(queued);
         let request = ObjectRequest {
             disk: target.disk,
             name: target.name.clone(),
@@ -67,16 +73,26 @@ impl Peers {
         let (peer, service) = (Peer::new(address, node), ServiceId(SERVICE_OBJECTS));
         let message = Message::new(encode(&request), data);
         let rpc = &self.forwarding.rpc;
-        outcome_of(rpc.call_with(&peer, service, message, options).await)
+        let (wait, sent) = (trace.wait(IoStage::Holder, Some(node)), self.env.now());
+        let (outcome, stages) = outcome_of(rpc.call_with(&peer, service, message, options).await);
+        if let Some(stages) = stages {
+            wait.end_as(with_network(&self.env, sent, stages));
+        }
+        outcome
     }
 }
 
-fn outcome_of(result: Result<Message, CallError>) -> Outcome {
+/// With the times of the holder, if it has sent them.
+fn outcome_of(result: Result<Message, CallError>) -> (Outcome, Option<Vec<StageTime>>) {
     let reason = |error: &dyn std::fmt::Display| format!("the bucket's holder: {error}");
-    match result {
+    let outcome = match result {
         Ok(message) => match decode(&message.head) {
             Ok(ObjectResponse::Served(reply)) => {
                 Outcome::Served(reply.map(|reply| (reply, message.payload)))
+            }
+            Ok(ObjectResponse::Timed(reply, stages)) => {
+                let served = reply.map(|reply| (reply, message.payload));
+                return (Outcome::Served(served), Some(stages));
             }
             Ok(ObjectResponse::HeldBy(node)) => Outcome::HeldBy(node),
             Err(error) => ObjectError::Unknown(reason(&error)).into(),
@@ -88,5 +104,6 @@ fn outcome_of(result: Result<Message, CallError>) -> Outcome {
         ) => unavailable(reason(&error)).into(),
         // A refusal too: it may be that of a copy, and what is too large may be the response.
         Err(error) => ObjectError::Unknown(reason(&error)).into(),
-    }
+    };
+    (outcome, None)
 }

@@ -13,7 +13,8 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Backoff, Env, NodeId, VirtualDiskId};
 use hedgerow_net::Directory;
 use hedgerow_protocol::{
-    BucketEntry, LEVEL_CLUSTERED, ObjectAction, ObjectError, ObjectReply, QosLimits, TransferId,
+    BucketEntry, IoStage, LEVEL_CLUSTERED, ObjectAction, ObjectError, ObjectReply, QosLimits,
+    RequestTrace, TransferId,
 };
 
 use super::holder::Holder;
@@ -85,6 +86,7 @@ impl Router {
         first: Option<NodeId>,
         action: ObjectAction,
         data: Bytes,
+        trace: RequestTrace,
     ) -> impl Future<Output = Served> + Send + use<> {
         let (this, record) = (Arc::clone(self), &bucket.disk.record);
         let (disk, name) = (record.disk, record.name.clone());
@@ -94,7 +96,7 @@ impl Router {
         async move {
             let node = first.or_else(|| this.hints().get(&disk).copied());
             let (node, target) = (node.unwrap_or(this.own), Target { disk, name });
-            let to = (&target, is_limited);
+            let to = (&target, is_limited, &trace);
             if let ObjectAction::Write { stage, piece } = action
                 && node != this.own
                 && !deduplicates
@@ -111,7 +113,7 @@ impl Router {
     async fn write_directly(
         &self,
         holder: NodeId,
-        to: (&Target, bool),
+        to: (&Target, bool, &RequestTrace),
         (stage, piece): (TransferId, u32),
         data: &Bytes,
     ) -> Result<bool, ObjectError> {
@@ -128,9 +130,11 @@ impl Router {
         let (ObjectReply::Loan(loan), _) = self.route(holder, to, lend, Bytes::new()).await? else {
             return Ok(false);
         };
+        let storing = to.2.wait(IoStage::Store, None);
         let Some(receipt) = proxy.store_lent(*loan, data.clone()).await.map(Box::new) else {
             return Ok(false);
         };
+        drop(storing);
         let stored = ObjectAction::Stored {
             stage,
             piece,
@@ -146,7 +150,7 @@ impl Router {
     async fn route(
         &self,
         mut node: NodeId,
-        (target, is_limited): (&Target, bool),
+        (target, is_limited, trace): (&Target, bool, &RequestTrace),
         action: ObjectAction,
         data: Bytes,
     ) -> Served {
@@ -155,9 +159,15 @@ impl Router {
         loop {
             let (asked, data) = (action.clone(), data.clone());
             let outcome = if node == self.own {
-                self.holder.serve(target, asked, data, None).await
+                let wait = trace.wait(IoStage::Holder, Some(node));
+                let (outcome, stages) = self.holder.serve(target, asked, data, None).await;
+                wait.end_as(stages);
+                outcome
             } else {
-                (self.peers.ask(node, (target, is_limited), asked, data)).await
+                (self
+                    .peers
+                    .ask(node, (target, is_limited, trace), asked, data))
+                .await
             };
             let reason = match outcome {
                 Outcome::HeldBy(holder) if redirects < REDIRECTS_MAX => {
@@ -182,6 +192,7 @@ impl Router {
             if self.env.now() + backoff.peek() >= give_up {
                 return Err(ObjectError::Unavailable(reason));
             }
+            let _wait = trace.wait(IoStage::Attach, None);
             self.env.sleep(backoff.next_pause()).await;
         }
     }

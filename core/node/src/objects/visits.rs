@@ -113,7 +113,11 @@ impl Visits {
 
     fn visit(&self, bucket: &BucketEntry) {
         let proxy = any_proxy(&self.env, &self.groups, |_| true);
-        let visit = (self.router).call(bucket, proxy, ObjectAction::Maintain, Bytes::new());
+        let (action, trace) = (
+            ObjectAction::Maintain,
+            hedgerow_protocol::RequestTrace::default(),
+        );
+        let visit = (self.router).call(bucket, proxy, action, Bytes::new(), trace);
         let (env, name) = (self.env.clone(), bucket.disk.record.name.clone());
         self.env.spawn("bucket-visit", async move {
             if let Err(error) = visit.await {

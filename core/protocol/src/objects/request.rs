@@ -34,6 +34,8 @@ pub enum ObjectResponse {
     Served(Result<ObjectReply, ObjectError>),
     /// Nothing was done. Ask that node.
     HeldBy(NodeId),
+    /// The holder's, with where its time went. It replaces `Served` from feature level 25 on.
+    Timed(Result<ObjectReply, ObjectError>, Vec<crate::StageTime>),
 }
 
 /// Names a stage or a reader in its holder's memory. Never used again.

@@ -41,11 +41,34 @@ impl Stages {
 
     /// Ends a wait. `node` replaces the one that it was opened with.
     pub(super) fn close(&mut self, now_us: u64, id: WaitId, node: Option<NodeId>) {
-        self.charge(now_us);
-        if let Some(position) = self.open.iter().rposition(|(open, _)| *open == id) {
-            let (_, wait) = self.open.remove(position);
+        if let Some(wait) = self.take(now_us, id) {
             self.add(StageTime { node, ..wait });
         }
+    }
+
+    /// Ends a wait. `parts` share what it was charged, in proportion to their durations.
+    pub(super) fn close_as(&mut self, now_us: u64, id: WaitId, parts: &[StageTime]) {
+        let Some(mut wait) = self.take(now_us, id) else {
+            return;
+        };
+        let whole_us: u128 = parts.iter().map(|part| u128::from(part.duration_us)).sum();
+        let charged_us = u128::from(wait.duration_us);
+        for part in parts {
+            let share_us = charged_us * u128::from(part.duration_us) / whole_us.max(1);
+            let duration_us = u64::try_from(share_us).expect("a part of a u64");
+            wait.duration_us -= duration_us;
+            self.add(StageTime {
+                duration_us,
+                ..*part
+            });
+        }
+        self.add(wait);
+    }
+
+    fn take(&mut self, now_us: u64, id: WaitId) -> Option<StageTime> {
+        self.charge(now_us);
+        let position = self.open.iter().rposition(|(open, _)| *open == id)?;
+        Some(self.open.remove(position).1)
     }
 
     /// The wait that ended last.
@@ -120,6 +143,22 @@ mod tests {
             (Proxy, None, 2),
         ];
         assert_eq!(times(&stages, 104), expected);
+    }
+
+    #[test]
+    fn the_parts_of_a_wait_share_only_the_time_that_it_was_charged() {
+        let mut stages = Stages::default();
+        let call = stages.open(0, Commit, A);
+        let newer = stages.open(40, Commit, B);
+        stages.close_as(100, newer, &[]);
+        let part = |stage, duration_us| StageTime {
+            stage,
+            node: A,
+            duration_us,
+        };
+        stages.close_as(100, call, &[part(Read, 75), part(Replication, 25)]);
+        let expected = [(Commit, B, 60), (Read, A, 30), (Replication, A, 10)];
+        assert_eq!(times(&stages, 100), expected);
     }
 
     #[test]

@@ -79,7 +79,7 @@ pub(crate) struct Access<'a> {
 impl<'a> Access<'a> {
     /// Looks a bucket up. The header `expected` may say whose it must be.
     pub(crate) async fn to(call: &'a Call, name: &str, expected: &str) -> Result<Self> {
-        let bucket = call.gateway.bucket(name).await?;
+        let bucket = call.gateway.bucket(name, &call.request).await?;
         let access = Self::of(call, bucket.attributed_to(|| call.origin()))?;
         match call.request.header(expected) {
             Some(owner) if owner != access.owner().name => {

@@ -57,7 +57,7 @@ pub(crate) async fn preflight(gateway: &Gateway, request: &Request) -> Result<He
             "a preflight needs Origin and Access-Control-Request-Method"
         );
     }
-    let bucket = gateway.bucket(&request.bucket).await?;
+    let bucket = gateway.bucket(&request.bucket, request).await?;
     allow(bucket.config(), request).ok_or_else(|| error!(AccessDenied, "no CORS rule allows this"))
 }
 
@@ -66,7 +66,7 @@ pub(crate) async fn headers(gateway: &Gateway, request: &Request) -> Headers {
     if request.header("origin").is_none() {
         return Headers::new();
     }
-    let bucket = gateway.bucket(&request.bucket).await.ok();
+    let bucket = gateway.bucket(&request.bucket, request).await.ok();
     (bucket.and_then(|bucket| allow(bucket.config(), request))).unwrap_or_default()
 }
 

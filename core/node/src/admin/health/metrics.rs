@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::{FutureExt as _, join_all};
+use futures_util::future::{FutureExt as _, join, join_all};
 use hedgerow_env::{NodeId, TenantId, VirtualDiskId};
 use hedgerow_net::Peer;
 use hedgerow_protocol::{
-    DiskCounts, IoCounts, MetricsQuery, MetricsReply, MetricsReport, MetricsRequest, NodeMetrics,
-    NodeRecord, NodeReply, NodeRequest, NodeState, Principal, Roles, SLOW_REQUESTS_MAX,
+    DiskCounts, IoCounts, IoStage, LEVEL_SAFE_DEFAULTS, MetricsQuery, MetricsReply, MetricsReport,
+    MetricsRequest, NodeMetrics, NodeRecord, NodeReply, NodeRequest, NodeState, Principal, Roles,
+    SLOW_REQUESTS_MAX,
 };
 
 use super::Health;
@@ -45,12 +46,21 @@ impl Health {
             }
             MetricsRequest::SlowRequests { disk } => {
                 let disk = self.measured_disk(&disk, tenant).await?;
-                let report = self
-                    .gather(MetricsQuery::SlowRequests { disk }, tenant)
-                    .await;
+                let report = Box::pin(self.slow_requests(disk, tenant)).await;
                 Ok(MetricsReply::SlowRequests(report))
             }
         }
+    }
+
+    async fn slow_requests(&self, disk: VirtualDiskId, tenant: Option<TenantId>) -> MetricsReport {
+        let at_proxies = self.gather(MetricsQuery::SlowRequests { disk }, tenant);
+        if self.groups.directory().view().state.feature_level < LEVEL_SAFE_DEFAULTS {
+            return at_proxies.await;
+        }
+        let at_gateways = self.gather(MetricsQuery::GatewayRequests { disk }, tenant);
+        let (mut report, at_gateways) = join(at_proxies, at_gateways).await;
+        prefer_gateways(&mut report.sum, at_gateways.sum);
+        report
     }
 
     /// The disks that a figure is to cover; `None` for all.
@@ -111,7 +121,9 @@ impl Health {
             status.is_none_or(|status| status.replaced_by.is_none())
         };
         let nodes = topology.nodes.iter().filter(is_current);
-        let proxies = nodes.filter(|node| node.roles.contains(Roles::PROXY));
+        // An object gateway needs no proxy.
+        let asks_all = matches!(query, MetricsQuery::GatewayRequests { .. });
+        let proxies = nodes.filter(|node| asks_all || node.roles.contains(Roles::PROXY));
         let (time, request) = (self.env.wall(), NodeRequest::Metrics(query));
         let asked = proxies.map(|node| {
             self.ask_proxy(node, &request)
@@ -175,6 +187,23 @@ fn sum(answers: Vec<(&NodeRecord, Option<NodeMetrics>)>) -> MetricsReport {
         .sort_by_key(|request| Reverse(request.latency_us));
     sum.slow_requests.truncate(SLOW_REQUESTS_MAX);
     report
+}
+
+/// Replaces the steps that a bucket's holder has timed with the whole requests that its gateways
+/// have. A step that took longer than all of those is part of none, such as an upload through REST.
+fn prefer_gateways(sum: &mut NodeMetrics, at_gateways: NodeMetrics) {
+    let Some(slowest_us) = at_gateways.slow_requests.first().map(|it| it.latency_us) else {
+        return;
+    };
+    let requests = &mut sum.slow_requests;
+    requests.retain(|request| request.latency_us > slowest_us);
+    let times = requests.iter_mut().flat_map(|request| &mut request.stages);
+    for time in times.filter(|time| time.stage == IoStage::Proxy) {
+        time.stage = IoStage::Holder;
+    }
+    requests.extend(at_gateways.slow_requests);
+    requests.truncate(SLOW_REQUESTS_MAX);
+    sum.total = at_gateways.total;
 }
 
 /// One entry for each disk, busiest first. Several proxies report a disk that has just moved.
