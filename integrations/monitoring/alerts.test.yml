@@ -264,6 +264,39 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: hedgerow_conditions{job="hedgerow",node="node-1",cause="data_directory"}
+        values: 0x9 1x70
+      - series: hedgerow_cluster_unexported_disks{job="hedgerow",severity="critical"}
+        values: 0x9 2x70
+      - series: hedgerow_cluster_unexported_disks{job="hedgerow",severity="warning"}
+        values: 0x80
+      - series: hedgerow_cluster_upgrade_unfinished{job="hedgerow"}
+        values: 0x9 1x70
+    alert_rule_test:
+      - { alertname: HedgerowIoBlocked, eval_time: 20m }
+      - alertname: HedgerowDataDirectoryFull
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1", cause: "data_directory" }
+            exp_annotations:
+              summary: "The data directory of node-1 is full or nearly so."
+      - { alertname: HedgerowDisksNotExported, eval_time: 14m }
+      - alertname: HedgerowDisksNotExported
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "critical" }
+            exp_annotations:
+              summary: "Disks that no node exports: 2; see `hedgerow alert list`."
+      - { alertname: HedgerowUpgradeUnfinished, eval_time: 69m }
+      - alertname: HedgerowUpgradeUnfinished
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning" }
+            exp_annotations:
+              summary: "The upgrade is not finished; see `hedgerow cluster upgrade --check`."
+
+  - interval: 1m
+    input_series:
       - series: hedgerow_cluster_erasure_blocked_disks{job="hedgerow"}
         values: 0x9 2x30
     alert_rule_test:

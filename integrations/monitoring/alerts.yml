@@ -151,7 +151,7 @@ groups:
           summary: "{{ $labels.node }} cannot unwrap keys; see `hedgerow kms status`."
 
       - alert: HedgerowIoBlocked
-        expr: hedgerow_conditions{cause!~"key|held|slow|replica_lag|replica_damaged|mtu|drive_hung|drive_failing|bucket_key|events|job|address"} > 0
+        expr: hedgerow_conditions{cause!~"key|held|slow|replica_lag|replica_damaged|mtu|drive_hung|drive_failing|bucket_key|events|job|address|data_directory"} > 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -177,6 +177,26 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A drive of {{ $labels.node }} predicts its failure; `hedgerow pool drives` says which."
+
+      - alert: HedgerowDataDirectoryFull
+        expr: hedgerow_conditions{cause="data_directory"} > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The data directory of {{ $labels.node }} is full or nearly so."
+
+      - alert: HedgerowDisksNotExported
+        expr: max by (job, severity) (hedgerow_cluster_unexported_disks) > 0
+        for: 5m
+        annotations:
+          summary: "Disks that no node exports: {{ $value }}; see `hedgerow alert list`."
+
+      - alert: HedgerowUpgradeUnfinished
+        expr: max by (job) (hedgerow_cluster_upgrade_unfinished) == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The upgrade is not finished; see `hedgerow cluster upgrade --check`."
 
       - alert: HedgerowEventsUndelivered
         expr: hedgerow_bucket_events_waited_seconds >= 30

@@ -104,6 +104,41 @@ test("a node's page shows its drives as text, and a failing one raises an alert"
   assert.equal(await overflow(page), 0);
 });
 
+test("a node with a failing drive is not healthy, and its next drive is of its kind", async () => {
+  await visit("nodes?health=unhealthy", "Nodes");
+  await page.locator(".server.warn", { hasText: /node-2.*Drive failing/s }).waitFor();
+  assert.equal(await page.locator(".server").count(), 1);
+  await visit("nodes/node-2", "node-2");
+  await button("Add pool").click();
+  const device = dialog.getByLabel("Device", { exact: true });
+  assert.equal(await device.inputValue(), "flash");
+  await device.selectOption("hdd");
+  await dialog.getByText("As the only HDD pool of node-2").waitFor();
+  await page.keyboard.press("Escape");
+});
+
+test("no page stays green when the cluster loses its quorum", async () => {
+  const json = { code: "unavailable", detail: "the root metadata group is unavailable" };
+  const green = page.locator("main .ok");
+  for (const [route, heading] of [
+    ["nodes", "Nodes"],
+    ["nodes/node-1", "node-1"],
+    ["damage", "Damage"],
+  ]) {
+    await visit(route, heading);
+    await green.first().waitFor();
+    await page.route("**/api/v1/**", (request) => request.fulfill({ status: 503, json }));
+    // A tab that is shown again loads all of its resources at once.
+    await page.evaluate(() => document.dispatchEvent(new Event("visibilitychange")));
+    await page.getByRole("link", { name: /^Alerts\s*Critical$/ }).waitFor();
+    await green.first().waitFor({ state: "detached" });
+    await page.unrouteAll();
+  }
+  await green.first().waitFor();
+  // The browser logs each refusal.
+  for (const problem of problems.splice(0)) assert.match(problem, /503/);
+});
+
 test("the audit log has a node's name in place of its id", async () => {
   const actor = `node:${ask("status").nodes.find(({ name }) => name === "node-2").id}`;
   const items = [{ id: 1, time: "", actor, action: "pki.renew", outcome: "done" }];

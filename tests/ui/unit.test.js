@@ -16,6 +16,7 @@ import { path, warningsOf } from "../../api/ui/lib/api.js";
 import { withRule } from "../../api/ui/lib/bucket-rules.js";
 import { changeEach } from "../../api/ui/lib/bulk.js";
 import { bytes, latency, plainWords, printable } from "../../api/ui/lib/format.js";
+import { ailingDisks } from "../../api/ui/lib/health.js";
 import {
   admittedUrls,
   hostCommands,
@@ -291,4 +292,9 @@ test("a host is offered only the protocols that the disk's initiators can use", 
   assert.deepEqual([offered("iqn.a"), offered("nqn.b")], [[urls[0]], [urls[1]]]);
   const commands = new Map(hostCommands(urls[0], { ...OPEN, initiators: ["nqn.b", "iqn.a"] }));
   assert.match(commands.get("QEMU"), /initiator-name=iqn\.a/);
+});
+
+test("a critical disk is named before a degraded one", () => {
+  const disks = ["ok", "degraded", "critical"].map((health) => ({ health }));
+  assert.deepEqual(ailingDisks(disks), [disks[2], disks[1]]);
 });

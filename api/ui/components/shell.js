@@ -1,6 +1,7 @@
 // The frame of the console: the navigation, the account, and the page of the current route.
 
 import { useEffect, useErrorBoundary, useRef, useState } from "../vendor/preact-hooks.js";
+import { hasCode } from "../lib/api.js";
 import { capitalise } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { useResource } from "../lib/resource.js";
@@ -99,8 +100,11 @@ function Sidebar({ identity, section, onSkip }) {
 }
 
 function AlertCount() {
+  const { data, error } = useResource("/alerts", ALERTS_POLL_MS);
+  // A cluster without a quorum cannot list its alerts, not even `no_quorum`.
+  if (hasCode(error, "unavailable")) return html`<${Badge} tone="bad">Critical<//>`;
   /** @type {Api.Alert[]} */
-  const alerts = useResource("/alerts", ALERTS_POLL_MS).data?.items ?? [];
+  const alerts = data?.items ?? [];
   const tone = alerts.some(({ severity }) => severity === "critical") ? "bad" : "warn";
   return alerts.length > 0 && html`<${Badge} tone=${tone}>${alerts.length}<//>`;
 }

@@ -4,7 +4,7 @@ import { hasCode } from "../lib/api.js";
 import { html } from "../lib/html.js";
 import { reloadAll } from "../lib/resource.js";
 import { Icon } from "./icon.js";
-import { Button, Notice } from "./layout.js";
+import { Button } from "./layout.js";
 import { withCommands } from "./prose.js";
 
 /** @import { View } from "../lib/html.js" */
@@ -40,14 +40,11 @@ export function Failure({ error, onRetry = reloadAll }) {
 }
 
 /**
- * Renders `children` with a resource's data once there is some, with a warning if it is stale.
+ * Renders `children` with a resource's data once there is some, or else its error.
  * @template T
  * @param {{ resource: Resource<T>, children: (data: T) => View }} props
  */
 export function Loaded({ resource: { data, error }, children }) {
   if (data === undefined) return error ? html`<${Failure} error=${error} />` : Skeleton();
-  return html`
-    ${error && html`<${Notice} tone="warn">This may be out of date. ${error.message}<//>`}
-    ${children(data)}
-  `;
+  return children(data);
 }

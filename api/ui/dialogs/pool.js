@@ -2,6 +2,7 @@
 
 import { FormDialog } from "../components/dialog.js";
 import { SelectField, TextField, useForm } from "../components/fields.js";
+import { Notice } from "../components/layout.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
 import { path } from "../lib/api.js";
 import { html } from "../lib/html.js";
@@ -11,15 +12,17 @@ import { seen, sendIf } from "../lib/seen.js";
 /** @import * as Api from "hedgerow-api" */
 /** @typedef {{ node: Api.Node, directory: string, pool: Api.Pool }} Named */
 
-/** @param {{ node: Api.Node }} props */
+/** @param {{ node: Api.NodeDetails }} props */
 export function AddPool({ node }) {
+  const kinds = new Set(node.pools.map(({ residence }) => residence));
   const { values, bind } = useForm({
     directory: "",
     capacity: quantity(null, SIZE_UNITS),
-    residence: "hdd",
+    residence: /** @type {Api.Residence} */ (kinds.has("hdd") ? "hdd" : "flash"),
     journal: "",
   });
   const isHdd = values.residence === "hdd";
+  const kind = RESIDENCES[values.residence];
   const add = async (/** @type {Api.Pool | undefined} */ present) => {
     const what = seen.pool(node, values.directory, present);
     await sendIf(what, "PUT", path`/nodes/${node.id}/pools/${values.directory}`, {
@@ -38,6 +41,13 @@ export function AddPool({ node }) {
     <${QuantityField} label="Capacity" required ...${bind("capacity")} />
     <${SelectField} label="Device" ...${bind("residence")}
       options=${[["hdd", RESIDENCES.hdd], ["flash", RESIDENCES.flash]]} />
+    ${
+      !kinds.has(values.residence) &&
+      html`<${Notice} tone="warn">
+        As the only ${kind} pool of ${node.name}, it takes that node's data of all disks that prefer
+        this kind.
+      <//>`
+    }
     ${
       isHdd &&
       html`<${TextField} label="Journal directory" hint="Optional: a directory on flash."

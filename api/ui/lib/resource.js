@@ -1,7 +1,7 @@
 // Loads data from the API and keeps it fresh.
 //
-// Invariants: a hidden tab sends no requests; a resource has one request in flight at most; after
-// an error the last data stays available.
+// Invariants: a hidden tab sends no requests; a resource has one request in flight at most; an
+// error replaces the last data, which would go on showing a health that nobody can confirm.
 
 import { useLayoutEffect, useState } from "../vendor/preact-hooks.js";
 import { get } from "./api.js";
@@ -18,7 +18,7 @@ const RELOAD_WAIT_MS = 2000;
 
 /**
  * @template T
- * @typedef {{ data?: T, error?: Error }} Resource Neither is set during the first load.
+ * @typedef {{ data?: T, error?: Error }} Resource At most one is set; neither at first.
  */
 
 const reloads = new Store(0);
@@ -103,7 +103,7 @@ export function useResource(path, intervalMs = POLL_MS) {
         if (!signal.aborted) setState({ path, data });
       } catch (cause) {
         const error = /** @type {Error} */ (cause);
-        if (!signal.aborted) setState((old) => ({ ...(old.path === path && old), path, error }));
+        if (!signal.aborted) setState({ path, error });
       }
     }, intervalMs);
   }, [path, intervalMs]);

@@ -12,8 +12,9 @@ import { savingsFigures } from "../components/savings.js";
 import { Empty, Loaded } from "../components/states.js";
 import { hasCode, path } from "../lib/api.js";
 import { bytes, capitalise, count, plural, rate, throughput } from "../lib/format.js";
+import { ailingDisks, nodeHealth } from "../lib/health.js";
 import { html } from "../lib/html.js";
-import { HEALTH, nodeStatus } from "../lib/labels.js";
+import { HEALTH } from "../lib/labels.js";
 import { useResource } from "../lib/resource.js";
 import { link } from "../lib/router.js";
 import { session } from "../lib/session.js";
@@ -75,7 +76,7 @@ function health({ health: verdict, warnings }) {
 /** @param {Api.ClusterStatus} status */
 function diskHealth({ disk_health: disks }) {
   if (!disks) return "Health unknown";
-  const ailing = disks.filter((disk) => disk.health !== "ok");
+  const ailing = ailingDisks(disks);
   if (ailing.length === 0) return disks.length > 0 && "All healthy";
   const { name } = ailing[0];
   // A disk that is kept only for its clones has no page, and a remark after its name.
@@ -97,7 +98,7 @@ function figures(status) {
   const of = (/** @type {string} */ part, /** @type {string} */ rest) =>
     html`${part} <span class="muted nowrap">${rest}</span>`;
   const mark = (/** @type {Api.Node} */ node) => {
-    const { tone, label } = nodeStatus(node);
+    const { tone, label } = nodeHealth(node, status);
     return html`<i key=${node.id} class=${tone} title="${node.name}: ${label}" />`;
   };
   return html`<div class="columns stats">

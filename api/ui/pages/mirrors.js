@@ -129,7 +129,7 @@ function details(mirror) {
 export function Mirror({ item: name }) {
   /** @type {Resource<Api.Mirror>} */
   const resource = useResource(path`/mirrors/${name}`);
-  const mirror = resource.error ? undefined : resource.data;
+  const mirror = resource.data;
   return html`<${Page} title=${name} parent=${PARENT} badges=${mirror && badge(mirror)}
     actions=${mirror && may("operate") && actions(mirror)}>
     <${Loaded} resource=${resource}>${details}<//>

@@ -205,7 +205,7 @@ export function Node({ item }) {
   /** @type {Resource<Api.NodeDetails>} */
   const resource = useResource(path`/nodes/${item}`);
   const isGone = hasCode(resource.error, "not_found");
-  const node = isGone ? undefined : resource.data;
+  const node = resource.data;
   return html`<${Page} title=${node?.name ?? "Node"}
     parent=${{ href: link("nodes"), label: "Nodes" }}
     summary=${node && `Data centre ${node.data_centre}, rack ${node.rack}`}

@@ -8,9 +8,9 @@ import { Empty, Loaded } from "../components/states.js";
 import { Topology } from "../components/topology.js";
 import { AddServer } from "../dialogs/join.js";
 import { useFilter } from "../lib/filter.js";
-import { bytes, plural } from "../lib/format.js";
+import { bytes, plural, words } from "../lib/format.js";
+import { nodeHealth } from "../lib/health.js";
 import { html } from "../lib/html.js";
-import { nodeStatus } from "../lib/labels.js";
 import { useResource } from "../lib/resource.js";
 import { link } from "../lib/router.js";
 import { may } from "../lib/session.js";
@@ -22,13 +22,13 @@ import { nodeActions } from "./node.js";
 /**
  * @param {Api.Node} node
  * @param {Api.Pool[]} pools those of the node
+ * @param {ReturnType<typeof nodeHealth>} status
  */
-function server(node, pools) {
-  const status = nodeStatus(node);
+function server(node, pools, status) {
   const known = pools.filter((pool) => pool.holds_data && pool.used_bytes != null);
   const used = known.reduce((sum, pool) => sum + (pool.used_bytes ?? 0), 0);
   const total = known.reduce((sum, pool) => sum + (pool.available_bytes ?? 0), used);
-  const failed = pools.filter(({ state }) => state === "failed").length;
+  const faults = [...new Set(status.faults.map(({ kind }) => words(kind)))].join(" · ");
   const noFigures = node.roles.includes("hblock") ? "Use unknown" : "Stores no data";
   return html`<div key=${node.id} class="server ${status.tone}">
     <div class="spread">
@@ -37,7 +37,7 @@ function server(node, pools) {
     <span class="muted small">
       ${node.address}${node.host?.load_percent != null && ` · load ${node.host.load_percent} %`}
     </span>
-    ${failed > 0 && html`<span class="toned bad small">${plural(failed, "failed pool")}</span>`}
+    ${faults && html`<span class="toned bad small">${faults}</span>`}
     <${Meter} label="Space used on ${node.name}" percent=${(used / total) * 100} />
     <div class="server-footer">
       <span class="muted small grow">
@@ -52,14 +52,13 @@ function server(node, pools) {
  * @param {Api.ClusterStatus} status
  * @param {string} health "ok", "unhealthy", or empty for all
  */
-function drawing({ nodes, pools }, health) {
+function drawing(status, health) {
+  const { nodes, pools } = status;
   // Pools name their node, and a replaced node shares its name with its successor.
   const poolsOf = Map.groupBy(pools, (pool) => pool.node);
   const tile = (/** @type {Api.Node} */ node) =>
-    server(node, (!node.replaced_by && poolsOf.get(node.name)) || []);
-  const isSound = (/** @type {Api.Pool} */ pool) => pool.state === "ok" && !pool.suspect;
-  const isWell = (/** @type {Api.Node} */ node) =>
-    nodeStatus(node).tone === "ok" && poolsOf.get(node.name)?.every(isSound) !== false;
+    server(node, (!node.replaced_by && poolsOf.get(node.name)) || [], nodeHealth(node, status));
+  const isWell = (/** @type {Api.Node} */ node) => nodeHealth(node, status).tone === "ok";
   const shown = nodes.filter((node) => !health || isWell(node) === (health === "ok"));
   if (shown.length === 0) return html`<${Empty} icon="search" title="No node matches" />`;
   return html`<${Topology} nodes=${shown} tile=${tile} />`;
