@@ -13,6 +13,10 @@ use crate::{
 /// The field of [`Settings`], without a value, that is set from a recovery until its finish.
 pub const TAG_HELD: u16 = 170;
 
+/// The field of a [`RecoveryReport`] that names the disks whose loss it cannot count: each name in
+/// UTF-8, followed by a line feed.
+pub const TAG_UNCOUNTED_LOSS: u16 = 430;
+
 /// The key of the row in a bucket's first partition below whose value no address may be handed out:
 /// 8 bytes, big-endian, never sealed.
 pub const ADDRESS_FLOOR_KEY: &[u8] = b"f";
@@ -217,6 +221,14 @@ pub enum RecoveryCall {
     Enter(RecoveryRecord),
     /// A page of a dump, from the group's leader. Not in recovery mode.
     Dump(DumpCursor),
+    /// A page of the headers of a store's damaged copies, ascending; an empty one ends them. Needs
+    /// recovery mode, and is answered [`RecoveryAnswer::Headers`].
+    Damaged {
+        /// The store.
+        store: StoreId,
+        /// The last name of the page before.
+        after: Option<BlobName>,
+    },
 }
 
 /// The answer to a [`RecoveryCall`]; a failure is [`crate::NodeReply::Refused`].
@@ -370,8 +382,24 @@ pub struct RecoveryReport {
     pub disks: Vec<RecoveredDisk>,
     /// What else the operator has to know, in sentences.
     pub warnings: Vec<String>,
-    /// Later fields; none is defined.
+    /// [`TAG_UNCOUNTED_LOSS`].
     pub extensions: Extensions,
+}
+
+impl RecoveryReport {
+    /// Whether the survivors prove writes to `disk` that are missing, and that its lost ranges leave out.
+    #[must_use]
+    pub fn has_uncounted_loss(&self, disk: &RecoveredDisk) -> bool {
+        let names = self.extensions.get(TAG_UNCOUNTED_LOSS).unwrap_or_default();
+        (names.split(|byte| *byte == b'\n')).any(|name| name == disk.name.as_bytes())
+    }
+
+    /// Sets [`RecoveryReport::has_uncounted_loss`] for the disk `name`.
+    pub fn note_uncounted_loss(&mut self, name: &str) {
+        let names = self.extensions.get(TAG_UNCOUNTED_LOSS).unwrap_or_default();
+        let names = [names, name.as_bytes(), b"\n"].concat();
+        self.extensions.set(TAG_UNCOUNTED_LOSS, names);
+    }
 }
 
 envelope! { RecoveryRecord = 340 v 1, RecoveryReport = 341 v 1, DumpPage = 342 v 1 }

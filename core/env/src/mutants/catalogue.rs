@@ -605,6 +605,12 @@ catalogue_with_hosts! {
     PathsNotProbed = "paths-not-probed",
     /// A recovery skips the blobs that have lost grains.
     TrimmedBlobsNotReplayed = "trimmed-blobs-not-replayed",
+    /// A recovery leaves the older data in place of a write that it cannot read.
+    OutdatedRangeServed = "outdated-range-served",
+    /// A recovery serves what a revert has undone, if the shard has missed that revert.
+    MissedRevertServed = "missed-revert-served",
+    /// A replay leaves the older data in place of the writes of a lost log record.
+    LostRecordLeavesOldData = "lost-record-leaves-old-data",
     /// Preallocation zeroes only the chunks that a share knows to have stray blocks.
     PreallocationKeepsStrays = "preallocation-keeps-strays",
     /// A pool's directory is opened again without forgetting its former file system.

@@ -8,6 +8,8 @@ use hedgerow_protocol::{RecoveryAnswer, StoredCopy, StoredFragment};
 
 /// Containers or copies of one answer: each costs a look-up in the store's index.
 const PAGE: usize = 1024;
+/// Headers of one answer: with 256 ranges each, about 1 MiB.
+const HEADERS_PAGE: usize = 64;
 
 pub(super) async fn containers(
     store: &Store,
@@ -60,6 +62,20 @@ pub(super) async fn headers(
     let mut headers = Vec::new();
     for name in names {
         headers.extend(store.header_and_dead_grains(*name).await?.map(|it| it.0));
+    }
+    Ok(RecoveryAnswer::Headers(headers))
+}
+
+/// The index keeps the header of a copy whose data is damaged.
+pub(super) async fn damaged(
+    store: &Store,
+    after: Option<BlobName>,
+) -> Result<RecoveryAnswer, DiskError> {
+    let mut headers = Vec::new();
+    for name in BTreeSet::from_iter(store.damaged_blobs()) {
+        if Some(name) > after && headers.len() < HEADERS_PAGE {
+            headers.extend(store.header_and_dead_grains(name).await?.map(|it| it.0));
+        }
     }
     Ok(RecoveryAnswer::Headers(headers))
 }

@@ -103,6 +103,9 @@ impl RecoveryMode {
             RecoveryCall::Headers { store, names } => {
                 copies::headers(&open(store)?, &names).await.map_err(text)
             }
+            RecoveryCall::Damaged { store, after } => {
+                copies::damaged(&open(store)?, after).await.map_err(text)
+            }
             RecoveryCall::Enter(new) => {
                 if (self.applied()).is_some_and(|own| own.coordinator.node == self.own.node) {
                     return Err("it has applied another recovery".into());
