@@ -197,6 +197,7 @@ fn document(report: &RecoveryReport) -> Value {
             "possibly_stale": disk.is_possibly_stale,
             "lost_bytes": disk.lost_bytes,
             "lost": Vec::from_iter(lost),
+            "uncounted_loss": report.has_uncounted_loss(disk),
             "damaged_snapshots": disk.has_damaged_snapshots,
         })
     };
@@ -246,7 +247,11 @@ fn text(report: &RecoveryReport) -> String {
         } else {
             ""
         };
-        let lost = format!("{}{snapshots}", ByteCount(disk.lost_bytes));
+        let lost = match (report.has_uncounted_loss(disk), disk.lost_bytes) {
+            (false, bytes) => format!("{}{snapshots}", ByteCount(bytes)),
+            (true, 0) => format!("unknown{snapshots}"),
+            (true, bytes) => format!("about {}{snapshots}", ByteCount(bytes)),
+        };
         [
             disk.name.clone(),
             disk.kind.clone(),

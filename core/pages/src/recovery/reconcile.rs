@@ -18,7 +18,9 @@ use super::{Coordinator, RecoveryError};
 use crate::raft::draft::Draft;
 use crate::root::recovery::{Founding, Outline, Refounded, refound, remove_placeholders};
 use crate::shard::loss::Missing;
-use crate::shard::recovery::{self as shard, Backlog, DiskRules, Found, Stores, Traces, pins};
+use crate::shard::recovery::{
+    self as shard, Backlog, DiskRules, Found, ProvenWrite, Stores, Traces, pins,
+};
 
 /// Headers of one request: with 256 ranges each, about 1 MiB.
 const HEADERS_PAGE: usize = 64;
@@ -47,13 +49,15 @@ pub(super) struct Work<'a> {
     pub(super) with_logs: BTreeSet<VirtualDiskId>,
     /// The containers with a surviving blob whose header does not say where it belongs.
     pub(super) unplaced: BTreeSet<ContainerId>,
-    /// The containers in which older data may show for a write that cannot be decoded.
-    pub(super) undecoded: BTreeSet<ContainerId>,
-    /// The layers whose history has lost something.
+    /// The disks whose write logs lack a blob. Only their next holder learns which ranges that has written.
+    pub(super) with_gaps: BTreeSet<VirtualDiskId>,
+    /// The layers whose history may have lost something.
     pub(super) histories: BTreeSet<LayerId>,
     stores: Arc<Stores>,
     /// See [`Backlog::placeholders`].
     placeholders: BTreeSet<StoreId>,
+    /// The headers of damaged copies, by their home container.
+    damaged: BTreeMap<ContainerId, Vec<BlobHeader>>,
     /// By the container of the write.
     broken_pins: BTreeMap<ContainerId, Vec<(Pin, Missing)>>,
 }
@@ -92,10 +96,11 @@ impl<'a> Work<'a> {
             unsure: BTreeSet::new(),
             with_logs: BTreeSet::new(),
             unplaced: BTreeSet::new(),
-            undecoded: BTreeSet::new(),
+            with_gaps: BTreeSet::new(),
             histories: BTreeSet::new(),
             stores: Arc::new(stores),
             placeholders: BTreeSet::new(),
+            damaged: BTreeMap::new(),
             broken_pins: BTreeMap::new(),
         }
     }
@@ -114,6 +119,7 @@ impl<'a> Work<'a> {
 
     pub(super) async fn run(mut self, founding: Founding) -> Result<Self, RecoveryError> {
         let holdings = self.list_containers().await?;
+        self.list_damaged().await?;
         let is_complete = founding.is_complete;
         self.refound(founding, &holdings).await?;
         for at in (0..self.shards.len()).filter(|_| !is_complete) {
@@ -179,6 +185,28 @@ impl<'a> Work<'a> {
             }
         }
         Ok(holdings)
+    }
+
+    async fn list_damaged(&mut self) -> Result<(), RecoveryError> {
+        for node in self.survivors.0.iter().map(|one| &one.record) {
+            for store in node.stores.iter().map(|store| store.store) {
+                let mut after = None;
+                loop {
+                    let asked = RecoveryCall::Damaged { store, after };
+                    let RecoveryAnswer::Headers(page) = call(&self.at.groups, node, asked).await?
+                    else {
+                        return Err(unexpected(node));
+                    };
+                    let Some(last) = page.last() else { break };
+                    after = Some(last.name);
+                    for header in page {
+                        let home = header.name.container.home();
+                        self.damaged.entry(home).or_default().push(header);
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn refound(
@@ -255,13 +283,14 @@ impl<'a> Work<'a> {
     ) -> Result<(), RecoveryError> {
         let kept = self.disks.disks.get(&container.disk);
         let disk = kept.map(|kept| Arc::new(kept.rules.clone()));
-        // Nothing can decrypt them any more.
-        let held = if kept.is_some_and(|it| it.lacks_keys) {
-            &[]
-        } else {
-            held
-        };
         let (mut found, headers_at) = self.list_copies(held).await?;
+        // Nothing can decrypt them any more.
+        if kept.is_some_and(|it| it.lacks_keys) {
+            found = Found::default();
+            found.unreadable.extend(headers_at.keys());
+        }
+        let damaged = self.damaged.remove(&container).unwrap_or_default();
+        found.unreadable.extend(damaged.iter().map(|it| it.name));
         let draft = Arc::clone(&self.shards[at].draft);
         let (index, is_complete) = (self.next_index(), self.shards[at].group.is_complete);
         let (stores, rules) = (Arc::clone(&self.stores), disk.clone());
@@ -284,22 +313,15 @@ impl<'a> Work<'a> {
         names.retain(|name| {
             headers_at.contains_key(name) && !active(Mutant::RecoveryReplaysNothing)
         });
-        if let Some(disk) = &disk {
-            let has_one_writer = disk.record.policy.clustered
-                && (self.has_one_writer(&draft, disk, &names, &headers_at, held)).await?;
-            names.extend(backlog.undecodable);
-            for names in names.chunks(HEADERS_PAGE) {
-                let headers = self.headers(names, &headers_at, held).await?;
-                let (disk, found, index) =
-                    (Arc::clone(disk), Arc::clone(&found), self.next_index());
-                let replay = draft.edit(move |it| {
-                    shard::replay(it, index, (&disk, &found), (&headers, has_one_writer))
-                });
-                let done = replay.await?;
-                self.shards[at].group.replayed_blobs += done.taken;
-                self.histories.extend(done.histories);
-                (self.undecoded).extend(done.may_show_older.then_some(container));
-            }
+        (self.with_gaps).extend(backlog.has_gap.then_some(container.disk));
+        if let Some(disk) = disk.as_ref().filter(|_| !is_log) {
+            let sources = (&headers_at, held);
+            let mut proven = self.replay(at, (disk, &found), &names, sources).await?;
+            proven.extend(self.proven(backlog.unreadable, damaged, sources).await?);
+            let (disk, index) = (Arc::clone(disk), self.next_index());
+            let mark =
+                draft.edit(move |it| shard::mark_outdated(it, index, (container, &disk), &proven));
+            self.histories.extend(mark.await?);
         }
         let disk = disk.filter(|disk| !disk.is_reverting);
         let (index, stores) = (self.next_index(), Arc::clone(&self.stores));
@@ -318,23 +340,43 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
-    /// Whether the unseen client writes in the blobs `names` are of one writer at most.
-    async fn has_one_writer(
-        &self,
-        draft: &Arc<Draft>,
-        disk: &Arc<DiskRules>,
+    /// Replays the blobs `names`. Returns the parts of their writes of which they have no data.
+    async fn replay(
+        &mut self,
+        at: usize,
+        (disk, found): (&Arc<DiskRules>, &Arc<Found>),
         names: &[BlobName],
-        headers_at: &BTreeMap<BlobName, usize>,
-        held: &[Holder<'_>],
-    ) -> Result<bool, RecoveryError> {
-        let mut writers = BTreeSet::new();
+        (headers_at, held): (&BTreeMap<BlobName, usize>, &[Holder<'_>]),
+    ) -> Result<Vec<ProvenWrite>, RecoveryError> {
+        let (draft, mut proven) = (Arc::clone(&self.shards[at].draft), Vec::new());
         for names in names.chunks(HEADERS_PAGE) {
             let headers = self.headers(names, headers_at, held).await?;
-            let disk = Arc::clone(disk);
-            let read = draft.read(move |view| shard::unseen_writers(view, &disk, &headers));
-            writers.append(&mut read.await?);
+            proven.extend(headers.iter().flat_map(ProvenWrite::duplicates_of));
+            let (disk, found, index) = (Arc::clone(disk), Arc::clone(found), self.next_index());
+            let replay = draft.edit(move |it| shard::replay(it, index, (&disk, &found), &headers));
+            let done = replay.await?;
+            self.shards[at].group.replayed_blobs += done.taken;
+            self.histories.extend(done.marked);
         }
-        Ok(writers.len() <= 1)
+        Ok(proven)
+    }
+
+    /// The writes of the `unreadable` blobs.
+    async fn proven(
+        &self,
+        mut unreadable: Vec<BlobName>,
+        mut damaged: Vec<BlobHeader>,
+        (headers_at, held): (&BTreeMap<BlobName, usize>, &[Holder<'_>]),
+    ) -> Result<Vec<ProvenWrite>, RecoveryError> {
+        unreadable.sort_unstable();
+        damaged.retain(|it| unreadable.binary_search(&it.name).is_ok());
+        let mut proven = Vec::from_iter(damaged.iter().flat_map(ProvenWrite::ranges_of));
+        unreadable.retain(|name| headers_at.contains_key(name));
+        for names in unreadable.chunks(HEADERS_PAGE) {
+            let headers = self.headers(names, headers_at, held).await?;
+            proven.extend(headers.iter().flat_map(ProvenWrite::ranges_of));
+        }
+        Ok(proven)
     }
 
     /// The copies and fragments at `held`, and for each blob a position in `held` whose header has its ranges.

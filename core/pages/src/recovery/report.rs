@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use hedgerow_env::{BLOCK_UNIT_BYTES, ByteCount, ContainerId, ContainerIndex};
+use hedgerow_env::{BLOCK_UNIT_BYTES, ByteCount, ContainerId, ContainerIndex, VirtualDiskId};
 use hedgerow_net::GroupName;
 use hedgerow_protocol::{DamagedBytes, Extensions, GroupSource, RecoveredDisk, RecoveryReport};
 
@@ -25,6 +25,7 @@ pub(super) async fn write(
 ) -> Result<RecoveryReport, RecoveryError> {
     let (mut disks, mut changed, mut room) = (Vec::new(), Vec::new(), RANGES_MAX);
     let (index, mut warnings) = (work.next_index(), warnings(work));
+    let mut uncounted = Vec::new();
     for disk in work.disks.disks.values() {
         let record = &disk.rules.record;
         (work.at.progress)(format!("checking {}", record.name));
@@ -41,6 +42,7 @@ pub(super) async fn write(
         if lost_bytes > 0 && work.with_logs.contains(&record.disk) {
             warnings.push(RecoveredDisk::log_warning(&record.name));
         }
+        uncounted.extend(has_uncounted_loss(work, record.disk).then(|| record.label()));
         lost.truncate(room.min(DISK_RANGES_MAX));
         room -= lost.len();
         changed.extend(is_possibly_stale.then(|| record.clone()));
@@ -65,9 +67,22 @@ pub(super) async fn write(
         .edit(move |state| bar_hosts(state, index, &changed)))
     .await?;
     disks.sort_by(|a, b| a.name.cmp(&b.name));
+    let mut report = report_of(work, lost_nodes, disks, warnings);
+    for name in &uncounted {
+        report.note_uncounted_loss(name);
+    }
+    Ok(report)
+}
+
+fn report_of(
+    work: &Work<'_>,
+    lost_nodes: Vec<String>,
+    disks: Vec<RecoveredDisk>,
+    warnings: Vec<String>,
+) -> RecoveryReport {
     let shards = work.shards.iter().map(|shard| shard.group.clone());
     let survivors = work.survivors.0.iter();
-    Ok(RecoveryReport {
+    RecoveryReport {
         former: work.at.cluster,
         cluster: None,
         survivors: survivors.map(|one| one.record.name.clone()).collect(),
@@ -79,7 +94,16 @@ pub(super) async fn write(
         disks,
         warnings,
         extensions: Extensions::default(),
-    })
+    }
+}
+
+/// Whether the write log of `disk` lacks a blob that may have been acknowledged.
+fn lacks_log_blobs(work: &Work<'_>, disk: VirtualDiskId) -> bool {
+    work.with_gaps.contains(&disk) && work.unsure.contains(&disk)
+}
+
+fn has_uncounted_loss(work: &Work<'_>, disk: VirtualDiskId) -> bool {
+    lacks_log_blobs(work, disk) || work.unplaced.iter().any(|it| it.disk == disk)
 }
 
 fn is_possibly_stale(work: &Work<'_>, disk: &KeptDisk) -> bool {
@@ -155,8 +179,8 @@ async fn lost_ranges(
     Ok(all)
 }
 
-/// Names the parts of `disk` among `containers`, whose writes are not placed for `reason`.
-fn unplaced(containers: &BTreeSet<ContainerId>, disk: &KeptDisk, reason: &str) -> Option<String> {
+/// Names the parts of `disk` among `containers`, whose headers do not say where their writes belong.
+fn unplaced(containers: &BTreeSet<ContainerId>, disk: &KeptDisk) -> Option<String> {
     let record = &disk.rules.record;
     let containers = containers.iter().filter(|it| it.disk == record.disk);
     let indices = Vec::from_iter(containers.map(|it| u64::from(it.index.0)));
@@ -166,8 +190,8 @@ fn unplaced(containers: &BTreeSet<ContainerId>, disk: &KeptDisk, reason: &str) -
     let runs = Vec::from_iter(runs.take(DISK_RANGES_MAX));
     (!runs.is_empty()).then(|| {
         format!(
-            "Some surviving writes to {} cannot be placed, because {reason}. \
-             Older data may show from {}.",
+            "Some surviving writes to {} cannot be placed, because an earlier release trimmed \
+             their blobs. Older data may show from {}.",
             record.name,
             runs.join(", from ")
         )
@@ -196,12 +220,15 @@ fn warnings(work: &Work<'_>) -> Vec<String> {
             work.disks.unknown
         ));
     }
-    for (containers, reason) in [
-        (&work.unplaced, "an earlier release trimmed their blobs"),
-        (&work.undecoded, "too few of their fragments are left"),
-    ] {
-        let disks = work.disks.disks.values();
-        warnings.extend(disks.filter_map(|disk| unplaced(containers, disk, reason)));
+    for disk in work.disks.disks.values() {
+        warnings.extend(unplaced(&work.unplaced, disk));
+        let (record, name) = (&disk.rules.record, &disk.rules.record.name);
+        if record.is_kept() && lacks_log_blobs(work, record.disk) {
+            warnings.push(format!(
+                "The write log of {name} lacks some records. Its replay marks their ranges as lost \
+                 where a later record names them. `hedgerow disk damage {name}` then lists those."
+            ));
+        }
     }
     for name in &work.disks.deleted {
         warnings.push(format!("{name} was being deleted, and is gone."));

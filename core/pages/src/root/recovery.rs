@@ -82,7 +82,7 @@ pub(crate) struct KeptDisk {
 #[derive(Default)]
 pub(crate) struct Refounded {
     pub(crate) disks: BTreeMap<VirtualDiskId, KeptDisk>,
-    /// The names of those whose deletion only a shard knew of.
+    /// The names of the disks and snapshots whose deletion only a shard knew of.
     pub(crate) deleted: Vec<String>,
     /// How many were created after the root's last entry.
     pub(crate) unknown: usize,
@@ -286,6 +286,8 @@ fn reconcile_disks(
         record.generation.0 += JUMP;
         tables::write_disk(state, &record)?;
         if !is_complete {
+            let gaps = traces.pruned.get(&disk).map_or(&[][..], Vec::as_slice);
+            (done.deleted).extend(snapshots::recovery::delete_pruned(state, &record, gaps)?);
             snapshots::prune_all(state, index, &record, traces.revisions.get(&disk).copied())?;
         }
         let (retention, is_reverting) = snapshots::retention_of(state, disk)?;
@@ -311,6 +313,8 @@ fn reconcile_disks(
                 retention,
                 is_reverting,
                 inherited_below: watermark.unwrap_or(WriterId(0)),
+                watermarks: snapshots::recovery::watermarks(state, disk)?,
+                reverts: snapshots::recovery::reverts(state, disk)?,
             },
         };
         done.disks.insert(disk, kept);

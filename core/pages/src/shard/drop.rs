@@ -13,7 +13,7 @@ use hedgerow_protocol::{Retention, ShardOutcome, ShardRefusal};
 use super::apply::{Apply, Stop};
 use super::blobs::delete_rows;
 use super::fence::delete_floor;
-use super::history::{changes, row};
+use super::history::{changes, pruned, row};
 use super::map::{self, Entry, LayerAt};
 use super::moving::Own;
 use super::rows::ContainerRow;
@@ -41,6 +41,7 @@ pub(super) fn drop_step(
         delete_floor(apply, disk)?;
     }
     apply.set_retention(disk, Retention::default())?;
+    pruned::forget(apply, disk)?;
     apply.write_back()?;
     let own = Own::of(apply.view())?;
     let mut containers = Vec::new();

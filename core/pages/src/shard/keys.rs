@@ -32,6 +32,7 @@
 //! | 28 counted | | the key below which rows are counted |
 //! | 29 recalled | write, blob | the garbage that a copy of its references frees |
 //! | 30 changed | family, index, layer, height, number | the last writer of each part of a region |
+//! | 31 pruned | disk, the watermark at which a pruned gap begins | where it ends |
 //! | 250 change log | log index, number | the key of a row that changed during a split |
 
 use hedgerow_env::{
@@ -88,6 +89,7 @@ tables! {
     pub(super) COUNTED = 28 => Everywhere;
     pub(super) RECALLED = 29 => InKey;
     pub(super) CHANGED = 30 => InKey;
+    pub(super) PRUNED = 31 => Everywhere;
     // The last table: a split reads it after all others.
     pub(super) CHANGE_LOG = 250 => Nowhere;
 }

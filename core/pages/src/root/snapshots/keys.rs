@@ -20,6 +20,7 @@
 //! | 75 flatten | disk | nothing: it is being flattened |
 //! | 76 retained | disk | nothing: it is deleted, and kept for its clones |
 //! | 77 sweep | disk | the watermark from which a deleted disk's snapshots are to be removed |
+//! | 78 reverted | disk, the writer of a finished revert | its snapshot's watermark, and its generation |
 //! | 165 counted | disk | its tenant, and the bytes that its snapshots count; never 0 |
 //! | 166 counted total | tenant | the sum of those; for each tenant whose quota counts snapshots |
 //! | 184 paused expiry | disk, watermark | nothing: it has expired while its disk was in the trash |
@@ -45,6 +46,7 @@ pub(super) const SCHEDULE: u8 = 74;
 pub(super) const FLATTEN: u8 = 75;
 pub(super) const RETAINED: u8 = 76;
 pub(super) const SWEEP: u8 = 77;
+pub(super) const REVERTED: u8 = 78;
 pub(super) const COUNTED: u8 = 165;
 pub(super) const PAUSED_EXPIRY: u8 = 184;
 

@@ -2,7 +2,8 @@
 //!
 //! `create`, `clones`, `revert`, `schedule` and `delete` hold the commands; `reclaim` turns deleted
 //! snapshots into prunes and drops; `quota` counts them for tenants; `query` and `work` answer;
-//! `keys` and `rows` are the tables; `heirs` tells the shards when a disk's readers change.
+//! `keys` and `rows` are the tables; `heirs` tells the shards when a disk's readers change;
+//! `recovery` serves the recovery of a cluster.
 //!
 //! Invariants: no command reads more than a bounded number of snapshots; a disk without a
 //! [`rows::Summary`] behaves as at level 4; a snapshot's chain of views never changes; nothing that
@@ -18,6 +19,7 @@ pub(super) mod points;
 mod query;
 pub(super) mod quota;
 pub(super) mod reclaim;
+pub(super) mod recovery;
 pub(super) mod revert;
 mod rows;
 mod schedule;

@@ -10,7 +10,7 @@ use hedgerow_protocol::{
 };
 
 use super::rows::{self, Revert, Summary};
-use super::{clones, keys, owned_snapshot, reclaim};
+use super::{clones, keys, owned_snapshot, reclaim, recovery};
 use crate::root::guards::{self, ForbiddenShrink};
 use crate::root::keys::{Counter, PENDING_FLOOR, cut, pending};
 use crate::root::tables::{self, Stop, invalid, refusal};
@@ -170,9 +170,12 @@ pub(super) fn reverted(
     let record = disks::existing(state, disk)?;
     state.delete(&key)?;
     if !rows::has(state, keys::PENDING_REVERT, disk)? {
-        let source = Revert::read(state, disk)?.map(|revert| revert.source);
+        let revert = Revert::read(state, disk)?;
+        if let Some(revert) = &revert {
+            recovery::note_revert(state, revert)?;
+        }
         state.delete(&keys::of_disk(keys::REVERT, disk))?;
-        rows::review_expiry(state, source)?;
+        rows::review_expiry(state, revert.map(|revert| revert.source))?;
         let mut summary = Summary::read(state, disk)?;
         summary.ancestry.is_reverting = false;
         summary.write(state, &record)?;

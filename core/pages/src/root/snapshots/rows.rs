@@ -275,7 +275,7 @@ pub(super) fn set(state: &mut dyn Update, key: &[u8], is_present: bool) -> Resul
     }
 }
 
-/// Removes a disk's rows from a table that has at most one for each shard.
+/// Removes a disk's rows from a table that has few of them, such as one for each shard.
 pub(super) fn clear(
     state: &mut dyn Update,
     kind: u8,

@@ -6,6 +6,7 @@ mod deleting;
 mod heirs;
 mod mirrors;
 mod quota;
+mod recovering;
 mod reverting;
 mod scale;
 mod schedules;

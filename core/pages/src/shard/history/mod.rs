@@ -15,6 +15,7 @@ pub(super) mod expiry;
 mod fill;
 pub(super) mod lifetimes;
 mod prune;
+pub(super) mod pruned;
 mod query;
 pub(super) mod relocate;
 pub(super) mod retention;

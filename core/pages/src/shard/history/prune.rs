@@ -9,9 +9,9 @@ use hedgerow_env::{ContainerId, Knob, WriterId};
 use hedgerow_protocol::{GAPS_MAX, Prune, ShardOutcome, ShardRefusal, WriterGap};
 
 use super::expiry::{self, Indexed};
-use super::retention;
 use super::row::{self, HistoryRow};
 use super::steps::{self, Budget, CHANGE_WORK, Cursor, FINISHED, Within};
+use super::{pruned, retention};
 use crate::StateError;
 use crate::fields::{Put, after_prefix};
 use crate::shard::apply::{Apply, Stop};
@@ -138,6 +138,9 @@ pub(super) fn prune(apply: &mut Apply<'_>, prune: &Prune) -> Result<ShardOutcome
         fence::raise_floor(apply, prune.disk, generation, prune.layer)?;
     }
     retention::record(apply, prune.disk, prune.retention)?;
+    if prune.from.is_empty() {
+        pruned::record(apply, prune.disk, &prune.gaps)?;
+    }
     let is_indexed = counters::is_complete(apply.view())?;
     let visit = |apply: &mut Apply<'_>, container, position, budget: &mut Budget| {
         if prune.deleted_at.is_some() {

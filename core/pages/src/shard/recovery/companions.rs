@@ -103,7 +103,7 @@ pub(super) fn place(
             backlog.names.extend(unmapped.get(name));
         } else if held.len() + lost >= usize::from(scheme.width()) {
             // A commit needs all fragments, and those that are missing may be on lost stores.
-            backlog.undecodable.extend(unmapped.get(name));
+            backlog.unreadable.extend(unmapped.get(name));
         }
     }
     row.placement = Some(placement);

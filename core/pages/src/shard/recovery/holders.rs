@@ -71,10 +71,11 @@ pub(super) fn place(
 ) -> Result<(), StateError> {
     let holders = BTreeSet::from_iter(found.copies.values().flatten().map(|(store, _)| *store));
     let holders = Vec::from_iter(holders.into_iter().map(|it| (it, stores.surviving[&it])));
-    let has_blobs = !holders.is_empty() || !found.fragments.is_empty();
+    let has_blobs =
+        !holders.is_empty() || !found.fragments.is_empty() || !found.unreadable.is_empty();
     let mut row = match apply.container(container)? {
         Some(row) => row,
-        // Fragments need the row too: a map is found, fenced and dropped by it.
+        // Fragments and lost ranges need the row too: a map is found, fenced and dropped by it.
         None if disk.is_some() && has_blobs => ContainerRow::default(),
         None => return Ok(()),
     };

@@ -1,7 +1,8 @@
 //! What a recovery does to the copy of a shard's state, outside any log (docs/protocol/recovery.md).
 //!
 //! This file prepares the copy and fences it; `replay` adds the blobs that its map lacks, and `history` those
-//! that only snapshots see; `holders` compares its blobs with the stores' copies, `companions` with their
+//! that only snapshots see; `overwrite` decides which write is the later, and `outdated` marks the writes that
+//! cannot be replayed as lost; `holders` compares its blobs with the stores' copies, `companions` with their
 //! fragments, and `pins` compares its references with other shards.
 //!
 //! Invariant: rows change through [`Apply`], so every counter and invariant of a shard holds afterwards.
@@ -10,6 +11,8 @@
 mod companions;
 mod history;
 mod holders;
+mod outdated;
+mod overwrite;
 pub(crate) mod pins;
 mod replay;
 mod write_log;
@@ -22,14 +25,15 @@ use hedgerow_env::{
 };
 use hedgerow_protocol::{
     ADDRESS_FLOOR_KEY, DiskRecord, FEATURE_LEVEL, GrainSet, Retention, ShardCommand, ShardRange,
-    StoredFragment,
+    StoredFragment, WriterGap,
 };
 
 pub(crate) use self::holders::{Stores, settle};
-pub(crate) use self::replay::{replay, unseen_writers};
+pub(crate) use self::outdated::{FinishedRevert, ProvenWrite, mark_outdated};
+pub(crate) use self::replay::replay;
 pub(crate) use self::write_log::{FormerLog, reopen_log};
 use super::apply::{Apply, Stop};
-use super::history::retention;
+use super::history::{pruned, retention};
 use super::keys::{self, Home};
 use super::map::LayerAt;
 use super::rows::{Fence, FloorRow};
@@ -47,6 +51,8 @@ pub(crate) struct Found {
     /// [`begin`] adds the coded blobs that can be decoded, with the members that hold their fragments.
     pub(crate) copies: Copies,
     pub(crate) fragments: BTreeMap<BlobName, Vec<(StoreId, StoredFragment)>>,
+    /// The blobs of which a survivor has a header, and no data that can be read.
+    pub(crate) unreadable: BTreeSet<BlobName>,
 }
 
 /// What [`begin`] leaves to do.
@@ -54,8 +60,10 @@ pub(crate) struct Found {
 pub(crate) struct Backlog {
     /// The blobs to replay, by writer and sequence.
     pub(crate) names: Vec<BlobName>,
-    /// The coded blobs that may have been committed, and cannot be decoded. They are replayed last.
-    pub(crate) undecodable: Vec<BlobName>,
+    /// The blobs that may have been committed, and cannot be read or decoded.
+    pub(crate) unreadable: Vec<BlobName>,
+    /// In a write log: whether a blob that the shard does not know to be trimmed is missing before another.
+    pub(crate) has_gap: bool,
     /// Members that stand for lost stores which the root has never heard of.
     pub(crate) placeholders: BTreeSet<StoreId>,
 }
@@ -77,6 +85,11 @@ pub(crate) fn begin(
         found.fragments.keys(),
         is_complete,
     )?);
+    let unreadable = replay::unmapped(state, found.unreadable.iter(), is_complete)?;
+    if container.index == hedgerow_protocol::LOG_INDEX {
+        backlog.has_gap =
+            !replay::unmapped(state, gaps(&backlog.names).iter(), is_complete)?.is_empty();
+    }
     edit(state, index, |apply| {
         holders::place(apply, (container, disk), (found, stores))?;
         for companion in container.companions() {
@@ -90,10 +103,24 @@ pub(crate) fn begin(
         }
         Ok(())
     })?;
+    let unreadable = unreadable.into_iter();
+    (backlog.unreadable).extend(unreadable.filter(|name| !found.copies.contains_key(name)));
     backlog
         .names
         .sort_by_key(|name| (name.writer, name.sequence));
     Ok(backlog)
+}
+
+/// The names that directly precede one of the ascending `names`, and are not among them.
+fn gaps(names: &[BlobName]) -> Vec<BlobName> {
+    let before = |name: &BlobName| BlobName {
+        sequence: hedgerow_env::Sequence(name.sequence.0 - 1),
+        ..*name
+    };
+    let before = names.iter().filter(|it| it.sequence.0 > 1).map(before);
+    before
+        .filter(|name| names.binary_search(name).is_err())
+        .collect()
 }
 
 /// Runs `change` as one log entry would.
@@ -174,10 +201,12 @@ pub(crate) fn prepare(
 pub(crate) struct Traces {
     /// Every container that has a row or a blob. A companion is listed as its home.
     pub(crate) containers: BTreeSet<ContainerId>,
-    /// The disks whose drop has begun.
+    /// The disks whose drop has begun, or the prune that keeps only what their clones read.
     pub(crate) deleted: BTreeSet<VirtualDiskId>,
     /// The highest revision of each disk's retention.
     pub(crate) revisions: BTreeMap<VirtualDiskId, u64>,
+    /// No snapshot within these gaps has all its rows.
+    pub(crate) pruned: BTreeMap<VirtualDiskId, Vec<WriterGap>>,
     /// The layers that have rows.
     pub(crate) layers: BTreeMap<FamilyId, BTreeSet<LayerId>>,
     pub(crate) highest_writer: WriterId,
@@ -205,6 +234,10 @@ impl Traces {
         for (disk, seen) in super::inspect::retentions(view)? {
             let revision = self.revisions.entry(disk).or_default();
             *revision = seen.revision.max(*revision);
+        }
+        for (disk, gap) in pruned::all(view)? {
+            (self.deleted).extend((gap.next == WriterId(u64::MAX)).then_some(disk));
+            self.pruned.entry(disk).or_default().push(gap);
         }
         [keys::MAP, keys::HISTORY, keys::ROW, keys::ROW_HISTORY]
             .into_iter()
@@ -240,9 +273,21 @@ pub(crate) struct DiskRules {
     pub(crate) is_reverting: bool,
     /// The parent snapshot's watermark: lower writers are its ancestors'. 0 without a parent.
     pub(crate) inherited_below: WriterId,
+    /// Those of its snapshots.
+    pub(crate) watermarks: Vec<WriterId>,
+    /// The last ones, the oldest first.
+    pub(crate) reverts: Vec<FinishedRevert>,
 }
 
 impl DiskRules {
+    /// Whether both writers may have held the disk at one time. A snapshot or a revert ends every writer.
+    fn may_be_concurrent(&self, one: WriterId, other: WriterId) -> bool {
+        let (low, high) = (one.min(other), one.max(other));
+        let reverts = self.reverts.iter().map(|revert| &revert.writer);
+        let mut ends = (self.watermarks.iter().chain(reverts)).chain([&self.inherited_below]);
+        self.record.policy.clustered && !ends.any(|end| (low..=high).contains(end))
+    }
+
     fn layer(&self) -> LayerId {
         self.record.layers.first().copied().unwrap_or_default()
     }

@@ -1,33 +1,36 @@
 //! Gives a map the blobs that were written after its last entry, by their headers.
 //!
 //! Invariants: a write that the shard has seen end is never replayed; a block only moves to a later
-//! version, or to another copy of its own; snapshots keep what is overwritten, by the usual rule; a coded
-//! blob that cannot be decoded displaces no data, and is marked as lost where the map has none.
-//! Does not: know of zeroings and references, which have no blob, or order several writers of a clustered disk.
+//! write, or to another copy of its own.
+//! Does not: know of zeroings and references, which have no blob.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, ContainerId, LayerId, PlacementEpoch, Sequence, WriterId};
+use hedgerow_env::{BlobName, ContainerId, LayerId, PlacementEpoch, Sequence};
 use hedgerow_protocol::{BlobHeader, GrainMask, MapTarget, MovedRange, NameState, Version};
 
+use super::overwrite::Overwrite;
 use super::{Copies, DiskRules, Found, edit, history};
 use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::Attempt;
 use crate::shard::blobs::state_without_blob;
 use crate::shard::counting::by_owner;
-use crate::shard::dedup::references::Owner;
 use crate::shard::grains::Span;
 use crate::shard::history::retention;
 use crate::shard::history::row::HistoryRow;
-use crate::shard::map::{self, Entry, LayerAt, Overwritten};
+use crate::shard::map::{self, Entry, LayerAt};
 use crate::shard::rows::ContainerRow;
 use crate::shard::tables;
 use crate::{StateError, Update, View};
 
 /// Whether the write of this version has not ended, as far as the shard knows. `container` is a home.
-fn is_unseen(view: &dyn View, container: ContainerId, write: Version) -> Result<bool, StateError> {
+pub(super) fn is_unseen(
+    view: &dyn View,
+    container: ContainerId,
+    write: Version,
+) -> Result<bool, StateError> {
     let name = BlobName {
         container,
         writer: write.writer,
@@ -72,82 +75,54 @@ pub(super) fn unmapped<'a>(
     Ok(names)
 }
 
-/// The writers of the unseen client writes in `headers`. A relocation keeps its data's versions.
-pub(crate) fn unseen_writers(
-    view: &dyn View,
-    disk: &DiskRules,
-    headers: &[BlobHeader],
-) -> Result<BTreeSet<WriterId>, StateError> {
-    let mut writers = BTreeSet::new();
-    for header in headers {
-        if !disk.record.layers.contains(&header.layer) {
-            continue;
-        }
-        for MovedRange { version, .. } in ranges_of(header) {
-            if version.writer >= disk.inherited_below
-                && !writers.contains(&version.writer)
-                && is_unseen(view, header.name.container.home(), version)?
-            {
-                writers.insert(version.writer);
-            }
-        }
-    }
-    Ok(writers)
-}
-
 /// What [`replay`] has done.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
     /// The blobs that the map has taken.
     pub(crate) taken: u64,
-    /// The layers whose history has lost something.
-    pub(crate) histories: BTreeSet<LayerId>,
-    /// Whether older data may show in the place of a write that cannot be decoded.
-    pub(crate) may_show_older: bool,
+    /// The layers in which it has marked something as lost.
+    pub(crate) marked: BTreeSet<LayerId>,
 }
 
-/// Replays `headers`, which are in the order of their [`super::Backlog`]. `has_one_writer` is said
-/// of the [`unseen_writers`] of all its readable blobs.
+/// Replays `headers`, which are in the order of their [`super::Backlog`].
 pub(crate) fn replay(
     state: &mut dyn Update,
     index: u64,
     (disk, found): (&DiskRules, &Found),
-    (headers, has_one_writer): (&[BlobHeader], bool),
+    headers: &[BlobHeader],
 ) -> Result<Replayed, StateError> {
-    let (mut taken, mut histories, mut may_show_older) = (0, BTreeSet::new(), false);
+    let mut done = Replayed::default();
     let is_skipped = |it: &BlobHeader| it.is_trimmed() && active(Mutant::TrimmedBlobsNotReplayed);
     for header in headers.iter().filter(|it| !is_skipped(it)) {
-        taken += edit(state, index, |apply| {
+        edit(state, index, |apply| {
             retention::record(apply, disk.record.disk, disk.retention)?;
-            let row = apply.container(header.name.container)?;
             let mut replay = Replay {
-                is_ordered: !disk.record.policy.clustered
-                    || has_one_writer
-                    || is_staged(row.as_ref(), header.name),
-                is_own: disk.record.layers.contains(&header.layer),
                 apply,
                 header,
                 disk,
                 found,
                 taken: Vec::new(),
-                has_lost_history: false,
-                may_show_older: false,
+                has_marked: false,
             };
             replay.blob()?;
-            may_show_older |= replay.may_show_older;
-            histories.extend(replay.has_lost_history.then_some(header.layer));
-            Ok(u64::from(!replay.taken.is_empty()))
+            (done.marked).extend(replay.has_marked.then_some(header.layer));
+            done.taken += u64::from(!replay.taken.is_empty());
+            Ok(())
         })?;
     }
-    Ok(Replayed {
-        taken,
-        histories,
-        may_show_older,
-    })
+    Ok(done)
+}
+
+/// Releases the blocks of `entries`, which have left the map and the history.
+pub(super) fn release(apply: &mut Apply<'_>, entries: &[Entry]) -> Result<(), StateError> {
+    for (owner, spans) in by_owner(entries) {
+        apply.release_blocks(owner, &spans, true)?;
+    }
+    Ok(())
 }
 
 /// Where the bytes of a blob belong.
-fn ranges_of(header: &BlobHeader) -> Vec<MovedRange> {
+pub(super) fn ranges_of(header: &BlobHeader) -> Vec<MovedRange> {
     let mut ranges = header.ranges();
     for range in ranges.iter_mut().filter(|one| one.version.sequence.0 == 0) {
         // The part of a write with duplicates that is not a reference.
@@ -164,19 +139,14 @@ struct Replay<'a, 'b> {
     header: &'a BlobHeader,
     disk: &'a DiskRules,
     found: &'a Found,
-    /// Whether a higher version is a later write.
-    is_ordered: bool,
-    /// Whether the blob is of the disk's own layer. Else it has moved what a reverted clone refers to.
-    is_own: bool,
     taken: Vec<Span>,
-    has_lost_history: bool,
-    may_show_older: bool,
+    /// Whether it has marked something as lost.
+    has_marked: bool,
 }
 
 impl Replay<'_, '_> {
     fn blob(&mut self) -> Result<(), Stop> {
         let (name, mut written) = (self.header.name, Vec::new());
-        let is_readable = self.found.copies.contains_key(&name);
         for range in ranges_of(self.header) {
             let Some(unit) = self.header.blob_units().get(usize::from(range.unit)) else {
                 continue;
@@ -193,19 +163,9 @@ impl Replay<'_, '_> {
                 version: range.version,
                 pinned_by: None,
             };
-            if is_readable {
-                written.extend(entry.span());
-                self.relocate(&entry)?;
-                self.overwrite(&entry)?;
-            } else if entry.version.writer >= self.disk.inherited_below {
-                // What flattening has copied is left out: a gap still reads it from the parent.
-                let target = MapTarget::lost(name.container.home());
-                self.overwrite(&Entry { target, ..entry })?;
-                self.may_show_older |= self.leaves_older(&entry)?;
-            }
-        }
-        if !is_readable {
-            return Ok(());
+            written.extend(entry.span());
+            self.relocate(&entry)?;
+            self.overwrite(&entry)?;
         }
         let placement = (self.apply.container(name.container)?).and_then(|row| row.placement);
         let members = placement.expect("placed before its replay").members;
@@ -218,26 +178,6 @@ impl Replay<'_, '_> {
             stored_bytes: self.stored_bytes(),
         };
         attempt.add_blob(self.apply, &written, &self.taken)
-    }
-
-    /// Whether the disk or a snapshot may read older data where the undecodable `new` belongs.
-    fn leaves_older(&self, new: &Entry) -> Result<bool, StateError> {
-        let (view, container) = (self.apply.view(), self.header.name.container.home());
-        if !self.is_own || !is_unseen(view, container, new.version)? {
-            return Ok(false);
-        }
-        let is_kept = new.version.writer < self.disk.retention.keep_below;
-        let is_latest_enough = !is_kept && !self.disk.record.policy.clustered;
-        let mut next = new.first_block;
-        for row in map::overlapping(view, self.at(), next, new.end())? {
-            let is_current =
-                row.version == new.version || is_latest_enough && row.version > new.version;
-            if row.first_block > next || !is_current {
-                return Ok(true);
-            }
-            next = row.end();
-        }
-        Ok(next < new.end())
     }
 
     /// No one fragment tells the mean length of all, so that of the surviving ones stands for it.
@@ -253,63 +193,27 @@ impl Replay<'_, '_> {
         LayerAt::of(self.header.name.container, self.header.layer)
     }
 
-    fn release(&mut self, entries: &[Entry]) -> Result<(), StateError> {
-        for (owner, spans) in by_owner(entries) {
-            self.apply.release_blocks(owner, &spans, true)?;
-        }
-        Ok(())
-    }
-
-    fn count(&mut self, done: &Overwritten) -> Result<(), StateError> {
-        self.taken.extend(done.taken.iter().filter_map(Entry::span));
-        self.release(&done.released)
-    }
-
-    /// Puts `new` over earlier versions and into gaps, if the shard has not seen its write.
     fn overwrite(&mut self, new: &Entry) -> Result<(), StateError> {
-        let (container, at) = (self.header.name.container.home(), self.at());
-        let is_news = self.is_ordered && is_unseen(self.apply.view(), container, new.version)?;
-        let (own, is_lost) = (self.header.name, new.target.is_lost());
-        // In a clone, nothing but flattening puts an older write into a gap.
-        let is_inherited = self.disk.retention.keeps_holes && new.version.writer < own.writer;
-        if !self.is_own || self.disk.is_reverting || !is_news && !is_inherited {
-            return Ok(());
-        }
-        // This blob has no row yet, so its blocks could not be released.
-        let may_replace = |old: &Entry| {
-            old.owner()
-                .is_none_or(|it| !is_lost && it != Owner::Blob(own))
+        let name = self.header.name;
+        let place = Overwrite {
+            disk: self.disk,
+            container: name.container.home(),
+            at: self.at(),
+            own: Some(name),
         };
-        let olds = map::overlapping(self.apply.view(), at, new.first_block, new.end())?;
-        let stays = olds
-            .iter()
-            .filter(|old| !is_news || old.version >= new.version || !may_replace(old));
-        let stays = stays.map(|old| (old.first_block, old.end()));
-        let mut next = new.first_block;
-        for (first, end) in stays.chain([(new.end(), new.end())]) {
-            if next < first {
-                let done = map::overwrite(self.apply, container, at, &new.part(next, first))?;
-                self.count(&done)?;
-            }
-            next = end;
-        }
-        // A relocation gives what a snapshot sees a later name than that of its overwrite.
-        let is_kept = new.version.writer < self.apply.retention(container.disk)?.keep_below;
-        if is_news && is_kept && !self.disk.record.policy.clustered {
-            let done = history::insert(self.apply, at, new, &may_replace)?;
-            self.has_lost_history |= is_lost && !done.taken.is_empty();
-            self.count(&done)?;
-        }
-        Ok(())
+        let done = place.range_of(self.apply, name, new)?;
+        self.has_marked |= done.taken.iter().any(|it| it.target.is_lost());
+        self.taken.extend(done.taken.iter().filter_map(Entry::span));
+        release(self.apply, &done.released)
     }
 
     /// Points the rows that have the bytes of `new`, in a blob that has lost them or through a pin, at `new`.
     fn relocate(&mut self, new: &Entry) -> Result<(), StateError> {
         let (container, at) = (self.header.name.container.home(), self.at());
         let (copies, own) = (&self.found.copies, self.header.name);
-        // A merge gives its entries the newest of their versions.
-        let is_merged = self.is_own
-            && self.is_ordered
+        // A merge gives its entries the newest of their versions. A blob of another layer is no merge: it
+        // has moved what a reverted clone refers to.
+        let is_merged = self.disk.record.layers.contains(&self.header.layer)
             && !is_unseen(self.apply.view(), container, new.version)?;
         let moved = |part: &Entry, is_merged: bool| {
             let is_same = part.version == new.version || is_merged && part.version < new.version;
@@ -332,7 +236,7 @@ impl Replay<'_, '_> {
         replaced.extend(history::replace_parts(self.apply, at, range, &change)?);
         let parts = replaced.iter().map(|it| new.part(it.first_block, it.end()));
         self.taken.extend(parts.filter_map(|part| part.span()));
-        self.release(&replaced)
+        release(self.apply, &replaced)
     }
 }
 

@@ -14,13 +14,15 @@ use super::*;
 use crate::shard::counters::Counter;
 use crate::shard::damage;
 use crate::shard::recovery::{
-    DiskRules, Found, Stores, Traces, begin, fence_all, is_copied, prepare, replay, settle,
-    unseen_writers,
+    DiskRules, FinishedRevert, Found, ProvenWrite, Stores, Traces, begin, fence_all, is_copied,
+    mark_outdated, prepare, replay, settle,
 };
 
 const NARROW: Scheme = Scheme::TwoPlusOne;
 const WIDE: Scheme = Scheme::FourPlusTwo;
 const UNIT_BYTES: u32 = 4096;
+/// The store whose copies are all damaged.
+const ROTTEN: u64 = 9;
 
 /// A writer and a sequence.
 type Name = (u64, u64);
@@ -105,6 +107,8 @@ fn rules(keep_below: u64) -> DiskRules {
         retention: retention(1, 100, keep_below),
         is_reverting: false,
         inherited_below: WriterId(0),
+        watermarks: Vec::new(),
+        reverts: Vec::new(),
     }
 }
 
@@ -164,6 +168,7 @@ fn recover(shard: &mut Shard, disk: &DiskRules, stores: &Stores, held: &[Held]) 
     for (store, header) in &held {
         let (store, name) = (StoreId(*store), header.name);
         match StoredFragment::of(header) {
+            _ if store == StoreId(ROTTEN) => _ = found.unreadable.insert(name),
             Some(it) => found.fragments.entry(name).or_default().push((store, it)),
             None => found
                 .copies
@@ -181,8 +186,12 @@ fn recover(shard: &mut Shard, disk: &DiskRules, stores: &Stores, held: &[Held]) 
             .1
             .clone()
     };
-    let headers = Vec::from_iter(backlog.names.iter().chain(&backlog.undecodable).map(header));
-    replay(state, index + 3, (disk, &found), (&headers, false)).unwrap();
+    let headers = Vec::from_iter(backlog.names.iter().map(header));
+    replay(state, index + 3, (disk, &found), &headers).unwrap();
+    let mut proven = Vec::from_iter(headers.iter().flat_map(ProvenWrite::duplicates_of));
+    let unreadable = backlog.unreadable.iter().map(header);
+    proven.extend(unreadable.flat_map(|it| ProvenWrite::ranges_of(&it)));
+    mark_outdated(state, index + 3, (home(), disk), &proven).unwrap();
     settle(state, index + 4, home(), (&found.copies, stores)).unwrap();
     fence_all(state, index + 5, std::slice::from_ref(disk), WriterId(100)).unwrap();
     shard.index += 5;
@@ -369,7 +378,7 @@ fn an_uncommitted_stripe_displaces_no_copy() {
         coded(relocated((1, 3), &[(0, (1, 1))]), NARROW, &[1, 2]),
     ];
     let mut shard = with_copies([write(1, 0, 8)]);
-    recover(&mut shard, &rules(0), &nodes(&[1, 2], &[3, 4]), &held);
+    recover(&mut shard, &rules(0), &nodes(&[1, 2], &[3]), &held);
     assert_eq!(shard.map(8), "w1:1+0x8");
 }
 
@@ -446,28 +455,165 @@ fn an_undecodable_stripe_does_not_hide_the_parent() {
     assert_eq!(damaged(&shard, &[]), [(8, ExtentDamage::Lost)]);
 }
 
-#[test]
-fn a_compactor_is_not_counted_as_a_writer() {
-    let shard = with_copies([write(1, 0, 8)]);
-    let headers = [
-        written((2, 1), 1),
-        relocated((4, 1), &[(0, (1, 1)), (8, (3, 1))]),
-    ];
-    let writers = unseen_writers(&shard.state, &rules(0), &headers).unwrap();
-    assert_eq!(Vec::from_iter(writers), [2, 3].map(WriterId));
+/// The first block of each lost extent of the disk.
+fn lost(shard: &Shard) -> Vec<u32> {
+    let extents = damaged(shard, &[]).into_iter();
+    let lost = extents.filter(|(_, damage)| *damage == ExtentDamage::Lost);
+    lost.map(|(block, _)| block).collect()
+}
+
+/// Whether the snapshot at `watermark` has lost the block.
+fn is_lost_at(shard: &Shard, watermark: u64, block: u32) -> bool {
+    let (chain, from) = ([snapshot(1, watermark)], (ContainerIndex(0), 0));
+    let page = damage::extents(
+        &shard.state,
+        (FamilyId(1), &chain),
+        &BTreeSet::new(),
+        &[],
+        from,
+    );
+    let mut extents = page.unwrap().0.into_iter();
+    extents.any(|it| (it.first_block..it.first_block + it.blocks).contains(&block))
+}
+
+fn on_store(store: u64, headers: impl IntoIterator<Item = BlobHeader>) -> Held {
+    headers.into_iter().map(|it| (store, it)).collect()
 }
 
 #[test]
-fn an_undecodable_overwrite_is_reported() {
+fn an_overwrite_with_too_few_fragments_fails_to_read() {
     for (range, expected) in [
-        ((0, (1, 2)), true),
-        ((0, (1, 1)), false),
-        ((8, (1, 2)), false),
+        ((0, (1, 2)), &[0][..]),
+        // The map has this write, and a copy of it.
+        ((0, (1, 1)), &[]),
+        ((8, (1, 2)), &[8]),
     ] {
         let mut shard = with_copies([write(1, 0, 8)]);
-        let headers = [coded(relocated((2, 1), &[range]), NARROW, &[1]).remove(0).1];
-        let (disk, found) = (rules(0), Found::default());
-        let done = replay(&mut shard.state, 1000, (&disk, &found), (&headers, false));
-        assert_eq!(done.unwrap().may_show_older, expected, "{range:?}");
+        let held = [
+            on_store(1, [written((1, 1), 1)]),
+            coded(relocated((2, 1), &[range]), NARROW, &[1]),
+        ];
+        recover(&mut shard, &rules(0), &nodes(&[1], &[2, 3]), &held);
+        assert_eq!(lost(&shard), expected, "{range:?}");
     }
+}
+
+#[test]
+fn each_snapshot_loses_only_the_unreadable_write_that_it_sees() {
+    let held = [
+        on_store(1, [written((1, 1), 1), written((5, 1), 1)]),
+        on_store(ROTTEN, [written((3, 1), 1)]),
+    ];
+    let mut shard = with_copies([write(1, 0, 8)]);
+    recover(&mut shard, &rules(4), &nodes(&[1, ROTTEN], &[2]), &held);
+    assert_eq!(shard.seen_from(&[snapshot(1, 2)], 0, 8), "w1:1+0x8");
+    assert!(is_lost_at(&shard, 4, 0));
+    assert_eq!(shard.map(8), "w5:1+0x8");
+}
+
+#[test]
+fn a_damaged_copy_costs_its_range_only_if_no_other_is_intact() {
+    let (old, new) = (written((1, 1), 1), written((1, 2), 1));
+    for (intact, expected) in [(vec![old.clone()], &[0][..]), (vec![old, new.clone()], &[])] {
+        let mut shard = with_copies([write(1, 0, 8)]);
+        let held = [on_store(1, intact), on_store(ROTTEN, [new.clone()])];
+        recover(&mut shard, &rules(0), &nodes(&[1, ROTTEN], &[2]), &held);
+        assert_eq!(lost(&shard), expected);
+    }
+}
+
+#[test]
+fn the_duplicates_within_a_replayed_write_are_lost_unless_a_copy_has_them() {
+    let mixed = relocated((1, 2), &[(0, (1, 0)), (16, (1, 0))]);
+    let recalled = relocated((1, 3), &[(8, (1, 2))]);
+    for (others, expected) in [(vec![], &[8][..]), (vec![recalled], &[])] {
+        let mut shard = with_copies([]);
+        let held = [on_store(1, [mixed.clone()]), on_store(1, others)];
+        recover(&mut shard, &rules(0), &nodes(&[1], &[2]), &held);
+        assert_eq!(lost(&shard), expected);
+    }
+}
+
+#[test]
+fn only_blocks_that_two_concurrent_writers_have_written_are_lost() {
+    // Both write the first unit, twice for one of them. Only writer 2 writes the second.
+    let headers = [written((2, 1), 2), written((4, 1), 1), written((4, 2), 1)];
+    for (watermarks, expected) in [(vec![], &[0][..]), (vec![WriterId(3)], &[])] {
+        let (mut shard, mut disk) = (with_copies([write(1, 0, 16)]), rules(0));
+        (disk.record.policy.clustered, disk.watermarks) = (true, watermarks);
+        let held = [on_store(1, headers.clone())];
+        recover(&mut shard, &disk, &nodes(&[1], &[2]), &held);
+        assert_eq!(lost(&shard), expected);
+        assert_eq!(shard.seen_from(&[live(1)], 8, 8), "w2:1+0x8");
+    }
+}
+
+#[test]
+fn an_unseen_write_replaces_the_seen_write_of_a_higher_peer() {
+    let (mut shard, mut disk) = (with_copies([]), rules(0));
+    disk.record.policy.clustered = true;
+    let fence = ShardCommand::History(HistoryCommand::Fence {
+        container: home(),
+        generation: Generation(3),
+        writers: vec![WriterId(2), WriterId(3)],
+        layer: LayerId(1),
+        retention: retention(1, 3, 0),
+    });
+    shard.accepted(vec![fence, by(home(), 3, write(1, 0, 8))]);
+    let held = [on_store(1, [written((3, 1), 1), written((2, 1), 1)])];
+    recover(&mut shard, &disk, &nodes(&[1], &[2]), &held);
+    assert_eq!(shard.map(8), "w2:1+0x8");
+}
+
+#[test]
+fn what_a_missed_revert_has_undone_is_lost() {
+    let mut disk = rules(2);
+    disk.reverts.push(FinishedRevert {
+        watermark: WriterId(2),
+        writer: WriterId(4),
+        generation: Generation(4),
+    });
+    // Of four units, writer 3 overwrites the first two and discards the third. Then the disk is
+    // reverted, and writer 5 writes the first unit.
+    let before_revert = || {
+        let units = (0..4).map(|unit| write(u64::from(unit) + 1, unit * 8, 8));
+        let mut shard = with_copies(units);
+        shard.session(1, 3, 2, [write(1, 0, 16), unmap(2, 16, 8)]);
+        shard
+    };
+    let originals = (1..=4).map(|sequence| written((1, sequence), 1));
+    let held = [
+        on_store(1, originals),
+        on_store(1, [written((3, 1), 2), written((5, 1), 1)]),
+    ];
+    let mut shard = before_revert();
+    recover(&mut shard, &disk, &nodes(&[1], &[2]), &held);
+    assert_eq!(lost(&shard), [8, 16]);
+    assert!((0..32).all(|block| !is_lost_at(&shard, 2, block)));
+
+    let mut shard = before_revert();
+    shard.session(1, 5, 2, [write(1, 0, 8)]);
+    recover(&mut shard, &disk, &nodes(&[1], &[2]), &held);
+    assert_eq!(
+        lost(&shard),
+        [0; 0],
+        "a later fence shows that it has seen the revert"
+    );
+}
+
+#[test]
+fn pruned_gaps_are_traced_until_the_disk_is_dropped() {
+    let gaps = |shard: &Shard| {
+        let mut traces = Traces::default();
+        traces.add(&shard.state).unwrap();
+        let gaps = traces.pruned.into_values().flatten();
+        Vec::from_iter(gaps.map(|gap| (gap.previous.0, gap.next.0)))
+    };
+    let mut shard = with_copies([write(1, 0, 8)]);
+    shard.pruned(&prune(2, 12, &[(2, 6), (8, 12)]));
+    assert_eq!(gaps(&shard), [(2, 6), (8, 12)]);
+    shard.pruned(&prune(3, 12, &[(0, 8)]));
+    assert_eq!(gaps(&shard), [(0, 8), (8, 12)]);
+    shard.dropped(1);
+    assert!(gaps(&shard).is_empty());
 }

@@ -1,0 +1,56 @@
+//! What a recovered root knows of reverts and prunes.
+
+use hedgerow_env::{ClusterId, WriterId};
+use hedgerow_protocol::WriterGap;
+
+use super::*;
+use crate::root::recovery::{Founding, Refounded, outline, refound};
+use crate::shard::recovery::{FinishedRevert, Traces};
+
+fn recover(root: &mut Root, traces: &Traces) -> Refounded {
+    let former = outline(&root.state).unwrap().unwrap();
+    let founding = Founding {
+        cluster: ClusterId(2),
+        table: former.table,
+        survivors: former.nodes,
+        is_complete: false,
+    };
+    root.index += 1;
+    refound(&mut root.state, root.index, &founding, traces).unwrap()
+}
+
+#[test]
+fn a_finished_revert_is_remembered_from_level_25_on() {
+    let (mut root, a) = cluster();
+    let one = root.snapshot(&a, "one");
+    root.disk(root.revert_to(one));
+    root.settle();
+    root.run(trash::UPGRADE);
+    root.disk(root.revert_to(one));
+    let revert = root.work().1.remove(0);
+    root.settle();
+
+    let expected = FinishedRevert {
+        watermark: one.watermark,
+        writer: revert.writer,
+        generation: revert.generation,
+    };
+    let done = recover(&mut root, &Traces::default());
+    assert_eq!(done.disks[&a.disk].rules.reverts, [expected]);
+}
+
+#[test]
+fn a_snapshot_that_a_shard_has_pruned_does_not_come_back() {
+    let (mut root, a) = cluster();
+    root.snapshot(&a, "one");
+    let two = root.snapshot(&a, "two");
+    let gap = WriterGap {
+        previous: WriterId(0),
+        next: two.watermark,
+    };
+    let mut traces = Traces::default();
+    traces.pruned.insert(a.disk, vec![gap]);
+
+    assert_eq!(recover(&mut root, &traces).deleted, ["a@one"]);
+    assert_eq!(root.listed(&a), "two");
+}
