@@ -135,6 +135,8 @@ pub enum DamageQuery {
     /// Reports corrupt units. For some minutes the leader lets no write refer to the blob, and has the
     /// rest of it relocated if nothing refers to those units and stores cannot drop them.
     Rewrite(CorruptBlob),
+    /// The newest change that has left a gap in a container's map. Feature level 25.
+    Zeroed(ContainerId),
 }
 
 impl DamageQuery {
@@ -147,6 +149,7 @@ impl DamageQuery {
             | Self::Containers { .. }
             | Self::ExtentsWithUnrepairable { .. } => 16,
             Self::ExtentsWithCorrupt { .. } | Self::Blob(_) | Self::Log(_) | Self::Rewrite(_) => 27,
+            Self::Zeroed(_) => 28,
         }
     }
 
@@ -155,7 +158,7 @@ impl DamageQuery {
     pub const fn container(&self) -> Option<ContainerId> {
         match self {
             Self::Blob(name) | Self::Rewrite(CorruptBlob { name, .. }) => Some(name.container),
-            Self::Log(container) => Some(*container),
+            Self::Log(container) | Self::Zeroed(container) => Some(*container),
             Self::Extents { .. }
             | Self::Among { .. }
             | Self::Containers { .. }
@@ -226,6 +229,8 @@ pub enum DamageAnswer {
     },
     /// To `Rewrite`: whether it will be relocated.
     Rewrite(bool),
+    /// To `Zeroed`: the version of that change, if there was one.
+    Zeroed(Option<crate::Version>),
 }
 
 /// Bytes of a disk that cannot be read.

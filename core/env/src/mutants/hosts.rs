@@ -1,4 +1,5 @@
-//! The mutants of how hosts log in and reach a gateway, and of the trash. They end the catalogue.
+//! The mutants of how hosts log in and reach a gateway, of the trash, and of recoveries.
+//! They end the catalogue.
 
 /// Declares the catalogue from the given mutants and these.
 macro_rules! catalogue_with_hosts {
@@ -42,6 +43,16 @@ macro_rules! catalogue_with_hosts {
         WrittenDiskSkipsTrash = "written-disk-skips-trash",
         /// An undelete admits the hosts that used the disk when it was deleted.
         UndeleteBarsNobody = "undelete-bars-nobody",
+        /// A drain commits a block's older data while a newer write to the block is being logged.
+        DrainPassesLoggedWrite = "drain-passes-logged-write",
+        /// A merge joins versions above the floor of a logged write that is not drained yet.
+        MergePassesLoggedWrite = "merge-passes-logged-write",
+        /// A zeroing does not wait for the logged writes to the other blocks of its container.
+        ZeroingPassesLoggedWrite = "zeroing-passes-logged-write",
+        /// A replay takes a block whose hole has vanished for one that was never written.
+        VanishedHoleForgotten = "vanished-hole-forgotten",
+        /// A replay after a recovery skips the drained writes, although the map may have lost them.
+        LostDrainNotReplayed = "lost-drain-not-replayed",
     }};
 }
 

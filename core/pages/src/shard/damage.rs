@@ -80,6 +80,9 @@ pub(crate) fn answer(view: &dyn View, query: &DamageQuery) -> Result<ShardReply,
         DamageQuery::Blob(name) => references(view, *name)?,
         DamageQuery::Log(container) => log_state(view, *container)?,
         DamageQuery::Rewrite(blob) => DamageAnswer::Rewrite(needs_rewrite(view, blob)?),
+        DamageQuery::Zeroed(container) => {
+            DamageAnswer::Zeroed(tables::container(view, *container)?.and_then(|row| row.zeroed))
+        }
     }))
 }
 

@@ -8,7 +8,7 @@ use hedgerow_env::{
     BlobName, ContainerId, ContainerIndex, FamilyId, LayerId, Sequence, VirtualDiskId, WriterId,
     mutants,
 };
-use hedgerow_protocol::{Digest, MapExtent, MapTarget, Pin, Version};
+use hedgerow_protocol::{Digest, LEVEL_SAFE_DEFAULTS, MapExtent, MapTarget, Pin, Version};
 
 use super::apply::Apply;
 use super::dedup::references::Owner;
@@ -594,8 +594,26 @@ pub(super) fn let_holes_vanish(
                     layer: hole.layer,
                 };
                 apply.delete(&at.key(hole.first_block))?;
+                let (writer, sequence) = (hole.writer, hole.sequence);
+                note_zeroed(apply, container, Version { writer, sequence })?;
             }
         }
+    }
+    Ok(())
+}
+
+/// Remembers a change of `container` whose `version` the map's entries no longer show.
+pub(super) fn note_zeroed(
+    apply: &mut Apply<'_>,
+    container: ContainerId,
+    version: Version,
+) -> Result<(), StateError> {
+    if apply.level()? >= LEVEL_SAFE_DEFAULTS
+        && let Some(mut row) = apply.container(container)?
+        && row.zeroed < Some(version)
+    {
+        row.zeroed = Some(version);
+        apply.set_container(container, Some(row));
     }
     Ok(())
 }

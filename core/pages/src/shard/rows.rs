@@ -7,7 +7,7 @@
 use hedgerow_env::{
     ContainerId, Generation, LayerId, NodeId, PlacementEpoch, Sequence, StoreId, WriterId,
 };
-use hedgerow_protocol::{Layout, MemberState, Placement, PlacementMember};
+use hedgerow_protocol::{Layout, MemberState, Placement, PlacementMember, Version};
 
 use super::coding::Ages;
 use super::counting::Tally;
@@ -26,6 +26,8 @@ const HAS_GRAINS: u8 = 0x40;
 const FLAGS: u8 = HAS_DEDUP | HAS_GRAINS;
 /// Set beside a container's *fenced* when its ages follow, from feature level 19 on.
 const HAS_AGES: u8 = 0x20;
+/// The same for the version of its newest gap, from feature level 25 on.
+const HAS_ZEROED: u8 = 0x10;
 
 /// Who may commit, and to which layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -255,6 +257,9 @@ pub(super) struct ContainerRow {
     pub(super) sharing: SharingRow,
     pub(super) counted: Tally,
     pub(super) ages: Ages,
+    /// The newest hole that has vanished, or the last revert if that is newer. It tells the replay of
+    /// a write log whether a gap in the map is later than a logged write.
+    pub(super) zeroed: Option<Version>,
     pub(super) staging: Option<Staging>,
 }
 
@@ -270,7 +275,8 @@ impl ContainerRow {
         let has_ages = self.ages != Ages::default();
         let flags = (u8::from(shares) * HAS_DEDUP)
             | (u8::from(counts) * HAS_GRAINS)
-            | (u8::from(has_ages) * HAS_AGES);
+            | (u8::from(has_ages) * HAS_AGES)
+            | (u8::from(self.zeroed.is_some()) * HAS_ZEROED);
         let mut put = Put::value()
             .u64(self.last_change)
             .u64(self.live_blobs)
@@ -302,6 +308,9 @@ impl ContainerRow {
         if has_ages {
             put = self.ages.put(put);
         }
+        if let Some(zeroed) = self.zeroed {
+            put = put.u64(zeroed.writer.0).u64(zeroed.sequence.0);
+        }
         if let Some(staging) = &self.staging {
             put = staging.put(put);
         }
@@ -321,11 +330,12 @@ impl ContainerRow {
             sharing: SharingRow::default(),
             counted: Tally::default(),
             ages: Ages::default(),
+            zeroed: None,
             staging: None,
         };
         let flags = take.u8()?;
         let placed = take.u8()? != 0;
-        if flags & !(FLAGS | HAS_AGES) != 0 {
+        if flags & !(FLAGS | HAS_AGES | HAS_ZEROED) != 0 {
             row.fence = Some(Fence::take(&mut take)?);
         }
         if placed {
@@ -349,6 +359,10 @@ impl ContainerRow {
         }
         if flags & HAS_AGES != 0 {
             row.ages = Ages::take(&mut take)?;
+        }
+        if flags & HAS_ZEROED != 0 {
+            let (writer, sequence) = (WriterId(take.u64()?), Sequence(take.u64()?));
+            row.zeroed = Some(Version { writer, sequence });
         }
         if !take.clone().rest().is_empty() {
             row.staging = Some(Staging::take(&mut take)?);

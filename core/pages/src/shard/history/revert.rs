@@ -120,6 +120,7 @@ fn revert_page(
     };
     if next.is_none() {
         fence::close(apply, container, revert.generation, at.layer)?;
+        map::note_zeroed(apply, container, version_of(revert))?;
     }
     Ok(next)
 }
@@ -155,13 +156,17 @@ fn revert_blocks(
     Ok(None)
 }
 
+fn version_of(revert: &Revert) -> Version {
+    Version {
+        writer: revert.writer,
+        sequence: Sequence(1),
+    }
+}
+
 /// The entries that remove `differences`. Neighbours that continue each other become one, or the
 /// map would keep the fragmentation of the writes that are undone.
 fn entries_for(revert: &Revert, differences: &[Difference]) -> Vec<Entry> {
-    let version = Version {
-        writer: revert.writer,
-        sequence: Sequence(1),
-    };
+    let version = version_of(revert);
     let mut entries: Vec<Entry> = Vec::new();
     for difference in differences {
         if difference.old.is_some_and(|old| old.version == version) {

@@ -230,3 +230,22 @@ fn a_look_up_has_no_gaps_goes_through_layers_and_is_bounded() {
         );
     }
 }
+
+#[test]
+fn a_container_remembers_its_newest_vanished_hole_from_level_25_on() {
+    use hedgerow_protocol::LEVEL_SAFE_DEFAULTS;
+
+    for (feature_level, wanted) in [
+        (LEVEL_SAFE_DEFAULTS - 1, None),
+        (LEVEL_SAFE_DEFAULTS, Some(2)),
+    ] {
+        let mut shard = Shard::ready();
+        shard.run(ShardCommand::Finalise { feature_level });
+        for sequence in 1..=3 {
+            shard.committed(unmap(sequence.into(), sequence * 8, 8));
+        }
+        shard.run(void(&[], 3));
+        let row = crate::shard::tables::container(&shard.state, home()).unwrap();
+        assert_eq!(row.unwrap().zeroed.map(|it| it.sequence.0), wanted);
+    }
+}
