@@ -106,10 +106,14 @@ pub(crate) async fn serve(
         Protocol::Swift(config) => hedgerow_swift::handler(node.objects(), *config),
     };
     let handler = handler.map_err(|problem| anyhow!("[{name}]: {problem}"))?;
+    let reporting = node.clone();
+    let report = move |time| {
+        reporting.update_security(|own| own.set_expiries(name, vec![(time, String::new())]));
+    };
     let config = ServerConfig {
         protocol: name,
         listen: options.listen,
-        tls: api::tls_config(env, name, options.https, credential, drop)?,
+        tls: api::tls_config(env, name, options.https, credential, report)?,
     };
     let is_plain = config.tls.is_none();
     let server = Server::start(node.client_env(), config, handler).await;

@@ -70,6 +70,7 @@ mod snapshot;
 mod snitch;
 mod status;
 mod store_load;
+mod suspended;
 mod task;
 mod tenant;
 #[cfg(feature = "testing")]

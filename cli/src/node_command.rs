@@ -107,7 +107,7 @@ async fn run_node(
     crate::production::log_erasure_kernel(&env);
     warn_of_secrets(&env, path, &file);
     let protocols = file.protocols();
-    let env = crate::kms::with_key_service(env, file.kms);
+    let env = crate::kms::with_key_service(env, file.kms.clone());
     let tls = (file.tls.map(|config| NodeTls::load(&env, config))).transpose()?;
     let env = tls.as_ref().map_or(env, NodeTls::env);
     let options = start_options(file.options, &site, tls.as_ref(), recovery);
@@ -122,6 +122,7 @@ async fn run_node(
         }
     };
     tls::report(&node, tls.as_ref(), &advertise);
+    tls::report_kmip(&node, file.kms);
     gateway::install_webhooks(&node);
     node.set_disk_metrics(file.disk_metrics);
     crate::doctor::install_inspector(&node, &name, Some((path, protocols)));

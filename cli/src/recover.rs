@@ -13,7 +13,7 @@ use crate::backup::{self, Location, S3Flags};
 use crate::client::Session;
 use crate::out::say;
 use crate::render::{self, Column, printable};
-use crate::{confirm, disk};
+use crate::{confirm, disk, suspended};
 
 /// The end of `hedgerow recover --help`.
 pub(crate) const STEPS: &str = "\
@@ -22,7 +22,8 @@ Steps:
   2. Restart every surviving node with `hedgerow node --recovery`.
   3. At one of them, run `hedgerow recover plan --lost NODE,NODE`, and then `apply` alike.
   4. Restart the survivors without --recovery, check the data, and join new nodes.
-  5. Run `hedgerow recover finish`.";
+  5. Check what `hedgerow recover suspended` lists, and run `hedgerow recover confirm --all`.
+  6. Run `hedgerow recover finish`.";
 
 /// `hedgerow recover ...`
 #[derive(Subcommand, Debug)]
@@ -39,6 +40,10 @@ pub(crate) enum RecoverCommand {
     },
     /// Show the report of the last `apply` at this node again
     Report,
+    /// List the tokens, keys and certificates that the recovery has suspended
+    Suspended,
+    /// Let a suspended token, key or certificate in again, or all of them
+    Confirm(suspended::Choice),
     /// Let the recovered cluster delete data again, and drop the former metadata
     Finish {
         /// Confirm that it cannot be undone. A terminal is asked otherwise, and a script is refused
@@ -96,6 +101,8 @@ pub(crate) fn run(
                     .await?,
                 "",
             ),
+            RecoverCommand::Suspended => return suspended::list(session).await,
+            RecoverCommand::Confirm(choice) => return suspended::confirm(session, choice).await,
             RecoverCommand::Finish { yes } => {
                 let consequence =
                     "Data that the recovered metadata does not refer to is then deleted.";

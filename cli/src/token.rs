@@ -149,11 +149,16 @@ fn table(tokens: &[Token]) -> String {
     ];
     let row = |token: &Token| {
         let expires = token.expires_at.as_deref().unwrap_or("never");
+        let state = match (token.expired, token.suspended) {
+            (true, _) => " (expired)",
+            (_, true) => " (suspended)",
+            _ => "",
+        };
         [
             token.name.clone(),
             token.role.to_string(),
             token.tenant.as_deref().unwrap_or("-").to_owned(),
-            format!("{expires}{}", if token.expired { " (expired)" } else { "" }),
+            format!("{expires}{state}"),
             token.created_by.clone(),
         ]
     };

@@ -38,6 +38,7 @@ mod schedule;
 mod snapshots;
 mod split;
 mod strict;
+mod suspended;
 mod tasks;
 mod tenancy;
 #[cfg(test)]
@@ -77,6 +78,7 @@ fn routes() -> OpenApiRouter {
         .merge(tenancy::routes())
         .merge(access::routes())
         .merge(pki::routes())
+        .merge(suspended::routes())
         .merge(kms::routes())
         .merge(backup::routes())
         .merge(backup_schedules::routes())

@@ -50,7 +50,7 @@ fn read(path: &Path) -> anyhow::Result<String> {
 }
 
 impl CertificateFiles {
-    /// The certificate with its key, and when it expires.
+    /// The certificate with its key, and when it or its chain expires.
     pub(crate) fn load(&self) -> anyhow::Result<(CertifiedKey, WallTime)> {
         let (certificate, key) = (self.certificate.display(), self.key.display());
         let chain: Result<Vec<_>, _> =
@@ -59,8 +59,11 @@ impl CertificateFiles {
         let Some(first) = chain.first() else {
             bail!("{certificate} holds no certificate in PEM form, or a damaged one");
         };
-        let expires =
-            hedgerow_pki::expiry(first).map_err(|error| anyhow!("{certificate}: {error}"))?;
+        let own = hedgerow_pki::expiry(first).map_err(|error| anyhow!("{certificate}: {error}"))?;
+        let expiries = chain
+            .iter()
+            .filter_map(|one| hedgerow_pki::expiry(one).ok());
+        let expires = expiries.fold(own, WallTime::min);
         // The parser's own errors may quote the key.
         let Ok(private) = PrivateKeyDer::from_pem_slice(read(&self.key)?.as_bytes()) else {
             bail!("{key} holds no private key in PEM form without a passphrase");

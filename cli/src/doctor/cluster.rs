@@ -160,7 +160,6 @@ fn cure(kind: AlertKind) -> &'static str {
         K::DriveHung => "see the node's kernel log; `hedgerow pool --help` replaces a drive",
         K::DriveFailing => "drain its pool and replace the drive: `hedgerow pool --help`",
         K::ClockSkew => "synchronise the nodes' clocks with NTP",
-        K::CertificateExpiring => "the node's log says why renewal fails; replace one of your own",
         K::KeyUnavailable => "bring the key service or file back; see `hedgerow kms status`",
         K::PoolFailed => "check the drive, and reopen or replace the pool: `hedgerow pool --help`",
         K::NearlyFull => "delete or trim disks and snapshots, or add a pool or a node",
@@ -201,7 +200,9 @@ fn of_alert(alert: &Alert) -> Finding {
         K::NoQuorum | K::NodeDown | K::MtuMismatch => ("reachability", true),
         K::ReplicaLagging | K::PairAddress => ("reachability", false),
         K::ClockSkew => ("clocks", true),
-        K::CertificateExpiring => ("certificates", false),
+        K::CertificateExpiring | K::CredentialExpiring | K::AccessSuspended => {
+            ("certificates", false)
+        }
         K::KeyUnavailable => ("keys", true),
         K::PoolFailed | K::DriveHung => ("file_systems", true),
         K::NearlyFull | K::DriveFailing | K::DataDirectoryFull => ("file_systems", false),
@@ -216,15 +217,12 @@ fn of_alert(alert: &Alert) -> Finding {
         }
         _ => ("data", false),
     };
-    let cure = match alert.kind {
-        K::CertificateExpiring if alert.subject.ends_with("/host_authority") => {
-            super::hosts::AUTHORITY_CURE
-        }
-        kind => cure(kind),
-    };
+    // The messages about certificates end in their cures, which hold no colon.
+    let parts = (alert.message.rsplit_once(": ")).filter(|_| check == "certificates");
+    let (message, cure) = parts.unwrap_or((alert.message.as_str(), cure(alert.kind)));
     Finding {
         is_broken: is_broken || alert.severity == Severity::Critical,
-        ..warning(check, &alert.message, cure)
+        ..warning(check, message, cure)
     }
 }
 

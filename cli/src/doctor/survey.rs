@@ -176,8 +176,6 @@ impl Survey {
         }
         self.status = Some(status);
         self.findings.extend(delivery::check(&session.client).await);
-        let hosts = super::hosts::certificates(&session.client, session.env.wall());
-        self.findings.extend(hosts.await);
         // It needs the role admin. The alerts have a key service that fails.
         if let Ok(kms) = session.client.kms_status().await {
             self.findings.extend(cluster::keys(&kms));

@@ -25,6 +25,7 @@ pub(super) fn announcement(verb: &str, key: &AccessKey) -> String {
 fn access(key: &AccessKey) -> String {
     let is_limited = !key.buckets.is_empty() || key.policy.is_some();
     String::from(match (key.read_only, is_limited) {
+        _ if key.suspended => "suspended",
         (true, _) => "read-only",
         (false, true) => "limited",
         (false, false) => "full",

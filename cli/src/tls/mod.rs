@@ -5,6 +5,7 @@
 mod client;
 mod deny_file;
 mod dialer;
+mod kmip;
 mod node;
 mod outside;
 
@@ -16,6 +17,7 @@ use hedgerow_env::{CertificateInfo, CertificateSubject, WallTime};
 use hedgerow_net::tls::Credential;
 
 pub(crate) use self::client::{credential_env, pinned_env, session_env};
+pub(crate) use self::kmip::report_kmip;
 pub(crate) use self::node::{NODE_CREDENTIAL, NodeTls, TlsConfig, check_choice, report};
 pub(crate) use self::outside::OutsideFiles;
 

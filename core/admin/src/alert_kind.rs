@@ -99,6 +99,10 @@ alert_kinds! {
     JobStalled = "job_stalled", "recovery.md#jobs-and-unreadable-data";
     /// A disk may lack writes that were acknowledged.
     WritesMissing = "writes_missing", "recovery.md#a-lost-or-corrupt-write-log";
+    /// A recovery has suspended tokens, keys or certificates, which await an admin's confirmation.
+    AccessSuspended = "access_suspended", "recovery.md#confirm-tokens-keys-and-certificates";
+    /// A token, access key or credential expires soon, or has expired.
+    CredentialExpiring = "credential_expiring", "alerts.md#an-expiring-token-key-or-credential";
     /// A member of a pair cannot move its address; critical if clients may not reach the active one.
     PairAddress = "pair_address", "clouds.md#when-the-command-fails";
     /// No node can serve a disk, share or bucket.

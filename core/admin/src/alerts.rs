@@ -13,14 +13,6 @@ use utoipa::ToSchema;
 use crate::healing::counted;
 use crate::{AdminClient, AdminError, AlertKind, ClusterStatus, Node, Pool, PoolState};
 
-const DAY_MS: u64 = 86_400_000;
-/// A node renews its certificate long before this, so the alert means that renewal fails.
-const CERTIFICATE_WARNING_DAYS: u64 = 14;
-/// Replacing the authority touches every node and every credential.
-const AUTHORITY_WARNING_DAYS: u64 = 90;
-/// An outside authority's new key needs a new certificate on each of its hosts.
-pub const HOST_AUTHORITY_WARNING_DAYS: u64 = 30;
-
 /// How urgent an alert is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -78,7 +70,8 @@ pub(crate) fn firing(status: &ClusterStatus, now: WallTime) -> Vec<Alert> {
     alerts.extend(copies(status));
     alerts.extend(crate::erasure::alerts(status));
     alerts.extend(crate::upgrade::unfinished(status));
-    alerts.extend(certificates(status, now));
+    alerts.extend(crate::expiry::alerts(status, now));
+    alerts.extend(crate::issued::alert(status));
     let is_of_schedule = |alert: &&Alert| {
         use AlertKind::{BackupFailed, BackupOverdue, SnapshotsRefused};
         matches!(alert.kind, SnapshotsRefused | BackupFailed | BackupOverdue)
@@ -188,59 +181,6 @@ fn copies(status: &ClusterStatus) -> Vec<Alert> {
         let message = format!("damaged copies await repair: {}", status.damaged);
         alerts.push(warning(AlertKind::Damaged, message));
     }
-    alerts
-}
-
-fn certificates(status: &ClusterStatus, now: WallTime) -> Vec<Alert> {
-    let expiring = |subject: &str, name: &str, expires: Option<WallTime>, days: u64| {
-        let expires = expires.filter(|time| time.0.saturating_sub(now.0) < days * DAY_MS)?;
-        let (severity, verb) = match expires > now {
-            true => (Severity::Warning, "expires"),
-            false => (Severity::Critical, "expired"),
-        };
-        let message = format!("{name} {verb} at {expires}");
-        Some(Alert::new(
-            AlertKind::CertificateExpiring,
-            severity,
-            subject,
-            message,
-        ))
-    };
-    let reports = status.nodes.iter();
-    let reports = reports.filter_map(|node| Some((&node.name, node.security.as_ref()?)));
-    let mut alerts = Vec::new();
-    for (node, report) in reports.clone() {
-        for (kind, name, expires) in [
-            ("node", "certificate", report.certificate_expires),
-            ("api", "API certificate", report.api_certificate_expires),
-            (
-                "gateway",
-                "gateway certificate",
-                report.gateway_certificate_expires(),
-            ),
-        ] {
-            let (subject, name) = (
-                format!("{node}/{kind}"),
-                format!("the {name} of node {node}"),
-            );
-            alerts.extend(expiring(&subject, &name, expires, CERTIFICATE_WARNING_DAYS));
-        }
-        alerts.extend(report.host_authority().and_then(|(expires, name)| {
-            let subject = format!("{node}/host_authority");
-            let name = format!("the authority {name} in tls.host_authorities of node {node}");
-            expiring(&subject, &name, Some(expires), HOST_AUTHORITY_WARNING_DAYS)
-        }));
-    }
-    let authority = reports
-        .filter_map(|(_, report)| report.authority_expires)
-        .min();
-    let name = "the cluster's certificate authority";
-    alerts.extend(expiring(
-        "authority",
-        name,
-        authority,
-        AUTHORITY_WARNING_DAYS,
-    ));
     alerts
 }
 

@@ -62,6 +62,7 @@ pub(crate) fn assess(
     findings.extend(unreported(pools));
     findings.extend(suspects(status));
     findings.extend(protection(status));
+    findings.extend(crate::issued::alert(status).map(|alert| (Health::Ok, alert.message)));
     findings.extend(crate::erasure::alerts(status).map(|alert| (Health::Ok, alert.message)));
     findings.extend(healing.and_then(unreported_shards));
     findings.extend(plaintext(&status.nodes));

@@ -70,7 +70,8 @@ impl HostCertificate {
     fn of(record: HostCertificateRecord, now: WallTime) -> Self {
         Self {
             serial: format!("{:032x}", record.serial),
-            state: Validity::of(record.revoked, record.expires, now),
+            state: Validity::of(record.revoked, record.expires, now)
+                .unless_suspended(&record.extensions),
             created: record.created.to_string(),
             expires: record.expires.to_string(),
             name: record.name,

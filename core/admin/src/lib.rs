@@ -24,12 +24,14 @@ mod drives;
 mod erasure;
 mod error;
 pub mod etag;
+mod expiry;
 mod failover;
 mod healing;
 mod health;
 mod history;
 mod host;
 mod host_certificates;
+mod issued;
 mod kms;
 mod last_known;
 mod lifecycle;
@@ -81,11 +83,13 @@ pub use disk::{ConnectedClient, Disk, DiskDetails, NewDisk};
 pub use drives::*;
 pub use erasure::{Coding, ErasureSetting};
 pub use error::{AdminError, ErrorCode};
+pub use expiry::EXPIRY_WARNING_DAYS;
 pub use healing::{DiskHealth, NamedDiskHealth, Progress};
 pub use health::{Health, USED_PERCENT_WARNING};
 pub use history::{History, HistorySeries, Period};
 pub use host::NodeHost;
 pub use host_certificates::*;
+pub use issued::{Suspended, SuspendedKind};
 pub use kms::{
     KeyHolders, KeyRotation, KmsNode, KmsNodeState, KmsSecrets, KmsStatus, METADATA_BACKUP,
     METADATA_KEY_SUFFIX, MasterKeyUse, RotationSpec,

@@ -78,6 +78,8 @@ pub enum Validity {
     Expired,
     /// An operator revoked it.
     Revoked,
+    /// A recovery has suspended it, until an admin confirms it.
+    Suspended,
 }
 
 impl Validity {
@@ -88,6 +90,14 @@ impl Validity {
             Self::Expired
         } else {
             Self::Valid
+        }
+    }
+
+    /// With the suspension that the `fields` of its record may state.
+    pub(crate) fn unless_suspended(self, fields: &hedgerow_protocol::Extensions) -> Self {
+        match self {
+            Self::Valid if fields.is_suspended() => Self::Suspended,
+            other => other,
         }
     }
 }
@@ -231,7 +241,8 @@ impl Credential {
                 // The authority issues no credential to a tenant.
                 Role::Viewer | Role::Tenant(_) => CredentialRole::Viewer,
             },
-            state: Validity::of(record.revoked, record.expires, now),
+            state: Validity::of(record.revoked, record.expires, now)
+                .unless_suspended(&record.extensions),
             created: record.created.to_string(),
             expires: record.expires.to_string(),
         }

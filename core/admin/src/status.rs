@@ -342,6 +342,9 @@ pub struct ClusterStatus {
     pub backups: crate::BackupSummary,
     /// Whether a recovery has not been finished, so that nothing is deleted.
     pub held: bool,
+    /// The tokens, keys and certificates that expire or are suspended, which the alerts name.
+    #[serde(skip)]
+    pub issued: Vec<hedgerow_protocol::Issued>,
 }
 
 /// The pools of every node that has not been replaced.
@@ -399,6 +402,7 @@ impl From<HealthReport> for ClusterStatus {
         let (backups, alerts) = crate::backup_schedules::summary(report.backups());
         (status.backups, status.held) = (backups, report.state.settings.settings.is_held());
         status.alerts.extend(alerts);
+        status.issued = report.issued();
         let activities = report.replication.whole_activities();
         status.activities = activities.iter().map(Into::into).collect();
         if report.unreported.is_empty() {
@@ -476,6 +480,7 @@ impl ClusterStatus {
             catching_up: Vec::new(),
             backups: crate::BackupSummary::default(),
             held: false,
+            issued: Vec::new(),
             pools,
             nodes,
             shards: shards.map(|shard| ShardSummary::new(shard, name)).collect(),

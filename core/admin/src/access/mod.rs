@@ -20,7 +20,10 @@ pub use tokens::{
 use crate::{AdminClient, AdminError};
 
 impl AdminClient {
-    async fn call_access(&self, request: AccessRequest) -> Result<AccessReply, AdminError> {
+    pub(crate) async fn call_access(
+        &self,
+        request: AccessRequest,
+    ) -> Result<AccessReply, AdminError> {
         match self.call(AdminRequest::Access(request)).await? {
             AdminReply::Access(reply) => Ok(*reply),
             other => Err(AdminError::unexpected(&other)),

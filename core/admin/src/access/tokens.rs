@@ -112,6 +112,8 @@ pub struct Token {
     pub expires_at: Option<String>,
     /// Whether that time has passed.
     pub expired: bool,
+    /// Whether a recovery has suspended it, until an admin confirms it.
+    pub suspended: bool,
     /// Its entity tag, for `If-Match`.
     pub etag: String,
 }
@@ -120,6 +122,7 @@ impl Token {
     fn of(view: TokenView, expired: bool) -> Self {
         Self {
             etag: crate::etag::token(&view),
+            suspended: !expired && view.extensions.is_suspended(),
             name: view.name,
             role: view.role.into(),
             tenant: view.tenant,

@@ -144,6 +144,8 @@ pub struct AccessKey {
     pub subjects: Vec<String>,
     /// The `RoleArn` of `AssumeRoleWithWebIdentity`; `null` without an issuer.
     pub role_arn: Option<String>,
+    /// Whether a recovery has suspended it, until an admin confirms it.
+    pub suspended: bool,
     /// Its entity tag, for `If-Match`.
     pub etag: String,
 }
@@ -162,6 +164,7 @@ impl From<AccessKeyView> for AccessKey {
         let (issuer, subjects) = trust.unzip();
         Self {
             etag: crate::etag::access_key(&view),
+            suspended: view.extensions.is_suspended(),
             buckets: limits.scopes,
             policy: limits.policy,
             expires: limits.expires.map(|time| time.to_string()),

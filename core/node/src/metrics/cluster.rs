@@ -41,6 +41,7 @@ pub(super) fn status(
         erasure(page, status);
         activities(page, status);
         backups(page, &status.backups);
+        issued(page, status);
         alerts(page, status, mirrors, now);
     }
 }
@@ -219,6 +220,29 @@ fn backups(page: &mut Exposition, backups: &BackupSummary) {
     let help = "The age of the oldest among their last good backups; 0 without any.";
     let age = backups.oldest_age_seconds.unwrap_or(0);
     page.gauge("hedgerow_cluster_backup_age_seconds", help, &[], age);
+}
+
+fn issued(page: &mut Exposition, status: &ClusterStatus) {
+    for (one, expires) in status.issued_expiries() {
+        let name = "hedgerow_cluster_credential_expiry_timestamp_seconds";
+        let help =
+            "When a token, access key, credential or host certificate expires, in Unix time.";
+        let tenant = ("tenant", one.tenant.as_deref().unwrap_or_default());
+        let labels = [
+            ("kind", one.kind.name()),
+            ("name", one.name.as_str()),
+            tenant,
+        ];
+        page.gauge(name, help, &labels, expires.0 / 1000);
+    }
+    let help = "Tokens, access keys, credentials and host certificates that a recovery suspended.";
+    let suspended = status.issued.iter().filter(|one| one.is_suspended).count();
+    page.gauge(
+        "hedgerow_cluster_suspended_credentials",
+        help,
+        &[],
+        suspended,
+    );
 }
 
 fn activities(page: &mut Exposition, status: &ClusterStatus) {

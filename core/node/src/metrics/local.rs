@@ -39,18 +39,12 @@ pub(super) fn clock(page: &mut Exposition, node: &str, env: &Env) {
 }
 
 pub(super) fn certificates(page: &mut Exposition, node: &str, security: &SecurityReport) {
-    for (certificate, expires) in [
-        ("node", security.certificate_expires),
-        ("authority", security.authority_expires),
-        ("api", security.api_certificate_expires),
-        ("gateway", security.gateway_certificate_expires()),
-        ("host_authority", security.host_authority().map(|it| it.0)),
-    ] {
-        let Some(expires) = expires else { continue };
+    for expiry in security.expiries() {
         let name = "hedgerow_certificate_expiry_timestamp_seconds";
         let help = "When a certificate that this node uses expires, in Unix time.";
-        let labels = [("node", node), ("certificate", certificate)];
-        page.gauge(name, help, &labels, expires.0 / 1000);
+        let mut labels = vec![("node", node), ("certificate", expiry.kind.as_str())];
+        labels.extend((!expiry.name.is_empty()).then_some(("name", expiry.name.as_str())));
+        page.gauge(name, help, &labels, expiry.expires.0 / 1000);
     }
 }
 

@@ -27,7 +27,8 @@ def collect(server: Server) -> Json:
         "authority.pem": read(files.DATA / "tls/authority.pem"),
         "master.keys": read(files.KEY_FILE),
     }
-    valid = [one["name"] for one in server.ask("token", "list")["tokens"] if not one["expired"]]
+    tokens = server.ask("token", "list")["tokens"]
+    valid = [one["name"] for one in tokens if not one["expired"] and not one.get("suspended")]
     if server.params["rest_token_name"] not in valid:
         name = f"ansible-{uuid.uuid4().hex[:8]}"
         token = server.ask("token", "create", name, "--role", "admin")

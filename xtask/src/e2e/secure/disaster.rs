@@ -44,6 +44,11 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
         step("the runbook recovers the cluster", || recover(servers))?;
         step("the survivor alone serves all data", || {
             servers.run(1, "hedgerow disk admit db --all")?;
+            let listing = format!("{RCLONE} --retries 1 ls :s3:photos");
+            servers.refused(1, &listing, "hedgerow recover confirm access-key")?;
+            servers.follow("Confirm tokens, keys and certificates", 1)?;
+            // A gateway caches a key for a second.
+            servers.run(1, "sleep 2")?;
             compare(servers)
         })?;
         step("a lost node that returns stops", || {
