@@ -23,6 +23,10 @@ use crate::{process, progress, render};
 
 /// Zeros that are written to a device or a pipe between two updates of the progress.
 const FILL_BYTES: u64 = 64 << 20;
+/// The endings of names that promise a virtual disk, an archive or a compressed file.
+const OTHER_FORMATS: &str = "qcow qcow2 qcow2c qed vmdk vhd vhdx avhd avhdx vpc vdi hdd hds dmg \
+    vma xva ova ovf box tar zip 7z rar gz gzip tgz bz2 tbz tbz2 xz txz lzma lz lz4 lzo zst zstd \
+    tzst";
 
 /// `hedgerow disk export`
 #[derive(Args, Debug)]
@@ -30,11 +34,14 @@ pub(crate) struct ExportDisk {
     /// The disk as it is now, or one of its snapshots
     #[arg(value_name = "NAME[@SNAPSHOT]")]
     source: Source,
-    /// The file to create, a block device, or `-` for standard output
+    /// Where the raw image goes: the file to create, a block device, or `-` for standard output
     file: PathBuf,
     /// Overwrite the file or the block device
     #[arg(long)]
     force: bool,
+    /// Write a raw image even if the file's name ends like another format, such as .qcow2 or .gz
+    #[arg(long)]
+    raw: bool,
     /// Write zeros for data that is lost or corrupt beyond repair, instead of failing
     #[arg(long)]
     skip_lost: bool,
@@ -48,6 +55,7 @@ pub(super) async fn run(session: &Session, options: ExportDisk) -> anyhow::Resul
         },
         path,
     ) = (&options.source, options.file.as_path());
+    check_name(path, options.raw)?;
     let found = super::find(session, disk).await?;
     let what = "exported as an image";
     session.client.refuse_bucket(&found, what).await?;
@@ -103,6 +111,19 @@ pub(super) async fn run(session: &Session, options: ExportDisk) -> anyhow::Resul
         true => say!("{summary}"),
         false => eprintln!("{summary}"),
     }
+    Ok(())
+}
+
+/// Refuses a name that promises another format than the raw image, unless that `is_meant`.
+fn check_name(path: &Path, is_meant: bool) -> anyhow::Result<()> {
+    let ending = path.extension().unwrap_or_default().to_string_lossy();
+    let is_other = (OTHER_FORMATS.split(' ')).any(|other| other.eq_ignore_ascii_case(&ending));
+    anyhow::ensure!(
+        is_meant || !is_other,
+        "an export is a raw image, not a .{ending} file: export to a .raw file, and convert or \
+         compress that. --raw writes the raw image to {} anyway",
+        path.display()
+    );
     Ok(())
 }
 
@@ -221,5 +242,30 @@ async fn delete_temporary(session: &Session, snapshot: &Snapshot) {
         );
         let warning = format!("the temporary snapshot {label} may stay until {expiry}: {error}");
         eprintln!("{}", render::warnings(&[warning]).trim_start());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_that_promises_another_format_needs_raw() {
+        for name in ["out.qcow2", "vm/OUT.VMDK", "db.raw.zst", "db.tar", "db.ova"] {
+            let refusal = check_name(Path::new(name), false).unwrap_err();
+            assert!(refusal.to_string().contains("--raw"), "{refusal}");
+            check_name(Path::new(name), true).unwrap();
+        }
+        for name in [
+            "db.raw",
+            "db.img",
+            "db",
+            "-",
+            "/dev/sdb",
+            "a.qcow2/db",
+            "db.qcow2.raw",
+        ] {
+            check_name(Path::new(name), false).unwrap();
+        }
     }
 }

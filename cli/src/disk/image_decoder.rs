@@ -3,6 +3,7 @@
 //! Invariants: each result is a sparse temporary file without a name, so nothing is left behind; a
 //! program gets no path but those of our open files; decoding stops at the [`ImageLimits`].
 
+mod checksum;
 mod descriptor;
 mod download;
 mod input;
@@ -117,7 +118,11 @@ impl Decoder {
         is_raw: bool,
     ) -> anyhow::Result<(File, Vec<&'static str>)> {
         let (file, directory) = match Input::open(argument)? {
-            Input::File(file, directory) => (file, Some(directory)),
+            Input::File(file, directory) => {
+                let name = argument.file_name().unwrap_or_default().to_string_lossy();
+                self.check_beside(&file, directory, &name)?;
+                (file, Some(directory))
+            }
             Input::Url(url) => (self.download(url)?, None),
             Input::Pipe(pipe) => {
                 let file = self.temporary()?;

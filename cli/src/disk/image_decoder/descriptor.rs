@@ -46,6 +46,7 @@ impl Decoder {
         // Every extent is checked before the first is copied.
         for extent in &extents {
             let file = extent.open(directory)?;
+            self.check_beside(&file, directory, extent.name)?;
             if extents.len() == 1 && file.metadata()?.len() == size_bytes {
                 return Ok(file);
             }

@@ -10,6 +10,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::ensure;
 
+use super::checksum::Checksum;
 use super::{Decoder, fill, path_of, progress_line};
 
 /// A server that is silent for this many seconds counts as gone.
@@ -20,6 +21,7 @@ const HEADERS_BYTES_MAX: usize = 1 << 20;
 impl Decoder {
     pub(super) fn download(&self, url: &str) -> anyhow::Result<File> {
         let (image, headers) = (self.temporary()?, self.temporary()?);
+        let mut checksum = None;
         self.show("connecting to the server".into());
         self.run(&mut curl(url, &headers), |body| {
             let (mut body, mut text) = (BufReader::new(body), Vec::new());
@@ -28,11 +30,19 @@ impl Decoder {
                 return Ok(());
             }
             fill(&mut &headers, &mut text, HEADERS_BYTES_MAX)?;
-            let size_bytes = announced_bytes(&String::from_utf8_lossy(&text))?;
+            let text = String::from_utf8_lossy(&text);
+            let size_bytes = announced_bytes(&text)?;
+            checksum = Checksum::of_response(last_response(&text));
             self.limits.check_size(size_bytes.unwrap_or(0))?;
             let line = |done_bytes| progress_line("downloading", done_bytes, size_bytes);
             self.append(body, &image, line).map(drop)
         })?;
+        if let Some(expected) = checksum {
+            ensure!(
+                self.has_checksum(&image, 0..image.metadata()?.len(), &expected)?,
+                "the download does not have the checksum that the server has sent: try again"
+            );
+        }
         Ok(image)
     }
 }
@@ -53,10 +63,15 @@ fn curl(url: &str, headers: &File) -> Command {
     command
 }
 
+/// The last of the responses in `headers`, from after the `HTTP/` of its status line.
+fn last_response(headers: &str) -> &str {
+    let start = format!("\n{}", headers.to_ascii_lowercase()).rfind("\nhttp/");
+    &headers[start.map_or(0, |start| start + "http/".len())..]
+}
+
 /// The length of the last response in `headers`. `None` if its framing marks its end instead.
 fn announced_bytes(headers: &str) -> anyhow::Result<Option<u64>> {
-    let headers = format!("\n{}", headers.to_ascii_lowercase());
-    let last = headers.rsplit("\nhttp/").next().unwrap_or_default();
+    let last = last_response(headers).to_ascii_lowercase();
     let status = last.split_whitespace().nth(1).unwrap_or_default();
     ensure!(status == "200", "the server answered with status {status}");
     let field = |name: &str| last.lines().find_map(|line| line.strip_prefix(name));

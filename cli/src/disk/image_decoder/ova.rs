@@ -1,13 +1,14 @@
 //! Copies the one disk out of an OVA: a tar archive with an OVF descriptor (DMTF DSP0243).
 //!
 //! Invariant: a member's name is never used as a path, and a link is never followed.
-//! Does not: read the OVF descriptor, or verify the manifest's checksums.
+//! Does not: read the OVF descriptor, or verify the manifest's signature.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 
 use anyhow::{Context as _, bail, ensure};
 
+use super::checksum::{MANIFEST_BYTES_MAX, base_name, is_manifest, manifest_line};
 use super::{CUT, Decoder, FORCE, progress_line};
 use crate::disk::image_format::UNPACK;
 
@@ -54,11 +55,54 @@ impl Decoder {
             ensure!(is_whole, "{CUT}: it ends within {:?}", member.name);
         }
         let (disk, image) = (only_disk(&members)?, self.temporary()?);
+        for manifest in members.iter().filter(|it| is_manifest(&it.name)) {
+            self.check_members(archive, manifest, &members, disk)?;
+        }
         archive.seek(SeekFrom::Start(disk.offset_bytes))?;
         let line = |done_bytes| progress_line("unpacking", done_bytes, Some(disk.size_bytes));
         let copied_bytes = self.append(archive.take(disk.size_bytes), &image, line)?;
         ensure!(copied_bytes == disk.size_bytes, "the file has shrunk");
         Ok(image)
+    }
+
+    /// Checks each of the `members` that `manifest` lists. The `disk` must be among them.
+    fn check_members(
+        &self,
+        mut archive: &File,
+        manifest: &Member,
+        members: &[Member],
+        disk: &Member,
+    ) -> anyhow::Result<()> {
+        let is_readable = manifest.is_plain && manifest.size_bytes <= MANIFEST_BYTES_MAX;
+        ensure!(is_readable, "its manifest is not a small, plain file");
+        let mut text = Vec::new();
+        archive.seek(SeekFrom::Start(manifest.offset_bytes))?;
+        archive.take(manifest.size_bytes).read_to_end(&mut text)?;
+        let text = crate::snitch::text::decode(&text);
+        let lines = text.lines().filter(|line| !line.trim().is_empty());
+        let listed = lines
+            .map(manifest_line)
+            .collect::<anyhow::Result<Vec<_>>>()?;
+        ensure!(
+            listed
+                .iter()
+                .any(|(name, _)| *name == base_name(&disk.name)),
+            "its manifest has no checksum for {:?}. If you trust that disk, unpack it with `tar \
+             -xf`, and import it",
+            disk.name
+        );
+        for member in members {
+            let range = member.offset_bytes..member.offset_bytes.saturating_add(member.size_bytes);
+            let own = listed.iter().filter(|it| it.0 == base_name(&member.name));
+            for (name, expected) in own {
+                ensure!(
+                    self.has_checksum(archive, range.clone(), expected)?,
+                    "{name:?} does not have the checksum in the OVA's manifest: the OVA is damaged \
+                     or was changed, so fetch it again"
+                );
+            }
+        }
+        Ok(())
     }
 }
 

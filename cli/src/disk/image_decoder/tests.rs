@@ -98,7 +98,10 @@ fn a_pipe_is_decoded_like_a_file_up_to_the_size_limit() {
 #[test]
 fn an_ova_must_hold_exactly_one_whole_disk() {
     let folder = Folder::new(1);
-    let ova = archive(&["a.img.ovf", "a.img", "._a.img", "a.mf", "b.iso"], b"data");
+    let ova = archive(
+        &["a.img.ovf", "a.img", "._a.img", "._a.mf", "b.iso"],
+        b"data",
+    );
     assert_eq!(folder.file(&ova).unwrap(), b"data");
     assert_eq!(folder.pipe(&ova, false).unwrap(), b"data");
     refused(folder.file(&ova[..3 * 512 + 2]), "cut short");
@@ -171,4 +174,79 @@ fn an_edited_descriptor_is_not_taken_for_a_raw_image() {
     for saved in [text.as_bytes(), &text.as_bytes()[3..], &wide] {
         assert_eq!(folder.file(saved).unwrap(), [7; 512]);
     }
+}
+
+/// Of the bytes `data`.
+const SHA1: &str = "a17c9aaa61e80a1bf71d0d850af4e5baa9800bbd";
+const SHA256: &str = "3a6eb0790f39ac87c94f3856b2dd2c5d110e6811602261a9a923d3bb23adc8b7";
+
+/// An OVA whose manifest comes last.
+fn ova(descriptor: &[u8], disk: &[u8], manifest: &str) -> Vec<u8> {
+    let mut builder = tar::Builder::new(Vec::new());
+    let manifest = manifest.as_bytes();
+    for (name, data) in [
+        ("a.ovf", descriptor),
+        ("a (1).img", disk),
+        ("a.mf", manifest),
+    ] {
+        let mut header = tar::Header::new_ustar();
+        header.set_size(data.len() as u64);
+        builder.append_data(&mut header, name, data).unwrap();
+    }
+    builder.into_inner().unwrap()
+}
+
+#[test]
+fn an_ova_must_have_the_checksums_of_its_manifest() {
+    let folder = Folder::new(5);
+    let manifest = format!("SHA1(a.ovf)= {SHA1}\r\n\r\nSHA2-256 (a (1).img) = {SHA256}\r\n");
+    let good = ova(b"data", b"data", &manifest);
+    assert_eq!(folder.file(&good).unwrap(), b"data");
+    let rotten = ova(b"data", b"dato", &manifest);
+    refused(folder.file(&rotten), "img\" does not have the checksum");
+    refused(folder.pipe(&rotten, false), "does not have the checksum");
+    let edited = ova(b"edited", b"data", &manifest);
+    refused(folder.file(&edited), "ovf\" does not have the checksum");
+    for (manifest, cause) in [
+        (format!("SHA1(a.ovf)= {SHA1}"), "has no checksum for"),
+        (format!("SHA256(a (1).img)= {SHA1}"), "not a checksum"),
+        (format!("BLAKE3(a (1).img)= {SHA256}"), "not a checksum"),
+    ] {
+        refused(folder.file(&ova(b"data", b"data", &manifest)), cause);
+    }
+}
+
+#[test]
+fn an_unpacked_image_must_have_the_checksum_of_a_manifest_beside_it() {
+    let folder = Folder::new(6);
+    let manifest = format!("SHA256(image)= {SHA256}\nSHA1(flat.vmdk)= {SHA1}\n");
+    folder.write("vm/a.mf", manifest.as_bytes());
+    assert_eq!(folder.file(b"data").unwrap(), b"data");
+    refused(folder.file(b"dato"), "does not have the checksum");
+    let unlisted = folder.write("vm/other", b"dato");
+    assert_eq!(folder.read(&unlisted, false).unwrap(), b"dato");
+    folder.write("vm/flat.vmdk", &[1; 512]);
+    let joined = folder.write("vm/a.vmdk", &descriptor("RW 1 FLAT \"flat.vmdk\" 0"));
+    refused(folder.read(&joined, false), "does not have the checksum");
+}
+
+#[test]
+fn each_header_with_a_checksum_tells_a_changed_download() {
+    let folder = Folder::new(7);
+    let open = |name, data| File::open(folder.write(name, data)).unwrap();
+    let (good, bad) = (open("good", b"data"), open("bad", b"dato"));
+    let md5 = "jXd/OF09/siBXSD3SWAm3A==";
+    for header in [
+        format!("Content-MD5: {md5}"),
+        format!("x-goog-hash: crc32c=AAAAAA==, md5={md5}"),
+        format!("X-Checksum-Sha256: {SHA256}"),
+        "Digest: SHA=oXyaqmHoChv3HQ2FCvTluqmAC70=".into(),
+        "Repr-Digest: sha-256=:Om6weQ85rIfJTzhWst0sXREOaBFgImGpqSPTuyOtyLc=:".into(),
+    ] {
+        let expected = checksum::Checksum::of_response(&format!("{header}\r\n")).unwrap();
+        let matches = |file| folder.decoder.has_checksum(file, 0..4, &expected).unwrap();
+        assert!(matches(&good) && !matches(&bad), "{header}");
+    }
+    let transcoded = format!("x-goog-hash: md5={md5}\r\nx-goog-stored-content-encoding: gzip\r\n");
+    assert_eq!(checksum::Checksum::of_response(&transcoded), None);
 }
