@@ -63,6 +63,7 @@ pub(crate) fn assess(
     findings.extend(suspects(status));
     findings.extend(protection(status));
     findings.extend(crate::issued::alert(status).map(|alert| (Health::Ok, alert.message)));
+    findings.extend(healing.into_iter().flat_map(unfinished));
     findings.extend(crate::erasure::alerts(status).map(|alert| (Health::Ok, alert.message)));
     findings.extend(healing.and_then(unreported_shards));
     findings.extend(plaintext(&status.nodes));
@@ -267,6 +268,12 @@ fn protection(status: &ClusterStatus) -> Vec<Finding> {
         })
         .map(|alert| (Health::Ok, alert.message.clone()));
     held.into_iter().chain(backups).collect()
+}
+
+/// Imports and restores that are running or were interrupted. No data is at risk.
+fn unfinished(report: &HealthReport) -> Vec<Finding> {
+    let finding = |name: &String| (Health::Ok, hedgerow_protocol::unfinished_advice(name));
+    report.unfinished_disks().iter().map(finding).collect()
 }
 
 fn suspects(status: &ClusterStatus) -> Vec<Finding> {

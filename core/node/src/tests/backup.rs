@@ -2,12 +2,12 @@
 
 use hedgerow_admin::{AdminClient, BackupSchedule, ErrorCode, RoleName, TaskState};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, BackupAction, BackupJob, BackupOutcome, BackupRequest,
-    BackupScheduleReply, BackupSubject, Principal, S3Access, S3Secret, TaskPhase,
+    AdminReply, AdminRequest, BackupAction, BackupFaultKind, BackupJob, BackupOutcome,
+    BackupRequest, BackupScheduleReply, BackupSubject, Principal, S3Access, S3Secret, TaskPhase,
 };
 
 use super::access::{audited, log_in};
-use super::cluster::{A_WHILE, Cluster};
+use super::cluster::{A_WHILE, Cluster, Machine};
 
 #[tokio::test(start_paused = true)]
 async fn only_the_node_itself_gets_a_targets_secret_and_reports_on_its_jobs() {
@@ -240,4 +240,73 @@ async fn a_schedule_keeps_its_mark_until_it_is_removed_and_a_preview_names_the_r
     assert_eq!(set(Some(&schedule)).await, first);
     assert_eq!(set(None).await, inherited.mark);
     assert_ne!(set(Some(&schedule)).await, first);
+}
+
+/// Runs the job that is due, which makes the backup `id`.
+async fn back_up(node: &Machine, id: &str) -> BackupJob {
+    let admin = node.admin();
+    let job = lease(&admin).await.expect("the job is due");
+    let (good, error) = (Some((id.into(), node.node.env().wall())), None);
+    let report = admin.report_backup(&job, BackupOutcome::Ended { good, error });
+    report.await.unwrap();
+    job
+}
+
+/// The state of the schedule of `db`, its last good backup, and whether it has an alert.
+async fn verdict(admin: &AdminClient) -> (&'static str, Option<String>, bool) {
+    let listing = admin.with_retries(|| admin.scheduled_backups(Some("db")));
+    let shown = listing.await.unwrap().remove(0);
+    let alerts = admin.alerts().await.unwrap();
+    let has_alert = alerts.iter().any(|it| it.id == "backup_failed:db");
+    (shown.state.unwrap(), shown.last_good, has_alert)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_fails_until_its_damaged_backup_is_replaced_also_across_a_restart() {
+    let (cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    schedule_by_class(&n1.admin()).await;
+    let job = back_up(&n1, "first").await;
+    let damage = || Some((BackupFaultKind::Damaged, "first is damaged".to_owned()));
+    let admin = n1.admin();
+    (admin.report_backup_check(&job, "first", damage()).await).unwrap();
+    assert_eq!(verdict(&admin).await, ("failed", None, true));
+
+    drop(admin);
+    let n1 = cluster.restart(1, n1).await;
+    cluster.env.sleep(2 * A_WHILE).await;
+    let admin = n1.admin();
+    assert_eq!(verdict(&admin).await, ("failed", None, true));
+    back_up(&n1, "second").await;
+    (admin.report_backup_check(&job, "first", damage()).await).unwrap();
+    assert_eq!(verdict(&admin).await, ("ok", Some("second".into()), false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_node_watches_the_targets_and_an_absent_target_fails_its_schedules_until_it_is_back() {
+    let (_cluster, [n1, n2, n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    schedule_by_class(&admin).await;
+    let job = back_up(&n1, "first").await;
+    let mut watched = 0;
+    for node in [&n1, &n2, &n3] {
+        watched += node.admin().backups_to_check(None).await.unwrap().len();
+        let at_target = node.admin().backups_to_check(Some("far")).await;
+        assert_eq!(at_target.unwrap().len(), 1);
+    }
+    assert_eq!(watched, 1);
+
+    let absent = || Some((BackupFaultKind::Unreachable, "no repository".to_owned()));
+    let stranger = log_in(&n1, "ana", RoleName::Admin).await;
+    let forged = stranger.report_backup_check(&job, "first", absent()).await;
+    assert_eq!(forged.unwrap_err().code, ErrorCode::Forbidden);
+    (admin.report_backup_check(&job, "first", absent()).await).unwrap();
+    assert_eq!(
+        verdict(&admin).await,
+        ("failed", Some("first".into()), true)
+    );
+    (admin.report_backup_check(&job, "first", None).await).unwrap();
+    assert_eq!(verdict(&admin).await, ("ok", Some("first".into()), false));
+
+    admin.report_repository("far").await.unwrap();
+    assert!(admin.backup_target("far").await.unwrap().has_repository);
 }

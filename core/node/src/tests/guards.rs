@@ -1,7 +1,7 @@
 //! What refuses or warns at a resize or a deletion does so on the other ways to the same effect.
 //! `mirror_settings` has those of mirrors.
 
-use hedgerow_admin::{AdminClient, AdminError, Disk, ErrorCode, INCOMPLETE_PREFIX, Snapshot};
+use hedgerow_admin::{AdminClient, AdminError, Disk, ErrorCode, Snapshot};
 use serde_json::{Value, json};
 
 use super::bucket_management::{code, form};
@@ -58,34 +58,6 @@ async fn a_revert_that_shrinks_is_warned_of_and_refused_for_raw_device_mapping()
     assert!(warnings[0].contains("shrinks it"), "{warnings:?}");
     let reverted = admin.revert_to(&small, None).await.unwrap();
     assert_eq!(reverted.disk.size_bytes, MIB);
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_mark_of_an_unfinished_import_survives_clones_and_reverts() {
-    let mut world = Cluster::large();
-    let machine = start(&mut world, 1, 1).await;
-    let admin = machine.admin();
-    let spec = form(json!({"name": "db", "size_bytes": MIB, "class": "bronze"}));
-    let new = admin.create_incomplete_disk(spec, "import").await.unwrap();
-    let is_marked = async |spec: Value| {
-        let clone = admin.clone_disk("db", form(spec), None).await.unwrap();
-        let is_marked = clone.disk.description.starts_with(INCOMPLETE_PREFIX);
-        let is_warned = clone.warnings.iter().any(|it| it.contains("may lack data"));
-        assert_eq!(is_marked, is_warned, "{clone:?}");
-        is_marked
-    };
-    assert!(is_marked(json!({"name": "live", "description": "mine"})).await);
-    let half = snapshot(&admin, "db", "half").await;
-
-    // Nobody would see a warning about the hold.
-    admin.set_hold(&half, "audit", true).await.unwrap();
-    let kept = admin.abandon_disk(&new).await.unwrap_err();
-    assert!(kept.message.contains("held by audit"), "{kept}");
-
-    admin.complete_disk(&new).await.unwrap();
-    assert!(is_marked(json!({"name": "early", "snapshot": "half"})).await);
-    assert!(!is_marked(json!({"name": "whole"})).await);
-    assert_eq!(code(admin.revert_to(&half, None).await), ErrorCode::Invalid);
 }
 
 #[tokio::test(start_paused = true)]

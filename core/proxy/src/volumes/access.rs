@@ -23,6 +23,8 @@ pub(super) enum Unserved {
     Standby,
     #[error("another node demands CHAP for it, and this node has no iscsi.chap_secret")]
     NoChap,
+    #[error("its import or restore has not finished")]
+    Unfinished,
 }
 
 /// The rules under which this node serves a disk, and the disk's tenant.

@@ -362,6 +362,9 @@ impl Volumes {
                 let with_chap = || portals.map(|all| Arc::new(all.with_chap()));
                 portals = portals_with_chap.get_or_init(with_chap).clone();
             }
+            if is_strict && hedgerow_protocol::is_unfinished(&entry.record.description) {
+                access = Err(access::Unserved::Unfinished);
+            }
             self.log_change(&name, known.as_deref(), &access);
             let volume = known.unwrap_or_else(|| {
                 let (proxy, reporter) = (self.0.proxy.clone(), Arc::clone(&self.0.reporter));

@@ -1,7 +1,7 @@
 //! Names the clients of a volume that feature level 25 would refuse, and why.
 
 use hedgerow_ports::Peer;
-use hedgerow_protocol::RefusedHost;
+use hedgerow_protocol::{INCOMPLETE_PREFIX, RefusedHost, is_unfinished};
 
 use super::volume::Volume;
 
@@ -20,7 +20,7 @@ impl Volume {
     /// Its clients of `protocol`, also those that are reconnecting after a restart of this node.
     /// `has_chap`: this node has `iscsi.chap_secret`.
     pub(super) fn refused_hosts(&self, protocol: &str, has_chap: bool) -> Vec<RefusedHost> {
-        let reason = self.chap_refusal(protocol, has_chap);
+        let reason = (self.unfinished_refusal()).or_else(|| self.chap_refusal(protocol, has_chap));
         let Some(reason) = reason.or_else(|| self.reservation_refusal(protocol)) else {
             return Vec::new();
         };
@@ -33,6 +33,15 @@ impl Volume {
             reason: reason.clone(),
         };
         clients.into_iter().map(refused).collect()
+    }
+
+    fn unfinished_refusal(&self) -> Option<String> {
+        is_unfinished(&self.record().description).then(|| {
+            format!(
+                "the disk's description begins with {INCOMPLETE_PREFIX}, the mark of an unfinished \
+                 import or restore: if it has all of its data, give it another description"
+            )
+        })
     }
 
     fn chap_refusal(&self, protocol: &str, has_chap: bool) -> Option<String> {

@@ -12,10 +12,12 @@ use hedgerow_pages::root::check_policy_change;
 use hedgerow_protocol::{
     AdminReply, DiskEntry, LEVEL_HEALING, LEVEL_SOLE_HOLDER, PlacementRule, PolicyChange,
     RefusalKind, RootCommand, RootRefusal, SetPolicy, Topology, check_data_centre_names,
+    is_unfinished, unfinished_advice,
 };
 
 use super::{Disks, erasure};
 use crate::admin::cluster::GROUP_TIMEOUT;
+use crate::admin::lookup::refuse_new_mark;
 use crate::admin::nodes::stop_warning;
 use crate::control::AdminError;
 
@@ -27,6 +29,7 @@ impl Disks {
     ) -> Result<AdminReply, AdminError> {
         check_policy_change(&request.change)?;
         let entry = self.lookup.entry_for(owner, request.disk).await?;
+        refuse_new_mark(&entry.record, request.change.description.as_deref())?;
         (self.mark_protection(owner, &entry, &mut request.change)).await?;
         self.check_room_for_change(&entry, &request.change).await?;
         self.check_clustering(&entry, &request.change).await?;
@@ -80,13 +83,15 @@ impl Disks {
     }
 }
 
-/// What an operator should know of the nodes that can hold the disk.
+/// What an operator should know of where and whether the disk can be used.
 pub(super) fn warnings(entry: &DiskEntry, topology: &Arc<Topology>) -> Vec<String> {
+    let record = &entry.record;
     let sites = data_centres_warning(entry, topology).into_iter();
     sites
         .chain(stop_warning(entry, topology))
         .chain(erasure::erasure_warning(entry, topology))
         .chain(nvme_warning(entry))
+        .chain(is_unfinished(&record.description).then(|| unfinished_advice(&record.name)))
         .collect()
 }
 

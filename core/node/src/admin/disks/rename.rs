@@ -2,14 +2,13 @@
 //!
 //! Invariant: a disk is renamed only while no host is known to use it, since hosts reconnect by name.
 
-use hedgerow_admin::INCOMPLETE_PREFIX;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    AdminReply, BackupJobRecord, DiskEntry, LEVEL_OPERATIONS, RecordTable, RefusalKind, RootCommand,
+    AdminReply, BackupJobRecord, DiskEntry, LEVEL_OPERATIONS, RecordTable, RootCommand,
 };
 
 use super::Disks;
-use crate::admin::lookup::schedule_key;
+use crate::admin::lookup::{refuse_unfinished, schedule_key};
 use crate::control::AdminError;
 
 impl Disks {
@@ -77,10 +76,7 @@ impl Disks {
     /// Refuses a disk that a host or an import uses, and has an idle holder release it.
     async fn await_unused(&self, entry: &DiskEntry) -> Result<(), AdminError> {
         let record = &entry.record;
-        if record.description.starts_with(INCOMPLETE_PREFIX) {
-            let text = format!("the import or restore of {} has not finished", record.name);
-            return Err(AdminError::Refused(RefusalKind::IN_USE, text));
-        }
+        refuse_unfinished(record, None)?;
         if entry.options.is_share() {
             self.holders.refuse_clients(record, "renamed").await?;
             return self.holders.released_share(record.disk).await.map(drop);

@@ -100,6 +100,7 @@ impl Disks {
             return Err(changed_meanwhile("disk"));
         }
         shares::check_share_edit(&entry, edit)?;
+        crate::admin::lookup::refuse_new_mark(&entry.record, edit.description.as_deref())?;
         if entry.options.is_bucket() {
             check_no_access_rules(name, edit)?;
         }

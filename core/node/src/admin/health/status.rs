@@ -155,6 +155,7 @@ impl Health {
                 .await?;
             self.add_refused_schedules(&disks, &mut health).await?;
             health.set_issued(self.access.issued().await?);
+            health.set_unfinished_disks(unfinished(&disks));
             if health.cluster.feature_level >= LEVEL_RECOVERY {
                 let jobs = self.backups.scheduled_backups().await?.jobs;
                 health.set_backups(&BackupHealth::of(&jobs, self.backups.backup_time()));
@@ -203,6 +204,13 @@ impl Health {
         }
         Ok(())
     }
+}
+
+/// The names of the disks whose import or restore has not finished.
+fn unfinished(disks: &[DiskRecord]) -> impl Iterator<Item = &str> {
+    let ready = (disks.iter()).filter(|it| it.state == hedgerow_protocol::DiskState::Ready);
+    let marked = ready.filter(|it| hedgerow_protocol::is_unfinished(&it.description));
+    marked.map(|it| it.name.as_str())
 }
 
 /// The bytes on flash, in all copies, of the tiered disks that have enough nodes with HDD pools.

@@ -12,6 +12,7 @@ mod shares;
 mod snapshots;
 mod tenants;
 mod trash;
+mod unfinished;
 
 use std::sync::Arc;
 
@@ -23,6 +24,7 @@ pub(super) use self::disks::{BACKUP_SCHEDULES, no_such_disk, owns, refuse_standb
 pub(super) use self::shares::{not_for_shares, shown_disk_size};
 pub(super) use self::snapshots::no_such_snapshot;
 pub(super) use self::tenants::{as_invalid, no_such_tenant};
+pub(super) use self::unfinished::{refuse_new_mark, refuse_unfinished};
 use crate::admin::cluster::ClusterClient;
 
 /// Finds what the root records, by name or id.

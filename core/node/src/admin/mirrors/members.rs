@@ -3,13 +3,12 @@
 //! Invariants: a new standby admits no host and is not attached; its owner and policy are chosen in
 //! this cluster, except for what the layout of its data or its secrecy depends on.
 
-use hedgerow_admin::INCOMPLETE_PREFIX;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     BucketShape, CHUNK_BYTES, DiskEdit, DiskEntry, Edit, Encryption, Extensions, MemberKind,
     MemberShape, NewDisk, NodeState, PeerRecord, Policy, ReadSource, RefusalKind, ShareShape,
     ShareTotals, TAG_BUCKET_TOTALS, TAG_MEMBER_CONTAINER, TAG_MEMBER_DEDUPLICATES, TAG_SHARE_EPOCH,
-    TAG_SHARE_TOTALS, TAG_STAMP_BOUND, decode,
+    TAG_SHARE_TOTALS, TAG_STAMP_BOUND, decode, is_unfinished,
 };
 
 use super::{Mirrors, settings};
@@ -24,7 +23,7 @@ impl Mirrors {
         let is_restoring = options.share().is_some_and(|shape| shape.is_restoring);
         let reason = if options.is_read_only() {
             "it is read-only; mirror a writable clone of it"
-        } else if is_restoring || record.description.starts_with(INCOMPLETE_PREFIX) {
+        } else if is_restoring || is_unfinished(&record.description) {
             "its import or restore has not finished"
         } else if options.is_bucket() && Box::pin(self.guards.uses_object_lock(record)).await? {
             "it has object lock, which forbids the reverts that a failover needs"

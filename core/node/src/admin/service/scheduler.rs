@@ -11,7 +11,7 @@ use hedgerow_env::{Env, WallTime};
 use hedgerow_pages::root::query;
 use hedgerow_pages::{GroupReplica, View};
 use hedgerow_protocol::{
-    DiskRecord, RootAnswer, RootQuery, Schedule, SnapshotAnswer, SnapshotQuery,
+    DiskRecord, RootAnswer, RootQuery, Schedule, SnapshotAnswer, SnapshotQuery, is_unfinished,
 };
 
 use super::AdminService;
@@ -111,7 +111,8 @@ impl Scheduler {
     }
 
     fn start_jobs(self: &Arc<Self>, admin: &Arc<AdminService>, due: DueWork, now: WallTime) {
-        let (disks, has_expired) = due;
+        let (mut disks, has_expired) = due;
+        disks.retain(|(disk, _)| !is_unfinished(&disk.description));
         let snapshots = disks.into_iter().map(|(disk, schedule)| {
             let job = SnapshotJob::snapshot(disk.disk, schedule, now);
             (job, Some((disk.name, schedule)))

@@ -9,18 +9,19 @@ use futures_util::FutureExt as _;
 use futures_util::future::try_join3;
 use hedgerow_admin::{DiskDetails, DiskSettings};
 use hedgerow_env::{TenantId, WriterId, event};
-use hedgerow_pages::root::DESCRIPTION_BYTES_MAX;
 use hedgerow_protocol::{
-    DiskEntry, DiskRecord, DiskReport, DiskTenancy, INCOMPLETE_PREFIX, NewClone, NewDisk,
-    RootCommand, RootRefusal, SettingOperation, ShareShape, SnapshotCommand, SnapshotId,
-    SnapshotRecord, SnapshotRef, SnapshotReply, TAG_CLOSED, TAG_INCOMPLETE, check_disk_name,
+    DiskEntry, DiskRecord, DiskReport, DiskTenancy, NewClone, NewDisk, RootCommand, RootRefusal,
+    SettingOperation, ShareShape, SnapshotCommand, SnapshotId, SnapshotRecord, SnapshotRef,
+    SnapshotReply, TAG_CLOSED, check_disk_name,
 };
 
 use super::create::SnapshotSpec;
 use super::{Snapshots, shown_size};
 use crate::admin::cluster::check_extensions;
 use crate::admin::disks::new_disk;
-use crate::admin::lookup::{no_such_disk, no_such_snapshot, owns, shown_disk_size};
+use crate::admin::lookup::{
+    no_such_disk, no_such_snapshot, owns, refuse_unfinished, shown_disk_size,
+};
 use crate::admin::survey::Measuring;
 use crate::control::AdminError;
 
@@ -66,30 +67,6 @@ fn command(
         tenancy: Box::new(tenancy),
         consumes_snapshot,
     })
-}
-
-/// Marks the clone of a disk that is incomplete, or was when `snapshot` was taken. Returns the
-/// warning about that, if any.
-fn keep_incomplete_mark(
-    clone: &mut NewDisk,
-    parent: &DiskEntry,
-    snapshot: Option<&SnapshotRecord>,
-) -> Vec<String> {
-    let was_marked = snapshot.is_some_and(|it| it.extensions.get(TAG_INCOMPLETE).is_some());
-    if !was_marked && !parent.record.description.starts_with(INCOMPLETE_PREFIX) {
-        return Vec::new();
-    }
-    let cause = "cloned from an unfinished import or restore";
-    let mut marked = match clone.description.as_str() {
-        "" => format!("{INCOMPLETE_PREFIX}: {cause}"),
-        given => format!("{INCOMPLETE_PREFIX}: {cause}; {given}"),
-    };
-    marked.truncate(marked.floor_char_boundary(DESCRIPTION_BYTES_MAX));
-    clone.description = marked;
-    let name = &clone.name;
-    vec![format!(
-        "{name} may lack data, and is marked {INCOMPLETE_PREFIX}: it was {cause}"
-    )]
 }
 
 /// Names the settings of the parent that the `clone` does not have.
@@ -146,10 +123,10 @@ impl Snapshots {
                 let snapshot = snapshot.filter(|one| one.id.disk == parent.record.disk);
                 let label = format!("{}@{name}", request.disk);
                 let snapshot = snapshot.ok_or_else(|| no_such_snapshot(&label))?;
+                refuse_unfinished(&parent.record, Some(&snapshot))?;
                 let size_bytes = size_of(request, shown_size(&snapshot))?;
                 let planning = self.disks.plan_clone(owner, request, &parent, size_bytes);
                 let mut new = planning.await?;
-                let marked = keep_incomplete_mark(&mut new.0, &parent, Some(&snapshot));
                 let source = SnapshotRef {
                     id: snapshot.id,
                     label,
@@ -157,7 +134,7 @@ impl Snapshots {
                 let former = request.edit.former_access();
                 let guarding = (self.guards).guard_clone(&parent, Some(&source), former, &mut new);
                 CreatedClone {
-                    warnings: [guarding.boxed().await?, marked].concat(),
+                    warnings: guarding.boxed().await?,
                     awaits_access: new.0.options.awaits_access(),
                     record: self
                         .cluster
@@ -221,17 +198,17 @@ impl Snapshots {
         request: &NewClone,
         parent: &DiskEntry,
     ) -> Result<CreatedClone, AdminError> {
+        refuse_unfinished(&parent.record, None)?;
         let size_bytes = size_of(request, shown_disk_size(parent))?;
         let mut new = self
             .disks
             .plan_clone(owner, request, parent, size_bytes)
             .await?;
-        let mut warnings = self
+        let warnings = self
             .guards
             .guard_clone(parent, None, request.edit.former_access(), &mut new)
             .boxed()
             .await?;
-        warnings.extend(keep_incomplete_mark(&mut new.0, parent, None));
         let (mut disk, tenancy) = new;
         let awaits_access = disk.options.awaits_access();
         let snapshot = self.take_temporary(owner, request, &parent.record).await?;

@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 use super::{Snapshots, point, report};
 use crate::admin::cluster::unexpected;
 use crate::admin::holders::HolderRef;
-use crate::admin::lookup::no_such_disk;
+use crate::admin::lookup::{no_such_disk, refuse_unfinished};
 use crate::control::AdminError;
 
 /// No attempt begins after this long. A dead holder's lease has ended by then, and its floor has
@@ -204,6 +204,7 @@ impl Snapshots {
         if id.is_some_and(|id| id != disk.disk) {
             return Err(no_such_disk(name));
         }
+        refuse_unfinished(&disk, None)?;
         let snapshot = snapshot.filter(|snapshot| snapshot.id.disk == disk.disk);
         Ok((disk, snapshot))
     }

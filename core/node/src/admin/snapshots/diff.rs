@@ -16,6 +16,7 @@ use hedgerow_protocol::{
 };
 
 use super::{Reading, Snapshots};
+use crate::admin::lookup::refuse_unfinished;
 use crate::admin::survey::{CONTAINERS_AT_ONCE, container_of, unexpected_shard_answer};
 use crate::control::AdminError;
 
@@ -180,6 +181,7 @@ impl Snapshots {
             }
         };
         let (source, base) = try_join(self.lookup.snapshot_source(owner, snapshot), base).await?;
+        refuse_unfinished(&source.disk, source.snapshot.as_ref())?;
         Ok(Compared { source, base })
     }
 

@@ -21,6 +21,7 @@ use super::{Reading, Snapshots};
 use crate::admin::holders::HolderRef;
 use crate::admin::lookup::{
     no_such_disk, no_such_snapshot, not_for_buckets, not_for_shares, refuse_standby,
+    refuse_unfinished,
 };
 use crate::control::AdminError;
 
@@ -100,6 +101,7 @@ impl Snapshots {
     ) -> Result<SnapshotReply, AdminError> {
         check_length(length as usize)?;
         let source = self.lookup.snapshot_source(owner, snapshot).await?;
+        refuse_unfinished(&source.disk, source.snapshot.as_ref())?;
         let what =
             "be read as an image: clone the snapshot, and copy its objects with an S3 client";
         let disk = (source.disk.disk, source.disk.size_bytes);

@@ -47,18 +47,18 @@ async fn a_holder_that_outlasts_the_import_refuses_its_fills() {
         let (_cluster, [n1, n2, n3]) = Cluster::of_three().await;
         let (stuck, admin) = (n3.admin(), n1.admin());
         let new = begin_import(&stuck, is_clustered).await;
-        let (first, second) = (volumes(&n2), volumes(&n1));
-        let mut host = Host::open(&first, "img").await;
-        assert_eq!(host.read(0, 1).await, [0]);
+        // No host can open the disk yet, so its holders attach it themselves.
+        let mut holder = n2.node.proxy().unwrap().attach("img").await.unwrap();
+        assert_eq!(fills(&holder.read(0, BLOCK).await.unwrap()), [0]);
         fill(&stuck, &new, 1).await.unwrap();
         let _other = match is_clustered {
             true => Some(std::mem::replace(
-                &mut host,
-                Host::open(&second, "img").await,
+                &mut holder,
+                n1.node.proxy().unwrap().attach("img").await.unwrap(),
             )),
             false => None,
         };
-        assert_eq!(host.read(0, 1).await, [1]);
+        assert_eq!(fills(&holder.read(0, BLOCK).await.unwrap()), [1]);
         // As `disk set` and the REST API do it.
         let change = DiskChange {
             description: Some(String::new()),
@@ -66,10 +66,11 @@ async fn a_holder_that_outlasts_the_import_refuses_its_fills() {
         };
         let seen = admin.show_disk("img").await.unwrap();
         admin.change_disk(&seen, change).await.unwrap();
-        host.write(0, &[2]).await;
+        let writing = holder.write(0, blocks(&[2]), OperationTag(1));
+        writing.await.unwrap();
 
         assert_eq!(code(fill(&stuck, &new, 1).await), ErrorCode::Changed);
-        assert_eq!(host.read(0, 1).await, [2]);
+        assert_eq!(fills(&holder.read(0, BLOCK).await.unwrap()), [2]);
     }
 }
 

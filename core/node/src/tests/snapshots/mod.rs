@@ -14,6 +14,7 @@ mod services;
 mod taking;
 mod trash;
 mod undo;
+mod unfinished;
 mod unreadable;
 
 use std::fmt::Debug;

@@ -134,7 +134,7 @@ fn check_source(
         let (disk, name) = (&record.name, &snapshot.name);
         return Err(invalid(format!(
             "{disk}@{name} was taken while the disk was marked {INCOMPLETE_PREFIX}, so it may lack \
-             data: clone it instead"
+             data: delete it"
         ))
         .into());
     }
