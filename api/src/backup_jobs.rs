@@ -13,6 +13,7 @@ use futures_util::future::{Either, select};
 use hedgerow_admin::{AdminClient, Task, TaskState};
 use hedgerow_backup::{
     Backup, BackupError, BackupOptions, ExpiryRule, NewBackup, Progress, Repository,
+    check_schedules,
 };
 use hedgerow_env::{Backoff, Env, event};
 use hedgerow_protocol::{BACKUP_REPORT_INTERVAL_MS, BackupAction, TaskPhase};
@@ -31,7 +32,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) enum Job {
     Create(NewBackup, BackupOptions),
     Verify(Option<String>),
-    Restore(String, Box<hedgerow_backup::RestoreRequest>),
+    /// With `true`, it skips damage.
+    Restore(String, Box<hedgerow_backup::RestoreRequest>, bool),
     Delete(String),
     Expire(ExpiryRule),
 }
@@ -54,7 +56,7 @@ impl Job {
                 ],
             ),
             Self::Verify(id) => (BackupAction::Verify, vec![("backup", id.clone())]),
-            Self::Restore(id, spec) => (
+            Self::Restore(id, spec, skips) => (
                 BackupAction::Restore,
                 vec![
                     ("backup", text(id)),
@@ -62,6 +64,7 @@ impl Job {
                     ("tenant", spec.disk.tenant.clone()),
                     ("keep_access", flag(spec.keep_access)),
                     ("drop_access", flag(spec.drop_access)),
+                    ("skip_damaged", flag(*skips)),
                 ],
             ),
             Self::Delete(id) => (BackupAction::Delete, vec![("backup", text(id))]),
@@ -103,8 +106,13 @@ impl Job {
                 let verified = repository.verify(id.as_deref(), progress).await?;
                 (verified.verdict()?, verified.warnings)
             }
-            Self::Restore(id, spec) => {
-                let restored = repository.restore(client, &id, *spec, progress).await?;
+            Self::Restore(id, spec, skips) => {
+                let restored = match skips {
+                    true => {
+                        (repository.restore_skipping_damage(client, &id, *spec, progress)).await
+                    }
+                    false => repository.restore(client, &id, *spec, progress).await,
+                }?;
                 let (id, name) = (restored.backup.id, restored.disk.disk.name);
                 let notice = restored.disk.access_notice.map(|notice| notice.to_string());
                 let warnings = restored.disk.warnings.into_iter().chain(notice);
@@ -158,21 +166,25 @@ impl BackupJobs {
         Repository::of_record(self.env.clone(), record)
     }
 
-    /// The backups at a target, if `client` may see it. One that was never used has none.
+    /// The backups at a target, if `client` may see it. One that was never used has none,
+    /// and one that has lost its repository fails.
     pub(crate) async fn list(
         &self,
         client: &AdminClient,
         target: &str,
         disk: Option<&str>,
     ) -> Result<Vec<Backup>, BackupError> {
-        client.backup_target(target).await?;
+        let is_expected = client.backup_target(target).await?.has_repository;
         let listing = async {
             let _turn = self.lists.acquire().await;
             let repository = self.repository(target).await?;
-            match repository.exists().await? {
-                true => repository.list(disk).await,
-                false => Ok(Vec::new()),
+            match (repository.exists().await?, is_expected) {
+                (false, false) => return Ok(Vec::new()),
+                (false, true) => return Err(repository.missing()),
+                (true, false) => drop(self.own.report_repository(target).await),
+                (true, true) => {}
             }
+            repository.list(disk).await
         };
         let seconds = LIST_TIMEOUT.as_secs();
         let late = |_| BackupError::Store(format!("the target gave no list within {seconds} s"));
@@ -200,7 +212,11 @@ impl BackupJobs {
                 let progress = Progress::default();
                 let work = async {
                     let repository = self.repository(&target).await?;
-                    job.run(&repository, &client, &progress).await
+                    let result = job.run(&repository, &client, &progress).await;
+                    // Before the task ends, so that its caller sees the schedules' new state.
+                    // After a failure here, the periodic check follows.
+                    drop(check_schedules(&self.env, &self.own, &target).await);
+                    result
                 };
                 let reports = pin!(self.keep_reporting(&own_task, &progress));
                 let (Either::Left((result, _)) | Either::Right((result, _))) =

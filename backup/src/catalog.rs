@@ -32,7 +32,7 @@ pub enum BackupState {
     Complete,
     /// It is running, or was interrupted and can be resumed.
     Unfinished,
-    /// It cannot be restored.
+    /// It has damaged files, or zeros for lost data. Only a restore that skips damage takes it.
     Damaged,
 }
 
@@ -111,17 +111,23 @@ impl Item {
         (self.manifest.as_ref()).filter(|_| self.is_finished && self.problem.is_none())
     }
 
+    /// Its damage, or else its [`Manifest::gap`]. Without either it restores its whole disk.
+    pub(crate) fn flaw(&self) -> Option<String> {
+        (self.problem.clone()).or_else(|| self.good()?.gap())
+    }
+
     pub(crate) fn report(&self) -> Backup {
+        let problem = self.flaw();
         let manifest = self.manifest.as_ref();
         let finished = manifest.filter(|_| self.is_finished);
         Backup {
             id: self.id.clone(),
-            state: match (self.is_finished, &self.problem) {
+            state: match (self.is_finished, &problem) {
                 (false, _) => BackupState::Unfinished,
                 (true, Some(_)) => BackupState::Damaged,
                 (true, None) => BackupState::Complete,
             },
-            problem: self.problem.clone(),
+            problem,
             disk: self.disk_name().to_owned(),
             disk_id: manifest.map(|known| known.disk.id),
             cluster: manifest.map(|known| known.disk.cluster.clone()),

@@ -313,7 +313,8 @@ impl Job<'_> {
         self.snapshots.push(snapshot.clone());
 
         let id = backup_id(&self.disk, &SourceSnapshot::of(&snapshot));
-        let existing = self.good(&id).filter(|_| !new.full).cloned();
+        let will_do = |known: &&Manifest| !new.full && (self.skips_lost || known.gap().is_none());
+        let existing = self.good(&id).filter(will_do).cloned();
         let existed = existing.is_some();
         if !existed {
             self.find_lost(&snapshot).await?;

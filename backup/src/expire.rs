@@ -89,7 +89,7 @@ impl Item {
         Candidate {
             taken_ms: self.position().1,
             is_good: self.good().is_some(),
-            is_whole: (self.good()).is_some_and(|known| known.lost_bytes.unwrap_or(0) == 0),
+            is_whole: (self.good()).is_some_and(|known| known.gap().is_none()),
             made_by: (self.manifest.as_ref()).and_then(|known| known.made_by.as_deref()),
         }
     }

@@ -36,6 +36,7 @@ mod target;
 mod tests;
 mod tree;
 mod verify;
+mod watch;
 
 pub use catalog::{Backup, BackupState};
 pub use create::{BackupOptions, CreatedBackup, NewBackup};
@@ -51,6 +52,7 @@ pub use scheduled::run_scheduled;
 pub use store::{BearerClient, S3Client, S3ClientError};
 pub use target::{S3_REGION_DEFAULT, Target};
 pub use verify::{Verification, VerifiedBackup};
+pub use watch::check_schedules;
 
 /// Objects that one job transfers at once. Each takes up to about 3 MiB of memory.
 const IN_FLIGHT: usize = 8;

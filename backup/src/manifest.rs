@@ -6,9 +6,9 @@
 use std::ops::Range;
 
 use hedgerow_admin::{DiskSettings, Snapshot};
-use hedgerow_env::WallTime;
+use hedgerow_env::{ByteCount, WallTime};
 use hedgerow_protocol::{
-    Encryption, Policy, SHARE_ADDRESS_BYTES, WrappedBackupKey, check_disk_name,
+    Encryption, Policy, SHARE_ADDRESS_BYTES, WrappedBackupKey, check_disk_name, is_unfinished,
 };
 use serde::{Deserialize, Serialize};
 
@@ -258,6 +258,18 @@ impl Manifest {
             *self.corrupt_bytes.get_or_insert(0) += bytes;
             *self.lost_bytes.get_or_insert(0) += bytes;
             self.version = self.version.max(OPTIONS_VERSION);
+        }
+    }
+
+    /// Why it has zeros in place of some of its disk's data, however intact its files are.
+    pub(crate) fn gap(&self) -> Option<String> {
+        match self.lost_bytes {
+            Some(bytes @ 1..) => Some(format!(
+                "it has zeros for up to {} that its disk had lost",
+                ByteCount(bytes)
+            )),
+            _ => is_unfinished(&self.disk.description)
+                .then(|| "it is a copy of an unfinished import or restore".into()),
         }
     }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use hedgerow_admin::{
     AdminClient, AdminError, DumpReader, ErrorCode, METADATA_BACKUP, METADATA_KEY_SUFFIX,
 };
@@ -133,6 +134,11 @@ fn lineage(id: &str) -> Option<&str> {
 /// The start of the ids of a cluster's backups. The cluster's own id is a letter and 32 digits.
 fn lineage_of_cluster(cluster: &str) -> String {
     cluster.chars().skip(1).take(LINEAGE_DIGITS).collect()
+}
+
+/// An empty file that says that the backup `id` was found damaged. It is deleted with the parts.
+fn damage_mark(id: &str) -> String {
+    format!("{PARTS}/{id}.damaged")
 }
 
 fn damaged(id: &str, cause: &str) -> BackupError {
@@ -320,7 +326,7 @@ impl Repository {
             for id in self.metadata_ids().await? {
                 let mut manifest = self.metadata_manifest(&id).await;
                 if let Some(found) = manifest.as_ref().ok().filter(|_| verifies) {
-                    let read = self.read_parts(&found.contents, None, progress).await;
+                    let read = self.verify_parts(&found.contents, progress).await;
                     manifest = read.and(manifest);
                 }
                 match manifest {
@@ -344,6 +350,33 @@ impl Repository {
             .into_iter()
             .map(|file| file.name);
         Ok(names.filter(|name| lineage(name).is_some()).collect())
+    }
+
+    /// Reads every part of the backup `id`.
+    pub(crate) async fn verify_metadata(&self, id: &str, progress: &Progress) -> Result<()> {
+        let manifest = self.metadata_manifest(id).await?;
+        self.verify_parts(&manifest.contents, progress).await
+    }
+
+    /// Fails if the backup `id` is gone or is known to be damaged. It reads no part.
+    pub(crate) async fn check_metadata(&self, id: &str) -> Result<()> {
+        self.metadata_manifest(id).await?;
+        match self.store.exists(&damage_mark(id)).await? {
+            true => Err(damaged(id, "a check has found a part changed or missing")),
+            false => Ok(()),
+        }
+    }
+
+    /// Reads every part, and records the verdict if the repository can be written.
+    async fn verify_parts(&self, contents: &Contents, progress: &Progress) -> Result<()> {
+        let read = self.read_parts(contents, None, progress).await;
+        let mark = damage_mark(&contents.id);
+        match &read {
+            Err(BackupError::Damaged(_)) => drop(self.store.put(&mark, Bytes::new()).await),
+            Ok(()) if self.store.exists(&mark).await? => drop(self.store.delete(&mark).await),
+            _ => {}
+        }
+        read
     }
 
     /// Reads and checks every part. With `stage` it sends their pages for the recovery with that nonce.
@@ -522,7 +555,7 @@ impl Repository {
         }
         if !removal.deleted.is_empty() {
             let survivor = self.metadata_manifest(&backups[0].id).await?;
-            self.read_parts(&survivor.contents, None, progress).await?;
+            self.verify_parts(&survivor.contents, progress).await?;
         }
         Ok(removal)
     }

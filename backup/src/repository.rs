@@ -114,6 +114,12 @@ impl Repository {
         }
     }
 
+    /// The error for a repository that was here, and is not now.
+    #[must_use]
+    pub fn missing(&self) -> BackupError {
+        BackupError::Store(format!("the repository {} {GONE}", self.location))
+    }
+
     /// Its directory or its URL.
     #[must_use]
     pub fn location(&self) -> &str {

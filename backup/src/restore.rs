@@ -1,7 +1,7 @@
 //! Copies a backup into a new disk, bucket or share.
 //!
 //! Invariants: the disk is described as incomplete until every chunk has been checked and written,
-//! and is deleted after a failure; damage is skipped only on request, and then listed.
+//! and is deleted after a failure; damage and zeros for lost data are accepted only on request.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, OnceLock};
@@ -213,12 +213,23 @@ impl Reader<'_> {
 /// `may_skip` if another restore could leave the damage out.
 fn not_restored(id: &str, problem: &str, may_skip: bool) -> BackupError {
     let advice = match may_skip {
-        true => ". `hedgerow backup restore` with --skip-damaged may restore the rest",
+        true => {
+            ". Restore an earlier backup, or the rest of this one with --skip-damaged (REST: \
+             skip_damaged)"
+        }
         false => "",
     };
     BackupError::Damaged(format!(
         "{id} is damaged and was not restored: {problem}{advice}"
     ))
+}
+
+/// The manifest of `item`. One with a known flaw is restored only if the restore `skips` damage.
+fn restorable(item: &Item, skips: bool) -> Result<&Manifest> {
+    let (readable, flaw) = (item.manifest.as_ref(), item.flaw());
+    let problem = flaw.as_deref().unwrap_or_default();
+    let manifest = readable.filter(|_| skips || flaw.is_none());
+    manifest.ok_or_else(|| not_restored(&item.id, problem, readable.is_some()))
 }
 
 fn skip_warning(skipped: &[SkippedRange]) -> Option<String> {
@@ -260,7 +271,8 @@ impl Repository {
         (self.restore_boxed(client, which, spec.into(), false, progress)).await
     }
 
-    /// As [`Repository::restore`], but damaged data reads as zeros, and is listed.
+    /// As [`Repository::restore`], but damaged data reads as zeros, and is listed. It also takes a
+    /// backup that has zeros for lost data.
     ///
     /// # Errors
     /// The same, except for damage to data, and to the pages of a disk's backup.
@@ -289,11 +301,7 @@ impl Repository {
             let created = OnceLock::new();
             let work = async {
                 let item = self.choose(client, which).await?;
-                let problem = item.problem.as_deref().unwrap_or_default();
-                let readable = item.manifest.as_ref().filter(|_| item.is_finished);
-                let manifest = if skips { readable } else { item.good() };
-                let refused = || not_restored(&item.id, problem, readable.is_some());
-                let manifest = manifest.ok_or_else(refused)?;
+                let manifest = restorable(&item, skips)?;
                 keys::check_level(client, manifest).await?;
                 let reader = Reader {
                     repository: self,

@@ -1,21 +1,22 @@
 //! Runs scheduled backups in a node's process, one at a time, under leases from the cluster.
 //!
-//! Invariants: old backups are deleted only after a good one, and by the schedule as it is then; a job whose lease has ended stops.
+//! Invariants: a backup counts as good only after what it wrote was read back; old backups are
+//! deleted only after a good one, and by the schedule as it is then; a job whose lease has ended stops.
 //! Does not: decide what is due (the node does), or keep anything: the next attempt, on any node, goes on
 //! from the repository's checkpoint.
 
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, join, select};
 use hedgerow_admin::{AdminClient, ErrorCode, ScheduledBackup};
 use hedgerow_env::{BoxFuture, Env, WallTime, event};
 use hedgerow_protocol::{BackupJob, BackupOutcome, BackupScheduleReply, BackupSubject};
 
 use crate::expire::Scope;
+use crate::watch::{flaw_text, watch};
 use crate::{
-    Backup, BackupError, BackupOptions, BackupState, ExpiryRule, NewBackup, Progress, Repository,
-    Result,
+    Backup, BackupError, BackupOptions, ExpiryRule, NewBackup, Progress, Repository, Result,
 };
 
 /// Before the first request for work, and after one that has failed.
@@ -23,30 +24,34 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// Between two renewals of a lease.
 const RENEWAL_PERIOD: Duration = Duration::from_secs(10);
 
-/// Runs for ever. `client` acts as the node in whose process this is.
+/// Runs jobs and watches their backups for ever. `client` acts as the node of this process.
 #[must_use]
 pub fn run_scheduled(env: Env, client: AdminClient) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         env.sleep(PAUSE).await;
-        loop {
-            match client.lease_backup().await {
-                Ok(BackupScheduleReply::Leased { job, collects }) => {
-                    let attempt = Attempt {
-                        env: &env,
-                        client: &client,
-                        job: &job,
-                        collects,
-                        progress: Progress::default(),
-                    };
-                    attempt.run().await;
-                }
-                Ok(BackupScheduleReply::Idle(pause_ms)) => {
-                    env.sleep(Duration::from_millis(pause_ms)).await
-                }
-                _ => env.sleep(PAUSE).await,
-            }
-        }
+        join(run_jobs(&env, &client), watch(&env, &client)).await;
     })
+}
+
+async fn run_jobs(env: &Env, client: &AdminClient) {
+    loop {
+        match client.lease_backup().await {
+            Ok(BackupScheduleReply::Leased { job, collects }) => {
+                let attempt = Attempt {
+                    env,
+                    client,
+                    job: &job,
+                    collects,
+                    progress: Progress::default(),
+                };
+                attempt.run().await;
+            }
+            Ok(BackupScheduleReply::Idle(pause_ms)) => {
+                env.sleep(Duration::from_millis(pause_ms)).await;
+            }
+            _ => env.sleep(PAUSE).await,
+        }
+    }
 }
 
 struct Attempt<'a> {
@@ -59,9 +64,12 @@ struct Attempt<'a> {
 
 impl Attempt<'_> {
     async fn run(&self) {
-        let mut good = None;
+        let (mut good, mut gap) = (None, None);
         let result = {
-            let (work, renewals) = (Box::pin(self.work(&mut good)), pin!(self.keep_lease()));
+            let (work, renewals) = (
+                Box::pin(self.work(&mut good, &mut gap)),
+                pin!(self.keep_lease()),
+            );
             let (Either::Left((result, _)) | Either::Right((result, _))) =
                 select(work, renewals).await;
             result
@@ -73,6 +81,7 @@ impl Attempt<'_> {
             (Err(error), Some(_)) => Some(format!("old backups were not deleted: {error}")),
             (Err(error), None) => Some(error.to_string()),
         };
+        let error = gap.or(error);
         let (subject, target) = (&self.job.subject, &self.job.schedule.target);
         match &error {
             Some(error) => event!(self.env, Warn, "backup", "{subject} to {target}: {error}"),
@@ -153,6 +162,7 @@ impl Attempt<'_> {
         let made = repository
             .back_up_metadata_as(self.client, &mark, progress)
             .await?;
+        repository.verify_metadata(&made.id, progress).await?;
         *good = Some((made.id.clone(), made.taken));
         let (rule, scope) = self.expiry(None, made.cluster.as_deref()).await?;
         let removal = repository
@@ -164,11 +174,10 @@ impl Attempt<'_> {
         removal.map(drop)
     }
 
-    /// Sets `good` before it deletes old backups.
-    async fn work(&self, good: &mut Option<(String, WallTime)>) -> Result<()> {
-        let (client, schedule, progress) = (self.client, &self.job.schedule, &self.progress);
-        let record = client.open_backup_target(&schedule.target).await?;
-        let repository = Repository::of_record(self.env.clone(), record)?;
+    /// The target's repository. None is begun where an earlier one is missing.
+    async fn repository(&self) -> Result<Repository> {
+        let opening = self.client.open_backup_target(&self.job.schedule.target);
+        let repository = Repository::of_record(self.env.clone(), opening.await?)?;
         if !repository.exists().await?
             && let Some(id) = self.earlier_backup().await?
         {
@@ -179,6 +188,17 @@ impl Attempt<'_> {
                 repository.location()
             )));
         }
+        Ok(repository)
+    }
+
+    /// Sets `good` before it deletes old backups, and `gap` if that backup has zeros for lost data.
+    async fn work(
+        &self,
+        good: &mut Option<(String, WallTime)>,
+        gap: &mut Option<String>,
+    ) -> Result<()> {
+        let (client, schedule, progress) = (self.client, &self.job.schedule, &self.progress);
+        let repository = self.repository().await?;
         let BackupSubject::Disk(disk) = &self.job.subject else {
             return self.back_up_metadata(&repository, good).await;
         };
@@ -195,7 +215,13 @@ impl Attempt<'_> {
             .create_boxed(client, &new, (options, mark.as_str()), progress)
             .await?;
         self.check_is_of_job(&made.backup)?;
-        *good = Some((made.backup.id.clone(), made.taken));
+        let id = &made.backup.id;
+        // A backup without a base may have stored any of its chunks again.
+        let checked = (self.job.record.last_good.as_ref()).filter(|_| made.backup.base.is_some());
+        let checked = checked.map(|(earlier, _)| earlier.as_str());
+        repository.verify_written(id, checked, progress).await?;
+        *good = Some((id.clone(), made.taken));
+        *gap = made.backup.problem.as_deref().map(|it| flaw_text(id, it));
         let (rule, scope) = self
             .expiry(Some(disk), made.backup.cluster.as_deref())
             .await?;
@@ -213,15 +239,12 @@ impl Attempt<'_> {
             );
         }
         // It shares chunks and pages with its base, which only an expiry has read.
-        let is_sound = |it: &Backup| it.id == made.backup.id && it.state == BackupState::Complete;
+        let is_sound = |it: &Backup| it.id == *id && it.problem == made.backup.problem;
         if (removal.is_err() || !notes.is_empty())
             && !repository.list(Some(disk)).await?.iter().any(is_sound)
         {
-            *good = None;
-            let text = format!(
-                "{} is damaged; the next backup reads all data",
-                made.backup.id
-            );
+            (*good, *gap) = (None, None);
+            let text = format!("{id} is damaged; the next backup reads all data");
             return Err(BackupError::Damaged(text));
         }
         removal.map(drop)

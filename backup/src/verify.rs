@@ -25,12 +25,22 @@ const REMEMBERED_MAX: usize = 1 << 19;
 pub struct VerifiedBackup {
     /// Its id.
     pub id: String,
-    /// The number of its files that are damaged or missing. With 0 it can be restored.
+    /// The number of its files that are damaged or missing.
     pub damaged_files: u64,
     /// What is wrong with the first 20 of those.
     pub problems: Vec<String>,
     /// Bytes that were lost or corrupt on the disk, and that it may hold as zeros.
     pub lost_bytes: u64,
+    /// Why it has zeros in place of some of its disk's data, however intact its files are.
+    pub gap: Option<String>,
+}
+
+impl VerifiedBackup {
+    /// Whether it restores its whole disk.
+    #[must_use]
+    pub fn is_good(&self) -> bool {
+        self.damaged_files == 0 && self.gap.is_none()
+    }
 }
 
 /// The verdicts on the backups that were read.
@@ -51,17 +61,11 @@ impl Verification {
     /// # Errors
     /// [`BackupError::Damaged`], which names the damaged backups.
     pub fn verdict(&self) -> Result<String> {
-        let damaged = self.backups.iter().filter(|one| one.damaged_files > 0);
+        let damaged = self.backups.iter().filter(|one| !one.is_good());
         let damaged: Vec<&str> = damaged.map(|one| one.id.as_str()).collect();
         let (count, read) = (self.backups.len(), ByteCount(self.read_bytes));
         if damaged.is_empty() {
-            let zeros = match self.backups.iter().filter(|one| one.lost_bytes > 0).count() {
-                0 => String::new(),
-                partial => format!(", but {partial} may hold zeros for lost data"),
-            };
-            return Ok(format!(
-                "{count} of {count} backups are good{zeros}; read {read}"
-            ));
+            return Ok(format!("{count} of {count} backups are good; read {read}"));
         }
         let (bad, names) = (damaged.len(), damaged.join(", "));
         let text = format!("{bad} of {count} backups are damaged: {names}");
@@ -124,6 +128,34 @@ impl Repository {
         })
     }
 
+    /// Reads what the backup `id` does not share with the backup `checked`, which was read earlier.
+    ///
+    /// # Errors
+    /// [`BackupError::Damaged`] if a file is damaged. Or the store fails.
+    pub(crate) async fn verify_written(
+        &self,
+        id: &str,
+        checked: Option<&str>,
+        progress: &Progress,
+    ) -> Result<()> {
+        let work = async {
+            let item = self.finished(id).await?;
+            let earlier = match checked {
+                Some(checked) => self.item(checked.to_owned(), true).await?,
+                None => None,
+            };
+            progress.doing(format!("verifying {id}"));
+            progress.begin(item.report().data_bytes.unwrap_or(0));
+            let mut checker = Checker::new(self, progress).await?;
+            let checking = checker.check(&item, earlier.as_ref().and_then(Item::good));
+            match checking.await?.problems.first() {
+                Some(problem) => Err(BackupError::Damaged(format!("{id} is damaged: {problem}"))),
+                None => Ok(()),
+            }
+        };
+        self.reading("a check", progress, Box::pin(work)).await
+    }
+
     /// The finished backup `id`, whatever its state.
     pub(crate) async fn finished(&self, id: &str) -> Result<Item> {
         if id_parts(id).is_some() {
@@ -162,6 +194,7 @@ impl<'a> Checker<'a> {
             damaged_files: 0,
             problems: Vec::new(),
             lost_bytes: item.report().lost_bytes,
+            gap: item.manifest.as_ref().and_then(Manifest::gap),
         };
         let Some(manifest) = &item.manifest else {
             verdict.damaged_files = 1;

@@ -58,7 +58,7 @@ pub(crate) enum BackupCommand {
         /// Only those of the disk of this name
         disk: Option<String>,
     },
-    /// Read backups and check every chunk; fails if one is damaged. Needs no cluster
+    /// Read backups and check every chunk; fails if one is damaged or has zeros for lost data. Needs no cluster
     Verify {
         #[command(flatten)]
         location: Location,
@@ -124,7 +124,7 @@ pub(crate) struct Restore {
     /// The new disk's name: 1 to 128 lower-case letters, digits, hyphens and dots
     #[arg(value_name = "NEW")]
     name: String,
-    /// Restore a damaged backup as far as it is intact. The rest reads as zeros, and is listed
+    /// Restore a damaged backup, or one made with --skip-lost, as far as it is intact. The rest reads as zeros
     #[arg(long)]
     skip_damaged: bool,
     #[command(flatten)]

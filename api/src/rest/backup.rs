@@ -200,7 +200,8 @@ struct BackupQuery {
 
 /// List the backups at a target
 ///
-/// By id: by disk, and then oldest first. A target that fails gives 503 `target_failed`.
+/// By id: by disk, and then oldest first. A target that fails, or has lost its repository, gives
+/// 503 `target_failed`.
 #[utoipa::path(
     get, path = "/backup-targets/{name}/backups", tag = "backups",
     params(TargetPath, Paging, BackupQuery),
@@ -331,6 +332,10 @@ with_policy_fields! {
         /// Gives it none of the original's access rules or grants.
         #[serde(default)]
         drop_access: bool,
+        /// Restores a damaged backup, or one with zeros for lost data, as far as it is intact. The
+        /// rest reads as zeros.
+        #[serde(default)]
+        skip_damaged: bool,
         /// The class of service to take its policy (but not the block size) and QoS limits from.
         class: Option<String>,
         /// The data centres that its copies stay within; `["any"]` or empty for any. By default the
@@ -374,7 +379,7 @@ impl From<RestoreSpec> for RestoreRequest {
 /// Restore a backup into a new disk
 ///
 /// A disk's name in place of the id stands for its newest backup. If the backup is damaged, the
-/// task fails and the disk is deleted.
+/// task fails and the disk is deleted, unless `skip_damaged` is set.
 #[utoipa::path(
     post, path = "/backup-targets/{name}/backups/{id}/restore", tag = "backups",
     params(BackupPath, IdempotencyKey), request_body = RestoreSpec,
@@ -386,7 +391,10 @@ async fn restore_backup(
     request: Keyed<RestoreSpec>,
 ) -> Result<Response, Problem> {
     let BackupPath { name, id } = path;
-    let job = |spec: RestoreSpec| Ok(Job::Restore(id, Box::new(spec.into())));
+    let job = |spec: RestoreSpec| {
+        let skips = spec.skip_damaged;
+        Ok(Job::Restore(id, Box::new(spec.into()), skips))
+    };
     start(caller, name, request, job).await
 }
 

@@ -6,15 +6,16 @@ use std::time::Duration;
 use hedgerow_admin::{AdminClient, LocalNode, ScheduledBackup};
 use hedgerow_env::{BoxFuture, WallTime};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, BackupJob, BackupJobRecord, BackupOutcome, BackupReply,
-    BackupRequest, BackupScheduleRecord, BackupScheduleReply, BackupScheduleRequest, BackupSubject,
-    BackupTargetRecord, Extensions, Principal, decode,
+    AdminReply, AdminRequest, BackupFault, BackupFaultKind, BackupJob, BackupJobRecord,
+    BackupOutcome, BackupReply, BackupRequest, BackupScheduleRecord, BackupScheduleReply,
+    BackupScheduleRequest, BackupSubject, BackupTargetRecord, DamagedBytes, Extensions, Principal,
+    decode,
 };
 
 use super::cluster::Cluster;
-use super::{M, Rig};
+use super::{BLOCK, M, Rig};
 use crate::manifest::Manifest;
-use crate::{ExpiryRule, Forecast, Progress, run_scheduled};
+use crate::{ExpiryRule, Forecast, Progress, check_schedules, run_scheduled};
 
 /// The id of the good backup, and the error.
 type Ended = (Option<String>, Option<String>);
@@ -27,9 +28,30 @@ struct Scheduler {
     /// The jobs as they are once the backup has ended.
     listed: Vec<BackupJob>,
     ended: Mutex<Option<Ended>>,
+    /// The job whose last backup is to be checked.
+    watched: Mutex<Option<BackupJob>>,
 }
 
 impl Scheduler {
+    fn new(rig: &Rig, due: Option<BackupJob>, listed: Vec<BackupJob>) -> (Arc<Self>, AdminClient) {
+        let scheduler = Arc::new(Self {
+            cluster: Arc::clone(&rig.cluster),
+            url: rig.root.to_str().unwrap().into(),
+            due: Mutex::new(due),
+            listed,
+            ended: Mutex::default(),
+            watched: Mutex::default(),
+        });
+        let env = rig.repository.env.clone();
+        let client = AdminClient::local(env, scheduler.clone(), Principal::local());
+        (scheduler, client)
+    }
+
+    fn fault(&self) -> Option<BackupFaultKind> {
+        let job = self.watched.lock().unwrap().clone().unwrap();
+        job.record.fault().map(|fault| fault.kind)
+    }
+
     fn answer(&self, request: BackupScheduleRequest) -> BackupScheduleReply {
         match request {
             BackupScheduleRequest::Lease => match self.due.lock().unwrap().take() {
@@ -43,6 +65,18 @@ impl Scheduler {
                 if let BackupOutcome::Ended { good, error } = outcome {
                     *self.ended.lock().unwrap() = Some((good.map(|(id, _)| id), error));
                 }
+                BackupScheduleReply::Done
+            }
+            BackupScheduleRequest::ToCheck(_) => BackupScheduleReply::Listed {
+                now: WallTime(0),
+                schedules: Vec::new(),
+                jobs: Vec::from_iter(self.watched.lock().unwrap().clone()),
+            },
+            BackupScheduleRequest::Checked { fault, .. } => {
+                let at = WallTime(0);
+                let fault = fault.map(|(kind, message)| BackupFault { kind, at, message });
+                let mut watched = self.watched.lock().unwrap();
+                watched.as_mut().unwrap().record.set_fault(fault.as_ref());
                 BackupScheduleReply::Done
             }
             _ => BackupScheduleReply::Listed {
@@ -110,15 +144,8 @@ async fn made_by(rig: &Rig, job: &BackupJob) -> String {
 
 /// Has a runner do `job`.
 async fn run_job(rig: &Rig, job: BackupJob, listed: Vec<BackupJob>) -> Ended {
-    let scheduler = Arc::new(Scheduler {
-        cluster: Arc::clone(&rig.cluster),
-        url: rig.root.to_str().unwrap().into(),
-        due: Mutex::new(Some(job)),
-        listed,
-        ended: Mutex::default(),
-    });
+    let (scheduler, client) = Scheduler::new(rig, Some(job), listed);
     let env = &rig.repository.env;
-    let client = AdminClient::local(env.clone(), scheduler.clone(), Principal::local());
     let runner = run_scheduled(env.clone(), client);
     env.timeout(Duration::from_secs(300), runner)
         .await
@@ -290,10 +317,90 @@ async fn a_schedule_keeps_its_last_intact_backup() {
     rig.write(0, M, 1);
     let intact = made_by(&rig, &job).await;
     rig.write(0, M, 2);
-    made_by(&rig, &job).await;
+    job.record.last_good = Some((made_by(&rig, &job).await, WallTime(0)));
     // The next backup shares this chunk without reading it.
     std::fs::write(rig.chunk(2), "rot").unwrap();
     let (good, error) = run_job(&rig, job.clone(), vec![job]).await;
     assert!(good.is_none() && error.unwrap().contains("is damaged"));
     rig.restore(&intact).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_reads_back_what_is_new_in_its_backup() {
+    let rig = Rig::new(2 * M);
+    let mut job = job(disk_id(&rig));
+    // So that no expiry reads anything.
+    job.schedule.keep_last = Some(9);
+    rig.write(0, M, 1);
+    job.record.last_good = Some((made_by(&rig, &job).await, WallTime(0)));
+    rig.write(M, M, 2);
+    // The target has the new chunk from a backup that the schedule has never read.
+    rig.back_up().await;
+    std::fs::write(rig.chunk(2), "rot").unwrap();
+    let (good, error) = run_job(&rig, job.clone(), vec![job.clone()]).await;
+    assert!(good.is_none() && error.unwrap().contains("is damaged"));
+    let retried = made_by(&rig, &job).await;
+    rig.restore(&retried).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scheduled_backup_with_zeros_is_a_failure_and_displaces_no_whole_one() {
+    let rig = Rig::new(M);
+    let mut job = job(disk_id(&rig));
+    job.schedule.skip_lost = true;
+    rig.write(0, M, 1);
+    rig.cluster.state().corrupt = Some(Vec::new());
+    let whole = made_by(&rig, &job).await;
+    rig.write(0, M, 2);
+    rig.cluster.state().corrupt = Some(vec![DamagedBytes {
+        offset: 0,
+        length: BLOCK,
+        is_lost: false,
+    }]);
+    for _ in 0..2 {
+        let (made, error) = run_job(&rig, job.clone(), vec![job.clone()]).await;
+        assert!(error.unwrap().contains("has zeros"));
+        let (scheduler, client) = watching(&rig, made.unwrap());
+        let env = &rig.repository.env;
+        check_schedules(env, &client, "vault").await.unwrap();
+        assert_eq!(scheduler.fault(), Some(BackupFaultKind::Partial));
+    }
+    rig.restore(&whole).await.unwrap();
+}
+
+/// A cluster whose job has the last backup `id`.
+fn watching(rig: &Rig, id: String) -> (Arc<Scheduler>, AdminClient) {
+    let (scheduler, client) = Scheduler::new(rig, None, Vec::new());
+    let mut job = job(disk_id(rig));
+    job.record.last_good = Some((id, WallTime(0)));
+    *scheduler.watched.lock().unwrap() = Some(job);
+    (scheduler, client)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_notices_what_others_do_to_the_last_backup() {
+    let rig = Rig::new(M);
+    rig.write(0, M, 1);
+    let id = made_by(&rig, &job(disk_id(&rig))).await;
+    let (scheduler, client) = watching(&rig, id.clone());
+    let env = &rig.repository.env;
+    let mut runner = run_scheduled(env.clone(), client);
+    let mut fault = async || {
+        let running = env.timeout(Duration::from_secs(60), &mut runner);
+        running.await.unwrap_err();
+        scheduler.fault()
+    };
+    assert_eq!(fault().await, None);
+
+    let aside = rig.root.with_extension("aside");
+    std::fs::rename(&rig.root, &aside).unwrap();
+    assert_eq!(fault().await, Some(BackupFaultKind::Unreachable));
+    std::fs::rename(&aside, &rig.root).unwrap();
+    assert_eq!(fault().await, None);
+
+    std::fs::write(rig.chunk(1), "rot").unwrap();
+    assert_eq!(rig.damaged().await, std::slice::from_ref(&id));
+    assert_eq!(fault().await, Some(BackupFaultKind::Damaged));
+    rig.delete(&id).await;
+    assert_eq!(fault().await, Some(BackupFaultKind::Gone));
 }

@@ -1,8 +1,11 @@
 //! Backups of a disk with data that is corrupt in the cluster.
 
+use hedgerow_admin::DiskSpec;
 use hedgerow_protocol::DamagedBytes;
 
 use super::{BLOCK, M, Rig};
+use crate::BackupState::{Complete, Damaged};
+use crate::manifest::Manifest;
 use crate::{BackupOptions, CreatedBackup, NewBackup, Progress};
 
 /// The first backup has been made. Then the second chunk was rewritten, and its first block rotted.
@@ -38,10 +41,24 @@ async fn skipping_costs_only_the_corrupt_unit_and_the_next_backup_reads_it_again
     assert_eq!((made.backup.lost_bytes, made.warnings.len()), (BLOCK, 1));
     let mut expected = rig.cluster.state().image("db");
     expected.1.remove(&M);
-    assert_eq!(rig.restore(&made.backup.id).await.unwrap(), expected);
+    for which in [made.backup.id.as_str(), "db"] {
+        let refusal = rig.restore(which).await.unwrap_err().to_string();
+        assert!(refusal.contains("zeros for up to 64 KiB"), "{refusal}");
+    }
+    let spec = DiskSpec {
+        name: "salvaged".into(),
+        ..DiskSpec::default()
+    };
+    let restoring = (rig.repository).restore_skipping_damage(&rig.client, "db", spec, &progress);
+    restoring.await.unwrap();
+    assert_eq!(rig.cluster.state().image("salvaged"), expected);
     let verified = rig.repository.verify(None, &progress).await.unwrap();
-    let verdict = verified.verdict().unwrap();
-    assert!(verdict.contains("but 1 may hold zeros"), "{verdict}");
+    let verdict = verified.verdict().unwrap_err().to_string();
+    let id = &made.backup.id;
+    assert_eq!(verdict, format!("1 of 2 backups are damaged: {id}"));
+    assert_eq!(rig.states().await, [Complete, Damaged]);
+    let again = format!("db@{}", made.backup.snapshot.as_ref().unwrap());
+    rig.try_back_up(&again, false).await.unwrap_err();
 
     let removal = rig.expire(1).await.unwrap();
     assert_eq!((removal.deleted.len(), removal.warnings.len()), (0, 1));
@@ -61,4 +78,16 @@ async fn a_backup_that_failed_at_corrupt_data_is_not_resumed_from_that_snapshot(
     assert!(error.to_string().contains("no intact copy"), "{error}");
     assert_ne!(newest(), failed, "the disk may have been overwritten since");
     assert_eq!(rig.cluster.state().snapshots.len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_an_earlier_release_made_of_an_unfinished_import_is_damaged() {
+    let rig = Rig::new(M);
+    let id = rig.back_up().await.backup.id;
+    let mut manifest = Manifest::decode(&std::fs::read(rig.manifest(&id)).unwrap(), &id).unwrap();
+    manifest.disk.description = "INCOMPLETE: its import is running or was interrupted".into();
+    std::fs::write(rig.manifest(&id), manifest.encode()).unwrap();
+    let refusal = rig.restore(&id).await.unwrap_err().to_string();
+    assert!(refusal.contains("an unfinished import"), "{refusal}");
+    assert_eq!(rig.states().await, [Damaged]);
 }

@@ -32,35 +32,21 @@ pub(super) fn table(backups: &[Backup]) -> String {
             backup.snapshot.clone().unwrap_or_else(|| "-".into()),
         ]
     };
-    let problem = |backup: &Backup| {
-        let zeros = (backup.lost_bytes > 0).then(|| zeros(backup.lost_bytes));
-        Some(format!(
-            "{}: {}",
-            backup.id,
-            backup.problem.clone().or(zeros)?
-        ))
-    };
+    let problem = |it: &Backup| Some(format!("{}: {}", it.id, it.problem.as_ref()?));
     let problems: Vec<String> = backups.iter().filter_map(problem).collect();
     render::table(columns, backups.iter().map(row)) + &render::warnings(&problems)
-}
-
-fn zeros(lost_bytes: u64) -> String {
-    format!(
-        "{} were lost, and may be zeros in it",
-        ByteCount(lost_bytes)
-    )
 }
 
 pub(super) fn verdicts(verification: &Verification) -> String {
     let mut lines = Vec::new();
     for backup in &verification.backups {
         let state = match backup.damaged_files {
-            0 if backup.lost_bytes > 0 => format!("good, but {}", zeros(backup.lost_bytes)),
-            0 => "good".to_owned(),
+            0 if backup.is_good() => "good".to_owned(),
+            0 => "DAMAGED".to_owned(),
             count => format!("DAMAGED in {}", render::count(count, "file")),
         };
         lines.push(format!("{}: {state}", backup.id));
-        let problems = backup.problems.iter();
+        let problems = backup.problems.iter().chain(&backup.gap);
         lines.extend(problems.map(|problem| format!("  {}", printable(problem))));
     }
     lines.extend(verification.verdict().ok());

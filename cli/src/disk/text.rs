@@ -90,7 +90,10 @@ fn rows<'a>(disks: impl Iterator<Item = (&'a Disk, String, String)>) -> String {
             disk.replication_factor.to_string(),
             word(disk.policy.placement),
             disk.block_size.to_string(),
-            word(disk.state),
+            match hedgerow_protocol::is_unfinished(&disk.description) {
+                true => "unfinished".into(),
+                false => word(disk.state),
+            },
             urls,
         ]
     };

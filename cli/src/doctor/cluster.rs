@@ -234,6 +234,7 @@ pub(super) fn of_status(status: &ClusterStatus, disks: &[DiskDetails]) -> Vec<Fi
     let alerts = status.alerts.iter().filter(|alert| !is_cut_off(alert));
     let mut findings = Vec::from_iter(alerts.map(of_alert));
     findings.extend(super::access::of_disks(disks));
+    findings.extend(unfinished(disks));
     let backups = &status.backups;
     if !disks.is_empty() && backups.ok + backups.pending + backups.failed + backups.overdue == 0 {
         let cure = "add a target and a schedule: `hedgerow backup schedule --help`";
@@ -257,6 +258,15 @@ pub(super) fn of_status(status: &ClusterStatus, disks: &[DiskDetails]) -> Vec<Fi
         ));
     }
     findings
+}
+
+fn unfinished(disks: &[DiskDetails]) -> impl Iterator<Item = Finding> {
+    let marked = (disks.iter()).filter(|it| hedgerow_protocol::is_unfinished(&it.disk.description));
+    marked.map(|it| {
+        let message = format!("the import or restore of {} has not finished", it.disk.name);
+        let cure = "wait if it is still running; otherwise delete it, and begin again";
+        warning("data", message, cure)
+    })
 }
 
 pub(super) fn keys(kms: &KmsStatus) -> Vec<Finding> {

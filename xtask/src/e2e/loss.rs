@@ -206,7 +206,9 @@ impl Site {
             .refused("backup create thin ./retried", "--skip-lost")?;
         self.cluster
             .ask("backup create thin ./manual --skip-lost")?;
-        let restored = self.cluster.ask("backup restore ./manual thin copy")?;
+        let restore = "backup restore ./manual thin copy";
+        self.cluster.refused(restore, "--skip-damaged")?;
+        let restored = self.cluster.ask(&format!("{restore} --skip-damaged"))?;
         ensure!(restored["backup"]["lost_bytes"] == 1 << 20, "{restored}");
         qemu::io(&self.disk("copy"), &["read -P 8 1M 1M", "read -P 0 2M 1M"])?;
         self.cluster.ask("disk export thin thin.raw --skip-lost")?;
