@@ -1,6 +1,5 @@
 //! What a recovered root knows of reverts and prunes.
 
-use hedgerow_env::{ClusterId, WriterId};
 use hedgerow_protocol::WriterGap;
 
 use super::*;
