@@ -7,6 +7,7 @@
 
 mod operator;
 mod oracle;
+mod outdated;
 mod plan;
 mod share;
 #[cfg(test)]
@@ -193,6 +194,7 @@ impl Site {
             self.note("the survivors are cut off, and clients go on writing to the others");
             history.work(self, &victims, random).await;
         }
+        self.note_last_writes(history, victims[0]).await;
         if self.disaster.variety.is_some_and(|it| it.has_busy_disk) {
             history.keep_busy(self, victims[0], random).await;
         }
@@ -252,7 +254,8 @@ impl Site {
             self.bring_back(victims).await?;
         }
         let proof = Proof::of(victims.len() == 3, self.disaster.is_isolated);
-        let claims = Claims::of_report(report.clone(), proof);
+        let mut claims = Claims::of_report(&report, proof);
+        claims.proven = self.proven_cells(history).await?;
         let differences = oracle::judge(self, history, &claims).await?;
         self.grow(victims.len()).await?;
         share::check_preallocation(self).await?;

@@ -1,15 +1,17 @@
 //! Compares every block and object with its history, and each difference with what the operator was told.
 //!
 //! Invariants: no read shows what was never written to its place; a disk's block is lost if and only if
-//! the report says so, unless it warns that a write log may restore the block; an older value needs the verdict *possibly stale*; survivors that had caught up
+//! the report says so, unless it warns that a write log may restore the block; an older value needs the verdict *possibly stale*, and is
+//! never read where a survivor has a header of the last write; survivors that had caught up
 //! lose nothing that they have a copy or enough fragments of.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_admin::ErrorCode;
 use hedgerow_protocol::{DamagedBytes, RecoveredDisk, RecoveryReport};
 
 use super::Site;
+use super::outdated::Place;
 use super::volume::{LOST, NOTHING, Volume};
 use super::workload::History;
 use crate::scenario::Failure;
@@ -43,12 +45,16 @@ struct Claim {
     is_possibly_stale: bool,
     has_damaged_snapshots: bool,
     may_be_restored_by_log: bool,
+    /// The replay of its write log may mark further ranges.
+    has_uncounted_loss: bool,
 }
 
 /// What the operator was told, by disk or snapshot. Of one that is not named, nothing has changed.
 pub(super) struct Claims {
     by_label: BTreeMap<String, Claim>,
     proof: Proof,
+    /// The cells whose last write is in a survivor's header.
+    pub(super) proven: BTreeSet<Place>,
 }
 
 impl Claims {
@@ -56,6 +62,7 @@ impl Claims {
         Self {
             by_label: BTreeMap::new(),
             proof: Proof::Everything,
+            proven: BTreeSet::new(),
         }
     }
 
@@ -63,20 +70,22 @@ impl Claims {
         self.by_label.entry(label.to_owned()).or_default().lost = lost;
     }
 
-    pub(super) fn of_report(report: RecoveryReport, proof: Proof) -> Self {
-        let claims = report.disks.into_iter().map(|disk| {
+    pub(super) fn of_report(report: &RecoveryReport, proof: Proof) -> Self {
+        let claims = report.disks.iter().map(|disk| {
             let warning = RecoveredDisk::log_warning(&disk.name);
             let claim = Claim {
                 may_be_restored_by_log: report.warnings.contains(&warning),
-                lost: disk.lost,
+                has_uncounted_loss: report.has_uncounted_loss(disk),
+                lost: disk.lost.clone(),
                 is_possibly_stale: disk.is_possibly_stale,
                 has_damaged_snapshots: disk.has_damaged_snapshots,
             };
-            (disk.name, claim)
+            (disk.name.clone(), claim)
         });
         Self {
             by_label: claims.collect(),
             proof,
+            proven: BTreeSet::new(),
         }
     }
 
@@ -113,7 +122,7 @@ impl Claims {
             (Some(_), None) => {
                 (self.by_label.get(&volume.name)).is_some_and(|it| it.has_damaged_snapshots)
             }
-            _ => is_listed,
+            _ => is_listed || claim.is_some_and(|it| it.has_uncounted_loss),
         };
         let may_be_back = volume.has_names() || claim.is_some_and(|it| it.may_be_restored_by_log);
         match tag {
@@ -127,6 +136,9 @@ impl Claims {
                 Some("the survivors had a copy, or enough fragments")
             }
             LOST => None,
+            _ if !volume.is_busy && self.proven.contains(&(volume.label(), cell)) => {
+                Some("a survivor's header proves a newer write")
+            }
             _ if self.may_be_stale(volume) => None,
             _ => Some("it has gone back, unreported or although the survivors were up to date"),
         }
@@ -203,6 +215,7 @@ pub(super) async fn judge(
             stale += u32::from(!tags.contains(&LOST) && !tags.is_subset(&known.possible));
             volume.cells[cell].possible = tags;
         }
+        site.check_listed(&volume).await?;
         history.volumes.push(volume);
     }
     Ok(Differences { lost, stale, gone })

@@ -53,6 +53,7 @@ impl Cell {
 pub(super) struct Volume {
     pub(super) name: String,
     pub(super) snapshot: Option<String>,
+    pub(super) is_clone: bool,
     /// Whether each node that the cluster began with has a copy.
     pub(super) is_everywhere: bool,
     /// So many lost nodes leave a copy, or enough fragments, of all its data.
@@ -78,6 +79,7 @@ impl Volume {
         Self {
             name: name.into(),
             snapshot: None,
+            is_clone: false,
             is_everywhere: false,
             tolerated_losses: 0,
             is_in_doubt: false,

@@ -7,6 +7,7 @@ use hedgerow_env::Random;
 use hedgerow_node::Node;
 use hedgerow_protocol::{Encryption, NewBucket, PlacementRule, Principal};
 
+use super::outdated::LastWrite;
 use super::variety::Layout;
 use super::volume::{BUCKET, LOST, NOTHING, RUN, Volume, text};
 use super::{SECOND, Site, share};
@@ -122,6 +123,7 @@ async fn create_bucket(site: &Site, random: &mut Random) -> Result<(), Failure> 
 #[derive(Debug, Default)]
 pub(super) struct History {
     pub(super) volumes: Vec<Volume>,
+    pub(super) last_writes: Vec<LastWrite>,
     last_tag: u64,
 }
 
@@ -182,7 +184,7 @@ impl History {
         };
         let clone = || client.clone_disk(&parent.name, spec.clone(), nonce);
         site.until("cloning", clone).await?;
-        parent.name = name.into();
+        (parent.name, parent.is_clone) = (name.into(), true);
         self.volumes.push(parent);
         Ok(())
     }

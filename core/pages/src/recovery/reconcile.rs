@@ -317,7 +317,8 @@ impl<'a> Work<'a> {
         if let Some(disk) = disk.as_ref().filter(|_| !is_log) {
             let sources = (&headers_at, held);
             let mut proven = self.replay(at, (disk, &found), &names, sources).await?;
-            proven.extend(self.proven(backlog.unreadable, damaged, sources).await?);
+            let blobs = (backlog.unreadable, &backlog.abandoned[..]);
+            proven.extend(self.proven(blobs, damaged, sources).await?);
             let (disk, index) = (Arc::clone(disk), self.next_index());
             let mark =
                 draft.edit(move |it| shard::mark_outdated(it, index, (container, &disk), &proven));
@@ -361,10 +362,10 @@ impl<'a> Work<'a> {
         Ok(proven)
     }
 
-    /// The writes of the `unreadable` blobs.
+    /// The writes of the `unreadable` blobs, and those that the `abandoned` ones have copied.
     async fn proven(
         &self,
-        mut unreadable: Vec<BlobName>,
+        (mut unreadable, abandoned): (Vec<BlobName>, &[BlobName]),
         mut damaged: Vec<BlobHeader>,
         (headers_at, held): (&BTreeMap<BlobName, usize>, &[Holder<'_>]),
     ) -> Result<Vec<ProvenWrite>, RecoveryError> {
@@ -375,6 +376,10 @@ impl<'a> Work<'a> {
         for names in unreadable.chunks(HEADERS_PAGE) {
             let headers = self.headers(names, headers_at, held).await?;
             proven.extend(headers.iter().flat_map(ProvenWrite::ranges_of));
+        }
+        for names in abandoned.chunks(HEADERS_PAGE) {
+            let headers = self.headers(names, headers_at, held).await?;
+            proven.extend(headers.iter().flat_map(ProvenWrite::copied_by));
         }
         Ok(proven)
     }

@@ -104,6 +104,8 @@ pub(super) fn place(
         } else if held.len() + lost >= usize::from(scheme.width()) {
             // A commit needs all fragments, and those that are missing may be on lost stores.
             backlog.unreadable.extend(unmapped.get(name));
+        } else {
+            backlog.abandoned.extend(unmapped.get(name));
         }
     }
     row.placement = Some(placement);

@@ -62,6 +62,8 @@ pub(crate) struct Backlog {
     pub(crate) names: Vec<BlobName>,
     /// The blobs that may have been committed, and cannot be read or decoded.
     pub(crate) unreadable: Vec<BlobName>,
+    /// The coded blobs that cannot have been committed. They prove only the writes that they have copied.
+    pub(crate) abandoned: Vec<BlobName>,
     /// In a write log: whether a blob that the shard does not know to be trimmed is missing before another.
     pub(crate) has_gap: bool,
     /// Members that stand for lost stores which the root has never heard of.

@@ -42,6 +42,13 @@ impl ProvenWrite {
         ranges.chain(Self::duplicates_of(header)).collect()
     }
 
+    /// The ranges that a blob has copied from committed writes.
+    pub(crate) fn copied_by(header: &BlobHeader) -> Vec<Self> {
+        let mut writes = Self::ranges_of(header);
+        writes.retain(|write| write.version != header.version);
+        writes
+    }
+
     /// A write is contiguous, so what lies between the ranges of one with duplicates was written too.
     pub(crate) fn duplicates_of(header: &BlobHeader) -> Vec<Self> {
         let own = header.moved.iter().filter(|it| it.version.sequence.0 == 0);

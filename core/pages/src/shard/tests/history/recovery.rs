@@ -191,6 +191,8 @@ fn recover(shard: &mut Shard, disk: &DiskRules, stores: &Stores, held: &[Held]) 
     let mut proven = Vec::from_iter(headers.iter().flat_map(ProvenWrite::duplicates_of));
     let unreadable = backlog.unreadable.iter().map(header);
     proven.extend(unreadable.flat_map(|it| ProvenWrite::ranges_of(&it)));
+    let abandoned = backlog.abandoned.iter().map(header);
+    proven.extend(abandoned.flat_map(|it| ProvenWrite::copied_by(&it)));
     mark_outdated(state, index + 3, (home(), disk), &proven).unwrap();
     settle(state, index + 4, home(), (&found.copies, stores)).unwrap();
     fence_all(state, index + 5, std::slice::from_ref(disk), WriterId(100)).unwrap();
@@ -496,6 +498,17 @@ fn an_overwrite_with_too_few_fragments_fails_to_read() {
         recover(&mut shard, &rules(0), &nodes(&[1], &[2, 3]), &held);
         assert_eq!(lost(&shard), expected, "{range:?}");
     }
+}
+
+#[test]
+fn an_abandoned_stripe_proves_the_write_that_it_has_copied() {
+    let held = [
+        on_store(1, [written((1, 1), 1)]),
+        coded(relocated((2, 1), &[(0, (1, 2))]), NARROW, &[1]),
+    ];
+    let mut shard = with_copies([write(1, 0, 8)]);
+    recover(&mut shard, &rules(0), &nodes(&[1, 2], &[3]), &held);
+    assert_eq!(lost(&shard), [0]);
 }
 
 #[test]
