@@ -229,7 +229,7 @@ async fn loss_warnings(session: &Session, mirror: &Mirror) -> Vec<String> {
             let (name, bytes) = (disk.name, hedgerow_env::ByteCount(disk.copies.lost_bytes));
             warnings.push(format!(
                 "{name} has {bytes} of lost data in this cluster, which cannot be read; see \
-                 `hedgerow disk damage --snapshots`"
+                 `hedgerow disk damage`"
             ));
         }
     }

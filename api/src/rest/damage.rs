@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::http::StatusCode;
-use hedgerow_admin::{AdminError, DiskKind, ErrorCode};
+use axum::response::{IntoResponse as _, Response};
+use hedgerow_admin::{AdminError, DamagedRange, DiskKind, ErrorCode, GivenUp};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -35,6 +36,8 @@ struct Damage {
     lost_bytes: u64,
     /// Corrupt, or only on nodes and pools that are away.
     unavailable_bytes: u64,
+    /// Of those, the corrupt ones.
+    corrupt_bytes: u64,
     /// The first 1,000 ranges.
     ranges: Vec<DamagedRange>,
     /// The first 1,000 files or objects; `null` for a block disk, and with an `error`.
@@ -43,17 +46,6 @@ struct Damage {
     truncated: bool,
     /// Why the names are not known.
     error: Option<String>,
-}
-
-/// Bytes that cannot be read.
-#[derive(Serialize, ToSchema)]
-struct DamagedRange {
-    /// Where they begin.
-    offset: u64,
-    /// How many.
-    length: u64,
-    /// They are marked as lost. Else their copies are corrupt or away.
-    is_lost: bool,
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -97,27 +89,17 @@ async fn get_damage(
             }
         }
     };
-    let truncated = ranges.len().max(names.as_ref().map_or(0, Vec::len)) > LISTED_MAX;
+    let explain = || caller.client.explain_damage(&source, &ranges);
+    let shown = retry_after_split(&caller, explain).await?;
+    let truncated = shown.len().max(names.as_ref().map_or(0, Vec::len)) > LISTED_MAX;
     names
         .iter_mut()
         .for_each(|names| names.truncate(LISTED_MAX));
-    let sum = |is_lost| {
-        ranges
-            .iter()
-            .filter(|it| it.is_lost == is_lost)
-            .map(|it| it.length)
-            .sum()
-    };
-    let shown = ranges.iter().take(LISTED_MAX);
-    let shown = shown.map(|it| DamagedRange {
-        offset: it.offset,
-        length: it.length,
-        is_lost: it.is_lost,
-    });
     Ok(Json(Damage {
-        lost_bytes: sum(true),
-        unavailable_bytes: sum(false),
-        ranges: shown.collect(),
+        lost_bytes: DamagedRange::sum(&shown, |it| it.is_lost),
+        unavailable_bytes: DamagedRange::sum(&shown, |it| !it.is_lost),
+        corrupt_bytes: DamagedRange::sum(&shown, |it| it.is_corrupt),
+        ranges: shown.into_iter().take(LISTED_MAX).collect(),
         names,
         truncated,
         error,
@@ -155,6 +137,15 @@ struct AcceptedLoss {
     force: bool,
 }
 
+/// What an acceptance has given up.
+#[derive(Serialize, ToSchema)]
+struct Acceptance {
+    /// The disks in which data was marked as lost; `null` if a shard did not say in time.
+    given_up: Option<Vec<GivenUp>>,
+    /// The disks whose write logs are now replayed without their corrupt records.
+    logs: Vec<String>,
+}
+
 /// Mark as lost what only dead nodes and failed pools held, or is corrupt
 ///
 /// For admins. Reads of it then fail at once, and it can be overwritten. It does not come back with
@@ -162,20 +153,19 @@ struct AcceptedLoss {
 #[utoipa::path(
     post, path = "/damage/accept", tag = "cluster", request_body = AcceptedLoss,
     responses(
-        (status = 204, description = "It is marked."),
+        (status = 200, description = "What it has given up.", body = Acceptance),
+        (status = 204, description = "No data was marked as lost."),
         (status = 404, description = "There is no such node."),
         (status = 409, description = "`force_required`; or `refused`, if a down node may have corrupt data intact."),
     )
 )]
-async fn accept_loss(
-    caller: Caller,
-    Body(loss): Body<AcceptedLoss>,
-) -> Result<StatusCode, Problem> {
+async fn accept_loss(caller: Caller, Body(loss): Body<AcceptedLoss>) -> Result<Response, Problem> {
     if !loss.force {
         return Err(Problem::force_required(
             "this cannot be undone: confirm with \"force\": true",
         ));
     }
+    let (before, mut logs) = (caller.client.damaged_disks().await, Vec::new());
     retry_after_split(&caller, || caller.client.accept_loss(&loss.nodes, drop)).await?;
     if loss.corrupt {
         let accept = || caller.client.accept_corruption(&loss.nodes, drop);
@@ -188,6 +178,11 @@ async fn accept_loss(
             );
             return Err(AdminError::new(ErrorCode::Refused, text).into());
         }
+        logs = accepted.logs;
     }
-    Ok(StatusCode::NO_CONTENT)
+    let given_up = GivenUp::between(before, caller.client.damaged_disks().await);
+    if logs.is_empty() && given_up.as_ref().is_some_and(Vec::is_empty) {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    }
+    Ok(Json(Acceptance { given_up, logs }).into_response())
 }

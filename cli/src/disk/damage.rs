@@ -4,9 +4,11 @@ use std::cell::RefCell;
 use std::sync::Mutex;
 
 use clap::Args;
-use hedgerow_admin::{AdminError, DiskDetails, DiskFilter, DiskKind, ErrorCode};
+use hedgerow_admin::{
+    AdminError, DamagedRange, DiskDetails, DiskFilter, DiskHealth, DiskKind, ErrorCode, GivenUp,
+    NamedDiskHealth,
+};
 use hedgerow_env::ByteCount;
-use hedgerow_protocol::DamagedBytes;
 use serde::Serialize;
 use serde_json::json;
 
@@ -26,7 +28,7 @@ pub(crate) struct DamageOptions {
     /// A disk, share or bucket, or one of its snapshots [default: all]
     #[arg(value_name = "NAME[@SNAPSHOT]")]
     source: Option<Source>,
-    /// Also list each snapshot
+    /// Look at every snapshot, also those of disks whose health shows no damage
     #[arg(long)]
     snapshots: bool,
     /// First mark as lost, in every disk, what is corrupt beyond repair and what only failed and removed
@@ -66,10 +68,12 @@ struct Damage {
     lost_bytes: u64,
     /// Corrupt, or only on nodes and pools that are away.
     unavailable_bytes: u64,
+    /// Of those, the corrupt ones.
+    corrupt_bytes: u64,
     /// That is how a write log without a quorum shows.
     #[serde(skip)]
     is_all_unavailable: bool,
-    ranges: Vec<DamagedBytes>,
+    ranges: Vec<DamagedRange>,
     /// The paths of a share's files, or the keys of a bucket's objects. `None` for a block disk, and
     /// with an `error`.
     names: Option<Vec<String>>,
@@ -91,18 +95,37 @@ pub(super) async fn run(session: &Session, options: DamageOptions) -> anyhow::Re
         eprintln!("{}: {outcome}", printable(&source.disk));
     }
     let found = survey(session, options.source.as_ref(), options.snapshots).await?;
+    let (deleted, lines_max) = match options.source {
+        Some(_) => (Vec::new(), usize::MAX),
+        None => (deleted_disks(session).await, LINES_MAX),
+    };
     match session.options.json {
-        true => say!("{}", render::json(&json!({ "damage": found }))),
-        false if found.is_empty() => say!("no data lacks a copy that can be read"),
-        false => say!(
+        true => say!(
             "{}",
-            text(
-                &found,
-                options.source.as_ref().map_or(LINES_MAX, |_| usize::MAX)
-            )
+            render::json(&json!({ "damage": found, "deleted": deleted }))
         ),
+        false => say!("{}", text(&found, &deleted, lines_max)),
     }
     Ok(())
+}
+
+/// The damaged disks that are in the trash, or are kept for other disks. Their names have a remark.
+async fn deleted_disks(session: &Session) -> Vec<NamedDiskHealth> {
+    let mut disks = session.client.damaged_disks().await.unwrap_or_default();
+    disks.retain(|disk| disk.name.contains(' '));
+    disks
+}
+
+fn given_up_text(given_up: Option<Vec<GivenUp>>) -> String {
+    let line = |disk: &GivenUp| {
+        let (bytes, name) = (ByteCount(disk.lost_bytes), printable(&disk.name));
+        format!("marked as lost: {bytes} of {name} or its snapshots")
+    };
+    match given_up {
+        None => "what was marked as lost is not known: see `hedgerow disk damage`".into(),
+        Some(disks) if disks.is_empty() => "no data was marked as lost".into(),
+        Some(disks) => Vec::from_iter(disks.iter().map(line)).join("\n"),
+    }
 }
 
 /// Marks what only `nodes`, or failed and removed pools, held as lost. Without `yes` a person is asked, and
@@ -127,7 +150,8 @@ async fn give_up(
                 "--accept-loss cannot be undone: look at `hedgerow disk damage`, and add --yes";
             return Err(AdminError::new(ErrorCode::Invalid, text).into());
         }
-        eprintln!("{}", text(&survey(session, None, false).await?, LINES_MAX));
+        let found = survey(session, None, false).await?;
+        eprintln!("{}", text(&found, &deleted_disks(session).await, LINES_MAX));
         let what = match scope {
             Scope::NothingElse => "What only the named nodes and failed pools hold is",
             Scope::CorruptData => {
@@ -139,6 +163,7 @@ async fn give_up(
         );
         confirm::ask(consequence, "Accept the loss?")?;
     }
+    let before = session.client.damaged_disks().await;
     let shard = Mutex::new(String::new());
     let at = || shard.lock().expect("no panic under this lock");
     let accept = || {
@@ -154,6 +179,8 @@ async fn give_up(
         Scope::CorruptData => give_up_corrupt(session, nodes).await?,
         Scope::NothingElse => Vec::new(),
     };
+    let after = session.client.damaged_disks().await;
+    eprintln!("{}", given_up_text(GivenUp::between(before, after)));
     for damage in survey(session, None, false).await? {
         if damage.is_all_unavailable && !replayed.contains(&damage.name) {
             eprintln!(
@@ -225,7 +252,7 @@ async fn survey(
                 Some(snapshot) => format!("{disk}@{snapshot}"),
                 None => disk.clone(),
             }];
-            if snapshots && labels[0] == *disk {
+            if labels[0] == *disk && (snapshots || may_have_damaged_snapshot(&details)) {
                 labels.extend(
                     client
                         .list_snapshots(disk, false)
@@ -249,6 +276,12 @@ async fn survey(
         .await
 }
 
+/// A disk's health includes its snapshots, except for the lost ranges that a clone inherits.
+fn may_have_damaged_snapshot(details: &DiskDetails) -> bool {
+    let copies = details.replication.as_ref();
+    details.snapshots > 0 && (details.parent.is_some() || copies.is_none_or(DiskHealth::has_damage))
+}
+
 async fn damage_of(
     session: &Session,
     name: String,
@@ -263,19 +296,18 @@ async fn damage_of(
         DiskKind::Block => None,
         _ => Some(hedgerow_api::damaged_names(&session.client, &name, &ranges).await),
     };
-    let sum = |is_lost| -> u64 {
-        ranges
-            .iter()
-            .filter(|it| it.is_lost == is_lost)
-            .map(|it| it.length)
-            .sum()
-    };
+    let ranges = session.client.explain_damage(&name, &ranges).await?;
+    let lost_bytes = DamagedRange::sum(&ranges, |it| it.is_lost);
+    let unavailable_bytes = DamagedRange::sum(&ranges, |it| !it.is_lost);
     Ok(Some(Damage {
+        is_all_unavailable: !name.contains('@')
+            && unavailable_bytes > 0
+            && unavailable_bytes + lost_bytes >= details.disk.size_bytes,
         name,
         kind,
-        lost_bytes: sum(true),
-        unavailable_bytes: sum(false),
-        is_all_unavailable: sum(false) > 0 && sum(false) + sum(true) >= details.disk.size_bytes,
+        lost_bytes,
+        unavailable_bytes,
+        corrupt_bytes: DamagedRange::sum(&ranges, |it| it.is_corrupt),
         error: names
             .as_ref()
             .and_then(|names| Some(names.as_ref().err()?.to_string())),
@@ -284,17 +316,31 @@ async fn damage_of(
     }))
 }
 
-fn text(found: &[Damage], lines_max: usize) -> String {
+/// "4 KiB lost and 64 KiB corrupt". `unavailable` includes `corrupt`.
+fn sums(lost: u64, unavailable: u64, corrupt: u64) -> String {
+    let away = unavailable.saturating_sub(corrupt);
+    let sums = [(lost, "lost"), (corrupt, "corrupt"), (away, "unavailable")];
+    let sums = sums.into_iter().filter(|(bytes, _)| *bytes > 0);
+    Vec::from_iter(sums.map(|(bytes, word)| format!("{} {word}", ByteCount(bytes)))).join(" and ")
+}
+
+fn text(found: &[Damage], deleted: &[NamedDiskHealth], lines_max: usize) -> String {
+    if found.is_empty() && deleted.is_empty() {
+        return "no data lacks a copy that can be read".into();
+    }
     let mut lines = Vec::new();
     for damage in found {
-        let sums = [
-            (damage.lost_bytes, "lost"),
-            (damage.unavailable_bytes, "unavailable"),
-        ];
-        let sums = sums.into_iter().filter(|(bytes, _)| *bytes > 0);
-        let sums = Vec::from_iter(sums.map(|(bytes, word)| format!("{} {word}", ByteCount(bytes))));
-        let range = |range: &DamagedBytes| {
-            let word = if range.is_lost { "lost" } else { "unavailable" };
+        let sums = sums(
+            damage.lost_bytes,
+            damage.unavailable_bytes,
+            damage.corrupt_bytes,
+        );
+        let range = |range: &DamagedRange| {
+            let word = match (range.is_lost, range.is_corrupt) {
+                (true, _) => "lost",
+                (false, true) => "corrupt",
+                (false, false) => "unavailable",
+            };
             format!(
                 "{} from byte {}: {word}",
                 ByteCount(range.length),
@@ -307,7 +353,7 @@ fn text(found: &[Damage], lines_max: usize) -> String {
             (None, _) => (damage.ranges.iter().map(range).collect(), "range"),
         };
         let (name, count) = (&damage.name, render::count(items.len() as u64, noun));
-        lines.push(format!("{name}: {}, in {count}", sums.join(" and ")));
+        lines.push(format!("{name}: {sums}, in {count}"));
         lines.extend(
             damage
                 .error
@@ -318,6 +364,14 @@ fn text(found: &[Damage], lines_max: usize) -> String {
         if items.len() > lines_max {
             lines.push(format!("  `hedgerow disk damage {name}` lists all"));
         }
+    }
+    for NamedDiskHealth { name, copies, .. } in deleted {
+        let sums = sums(
+            copies.lost_bytes,
+            copies.unavailable_bytes,
+            copies.corrupt_bytes,
+        );
+        lines.push(format!("{name}: {sums}"));
     }
     Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
 }

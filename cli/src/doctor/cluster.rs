@@ -176,7 +176,7 @@ fn cure(kind: AlertKind) -> &'static str {
         K::DataUnavailable => {
             "`hedgerow disk damage` lists it: start the nodes that are down, or give up corrupt data with --accept-loss"
         }
-        K::DataLost => "restore or delete what `hedgerow disk damage --snapshots` lists",
+        K::DataLost => "restore or delete what `hedgerow disk damage` lists",
         K::WritesMissing => "check or restore the disk; then `hedgerow disk damage DISK --dismiss`",
         K::UnderReplicated => "wait if `hedgerow status` shows a rebuild; else start or add a node",
         K::Damaged => {

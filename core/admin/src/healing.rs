@@ -19,8 +19,11 @@ pub struct DiskHealth {
     pub in_flight_bytes: u64,
     /// Bytes of its own copies that lie against the disk's policy, or are to move.
     pub misplaced_bytes: u64,
-    /// Bytes that cannot be read, because no copy and too few fragments are on stores that are up.
+    /// Bytes that cannot be read, because no intact copy and too few fragments are on stores that
+    /// are up.
     pub unavailable_bytes: u64,
+    /// Of those, the bytes that are corrupt beyond repair.
+    pub corrupt_bytes: u64,
     /// Containers in which writes wait, because too few of their members are up.
     pub stalled_containers: u64,
     /// Containers that cannot be brought to the policy with the nodes that there are.
@@ -46,6 +49,7 @@ impl From<DiskReplication> for DiskHealth {
         Self {
             health,
             lost_bytes: copies.lost_bytes(),
+            corrupt_bytes: copies.corrupt_bytes(),
             under_replicated_bytes: copies.under_replicated_bytes,
             in_flight_bytes: copies.in_flight_bytes,
             misplaced_bytes: copies.misplaced_bytes,
@@ -63,14 +67,25 @@ pub(crate) fn counted(count: u64, noun: &str) -> String {
 }
 
 impl DiskHealth {
+    /// Whether it, or one of its snapshots, has unavailable data, or has written data that is lost.
+    #[must_use]
+    pub const fn has_damage(&self) -> bool {
+        self.unavailable_bytes > 0 || self.lost_bytes > 0
+    }
+
     /// What keeps clients waiting, for people.
     #[must_use]
     pub fn outage(&self) -> Option<String> {
+        let away = self.unavailable_bytes.saturating_sub(self.corrupt_bytes);
+        let causes = [
+            (self.corrupt_bytes, "is corrupt beyond repair"),
+            (away, "has no live copy, nor enough fragments"),
+        ];
+        let causes = causes.into_iter().filter(|(bytes, _)| *bytes > 0);
+        let texts =
+            causes.map(|(bytes, it)| format!("{} {it}, and cannot be read", ByteCount(bytes)));
         if self.unavailable_bytes > 0 {
-            let bytes = ByteCount(self.unavailable_bytes);
-            return Some(format!(
-                "{bytes} has no live copy, nor enough fragments, and cannot be read"
-            ));
+            return Some(Vec::from_iter(texts).join("; "));
         }
         let stalled = counted(self.stalled_containers, "container");
         (self.stalled_containers > 0).then(|| format!("writes wait for a quorum in {stalled}"))
@@ -83,7 +98,7 @@ impl DiskHealth {
         (self.lost_bytes > 0).then(|| {
             format!(
                 "{bytes} is lost in it or in its snapshots, and cannot be read: see `hedgerow disk \
-                 damage --snapshots`"
+                 damage`"
             )
         })
     }

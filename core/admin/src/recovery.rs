@@ -134,12 +134,19 @@ impl AdminClient {
     /// # Errors
     /// [`AdminError`].
     pub async fn damaged_ranges(&self, source: &str) -> Result<Vec<DamagedBytes>, AdminError> {
+        let request = |source, cursor| DamageRequest::Ranges { source, cursor };
+        self.listed_ranges(source, request).await
+    }
+
+    /// All pages of the answer to a `request` for ranges of `source`, ascending.
+    pub(crate) async fn listed_ranges(
+        &self,
+        source: &str,
+        request: fn(String, DamageCursor) -> DamageRequest,
+    ) -> Result<Vec<DamagedBytes>, AdminError> {
         let (mut all, mut next) = (Vec::new(), Some(DamageCursor::default()));
         while let Some(cursor) = next {
-            let source = source.to_owned();
-            let reply = self
-                .damage(DamageRequest::Ranges { source, cursor })
-                .await?;
+            let reply = self.damage(request(source.to_owned(), cursor)).await?;
             let DamageReply::Ranges { ranges, cursor } = reply else {
                 return Err(unexpected());
             };

@@ -347,13 +347,14 @@ impl AdminClient {
         }
     }
 
-    /// The newest scrub that an operator started, on every node or on `node`.
+    /// The newest scrub that an operator started, on the nodes that it was for, or the newest on
+    /// `node`.
     ///
     /// # Errors
     /// [`crate::ErrorCode::NotFound`] for an unknown node, or no answer.
     pub async fn scrub_status(&self, node: Option<&str>) -> Result<Scrub, AdminError> {
         let reports = self.scrub(ScrubAction::Latest, node).await?;
-        let forgotten = "no scrub was requested since the node started";
+        let forgotten = "it was not asked, or has restarted before it finished";
         Ok(Scrub::of(reports.iter(), forgotten))
     }
 

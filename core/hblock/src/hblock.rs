@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join;
 use hedgerow_env::{AbortOnDrop, BoxFuture, Env, GroupId, Instant, StoreId, TaskHandle, event};
 use hedgerow_protocol::{
     CodecError, CorruptBlob, CorruptBlobs, HBlockReply, HBlockRequest, ScrubAction, ScrubProgress,
@@ -19,6 +20,7 @@ use crate::background::Background;
 use crate::context::Context;
 use crate::damaged_logs::DamagedLogs;
 use crate::durability_audit::StorePromises;
+use crate::findings::Findings;
 use crate::local::LocalStore;
 use crate::member::{ContainerRecord, Member};
 use crate::ports::{BlobStore, ControlKey, Members, Shards, StoreFault, StoreUsage};
@@ -280,9 +282,9 @@ impl Inner {
         self.loops.lock().expect("no panic under this lock")
     }
 
-    fn start(&self, (local, handled, logs): Recovered) {
+    fn start(&self, (local, handled, damage): Recovered) {
         let context = &self.context;
-        let mut tasks = start_store(context, &local, handled, logs);
+        let mut tasks = start_store(context, &local, handled, damage);
         let scrubber = Scrubber::new(Arc::clone(context), Arc::clone(&local));
         let scrubbing = Arc::clone(&scrubber).run();
         tasks.push(context.env.spawn("hblock-scrub-now", scrubbing));
@@ -297,14 +299,15 @@ impl Inner {
     }
 }
 
-/// A store that is ready to serve, how far each feed was handled, and its damaged log blobs.
-type Recovered = (Arc<LocalStore>, BTreeMap<GroupId, u64>, DamagedLogs);
+/// A store that is ready to serve, how far each feed was handled, and its known damage.
+type Recovered = (Arc<LocalStore>, BTreeMap<GroupId, u64>, KnownDamage);
+type KnownDamage = (DamagedLogs, Findings);
 
 async fn recover_local(
     context: &Context,
     store: Arc<dyn BlobStore>,
 ) -> Result<Recovered, HBlockError> {
-    let (member, handled, mut logs) = recover(store.as_ref()).await?;
+    let (member, handled, (mut logs, findings)) = recover(store.as_ref()).await?;
     let shards = Arc::clone(&context.shards);
     let local = LocalStore::new(context.env.clone(), store, shards, member);
     local.doubt.load(local.store().has_lost_records(), &handled);
@@ -316,21 +319,24 @@ async fn recover_local(
     {
         local.wound(name);
     }
+    findings.recall(&local);
     logs.update(&local).await;
     drop_what_came_back(&context.env, &local).await;
-    Ok((local, handled, logs))
+    Ok((local, handled, (logs, findings)))
 }
 
-/// What a store's records say: its member core, how far each feed was handled, and its damaged log blobs.
+/// What a store's records say: its member core, how far each feed was handled, and its known
+/// damage.
 async fn recover(
     store: &dyn BlobStore,
-) -> Result<(Member, BTreeMap<GroupId, u64>, DamagedLogs), HBlockError> {
+) -> Result<(Member, BTreeMap<GroupId, u64>, KnownDamage), HBlockError> {
     let id = store.id();
     let records = store.records().await;
     let records = records.map_err(|fault| HBlockError::Store { store: id, fault })?;
     let unreadable = |fault| HBlockError::Record { store: id, fault };
     let mut containers = Vec::new();
     let (mut handled, mut logs) = (BTreeMap::new(), DamagedLogs::default());
+    let mut findings = Findings::default();
     for (key, value) in records {
         match key {
             ControlKey::Container(_) => {
@@ -342,9 +348,12 @@ async fn recover(
                 handled.insert(record.group, record.handled);
             }
             ControlKey::DamagedLogs => logs = decode(&value).map_err(unreadable)?,
+            ControlKey::Findings(page) => {
+                findings.0.insert(page, decode(&value).map_err(unreadable)?);
+            }
         }
     }
-    Ok((Member::recovered(containers), handled, logs))
+    Ok((Member::recovered(containers), handled, (logs, findings)))
 }
 
 /// Frees what is held of containers that the store has left: a damaged journal lost its deletion, and no
@@ -370,13 +379,16 @@ fn start_store(
     context: &Arc<Context>,
     local: &Arc<LocalStore>,
     handled: BTreeMap<GroupId, u64>,
-    logs: DamagedLogs,
+    (logs, findings): KnownDamage,
 ) -> Vec<TaskHandle> {
     let env = &context.env;
     let pair = || (Arc::clone(context), Arc::clone(local));
     let mut tasks = Vec::new();
     let (loop_context, loop_local) = pair();
-    tasks.push(env.spawn("hblock-repair", repair::run(loop_context, loop_local, logs)));
+    tasks.push(env.spawn("hblock-repair", async move {
+        let repairing = repair::run(Arc::clone(&loop_context), Arc::clone(&loop_local), logs);
+        join(repairing, findings.keep(&loop_context, &loop_local)).await;
+    }));
     let (loop_context, loop_local) = pair();
     tasks.push(env.spawn("hblock-sweep", sweep::run(loop_context, loop_local)));
     let (loop_context, loop_local) = pair();

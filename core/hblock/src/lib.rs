@@ -26,6 +26,7 @@ mod durability_audit;
 mod excerpts;
 mod feed;
 mod fetch;
+mod findings;
 mod fragments;
 mod hblock;
 mod holdings;

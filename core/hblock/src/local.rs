@@ -60,6 +60,8 @@ pub(crate) struct LocalStore {
     promises: Arc<StorePromises>,
     record_locks: Vec<tokio::sync::Mutex<()>>,
     wounded: Notify,
+    /// Wakes the task that stores the findings.
+    pub(crate) found_damage: Notify,
     sweep: Notify,
     trims_enabled: OnceCell<()>,
     alignment_enabled: OnceCell<()>,
@@ -95,6 +97,7 @@ impl LocalStore {
                 .map(|_| tokio::sync::Mutex::default())
                 .collect(),
             wounded: Notify::new(),
+            found_damage: Notify::new(),
             sweep: Notify::new(),
             trims_enabled: OnceCell::new(),
             alignment_enabled: OnceCell::new(),
@@ -584,6 +587,7 @@ impl LocalStore {
         if self.lock().repair_queue.found(now, name) {
             event!(self.env, Warn, "hblock", "{}: {name} is damaged", self.id());
             self.wounded.notify_one();
+            self.found_damage.notify_one();
         }
     }
 

@@ -76,6 +76,8 @@ pub enum ControlKey {
     Feed(GroupId),
     /// The names of the blobs of write logs that are damaged here.
     DamagedLogs,
+    /// One page of the other damaged copies, by its number.
+    Findings(u8),
 }
 
 /// One store of this node. A put or delete is durable once its future completes, whether or not it

@@ -74,6 +74,11 @@ async fn repair(context: &Context, local: &Arc<LocalStore>, name: BlobName) {
             local.with_wounds(|repair_queue| repair_queue.settled(name));
             return;
         }
+        Some([NameState::Unknown]) => {
+            // No disk reads it, whatever was found before a recovery of the cluster.
+            local.with_wounds(|repair_queue| repair_queue.found_source(name));
+            return;
+        }
         // Pending and missing: if it is committed it is wanted, and if not it is collected. Without
         // an answer nothing is known. Either way it stays listed.
         _ => return,

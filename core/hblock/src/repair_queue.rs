@@ -43,6 +43,7 @@ pub struct RepairQueue {
     unrepairable: BTreeMap<BlobName, (CorruptBlob, u64)>,
     found: u64,
     repaired: u64,
+    revision: u64,
 }
 
 impl RepairQueue {
@@ -52,6 +53,7 @@ impl RepairQueue {
             return false;
         }
         self.found += 1;
+        self.revision += 1;
         self.listed.insert(name, (now, 0));
         self.due.insert((now, name));
         true
@@ -98,13 +100,33 @@ impl RepairQueue {
     /// A repair of a live blob found no intact source for `bytes` of it. One such failure may be a lost message.
     pub(crate) fn found_no_source(&mut self, blob: CorruptBlob, bytes: u64) {
         if self.attempts(blob.name) > Some(1) {
-            self.unrepairable.insert(blob.name, (blob, bytes));
+            self.set_unrepairable(blob, bytes);
         }
     }
 
-    /// A repair of `name` found an intact source, though it may yet fail to write.
+    /// `bytes` of `blob` have no intact source. Ignored unless its copy is listed.
+    pub(crate) fn set_unrepairable(&mut self, blob: CorruptBlob, bytes: u64) {
+        let (name, verdict) = (blob.name, (blob, bytes));
+        if self.contains(name) && self.unrepairable.get(&name) != Some(&verdict) {
+            self.unrepairable.insert(name, verdict);
+            self.revision += 1;
+        }
+    }
+
+    /// The units of `name` that have no intact source, and their bytes, if it is beyond repair.
+    pub(crate) fn corrupt_units(&self, name: BlobName) -> Option<(&[u16], u64)> {
+        let (blob, bytes) = self.unrepairable.get(&name)?;
+        Some((blob.units.as_slice(), *bytes))
+    }
+
+    /// Rises whenever the listed copies, or those beyond repair, change.
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// A repair of `name` found an intact source, though it may yet fail to write, or needs none.
     pub(crate) fn found_source(&mut self, name: BlobName) {
-        self.unrepairable.remove(&name);
+        self.revision += u64::from(self.unrepairable.remove(&name).is_some());
     }
 
     /// The blobs whose repair finds no intact source, with the bytes of their corrupt units.
@@ -138,6 +160,7 @@ impl RepairQueue {
         self.unrepairable.remove(&name);
         if let Some((at, _)) = self.listed.remove(&name) {
             self.due.remove(&(at, name));
+            self.revision += 1;
         }
     }
 

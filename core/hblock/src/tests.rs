@@ -6,6 +6,7 @@ mod comparison;
 mod disk;
 mod driver;
 mod feed;
+mod findings;
 mod member;
 mod network;
 mod read_cache;

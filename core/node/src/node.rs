@@ -403,6 +403,8 @@ impl Node {
         }
         let emptying = Arc::clone(admin.trash()).keep_emptied(inner.running.root_finder());
         inner.env.spawn("trash", emptying);
+        let (tasks, scrubs) = (Arc::clone(admin.tasks()), Arc::clone(&inner.running.scrubs));
+        (inner.env).spawn("scrubs", tasks.follow_scrubs(inner.own.node, scrubs));
         let kms = Arc::clone(admin.kms());
         let watching = Arc::clone(&kms).watch_bucket_keys(Arc::clone(&inner.running));
         inner.env.spawn("bucket-keys", watching);

@@ -73,6 +73,7 @@ pub(crate) struct Running {
     groups: GroupClient,
     parts: Mutex<Parts>,
     pub(crate) conditions: Conditions,
+    pub(crate) scrubs: Arc<crate::admin::ScrubRequests>,
     pub(crate) objects: ObjectFront,
     pub(crate) forwarding: Arc<Forwarding>,
 }
@@ -86,6 +87,7 @@ impl Running {
             groups,
             parts: Mutex::default(),
             conditions: Conditions::default(),
+            scrubs: Arc::default(),
             objects: ObjectFront::default(),
         })
     }

@@ -377,6 +377,7 @@ impl NodeService {
         if let Some(system) = pools.iter_mut().find(|pool| has_metadata(pool)) {
             system.add_metadata(&pages.scrub(action));
         }
+        self.running.scrubs.note(action);
         NodeReply::Scrub(pools)
     }
 

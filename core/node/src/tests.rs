@@ -25,6 +25,7 @@ mod guards;
 mod handover;
 mod history;
 mod holders;
+mod known_damage;
 mod lifecycle;
 mod logins;
 mod metadata_damage;

@@ -384,8 +384,11 @@ impl AdminRequest {
                 return matches!(**request, List(_) | Preview(..) | ToCheck(_));
             }
             Self::Damage(request) => {
-                use crate::DamageRequest::{Ranges, Rows};
-                return matches!(**request, Ranges { .. } | Rows { .. });
+                use crate::DamageRequest::{CorruptRanges, Ranges, Rows};
+                return matches!(
+                    **request,
+                    Ranges { .. } | CorruptRanges { .. } | Rows { .. }
+                );
             }
             Self::Recovery(request) => {
                 use crate::RecoveryRequest::{Dump, Report};

@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use hedgerow_env::{
     BlobName, ContainerId, ContainerIndex, FamilyId, Generation, GroupId, Sequence, StoreId,
-    WriterId,
+    VirtualDiskId, WriterId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -137,6 +137,9 @@ pub enum DamageQuery {
     Rewrite(CorruptBlob),
     /// The newest change that has left a gap in a container's map. Feature level 25.
     Zeroed(ContainerId),
+    /// The disks that refer to the corrupt units of each blob, of at most [`crate::NAMES_MAX`].
+    /// Feature level 25.
+    Readers(Vec<CorruptBlob>),
 }
 
 impl DamageQuery {
@@ -149,7 +152,7 @@ impl DamageQuery {
             | Self::Containers { .. }
             | Self::ExtentsWithUnrepairable { .. } => 16,
             Self::ExtentsWithCorrupt { .. } | Self::Blob(_) | Self::Log(_) | Self::Rewrite(_) => 27,
-            Self::Zeroed(_) => 28,
+            Self::Zeroed(_) | Self::Readers(_) => 28,
         }
     }
 
@@ -163,7 +166,8 @@ impl DamageQuery {
             | Self::Among { .. }
             | Self::Containers { .. }
             | Self::ExtentsWithUnrepairable { .. }
-            | Self::ExtentsWithCorrupt { .. } => None,
+            | Self::ExtentsWithCorrupt { .. }
+            | Self::Readers(_) => None,
         }
     }
 }
@@ -231,6 +235,8 @@ pub enum DamageAnswer {
     Rewrite(bool),
     /// To `Zeroed`: the version of that change, if there was one.
     Zeroed(Option<crate::Version>),
+    /// To `Readers`, in the order of its blobs. `None` for a blob that another shard has.
+    Readers(Vec<Option<Vec<VirtualDiskId>>>),
 }
 
 /// Bytes of a disk that cannot be read.
@@ -324,6 +330,13 @@ pub enum DamageRequest {
         /// The disk's name.
         disk: String,
     },
+    /// As `Ranges`, for what is corrupt beyond repair. The answer may have lost ranges too.
+    CorruptRanges {
+        /// `DISK` or `DISK@SNAPSHOT`.
+        source: String,
+        /// Where to go on.
+        cursor: DamageCursor,
+    },
 }
 
 impl DamageRequest {
@@ -333,6 +346,7 @@ impl DamageRequest {
         match self {
             Self::Ranges { .. } | Self::Rows { .. } | Self::Accept { .. } => 16,
             Self::AcceptCorrupt { .. } | Self::Dismiss { .. } => 27,
+            Self::CorruptRanges { .. } => 28,
         }
     }
 }

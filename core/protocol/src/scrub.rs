@@ -1,7 +1,7 @@
 //! An operator's scrub: what is asked of each node, and what it reports. Since protocol version 5.
 //!
-//! Invariant: a scrub lives in the memory of each node. No Raft group stores anything about it, so
-//! it needs no feature level, and a node that restarts forgets it.
+//! Invariant: a running scrub lives in the memory of each node, so it needs no feature level, and a
+//! restart ends it. From level 25 the root stores each node's last result.
 
 use hedgerow_env::{BlobName, NodeId, StoreId, WallTime};
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! [`UnrepairableBlobs`]: data that the shards count as held, but of which stores find no intact copy.
 //!
-//! Invariant: it is never stored, and travels in a field that older nodes ignore.
+//! Invariant: it is not stored as a whole, and travels in a field that older nodes ignore.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,12 @@ use hedgerow_env::{BlobName, VirtualDiskId};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
-use crate::{NodeConditions, ReplicationReport, SharedCopies, decode, encode};
+use crate::{DiskReplication, NodeConditions, ReplicationReport, SharedCopies, decode, encode};
 
 /// The field of a [`NodeConditions`] that holds them.
 const TAG_UNREPAIRABLE: u16 = 126;
+/// The field of a [`DiskReplication`] that holds its corrupt bytes: 8 bytes, little-endian.
+const TAG_CORRUPT_BYTES: u16 = 470;
 /// Most blobs in a list, which keeps it below 1 MiB.
 const BLOBS_MAX: usize = 16 << 10;
 
@@ -56,7 +58,13 @@ impl UnrepairableBlobs {
         self.0.iter().map(|(name, _)| *name)
     }
 
-    /// Counts them as unavailable bytes of the disks that wrote them.
+    /// Their names, with the bytes of their corrupt units.
+    #[must_use]
+    pub fn sizes(&self) -> &[(BlobName, u64)] {
+        &self.0
+    }
+
+    /// Counts them as corrupt bytes of the disks that wrote them, and of all that may share them.
     pub fn add_to(&self, report: &mut ReplicationReport) {
         for (name, bytes) in &self.0 {
             let owner = name.container.disk.home();
@@ -65,6 +73,7 @@ impl UnrepairableBlobs {
             };
             let disk = &mut report.disks[position];
             disk.unavailable_bytes += bytes;
+            disk.add_corrupt_bytes(*bytes);
             // Stores do not know which blobs other disks share by deduplication.
             if disk.lent_to().is_some() {
                 let mut shared = SharedCopies::default();
@@ -75,12 +84,27 @@ impl UnrepairableBlobs {
     }
 }
 
+impl DiskReplication {
+    /// Of its unavailable bytes, those that repairs have found intact in no copy.
+    #[must_use]
+    pub fn corrupt_bytes(&self) -> u64 {
+        self.extensions.number(TAG_CORRUPT_BYTES).unwrap_or(0)
+    }
+
+    /// Adds to [`DiskReplication::corrupt_bytes`].
+    pub fn add_corrupt_bytes(&mut self, bytes: u64) {
+        if bytes > 0 {
+            let sum = self.corrupt_bytes().saturating_add(bytes);
+            self.extensions.set_number(TAG_CORRUPT_BYTES, sum);
+        }
+    }
+}
+
 envelope! { UnrepairableBlobs = 371 v 1 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::DiskReplication;
 
     fn blob(disk: u64, sequence: u64) -> BlobName {
         let mut name = BlobName::default();
@@ -107,6 +131,7 @@ mod tests {
         report.disks.push(disk);
         UnrepairableBlobs::new([(blob(1, 1), 4096), (blob(1, 1), 512)]).add_to(&mut report);
         assert_eq!(report.disks[0].unavailable_bytes, 4096);
+        assert_eq!(report.disks[0].corrupt_bytes(), 4096);
         assert_eq!(report.disks[0].shared().lent.unavailable_bytes, 4096);
     }
 }

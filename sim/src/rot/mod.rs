@@ -1,18 +1,20 @@
 //! The class `rot`: drives rot beneath their page caches, an operator scrubs, and then nodes are lost.
 //!
 //! `volume` writes and reads, `survey` finds the data on the drives, `strikes` flips bits within what is
-//! tolerated, and `loss` goes beyond that. `restart` starts a node on a rotten drive.
+//! tolerated, and `loss` goes beyond that. `restart` starts a node on a rotten drive, and `memory`
+//! restarts a cluster that knows of damage.
 //!
 //! | oracle | demands |
 //! | --- | --- |
 //! | `rot-reads` | every block that can be recovered is served, and no other |
 //! | `scrub` | a scrub repairs all that can be repaired, and after a clean one nothing live is rotten |
 //! | `scrub-cache` | a scrub neither fills the page cache nor empties it |
-//! | `rot-loss` | exactly what is beyond repair is listed and given up, and an overwrite clears it |
+//! | `rot-loss` | exactly what is beyond repair is listed, remembered, given up and overwritten |
 //!
 //! Invariant: a run is a function of its plan.
 
 mod loss;
+mod memory;
 mod plan;
 mod restart;
 mod site;
@@ -309,6 +311,12 @@ impl Run {
             let text = "a scrub reports nothing unrepaired, though some units are beyond repair";
             return Err(Failure::correctness(SCRUB, text));
         }
+        for volume in &self.cold {
+            loss::await_listed(&self.site, volume, false).await?;
+        }
+        let damaged = self.cold.iter().filter(|it| it.image.contains(&None));
+        let damaged = Vec::from_iter(damaged.map(|volume| volume.name));
+        memory::black_out_and_check(&self.site, &damaged).await?;
         for volume in &self.cold {
             loss::await_listed(&self.site, volume, false).await?;
         }

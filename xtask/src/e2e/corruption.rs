@@ -96,8 +96,13 @@ fn critical_disks(status: &Value) -> Vec<&str> {
     names
 }
 
+/// The corrupt range, before or after it is given up.
+fn only_range(is_lost: bool) -> Value {
+    json!([{ "offset": OFFSET, "length": BYTES, "is_lost": is_lost, "is_corrupt": !is_lost }])
+}
+
 fn check_reported(cluster: &Cluster) -> anyhow::Result<()> {
-    let expected = json!([{ "offset": OFFSET, "length": BYTES, "is_lost": false }]);
+    let expected = only_range(false);
     for name in AFFECTED {
         let shown = cluster.ask(&format!("disk show {name}"))?;
         let health = &shown["disk"]["health"];
@@ -105,6 +110,9 @@ fn check_reported(cluster: &Cluster) -> anyhow::Result<()> {
         let found = cluster.ask(&format!("disk damage {name}"))?;
         ensure!(found["damage"][0]["ranges"] == expected, "{name}: {found}");
     }
+    let found = cluster.ask("disk damage")?;
+    let mut names = list(&found, "damage").iter().map(|it| &it["name"]);
+    ensure!(names.any(|it| it == "copied@before"), "{found}");
     let status = cluster.ask("status")?;
     ensure!(critical_disks(&status) == AFFECTED, "{status}");
     ensure!(cluster.ask("disk damage intact")?["damage"] == json!([]));
@@ -113,7 +121,7 @@ fn check_reported(cluster: &Cluster) -> anyhow::Result<()> {
 
 fn give_up(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.ask("disk damage --accept-loss --yes")?;
-    let expected = json!([{ "offset": OFFSET, "length": BYTES, "is_lost": true }]);
+    let expected = only_range(true);
     for name in AFFECTED {
         let found = cluster.ask(&format!("disk damage {name}"))?;
         ensure!(found["damage"][0]["ranges"] == expected, "{name}: {found}");

@@ -216,17 +216,22 @@ async fn a_request_for_every_shard_waits_for_a_split_but_not_for_ever() {
         "POST /damage/accept",
         json!({ "force": true, "corrupt": true }),
     );
-    let replies = [after_split(accepted()), after_split(no_corruption)].concat();
-    assert_eq!(exchange(accept, body.clone(), replies).await.0, 204);
+    // The status before and after is not known, so the answer does not claim that nothing was
+    // marked.
+    let no_status = || vec![try_again()];
+    let marking = [after_split(accepted()), after_split(no_corruption)].concat();
+    let replies = [no_status(), marking, no_status()].concat();
+    let unknown = json!({ "given_up": null, "logs": [] });
+    assert_eq!(check(accept, body.clone(), replies).await, (200, unknown));
 
     let replies = after_split(Some(AdminReply::Done));
     let removed = exchange("DELETE /nodes/a/pools/pool-1", json!({}), replies);
     assert_eq!(removed.await.0, 204);
 
-    let outage = vec![try_again(), try_again()];
+    let outage = vec![try_again(); 3];
     assert_eq!(check(accept, body.clone(), outage).await.0, 503);
     // One look at once, and four in each of 30 seconds.
-    let long_split = [vec![try_again()], vec![shards(true); 121]].concat();
+    let long_split = [vec![try_again(); 2], vec![shards(true); 121]].concat();
     assert_eq!(check(accept, body, long_split).await.0, 503);
 }
 

@@ -759,6 +759,10 @@ catalogue_with_hosts! {
     SilentMemberCountsAsCorrupt = "silent-member-counts-as-corrupt",
     /// A whole blob is marked as lost because one of its units is corrupt.
     CorruptUnitLosesBlob = "corrupt-unit-loses-blob",
+    /// A store keeps the names of its damaged copies only in memory.
+    FindingsNotStored = "findings-not-stored",
+    /// A store that starts knows its damaged copies, but not which of them are beyond repair.
+    StartForgetsCorruptUnits = "start-forgets-corrupt-units",
     /// A relocation stops at a blob whose holders are down, instead of skipping it.
     MoveWaitsForDeadHolder = "move-waits-for-dead-holder",
     /// A conversion rewrites the small coded blobs beside an unreadable one in every pass.

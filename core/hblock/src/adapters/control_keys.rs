@@ -11,6 +11,8 @@ const KIND_CONTAINER: u8 = 1;
 const KIND_FEED: u8 = 2;
 /// Journal kind of the record of damaged log blobs.
 const KIND_DAMAGED_LOGS: u8 = 3;
+/// Journal kind of a page of findings.
+const KIND_FINDINGS: u8 = 4;
 
 /// Journal kind and header of a record: the key, in fixed widths.
 pub(super) fn encode_key(key: ControlKey) -> (u8, Bytes) {
@@ -27,6 +29,7 @@ pub(super) fn encode_key(key: ControlKey) -> (u8, Bytes) {
             (KIND_FEED, Bytes::from(bytes))
         }
         ControlKey::DamagedLogs => (KIND_DAMAGED_LOGS, Bytes::new()),
+        ControlKey::Findings(page) => (KIND_FINDINGS, Bytes::from(vec![page])),
     }
 }
 
@@ -47,6 +50,10 @@ pub(super) fn decode_key(kind: u8, header: &[u8]) -> Option<ControlKey> {
             Some(ControlKey::Feed(GroupId(u32::from_le_bytes(group))))
         }
         KIND_DAMAGED_LOGS => Some(ControlKey::DamagedLogs),
+        KIND_FINDINGS => {
+            let [page] = <[u8; 1]>::try_from(header).ok()?;
+            Some(ControlKey::Findings(page))
+        }
         _ => None,
     }
 }
@@ -71,6 +78,7 @@ mod tests {
             ),
             (feed, 2, &[7, 0, 0, 0][..]),
             (ControlKey::DamagedLogs, 3, &[][..]),
+            (ControlKey::Findings(9), 4, &[9][..]),
         ];
         for (key, kind, bytes) in golden {
             assert_eq!(encode_key(key), (kind, Bytes::from_static(bytes)));

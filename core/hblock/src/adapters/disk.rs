@@ -85,7 +85,7 @@ impl DiskStore {
         for (key, former) in BTreeMap::from_iter(stream.iter().filter_map(keyed)) {
             let payload = match key {
                 ControlKey::Feed(group) => encode(&FeedRecord { group, handled: 0 }),
-                ControlKey::DamagedLogs => continue,
+                ControlKey::DamagedLogs | ControlKey::Findings(_) => continue,
                 ControlKey::Container(container) => encode(&ContainerRecord {
                     container,
                     ..ContainerRecord::default()

@@ -36,3 +36,4 @@ pub(crate) use self::nodes::Nodes;
 pub(crate) use self::service::{
     AdminEndpoint, AdminParts, AdminService, AdminState, PeerEndpoint, Scheduler,
 };
+pub(crate) use self::tasks::ScrubRequests;

@@ -13,6 +13,7 @@ use hedgerow_protocol::{
 
 use super::attempt::malformed;
 use super::counters::{self, Counter};
+use super::dedup::readers::readers;
 use super::dedup::references::Owner;
 use super::dedup::rows::{pin_of_key, put_name};
 use super::history::chain;
@@ -77,6 +78,10 @@ pub(crate) fn answer(view: &dyn View, query: &DamageQuery) -> Result<ShardReply,
             logs(view, &set(down), from)?
         }
         DamageQuery::Containers { down, from } => containers(view, &set(down), from)?,
+        DamageQuery::Readers(blobs) if blobs.len() > NAMES_MAX => {
+            return Ok(ShardReply::Refused(malformed("too many names")));
+        }
+        DamageQuery::Readers(blobs) => DamageAnswer::Readers(readers(view, blobs)?),
         DamageQuery::Blob(name) => references(view, *name)?,
         DamageQuery::Log(container) => log_state(view, *container)?,
         DamageQuery::Rewrite(blob) => DamageAnswer::Rewrite(needs_rewrite(view, blob)?),

@@ -355,6 +355,7 @@ fn describe_damage(request: &DamageRequest) -> Option<Description> {
         DamageRequest::Accept { .. }
         | DamageRequest::AcceptCorrupt { .. }
         | DamageRequest::Ranges { .. }
+        | DamageRequest::CorruptRanges { .. }
         | DamageRequest::Rows { .. } => None,
     }
 }

@@ -305,7 +305,7 @@ fn allowed_backup_schedules(request: &BackupScheduleRequest) -> Allowed {
 
 fn allowed_damage(request: &DamageRequest) -> Allowed {
     match request {
-        DamageRequest::Ranges { .. } => Allowed::Viewers,
+        DamageRequest::Ranges { .. } | DamageRequest::CorruptRanges { .. } => Allowed::Viewers,
         // The names of files and objects are data.
         DamageRequest::Rows { .. } | DamageRequest::Dismiss { .. } => Allowed::Operators,
         DamageRequest::Accept { .. } | DamageRequest::AcceptCorrupt { .. } => Allowed::Admins,

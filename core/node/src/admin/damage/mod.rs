@@ -25,7 +25,7 @@ use hedgerow_protocol::{
 use crate::admin::cluster::{ClusterClient, GROUP_TIMEOUT, naming};
 use crate::admin::holders::Holders;
 use crate::admin::lookup::Lookup;
-use crate::admin::survey::Surveyor;
+use crate::admin::survey::{Surveyor, stores};
 use crate::control::{AdminError, unexpected_answer};
 
 /// No page begins later than this, so that the answer comes before the client gives up.
@@ -44,13 +44,12 @@ pub(super) struct Damage {
     surveyor: Arc<Surveyor>,
 }
 
-/// The removed stores, and those of the others that `counts` takes.
-fn stores(view: &ClusterView, counts: impl Fn(StoreId) -> bool) -> Vec<StoreId> {
-    let listed = view.topology.nodes.iter().flat_map(|node| &node.stores);
-    let known = (listed.map(|it| it.store)).chain(view.state.stores.iter().map(|it| it.store));
-    let removed = view.state.removed.iter().flat_map(|it| it.stores.clone());
-    let found = known.filter(|store| counts(*store));
-    Vec::from_iter(BTreeSet::from_iter(found.chain(removed)))
+/// What a listing has beside the ranges that are marked as lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Sought {
+    All,
+    /// Only units that repairs have found intact in no copy.
+    Corrupt,
 }
 
 /// The stores whose data is given up: removed ones, those of failed drives, and those of `nodes`.
@@ -125,7 +124,12 @@ impl Damage {
     ) -> Result<DamageReply, AdminError> {
         self.cluster.check_level(LEVEL_RECOVERY).await?;
         match request {
-            DamageRequest::Ranges { source, cursor } => self.damaged_ranges(&source, cursor).await,
+            DamageRequest::Ranges { source, cursor } => {
+                self.damaged_ranges(&source, cursor, Sought::All).await
+            }
+            DamageRequest::CorruptRanges { source, cursor } => {
+                self.damaged_ranges(&source, cursor, Sought::Corrupt).await
+            }
             DamageRequest::Rows {
                 source,
                 partition,
@@ -166,6 +170,7 @@ impl Damage {
         &self,
         name: &str,
         cursor: DamageCursor,
+        sought: Sought,
     ) -> Result<DamageReply, AdminError> {
         let source = self.lookup.source_called(name).await?;
         let view = self.cluster.healing_view().await?;
@@ -175,14 +180,20 @@ impl Damage {
         );
         let (disk, mut corrupt) = (&source.disk, surveyed.corrupt_blobs());
         corrupt.retain(|it| disk.policy.deduplication || it.name.container.family == disk.family);
+        if sought == Sought::Corrupt && corrupt.is_empty() {
+            let (ranges, cursor) = (Vec::new(), None);
+            return Ok(DamageReply::Ranges { ranges, cursor });
+        }
         let began = self.env.now();
-        let down = stores(&view, |store| view.store_liveness(store) != Liveness::Up);
+        let mut down = stores(&view, |store| view.store_liveness(store) != Liveness::Up);
+        down.retain(|_| sought == Sought::All);
         let (mut ranges, mut next) = (Vec::new(), Some(cursor.position));
         let is_live = source
             .chain
             .first()
             .is_some_and(|it| it.watermark.is_none());
         if cursor == DamageCursor::default()
+            && sought == Sought::All
             && is_live
             && level >= LEVEL_CORRUPTION
             && surveyed.unrecovered().contains(&disk.disk)

@@ -103,7 +103,10 @@ impl Health {
             let nodes = &status.view.nodes;
             let replies = self.cluster.ask_unless_down(nodes, &NodeRequest::Pools);
             let (replies, conditions) = join(replies, self.surveyor.conditions(&cluster)).await;
-            conditions.unrepairable.add_to(&mut copies.sum);
+            (self
+                .surveyor
+                .add_corruption(&cluster, &conditions, &mut copies.sum))
+            .await;
             self.surveyor
                 .add_inherited_faults(&cluster, &mut copies.sum)
                 .await?;

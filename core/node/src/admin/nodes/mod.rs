@@ -11,6 +11,7 @@ mod pools;
 mod recovery;
 mod rejoin;
 mod scrub;
+mod scrub_results;
 mod settings;
 mod split;
 mod stopping;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: every such node is in the answer, with a reason if it did not report. Only a node that
 //! another has replaced is left out: its stores will not come back.
-//! Does not: remember anything, so that a client can follow a scrub through any node.
+//! Does not: keep anything in memory, so that a client can follow a scrub through any node.
 
 use std::time::Duration;
 
@@ -43,11 +43,12 @@ impl Nodes {
         };
         let nodes = chosen(&view, named)?.into_iter();
         let mut reports = join_all(nodes.map(|node| self.scrub_node(&view, node, action))).await;
+        self.keep_results(&view, action, &mut reports).await;
         reports.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(AdminReply::Scrub(reports))
     }
 
-    async fn scrub_node(
+    pub(super) async fn scrub_node(
         &self,
         view: &ClusterView,
         node: &NodeRecord,

@@ -92,7 +92,7 @@ impl AdminService {
             R::RemoveNode { node, check_only } => self.nodes.remove_node(&node, check_only).await,
             R::ChangePool { node, directory, change } =>
                 Box::pin(self.nodes.change_pool(&node, directory, change, expected)).await,
-            R::Scrub { action, node } => self.nodes.scrub(action, node.as_deref()).await,
+            R::Scrub { action, node } => self.tasks.answer_scrub(action, node.as_deref()).await,
 
             // Nested request types.
             R::Access(it) => Ok(Reply::Access(self.answer_access(caller, it).await?.into())),

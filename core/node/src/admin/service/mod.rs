@@ -139,6 +139,10 @@ impl AdminService {
         &self.nodes
     }
 
+    pub(crate) fn tasks(&self) -> &Arc<Tasks> {
+        &self.tasks
+    }
+
     pub(crate) fn trash(&self) -> &Arc<Trash> {
         &self.trash
     }

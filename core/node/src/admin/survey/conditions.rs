@@ -29,7 +29,7 @@ pub(in crate::admin) struct ConditionSurvey {
     unconfigured: Vec<Condition>,
     catching_up: Vec<String>,
     unready: Vec<String>,
-    pub(in crate::admin) unrepairable: UnrepairableBlobs,
+    pub(super) unrepairable: UnrepairableBlobs,
     corrupt: CorruptBlobs,
     /// Of the nodes that have told theirs.
     pub(in crate::admin) exports: BTreeMap<NodeId, ConfiguredExports>,

@@ -54,7 +54,8 @@ impl Surveyor {
             return Vec::new();
         };
         let (mut copies, conditions) = join(self.copies(&view), self.conditions(&view)).await;
-        conditions.unrepairable.add_to(&mut copies.sum);
+        self.add_corruption(&view, &conditions, &mut copies.sum)
+            .await;
         if !copies.unreported.is_empty() {
             return Vec::new();
         }

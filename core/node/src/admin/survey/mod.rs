@@ -8,6 +8,7 @@ mod copies;
 mod history;
 mod locate;
 mod measure;
+mod readers;
 mod savings;
 mod sources;
 mod space;
@@ -21,6 +22,7 @@ use hedgerow_net::GroupClient;
 
 pub(super) use self::copies::Copies;
 pub(super) use self::history::{CONTAINERS_AT_ONCE, container_of, unexpected_shard_answer};
+pub(super) use self::readers::stores;
 use self::savings::SavingsCache;
 pub(super) use self::sources::faults::orphan_label;
 pub(super) use self::usage::Measuring;

@@ -2,10 +2,11 @@
 //!
 //! Invariants: a task that has ended never changes, and its end is reported only once it is stored;
 //! a failure to record a task never fails the request that began the work.
-//! Does not: poll. While nobody asks, tasks cost nothing.
+//! Does not: poll, except while this node scrubs.
 
 mod jobs;
 mod progress;
+mod scrubs;
 mod snapshots;
 mod tracking;
 
@@ -22,6 +23,7 @@ use hedgerow_protocol::{
 use tokio::sync::OnceCell;
 
 use self::progress::Observed;
+pub(crate) use self::scrubs::ScrubRequests;
 pub(super) use self::tracking::TaskEffect;
 use crate::admin::cluster::{ClusterClient, GROUP_TIMEOUT, check_extensions, naming};
 use crate::admin::lookup::Lookup;
@@ -36,7 +38,7 @@ const RUNNING_DISK_TASKS_MAX: usize = 200;
 const ID_RANDOM_BITS: u32 = 20;
 
 /// Records long work, and reports its progress.
-pub(super) struct Tasks {
+pub(crate) struct Tasks {
     env: Env,
     groups: GroupClient,
     cluster: Arc<ClusterClient>,
@@ -63,12 +65,15 @@ fn disk_of(work: TaskWork) -> Option<VirtualDiskId> {
     }
 }
 
-/// The ids of the tasks beyond the limits. `tasks` is newest first.
+/// The ids of the tasks beyond the limits. `tasks` is newest first. The newest scrub stays.
 fn prunable(tasks: &[TaskRecord]) -> Vec<u64> {
     let ended = tasks.iter().filter(|task| !is_running(task));
     let on_disks = (tasks.iter()).filter(|task| is_running(task) && disk_of(task.work).is_some());
     let surplus = (ended.skip(ENDED_TASKS_MAX)).chain(on_disks.skip(RUNNING_DISK_TASKS_MAX));
-    surplus.map(|task| task.id).collect()
+    let scrub = tasks.iter().find(|task| scrubs::is_scrub(task.work));
+    let ids = surplus.map(|task| task.id);
+    ids.filter(|id| scrub.is_none_or(|it| it.id != *id))
+        .collect()
 }
 
 impl Tasks {

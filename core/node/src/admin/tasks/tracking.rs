@@ -206,7 +206,7 @@ impl Tasks {
                 let node = only.map(|only| only.node);
                 (TaskWork::Scrub { nonce, node }, target)
             }
-            // Nodes forget a scrub when they restart, so its end is recorded as soon as it is seen.
+            // A client that has seen the end of a scrub finds its task ended.
             (TaskEffect::FollowScrub { nonce: ended }, AdminReply::Scrub(nodes))
                 if progress::scrub(nodes).phase != TaskPhase::Running =>
             {

@@ -11,6 +11,7 @@ mod provider;
 mod quota;
 mod schedules;
 mod services;
+mod shared_damage;
 mod taking;
 mod trash;
 mod undo;

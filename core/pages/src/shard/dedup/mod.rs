@@ -9,6 +9,7 @@ pub(super) mod audit;
 pub(super) mod index;
 pub(super) mod pins;
 mod query;
+pub(super) mod readers;
 pub(crate) mod recall;
 pub(super) mod references;
 pub(super) mod rows;

@@ -54,6 +54,9 @@ pub(super) struct Sources<'a> {
     domains: BTreeMap<u64, Lent>,
     /// Whether every shard's leader reports references, and containers with pins apart.
     is_exact: bool,
+    /// The disks that have pins on data without a live copy. If they are not known, every disk that
+    /// refers to a domain lacks such data.
+    pub(super) borrowers: Option<BTreeSet<VirtualDiskId>>,
 }
 
 /// The shortfall of a disk's own containers, without the copies that are in flight.
@@ -119,6 +122,7 @@ impl<'a> Sources<'a> {
             written,
             domains,
             is_exact,
+            borrowers: None,
         }
     }
 
@@ -132,6 +136,9 @@ impl<'a> Sources<'a> {
         copies.under_replicated_bytes += sum.under_replicated_bytes;
         copies.unavailable_bytes += sum.unavailable_bytes;
         copies.blocked_containers += sum.blocked_containers;
+        for (source, ..) in faulty.iter().filter(|(_, is_ancestor, _)| *is_ancestor) {
+            copies.add_corrupt_bytes(self.report.disk(*source).corrupt_bytes());
+        }
         faulty.sort_by_key(|(.., shortfall)| worst_first(shortfall));
         let mut blocked = faulty.iter().filter(|one| one.2.blocked_containers > 0);
         copies.blocked_reason = copies.blocked_reason.or_else(|| {
@@ -199,6 +206,12 @@ impl<'a> Sources<'a> {
             referred_to.extend(domain.filter(|_| refers).map(|domain| domain.0));
             chain.insert(member, written.lent);
         }
+        let borrows = |disks: &BTreeSet<VirtualDiskId>| chain.keys().any(|it| disks.contains(it));
+        let is_borrower = self.borrowers.as_ref().is_none_or(borrows);
+        let as_read = |lent: Shortfall| Shortfall {
+            unavailable_bytes: lent.unavailable_bytes * u64::from(is_borrower),
+            ..lent
+        };
         for id in referred_to {
             let Some(domain) = self.domains.get(&id) else {
                 continue;
@@ -207,11 +220,11 @@ impl<'a> Sources<'a> {
             let others = counted.fold(domain.sum, |left, (_, lent)| {
                 left.combine(*lent, u64::saturating_sub)
             });
-            sum = sum.combine(others, u64::saturating_add);
+            sum = sum.combine(as_read(others), u64::saturating_add);
             let lenders = domain.faulty.iter();
             let lenders = lenders.filter(|(lender, _)| !chain.contains_key(lender));
-            faulty
-                .extend((lenders.take(SOURCES_MAX)).map(|(lender, lent)| (*lender, false, *lent)));
+            let lenders = lenders.map(|(lender, lent)| (*lender, false, as_read(*lent)));
+            faulty.extend(lenders.filter(|one| one.2.is_fault()).take(SOURCES_MAX));
         }
         (sum, faulty)
     }

@@ -49,8 +49,10 @@ impl Surveyor {
         {
             others.extend(self.lookup.entries_by_id(clone).await?.entries);
         }
+        let borrowers = self.borrowers(view, report).await;
         let known = entries.iter().chain(&others);
-        let sources = Sources::new(report, known.clone(), view.state.feature_level);
+        let mut sources = Sources::new(report, known.clone(), view.state.feature_level);
+        sources.borrowers = borrowers;
         let health = |entry: &DiskEntry| DataHealth {
             copies: sources.copies_and_conversions(entry.record.disk),
             warning: kept(entry).map(|kept| {
@@ -93,7 +95,9 @@ impl Surveyor {
             return Ok(());
         }
         let entries = self.entries_with_data().await?;
-        let sources = Sources::new(report, &entries, view.state.feature_level);
+        let borrowers = self.borrowers(view, report).await;
+        let mut sources = Sources::new(report, &entries, view.state.feature_level);
+        sources.borrowers = borrowers;
         let listed = entries.iter().map(|entry| entry.record.disk);
         let disks: BTreeSet<_> = (listed.chain(report.disks.iter().map(|one| one.disk))).collect();
         let copies = |disk| sources.copies_of(disk, Audience::Operator);
