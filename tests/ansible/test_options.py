@@ -226,6 +226,12 @@ def test_an_export_keeps_its_source_ports_unless_the_task_names_them(api):
     assert api.sent == [{"access": {"exports": [stored | {"insecure": False}]}}]
 
 
+def test_a_task_does_not_pass_an_unfinished_restore_off_as_the_disk(api):
+    api.objects["/disks/db"] = {"block_size": 512, "description": "INCOMPLETE: its restore"}
+    assert "has not finished" in api.run(Disk, name="db", description="Orders")
+    assert api.sent == []
+
+
 def test_keep_access_goes_only_with_another_tenant(api):
     api.objects["/disks/db"] = {"block_size": 512, "tenant": "acme"}
     for options in ({"tenant": "acme", "protected": True}, {"tenant": ""}):

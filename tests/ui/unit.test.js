@@ -268,6 +268,7 @@ test("an import skips only zeros", () => {
 test("an import tells a qcow2 file from a raw image", async () => {
   assert.equal(await foreignFormat(new Blob(["QFI", Uint8Array.of(0xfb, 0)])), "qcow2");
   assert.equal(await foreignFormat(new Blob(["QFI"])), undefined);
+  assert.equal(await foreignFormat(new Blob([new Uint8Array(257), "ustar\0"])), "tar or OVA");
 });
 
 test("a name cannot add to a path", () => {

@@ -2,10 +2,11 @@
 // only the task knows whether the original's tenant, data centres and access can be kept.
 
 import { FormDialog } from "../components/dialog.js";
-import { Checkboxes, NameField, SelectField, useForm } from "../components/fields.js";
+import { Checkbox, Checkboxes, NameField, SelectField, useForm } from "../components/fields.js";
+import { Notice } from "../components/layout.js";
 import { useList } from "../components/pager.js";
 import { get, path, send } from "../lib/api.js";
-import { absoluteTime, bytes } from "../lib/format.js";
+import { absoluteTime, bytes, capitalise } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { policySummary } from "../lib/labels.js";
 import { asDiskName } from "../lib/snapshots.js";
@@ -44,6 +45,7 @@ function restoreValues(backup) {
     where: "",
     sites: /** @type {string[]} */ ([]),
     former: "",
+    skipsDamage: false,
     ...accessValues(),
   };
 }
@@ -61,6 +63,7 @@ function specOf(values) {
     class: values.className || null,
     erasure: values.erasure || null,
     access: accessChange(accessValues(), values),
+    ...(values.skipsDamage && { skip_damaged: true }),
     ...(tenant && { tenant: tenant === NO_TENANT ? null : tenant }),
     ...(where && { data_centres: where === "some" ? sites : ["any"] }),
     ...(former && { keep_access: former === "keep", drop_access: former === "drop" }),
@@ -77,7 +80,7 @@ function refusalText(message) {
 }
 
 /**
- * Rejects if the task fails before it copies data.
+ * Rejects if the task fails before it copies data. Returns whether it has passed its checks.
  * @param {Api.Task} task
  */
 async function awaitChecks(task) {
@@ -87,6 +90,7 @@ async function awaitChecks(task) {
     task = await get(path`/tasks/${task.id}`);
   }
   if (task.state === "failed") throw new Error(refusalText(task.progress.message));
+  return !isChecking();
 }
 
 /**
@@ -115,14 +119,21 @@ export function Restore({ target, backup }) {
   const schemes = [["", values.className ? "As in the class" : "As in the backup"], ...SCHEMES];
   const start = async () => {
     const restore = path`/backup-targets/${target}/backups/${backup.id}/restore`;
-    await awaitChecks(await send("POST", restore, specOf(values)));
-    return `Restoring into ${values.name}.`;
+    const hasBegun = await awaitChecks(await send("POST", restore, specOf(values)));
+    if (hasBegun) return `Restoring into ${values.name}.`;
+    return "The restore has not begun yet. Latest jobs will show whether it does.";
   };
   const kind = backup.bucket ? "bucket" : backup.share ? "share" : "block";
   const time = backup.taken_at ? ` as it was on ${absoluteTime(backup.taken_at)}` : "";
   const made = kind === "block" ? `disk of ${bytes(backup.size_bytes)}` : kind;
-  return html`<${FormDialog} title="Restore ${backup.disk}" action="Restore" wide onSubmit=${start}>
+  return html`<${FormDialog} title="Restore ${backup.disk}" action="Restore" wide
+    disabled=${backup.state === "damaged" && !values.skipsDamage} onSubmit=${start}>
     <p class="muted">Makes a new ${made} from ${backup.disk}${time}.</p>
+    ${
+      backup.problem &&
+      html`<${Notice} tone="warn">${capitalise(backup.problem)}.<//>
+        <${Checkbox} label="Restore it with zeros for what it lacks" ...${bind("skipsDamage")} />`
+    }
     <${NameField} label="Name of the new disk" maxlength="128" ...${bind("name")} />
     <div class="columns fields">
       <${SelectField} label="Class of service" options=${classes} ...${bind("className")}

@@ -34,6 +34,10 @@ const FORMATS = [
   ["xz", 0, "\xfd7zXZ\0"],
   ["zstd", 0, "\x28\xb5\x2f\xfd"],
   ["bzip2", 4, "1AY&SY"],
+  ["lz4", 0, "\x04\x22\x4d\x18"],
+  ["QED", 0, "QED\0"],
+  ["tar or OVA", 257, "ustar"],
+  ["zip", 0, "PK\x03\x04"],
 ];
 
 /**

@@ -29,7 +29,7 @@ function subject({ kind, name }) {
 function state({ state: name, error, progress, warning }) {
   const text = name === "ok" ? "OK" : name && capitalise(name);
   const badge = name ? html`<${Badge} tone=${TONES[name]}>${text}<//>` : UNKNOWN;
-  const detail = progress ?? error ?? warning;
+  const detail = [error, progress].filter(Boolean).join("; ") || warning;
   return detail ? twoLines(badge, detail) : badge;
 }
 

@@ -131,7 +131,8 @@ function Tabs({ disk }) {
     ${
       disk.description.startsWith(INCOMPLETE) &&
       html`<${Notice} tone="warn">
-        Do not use this disk yet. If no import or restore is filling it, delete it and begin again.
+        Nothing can use this disk yet. If no import or restore is filling it, delete it and begin
+        ${" "}again.
       <//>`
     }
     ${disk.reverting && html`<${Notice} tone="info">No host can connect during the revert.<//>`}

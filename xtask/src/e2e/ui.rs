@@ -41,6 +41,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         "close, open and restore a disk, and change several at once",
         || run("disks.test.js"),
     )?;
+    step("damage, delete and move backups", || run("backups.test.js"))?;
     step("sign a browser with several tabs out", || {
         run("session.test.js")
     })?;

@@ -113,6 +113,12 @@ class Volume(WithPolicy):
             self.wanted["size_bytes"] = units.size("size", self.params["size"], unit)
 
     def changes(self, current: Json) -> Json:
+        if current.get("description", "").startswith("INCOMPLETE"):
+            # Another description would open it to hosts, with zeros for the data that it lacks.
+            raise Failure(
+                f"the import or restore of {self.name} has not finished. Wait for it, or delete "
+                f"{self.name} and begin again"
+            )
         changes = super().changes(current)
         if "tenant" not in changes or self.params["keep_access"]:
             return changes
