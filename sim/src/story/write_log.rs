@@ -30,7 +30,7 @@ struct Record {
 impl Record {
     fn of(blob: &Blob) -> Option<Self> {
         let mut index = (blob.header.key == 0).then(|| blob.payload.clone())?;
-        let [_version, writes, positions] = [(); 3].map(|()| index.try_get_u32_le().ok());
+        let [version, writes, positions] = [(); 3].map(|()| index.try_get_u32_le().ok());
         let mut ranges = Vec::new();
         for _ in 0..writes? {
             let [container, first, sectors] = [(); 3].map(|()| index.try_get_u32_le().ok());
@@ -42,6 +42,9 @@ impl Record {
             let container = ContainerIndex(index.try_get_u32_le().ok()?);
             let sequence = Sequence(index.try_get_u64_le().ok()?);
             record.positions.push((container, sequence));
+            if version? > 1 {
+                let _first_and_ceiling = index.try_get_u128_le().ok()?;
+            }
         }
         let mut at = (blob.payload.len() - index.len()).next_multiple_of(SECTOR);
         for (container, first, sectors) in ranges {

@@ -82,6 +82,8 @@ impl Mover {
     /// Merges the containers of an attached disk until compaction stops.
     pub(super) async fn keep_merging(&self) -> Result<(), IoError> {
         let (pacing, budget) = (&self.pacing, &self.budget);
+        // The replay of a former holder's write log needs the versions as that holder has left them.
+        self.lease.state().wait_settled().await?;
         // A merge gives a block its neighbour's version. On a clustered disk that could outrank another
         // holder's write, and `recover` could not tell the merge from a write.
         while !pacing.is_stopped() && !self.lease.policy().clustered {
@@ -132,8 +134,8 @@ impl Mover {
         let known = self.containers.known();
         let unsettled = |index| {
             let at = known.binary_search_by_key(&index, |one| one.id.index).ok();
-            let low_water = at.map(|at| known[at].with(|state| state.sequences.low_water()));
-            let sequence = low_water.unwrap_or(Sequence(0));
+            let below = at.map(|at| known[at].with(|state| state.mergeable_below()));
+            let sequence = below.unwrap_or(Sequence(0));
             Version { writer, sequence }
         };
         let (index, step) = self.pacing.with_merges(|plan| {

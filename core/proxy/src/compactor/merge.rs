@@ -1,11 +1,13 @@
 //! Merges the small blobs of a detached disk.
 //!
-//! Invariant: a container with nothing to merge costs no log entry.
+//! Invariants: a container with nothing to merge costs no log entry; nothing is merged before the
+//! disk's write log is replayed, since a replay compares the map's versions with the log's floors.
 
 use futures_util::future::join;
 use hedgerow_env::{ContainerId, LayerId, Sequence, WriterId};
 use hedgerow_protocol::{
-    RootAnswer, RootQuery, ShardReply, SnapshotAnswer, SnapshotQuery, Version,
+    DamageAnswer, DamageQuery, LEVEL_CORRUPTION, RootAnswer, RootQuery, ShardReply, ShardRequest,
+    SnapshotAnswer, SnapshotQuery, Version,
 };
 
 use super::{Compactor, DetachedDisk, STEP_TIMEOUT};
@@ -67,6 +69,23 @@ impl Compactor {
         Ok(own.and_then(|record| record.layers.first().copied()))
     }
 
+    /// Fails while the write log of `detached` is open.
+    async fn check_replayed(&self, detached: &DetachedDisk) -> Result<(), CompactError> {
+        // Nodes below that level cannot be asked.
+        if self.groups.directory().view().state.feature_level < LEVEL_CORRUPTION {
+            return Ok(());
+        }
+        let log = detached.containers.log().id;
+        let request = ShardRequest::Damage(Box::new(DamageQuery::Log(log)));
+        let group = self.shard_of(log)?;
+        match self.groups.shard(group, request, ASK_TIMEOUT).await? {
+            ShardReply::Damage(DamageAnswer::Log {
+                opened_under: None, ..
+            }) => Ok(()),
+            _ => Err(interrupted("the disk's write log is not replayed yet")),
+        }
+    }
+
     /// Merges `container` from the block `from` on. After each step it pauses for as long as that took.
     pub(super) async fn merge_all(
         &self,
@@ -74,6 +93,9 @@ impl Compactor {
         container: ContainerId,
         mut from: Option<u32>,
     ) -> Result<(), CompactError> {
+        if from.is_some() {
+            self.check_replayed(detached).await?;
+        }
         let container = detached.containers.get(container.index);
         container.with(|state| state.fence = Some(detached.lease.generation()));
         let mut is_whole = true;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, ContainerId, Generation, Instant, Sequence, StoreId};
 use hedgerow_protocol::{MapTarget, MapView, Placement};
 
@@ -37,6 +38,8 @@ pub(crate) struct ContainerState {
     pub(crate) cache: Metacache,
     pub(crate) read_ahead: ReadAhead,
     pub(crate) sequences: Sequences,
+    /// The floors of the logged writes that are not drained, each with the last log blob that has it.
+    pub(crate) log_floors: BTreeMap<Sequence, Sequence>,
     /// The low-water mark that the shard was last told.
     pub(crate) told_low_water: Sequence,
     /// When a read last checked whether the placement should be looked up again.
@@ -54,6 +57,14 @@ impl ContainerState {
     pub(crate) fn untold_low_water(&self) -> Option<Sequence> {
         let mark = self.sequences.low_water();
         (self.sequences.is_idle() && mark > self.told_low_water).then_some(mark)
+    }
+
+    /// A merge may join the versions below this sequence. A higher one would hide that a block is older
+    /// than an open or a logged write.
+    pub(crate) fn mergeable_below(&self) -> Sequence {
+        let (low_water, floor) = (self.sequences.low_water(), self.log_floors.keys().next());
+        let floor = floor.filter(|_| !active(Mutant::MergePassesLoggedWrite));
+        floor.map_or(low_water, |floor| low_water.min(*floor))
     }
 
     /// A fence of this generation stands.
@@ -97,6 +108,7 @@ impl Container {
                 cache,
                 read_ahead: ReadAhead::default(),
                 sequences: Sequences::default(),
+                log_floors: BTreeMap::new(),
                 told_low_water: Sequence(1),
                 placement_checked: None,
                 clone_layers: Vec::new(),
@@ -202,5 +214,23 @@ pub(crate) fn blob_of(extent: &KnownExtent) -> Option<BlobName> {
     match extent.target {
         MapTarget::Data { blob, .. } => Some(blob),
         MapTarget::Hole => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_merge_stays_below_the_floor_of_a_logged_write() {
+        Container::new(BlobName::default().container).with(|state| {
+            for _ in 0..4 {
+                let sequence = state.sequences.begin().unwrap();
+                state.sequences.settle(sequence);
+            }
+            assert_eq!(state.mergeable_below(), Sequence(5));
+            state.log_floors.insert(Sequence(3), Sequence(1));
+            assert_eq!(state.mergeable_below(), Sequence(3));
+        });
     }
 }

@@ -38,6 +38,18 @@ pub(super) fn aligned(range: &Range<u32>) -> Range<u32> {
     }
 }
 
+/// The bytes of those chunks in `data`, which is written to `range`.
+fn aligned_data<'a>(range: &Range<u32>, data: &'a [u8]) -> &'a [u8] {
+    let whole = aligned(range);
+    &data[bytes_of(whole.start - range.start)..bytes_of(whole.end - range.start)]
+}
+
+/// Whether one of those chunks is all zeros.
+pub(super) fn has_zeros(range: &Range<u32>, data: &[u8]) -> bool {
+    let mut chunks = aligned_data(range, data).chunks(ZEROS.len());
+    chunks.any(|chunk| chunk == ZEROS)
+}
+
 /// One chunk of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Chunk {
@@ -75,8 +87,7 @@ impl Chunks {
         data: &[u8],
         hole_bytes: Option<u32>,
     ) -> Self {
-        let whole = aligned(&range);
-        let data = &data[bytes_of(whole.start - range.start)..bytes_of(whole.end - range.start)];
+        let data = aligned_data(&range, data);
         let group_bytes = hole_bytes.unwrap_or(0).max(CHUNK_BYTES) as usize;
         let mut all = Vec::with_capacity(data.len() / ZEROS.len());
         for group in data.chunks(group_bytes) {

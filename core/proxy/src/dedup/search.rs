@@ -48,6 +48,11 @@ impl Mixed {
 }
 
 impl Dedup {
+    /// Whether some of `data`, which is written to `range`, may become a hole.
+    pub(crate) fn may_leave_holes(&self, range: &Range<u32>, data: &[u8]) -> bool {
+        self.hole_bytes.is_some() && super::chunks::has_zeros(range, data)
+    }
+
     /// Fingerprints `data`, which is written to `range`, and looks for its duplicates.
     pub(crate) async fn find_duplicates(
         self: &Arc<Self>,

@@ -68,12 +68,18 @@ impl DiskIo {
             self.pacing.wait_for_compaction(operation).await;
         }
         let container = self.containers.get(piece.index);
-        if let Some(data) = &data {
+        if data.is_some() {
             self.pacing.heat().note_write(container.id);
-            if (self.log.write((&container, piece), data, &operation.trace)).await? {
-                return Ok(());
-            }
         }
+        let _zeroing = match &data {
+            Some(data) if !self.writer.may_leave_holes(&piece.block_range(), data) => {
+                if (self.log.write((&container, piece), data, &operation.trace)).await? {
+                    return Ok(());
+                }
+                None
+            }
+            _ => self.log.before_zeroing(piece.index, operation).await?,
+        };
         self.log.before_bypass(piece, operation).await?;
         let range = piece.first_block..piece.first_block + piece.blocks;
         if let Some(data) = &data
@@ -141,6 +147,8 @@ impl DiskIo {
             original.decline();
             return Ok(());
         }
+        // The original may have holes.
+        let _zeroing = self.log.before_zeroing(piece.index, operation).await?;
         self.log.before_bypass(piece, operation).await?;
         self.writer
             .write_references((&container, piece), original, operation)

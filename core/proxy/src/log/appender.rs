@@ -93,6 +93,11 @@ impl<'a> Appender<'a> {
         members.all(|(store, was_up)| (view.store_liveness(*store) == Liveness::Up) == *was_up)
     }
 
+    /// The last blob that was appended.
+    pub(super) fn last(&self) -> Sequence {
+        Sequence(self.appended.load(Ordering::Relaxed))
+    }
+
     pub(super) fn may_append(&self) -> bool {
         self.log.lease.holds() && !self.log.lease.is_lost()
     }

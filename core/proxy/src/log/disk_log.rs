@@ -35,6 +35,15 @@ const SUSPENSION: Duration = Duration::from_secs(10);
 
 pub(super) type LogWaiter = oneshot::Sender<LogOutcome>;
 
+/// Keeps the writes to one container out of the log.
+pub(crate) struct Zeroing<'a>(&'a DiskLog, ContainerIndex);
+
+impl Drop for Zeroing<'_> {
+    fn drop(&mut self) {
+        self.0.with(|core| core.end_zeroing(self.1));
+    }
+}
+
 impl DiskLog {
     /// Whether writes may be logged. A build below that feature level could not replay the log after
     /// a roll-back.
@@ -104,13 +113,34 @@ impl DiskLog {
         if self.is_flushed(piece.index, &blocks) {
             return Ok(());
         }
-        let _wait = operation.trace.wait(IoStage::Commit, || None);
         // Boxed, like the other rare paths, so that the future of a plain write stays small.
-        let flushing = Box::pin(self.flush(piece.index, &blocks));
-        match select(pin!(operation.cancelled()), flushing).await {
-            Either::Left(_) => Err(IoError::Cancelled),
-            Either::Right((flushed, _)) => flushed,
+        Box::pin(unless_cancelled(
+            operation,
+            self.flush(piece.index, &blocks),
+        ))
+        .await
+    }
+
+    /// Also call this before a change that may leave holes in the container, and keep the result until
+    /// the change has ended. Holes vanish from the map, and the shard keeps only the version of the
+    /// newest. So a hole must have a version below the floor of every pending write in its container.
+    pub(crate) async fn before_zeroing(
+        &self,
+        index: ContainerIndex,
+        operation: &Operation,
+    ) -> Result<Option<Zeroing<'_>>, IoError> {
+        if !self.is_enabled {
+            return Ok(None);
         }
+        self.with(|core| core.begin_zeroing(index));
+        let zeroing = Zeroing(self, index);
+        let is_drained = || self.is_replayed() && self.with(|core| core.is_drained(index));
+        if !is_drained() {
+            let _waiter = self.inflight.waiter();
+            self.work.notify_one();
+            Box::pin(unless_cancelled(operation, self.until(is_drained))).await?;
+        }
+        Ok(Some(zeroing))
     }
 
     /// Call this before the map of `piece` is used without the overlay.
@@ -137,7 +167,7 @@ impl DiskLog {
         if !is_wanted || data.len() > self.write_bytes_max || !self.is_replayed() {
             return Ok(false);
         }
-        let ((is_ready, floor), now) = (self.readiness(container), self.env.now());
+        let (is_ready, now) = (self.is_ready(container), self.env.now());
         assert_eq!(
             data.len() as u64,
             piece.length_bytes(),
@@ -149,7 +179,7 @@ impl DiskLog {
             first_block: piece.first_block,
             // The client's buffer may be a part of a larger one, and counts against its budget.
             data: Bytes::copy_from_slice(data),
-            floor,
+            floor: Sequence::default(),
         };
         match self.with(|core| core.offer(now, is_ready, || (write(), writer))) {
             Offered::Queued => self.work.notify_one(),
@@ -218,18 +248,17 @@ impl DiskLog {
         self.with(WriteLog::resume);
     }
 
-    /// Whether a write to `container` may be logged, and the container's next sequence. A former holder could
-    /// still use a container that is not fenced, and the drain needs a placement with room.
-    fn readiness(&self, container: &Container) -> (bool, Sequence) {
+    /// Whether a write to `container` may be logged. A former holder could still use a container that
+    /// is not fenced, and the drain needs a placement with room.
+    fn is_ready(&self, container: &Container) -> bool {
         let (generation, view) = (self.lease.generation(), self.groups.directory().view());
         container.with(|state| {
             let placement = state.placements.get(&container.id);
-            let is_ready = state.fence == Some(generation)
+            state.fence == Some(generation)
                 && placement.is_some_and(|placement| {
                     placement.write_quorum > 1
                         && Crowding::of(&view.state, placement) < Crowding::Scarce
-                });
-            (is_ready, state.sequences.upcoming())
+                })
         })
     }
 
@@ -270,5 +299,17 @@ impl DiskLog {
             .iter()
             .for_each(|part| bytes.extend_from_slice(&part.data));
         Ok(bytes.freeze())
+    }
+}
+
+/// Has `operation` wait for a drain.
+async fn unless_cancelled(
+    operation: &Operation,
+    draining: impl Future<Output = Result<(), IoError>>,
+) -> Result<(), IoError> {
+    let _wait = operation.trace.wait(IoStage::Commit, || None);
+    match select(pin!(operation.cancelled()), pin!(draining)).await {
+        Either::Left(_) => Err(IoError::Cancelled),
+        Either::Right((drained, _)) => drained,
     }
 }

@@ -11,14 +11,16 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hedgerow_env::{BoxFuture, Instant, Sequence, event};
+use hedgerow_protocol::LEVEL_SAFE_DEFAULTS;
 
 use super::DiskLog;
 use super::appender::{Appender, Opening};
 use super::counters::LogCounters;
 use super::disk_log::LogWaiter;
 use super::drain::{DrainQuorum, Space, drain};
-use super::record::Write;
+use super::record::{Record, Write};
 use super::write_log::{Effect, LONG_PAUSE, WriteLog};
+use crate::container::Container;
 use crate::transport::gather;
 
 /// How often the core's timers, the lease and the members are checked.
@@ -44,6 +46,15 @@ pub(super) async fn run(log: Arc<DiskLog>) {
             let serving = pin!(serve(&log, &appender));
             futures_util::future::select(pin!(log.lease.wait_lost()), serving).await;
             event!(env, Debug, "proxy", "{name}: write log closed");
+            // No drain has covered the blobs that missed their quorum.
+            for container in log
+                .containers
+                .known()
+                .iter()
+                .filter(|_| !log.lease.is_lost())
+            {
+                forget_floors(&log, container, appender.last());
+            }
         }
     }
     if log.lease.is_lost() {
@@ -126,7 +137,8 @@ fn start<'a>(
 ) -> Option<BoxFuture<'a, Event>> {
     match effect {
         Effect::Answer(writer, outcome) => _ = writer.send(outcome),
-        Effect::Append(sequence, record) => {
+        Effect::Append(sequence, mut record) => {
+            stamp(log, sequence, &mut record);
             let storing = appender.append(sequence, &record);
             return Some(Box::pin(storing.map(move |is_stored| match is_stored {
                 true => Event::Stored(sequence),
@@ -143,6 +155,29 @@ fn start<'a>(
     None
 }
 
+/// Gives the record of the blob `sequence` its version, and its writes their floors.
+fn stamp(log: &DiskLog, sequence: Sequence, record: &mut Record) {
+    record.is_exact = log.groups.directory().view().state.feature_level >= LEVEL_SAFE_DEFAULTS;
+    for write in &mut record.writes {
+        write.floor = log.containers.get(write.index).with(|state| {
+            let floor = state.sequences.upcoming();
+            state.log_floors.insert(floor, sequence);
+            floor
+        });
+    }
+}
+
+/// Lets merges pass the container's writes from the blobs up to `last`.
+fn forget_floors(log: &DiskLog, container: &Container, last: Sequence) {
+    let forgotten = container.with(|state| {
+        let floors = state.log_floors.extract_if(.., |_, blob| *blob <= last);
+        floors.count()
+    });
+    if forgotten > 0 {
+        log.pacing.with_merges(|plan| plan.note(container.id.index));
+    }
+}
+
 async fn run_drain(log: Arc<DiskLog>, writes: Vec<Write>) {
     let index = writes[0].index;
     let space = match drain(&log, writes, DrainQuorum::Quorum).await {
@@ -153,12 +188,14 @@ async fn run_drain(log: Arc<DiskLog>, writes: Vec<Write>) {
                 .lose(&format!("its write log cannot be drained: {error}"));
         }
     };
-    let now = log.env.now();
-    log.with(|core| {
+    let (now, container) = (log.env.now(), log.containers.get(index));
+    let ceiling = container.with(|state| state.sequences.upcoming());
+    let last = log.with(|core| {
         if space == Space::Reserve {
             core.stop(now + LONG_PAUSE);
         }
-        core.drained(index);
+        core.drained(index, ceiling)
     });
+    forget_floors(&log, &container, last);
     log.work.notify_one();
 }

@@ -6,6 +6,7 @@
 //! | `disk_log` | what reads, writes, pauses and the attach call |
 //! | `write_log`, `overlay` | decide when to open, append, answer, drain, trim and close |
 //! | `replay` | decides which writes of a former holder's log are drained |
+//! | `suspect`, `sifting` | decide that by the map after a loss, and look the map up |
 //! | `budget` | divides the proxy's memory among its logs |
 //! | `record` | the bytes of a log blob |
 //! | `counters` | its metrics |
@@ -19,10 +20,14 @@ mod disk_log;
 mod drain;
 mod driver;
 #[cfg(test)]
+mod floor_tests;
+#[cfg(test)]
 mod model_tests;
 mod overlay;
 mod record;
 mod replay;
+mod sifting;
+mod suspect;
 mod takeover;
 mod write_log;
 

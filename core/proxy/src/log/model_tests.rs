@@ -314,7 +314,7 @@ impl World {
             Job::Opened(false) | Job::Appended(..) => log.fail(now),
             Job::Drain(index, mut writes) => match writes.pop() {
                 Some(write) => return self.commit(id, &write).then_some(Job::Drain(index, writes)),
-                None => log.drained(index),
+                None => _ = log.drained(index, Sequence(0)),
             },
             Job::Trim(range, trim) => {
                 self.cluster.trim(range, &trim);
@@ -512,7 +512,7 @@ fn backlog_mib(rate: u32) -> u64 {
         for effect in log.step(now, allowance).0 {
             match effect {
                 Effect::Append(sequence, _) => log.stored(sequence),
-                Effect::Drain(writes) => log.drained(writes[0].index),
+                Effect::Drain(writes) => _ = log.drained(writes[0].index, Sequence(0)),
                 Effect::Trim(_) => log.trimmed(now),
                 Effect::Answer(..) => {}
             }

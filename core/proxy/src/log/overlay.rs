@@ -164,6 +164,16 @@ impl Overlay {
         extents.map(|extent| extent.sequence).max()
     }
 
+    pub(super) fn has_pending(&self, index: ContainerIndex) -> bool {
+        (self.parts.get(&index)).is_some_and(|part| part.oldest_pending.is_some())
+    }
+
+    /// Whether `write` would replace a pending write.
+    pub(super) fn is_replaced_by(&self, write: &Write) -> bool {
+        let newest = self.newest_in(write.index, &write.blocks());
+        newest.is_some_and(|newest| !self.is_committed(write.index, newest))
+    }
+
     /// Whether the map has the container's writes up to `sequence`.
     pub(super) fn is_committed(&self, index: ContainerIndex, sequence: Sequence) -> bool {
         (self.parts.get(&index)).is_none_or(|part| part.committed >= sequence)
@@ -187,16 +197,16 @@ impl Overlay {
         Some(part.pending().map(|extent| extent.write(index)).collect())
     }
 
-    /// The drain's writes are committed. Returns the container's new position.
-    pub(super) fn end_drain(&mut self, index: ContainerIndex) -> Sequence {
+    /// The drain's writes are committed. Returns the first and the last blob that they are from.
+    pub(super) fn end_drain(&mut self, index: ContainerIndex) -> (Sequence, Sequence) {
         let part = (self.parts.get_mut(&index)).expect("a container stays while it is drained");
         part.committed = part.draining.take().expect("a drain ends once");
         let oldest = part.pending().map(|extent| extent.sequence).min();
-        if let Some(former) = std::mem::replace(&mut part.oldest_pending, oldest) {
-            self.by_age.remove(&(former, index));
-        }
+        let first = std::mem::replace(&mut part.oldest_pending, oldest);
+        let first = first.expect("a drain has pending writes");
+        self.by_age.remove(&(first, index));
         self.by_age.extend(oldest.map(|oldest| (oldest, index)));
-        part.committed
+        (first, part.committed)
     }
 
     /// The containers that have writes here, pending or not; ascending.

@@ -2,16 +2,17 @@
 //!
 //! Invariant: no write at or below its container's position, below the log's mark or in a released
 //! container is drained again. The former holder may have overwritten such a write without the log.
+//! Where the log or the map may be incomplete, the map's versions take the place of the positions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ContainerIndex, Sequence, WriterId};
-use hedgerow_protocol::{LogScope, Version};
+use hedgerow_env::{ContainerIndex, Sequence};
+use hedgerow_protocol::LogScope;
 
 use super::overlay::Overlay;
 use super::record::{Record, Write};
-use crate::container::KnownExtent;
+use super::suspect::Suspect;
 
 /// The blobs of a sealed log.
 #[derive(Debug, Default)]
@@ -20,6 +21,43 @@ pub(super) struct Replay(BTreeMap<Sequence, Record>);
 impl Replay {
     pub(super) fn add(&mut self, sequence: Sequence, record: Record) {
         self.0.insert(sequence, record);
+    }
+
+    /// Takes the writes and the positions out of the blobs. The map has to judge each write, and
+    /// [`Self::restore`] puts back what is left of it.
+    pub(super) fn take_suspects(&mut self) -> Vec<Suspect> {
+        let records = self.0.values_mut();
+        let positions = records.flat_map(|record| match active(Mutant::LostDrainNotReplayed) {
+            true => record.positions.clone(),
+            false => std::mem::take(&mut record.positions),
+        });
+        let positions = BTreeMap::from_iter(positions.map(|it| ((it.index, it.last), it)));
+        // No blob is missing from the present one up to `run_end`.
+        let (mut suspects, mut run_end, mut next) = (Vec::new(), Sequence(0), None);
+        for (&blob, record) in self.0.iter_mut().rev() {
+            if next.replace(blob) != Some(Sequence(blob.0 + 1)) {
+                run_end = blob;
+            }
+            for write in std::mem::take(&mut record.writes).into_iter().rev() {
+                let later = (write.index, blob)..=(write.index, Sequence(u64::MAX));
+                let position = positions.range(later).next().map(|(_, it)| it);
+                // A missing blob may have replaced the write within its drain.
+                let own = position.filter(|it| it.first <= blob && it.last <= run_end);
+                suspects.push(Suspect {
+                    blob,
+                    is_exact: record.is_exact,
+                    is_drained: position.is_some(),
+                    ceiling: own.map_or(Sequence(0), |it| it.ceiling),
+                    write,
+                });
+            }
+        }
+        suspects.reverse();
+        suspects
+    }
+
+    pub(super) fn restore(&mut self, blob: Sequence, write: Write) {
+        self.0.entry(blob).or_default().writes.push(write);
     }
 
     /// Forgets the writes to the containers that the log has released.
@@ -55,9 +93,9 @@ impl Replay {
         self.narrow(&scope);
         let mark = scope.low_water;
         // A container's positions rise with their blobs, so the last one stays in the map.
-        let positions = self.0.values().flat_map(|record| record.positions.clone());
+        let positions = self.0.values().flat_map(|record| &record.positions);
         let mut drained = BTreeMap::new();
-        drained.extend(positions);
+        drained.extend(positions.map(|it| (it.index, it.last)));
         let (containers, mut overlay) = (self.containers(), Overlay::default());
         for (sequence, record) in self.0.into_iter().filter(|(it, _)| *it >= mark) {
             for write in record.writes {
@@ -68,50 +106,5 @@ impl Replay {
         }
         let drains = containers.into_iter();
         drains.filter_map(|it| overlay.begin_drain(it)).collect()
-    }
-}
-
-/// The parts of `write`, from a log of `writer` that may be stale, which no later write has replaced.
-/// `extents` are the map of its blocks.
-pub(super) fn unreplaced(write: &Write, writer: WriterId, extents: &[KnownExtent]) -> Vec<Write> {
-    let (all, sequence) = (write.blocks(), write.floor);
-    let is_older = |extent: &&KnownExtent| {
-        extent.version < Some(Version { writer, sequence }) || active(Mutant::StaleLogReplayed)
-    };
-    let blocks =
-        |it: &KnownExtent| it.first_block.max(all.start)..(it.first_block + it.blocks).min(all.end);
-    let older = extents.iter().filter(is_older).map(blocks);
-    let older = older.filter(|blocks| !blocks.is_empty());
-    older.map(|blocks| write.part(&blocks)).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use hedgerow_protocol::MapTarget;
-
-    use super::*;
-
-    #[test]
-    fn a_doubtful_write_loses_the_blocks_that_were_written_after_it() {
-        let write = Write {
-            index: ContainerIndex(0),
-            first_block: 10,
-            data: Vec::from_iter((0..5).flat_map(|block| [block; 512])).into(),
-            floor: Sequence(7),
-        };
-        let versions = [None, Some((4, 7)), Some((4, 6)), Some((5, 1)), Some((3, 9))];
-        let extents = (10..).zip(versions).map(|(first_block, it)| KnownExtent {
-            first_block,
-            blocks: 1,
-            target: MapTarget::Hole,
-            version: it.map(|(writer, sequence)| Version {
-                writer: WriterId(writer),
-                sequence: Sequence(sequence),
-            }),
-            missing: None,
-        });
-        let parts = unreplaced(&write, WriterId(4), &Vec::from_iter(extents));
-        let parts = Vec::from_iter(parts.iter().map(|it| (it.blocks(), it.data[0])));
-        assert_eq!(parts, [(10..11, 0), (12..13, 2), (14..15, 4)]);
     }
 }

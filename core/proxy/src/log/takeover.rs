@@ -6,7 +6,6 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, stream};
 use hedgerow_env::{BlobName, Sequence, StoreId, WriterId};
 use hedgerow_protocol::{
@@ -16,8 +15,9 @@ use hedgerow_protocol::{
 use super::DiskLog;
 use super::appender::trim;
 use super::drain::{DrainQuorum, drain};
-use super::record::{Record, Write};
-use super::replay::{Replay, unreplaced};
+use super::record::Record;
+use super::replay::Replay;
+use super::sifting::sift;
 use super::write_log::Trim;
 use crate::error::IoError;
 use crate::fence::FENCES_AT_ONCE;
@@ -104,8 +104,8 @@ async fn has_log(log: &DiskLog) -> Result<bool, IoError> {
 }
 
 /// Replays and closes the range, whose `blobs` were read from its sealed members. Unless they are
-/// `is_whole`, the map decides which writes are out of date. Returns how many writes it has drained.
-/// Poll it to its end.
+/// `is_whole`, and after `recover`, the map decides which writes are out of date. Returns how many
+/// writes it has drained. Poll it to its end.
 async fn replay_range(
     log: &DiskLog,
     unrecovered: &Unrecovered,
@@ -116,14 +116,16 @@ async fn replay_range(
     for (header, payload) in blobs {
         let unreadable =
             || Unfinished::Waits(format!("{} is no record of a write log", header.name));
-        let mut record = open(log, &header, payload).ok_or_else(unreadable)?;
-        if !is_whole || id.number == RangeId::DOUBTFUL {
-            record.writes = without_replaced(log, id.writer, &record.writes).await?;
-        }
+        let record = open(log, &header, payload).ok_or_else(unreadable)?;
         replay.add(header.name.sequence, record);
     }
     let fence = |index| async move { log.fences.ensure_fenced(&log.containers.get(index)).await };
     all(replay.containers().into_iter().map(fence).collect()).await?;
+    // `recover` gives its ranges the two highest numbers.
+    if !is_whole || id.number >= RangeId::DOUBTFUL {
+        let has_positions = is_whole && id.number != RangeId::DOUBTFUL;
+        sift(log, id.writer, &mut replay, has_positions).await?;
+    }
 
     let (from, below) = replay.span();
     // A trim that frees nothing only returns the scope.
@@ -144,27 +146,6 @@ async fn replay_range(
     };
     trim(log, id, close).await?;
     Ok(writes)
-}
-
-/// The parts of `writes` for which the map has nothing newer.
-async fn without_replaced(
-    log: &DiskLog,
-    writer: WriterId,
-    writes: &[Write],
-) -> Result<Vec<Write>, Unfinished> {
-    let mut look_ups = Vec::with_capacity(writes.len());
-    for write in writes {
-        look_ups.push(async move {
-            let container = log.containers.get(write.index);
-            let extents = log.reader.map_of(&container, write.blocks()).await;
-            extents.map(|extents| unreplaced(write, writer, &extents))
-        });
-    }
-    match try_join_all(look_ups).await {
-        Ok(parts) => Ok(parts.concat()),
-        Err(IoError::Fenced) => Err(Unfinished::Lost),
-        Err(error) => Err(Unfinished::Waits(error.to_string())),
-    }
 }
 
 /// Runs `steps` to their ends, many at a time.

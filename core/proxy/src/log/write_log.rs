@@ -7,8 +7,10 @@
 //! answered; a write leaves the overlay only when a durable position, a release or the close keeps a
 //! replay from writing it again; the mark never passes a write that the map lacks; a write that was sent
 //! is redone only after its container's release or the close; a close raises the mark above every blob that was sent.
+//! Floors stay exact: a block is never in a drain and in a blob that is being appended at the same
+//! time, and a container has no pending write while it is zeroed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -99,7 +101,7 @@ pub(super) struct Trim {
 #[derive(Debug)]
 pub(super) enum Effect<W> {
     Answer(W, LogOutcome),
-    /// Store the blob on a quorum; then call [`WriteLog::stored`] or [`WriteLog::fail`].
+    /// Give its writes their floors, and store the blob on a quorum; then call [`WriteLog::stored`] or [`WriteLog::fail`].
     Append(Sequence, Record),
     /// Commit these writes, which ascend in one container; then call [`WriteLog::drained`].
     Drain(Vec<Write>),
@@ -128,6 +130,8 @@ pub(super) struct WriteLog<W> {
     allowance: Allowance,
 
     queue: VecDeque<(Write, W, Instant)>,
+    /// The queued writes that wait for the drain of their blocks' older data.
+    held: VecDeque<(Write, W, Instant)>,
     /// Of the drains that have ended since the last append.
     positions: Vec<Position>,
     appending: VecDeque<Appending<W>>,
@@ -147,6 +151,10 @@ pub(super) struct WriteLog<W> {
     wanted: BTreeMap<ContainerIndex, Sequence>,
     /// The drains under way, and when each began.
     draining: BTreeMap<ContainerIndex, Instant>,
+    /// The drains that begin as soon as no blob on its way replaces any of their writes.
+    postponed: BTreeSet<ContainerIndex>,
+    /// The container of each zeroing under way.
+    zeroings: Vec<ContainerIndex>,
     /// Recent drains, and their writes.
     sample: (usize, usize),
     effects: Vec<Effect<W>>,
@@ -168,6 +176,7 @@ impl<W> Default for WriteLog<W> {
                 is_exhausted: false,
             },
             queue: VecDeque::new(),
+            held: VecDeque::new(),
             positions: Vec::new(),
             appending: VecDeque::new(),
             in_doubt: Vec::new(),
@@ -179,6 +188,8 @@ impl<W> Default for WriteLog<W> {
             overlay: Overlay::default(),
             wanted: BTreeMap::new(),
             draining: BTreeMap::new(),
+            postponed: BTreeSet::new(),
+            zeroings: Vec::new(),
             sample: (0, 0),
             effects: Vec::new(),
         }
@@ -207,6 +218,9 @@ impl<W> WriteLog<W> {
         match self.phase {
             LogPhase::Open if is_ready && !self.allowance.is_exhausted => {
                 let (write, writer) = write();
+                if self.zeroings.contains(&write.index) {
+                    return Offered::Bypass;
+                }
                 self.queue.push_back((write, writer, now));
                 self.last_write_at = now;
                 Offered::Queued
@@ -232,6 +246,24 @@ impl<W> WriteLog<W> {
         let newest = self.overlay.newest_in(index, blocks)?;
         self.want(index, newest);
         Some(newest)
+    }
+
+    /// Drains the container, and logs no write to it until [`Self::end_zeroing`].
+    pub(super) fn begin_zeroing(&mut self, index: ContainerIndex) {
+        self.zeroings.push(index);
+    }
+
+    pub(super) fn end_zeroing(&mut self, index: ContainerIndex) {
+        let at = self.zeroings.iter().position(|it| *it == index);
+        self.zeroings.swap_remove(at.expect("a zeroing ends once"));
+    }
+
+    /// Whether the map has every write to the container that was or may yet be acknowledged.
+    pub(super) fn is_drained(&self, index: ContainerIndex) -> bool {
+        let queued = self.held.iter().chain(&self.queue).map(|(write, ..)| write);
+        let mut unanswered = queued.chain(self.appending_writes());
+        (!self.overlay.has_pending(index) && unanswered.all(|write| write.index != index))
+            || active(Mutant::ZeroingPassesLoggedWrite)
     }
 
     /// Drains and closes the log, and keeps it closed until then or [`Self::resume`].
@@ -266,7 +298,8 @@ impl<W> WriteLog<W> {
         self.paused_until = self.paused_until.max(until);
         if matches!(self.phase, LogPhase::Opening | LogPhase::Open) {
             self.phase = LogPhase::Closing;
-            let writers = self.queue.drain(..).map(|(_, writer, _)| writer);
+            let queued = self.held.drain(..).chain(self.queue.drain(..));
+            let writers = queued.map(|(_, writer, _)| writer);
             (self.effects).extend(writers.map(|it| Effect::Answer(it, LogOutcome::Declined)));
         }
     }
@@ -300,8 +333,8 @@ impl<W> WriteLog<W> {
             blob.is_stored = true;
         }
         while let Some(blob) = self.appending.pop_front_if(|blob| blob.is_stored) {
-            for (index, position) in blob.record.positions {
-                self.overlay.evict(index, position);
+            for position in blob.record.positions {
+                self.overlay.evict(position.index, position.last);
             }
             for write in blob.record.writes {
                 let index = write.index;
@@ -314,14 +347,21 @@ impl<W> WriteLog<W> {
         }
     }
 
-    /// The map has all writes of the container's drain.
-    pub(super) fn drained(&mut self, index: ContainerIndex) {
+    /// The map has all writes of the container's drain, and `ceiling` is the container's next sequence.
+    /// Returns the last blob that the drain has covered.
+    pub(super) fn drained(&mut self, index: ContainerIndex, ceiling: Sequence) -> Sequence {
         self.draining.remove(&index);
-        let position = self.overlay.end_drain(index);
-        self.positions.push((index, position));
+        let (first, last) = self.overlay.end_drain(index);
+        self.positions.push(Position {
+            index,
+            first,
+            last,
+            ceiling,
+        });
         if active(Mutant::BypassBeforePosition) {
-            self.overlay.evict(index, position);
+            self.overlay.evict(index, last);
         }
+        last
     }
 
     /// The shard has applied the trim.
@@ -351,7 +391,9 @@ impl<W> WriteLog<W> {
 
     /// Whether writers or the close wait for its drains.
     pub(super) fn is_pressed(&self) -> bool {
-        self.phase != LogPhase::Open || (!self.queue.is_empty() && !self.has_room())
+        self.phase != LogPhase::Open
+            || !self.held.is_empty()
+            || (!self.queue.is_empty() && !self.has_room())
     }
 
     /// The writes that wait for a blob.
@@ -371,6 +413,7 @@ impl<W> WriteLog<W> {
             self.stop(now + pause);
         }
         if matches!(self.phase, LogPhase::Open | LogPhase::Closing) {
+            self.hold_back();
             while self.append(now) {}
         }
         if !matches!(self.phase, LogPhase::Closed | LogPhase::Opening) {
@@ -445,6 +488,28 @@ impl<W> WriteLog<W> {
         }
     }
 
+    fn appending_writes(&self) -> impl Iterator<Item = &Write> {
+        self.appending.iter().flat_map(|blob| &blob.record.writes)
+    }
+
+    /// Whether a drain of `write`'s container would give older data a version above the write's floor.
+    fn conflicts_with_drain(&self, write: &Write) -> bool {
+        self.overlay.is_replaced_by(write) && !active(Mutant::DrainPassesLoggedWrite)
+    }
+
+    /// Takes the writes that have to wait for a drain out of the queue, and puts the others back.
+    fn hold_back(&mut self) {
+        let waits = |log: &Self, write: &Write| {
+            (log.draining.contains_key(&write.index) || log.postponed.contains(&write.index))
+                && log.conflicts_with_drain(write)
+        };
+        if !self.held.is_empty() || self.queue.iter().any(|(write, ..)| waits(self, write)) {
+            let queued = std::mem::take(&mut self.held).into_iter();
+            let queued = queued.chain(std::mem::take(&mut self.queue));
+            (self.held, self.queue) = queued.partition(|(write, ..)| waits(self, write));
+        }
+    }
+
     /// Until when the last blob with writes holds the next one back, so that writes share it.
     fn held_until(&self, now: Instant) -> Option<Instant> {
         let last = (self.appending.iter()).rfind(|blob| !blob.writers.is_empty())?;
@@ -475,7 +540,12 @@ impl<W> WriteLog<W> {
         let (writes, writers) = taken.map(|(write, writer, _)| (write, writer)).unzip();
         let positions = self.positions.len().min(APPEND_POSITIONS_MAX);
         let positions = self.positions.drain(..positions).collect();
-        let (sequence, record) = (self.next(), Record { writes, positions });
+        let sequence = self.next();
+        let record = Record {
+            is_exact: true,
+            writes,
+            positions,
+        };
         self.blobs.push_back((self.sent_bytes, now));
         self.sent_bytes +=
             (record.encoded_bytes() as u64).max(self.allowance.limit_bytes / BLOBS_MAX);
@@ -517,8 +587,15 @@ impl<W> WriteLog<W> {
         };
         let oldest = oldest.take(drains_max.saturating_sub(self.draining.len()));
         let awaited = (self.wanted.keys()).chain(self.in_doubt.iter().map(|(index, _)| index));
-        for index in Vec::from_iter(awaited.copied().chain(oldest)) {
-            if let Some(writes) = self.overlay.begin_drain(index) {
+        let awaited = awaited.chain(&self.zeroings).chain(&self.postponed);
+        let due = Vec::from_iter(awaited.copied().chain(oldest));
+        self.postponed.clear();
+        for index in due {
+            let conflicts =
+                |write: &Write| write.index == index && self.conflicts_with_drain(write);
+            if !self.draining.contains_key(&index) && self.appending_writes().any(conflicts) {
+                self.postponed.insert(index);
+            } else if let Some(writes) = self.overlay.begin_drain(index) {
                 if self.sample.0 >= 2 * SAMPLE_DRAINS {
                     self.sample = (self.sample.0 / 2, self.sample.1 / 2);
                 }

@@ -115,6 +115,11 @@ impl BlobWriter {
         self.dedup.is_some()
     }
 
+    /// Whether deduplication may turn some of `data`, which is written to `range`, into holes.
+    pub(crate) fn may_leave_holes(&self, range: &Range<u32>, data: &[u8]) -> bool {
+        (self.dedup.as_ref()).is_some_and(|dedup| dedup.may_leave_holes(range, data))
+    }
+
     pub(super) fn dedup(&self) -> &Arc<Dedup> {
         self.dedup
             .as_ref()
