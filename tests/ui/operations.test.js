@@ -156,6 +156,7 @@ test("a lost node is mailed, its disk is listed first, and its loss is accepted"
   const url = `iscsi://${host(1)}/iqn.2026-11.io.hedgerow:single/0`;
   execFileSync("qemu-io", ["-f", "raw", ...writes, url]);
   await until(() => ask("alert history drive_failing").total > 0);
+  hedgerow("snapshot create single kept");
   nodes[1].kill("SIGKILL");
   await until(() => inbox.some(({ text }) => text.includes("node node-2 is down")));
   await visit("alerts", "Alerts");
@@ -178,13 +179,19 @@ test("a lost node is mailed, its disk is listed first, and its loss is accepted"
   await visit("damage", "Damage");
   await button("Damage of single").click();
   await dialog.getByText(/^4 KiB from byte .*: unavailable$/).first().waitFor();
+  await dialog.getByText("Damaged snapshots: kept").waitFor();
   assert.equal(await overflow(page), 0);
   await page.keyboard.press("Escape");
-  await button("Accept the loss").click();
-  await dialog.getByLabel("node-2").check();
-  await dialog.getByLabel("Type accept to confirm").fill("accept");
-  await dialog.getByRole("button", { name: "Accept the loss" }).click();
-  await page.getByText("The data is marked as lost.").waitFor();
+  const accept = async (lost, outcome) => {
+    await button("Accept the loss").click();
+    await dialog.getByLabel("node-2").setChecked(lost);
+    await dialog.getByLabel("Type accept to confirm").fill("accept");
+    await dialog.getByRole("button", { name: "Accept the loss" }).click();
+    await page.getByText(outcome).waitFor();
+    await dialog.waitFor({ state: "detached" });
+  };
+  await accept(false, /^Nothing was marked as lost/);
+  await accept(true, /^Marked as lost: .* of single\.$/);
   assert.ok(ask("disk damage").damage[0].lost_bytes > 0);
   assert.deepEqual(problems, []);
 });

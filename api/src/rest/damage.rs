@@ -21,6 +21,8 @@ use crate::{Caller, damaged_names};
 const LISTED_MAX: usize = 1000;
 /// Finding the names reads all of them.
 const NAMES_TIMEOUT: Duration = Duration::from_secs(30);
+/// Each snapshot costs a question to every shard.
+const SNAPSHOTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn routes() -> OpenApiRouter {
     OpenApiRouter::new()
@@ -42,7 +44,9 @@ struct Damage {
     ranges: Vec<DamagedRange>,
     /// The first 1,000 files or objects; `null` for a block disk, and with an `error`.
     names: Option<Vec<String>>,
-    /// Whether there are more ranges or names. `hedgerow disk damage` lists all.
+    /// The names of the snapshots that have damage. Empty in the answer about a snapshot.
+    snapshots: Vec<String>,
+    /// Whether there may be more ranges, names or snapshots. `hedgerow disk damage` lists all.
     truncated: bool,
     /// Why the names are not known.
     error: Option<String>,
@@ -68,7 +72,13 @@ async fn get_damage(
     Path(path): Path<DiskPath>,
     Query(query): Query<DamageQuery>,
 ) -> Result<Json<Damage>, Problem> {
-    let kind = caller.client.show_disk(&path.name).await?.kind;
+    let details = caller.client.show_disk(&path.name).await?;
+    let (kind, mut snapshots, mut is_complete) = (details.kind, Vec::new(), true);
+    if query.snapshot.is_none() && details.may_have_damaged_snapshot() {
+        let finding = Box::pin(find_damaged_snapshots(&caller, &path.name, &mut snapshots));
+        let found = caller.env.timeout(SNAPSHOTS_TIMEOUT, finding).await;
+        is_complete = matches!(found, Ok(Ok(())));
+    }
     let source = match query.snapshot {
         Some(snapshot) => format!("{}@{snapshot}", path.name),
         None => path.name,
@@ -91,7 +101,8 @@ async fn get_damage(
     };
     let explain = || caller.client.explain_damage(&source, &ranges);
     let shown = retry_after_split(&caller, explain).await?;
-    let truncated = shown.len().max(names.as_ref().map_or(0, Vec::len)) > LISTED_MAX;
+    let truncated =
+        !is_complete || shown.len().max(names.as_ref().map_or(0, Vec::len)) > LISTED_MAX;
     names
         .iter_mut()
         .for_each(|names| names.truncate(LISTED_MAX));
@@ -101,9 +112,23 @@ async fn get_damage(
         corrupt_bytes: DamagedRange::sum(&shown, |it| it.is_corrupt),
         ranges: shown.into_iter().take(LISTED_MAX).collect(),
         names,
+        snapshots,
         truncated,
         error,
     }))
+}
+
+async fn find_damaged_snapshots(
+    caller: &Caller,
+    disk: &str,
+    found: &mut Vec<String>,
+) -> Result<(), AdminError> {
+    for snapshot in caller.client.list_snapshots(disk, false).await? {
+        if !(caller.client.damaged_ranges(&snapshot.label()).await?).is_empty() {
+            found.push(snapshot.name);
+        }
+    }
+    Ok(())
 }
 
 /// End the alert that a disk may lack acknowledged writes

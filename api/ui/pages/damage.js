@@ -21,14 +21,19 @@ const CONFIRMATION = "accept";
 /** From this feature level on, corrupt data can be given up. */
 const LEVEL_CORRUPTION = 24;
 
+/** @param {Api.DamagedRange} range */
+function rangeText({ offset, length, is_lost: isLost, is_corrupt: isCorrupt }) {
+  const cause = isCorrupt ? "corrupt" : "unavailable";
+  return `${bytes(length)} from byte ${count(offset)}: ${isLost ? "lost" : cause}`;
+}
+
 /** @param {Api.Damage} damage */
-function damageList({ ranges, names, truncated, error }) {
-  const range = (/** @type {Api.DamagedRange} */ { offset, length, is_lost: isLost }) =>
-    `${bytes(length)} from byte ${count(offset)}: ${isLost ? "lost" : "unavailable"}`;
-  const lines = names?.length ? names.map(printable) : ranges.map(range);
+function damageList({ ranges, names, snapshots, truncated, error }) {
+  const lines = names?.length ? names.map(printable) : ranges.map(rangeText);
   return html`
     ${error && html`<${Notice} tone="warn">Its names are unknown: ${withCommands(error)}<//>`}
-    ${lines.length === 0 && html`<p>The disk itself is whole. The fault is in a snapshot.</p>`}
+    ${lines.length === 0 && html`<p>The disk itself is whole.</p>`}
+    ${snapshots.length > 0 && html`<p>Damaged snapshots: ${snapshots.join(", ")}</p>`}
     <ul class="list">${lines.map((line) => html`<li class="user-text">${line}</li>`)}</ul>
     ${truncated && html`<p class="muted"><code>hedgerow disk damage</code> lists the rest.</p>`}
   `;
@@ -43,6 +48,16 @@ function Details({ name }) {
   <//>`;
 }
 
+/** @param {Api.Acceptance | null} accepted null if nothing was marked */
+function acceptedText(accepted) {
+  if (accepted?.given_up === null) return "Accepted the loss. This page shows what was marked.";
+  const marked = accepted?.given_up?.map((disk) => `${bytes(disk.lost_bytes)} of ${disk.name}`);
+  const logs = accepted?.logs.map((name) => `the corrupt log records of ${name}`);
+  const all = [...(marked ?? []), ...(logs ?? [])];
+  if (all.length > 0) return `Marked as lost: ${all.join(", ")}.`;
+  return "Nothing was marked as lost. Data stays while a node that was not chosen may have it.";
+}
+
 /**
  * @param {{ down: string[], corrupt: boolean }} props the nodes that are down, and whether corrupt
  *   data is given up too
@@ -50,8 +65,8 @@ function Details({ name }) {
 function AcceptLoss({ down, corrupt }) {
   const { values, bind } = useForm({ nodes: /** @type {string[]} */ ([]), typed: "" });
   const accept = async () => {
-    await send("POST", "/damage/accept", { nodes: values.nodes, corrupt, force: true });
-    return "The data is marked as lost.";
+    const loss = { nodes: values.nodes, corrupt, force: true };
+    return acceptedText(await send("POST", "/damage/accept", loss));
   };
   return html`<${FormDialog} title="Accept the loss?" action="Accept the loss" danger
     disabled=${values.typed !== CONFIRMATION} onSubmit=${accept}>
@@ -72,6 +87,11 @@ function AcceptLoss({ down, corrupt }) {
   <//>`;
 }
 
+/** @param {Api.NamedDiskHealth} disk */
+function awayBytes(disk) {
+  return disk.unavailable_bytes - disk.corrupt_bytes;
+}
+
 /** @param {Api.NamedDiskHealth[]} disks */
 function diskTable(disks) {
   // A disk that is kept only for its clones has no page, and a remark after its name.
@@ -85,7 +105,8 @@ function diskTable(disks) {
       title: "Disk",
       cell: ({ name }) => (exists(name) ? html`<a href=${link("disks", name)}>${name}</a>` : name),
     },
-    { title: "Unavailable", cell: (disk) => bytes(disk.unavailable_bytes) },
+    { title: "Corrupt", cell: (disk) => bytes(disk.corrupt_bytes) },
+    { title: "Unavailable", cell: (disk) => bytes(awayBytes(disk)) },
     { title: "Lost", cell: (disk) => bytes(disk.lost_bytes) },
     { title: "Actions", kind: "actions", cell: open },
   ]);
@@ -107,8 +128,15 @@ function overview(status) {
     <//>`;
   const notice = (/** @type {Api.Alert} */ { message }) =>
     html`<${Notice} tone="warn">${withCommands(capitalise(message))}<//>`;
+  // A node that is silent or starting has not said what it knows, and a repair may yet fail.
+  const whole =
+    status.health === "ok"
+      ? html`<${Empty} icon="ok" tone="ok" title="All data can be read" />`
+      : html`<${Empty} icon="search" title="No data is known to be unreadable" />`;
+  const away = disks?.some((disk) => awayBytes(disk) > 0);
+  const returns = away ? "Unavailable data returns with its node. " : "";
   const none = disks
-    ? blocked.length === 0 && html`<${Empty} icon="ok" tone="ok" title="All data can be read" />`
+    ? blocked.length === 0 && whole
     : html`<${Notice} tone="warn">This is not known while a metadata shard does not answer.<//>`;
   return html`
     <div class="columns stats">
@@ -116,7 +144,7 @@ function overview(status) {
       <${Stat} label="Missing copies" value=${bytes(missing)} detail="Waiting for a rebuild" />
     </div>
     <${Card} title="Data without a copy" actions=${accept}
-      summary="Unavailable data returns with its node. Corrupt and lost data need a backup.">
+      summary="${returns}Corrupt and lost data need a backup.">
       ${[...blocked, ...alerts.filter(({ kind }) => kind === "writes_missing")].map(notice)}
       ${disks?.length ? diskTable(disks) : none}
     <//>

@@ -193,12 +193,11 @@ function problemsOf({ replication: copies, faulty_sources: sources, condition, w
   const blocked = condition ? [[tone, condition.message]] : [];
   if (!copies) return [...blocked, ...problems];
   const missing = copies.under_replicated_bytes - copies.in_flight_bytes;
+  const away = copies.unavailable_bytes - copies.corrupt_bytes;
   const stalled = plural(copies.stalled_containers, "slice");
   const found = [
-    copies.unavailable_bytes > 0 && [
-      "bad",
-      `${bytes(copies.unavailable_bytes)} has no live copy, nor enough fragments.`,
-    ],
+    copies.corrupt_bytes > 0 && ["bad", `${bytes(copies.corrupt_bytes)} is corrupt beyond repair.`],
+    away > 0 && ["bad", `${bytes(away)} has no live copy, nor enough fragments.`],
     copies.stalled_containers > 0 && ["bad", `Writes to ${stalled} of the disk wait for nodes.`],
     missing > 0 && ["warn", `${bytes(missing)} of copies are missing or on a node that is down.`],
     !!copies.blocked_reason && ["warn", `The policy cannot be met: ${copies.blocked_reason}`],

@@ -31,7 +31,7 @@ const EXAMPLES: &[&str] = &[
     "hedgerow disk export golden golden.raw",
     "hedgerow disk export db@nightly - | zstd > db.raw.zst",
     "hedgerow disk damage",
-    "hedgerow disk damage db --snapshots",
+    "hedgerow disk damage db",
     "hedgerow disk paths db",
     "hedgerow disk reservations db",
     "hedgerow disk delete db-test",

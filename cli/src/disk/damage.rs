@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use clap::Args;
 use hedgerow_admin::{
-    AdminError, DamagedRange, DiskDetails, DiskFilter, DiskHealth, DiskKind, ErrorCode, GivenUp,
+    AdminError, DamagedRange, DiskDetails, DiskFilter, DiskKind, ErrorCode, GivenUp,
     NamedDiskHealth,
 };
 use hedgerow_env::ByteCount;
@@ -252,7 +252,7 @@ async fn survey(
                 Some(snapshot) => format!("{disk}@{snapshot}"),
                 None => disk.clone(),
             }];
-            if labels[0] == *disk && (snapshots || may_have_damaged_snapshot(&details)) {
+            if labels[0] == *disk && (snapshots || details.may_have_damaged_snapshot()) {
                 labels.extend(
                     client
                         .list_snapshots(disk, false)
@@ -274,12 +274,6 @@ async fn survey(
     session
         .show(|| format!("looking at {}", at.borrow()), work)
         .await
-}
-
-/// A disk's health includes its snapshots, except for the lost ranges that a clone inherits.
-fn may_have_damaged_snapshot(details: &DiskDetails) -> bool {
-    let copies = details.replication.as_ref();
-    details.snapshots > 0 && (details.parent.is_some() || copies.is_none_or(DiskHealth::has_damage))
 }
 
 async fn damage_of(

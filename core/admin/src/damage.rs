@@ -7,7 +7,7 @@ use hedgerow_protocol::{DamageRequest, DamagedBytes};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::{AdminClient, AdminError, ErrorCode, NamedDiskHealth};
+use crate::{AdminClient, AdminError, DiskDetails, DiskHealth, ErrorCode, NamedDiskHealth};
 
 /// Bytes that cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
@@ -82,6 +82,16 @@ impl GivenUp {
             (lost_bytes > 0).then_some(Self { name, lost_bytes })
         };
         Some(after?.into_iter().filter_map(more).collect())
+    }
+}
+
+impl DiskDetails {
+    /// False if its snapshots need no look. A disk's health includes them, except for the lost
+    /// ranges that a clone inherits.
+    #[must_use]
+    pub fn may_have_damaged_snapshot(&self) -> bool {
+        let copies = self.replication.as_ref();
+        self.snapshots > 0 && (self.parent.is_some() || copies.is_none_or(DiskHealth::has_damage))
     }
 }
 

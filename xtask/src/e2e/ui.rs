@@ -31,6 +31,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("fail a scripted mirror over on a phone", || {
         run("mirrors.test.js")
     })?;
+    step("read the page on damage", || run("damage.test.js"))?;
     step("snapshot and clone a disk in the plug-in's frame", || {
         run("vsphere.test.js")
     })?;
