@@ -119,6 +119,16 @@ test("the schedule replaces that backup, and fails again when that is deleted", 
   assert.deepEqual(problems, []);
 });
 
+test("an unfinished disk gets another description only with consent", async () => {
+  await api("POST", "/disks", { name: "half", size_bytes: data.length, description: "INCOMPLETE" });
+  await visit("disks/half", "half");
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
+  await dialog.getByLabel("Description").fill("Orders");
+  await dialog.getByLabel("Use it as it is").waitFor();
+  assert.ok(await dialog.getByRole("button", { name: "Save" }).isDisabled());
+  await api("DELETE", "/disks/half");
+});
+
 test("a target whose directory is gone shows an error", async () => {
   await rename(url, `${url}-moved`);
   await visit("backups/vault", "vault");

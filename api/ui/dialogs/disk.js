@@ -20,6 +20,7 @@ import { bytes, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { link, navigate } from "../lib/router.js";
 import { exchangeIf, seen, sendIf } from "../lib/seen.js";
+import { INCOMPLETE } from "../lib/snapshots.js";
 import {
   RuleFields,
   accessChange,
@@ -116,8 +117,15 @@ export function EditDisk({ disk }) {
       <${Checkbox} label="Clustered" disabled=${before.clustered} ...${bind("clustered")}
         hint="Several proxies serve it at once, but not over NVMe/TCP. It cannot be turned off." />
     <//>`;
+  const isFinishing =
+    before.description.startsWith(INCOMPLETE) && !values.description.startsWith(INCOMPLETE);
+  const owner = ownerQuestion(disk.kind, before, values);
+  const lacks = "Its import or restore has not finished. What it lacks will read as zeros.";
+  const question = isFinishing
+    ? { warning: owner ? `${lacks} ${owner.warning}` : lacks, label: "Use it as it is" }
+    : owner;
   return html`<${FormDialog} title="Edit ${disk.name}" action="Save" wide onSubmit=${save}
-    disabled=${isUnchanged(before, values)} question=${ownerQuestion(disk.kind, before, values)}>
+    disabled=${isUnchanged(before, values)} question=${question}>
     <${DiskFields} form=${form} disk=${disk} sections=${clustering}>
       <${ScheduleFields} form=${form} />
     <//>

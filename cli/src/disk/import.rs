@@ -81,7 +81,7 @@ pub(super) async fn run(session: &Session, options: ImportDisk) -> anyhow::Resul
     let completed = session.wait("finishing", client.complete_disk(&new)).await;
     let name = &new.disk.name;
     let details = completed.map_err(|error| {
-        let command = format!("disk set {name} --description {}", shell_word(""));
+        let command = format!("disk set {name} --yes --description {}", shell_word(""));
         let command = session.options.command_line(&command);
         let note = format!("all data was copied, but {name} may still be marked: run `{command}`");
         failure::with_note(error.into(), &note)

@@ -45,7 +45,7 @@ pub(crate) struct PolicyFlags {
     erasure_after: Option<u32>,
     /// Do not ask for confirmation of `--erasure 2+1` on three nodes (only a terminal is asked)
     #[arg(long, short)]
-    yes: bool,
+    pub(super) yes: bool,
 }
 
 impl PolicyFlags {
@@ -153,6 +153,10 @@ impl PolicyFlags {
             "compression" => {
                 flag.help("Whether new writes are compressed. Existing data stays as it is")
             }
+            "yes" => flag.help(
+                "Confirm `--erasure 2+1` on three nodes, or a description that declares an \
+                 unfinished import or restore finished",
+            ),
             _ => flag,
         }
     }

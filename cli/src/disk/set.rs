@@ -2,7 +2,7 @@
 
 use clap::{ArgAction, ArgGroup, Args};
 use hedgerow_admin::{DiskChange, DiskDetails, HasPolicy as _};
-use hedgerow_protocol::Policy;
+use hedgerow_protocol::{Policy, is_unfinished, takes_fills};
 
 use super::access::AccessFlags;
 use super::handover::HandoverFlags;
@@ -127,8 +127,16 @@ pub(super) async fn run(session: &Session, options: SetDisk) -> anyhow::Result<(
     let (name, flags, clustered) = (options.name.clone(), options.schedule, options.clustered);
     let (client, purge) = (&session.client, options.purge);
     options.policy.confirm(client).await?;
+    let is_confirmed = options.policy.yes;
     let change = options.into_change()?;
     let before = show(session, &name).await?;
+    if ends_filling(&before.disk.description, &change) && !is_confirmed {
+        let consequence = format!(
+            "The import or restore of {name} has not finished. With another description, the data \
+             that it lacks reads as zeros."
+        );
+        crate::confirm::require(&consequence, &format!("Use {name} as it is?"))?;
+    }
     let schedule = flags.checked(session, before.schedule).await?;
     let after = if flags.is_given() && change == DiskChange::default() && clustered.is_none() {
         schedule::set(session, before.clone(), schedule, None).await?
@@ -152,6 +160,11 @@ pub(super) async fn run(session: &Session, options: SetDisk) -> anyhow::Result<(
         eprintln!("The data is converted in the background; `{show}` shows how much is waiting.");
     }
     Ok(())
+}
+
+/// Whether `change` declares a disk with this `description` finished before its import has.
+fn ends_filling(description: &str, change: &DiskChange) -> bool {
+    takes_fills(description) && (change.description.as_deref()).is_some_and(|it| !is_unfinished(it))
 }
 
 fn moves_data(before: &DiskDetails, after: &DiskDetails) -> bool {
@@ -187,6 +200,18 @@ mod tests {
 
     fn change(flags: &[&str]) -> DiskChange {
         parse(flags).unwrap().into_change().unwrap()
+    }
+
+    #[test]
+    fn only_a_description_that_ends_an_import_early_needs_confirmation() {
+        let (described, mark) = (
+            change(&["--description", "Orders"]),
+            "INCOMPLETE: its import",
+        );
+        assert!(ends_filling(mark, &described));
+        assert!(!ends_filling(mark, &change(&["--compression"])));
+        assert!(!ends_filling("Stock", &described));
+        assert!(!ends_filling(hedgerow_protocol::FILLS_ENDED, &described));
     }
 
     #[test]
