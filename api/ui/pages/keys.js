@@ -5,6 +5,7 @@ import { Ago, Badge, Button, Card, Page } from "../components/layout.js";
 import { withNodeName } from "../components/node-names.js";
 import { usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
+import { suspendedState } from "../components/suspended.js";
 import { table, twoLines } from "../components/table.js";
 import { CreateKey, ShowKey } from "../dialogs/key.js";
 import { path } from "../lib/api.js";
@@ -68,10 +69,12 @@ function access(key) {
 }
 
 /** @param {Api.AccessKey} key */
-function expiry({ expires }) {
+function expiry({ name, id, expires, suspended }) {
+  const isLive = !expires || Date.parse(expires) > Date.now();
+  if (suspended && isLive) return suspendedState("access_key", name, id);
   if (!expires) return "Never";
   const time = html`<${Ago} time=${expires} />`;
-  if (Date.parse(expires) > Date.now()) return time;
+  if (isLive) return time;
   return twoLines(html`<${Badge} tone="bad">Expired<//>`, time);
 }
 

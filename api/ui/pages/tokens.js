@@ -6,6 +6,7 @@ import { Ago, Badge, Button, Card, Page, statusBadge } from "../components/layou
 import { withNodeName } from "../components/node-names.js";
 import { usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
+import { suspendedState } from "../components/suspended.js";
 import { table, twoLines } from "../components/table.js";
 import { CreateCredential } from "../dialogs/credential.js";
 import { CreateToken } from "../dialogs/token.js";
@@ -39,11 +40,20 @@ function validity({ state }) {
   return statusBadge({ tone: state === "valid" ? "ok" : "neutral", label: capitalise(state) });
 }
 
+/**
+ * @param {Api.SuspendedKind} kind
+ * @param {Api.Credential | Api.HostCertificate} one
+ */
+function certificateState(kind, one) {
+  return one.state === "suspended" ? suspendedState(kind, one.name, one.serial) : validity(one);
+}
+
 /** @param {List<Api.Token>} tokens */
 function tokenTable({ items }) {
   if (items.length === 0) return html`<${Empty} icon="key" title="No tokens yet" />`;
   const isOwn = (/** @type {Api.Token} */ { name }) => name === session.value.identity?.name;
-  const expiry = (/** @type {Api.Token} */ { expired, expires_at: time }) => {
+  const expiry = (/** @type {Api.Token} */ { name, expired, suspended, expires_at: time }) => {
+    if (suspended) return suspendedState("token", name, name);
     if (expired) return html`<${Badge} tone="warn">Expired<//>`;
     return time ? html`<${Ago} time=${time} />` : "Never";
   };
@@ -70,12 +80,12 @@ function tokenTable({ items }) {
 /** @param {Api.Credential[]} credentials */
 function credentialTable(credentials) {
   const revoke = (/** @type {Api.Credential} */ { name, serial, state }) =>
-    state === "valid" &&
+    state !== "revoked" &&
     revokeButton(name, path`/credentials/${serial}`, "A CLI that uses it loses access.");
   return table("CLI credentials", credentials, ({ serial }) => serial, [
     { title: "Name", cell: ({ name, serial }) => twoLines(name, serial) },
     { title: "Role", cell: ({ role }) => capitalise(role) },
-    { title: "State", cell: validity },
+    { title: "State", cell: (one) => certificateState("credential", one) },
     { title: "Expires", cell: ({ expires }) => html`<${Ago} time=${expires} />` },
     { title: "Actions", kind: "actions", cell: revoke },
   ]);
@@ -94,7 +104,7 @@ function hostTable({ items }) {
   return table("Host certificates", items, ({ serial }) => serial, [
     { title: "Host", cell: ({ name, serial }) => twoLines(name, serial) },
     { title: "Tenant", cell: ({ tenant }) => tenant ?? "None" },
-    { title: "State", cell: validity },
+    { title: "State", cell: (one) => certificateState("host_certificate", one) },
     { title: "Expires", cell: ({ expires }) => html`<${Ago} time=${expires} />` },
     { title: "Actions", kind: "actions", cell: revoke },
   ]);

@@ -282,3 +282,14 @@ fn the_format_of_a_token_is_stable() {
         ]
     );
 }
+
+#[test]
+fn a_suspended_key_takes_its_sessions_with_it() {
+    let working = key(|_| {});
+    let holder = Caller::of_key(Arc::clone(&working), NOW).unwrap();
+    let token = holder.assume(request(None)).unwrap().token;
+    let mut suspended = AccessKeyRecord::clone(&working);
+    suspended.view.extensions.set_suspended(true);
+    let refusal = Caller::of_session(Arc::new(suspended), &token, NOW).err();
+    assert_eq!(refusal, Some(CredentialError::Suspended("app-id".into())));
+}

@@ -1,7 +1,7 @@
 //! The alerts of a three-node cluster in various states.
 
 use hedgerow_env::WallTime;
-use hedgerow_protocol::{ClusterReport, NodeState, SecurityReport};
+use hedgerow_protocol::{ClusterReport, Issued, IssuedKind, NodeState, SecurityReport};
 
 use super::health::healthy;
 use crate::Severity::{self, Critical, Warning};
@@ -110,4 +110,70 @@ fn an_upgrade_is_unfinished_once_its_roll_has_ended_or_was_interrupted() {
     assert!(rolled.warnings[0].ends_with(": run `hedgerow cluster upgrade`"));
     assert_eq!(rolled.health, crate::Health::Ok);
     assert_eq!(crate::roll_obstacle(&rolled, &[]), None);
+}
+
+fn in_days(days: u64) -> WallTime {
+    WallTime(NOW.0 + days * DAY_MS)
+}
+
+#[test]
+fn every_certificate_that_a_node_reports_gets_an_alert() {
+    let change = |report: &mut ClusterReport| {
+        let mut security = SecurityReport::default();
+        security.set_host_authority(Some((in_days(1), "CN=root")));
+        for (kind, days, name) in [
+            ("host_authority", 2, "CN=issuing"),
+            ("s3", 13, ""),
+            ("swift", 15, ""),
+            ("kmip", 29, ""),
+            ("host", 0, "web"),
+        ] {
+            security.set_expiries(kind, vec![(in_days(days), name.into())]);
+        }
+        security.attach_to(&mut report.pools[0].1);
+    };
+    let expected = [
+        "certificate_expiring:n1/host_authority",
+        "certificate_expiring:n1/host_authority/CN=issuing",
+        "certificate_expiring:n1/s3",
+        "certificate_expiring:n1/kmip",
+        "certificate_expiring:n1/host/web",
+    ];
+    check(change, &expected.map(|id| (id, Warning)));
+}
+
+/// The ids of the alerts while `kvm` is connected with a certificate that has three days left.
+fn alerts_of_hosts(certificates: &[(String, u64)]) -> Vec<String> {
+    let (mut report, mut security) = (healthy(), SecurityReport::default());
+    security.set_expiries("host", vec![(in_days(3), "kvm".into())]);
+    security.attach_to(&mut report.pools[0].1);
+    let mut status = crate::ClusterStatus::from(report);
+    let issued = certificates.iter().map(|(name, days)| Issued {
+        kind: IssuedKind::HostCertificate,
+        id: days.to_string(),
+        name: name.clone(),
+        tenant: None,
+        expires: Some(in_days(*days)),
+        is_suspended: false,
+    });
+    status.issued = issued.collect();
+    firing(&status, NOW).into_iter().map(|it| it.id).collect()
+}
+
+#[test]
+fn a_renewed_certificate_of_a_host_keeps_an_alert_while_the_host_uses_the_former() {
+    let kvm = |days| ("kvm".to_owned(), days);
+    let unrenewed = alerts_of_hosts(&[kvm(3)]);
+    assert_eq!(unrenewed, ["certificate_expiring:host_certificate/kvm"]);
+    let renewed = alerts_of_hosts(&[kvm(365), kvm(3)]);
+    assert_eq!(renewed, ["certificate_expiring:n1/host/kvm"]);
+}
+
+#[test]
+fn many_clients_that_have_expired_do_not_hide_one_that_will() {
+    let expired = Vec::from_iter((0..200).map(|number| (format!("old-{number}"), 0)));
+    let ids = alerts_of_hosts(&expired);
+    assert_eq!(ids.len(), 101);
+    assert_eq!(ids[0], "certificate_expiring:n1/host/kvm");
+    assert_eq!(ids[100], "credential_expiring");
 }

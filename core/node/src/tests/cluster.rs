@@ -189,6 +189,8 @@ pub(super) struct Cluster {
     /// Has the last word on each configuration.
     pub(super) configure: fn(&mut NodeConfig),
     pub(super) takeover: crate::Takeover,
+    /// They start in recovery mode.
+    pub(super) recovery: bool,
     pub(super) write_log_bytes: Option<u32>,
 }
 
@@ -211,6 +213,7 @@ impl Cluster {
             has_portals: false,
             configure: |_| {},
             takeover: crate::Takeover::Never,
+            recovery: false,
             write_log_bytes: hedgerow_env::Tuning::default().write_log_bytes,
         }
     }
@@ -325,6 +328,7 @@ impl Cluster {
         let options = crate::NodeOptions {
             nfs: self.nfs.clone(),
             takeover: self.takeover,
+            recovery: self.recovery,
             ..crate::NodeOptions::default()
         };
         let node = Node::start_with(env, config, options).await?;

@@ -106,7 +106,7 @@ impl ObjectService for Cluster {
     }
 
     fn access_key(&self, id: &str) -> Answer<Option<Arc<AccessKeyRecord>>> {
-        let base = ["APP", "BRIEF", "READER"]
+        let base = ["APP", "BRIEF", "READER", "PAUSED"]
             .iter()
             .find_map(|it| id.strip_suffix(it));
         let name = base.unwrap_or(id).to_lowercase();
@@ -122,6 +122,7 @@ impl ObjectService for Cluster {
             if let Some(limits) = self.state().limits.get(id) {
                 view.set_limits(limits);
             }
+            view.extensions.set_suspended(id.ends_with("PAUSED"));
             let secret = SECRET.into();
             Arc::new(AccessKeyRecord { secret, view })
         })))

@@ -312,3 +312,15 @@ async fn an_expired_key_loses_its_login_and_its_tokens() {
         app.check("GET /box/own/a", &[], "", status).await;
     }
 }
+
+#[tokio::test]
+async fn a_suspended_key_is_told_how_to_be_confirmed() {
+    let (site, _owner) = Site::new().await;
+    let login = [("x-auth-user", "ACMEPAUSED"), ("x-auth-key", SECRET)];
+    let reply = site.user("").check("GET /auth/v1.0", &login, "", 401).await;
+    assert!(
+        reply
+            .text()
+            .contains("recover confirm access-key ACMEPAUSED")
+    );
+}

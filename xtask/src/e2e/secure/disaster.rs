@@ -44,11 +44,7 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
         step("the runbook recovers the cluster", || recover(servers))?;
         step("the survivor alone serves all data", || {
             servers.run(1, "hedgerow disk admit db --all")?;
-            let listing = format!("{RCLONE} --retries 1 ls :s3:photos");
-            servers.refused(1, &listing, "hedgerow recover confirm access-key")?;
-            servers.follow("Confirm tokens, keys and certificates", 1)?;
-            // A gateway caches a key for a second.
-            servers.run(1, "sleep 2")?;
+            confirm(servers)?;
             compare(servers)
         })?;
         step("a lost node that returns stops", || {
@@ -104,6 +100,7 @@ fn fill(servers: &mut Servers) -> anyhow::Result<()> {
         .ask("disk create files 1GiB --type nfs --export 10.0.0.0/24,no-root-squash,insecure")?;
     servers.ask("bucket create photos")?;
     servers.run_as(User::Root, 1, "chown hedgerow /mnt/backups")?;
+    servers.ask("cluster credential create ana --role admin --output ana.pem")?;
     let key = servers.ask("key create test")?;
     let script = format!(
         "export AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={}
@@ -153,6 +150,17 @@ fn recover(servers: &mut Servers) -> anyhow::Result<()> {
     let is_whole = |disk: &Value| disk["lost_bytes"] == 0 && disk["verdict"] == "possibly stale";
     ensure!(disks.len() == 3 && disks.iter().all(is_whole), "{report}");
     Ok(())
+}
+
+/// Only the credential that has applied the recovery works until the others are confirmed.
+fn confirm(servers: &mut Servers) -> anyhow::Result<()> {
+    const AS_ANA: &str = "hedgerow disk list --credential ana.pem";
+    servers.refused(1, AS_ANA, "hedgerow recover confirm")?;
+    let listing = format!("{RCLONE} --retries 1 ls :s3:photos");
+    servers.refused(1, &listing, "hedgerow recover confirm access-key")?;
+    servers.follow("Confirm tokens, keys and certificates", 2)?;
+    // A gateway caches a key for a second.
+    servers.run(1, &format!("{AS_ANA}; sleep 2")).map(drop)
 }
 
 fn compare(servers: &Servers) -> anyhow::Result<()> {

@@ -32,7 +32,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("secure-running", &["Make the authority", "Give the other nodes certificates", "Require TLS"]),
     ("disaster", &[
         "Start recovery mode", "Plan and apply", "With a backup of the metadata",
-        "Start the survivors", "Finish",
+        "Start the survivors", "Confirm tokens, keys and certificates", "Finish",
     ]),
     ("runbooks", &[
         "Set up a key file", "Encryption", "Rotate the master key", "Backing up",

@@ -11,7 +11,7 @@ use super::super::absence::{self, Holdings};
 use super::*;
 
 /// Nodes 1 to 3 hold the groups, and node 4 none.
-fn healing() -> Root {
+pub(super) fn healing() -> Root {
     let mut root = Root::ready();
     let feature_level = LEVEL_HEALING;
     root.run(RootCommand::Finalise { feature_level });

@@ -116,3 +116,36 @@ fn a_full_table_takes_changes_but_no_new_record_and_is_read_in_pages() {
         assert_eq!(root.record_page(other, b"", 10), RecordPage::default());
     }
 }
+
+#[test]
+fn a_suspension_spares_one_credential_and_ends_earlier_confirmations_and_join_tokens() {
+    use hedgerow_env::WallTime;
+    use hedgerow_protocol::{HostCertificateRecord, IssuedKind, Suspension, decode, encode};
+
+    let mut root = super::lifecycle::healing();
+    let mut host = HostCertificateRecord::default();
+    host.created = WallTime(7500);
+    for table in [RecordTable::PKI, RecordTable::JOIN_TOKENS] {
+        let change = RecordChange {
+            table,
+            key: b"one".to_vec(),
+            seen: 0,
+            nonce: 1,
+            value: Some(encode(&host).to_vec()),
+        };
+        assert!(crate::root::records::change(&mut root.state, &change).is_ok());
+    }
+    // The first clock is behind that of the issuer, and the second behind the first suspension.
+    for (now, serial, before) in [(2000, 1, 8000), (3000, 2, 9000), (20_900, 3, 20_000)] {
+        root.index += 1;
+        let (state, now) = (&mut root.state, WallTime(now));
+        crate::root::suspension::suspend(state, root.index, now, Some(serial)).unwrap();
+        let rows = root.record_page(RecordTable::SUSPENSION, b"", 9).rows;
+        let time = |value: &[u8]| decode::<Suspension>(value).unwrap().before.0;
+        let rows = Vec::from_iter(rows.into_iter().map(|(key, row)| (key, time(&row.value))));
+        let spared = IssuedKind::Credential.confirmation_key(&format!("{serial:032x}"));
+        assert_eq!(rows, [(Vec::new(), before), (spared, before)]);
+    }
+    let joins = root.record_page(RecordTable::JOIN_TOKENS, b"", 9);
+    assert!(joins.rows.is_empty());
+}

@@ -1,0 +1,118 @@
+//! What a recovery suspends, and how an admin confirms it.
+
+use hedgerow_admin::{
+    AdminClient, AlertKind, ErrorCode, NewAccessKey, NewToken, RoleName, SuspendedKind,
+};
+use hedgerow_iam::CredentialError;
+use hedgerow_protocol::RecoveryRun;
+
+use super::cluster::{A_WHILE, Cluster, Machine};
+
+/// Returns its secret.
+async fn token(admin: &AdminClient, name: &str) -> String {
+    let new = NewToken {
+        name: name.into(),
+        role: RoleName::Admin,
+        tenant: None,
+        expires_in_seconds: None,
+    };
+    admin.create_token(&new).await.unwrap().secret.unwrap()
+}
+
+/// Returns its id.
+async fn key(admin: &AdminClient, name: &str) -> String {
+    let new = NewAccessKey {
+        name: name.into(),
+        ..NewAccessKey::default()
+    };
+    admin.create_access_key(&new).await.unwrap().key.id
+}
+
+async fn key_refusal(machine: &Machine, id: &str) -> Option<CredentialError> {
+    // Outlasts the gateways' cache.
+    machine.node.env().sleep(A_WHILE).await;
+    let objects = machine.node.objects();
+    objects.key_holder(id).await.unwrap().err()
+}
+
+/// Recovers the cluster at `n1`, its only survivor. Also returns the report's warnings.
+async fn recover(cluster: &mut Cluster, n1: Machine, lost: &[&str]) -> (Machine, String) {
+    let disk = cluster.kill(1, n1);
+    cluster.recovery = true;
+    let n1 = cluster.start(1, disk).await;
+    let run = RecoveryRun {
+        nonce: 1,
+        applies: true,
+        lost: lost.iter().map(|name| (*name).to_owned()).collect(),
+        ..RecoveryRun::default()
+    };
+    let report = n1.admin().recover(&run, |_| {}).await.unwrap();
+    let disk = cluster.kill(1, n1);
+    cluster.recovery = false;
+    (cluster.start(1, disk).await, report.warnings.join(" "))
+}
+
+async fn suspended(admin: &AdminClient) -> Vec<String> {
+    let all = admin.suspended().await.unwrap();
+    all.into_iter().map(|one| one.name).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stale_root_admits_no_earlier_token_or_key_until_it_is_confirmed() {
+    let (mut cluster, [n1, n2, n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    let (leaver, stayer) = (token(&admin, "leaver").await, token(&admin, "stayer").await);
+    let app = key(&admin, "app").await;
+    cluster.env.sleep(A_WHILE).await;
+    n1.process.kill();
+    cluster.env.sleep(A_WHILE).await;
+    n2.admin().revoke_token("leaver").await.unwrap();
+    drop((cluster.kill(2, n2), cluster.kill(3, n3)));
+    let (n1, warnings) = recover(&mut cluster, n1, &["n2", "n3"]).await;
+    assert!(warnings.contains("hedgerow recover confirm --all"));
+
+    let admin = n1.admin();
+    let refusal = admin.authenticate(&leaver).await.unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::Unauthenticated);
+    assert!(refusal.message.contains("recover confirm token leaver"));
+    let refusal = key_refusal(&n1, &app).await;
+    assert_eq!(refusal, Some(CredentialError::Suspended(app.clone())));
+    assert!(admin.tokens().await.unwrap().iter().all(|it| it.suspended));
+    assert!(admin.access_keys().await.unwrap()[0].suspended);
+    let warnings = admin.status().await.unwrap().warnings.join(" ");
+    assert!(warnings.contains("the token stayer, the access key app"));
+
+    let (later, later_key) = (token(&admin, "later").await, key(&admin, "later").await);
+    admin.authenticate(&later).await.unwrap();
+    assert_eq!(key_refusal(&n1, &later_key).await, None);
+
+    let confirm = |name| admin.confirm_suspended(Some((SuspendedKind::Token, name)));
+    assert_eq!(confirm("app").await.unwrap_err().code, ErrorCode::NotFound);
+    assert_eq!(confirm("stayer").await.unwrap().len(), 1);
+    assert_eq!(confirm("stayer").await.unwrap(), []);
+    admin.authenticate(&stayer).await.unwrap();
+    admin.finish_recovery().await.unwrap();
+    assert_eq!(suspended(&admin).await, ["leaver", "app"]);
+
+    admin.revoke_token("leaver").await.unwrap();
+    assert_eq!(admin.confirm_suspended(None).await.unwrap().len(), 1);
+    assert_eq!(key_refusal(&n1, &app).await, None);
+    admin.authenticate(&leaver).await.unwrap_err();
+    let alerts = admin.alerts().await.unwrap();
+    assert!(
+        alerts
+            .iter()
+            .all(|it| it.kind != AlertKind::AccessSuspended)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_complete_root_suspends_nothing() {
+    let mut cluster = Cluster::empty();
+    cluster.seed_nodes = 1..=1;
+    let n1 = cluster.add(1).await;
+    let secret = token(&n1.admin(), "kept").await;
+    let (n1, warnings) = recover(&mut cluster, n1, &[]).await;
+    assert!(!warnings.contains("suspend"), "{warnings}");
+    n1.admin().authenticate(&secret).await.unwrap();
+}
