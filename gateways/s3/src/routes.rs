@@ -5,30 +5,7 @@
 use crate::access::Action;
 use crate::error::Result;
 use crate::request::Request;
-use crate::signature::v2;
-
-/// Subresources of S3 that no operation here has.
-const UNSUPPORTED: [&str; 19] = [
-    "abac",
-    "accelerate",
-    "analytics",
-    "events",
-    "intelligent-tiering",
-    "inventory",
-    "logging",
-    "metadataConfiguration",
-    "metadataInventoryTable",
-    "metadataJournalTable",
-    "metadataTable",
-    "metrics",
-    "renameObject",
-    "replication",
-    "requestPayment",
-    "restore",
-    "select",
-    "torrent",
-    "website",
-];
+use crate::unsupported;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Target {
@@ -45,7 +22,7 @@ macro_rules! operations {
             $($name,)+
         }
 
-        /// The first row that fits is taken.
+        /// In the order of [`Operation`]. The first row that fits is taken.
         const ROUTES: &[(&str, Target, &str, Operation)] =
             &[$(($method, Target::$target, $subresource, Operation::$name),)+];
 
@@ -139,9 +116,6 @@ impl Operation {
     pub(crate) fn of(request: &Request) -> Result<Self> {
         let mut subresource = "";
         for name in request.query.keys().map(String::as_str) {
-            if UNSUPPORTED.contains(&name) {
-                refuse!(NotImplemented, "the subresource {name} is not supported");
-            }
             if is_subresource(name) {
                 if !subresource.is_empty() {
                     refuse!(InvalidArgument, "{subresource} conflicts with {name}");
@@ -158,15 +132,17 @@ impl Operation {
         let is_copy = request.header("x-amz-copy-source").is_some();
         let mut routes = ROUTES.iter();
         let operation = match routes.find(|route| (route.0, route.1, route.2) == wanted) {
-            Some((.., Self::PutObject)) if is_copy => Self::CopyObject,
-            Some((.., Self::UploadPart)) if is_copy => Self::UploadPartCopy,
-            Some((.., operation)) => *operation,
-            None => refuse!(MethodNotAllowed, "this resource has no {}", wanted.0),
+            Some((.., Self::PutObject)) if is_copy => Some(Self::CopyObject),
+            Some((.., Self::UploadPart)) if is_copy => Some(Self::UploadPartCopy),
+            route => route.map(|route| route.3),
         };
-        if !request.method.is_safe() {
-            operation.check_parameters(request, subresource)?;
+        if let Some(name) = unsupported::unknown_parameter(operation, request) {
+            refuse!(
+                NotImplemented,
+                "the subresource or parameter {name:?} is not supported here"
+            );
         }
-        Ok(operation)
+        operation.ok_or_else(|| error!(MethodNotAllowed, "this resource has no {}", wanted.0))
     }
 
     /// Whether it stores an object's bytes, or begins or ends an upload of them.
@@ -191,28 +167,26 @@ impl Operation {
         )
     }
 
-    /// A parameter that is not understood might make a change another one, so it is refused.
-    fn check_parameters(self, request: &Request, subresource: &str) -> Result {
-        let own = match self {
-            Self::UploadPart | Self::UploadPartCopy => "partNumber",
-            Self::DeleteObject
-            | Self::PutObjectAcl
-            | Self::PutObjectTagging
-            | Self::DeleteObjectTagging
-            | Self::PutObjectRetention
-            | Self::PutObjectLegalHold => "versionId",
-            _ => "",
-        };
-        let is_known = |name: &str| {
-            name == subresource
-                || name == own
-                || name.to_ascii_lowercase().starts_with("x-")
-                || v2::PARAMETERS.contains(&name) && request.parameter("Signature").is_some()
-        };
-        match request.query.keys().find(|name| !is_known(name)) {
-            Some(name) => refuse!(NotImplemented, "{} has no parameter {name:?}", self.name()),
-            None => Ok(()),
-        }
+    /// Whether it changes nothing.
+    pub(crate) fn is_read(self) -> bool {
+        matches!(ROUTES[self as usize].0, "GET" | "HEAD")
+    }
+
+    /// Whether it lists a bucket by key.
+    pub(crate) fn lists_keys(self) -> bool {
+        matches!(
+            self,
+            Self::ListObjects
+                | Self::ListObjectsV2
+                | Self::ListObjectVersions
+                | Self::ListMultipartUploads
+        )
+    }
+
+    /// Whether it acts on a version that exists.
+    pub(crate) fn takes_version(self) -> bool {
+        let (_, target, subresource, _) = ROUTES[self as usize];
+        target == Target::Object && subresource != "uploadId" && !self.stores_bytes()
     }
 }
 

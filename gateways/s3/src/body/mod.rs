@@ -114,7 +114,12 @@ impl Payload {
             (None, Some(name)) => Some((Algorithm::of_header(name)?, None)),
             (Some(_), Some(_)) => refuse!(InvalidRequest, "a request has at most one checksum"),
         };
-        let hashers = claim.iter().map(|claim| Hasher::new(claim.0)).collect();
+        // As in S3, a checksum takes precedence over the algorithm that the SDK names.
+        let algorithm = match (&claim, request.header("x-amz-sdk-checksum-algorithm")) {
+            (Some((algorithm, _)), _) => Some(*algorithm),
+            (None, name) => name.map(Algorithm::named).transpose()?,
+        };
+        let hashers = algorithm.into_iter().map(Hasher::new).collect();
         Ok(Self {
             source,
             size: 0,

@@ -3,8 +3,8 @@
 use hedgerow_env::TenantId;
 use hedgerow_iam::Verdict;
 use hedgerow_protocol::{
-    AccessKeyView, BucketConfig, DiskEdit, Edit, NewBucket, ObjectError, Principal, Role,
-    Versioning, check_bucket_name,
+    AccessKeyView, BucketConfig, BucketEntry, DiskEdit, Edit, NewBucket, ObjectError, Principal,
+    Role, Versioning, check_bucket_name,
 };
 use s3s::dto::{CreateBucketConfiguration, VersioningConfiguration};
 
@@ -31,7 +31,9 @@ fn caller(call: &Call) -> Result<&AccessKeyView> {
 }
 
 pub(super) async fn list(call: &Call) -> Result<Response> {
-    let (key, request, region) = (caller(call)?, &call.request, &call.gateway.config.region);
+    let (key, request) = (caller(call)?, &call.request);
+    unsupported::check(call.operation, request)?;
+    let region = request.parameter("bucket-region");
     let limit = request.parsed_parameter::<std::num::NonZeroUsize>("max-buckets")?;
     let prefix = request.parameter("prefix");
     let after = request.parameter("continuation-token").unwrap_or_default();
@@ -47,6 +49,9 @@ pub(super) async fn list(call: &Call) -> Result<Response> {
             && (verdict == Verdict::Allow || call.may_see(name))
     });
     let limit = limit.map_or(usize::MAX, usize::from);
+    if let Some(region) = region {
+        buckets = in_region(call, buckets, region, limit).await?;
+    }
     let next = (buckets.len() > limit).then(|| &buckets[limit - 1].disk.record.name);
     let mut xml = Xml::new("ListAllMyBucketsResult");
     xml.element("Owner", |xml| Account::of(key).write(xml));
@@ -55,13 +60,35 @@ pub(super) async fn list(call: &Call) -> Result<Response> {
             xml.element("Bucket", |xml| {
                 xml.text("Name", &bucket.disk.record.name)
                     .text("CreationDate", bucket.shape.created)
-                    .text("BucketRegion", region);
+                    .optional("BucketRegion", region);
             });
         }
     });
     xml.optional("ContinuationToken", next)
         .optional("Prefix", prefix);
     Ok(response::xml(xml))
+}
+
+/// The first `limit` of `buckets` that report `region`, and one more if there is one. Only a bucket's
+/// holder knows its region, so a listing has regions only on request.
+async fn in_region(
+    call: &Call,
+    buckets: Vec<BucketEntry>,
+    region: &str,
+    limit: usize,
+) -> Result<Vec<BucketEntry>> {
+    let mut found = Vec::new();
+    for entry in buckets {
+        match call.gateway.store.describe(entry.clone().into()).await {
+            Ok(bucket) if region_of(call, bucket.config()) == region => found.push(entry),
+            Ok(_) | Err(ObjectError::NoSuchBucket) => {}
+            Err(error) => return Err(error.into()),
+        }
+        if found.len() > limit {
+            break;
+        }
+    }
+    Ok(found)
 }
 
 pub(super) async fn create(call: &Call, body: Payload) -> Result<Response> {
@@ -180,7 +207,7 @@ async fn apply_body(call: &Call, body: &[u8], config: &mut BucketConfig) -> Resu
         let document = tags::bucket_document(xml::parse_whole(tagging.as_bytes())?)?;
         config.documents.insert(tags::TAGS.into(), document);
     }
-    let document: CreateBucketConfiguration = xml::parse(rest.as_bytes())?;
+    let document: CreateBucketConfiguration = xml::parse_whole(rest.as_bytes())?;
     if document.bucket.is_some() || document.location.is_some() {
         refuse!(NotImplemented, "directory buckets are not supported");
     }
@@ -260,7 +287,11 @@ async fn check_same(
 }
 
 pub(super) fn region<'a>(access: &'a Access<'_>) -> &'a str {
-    (access.config().documents.get(REGION)).unwrap_or(&access.call.gateway.config.region)
+    region_of(access.call, access.config())
+}
+
+fn region_of<'a>(call: &'a Call, config: &'a BucketConfig) -> &'a str {
+    (config.documents.get(REGION)).unwrap_or(&call.gateway.config.region)
 }
 
 pub(super) fn head(access: &Access<'_>) -> Response {

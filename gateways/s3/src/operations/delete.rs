@@ -121,7 +121,7 @@ async fn after_other_tasks<T>(value: T) -> T {
 }
 
 pub(super) async fn many(access: &Access<'_>, body: Payload) -> Result<Response> {
-    let list: Delete = xml::parse(&body.read(LIST_BYTES_MAX).await?)?;
+    let list: Delete = xml::parse_whole(&body.read(LIST_BYTES_MAX).await?)?;
     if list.objects.len() > KEYS_MAX {
         refuse!(MalformedXML, "a request deletes at most {KEYS_MAX} keys");
     }

@@ -17,10 +17,10 @@ use crate::response::{self, Response, SetHeader as _};
 use crate::xml::{self, Xml};
 
 pub(crate) const ENCRYPTION: &str = "x-amz-server-side-encryption";
-pub(crate) const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
+const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 /// The beginnings of the three headers with a client's key, for the object and for a copy's source.
-pub(crate) const CUSTOMER: &str = "x-amz-server-side-encryption-customer-";
-pub(crate) const SOURCE_CUSTOMER: &str = "x-amz-copy-source-server-side-encryption-customer-";
+pub(super) const CUSTOMER: &str = "x-amz-server-side-encryption-customer-";
+pub(super) const SOURCE_CUSTOMER: &str = "x-amz-copy-source-server-side-encryption-customer-";
 /// The document that `GetBucketEncryption` returns.
 const CONFIGURATION: &str = "s3.encryption";
 /// How that document blocks clients' keys.

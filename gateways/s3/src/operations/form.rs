@@ -21,7 +21,7 @@ use crate::gateway::Call;
 use crate::response::{self, Response, SetHeader as _};
 use crate::signature::{self, ALGORITHM, Signed, SigningKey};
 use crate::xml::{self, Xml};
-use crate::{request, text};
+use crate::{request, text, unsupported};
 
 type Fields = BTreeMap<String, String>;
 
@@ -190,6 +190,12 @@ fn check_policy(call: &Call, fields: &Fields) -> Result<RangeInclusive<u64>> {
 
 /// Replaces the request's headers, which nothing has signed, with the form's fields.
 fn adopt_fields(call: &mut Call, fields: &Fields) -> Result {
+    for (name, value) in call.request.headers.iter().chain(&call.request.query) {
+        let name = name.to_ascii_lowercase();
+        if unsupported::belongs_in_form(&name) && fields.get(&name) != Some(value) {
+            refuse!(InvalidArgument, "{name} must be a field of the form");
+        }
+    }
     let headers = &mut call.request.headers;
     headers.retain(|name, _| matches!(name.as_str(), "host" | "referer" | "user-agent"));
     for (name, value) in fields {

@@ -239,7 +239,7 @@ impl Listed {
 
 async fn read_list(body: Payload) -> Result<Vec<Listed>> {
     let body = body.without_header_checksum().read(LIST_BYTES_MAX).await?;
-    let parts = xml::parse::<CompletedMultipartUpload>(&body)?
+    let parts = xml::parse_whole::<CompletedMultipartUpload>(&body)?
         .parts
         .unwrap_or_default();
     let listed = parts

@@ -187,6 +187,10 @@ async fn a_form_is_held_to_its_signed_policy() {
         ),
         (form(&s3, &[key], "data"), "403 AccessDenied"),
         (
+            form(&s3, &[key], "data").header("x-amz-server-side-encryption", "AES256"),
+            "400 InvalidArgument",
+        ),
+        (
             form(&s3, &[("key", &"k".repeat(70_000))], ""),
             "400 MaxPostPreDataLengthExceededError",
         ),

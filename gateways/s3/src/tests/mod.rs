@@ -11,4 +11,5 @@ mod objects;
 mod sessions;
 mod settings;
 mod store;
+mod unsupported;
 mod web_identity;
