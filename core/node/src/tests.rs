@@ -11,6 +11,7 @@ mod bucket_grants;
 mod bucket_locks;
 mod bucket_management;
 mod bucket_restore;
+mod bucket_why;
 mod claims;
 mod clocks;
 mod closed_disks;

@@ -54,3 +54,27 @@ pub(super) fn with_network(env: &Env, sent: Instant, mut stages: Vec<StageTime>)
     });
     stages
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use hedgerow_net::testing::MemoryNetwork;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn what_the_holder_did_not_spend_is_charged_to_the_network() {
+        let (env, holder) = (MemoryNetwork::new(1).env(), NodeId(1));
+        let sent = env.now();
+        env.sleep(Duration::from_millis(900)).await;
+        let times = HolderTimes::begin(&env, holder);
+        env.sleep(Duration::from_millis(100)).await;
+        let stages = with_network(&env, sent, times.end()).into_iter();
+        let stages: Vec<_> = stages
+            .map(|it| (it.stage, it.node, it.duration_us))
+            .collect();
+        let served = (IoStage::Holder, Some(holder), 100_000);
+        assert_eq!(stages, [served, (IoStage::Network, None, 900_000)]);
+    }
+}
