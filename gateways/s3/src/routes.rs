@@ -129,7 +129,9 @@ impl Operation {
             (false, false) => Target::Object,
         };
         let wanted = (request.method.as_str(), target, subresource);
-        let is_copy = request.header("x-amz-copy-source").is_some();
+        // A presigned URL may carry the header as a parameter.
+        let mut names = request.headers.keys().chain(request.query.keys());
+        let is_copy = names.any(|name| name.eq_ignore_ascii_case("x-amz-copy-source"));
         let mut routes = ROUTES.iter();
         let operation = match routes.find(|route| (route.0, route.1, route.2) == wanted) {
             Some((.., Self::PutObject)) if is_copy => Some(Self::CopyObject),

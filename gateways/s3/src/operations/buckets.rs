@@ -69,8 +69,8 @@ pub(super) async fn list(call: &Call) -> Result<Response> {
     Ok(response::xml(xml))
 }
 
-/// The first `limit` of `buckets` that report `region`, and one more if there is one. Only a bucket's
-/// holder knows its region, so a listing has regions only on request.
+/// The first `limit` of `buckets` that report `region`, and one more if there is one. Only a
+/// bucket's holder knows its region, so a listing has regions only on request.
 async fn in_region(
     call: &Call,
     buckets: Vec<BucketEntry>,
