@@ -193,3 +193,36 @@ test("deleting a destination warns that its events are discarded", async () => {
   assert.deepEqual((await api("GET", "/destinations")).items, []);
   assert.deepEqual(problems, []);
 });
+
+test("removing the last rule of a deleted destination says that its events go", async () => {
+  assert.deepEqual((await settings()).missing_destinations, ["hook"]);
+  await visit("buckets/logs?tab=notifications", "logs");
+  await click(`Remove ${(await settings()).notifications[0].id}`);
+  await dialog.getByText("the events that wait for it are discarded").waitFor();
+  await submit("Remove rule");
+  assert.deepEqual((await settings()).missing_destinations, []);
+});
+
+test("an upload that meets a quota says which files are stored", async () => {
+  await api("PATCH", BUCKET, { quota_objects: 2 });
+  await visit("buckets/logs", "logs");
+  await click("Upload");
+  const file = (name) => ({ name, mimeType: "text/plain", buffer: Buffer.alloc(1024) });
+  await dialog.getByLabel("Files").setInputFiles(["a", "b", "c", "d"].map(file));
+  await submit("Upload");
+  await page.getByText("is incomplete. Stored: a, b. Not sent: d. It stopped at c.").waitFor();
+  assert.match(problems.pop() ?? "", /status of 4/);
+  const keys = (await api("GET", `${BUCKET}/objects`)).items.map(({ key }) => key);
+  assert.deepEqual(keys, ["a", "b"]);
+});
+
+test("deleting a bucket that has only old versions names their size, and needs force", async () => {
+  for (const key of ["a", "b"]) await api("DELETE", `${BUCKET}/object?key=${key}`);
+  await page.reload();
+  await page.getByText(/2\sKiB in old versions/).waitFor();
+  await click("Delete");
+  await dialog.getByText(/the bucket with its 2\sKiB of old versions/).waitFor();
+  await fill("Type the bucket's name to confirm", "logs");
+  assert.ok(await dialog.getByRole("button", { name: "Delete bucket" }).isDisabled());
+  assert.deepEqual(problems, []);
+});

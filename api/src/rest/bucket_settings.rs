@@ -134,8 +134,9 @@ struct NewNotifications {
 
 /// Replace a bucket's notification rules
 ///
-/// Events that are queued already are still delivered. A rule that keeps its id and its destination
-/// keeps the ARN that an S3 client gave it.
+/// Queued events are still delivered, but those for one of `missing_destinations` are discarded
+/// with its last rule. A rule that keeps its id and its destination keeps the ARN that an S3 client
+/// gave it.
 #[utoipa::path(
     put, path = "/buckets/{name}/notifications", tag = "buckets", params(BucketPath),
     request_body = NewNotifications,

@@ -18,6 +18,9 @@ const transfers = new Store(/** @type {Transfer[]} */ ([]));
 // None may go on unseen after signing out, or with the next user's token.
 token.subscribe(() => transfers.value.forEach(({ stop }) => stop.abort()));
 
+/** The failure of a transfer of which a part has succeeded. Its message says which. */
+export class Incomplete extends Error {}
+
 /**
  * Runs `work`, showing its progress and then its outcome.
  * @param {string} title such as "Import of db"
@@ -37,7 +40,8 @@ export async function runTransfer(title, total, work) {
     toast(`${title} is complete.`);
   } catch (error) {
     const reason = error === signal.reason ? "" : /** @type {Error} */ (error).message;
-    const outcome = signal.aborted ? "was cancelled" : "failed";
+    const failure = error instanceof Incomplete ? "is incomplete" : "failed";
+    const outcome = signal.aborted ? "was cancelled" : failure;
     if (token.value === user) toast(`${title} ${outcome}. ${reason}`, "bad");
   }
   clearInterval(timer);

@@ -76,13 +76,19 @@ export function DeleteBucket({ bucket }) {
     navigate(link("buckets"));
     return deletionMessage(bucket.name, answer);
   };
-  const contents = [plural(bucket.objects, "object"), plural(bucket.snapshots, "snapshot")];
-  const hasContents = bucket.objects > 0 || bucket.snapshots > 0;
+  const oldBytes = bucket.total_bytes - bucket.bytes;
+  const contents = [
+    bucket.objects > 0 && `${plural(bucket.objects, "object")} (${bytes(bucket.bytes)})`,
+    oldBytes > 0 && `${bytes(oldBytes)} of old versions and unfinished uploads`,
+    bucket.snapshots > 0 && plural(bucket.snapshots, "snapshot"),
+  ].filter(Boolean);
+  const hasContents = contents.length > 0;
+  const subject = hasContents ? `the bucket with its ${contents.join(" and ")}` : "the bucket";
   return html`<${FormDialog} title=${title} action="Delete bucket" danger onSubmit=${remove}
     disabled=${values.name !== bucket.name || (hasContents && !values.force)}>
     ${
       hasContents || values.force
-        ? html`<${DeletionOutcome} subject="the bucket with its ${contents.join(" and ")}" />`
+        ? html`<${DeletionOutcome} subject=${subject} />`
         : html`<p>It has no objects or snapshots. An empty bucket is not kept in the trash.</p>`
     }
     <${LockWarning} bucket=${bucket.name} />

@@ -82,13 +82,20 @@ export function EditNotificationRule({ bucket, rule }) {
 /**
  * @param {string} bucket
  * @param {Api.NotificationRule} rule
+ * @param {Api.BucketSettings} settings
  */
-export function removeNotificationRule(bucket, rule) {
+export function removeNotificationRule(bucket, rule, settings) {
+  const { destination } = rule;
+  const isLast = settings.notifications.filter((it) => it.destination === destination).length === 1;
+  const fate = isLast ? "are discarded" : "go on waiting, since another rule names it";
+  const queued = settings.missing_destinations.includes(destination)
+    ? `The destination ${destination} is gone, and the events that wait for it ${fate}.`
+    : "Events that are already queued are still delivered.";
   confirmAction({
     title: "Remove this notification rule?",
     action: "Remove rule",
     text: html`<strong>${printable(rule.id ?? "")}</strong><br />
-      It causes no more events. Events that are already queued are still delivered.`,
+      It causes no more events. ${queued}`,
     onSubmit: () => replaceRule(bucket, rule, undefined).then(() => "Removed the rule."),
   });
 }

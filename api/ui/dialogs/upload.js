@@ -2,12 +2,38 @@
 
 import { FormDialog } from "../components/dialog.js";
 import { Checkbox, Field, TextField, useForm } from "../components/fields.js";
-import { runTransfer } from "../components/transfers.js";
-import { bytes, plural } from "../lib/format.js";
+import { Incomplete, runTransfer } from "../components/transfers.js";
+import { bytes, plural, printable } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { KEY_BYTES_MAX, UPLOAD_BYTES_MAX, exists, objectPath, upload } from "../lib/objects.js";
 
 /** @import { InputEvent } from "../components/fields.js" */
+
+/** Names in one list of a message. */
+const NAMES_SHOWN = 10;
+
+/** @param {File[]} files */
+function names(files) {
+  const shown = files.slice(0, NAMES_SHOWN).map(({ name }) => printable(name));
+  const more = files.length - shown.length;
+  return shown.join(", ") + (more > 0 ? ` and ${more} more` : "");
+}
+
+/**
+ * Says what became of each file, after the upload has stopped at `files[at]`.
+ * @param {File[]} files
+ * @param {number} at
+ * @param {string} reason
+ */
+function incomplete(files, at, reason) {
+  const rest = files.slice(at + 1);
+  const sentences = [
+    `Stored: ${names(files.slice(0, at))}.`,
+    rest.length > 0 && `Not sent: ${names(rest)}.`,
+    `It stopped at ${names([files[at]])}. ${reason}`,
+  ];
+  return new Incomplete(sentences.filter(Boolean).join(" "));
+}
 
 /**
  * Rejects if the cluster would refuse the file, so that it is not sent in vain.
@@ -42,8 +68,11 @@ export function UploadObjects({ bucket, prefix }) {
     for (const file of files) await check(bucket, keyOf(file), file, replace);
     const what = files.length === 1 ? files[0].name : plural(files.length, "file");
     void runTransfer(`Upload of ${what}`, total, async (progress) => {
-      for (const file of files) {
-        await upload(objectPath(bucket, keyOf(file)), file, replace, progress);
+      for (const [at, file] of files.entries()) {
+        await upload(objectPath(bucket, keyOf(file)), file, replace, progress).catch((error) => {
+          const reason = progress.signal.aborted ? "" : error.message;
+          throw at > 0 ? incomplete(files, at, reason) : error;
+        });
       }
     });
   };

@@ -183,11 +183,14 @@ function Lifecycle({ bucket, settings }) {
 }
 
 /** @param {Props} props */
-function NotificationRules({ bucket, settings: { notifications: rules } }) {
+function NotificationRules({ bucket, settings }) {
+  const rules = settings.notifications;
   const edit = (/** @type {Api.NotificationRule | undefined} */ rule) => () =>
     openDialog(notification.EditNotificationRule, { bucket, rule });
   const actions = (/** @type {Api.NotificationRule} */ rule) =>
-    ruleActions(rule.id, edit(rule), () => notification.removeNotificationRule(bucket.name, rule));
+    ruleActions(rule.id, edit(rule), () =>
+      notification.removeNotificationRule(bucket.name, rule, settings),
+    );
   const list = table("Notification rules", rules, ({ id }) => id ?? "", [
     { title: "Rule", cell: ({ id }) => printable(id ?? "") },
     { title: "Destination", kind: "wide", cell: ({ destination }) => destination },

@@ -23,7 +23,8 @@ pub(crate) enum NotifyCommand {
         /// The bucket's name
         name: String,
     },
-    /// Remove a rule. Events that are queued already are still delivered
+    /// Remove a rule. Queued events are still delivered. If their destination is gone, removing its
+    /// last rule discards them
     Remove {
         /// The bucket's name
         name: String,
@@ -133,7 +134,10 @@ fn print(session: &Session, name: &str, settings: &BucketSettings) {
     }
     if !rules.is_empty() || settings.event_queue.queued > 0 {
         let queue = render::fields(text::queue_fields(&settings.event_queue));
-        say!("\n{queue}{}", render::warnings(warnings));
+        say!("\n{queue}");
+    }
+    if !warnings.is_empty() {
+        say!("{}", render::warnings(warnings).trim_start());
     }
 }
 

@@ -1,7 +1,8 @@
 //! Buckets as text for people.
 
 use hedgerow_admin::{
-    Bucket, BucketDetails, BucketSettings, EVENT_GROUPS, EventQueue, NotificationRule, ObjectLock,
+    Bucket, BucketDetails, BucketSettings, BucketTotals, EVENT_GROUPS, EventQueue,
+    NotificationRule, ObjectLock,
 };
 use hedgerow_env::ByteCount;
 
@@ -229,10 +230,39 @@ pub(super) fn delete_subject(bucket: &Bucket) -> String {
         0 => String::new(),
         number => format!(" and {}", count(number, "snapshot")),
     };
-    format!(
-        "{} with its {} ({}){snapshots}",
-        bucket.name,
-        count(bucket.totals.objects, "object"),
-        ByteCount(bucket.totals.total_bytes)
-    )
+    let contents = contents(bucket.totals);
+    format!("{} with its {contents}{snapshots}", bucket.name)
+}
+
+fn contents(totals: BucketTotals) -> String {
+    let objects = count(totals.objects, "object");
+    let current = format!("{objects} ({})", ByteCount(totals.bytes));
+    match totals.total_bytes.saturating_sub(totals.bytes) {
+        0 => current,
+        old => format!(
+            "{current} and {} of old versions and unfinished uploads",
+            ByteCount(old)
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_protocol::BucketUsage;
+
+    use super::*;
+
+    #[test]
+    fn a_deletion_names_the_size_of_old_versions() {
+        let usage = BucketUsage {
+            objects: 0,
+            bytes: 0,
+            total_bytes: 3 << 20,
+        };
+        let text = contents(usage.into());
+        assert!(
+            text.ends_with("and 3 MiB of old versions and unfinished uploads"),
+            "{text}"
+        );
+    }
 }

@@ -158,7 +158,8 @@ impl Bucket {
         self.configure(edit).await
     }
 
-    /// Replaces all notification rules. Events that are queued already are still delivered.
+    /// Replaces all notification rules. Queued events are still delivered, if their destination
+    /// exists.
     ///
     /// # Errors
     /// [`ObjectError::Invalid`] for a wrong rule, or a destination that the bucket may not use.

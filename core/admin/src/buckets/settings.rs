@@ -30,9 +30,12 @@ pub struct BucketSettings {
     pub disabled_lifecycle_rules: u32,
     /// Its notification rules.
     pub notifications: Vec<NotificationRule>,
+    /// The destinations that those rules name, and that do not exist or are another tenant's.
+    /// Removing the last rule for one of them discards the events that wait for it.
+    pub missing_destinations: Vec<String>,
     /// Its undelivered events.
     pub event_queue: EventQueue,
-    /// Settings that have no effect, and why.
+    /// Settings that have no effect, and why; after a change, also what it has discarded.
     pub warnings: Vec<String>,
     /// The entity tag of these settings, for `If-Match` on a change of any of them.
     pub etag: String,
@@ -90,12 +93,14 @@ impl From<EventQueueStatus> for EventQueue {
 impl From<BucketConfigView> for BucketSettings {
     fn from(view: BucketConfigView) -> Self {
         let etag = crate::etag::bucket_settings(&view);
+        let missing_destinations = view.missing_destinations();
         let endpoints = view.endpoints.into_iter().map(|one| BucketEndpoint {
             protocol: one.protocol,
             url: one.url,
         });
         Self {
             etag,
+            missing_destinations,
             endpoints: endpoints.collect(),
             versioning: view.versioning.into(),
             object_lock: view.has_object_lock,
@@ -145,6 +150,7 @@ impl AdminClient {
         seen: &Bucket,
         setting: BucketSetting,
     ) -> Result<BucketSettings, AdminError> {
+        let mut awaited = Vec::new();
         let change = match setting {
             BucketSetting::Versioning(is_enabled) => BucketChange::Versioning(is_enabled),
             BucketSetting::Policy(text) => BucketChange::Policy(text),
@@ -158,13 +164,21 @@ impl AdminClient {
                 let present = self
                     .bucket_config(BucketRequest::ShowConfig { name })
                     .await?;
+                if present.events.queued > 0 {
+                    awaited = present.missing_destinations();
+                }
                 let stored = |rule: NotificationRule| rule.stored(&present.notifications);
                 BucketChange::Notifications(rules.into_iter().map(stored).collect())
             }
         };
         let bucket = seen.reference();
         let request = BucketRequest::Configure { bucket, change };
-        Ok(self.bucket_config(request).await?.into())
+        let mut view = self.bucket_config(request).await?;
+        awaited.retain(|name| view.notifications.iter().all(|it| it.destination != *name));
+        view.warnings.extend(awaited.iter().map(|name| {
+            format!("the events that waited for {name} are discarded, since it has no rule now")
+        }));
+        Ok(view.into())
     }
 
     async fn bucket_config(&self, request: BucketRequest) -> Result<BucketConfigView, AdminError> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use hedgerow_admin::{
-    AdminClient, AdminError, AuditFilter, Bucket, DiskKind, ErrorCode, ObjectFilter,
+    AdminClient, AdminError, AuditFilter, Bucket, BucketSetting, DiskKind, ErrorCode, ObjectFilter,
     new_access_secret,
 };
 use hedgerow_env::TenantId;
@@ -245,4 +245,30 @@ async fn below_level_6_buckets_and_keys_need_the_upgrade() {
         let message = refusal.unwrap_err().message;
         assert!(message.contains("needs feature level 6"), "{message}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn removing_the_last_rule_of_a_deleted_destination_says_that_its_events_are_discarded() {
+    let (cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    let bucket = create(&admin, "photos").await.unwrap();
+    let hook = form(json!({ "url": "http://hook.invalid/" }));
+    admin.set_destination("hook", hook).await.unwrap();
+    let rule = form(json!({ "destination": "hook", "events": ["created"] }));
+    let set = |rules| admin.configure_bucket(&bucket, BucketSetting::Notifications(rules));
+    assert!(
+        set(vec![rule])
+            .await
+            .unwrap()
+            .missing_destinations
+            .is_empty()
+    );
+    put(&n1, "photos", "key").await;
+    admin.delete_destination("hook").await.unwrap();
+    cluster.env.sleep(Duration::from_secs(10)).await;
+    let settings = admin.bucket_settings("photos").await.unwrap();
+    assert_eq!(settings.missing_destinations, ["hook"]);
+    assert_eq!(settings.event_queue.queued, 1);
+    let warnings = set(Vec::new()).await.unwrap().warnings.join("; ");
+    assert!(warnings.contains("for hook are discarded"), "{warnings}");
 }

@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{BucketRef, EventQueueStatus, ExpiryRule, Extensions, NotificationRule, Versioning};
 
+/// Of a [`BucketConfigView`]: names in UTF-8, one on each line.
+const TAG_MISSING_DESTINATIONS: u16 = 460;
+
 /// Replaces one setting of a bucket, as the S3 operation for that setting does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BucketChange {
@@ -52,7 +55,7 @@ pub struct BucketConfigView {
     pub events: EventQueueStatus,
     /// Settings that have no effect, and why.
     pub warnings: Vec<String>,
-    /// Later fields; none is defined.
+    /// Later fields: [`BucketConfigView::missing_destinations`].
     pub extensions: Extensions,
 }
 
@@ -73,5 +76,19 @@ impl BucketConfigView {
             warnings: Vec::new(),
             extensions: Extensions::default(),
         }
+    }
+
+    /// The destinations that its rules name, and that do not exist or are another tenant's.
+    #[must_use]
+    pub fn missing_destinations(&self) -> Vec<String> {
+        let names = self.extensions.get(TAG_MISSING_DESTINATIONS);
+        let names = String::from_utf8_lossy(names.unwrap_or_default());
+        names.lines().map(str::to_owned).collect()
+    }
+
+    /// Sets [`BucketConfigView::missing_destinations`].
+    pub fn set_missing_destinations(&mut self, names: &[String]) {
+        let lines = names.join("\n").into_bytes();
+        self.extensions.set(TAG_MISSING_DESTINATIONS, lines);
     }
 }

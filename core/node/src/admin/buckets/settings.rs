@@ -108,7 +108,9 @@ impl Buckets {
         let mut view = view_of(bucket.entry(), bucket.config())?;
         if self.groups.directory().view().state.feature_level >= LEVEL_APPLICATIONS {
             view.events = bucket.event_queue().await?;
-            view.warnings = missing_destinations(&bucket).await?;
+            let missing = missing_destinations(&bucket).await?;
+            view.warnings = missing.iter().map(|name| waiting_for(name)).collect();
+            view.set_missing_destinations(&missing);
         }
         Ok(view)
     }
@@ -132,15 +134,16 @@ impl Buckets {
     }
 }
 
-/// A warning for each destination that the bucket's rules name in vain.
+/// The destinations that the bucket's rules name in vain.
 pub(super) async fn missing_destinations(bucket: &Bucket) -> Result<Vec<String>, ObjectError> {
     let settings = Notifications::of(bucket.config())?;
-    let missing = bucket.missing_destinations(&settings).await?;
-    let warning = |name| {
-        format!(
-            "its events for {name} wait, because that destination does not exist or is another \
-             tenant's: have an admin define it, or remove its rules to discard them"
-        )
-    };
-    Ok(missing.into_iter().map(warning).collect())
+    bucket.missing_destinations(&settings).await
+}
+
+/// The warning of a missing destination.
+pub(super) fn waiting_for(name: &str) -> String {
+    format!(
+        "its events for {name} wait, because that destination does not exist or is another \
+         tenant's: have an admin define it, or remove its rules to discard them"
+    )
 }

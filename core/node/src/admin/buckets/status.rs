@@ -116,7 +116,8 @@ impl Buckets {
                 .review_grants(config, &entry.disk.record.name)
                 .await,
         );
-        warnings.extend(settings::missing_destinations(&bucket).await?);
+        let missing = settings::missing_destinations(&bucket).await?;
+        warnings.extend(missing.iter().map(|name| settings::waiting_for(name)));
         let settings = settings_of(config);
         let mut lock = config.has_object_lock().then(LockStatus::default);
         if let Some(lock) = &mut lock {
