@@ -229,6 +229,37 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: hedgerow_certificate_expiry_timestamp_seconds{job="hedgerow",node="node-1",certificate="kmip"}
+        values: 2592570x40
+      - series: hedgerow_cluster_credential_expiry_timestamp_seconds{job="hedgerow",kind="token",name="ci"}
+        values: 2592570x40
+      - series: hedgerow_cluster_suspended_credentials{job="hedgerow"}
+        values: 0x9 2x30
+    alert_rule_test:
+      - { alertname: HedgerowCertificateExpires, eval_time: 14m }
+      - { alertname: HedgerowCredentialExpires, eval_time: 14m }
+      - { alertname: HedgerowAccessSuspended, eval_time: 14m }
+      - alertname: HedgerowCertificateExpires
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1", certificate: "kmip" }
+            exp_annotations:
+              summary: "The kmip certificate of node-1 expires soon."
+      - alertname: HedgerowCredentialExpires
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", kind: "token", name: "ci" }
+            exp_annotations:
+              summary: "The token ci expires soon, or has expired."
+      - alertname: HedgerowAccessSuspended
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning" }
+            exp_annotations:
+              summary: "A recovery has suspended some clients; see `hedgerow recover suspended`."
+
+  - interval: 1m
+    input_series:
       - series: hedgerow_cluster_scheduled_backups{job="hedgerow", state="ok"}
         values: 5x40
       - series: hedgerow_cluster_scheduled_backups{job="hedgerow", state="failed"}

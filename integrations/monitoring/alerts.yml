@@ -244,8 +244,29 @@ groups:
           summary: "The clock of {{ $labels.node }} differs from the cluster's; synchronise it (NTP)."
 
       - alert: HedgerowCertificateExpires
-        expr: hedgerow_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: |
+          hedgerow_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          or hedgerow_certificate_expiry_timestamp_seconds{certificate=~"host.*|kmip.*"}
+            - time() < 30 * 86400
+          or hedgerow_certificate_expiry_timestamp_seconds{certificate="authority"}
+            - time() < 90 * 86400
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.node }} expires soon."
+
+      - alert: HedgerowCredentialExpires
+        expr: |
+          max by (job, kind, name, tenant) (hedgerow_cluster_credential_expiry_timestamp_seconds)
+            - time() < 30 * 86400
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.kind }} {{ $labels.name }} expires soon, or has expired."
+
+      - alert: HedgerowAccessSuspended
+        expr: max by (job) (hedgerow_cluster_suspended_credentials) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A recovery has suspended some clients; see `hedgerow recover suspended`."
