@@ -178,7 +178,10 @@ def test_elements_that_are_not_implemented_are_refused(s3, bucket: str) -> None:
     lock = {"ObjectLockEnabled": "Enabled"}
     s3.put_object_lock_configuration(Bucket=bucket, ObjectLockConfiguration=lock)
     s3.put_object(Bucket=bucket, Key="k")
-    upload = {"Key": "k", "UploadId": s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]}
+    upload = {
+        "Key": "k",
+        "UploadId": s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"],
+    }
     part = {"PartNumber": 1, "ETag": s3.upload_part(Bucket=bucket, PartNumber=1, **upload)["ETag"]}
     retention = {"Mode": "GOVERNANCE", "RetainUntilDate": datetime(2100, 1, 1, tzinfo=UTC)}
     default = {"Mode": "GOVERNANCE", "Days": 1, "DefaultEventHold": {"Days": 1}}
@@ -200,12 +203,18 @@ def test_elements_that_are_not_implemented_are_refused(s3, bucket: str) -> None:
         (s3.put_bucket_lifecycle, {}, {"Rules": [rule | {"Transition": move}]}),
         (s3.put_bucket_lifecycle, {}, {"Rules": [rule | {"NoncurrentVersionTransition": move}]}),
         (s3.put_bucket_notification_configuration, {}, {"EventBridgeConfiguration": {}}),
-        (s3.put_bucket_notification_configuration, {}, {"LambdaFunctionConfigurations": [function]}),
+        (
+            s3.put_bucket_notification_configuration,
+            {},
+            {"LambdaFunctionConfigurations": [function]},
+        ),
     ]
     for call, more, document in cases:
         operation = MODEL.operation_model(s3.meta.method_to_api_mapping[call.__name__])
         with pytest.raises(ClientError, match=r"NotImplemented|MalformedXML"):
-            call(Bucket=bucket, **more, **{operation.input_shape.serialization["payload"]: document})
+            call(
+                Bucket=bucket, **more, **{operation.input_shape.serialization["payload"]: document}
+            )
 
 
 def test_an_event_hold_is_refused_in_an_upload_and_in_a_form(s3, bucket: str) -> None:
