@@ -2,9 +2,11 @@
 //!
 //! `workload` writes and remembers what was acknowledged, `operator` runs the commands while nodes
 //! crash, and `oracle` compares what is read afterwards with that history and with the report.
+//! `burst` leaves writes in the survivors' write log, and demands them back.
 //!
 //! Invariant: a run is a function of its seed.
 
+mod burst;
 mod operator;
 mod oracle;
 mod outdated;
@@ -198,6 +200,9 @@ impl Site {
         if self.disaster.variety.is_some_and(|it| it.has_busy_disk) {
             history.keep_busy(self, victims[0], random).await;
         }
+        if self.disaster.burst.is_some() {
+            history.begin_burst(self, victims[0], random).await;
+        }
         self.destroy(&victims);
         Ok((
             victims,
@@ -255,6 +260,7 @@ impl Site {
         }
         let proof = Proof::of(victims.len() == 3, self.disaster.is_isolated);
         let mut claims = Claims::of_report(&report, proof);
+        claims.logged = self.logged_cells(&history.burst).await?;
         claims.proven = self.proven_cells(history).await?;
         let differences = oracle::judge(self, history, &claims).await?;
         self.grow(victims.len()).await?;

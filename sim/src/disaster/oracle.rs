@@ -55,6 +55,8 @@ pub(super) struct Claims {
     proof: Proof,
     /// The cells whose last write is in a survivor's header.
     pub(super) proven: BTreeSet<Place>,
+    /// The cells with an acknowledged write in a survivor's write log, and what they may show.
+    pub(super) logged: BTreeMap<Place, BTreeSet<u64>>,
 }
 
 impl Claims {
@@ -63,6 +65,7 @@ impl Claims {
             by_label: BTreeMap::new(),
             proof: Proof::Everything,
             proven: BTreeSet::new(),
+            logged: BTreeMap::new(),
         }
     }
 
@@ -86,6 +89,7 @@ impl Claims {
             by_label: claims.collect(),
             proof,
             proven: BTreeSet::new(),
+            logged: BTreeMap::new(),
         }
     }
 
@@ -124,9 +128,13 @@ impl Claims {
             }
             _ => is_listed || claim.is_some_and(|it| it.has_uncounted_loss),
         };
+        let logged = self.logged.get(&(volume.label(), cell));
         let may_be_back = volume.has_names() || claim.is_some_and(|it| it.may_be_restored_by_log);
         match tag {
             _ if tag != LOST && is_listed && !may_be_back => Some("it is listed as lost"),
+            _ if logged.is_some_and(|it| !it.contains(&tag)) => {
+                Some("a survivor's write log has an acknowledged write that is missing")
+            }
             _ if is_possible => None,
             _ if self.has_survived(volume, cell) => {
                 Some("a survivor has the blob of its last write")

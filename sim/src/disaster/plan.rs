@@ -1,10 +1,11 @@
 //! [`Disaster`]: what a seed of the class `recover` draws, and what its tape says.
 
-use hedgerow_env::Random;
+use hedgerow_env::{Random, Tuning};
 use serde::{Deserialize, Serialize};
 
-use super::SPARES;
 use super::variety::Variety;
+use super::{SPARES, burst};
+use crate::form::Form;
 use crate::scenario::{Plan, Tunables};
 
 /// Which nodes are destroyed, and what the operator has at hand. The seed draws the operations.
@@ -26,6 +27,9 @@ pub struct Disaster {
     /// Without it no disk is compressed, coded or clustered, and only one has large writes.
     #[serde(default)]
     pub(super) variety: Option<Variety>,
+    /// A victim overwrites a disk of this form through its write log until the disaster.
+    #[serde(default)]
+    pub(super) burst: Option<Form>,
 }
 
 impl Disaster {
@@ -33,7 +37,7 @@ impl Disaster {
         let victims = [1, 2, 2, 2, 3, 3][random.index(6)];
         let nodes = [3, 4, 5][random.index(3)];
         let nodes = if victims == 2 { nodes } else { nodes.max(4) };
-        Self {
+        let mut disaster = Self {
             nodes,
             victims,
             is_isolated: victims > 1 && random.chance(1, 2),
@@ -41,11 +45,26 @@ impl Disaster {
             victims_return: victims > 1 && random.chance(1, 2),
             may_split: true,
             variety: Some(Variety::draw(nodes, random)),
-        }
+            burst: None,
+        };
+        // The oracle cannot read an encrypted log, and survivors that are cut off have none.
+        let form = Form {
+            cipher: None,
+            is_deduplicated: random.chance(1, 4),
+            ..Form::draw(random)
+        };
+        disaster.burst = (!disaster.is_isolated && random.chance(3, 4)).then_some(form);
+        disaster
     }
 
     /// Its plan, with the pools, shards, limits and tuning of `usual`.
     pub(crate) fn plan(self, usual: &Plan) -> Plan {
+        let with_log = |mut tuning: Tuning| {
+            if self.burst.is_some() {
+                (tuning.parallel_commits, tuning.write_log_bytes) = (true, Some(burst::LOG_BYTES));
+            }
+            tuning
+        };
         Plan {
             seed: usual.seed,
             wide_draws: usual.wide_draws,
@@ -59,7 +78,7 @@ impl Disaster {
                 ..Tunables::USUAL
             }),
             knobs: usual.knobs.clone(),
-            tuning: usual.tuning,
+            tuning: usual.tuning.map(with_log),
             disaster: Some(self),
             ..Plan::plain()
         }
@@ -80,6 +99,9 @@ impl Disaster {
                  up to 1 MiB, and a `scheme` needs enough nodes and no deduplication",
             );
         }
+        if self.burst.is_some_and(|it| !it.fits(self.nodes)) {
+            return Some("a `scheme` needs enough nodes and no deduplication");
+        }
         let text =
             "beside it only `seed`, `pools` (1 or 2), `shards`, `knobs` and `tuning` may be edited";
         (*plan != self.plan(plan)).then_some(text)
@@ -88,7 +110,10 @@ impl Disaster {
     pub(super) fn summary(self) -> String {
         let is_busy = self.variety.is_some_and(|it| it.has_busy_disk);
         let circumstances = [
-            (is_busy, ", one of them while it writes"),
+            (
+                is_busy || self.burst.is_some(),
+                ", one of them while it writes",
+            ),
             (self.is_isolated, ", after the others were cut off"),
             (self.has_dump, ", with a metadata backup"),
             (self.victims_return, ", and come back later"),

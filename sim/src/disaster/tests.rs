@@ -18,6 +18,7 @@ const MAJORITY_LOST: Disaster = Disaster {
     victims_return: true,
     may_split: true,
     variety: None,
+    burst: None,
 };
 
 /// A write may fail while the nodes elect leaders or wait for a lease.
@@ -328,6 +329,25 @@ fn an_accepted_loss_takes_only_what_was_listed() {
         let differences = bed.site.survive_loss(history, victim, random).await?;
         assert!(differences.lost > 0, "the victim had the only copy");
         assert_eq!(differences.stale, 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn the_writes_in_a_survivors_log_come_back() {
+    let disaster = Disaster {
+        burst: Some(crate::form::Form::default()),
+        ..MAJORITY_LOST
+    };
+    check(disaster, 2, |mut bed| async move {
+        let victims = [NodeIndex(1), NodeIndex(2)];
+        bed.site.catch_up().await?;
+        (bed.history
+            .begin_burst(&bed.site, victims[0], &mut bed.random))
+        .await;
+        let (report, _) = bed.recover_from(&victims, &[]).await?;
+        let warning = RecoveredDisk::log_warning(burst::NAME);
+        assert!(report.warnings.contains(&warning), "the log has survived");
         Ok(())
     });
 }

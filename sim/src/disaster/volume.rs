@@ -39,7 +39,7 @@ pub(super) struct Cell {
 }
 
 impl Cell {
-    fn note(&mut self, tag: u64, is_acknowledged: bool) {
+    pub(super) fn note(&mut self, tag: u64, is_acknowledged: bool) {
         if is_acknowledged {
             self.possible.clear();
         }
@@ -119,7 +119,7 @@ impl Volume {
     }
 
     /// Where a write to `cell` begins.
-    fn start(&self, cell: usize) -> u64 {
+    pub(super) fn start(&self, cell: usize) -> u64 {
         (cell / RUN) as u64 * self.container_bytes + (cell % RUN * self.cell_bytes) as u64
     }
 
@@ -134,7 +134,7 @@ impl Volume {
     }
 
     /// What the write `tag` puts into one cell. The varied contents of even tags are compressible.
-    fn contents(&self, tag: u64) -> Vec<u8> {
+    pub(super) fn contents(&self, tag: u64) -> Vec<u8> {
         let blocks = 1 + usize::try_from(tag % 12).expect("small");
         let (length, repeats) = match (self.is_bucket(), self.is_varied) {
             (true, _) if tag == NOTHING => (0, 1),
@@ -265,6 +265,11 @@ impl Volume {
         for (at, &(cell, tag)) in writes.iter().enumerate() {
             self.cells[cell].note(tag, at < acknowledged.unwrap_or(0));
         }
+        self.mark_busy();
+    }
+
+    /// It is written until the disaster.
+    pub(super) fn mark_busy(&mut self) {
         (self.is_busy, self.is_everywhere) = (true, false);
         // A write is acknowledged before its last copy is made.
         self.tolerated_losses = self.tolerated_losses.min(1);

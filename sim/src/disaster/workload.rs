@@ -7,6 +7,7 @@ use hedgerow_env::Random;
 use hedgerow_node::Node;
 use hedgerow_protocol::{Encryption, NewBucket, PlacementRule, Principal};
 
+use super::burst::{self, Burst};
 use super::outdated::LastWrite;
 use super::variety::Layout;
 use super::volume::{BUCKET, LOST, NOTHING, RUN, Volume, text};
@@ -42,6 +43,13 @@ fn disks(site: &Site) -> Vec<NewDisk> {
         disks.push(("shared-too", 2, 1, Some(variety.shared)));
         disks.extend(variety.coded.map(|it| ("coded", 3, 2, Some(it))));
     }
+    let layout = |form| Layout {
+        form,
+        block_size: 4096,
+        cell_bytes: 4096,
+    };
+    let burst = site.disaster.burst.map(layout);
+    disks.extend(burst.map(|it| (burst::NAME, 3, burst::CONTAINERS, Some(it))));
     disks
 }
 
@@ -124,6 +132,7 @@ async fn create_bucket(site: &Site, random: &mut Random) -> Result<(), Failure> 
 pub(super) struct History {
     pub(super) volumes: Vec<Volume>,
     pub(super) last_writes: Vec<LastWrite>,
+    pub(super) burst: Burst,
     last_tag: u64,
 }
 

@@ -71,6 +71,7 @@ impl Seen {
                 let known = self.refusals.entry((*container, told.range.id.writer));
                 known.or_default().push(told.clone());
             }
+            StagingStep::Trim(_) => {}
         }
     }
 

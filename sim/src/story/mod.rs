@@ -22,6 +22,7 @@ mod write_log;
 use hedgerow_jepsen::check::Verdict;
 use hedgerow_protocol::{SERVICE_GROUP, SERVICE_HBLOCK, SERVICE_PEERS};
 
+pub(crate) use self::write_log::Record as LogRecord;
 use crate::oracles::anomaly::{Anomaly, seconds};
 use crate::oracles::linearizability;
 use crate::oracles::stuck::Job;

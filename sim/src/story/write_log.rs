@@ -6,7 +6,7 @@
 use bytes::{Buf as _, Bytes};
 use hedgerow_env::{BlobName, ContainerId, ContainerIndex, Sequence};
 use hedgerow_jepsen::check::ZEROS;
-use hedgerow_protocol::{LOG_INDEX, ShardCommand, ShardOutcome, StagingCommand};
+use hedgerow_protocol::{BlobHeader, LOG_INDEX, ShardCommand, ShardOutcome, StagingCommand};
 
 use super::exchanges::{Blob, Exchange, What};
 use super::shard::commit_of;
@@ -20,16 +20,21 @@ const ESSENTIAL: (Kind, Weight) = (Kind::Shard, Weight::Essential);
 
 /// The contents of one log blob.
 #[derive(Default)]
-struct Record {
+pub(crate) struct Record {
     /// The container, the first sector and the data of each write.
-    writes: Vec<(ContainerIndex, u32, Bytes)>,
+    pub(crate) writes: Vec<(ContainerIndex, u32, Bytes)>,
     /// Each container is drained up to this log blob.
-    positions: Vec<(ContainerIndex, Sequence)>,
+    pub(crate) positions: Vec<(ContainerIndex, Sequence)>,
 }
 
 impl Record {
     fn of(blob: &Blob) -> Option<Self> {
-        let mut index = (blob.header.key == 0).then(|| blob.payload.clone())?;
+        Self::decode(&blob.header, &blob.payload)
+    }
+
+    /// `None` if it is encrypted.
+    pub(crate) fn decode(header: &BlobHeader, payload: &Bytes) -> Option<Self> {
+        let mut index = (header.key == 0).then(|| payload.clone())?;
         let [version, writes, positions] = [(); 3].map(|()| index.try_get_u32_le().ok());
         let mut ranges = Vec::new();
         for _ in 0..writes? {
@@ -46,11 +51,11 @@ impl Record {
                 let _first_and_ceiling = index.try_get_u128_le().ok()?;
             }
         }
-        let mut at = (blob.payload.len() - index.len()).next_multiple_of(SECTOR);
+        let mut at = (payload.len() - index.len()).next_multiple_of(SECTOR);
         for (container, first, sectors) in ranges {
-            let data = blob.payload.get(at..at + sectors * SECTOR)?;
+            let data = payload.get(at..at + sectors * SECTOR)?;
             at += data.len();
-            (record.writes).push((container, first, blob.payload.slice_ref(data)));
+            (record.writes).push((container, first, payload.slice_ref(data)));
         }
         Some(record)
     }

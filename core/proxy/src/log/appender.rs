@@ -18,6 +18,7 @@ use super::DiskLog;
 use super::record::Record;
 use super::write_log::Trim;
 use crate::error::IoError;
+use crate::recovery::{StagingStep, leave_step};
 use crate::stalls::Step;
 use crate::timeouts::BACKOFF;
 use crate::unit::Format;
@@ -93,6 +94,14 @@ impl<'a> Appender<'a> {
         members.all(|(store, was_up)| (view.store_liveness(*store) == Liveness::Up) == *was_up)
     }
 
+    fn name(&self, sequence: Sequence) -> BlobName {
+        BlobName {
+            container: self.log.containers.log().id,
+            writer: self.id.writer,
+            sequence,
+        }
+    }
+
     /// The last blob that was appended.
     pub(super) fn last(&self) -> Sequence {
         Sequence(self.appended.load(Ordering::Relaxed))
@@ -111,11 +120,7 @@ impl<'a> Appender<'a> {
         let (log, last) = (self.log, self.appended.swap(sequence.0, Ordering::Relaxed));
         // A replay applies the blobs in the order of their sequences.
         assert!(last < sequence.0, "log blob {sequence} follows {last}");
-        let name = BlobName {
-            container: log.containers.log().id,
-            writer: self.id.writer,
-            sequence,
-        };
+        let name = self.name(sequence);
         let encoded = log.keys.encode(&record.encode(), Format::default());
         let frame = log
             .writer
@@ -155,6 +160,13 @@ impl<'a> Appender<'a> {
 
     /// Returns when the shard has applied `trim`. It never returns once the attachment is lost.
     pub(super) async fn trim(&self, trim: Trim) {
+        // Released containers count as freed too.
+        let sequence = trim
+            .keeps
+            .as_ref()
+            .map_or(trim.below, |_| Sequence(self.last().0 + 1));
+        let below = self.name(sequence);
+        leave_step(&self.log.env, || StagingStep::Trim(below));
         if self::trim(self.log, self.id, trim).await.is_err() {
             std::future::pending().await
         }

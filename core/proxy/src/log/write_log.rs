@@ -587,7 +587,8 @@ impl<W> WriteLog<W> {
         };
         let oldest = oldest.take(drains_max.saturating_sub(self.draining.len()));
         let awaited = (self.wanted.keys()).chain(self.in_doubt.iter().map(|(index, _)| index));
-        let awaited = awaited.chain(&self.zeroings).chain(&self.postponed);
+        let zeroed = (self.zeroings.iter()).filter(|_| !active(Mutant::ZeroingPassesLoggedWrite));
+        let awaited = awaited.chain(zeroed).chain(&self.postponed);
         let due = Vec::from_iter(awaited.copied().chain(oldest));
         self.postponed.clear();
         for index in due {

@@ -16,6 +16,8 @@ pub enum StagingStep {
     Committed(BlobName),
     /// A shard refused a fence, and said which sequences had ended.
     Refused(ContainerId, Unrecovered),
+    /// A holder has asked to free the blobs of its write log below this name.
+    Trim(BlobName),
 }
 
 pub(crate) fn leave(env: &Env, step: impl FnOnce() -> StagingStep) {

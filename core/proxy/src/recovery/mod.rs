@@ -26,6 +26,7 @@ use hedgerow_protocol::{
 };
 
 pub use self::audit::StagingStep;
+pub(crate) use self::audit::leave as leave_step;
 use self::seals::{Copies, Seals};
 use crate::blob::extents_of_header;
 use crate::container::Container;
