@@ -345,9 +345,12 @@ fn the_writes_in_a_survivors_log_come_back() {
         (bed.history
             .begin_burst(&bed.site, victims[0], &mut bed.random))
         .await;
-        let (report, _) = bed.recover_from(&victims, &[]).await?;
-        let warning = RecoveredDisk::log_warning(burst::NAME);
-        assert!(report.warnings.contains(&warning), "the log has survived");
+        bed.site.destroy(&victims);
+        let logged = bed.site.logged_cells(&bed.history.burst).await?;
+        assert!(!logged.is_empty(), "the survivor has a part of the log");
+
+        let (history, random) = (&mut bed.history, &mut bed.random);
+        (bed.site.survive_recovery(history, &victims, &[], random)).await?;
         Ok(())
     });
 }

@@ -1,6 +1,9 @@
 //! Merging of attached and of detached disks, and compaction of crowded stores.
 
-use hedgerow_protocol::{ClusterState, LEVEL_STAGING, SnapshotAnswer, SnapshotQuery, StoreStatus};
+use hedgerow_protocol::{
+    ClusterState, DamageAnswer, LEVEL_CORRUPTION, LEVEL_STAGING, SnapshotAnswer, SnapshotQuery,
+    StoreStatus,
+};
 
 use super::*;
 use crate::Compacted;
@@ -11,6 +14,8 @@ pub(super) struct Played {
     /// In the first container.
     groups_left: u32,
     questions: u32,
+    /// The generation under which a former holder has opened the write log.
+    open_log: Option<Generation>,
     /// The thresholds that garbage was counted with, beside the usual one.
     live_percents: BTreeSet<u8>,
 }
@@ -41,6 +46,10 @@ impl Other {
                 let next = (left > first_block + 1).then_some(first_block + 1);
                 Some(ShardReply::Sparse { view, next })
             }
+            ShardRequest::Damage(_) => Some(ShardReply::Damage(DamageAnswer::Log {
+                opened_under: self.with(|state| state.merging.open_log),
+                is_given_up: false,
+            })),
             ShardRequest::GarbageBelow {
                 container,
                 after,
@@ -176,6 +185,20 @@ async fn a_detached_disk_is_merged_when_there_is_room_and_else_costs_no_log_entr
         let compacted = compactor.compact(container(0), false).await;
         assert_eq!((compacted, stage.groups_left()), (Ok(Compacted::Done), 0));
         assert_eq!(stage.log(), ["grant", "admit", "release"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_detached_disk_is_not_merged_before_its_write_log_is_replayed() {
+    let stage = Stage::with_scattered(1).await;
+    stage.change_cluster(|state| state.feature_level = LEVEL_CORRUPTION);
+    for (open_log, groups_left) in [(Some(Generation(1)), 1), (None, 0)] {
+        stage.other.with(|state| state.merging.open_log = open_log);
+        let compacted = stage.proxy.compactor().compact(container(0), false).await;
+        assert_eq!(
+            (compacted.is_ok(), stage.groups_left()),
+            (groups_left == 0, groups_left)
+        );
     }
 }
 
