@@ -124,8 +124,9 @@ test("an unfinished disk gets another description only with consent", async () =
   await visit("disks/half", "half");
   await page.getByRole("button", { name: "Edit", exact: true }).click();
   await dialog.getByLabel("Description").fill("Orders");
+  await dialog.getByRole("button", { name: "Save" }).click();
   await dialog.getByLabel("Use it as it is").waitFor();
-  assert.ok(await dialog.getByRole("button", { name: "Save" }).isDisabled());
+  assert.equal((await api("GET", "/disks/half")).description, "INCOMPLETE");
   await api("DELETE", "/disks/half");
 });
 

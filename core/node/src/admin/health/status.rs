@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::{join, join_all};
-use hedgerow_env::{TenantId, VirtualDiskId};
+use hedgerow_env::{NodeId, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     BackupHealth, ClusterReport, ClusterView, Condition, ConditionCause, DiskRecord, Extensions,
-    FullStatus, HealthReport, LEVEL_RECOVERY, NodeRecord, NodeReply, NodeRequest,
+    FullStatus, HealthReport, LEVEL_RECOVERY, NodeRecord, NodeReply, NodeRequest, PoolReport,
     ReplicationReport, Residence, RootAnswer, RootQuery, StatusView, StoreRecord,
 };
 
@@ -111,16 +111,9 @@ impl Health {
                 .add_inherited_faults(&cluster, &mut copies.sum)
                 .await?;
             self.lookup.add_retained(&cluster, &mut disks).await?;
-            let pools = nodes
-                .iter()
-                .zip(replies)
-                .filter_map(|(node, reply)| match reply {
-                    Some(NodeReply::Pools(pools)) => Some((node.node, pools)),
-                    _ => None,
-                });
             let factors = disks.iter().map(|disk| disk.policy.replication_factor);
             let mut report = ClusterReport {
-                pools: pools.collect(),
+                pools: pools(nodes, replies),
                 replication_factors: factors.collect::<BTreeSet<_>>().into_iter().collect(),
                 feature_level: self.groups.feature_level(GROUP_TIMEOUT).await?,
                 status,
@@ -207,6 +200,15 @@ impl Health {
         }
         Ok(())
     }
+}
+
+/// The pools of those `nodes` that have answered.
+fn pools(nodes: &[NodeRecord], replies: Vec<Option<NodeReply>>) -> Vec<(NodeId, Vec<PoolReport>)> {
+    let of_node = |(node, reply): (&NodeRecord, _)| match reply {
+        Some(NodeReply::Pools(pools)) => Some((node.node, pools)),
+        _ => None,
+    };
+    nodes.iter().zip(replies).filter_map(of_node).collect()
 }
 
 /// The names of the disks whose import or restore has not finished.
