@@ -139,6 +139,7 @@ fn notes_on(picked: &[&Store], rules: &Rules) -> Vec<String> {
                 ));
             }
             Fitness::Down | Fitness::Failed => {
+                let name = store.culprit();
                 notes.push(format!("{name} is down and fills when it returns"));
             }
         }

@@ -134,15 +134,8 @@ impl Health {
             if let Some(scheme) = self.disks.widest_scheme(&health.replication).await? {
                 health.set_widest_scheme(scheme);
             }
-            let mut of_cluster = conditions.of_cluster(&disks);
-            if !health.cluster.status.view.silent_groups.is_empty()
-                && let Some(advice) = Box::pin(stopped_groups::advice(&self.groups)).await
-            {
-                let mut stopped = Condition::new(ConditionCause::REPLICA_DAMAGED, "", 0, &advice);
-                stopped.is_critical = true;
-                of_cluster.conditions.insert(0, stopped);
-            }
-            health.set_conditions(&of_cluster);
+            health.set_conditions(&conditions.of_cluster(&disks));
+            self.add_stopped_groups(&mut health).await;
             self.damage.add_missing_writes(&disks, &mut health).await?;
             let proxies = (&cluster, &conditions.exports);
             Box::pin(self.surveyor.add_unexported(proxies, &disks, &mut health)).await?;
@@ -158,6 +151,19 @@ impl Health {
             }
             Ok(health)
         })
+    }
+
+    /// Puts first the condition of the groups that damaged replicas keep from electing a leader.
+    async fn add_stopped_groups(&self, health: &mut HealthReport) {
+        if !health.cluster.status.view.silent_groups.is_empty()
+            && let Some(advice) = Box::pin(stopped_groups::advice(&self.groups)).await
+        {
+            let mut stopped = Condition::new(ConditionCause::REPLICA_DAMAGED, "", 0, &advice);
+            stopped.is_critical = true;
+            let mut report = health.conditions();
+            report.conditions.insert(0, stopped);
+            health.set_conditions(&report);
+        }
     }
 
     /// When the root does not answer: which nodes do, of those that were known last.
