@@ -97,8 +97,7 @@ impl DiskDetails {
 
 impl AdminClient {
     /// The disks with unavailable or lost data in them or in their snapshots, deleted ones
-    /// included.
-    /// `None` if the cluster cannot say.
+    /// included. `None` if the cluster cannot say.
     pub async fn damaged_disks(&self) -> Option<Vec<NamedDiskHealth>> {
         let mut disks = Box::pin(self.status()).await.ok()?.disk_health?;
         disks.retain(|disk| disk.copies.has_damage());

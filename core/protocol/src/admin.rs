@@ -311,7 +311,7 @@ impl AdminRequest {
             | Self::ReportLevels
             | Self::Finalise { .. } => 4,
             Self::SetPolicy(_) | Self::CreateDiskInDataCentres { .. } | Self::Scrub { .. } => 5,
-            Self::ReportHealth => 5,
+            Self::ReportHealth | Self::ReportSettings | Self::SetSettings { .. } => 5,
             Self::Paths(crate::PathRequest::RankedPorts(_)) => 27,
             Self::Pairs(_) | Self::Paths(_) => 12,
             Self::ReportSavings { .. } => 10,
@@ -330,11 +330,7 @@ impl AdminRequest {
                 crate::KmsRequest::OpenDiskBackupKey { .. }
                 | crate::KmsRequest::CheckBackupKey { .. },
             ) => 19,
-            Self::ReportSettings
-            | Self::SetSettings { .. }
-            | Self::ReportNode { .. }
-            | Self::SetMaintenance { .. }
-            | Self::RemoveNode { .. } => 5,
+            Self::ReportNode { .. } | Self::SetMaintenance { .. } | Self::RemoveNode { .. } => 5,
             Self::Pki(
                 crate::PkiRequest::CreateHostCertificate { .. }
                 | crate::PkiRequest::ListHostCertificates

@@ -751,18 +751,6 @@ catalogue_with_hosts! {
     ReportByCachedView = "report-by-cached-view",
     /// After the cluster's time has stepped back, a scheduled backup waits until it has caught up.
     BackupWaitsForClock = "backup-waits-for-clock",
-    /// A repair takes only a copy, or k fragments, without any damaged unit.
-    RepairNeedsWholeCopy = "repair-needs-whole-copy",
-    /// A repair decides by the page cache that a copy is intact.
-    RepairTrustsCache = "repair-trusts-cache",
-    /// Corrupt units are marked as lost although a member that may have them does not answer.
-    SilentMemberCountsAsCorrupt = "silent-member-counts-as-corrupt",
-    /// A whole blob is marked as lost because one of its units is corrupt.
-    CorruptUnitLosesBlob = "corrupt-unit-loses-blob",
-    /// A store keeps the names of its damaged copies only in memory.
-    FindingsNotStored = "findings-not-stored",
-    /// A store that starts knows its damaged copies, but not which of them are beyond repair.
-    StartForgetsCorruptUnits = "start-forgets-corrupt-units",
     /// A relocation stops at a blob whose holders are down, instead of skipping it.
     MoveWaitsForDeadHolder = "move-waits-for-dead-holder",
     /// A conversion rewrites the small coded blobs beside an unreadable one in every pass.

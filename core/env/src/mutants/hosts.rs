@@ -1,4 +1,4 @@
-//! The mutants of how hosts log in and reach a gateway, of the trash, and of recoveries.
+//! The mutants of how hosts log in and reach a gateway, of the trash, of rot, and of recoveries.
 //! They end the catalogue.
 
 /// Declares the catalogue from the given mutants and these.
@@ -43,6 +43,18 @@ macro_rules! catalogue_with_hosts {
         WrittenDiskSkipsTrash = "written-disk-skips-trash",
         /// An undelete admits the hosts that used the disk when it was deleted.
         UndeleteBarsNobody = "undelete-bars-nobody",
+        /// A repair takes only a copy, or k fragments, without any damaged unit.
+        RepairNeedsWholeCopy = "repair-needs-whole-copy",
+        /// A repair decides by the page cache that a copy is intact.
+        RepairTrustsCache = "repair-trusts-cache",
+        /// Corrupt units are marked as lost although a member that may have them does not answer.
+        SilentMemberCountsAsCorrupt = "silent-member-counts-as-corrupt",
+        /// A whole blob is marked as lost because one of its units is corrupt.
+        CorruptUnitLosesBlob = "corrupt-unit-loses-blob",
+        /// A store keeps the names of its damaged copies only in memory.
+        FindingsNotStored = "findings-not-stored",
+        /// A store that starts knows its damaged copies, but not which of them are beyond repair.
+        StartForgetsCorruptUnits = "start-forgets-corrupt-units",
         /// A drain commits a block's older data while a newer write to the block is being logged.
         DrainPassesLoggedWrite = "drain-passes-logged-write",
         /// A merge joins versions above the floor of a logged write that is not drained yet.

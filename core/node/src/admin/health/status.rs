@@ -103,13 +103,9 @@ impl Health {
             let nodes = &status.view.nodes;
             let replies = self.cluster.ask_unless_down(nodes, &NodeRequest::Pools);
             let (replies, conditions) = join(replies, self.surveyor.conditions(&cluster)).await;
-            (self
-                .surveyor
-                .add_corruption(&cluster, &conditions, &mut copies.sum))
-            .await;
-            self.surveyor
-                .add_inherited_faults(&cluster, &mut copies.sum)
-                .await?;
+            let (surveyor, sum) = (&self.surveyor, &mut copies.sum);
+            surveyor.add_corruption(&cluster, &conditions, sum).await;
+            surveyor.add_inherited_faults(&cluster, sum).await?;
             self.lookup.add_retained(&cluster, &mut disks).await?;
             let factors = disks.iter().map(|disk| disk.policy.replication_factor);
             let mut report = ClusterReport {
