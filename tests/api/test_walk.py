@@ -353,6 +353,15 @@ def test_a_repeat_with_an_idempotency_key_gets_the_first_answer():
     assert Client(first["secret"]).get("/whoami")["name"] == "once"
 
 
+def test_a_confirmation_names_one_thing_or_all():
+    assert admin.names("/suspended") == []
+    confirm = ("POST", "/suspended/confirm")
+    admin.expect(204, *confirm, {"all": True})
+    admin.refused(404, "not_found", *confirm, {"kind": "token", "name": "no-such-token"})
+    for body in ({}, {"kind": "token"}, {"kind": "token", "name": "a", "all": True}):
+        admin.refused(422, "invalid", *confirm, body)
+
+
 def test_long_work_is_a_task():
     scrub = admin.finish(admin.expect(202, "POST", "/scrub"))
     assert (scrub["kind"], scrub["state"]) == ("scrub", "succeeded")

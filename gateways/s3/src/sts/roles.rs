@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
-use hedgerow_iam::{Caller, key_path};
+use hedgerow_iam::{Caller, CredentialError, key_path};
 use hedgerow_namespace::ObjectStore;
 
 use crate::error::Result;
@@ -34,7 +34,10 @@ impl Roles {
         let Some(id) = self.ids().get(path).cloned() else {
             return Ok(None);
         };
-        let holder = store.key_holder(&id).await?.ok();
+        let holder = match store.key_holder(&id).await? {
+            Err(error @ CredentialError::Suspended(_)) => return Err(error.into()),
+            found => found.ok(),
+        };
         Ok(holder.filter(|holder| key_path(holder.key()) == path))
     }
 }
