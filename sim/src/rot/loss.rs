@@ -163,10 +163,10 @@ pub(super) fn destroy_log_record(site: &Site, random: &mut Random) {
 }
 
 /// After [`destroy_log_record`] and the holder's death: the disk is listed until the loss is accepted, and is
-/// then served. The record's one write is missing at most, and its block is as it was `before`.
+/// then served. The record's one write is missing at most. Its block then fails to read until it is overwritten.
 pub(super) async fn give_up_log_record(
     site: &Site,
-    (volume, before): (&mut Volume, &Image),
+    volume: &mut Volume,
     random: &mut Random,
 ) -> Result<(), Failure> {
     let (node, mut is_accepted) = (site.any_node(random), false);
@@ -188,9 +188,12 @@ pub(super) async fn give_up_log_record(
         .await?;
     if let [block] = volume.differences(&found)[..]
         && is_accepted
-        && found[block] == before[block]
+        && found[block].is_none()
     {
-        volume.image[block].clone_from(&before[block]);
+        volume.image[block] = None;
+        volume.compare(found)?;
+        await_listed(site, volume, true).await?;
+        return overwrite(site, (volume, false), random).await;
     }
     volume.compare(found)
 }

@@ -214,7 +214,7 @@ impl Run {
 
     /// Blobs and a busy log rot, and all nodes lose power before any scrub. The log is replayed.
     async fn black_out(&mut self, blackout: Blackout) -> Result<(), Failure> {
-        let (site, random, before) = (&self.site, &mut self.random, self.busy.image.clone());
+        let (site, random) = (&self.site, &mut self.random);
         let writer = self.busy.keep_busy(site, random).await?;
         if blackout == Blackout::AllCopies {
             loss::destroy_log_record(site, random);
@@ -228,7 +228,7 @@ impl Run {
         match blackout {
             Blackout::SomeCopies => self.busy.check(site, random).await?,
             Blackout::AllCopies => {
-                loss::give_up_log_record(site, (&mut self.busy, &before), random).await?;
+                loss::give_up_log_record(site, &mut self.busy, random).await?;
             }
         }
         self.read_cold_disks().await

@@ -16,6 +16,8 @@ use crate::oracles::anomaly::Access;
 use crate::scenario::{BlockLocation, SECTOR_BYTES};
 
 const SECTOR: usize = SECTOR_BYTES as usize;
+/// Of a write in the index of a record.
+const ADDRESS_BYTES: usize = 20;
 const ESSENTIAL: (Kind, Weight) = (Kind::Shard, Weight::Essential);
 
 /// The contents of one log blob.
@@ -36,6 +38,10 @@ impl Record {
     pub(crate) fn decode(header: &BlobHeader, payload: &Bytes) -> Option<Self> {
         let mut index = (header.key == 0).then(|| payload.clone())?;
         let [version, writes, positions] = [(); 3].map(|()| index.try_get_u32_le().ok());
+        let previous = match version? {
+            1 => 0,
+            _ => index.try_get_u32_le().ok()? as usize,
+        };
         let mut ranges = Vec::new();
         for _ in 0..writes? {
             let [container, first, sectors] = [(); 3].map(|()| index.try_get_u32_le().ok());
@@ -51,7 +57,8 @@ impl Record {
                 let _first_and_ceiling = index.try_get_u128_le().ok()?;
             }
         }
-        let mut at = (payload.len() - index.len()).next_multiple_of(SECTOR);
+        let mut at =
+            (payload.len() - index.len() + previous * ADDRESS_BYTES).next_multiple_of(SECTOR);
         for (container, first, sectors) in ranges {
             let data = payload.get(at..at + sectors * SECTOR)?;
             at += data.len();

@@ -5,6 +5,7 @@
 //! Does not: retry an append, or replace a member. The log closes, and opens anew.
 
 use std::collections::BTreeSet;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::stream::FuturesUnordered;
@@ -15,7 +16,7 @@ use hedgerow_protocol::{
 };
 
 use super::DiskLog;
-use super::record::Record;
+use super::record::{Address, Record, Write};
 use super::write_log::Trim;
 use crate::error::IoError;
 use crate::recovery::{StagingStep, leave_step};
@@ -44,6 +45,8 @@ pub(super) struct Appender<'a> {
     members: Vec<(StoreId, bool)>,
     /// The sequence of the last blob.
     appended: AtomicU64,
+    /// The writes of that blob.
+    addresses: Mutex<Vec<Address>>,
     write_quorum: usize,
 }
 
@@ -74,6 +77,7 @@ impl<'a> Appender<'a> {
             epoch,
             quorum,
             appended: AtomicU64::new(0),
+            addresses: Mutex::default(),
             write_quorum: placement.write_quorum.into(),
         };
         let open = StagingCommand::Open {
@@ -115,11 +119,17 @@ impl<'a> Appender<'a> {
     pub(super) fn append(
         &self,
         sequence: Sequence,
-        record: &Record,
+        mut record: Record,
     ) -> impl Future<Output = bool> + use<'_, 'a> {
         let (log, last) = (self.log, self.appended.swap(sequence.0, Ordering::Relaxed));
         // A replay applies the blobs in the order of their sequences.
         assert!(last < sequence.0, "log blob {sequence} follows {last}");
+        let own = record.writes.iter().map(Write::address).collect();
+        let addresses = self.addresses.lock();
+        let previous = std::mem::replace(&mut *addresses.expect("no panic under this lock"), own);
+        if record.is_exact && last + 1 == sequence.0 {
+            record.previous = previous;
+        }
         let name = self.name(sequence);
         let encoded = log.keys.encode(&record.encode(), Format::default());
         let frame = log

@@ -180,6 +180,7 @@ impl DiskLog {
             // The client's buffer may be a part of a larger one, and counts against its budget.
             data: Bytes::copy_from_slice(data),
             floor: Sequence::default(),
+            is_lost: false,
         };
         match self.with(|core| core.offer(now, is_ready, || (write(), writer))) {
             Offered::Queued => self.work.notify_one(),
@@ -290,6 +291,7 @@ impl DiskLog {
                 first_block,
                 data,
                 floor: Sequence::default(),
+                is_lost: false,
             })
         };
         parts.extend(try_join_all(gaps.into_iter().map(read)).await?);

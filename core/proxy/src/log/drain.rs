@@ -16,7 +16,8 @@ use crate::container::Container;
 use crate::dedup::Mixed;
 use crate::error::IoError;
 use crate::operation::Operation;
-use crate::write::{BlobData, Contents, Ended, Prepared, concatenate};
+use crate::pieces::Piece;
+use crate::write::{BlobData, Contents, Ended, Original, Prepared, concatenate};
 
 /// How long full stores are offered a batch before it may use their reserve.
 const SPACE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -50,7 +51,7 @@ enum DrainCommit {
 /// Commits `writes`, which ascend in one container. Poll it to its end.
 pub(super) async fn drain(
     log: &DiskLog,
-    writes: Vec<Write>,
+    mut writes: Vec<Write>,
     copies: DrainQuorum,
 ) -> Result<Space, IoError> {
     let follows =
@@ -61,6 +62,9 @@ pub(super) async fn drain(
         "a drain ascends in one container"
     );
     let container = log.containers.get(writes[0].index);
+    for lost in Vec::from_iter(writes.extract_if(.., |write| write.is_lost)) {
+        Box::pin(mark_lost(log, &container, &lost)).await?;
+    }
     let jobs = prepare(log, writes.iter().flat_map(units).collect()).await;
     // A small drain may wait for others to share its log entry, until somebody waits for it.
     let may_wait = jobs.len() == 1;
@@ -71,6 +75,24 @@ pub(super) async fn drain(
     let ends = stream::iter(commits).buffer_unordered(COMMITS_AT_ONCE);
     let ends: Vec<Result<Space, IoError>> = ends.collect().await;
     (ends.into_iter()).try_fold(Space::Ordinary, |most, end| Ok(most.max(end?)))
+}
+
+async fn mark_lost(log: &DiskLog, container: &Container, write: &Write) -> Result<(), IoError> {
+    let piece = Piece {
+        index: write.index,
+        first_block: write.first_block,
+        blocks: write.blocks().end - write.first_block,
+        offset_bytes: 0,
+    };
+    let operation = Operation::default();
+    loop {
+        let loss = Original::lost();
+        let marking = (log.writer).write_references((container, &piece), &loss, &operation);
+        marking.await?;
+        if !loss.is_declined() {
+            return Ok(());
+        }
+    }
 }
 
 /// Cuts a write into units, since each range of a batch is one.

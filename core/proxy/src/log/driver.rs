@@ -139,7 +139,7 @@ fn start<'a>(
         Effect::Answer(writer, outcome) => _ = writer.send(outcome),
         Effect::Append(sequence, mut record) => {
             stamp(log, sequence, &mut record);
-            let storing = appender.append(sequence, &record);
+            let storing = appender.append(sequence, record);
             return Some(Box::pin(storing.map(move |is_stored| match is_stored {
                 true => Event::Stored(sequence),
                 false => Event::Failed(sequence),

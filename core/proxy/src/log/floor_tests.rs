@@ -34,6 +34,7 @@ fn write(block: u32, number: u32, floor: u64) -> Write {
         first_block: block,
         data: number.to_le_bytes().repeat(BLOCK_BYTES / 4).into(),
         floor: Sequence(floor),
+        is_lost: false,
     }
 }
 
@@ -251,6 +252,7 @@ fn verdict(is_exact: bool, blobs: &[u64], entry: &KnownExtent, zeroed: Option<Ve
             is_exact,
             writes: Vec::from_iter((blob == 1).then(|| write(0, 1, 7))),
             positions: Vec::from_iter((blob == 3).then_some(position)),
+            previous: Vec::new(),
         };
         replay.add(Sequence(blob), record);
     }

@@ -188,6 +188,7 @@ impl World {
             first_block,
             data,
             floor: Sequence::default(),
+            is_lost: false,
         };
         let is_large = self.random.chance(1, 5);
         let holder = &mut self.holders[id];
@@ -505,6 +506,7 @@ fn backlog_mib(rate: u32) -> u64 {
             first_block: 0,
             data: data.clone(),
             floor: Sequence::default(),
+            is_lost: false,
         };
         if log.offer(now, true, || (write, ())) == Offered::BypassAndOpen {
             log.opened(now);

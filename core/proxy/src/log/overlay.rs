@@ -20,6 +20,8 @@ struct Extent {
     data: Bytes,
     /// Of its log blob.
     sequence: Sequence,
+    /// See [`Write::is_lost`].
+    is_lost: bool,
 }
 
 impl Extent {
@@ -30,6 +32,7 @@ impl Extent {
         (!blocks.is_empty()).then(|| Self {
             data: self.data.slice(offset(blocks.start)..offset(blocks.end)),
             sequence: self.sequence,
+            is_lost: self.is_lost,
             blocks,
         })
     }
@@ -40,6 +43,7 @@ impl Extent {
             first_block: self.blocks.start,
             data: self.data.clone(),
             floor: Sequence::default(),
+            is_lost: self.is_lost,
         }
     }
 }
@@ -132,13 +136,14 @@ impl Overlay {
         }
         (part.newest, part.new_bytes) = (sequence, part.new_bytes + write.data.len());
         (self.bytes, part.bytes) = (self.bytes + added_bytes, part.bytes + added_bytes);
-        let data = write.data;
+        let (data, is_lost) = (write.data, write.is_lost);
         (part.extents).insert(
             blocks.start,
             Extent {
                 blocks,
                 data,
                 sequence,
+                is_lost,
             },
         );
         if part.oldest_pending.is_none() {

@@ -23,6 +23,26 @@ impl Replay {
         self.0.insert(sequence, record);
     }
 
+    /// Adds the writes of each missing blob that the next one names, as lost. They may have been acknowledged.
+    pub(super) fn add_missing(&mut self) {
+        let mut missing = Vec::new();
+        for (sequence, record) in &self.0 {
+            let before = Sequence(sequence.0 - 1);
+            if !record.previous.is_empty()
+                && !self.0.contains_key(&before)
+                && !active(Mutant::LostRecordLeavesOldData)
+            {
+                let record = Record {
+                    is_exact: true,
+                    writes: record.previous.iter().map(|it| it.lost()).collect(),
+                    ..Record::default()
+                };
+                missing.push((before, record));
+            }
+        }
+        self.0.extend(missing);
+    }
+
     /// Takes the writes and the positions out of the blobs. The map has to judge each write, and
     /// [`Self::restore`] puts back what is left of it.
     pub(super) fn take_suspects(&mut self) -> Vec<Suspect> {
@@ -106,5 +126,47 @@ impl Replay {
         }
         let drains = containers.into_iter();
         drains.filter_map(|it| overlay.begin_drain(it)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(first_block: u32, blocks: usize) -> Write {
+        Write {
+            index: ContainerIndex(0),
+            first_block,
+            data: vec![7; blocks * 512].into(),
+            floor: Sequence(1),
+            is_lost: false,
+        }
+    }
+
+    /// The drain of a log that has the blobs `surviving` of these three.
+    fn drained(surviving: &[u64]) -> Vec<(std::ops::Range<u32>, bool)> {
+        let (mut replay, mut previous) = (Replay::default(), Vec::new());
+        for (blob, write) in (1..).zip([write(0, 4), write(2, 4), write(5, 2)]) {
+            let record = Record {
+                is_exact: true,
+                previous: std::mem::replace(&mut previous, vec![write.address()]),
+                writes: vec![write],
+                positions: Vec::new(),
+            };
+            if surviving.contains(&blob) {
+                replay.add(Sequence(blob), Record::decode(record.encode()).unwrap());
+            }
+        }
+        replay.add_missing();
+        let writes = replay.drains(Some(LogScope::default())).concat();
+        writes.iter().map(|it| (it.blocks(), it.is_lost)).collect()
+    }
+
+    #[test]
+    fn a_missing_record_is_known_from_its_successor() {
+        let parts = |is_lost| [(0..2, false), (2..5, is_lost), (5..7, false)];
+        assert_eq!(drained(&[1, 2, 3]), parts(false));
+        assert_eq!(drained(&[1, 3]), parts(true));
+        assert_eq!(drained(&[1]), [(0..4, false)]);
     }
 }

@@ -47,7 +47,8 @@ pub(super) async fn sift(
             let part = suspect.write.part(&blocks);
             match verdict {
                 Verdict::Replayed => replay.restore(suspect.blob, part),
-                Verdict::Skipped | Verdict::Undecided => {}
+                Verdict::Undecided => replay.restore(suspect.blob, part.address().lost()),
+                Verdict::Skipped => {}
             }
         }
     }

@@ -119,6 +119,9 @@ async fn replay_range(
         let record = open(log, &header, payload).ok_or_else(unreadable)?;
         replay.add(header.name.sequence, record);
     }
+    if !is_whole {
+        replay.add_missing();
+    }
     let fence = |index| async move { log.fences.ensure_fenced(&log.containers.get(index)).await };
     all(replay.containers().into_iter().map(fence).collect()).await?;
     // `recover` gives its ranges the two highest numbers.

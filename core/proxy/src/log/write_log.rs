@@ -545,6 +545,7 @@ impl<W> WriteLog<W> {
             is_exact: true,
             writes,
             positions,
+            previous: Vec::new(),
         };
         self.blobs.push_back((self.sent_bytes, now));
         self.sent_bytes +=
