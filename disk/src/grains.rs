@@ -15,7 +15,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, DiskError};
 use hedgerow_protocol::{
     BLOB_BYTES_MAX, BlobHeader, EncodedUnits, GRAIN_BYTES, GrainMask, GrainSet, LEVEL_GRAINS,
-    decode, encode,
+    UnitRecord, decode, encode,
 };
 
 use crate::blocking_file::Io;
@@ -135,7 +135,11 @@ impl Store {
             let mut dead = GrainSet::default();
             for (unit, record) in (0..=u16::MAX).zip(&header.units) {
                 let all = (0..record.grain_count()).map(GrainMask::of);
-                let all = all.fold(GrainMask::NONE, GrainMask::with);
+                // A unit that was dropped whole no longer says how long it was.
+                let all = match *record == UnitRecord::TRIMMED {
+                    true => GrainMask::ALL,
+                    false => all.fold(GrainMask::NONE, GrainMask::with),
+                };
                 dead.add(unit, all.without(kept.of_unit(unit)));
             }
             Some((header, dead))

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use hedgerow_env::{Env, LayerId, Random, Sequence, WriterId};
-use hedgerow_protocol::{Digest, GrainMask, UnitEncoding, UnitRecord, Version};
+use hedgerow_protocol::{Digest, GrainMask, UnitEncoding, Version};
 
 use super::*;
 use crate::store::tests::{config, name, open};
@@ -135,6 +135,28 @@ fn dead_grains_are_dropped_by_the_flush_and_by_the_cleaner() {
         }
         assert!(store.usage().used < before.used - before.live / 2);
         assert_eq!(check(&store, 1, 0b100).await, GRAIN + 6 * 8);
+    });
+}
+
+/// A recovery marks as lost what an outdated map refers to of these grains.
+#[test]
+fn a_unit_that_was_dropped_whole_counts_as_dead() {
+    let world = World::new(1);
+    let env = world.env();
+    world.run(async move {
+        let (store, _) = open(&env).await;
+        store.enable_trims().await.unwrap();
+        let mut twice = header(1);
+        twice.units.push(twice.units[0]);
+        let put = store.put_blob(name(1), encode(&twice), payload(1).repeat(2).into());
+        put.unwrap().durable().await.unwrap();
+        keep(&store, 1, ALL).await;
+        store.flush().await.unwrap();
+
+        let found = store.header_and_dead_grains(name(1)).await;
+        let (header, dead) = found.unwrap().unwrap();
+        assert_eq!(header.units[1], UnitRecord::TRIMMED);
+        assert_eq!(Vec::from_iter(dead.units()), [(1, GrainMask::ALL)]);
     });
 }
 

@@ -150,7 +150,8 @@ const fn explain_other(condition: &Condition) -> (&'static str, &'static str) {
              destination set`, or remove the bucket's rules with `hedgerow bucket notify remove`",
         ),
         ConditionCause::WRITES_MISSING => (
-            "acknowledged writes may be missing, and their blocks read as they did before",
+            "acknowledged writes may be missing. Their blocks fail to read if they are known, and \
+             otherwise read as they did before",
             "restart its hosts, check it as after a power loss or restore it, and then run \
              `hedgerow disk damage DISK --dismiss`",
         ),
