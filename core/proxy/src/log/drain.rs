@@ -16,7 +16,6 @@ use crate::container::Container;
 use crate::dedup::Mixed;
 use crate::error::IoError;
 use crate::operation::Operation;
-use crate::pieces::Piece;
 use crate::write::{BlobData, Contents, Ended, Original, Prepared, concatenate};
 
 /// How long full stores are offered a batch before it may use their reserve.
@@ -37,8 +36,8 @@ pub(super) enum Space {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DrainQuorum {
     Quorum,
-    /// Or else all that the cluster still has: the log itself has survived on less than a quorum, and
-    /// nothing can be read before it is drained.
+    /// Or else all that the cluster still has: the log is replayed after a loss, and nothing can be
+    /// read before it is drained.
     Survivors,
 }
 
@@ -78,13 +77,7 @@ pub(super) async fn drain(
 }
 
 async fn mark_lost(log: &DiskLog, container: &Container, write: &Write) -> Result<(), IoError> {
-    let piece = Piece {
-        index: write.index,
-        first_block: write.first_block,
-        blocks: write.blocks().end - write.first_block,
-        offset_bytes: 0,
-    };
-    let operation = Operation::default();
+    let (piece, operation) = (write.piece(), Operation::default());
     loop {
         let loss = Original::lost();
         let marking = (log.writer).write_references((container, &piece), &loss, &operation);

@@ -6,6 +6,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hedgerow_env::{ContainerIndex, Sequence};
 use hedgerow_protocol::BLOB_BYTES_MAX;
 
+use crate::pieces::Piece;
+
 /// Release 1.0.0 writes the first version, whose floors can be too low.
 const FIRST_VERSION: u32 = 1;
 const VERSION: u32 = 2;
@@ -94,6 +96,15 @@ impl Write {
 
     pub(super) fn blocks(&self) -> Range<u32> {
         self.first_block..self.first_block + count(self.data.len() / BLOCK_BYTES)
+    }
+
+    pub(super) fn piece(&self) -> Piece {
+        Piece {
+            index: self.index,
+            first_block: self.first_block,
+            blocks: count(self.blocks().len()),
+            offset_bytes: 0,
+        }
     }
 
     /// Its part at `blocks`, which lie within it.

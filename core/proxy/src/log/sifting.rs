@@ -9,10 +9,13 @@ use hedgerow_env::{ContainerIndex, WriterId};
 use hedgerow_protocol::{DamageAnswer, DamageQuery, ShardReply, ShardRequest, Version};
 
 use super::DiskLog;
+use super::record::Write;
 use super::replay::Replay;
 use super::suspect::{Evidence, Suspect, Verdict};
 use crate::container::KnownExtent;
 use crate::error::IoError;
+use crate::metrics::Trace;
+use crate::read::Holes;
 use crate::recovery::Unfinished;
 use crate::timeouts::FENCE_TIMEOUT;
 
@@ -47,6 +50,10 @@ pub(super) async fn sift(
             let part = suspect.write.part(&blocks);
             match verdict {
                 Verdict::Replayed => replay.restore(suspect.blob, part),
+                // Equal data is written again, since it has to win over an earlier suspect.
+                Verdict::Undecided if is_mapped(log, &part).await? => {
+                    replay.restore(suspect.blob, part);
+                }
                 Verdict::Undecided => replay.restore(suspect.blob, part.address().lost()),
                 Verdict::Skipped => {}
             }
@@ -59,6 +66,16 @@ async fn look_up(log: &DiskLog, suspect: &Suspect) -> Result<Vec<KnownExtent>, U
     let container = log.containers.get(suspect.write.index);
     let extents = log.reader.map_of(&container, suspect.write.blocks()).await;
     extents.map_err(unfinished)
+}
+
+/// Whether the map has the data of `write`.
+async fn is_mapped(log: &DiskLog, write: &Write) -> Result<bool, Unfinished> {
+    let (piece, trace) = (write.piece(), Trace::default());
+    match Box::pin(log.reader.read_mapped(&piece, Holes::Zeros, &trace)).await {
+        Ok((data, _)) => Ok(data == write.data),
+        Err(IoError::Damaged(_)) => Ok(false),
+        Err(error) => Err(unfinished(error)),
+    }
 }
 
 async fn newest_gap(log: &DiskLog, index: ContainerIndex) -> Result<Option<Version>, Unfinished> {

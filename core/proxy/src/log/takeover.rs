@@ -125,7 +125,8 @@ async fn replay_range(
     let fence = |index| async move { log.fences.ensure_fenced(&log.containers.get(index)).await };
     all(replay.containers().into_iter().map(fence).collect()).await?;
     // `recover` gives its ranges the two highest numbers.
-    if !is_whole || id.number >= RangeId::DOUBTFUL {
+    let follows_loss = !is_whole || id.number >= RangeId::DOUBTFUL;
+    if follows_loss {
         let has_positions = is_whole && id.number != RangeId::DOUBTFUL;
         sift(log, id.writer, &mut replay, has_positions).await?;
     }
@@ -135,9 +136,9 @@ async fn replay_range(
     let drains = replay.drains(trim(log, id, Trim::default()).await?);
     let writes = drains.iter().map(Vec::len).sum();
     let _waiter = log.inflight.waiter();
-    let copies = match is_whole {
-        true => DrainQuorum::Quorum,
-        false => DrainQuorum::Survivors,
+    let copies = match follows_loss {
+        true => DrainQuorum::Survivors,
+        false => DrainQuorum::Quorum,
     };
     let drains = drains.into_iter().map(|it| drain(log, it, copies));
     all(drains.collect()).await?;
