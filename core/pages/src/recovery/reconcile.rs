@@ -232,6 +232,9 @@ impl<'a> Work<'a> {
         let root = &self.root;
         let change = root.edit(move |it| Ok((refound(it, index, &founding, &traces)?, traces)));
         (self.disks, self.traces) = change.await?;
+        for disk in self.disks.disks.values() {
+            self.traces.add_flattened(&disk.rules);
+        }
         Ok(())
     }
 

@@ -314,6 +314,7 @@ fn reconcile_disks(
                 is_reverting,
                 inherited_below: watermark.unwrap_or(WriterId(0)),
                 watermarks: snapshots::recovery::watermarks(state, disk)?,
+                flattened: snapshots::recovery::flattened(state, disk)?,
                 reverts: snapshots::recovery::reverts(state, disk)?,
             },
         };

@@ -11,7 +11,7 @@ use hedgerow_protocol::{
 };
 
 use super::rows::{self, Summary};
-use super::{delete, heirs, keys, live_disk, live_snapshot, owned_snapshot, reclaim};
+use super::{delete, heirs, keys, live_disk, live_snapshot, owned_snapshot, reclaim, recovery};
 use crate::root::tables::{self, Stop, invalid};
 use crate::root::tenancy::quota;
 use crate::root::{RootMachine, buckets, disks, domains, erasure, options, shares, tenancy};
@@ -255,6 +255,8 @@ pub(super) fn flattened(
         && summary.flatten_epoch == epoch
         && !summary.ancestry.is_reverting;
     if let Some(record) = live_disk(state, disk)?.filter(|_| is_current) {
+        let ancestors = views_from(state, live_parent(&summary))?;
+        recovery::note_flattening(state, disk, &ancestors)?;
         summary.ancestry.flattening = Flattening::Done;
         summary.write(state, &record)?;
         state.delete(&keys::of_disk(keys::FLATTEN, disk))?;

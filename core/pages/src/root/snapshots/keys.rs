@@ -21,6 +21,7 @@
 //! | 76 retained | disk | nothing: it is deleted, and kept for its clones |
 //! | 77 sweep | disk | the watermark from which a deleted disk's snapshots are to be removed |
 //! | 78 reverted | disk, the writer of a finished revert | its snapshot's watermark, and its generation |
+//! | 79 flattened | disk | the views that its last finished flattening has copied |
 //! | 165 counted | disk | its tenant, and the bytes that its snapshots count; never 0 |
 //! | 166 counted total | tenant | the sum of those; for each tenant whose quota counts snapshots |
 //! | 184 paused expiry | disk, watermark | nothing: it has expired while its disk was in the trash |
@@ -47,6 +48,7 @@ pub(super) const FLATTEN: u8 = 75;
 pub(super) const RETAINED: u8 = 76;
 pub(super) const SWEEP: u8 = 77;
 pub(super) const REVERTED: u8 = 78;
+pub(super) const FLATTENED: u8 = 79;
 pub(super) const COUNTED: u8 = 165;
 pub(super) const PAUSED_EXPIRY: u8 = 184;
 

@@ -266,6 +266,7 @@ pub(in crate::root) fn forget_disk(
     let parent = Summary::read(state, record.disk)?.ancestry.parent;
     state.delete(&keys::of_disk(keys::SUMMARY, record.disk))?;
     rows::clear(state, keys::REVERTED, record.disk)?;
+    rows::clear(state, keys::FLATTENED, record.disk)?;
     state.delete(&keys::member(record.family, record.disk))?;
     parent.map_or(Ok(()), |link| unlink(state, index, record.disk, link.id))
 }

@@ -1,12 +1,14 @@
 //! What a recovery needs of snapshots and reverts, when the root and a shard survive from different times.
 //!
-//! Invariants: from feature level 25 on, the root remembers the last reverts of each disk; a recovered root
+//! Invariants: from feature level 25 on, the root remembers the last reverts and the flattening of each disk; a recovered root
 //! offers no snapshot that a shard is known to have pruned.
 
-use hedgerow_env::{Generation, VirtualDiskId, WriterId};
-use hedgerow_protocol::{DiskRecord, LEVEL_SAFE_DEFAULTS, SnapshotId, WriterGap};
+use hedgerow_env::{Generation, LayerId, VirtualDiskId, WriterId};
+use hedgerow_protocol::{
+    DiskRecord, Flattening, LEVEL_SAFE_DEFAULTS, LayerView, SnapshotId, WriterGap,
+};
 
-use super::rows::{self, Revert};
+use super::rows::{self, Revert, Summary};
 use super::{delete, keys};
 use crate::fields::{Put, Take};
 use crate::root::tables::{self, Stop};
@@ -46,6 +48,41 @@ pub(in crate::root) fn reverts(
         });
     }
     Ok(reverts)
+}
+
+/// Remembers that `disk` has a copy of all that it saw of `ancestors`.
+pub(super) fn note_flattening(
+    state: &mut dyn Update,
+    disk: VirtualDiskId,
+    ancestors: &[LayerView],
+) -> Result<(), StateError> {
+    if tables::feature_level(state)? < LEVEL_SAFE_DEFAULTS {
+        return Ok(());
+    }
+    let row = ancestors.iter().fold(Put::value(), |row, it| {
+        let watermark = it.watermark.unwrap_or_default();
+        row.u64(it.disk.0).u64(it.layer.0).u64(watermark.0)
+    });
+    state.put(&keys::of_disk(keys::FLATTENED, disk), &row.done())
+}
+
+/// The views that flattening has copied into `disk`, unless a revert has brought them back.
+pub(in crate::root) fn flattened(
+    view: &dyn View,
+    disk: VirtualDiskId,
+) -> Result<Vec<LayerView>, StateError> {
+    let is_done = Summary::read(view, disk)?.ancestry.flattening == Flattening::Done;
+    let row = view.get(&keys::of_disk(keys::FLATTENED, disk))?;
+    let row = row.filter(|_| is_done).unwrap_or_default();
+    let (mut take, mut views) = (Take::new(&row, "flattened views"), Vec::new());
+    while !take.clone().rest().is_empty() {
+        views.push(LayerView {
+            disk: VirtualDiskId(take.u64()?),
+            layer: LayerId(take.u64()?),
+            watermark: Some(WriterId(take.u64()?)),
+        });
+    }
+    Ok(views)
 }
 
 /// Those of all snapshots of `disk`, ascending.

@@ -24,8 +24,8 @@ use hedgerow_env::{
     VirtualDiskId, WriterId,
 };
 use hedgerow_protocol::{
-    ADDRESS_FLOOR_KEY, DiskRecord, FEATURE_LEVEL, GrainSet, Retention, ShardCommand, ShardRange,
-    StoredFragment, WriterGap,
+    ADDRESS_FLOOR_KEY, DiskRecord, FEATURE_LEVEL, GrainSet, LayerView, Retention, ShardCommand,
+    ShardRange, StoredFragment, WriterGap,
 };
 
 pub(crate) use self::holders::{Stores, settle};
@@ -246,6 +246,26 @@ impl Traces {
             .try_for_each(|table| self.add_layers(view, table))
     }
 
+    /// Adds a container of the flattened `clone` wherever a former ancestor has one.
+    pub(crate) fn add_flattened(&mut self, clone: &DiskRules) {
+        let record = &clone.record;
+        let count = record.size_bytes.div_ceil(record.container_bytes);
+        let (family, disk) = (record.family, record.disk);
+        let is_inherited = |it: &&ContainerId| {
+            u64::from(it.index.0) < count.min(hedgerow_protocol::LOG_INDEX.0.into())
+                && clone.flattened.iter().any(|view| view.disk == it.disk)
+        };
+        if !clone.flattened.is_empty() {
+            let inherited = self.containers.iter().filter(is_inherited);
+            let own = Vec::from_iter(inherited.map(|it| ContainerId {
+                family,
+                disk,
+                index: it.index,
+            }));
+            self.containers.extend(own);
+        }
+    }
+
     fn note(&mut self, writer: WriterId, generation: Generation) {
         self.highest_writer = self.highest_writer.max(writer);
         self.highest_generation = self.highest_generation.max(generation);
@@ -277,6 +297,8 @@ pub(crate) struct DiskRules {
     pub(crate) inherited_below: WriterId,
     /// Those of its snapshots.
     pub(crate) watermarks: Vec<WriterId>,
+    /// The former ancestors of a clone that is flattened.
+    pub(crate) flattened: Vec<LayerView>,
     /// The last ones, the oldest first.
     pub(crate) reverts: Vec<FinishedRevert>,
 }

@@ -1,7 +1,7 @@
 //! Marks as lost the ranges for which the survivors prove a newer write than the map has.
 //!
 //! The proofs are the header of a blob that cannot be read, the header of a write with duplicates, which
-//! has no data for those, and a revert that the root has seen finished.
+//! has no data for those, and a revert or a flattening that the root has seen finished.
 //!
 //! Invariant: it runs after every readable blob of the container is replayed, and replaces nothing of the
 //! same write or of a later one.
@@ -12,15 +12,15 @@ use std::ops::Range;
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, ContainerId, Generation, LayerId, Sequence, WriterId};
-use hedgerow_protocol::{BlobHeader, MapTarget, UNIT_BYTES_MAX, Version};
+use hedgerow_protocol::{BlobHeader, LayerView, MapTarget, UNIT_BYTES_MAX, Version};
 
 use super::overwrite::Overwrite;
 use super::replay::{ranges_of, release};
 use super::{DiskRules, edit};
 use crate::shard::apply::Apply;
-use crate::shard::history::retention;
 use crate::shard::history::row::{self, HistoryRow};
-use crate::shard::map::{Entry, LayerAt};
+use crate::shard::history::{chain, retention};
+use crate::shard::map::{self, Entry, LayerAt};
 use crate::shard::{keys, tables};
 use crate::{StateError, Update, View};
 
@@ -78,7 +78,7 @@ pub(crate) struct FinishedRevert {
     pub(crate) generation: Generation,
 }
 
-/// Marks the `proven` writes of the home `container`, and the reverts that it has missed. Returns the
+/// Marks the `proven` writes of the home `container`, and the reverts and the flattening that it has missed. Returns the
 /// layers in which it has marked something.
 pub(crate) fn mark_outdated(
     state: &mut dyn Update,
@@ -114,7 +114,46 @@ pub(crate) fn mark_outdated(
         })?;
         layers.extend(is_marked.then_some(disk.layer()));
     }
+    if !disk.flattened.is_empty() && disk.record.is_kept() && !disk.is_reverting {
+        let is_marked = edit(state, index, |apply| {
+            Ok(mark_flattening(apply, &place(disk.layer()))?)
+        })?;
+        layers.extend(is_marked.then_some(disk.layer()));
+    }
     Ok(layers)
+}
+
+/// Flattening leaves no gap over an ancestor's data, so a gap there has lost its copy. Returns whether it has
+/// marked something.
+fn mark_flattening(apply: &mut Apply<'_>, place: &Overwrite<'_>) -> Result<bool, StateError> {
+    let (container, disk) = (place.container, place.disk);
+    let own = LayerView {
+        disk: container.disk,
+        layer: place.at.layer,
+        watermark: None,
+    };
+    let views = [&[own][..], &disk.flattened].concat();
+    let (mut next, mut is_marked) = (0, false);
+    while next < u32::MAX {
+        let range = (next, u32::MAX);
+        let seen = chain::resolve(apply.view(), container, &views, range, tables::PAGE_ROWS)?;
+        let inherited = seen.parts.iter().filter(|it| it.depth > 0);
+        for part in inherited.filter(|it| it.entry.target != MapTarget::Hole) {
+            let blocks = part.entry.first_block..part.entry.end();
+            for entry in lost(container, blocks, part.entry.version) {
+                map::put_entry(apply, container, place.at, &entry)?;
+            }
+            is_marked = true;
+        }
+        next = seen.end;
+    }
+    if is_marked {
+        // A map is found, fenced and dropped by this row.
+        let row = apply.container(container)?.unwrap_or_default();
+        apply.set_container(container, Some(row));
+        retention::record(apply, container.disk, disk.retention)?;
+    }
+    Ok(is_marked)
 }
 
 /// Returns whether it has marked something.

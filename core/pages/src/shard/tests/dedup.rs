@@ -653,6 +653,7 @@ fn a_recovery_gives_a_reference_the_copy_that_its_recall_has_made() {
         is_reverting: false,
         inherited_below: WriterId(0),
         watermarks: Vec::new(),
+        flattened: Vec::new(),
         reverts: Vec::new(),
     };
     let mut found = Found::default();

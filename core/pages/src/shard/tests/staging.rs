@@ -288,6 +288,7 @@ fn a_log_that_a_recovery_has_opened_again_keeps_a_compactor_out() {
         is_reverting: false,
         inherited_below: WriterId(0),
         watermarks: Vec::new(),
+        flattened: Vec::new(),
         reverts: Vec::new(),
     };
     let former = recovery::FormerLog::read(&shard.state, log(), true).unwrap();

@@ -53,3 +53,21 @@ fn a_snapshot_that_a_shard_has_pruned_does_not_come_back() {
     assert_eq!(recover(&mut root, &traces).deleted, ["a@one"]);
     assert_eq!(root.listed(&a), "two");
 }
+
+#[test]
+fn a_flattened_clone_remembers_the_views_that_it_has_copied() {
+    let (mut root, a) = cluster();
+    root.run(trash::UPGRADE);
+    let one = root.snapshot(&a, "one");
+    let b = root.disk(clone(one, "b"));
+    root.run(flatten(&b));
+    root.run(flattened(&b, 0));
+
+    let expected = LayerView {
+        disk: a.disk,
+        layer: a.layers[0],
+        watermark: Some(one.watermark),
+    };
+    let done = recover(&mut root, &Traces::default());
+    assert_eq!(done.disks[&b.disk].rules.flattened, [expected]);
+}

@@ -108,6 +108,7 @@ fn rules(keep_below: u64) -> DiskRules {
         is_reverting: false,
         inherited_below: WriterId(0),
         watermarks: Vec::new(),
+        flattened: Vec::new(),
         reverts: Vec::new(),
     }
 }
@@ -612,6 +613,29 @@ fn what_a_missed_revert_has_undone_is_lost() {
         [0; 0],
         "a later fence shows that it has seen the revert"
     );
+}
+
+#[test]
+fn what_a_missed_flattening_has_copied_is_lost() {
+    let mut shard = with_copies([write(1, 0, 8), write(2, 8, 8)]);
+    shard.session(2, 3, 0, [write(1, 0, 8)]);
+    let mut clone = rules(0);
+    (clone.record.disk, clone.record.layers) = (container(2).disk, vec![LayerId(2)]);
+    (clone.retention, clone.flattened) = (retention(2, 100, 0), vec![snapshot(1, 2)]);
+    mark_outdated(&mut shard.state, 1000, (container(2), &clone), &[]).unwrap();
+    audit::check(&shard.state);
+
+    let (chain, from) = ([live(2)], (ContainerIndex(0), 0));
+    let page = damage::extents(
+        &shard.state,
+        (FamilyId(1), &chain),
+        &BTreeSet::new(),
+        &[],
+        from,
+    );
+    let extents = page.unwrap().0.into_iter();
+    let extents = Vec::from_iter(extents.map(|it| (it.first_block, it.blocks, it.damage)));
+    assert_eq!(extents, [(8, 8, ExtentDamage::Lost)]);
 }
 
 #[test]
