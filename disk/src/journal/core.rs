@@ -260,7 +260,7 @@ impl Core {
             Class::Data => MARK_SEGMENTS + self.config.reserve_segments,
         };
         if segment + kept_free >= self.available_end {
-            self.ask_if_crowded();
+            self.ask_for_segment(segment + kept_free);
             return Err(AppendError::Full);
         }
         if close {

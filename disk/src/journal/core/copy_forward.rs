@@ -21,11 +21,23 @@ impl Core {
     /// each segment as it comes back, for ever.
     pub(super) fn ask_if_crowded(&mut self) {
         let (segment, _) = locate(self.building.start, self.config.segment_bytes);
-        let end = self.available_end + (self.head - self.oldest_file);
-        let free = end.saturating_sub(segment + 1);
+        let free = self.recycled_end().saturating_sub(segment + 1);
         if free < self.config.copy_forward_segments() || free <= self.config.reserve_segments {
             self.ask_for_space();
         }
+    }
+
+    /// An append was refused for want of `segment`. Asks for space unless recycling will bring it.
+    pub(super) fn ask_for_segment(&mut self, segment: u64) {
+        match segment >= self.recycled_end() {
+            true => self.ask_for_space(),
+            false => self.ask_if_crowded(),
+        }
+    }
+
+    /// What `available_end` will be once every file before the head is recycled.
+    fn recycled_end(&self) -> u64 {
+        self.available_end + (self.head - self.oldest_file)
     }
 
     /// Asks the owners of the oldest segment's live records to copy them forward.
@@ -90,25 +102,28 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::journal::JournalConfig;
     use crate::journal::core::{Action, Start};
     use crate::journal::record::Record;
+    use crate::journal::{AppendError, JournalConfig};
 
     /// Appends a record of a quarter segment and makes it durable. No recycling ever ends.
-    fn append(core: &mut Core) -> Position {
+    fn try_append(core: &mut Core, class: Class) -> Result<Position, AppendError> {
         let record = Record::new(StreamTag::HBLOCK, 1, Bytes::from(vec![0; 30 << 10]));
-        let appended = core.append((record, 0), Class::Control, oneshot::channel().0);
+        let appended = core.append((record, 0), class, oneshot::channel().0);
         while let Some(action) = core.next_action(true) {
             if let Action::Write { sequence, .. } = action {
                 core.written(sequence);
             }
         }
-        appended.expect("copying has filled the journal")
+        appended
     }
 
-    #[test]
-    fn copying_does_not_go_round_while_freed_segments_wait_to_be_recycled() {
-        let config = JournalConfig::small();
+    fn append(core: &mut Core) -> Position {
+        try_append(core, Class::Control).expect("copying has filled the journal")
+    }
+
+    /// An empty journal, and the requests to the owner of its records.
+    fn start(config: JournalConfig) -> (Core, mpsc::Receiver<CopyForward>) {
         let start = Start {
             store: StoreId(1),
             session: 1,
@@ -122,8 +137,29 @@ mod tests {
             live: BTreeMap::new(),
         };
         let mut core = Core::new(config, start);
-        let (owner, mut requests) = mpsc::channel(1);
+        let (owner, requests) = mpsc::channel(1);
         core.register(StreamTag::HBLOCK, owner);
+        (core, requests)
+    }
+
+    #[test]
+    fn refused_data_asks_for_space_though_half_of_the_segments_are_free() {
+        let (mut core, mut requests) = start(JournalConfig {
+            segments: 8,
+            reserve_segments: 3,
+            ..JournalConfig::small()
+        });
+        let oldest = append(&mut core);
+        while let Ok(flushed) = try_append(&mut core, Class::Data) {
+            core.release(flushed);
+        }
+        let request = requests.try_recv().expect("nothing else frees a segment");
+        assert_eq!(request.positions, [oldest]);
+    }
+
+    #[test]
+    fn copying_does_not_go_round_while_freed_segments_wait_to_be_recycled() {
+        let (mut core, mut requests) = start(JournalConfig::small());
         for _ in 0..8 {
             append(&mut core);
         }
