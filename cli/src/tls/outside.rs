@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use hedgerow_env::WallTime;
 use hedgerow_net::tls::{OutsidePki, OutsideVerifier};
 use hedgerow_pki::{HostAuthorities, read_authorities, read_pem};
 use hedgerow_protocol::SecurityReport;
@@ -58,9 +59,16 @@ impl Outside {
         let expires = server.and_then(|(chain, _)| hedgerow_pki::pem_expiry(chain).ok());
         report.set_gateways(expires, problem);
         let all = (self.authorities.as_ref()).map_or(&[][..], |it| it.0.expiries());
-        report.set_host_authority(all.first().map(|(expires, name)| (*expires, name.as_str())));
-        report.set_expiries("host_authority", all.iter().skip(1).cloned().collect());
+        publish_authorities(report, all);
     }
+}
+
+/// `all` ascend. Of several keys with one name the earliest counts, since a name labels a metric.
+fn publish_authorities(report: &mut SecurityReport, all: &[(WallTime, String)]) {
+    let first = all.first().map(|(expires, name)| (*expires, name.as_str()));
+    report.set_host_authority(first);
+    let further = all.iter().filter(|(_, name)| *name != all[0].1);
+    report.set_expiries("host_authority", further.cloned().collect());
 }
 
 impl OutsideVerifier for Authorities {
@@ -72,5 +80,21 @@ impl OutsideVerifier for Authorities {
         is_strict: bool,
     ) -> Result<String, CertificateError> {
         self.0.verify(certificate, chain, time, is_strict)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_authority_with_two_keys_is_reported_once() {
+        let all = [(1, "CN=root"), (2, "CN=issuing"), (3, "CN=root")];
+        let all = all.map(|(time, name)| (WallTime(time), name.to_owned()));
+        let mut report = SecurityReport::default();
+        publish_authorities(&mut report, &all);
+        let reported = report.expiries().into_iter();
+        let reported = Vec::from_iter(reported.map(|one| (one.expires, one.name)));
+        assert_eq!(reported, all[..2]);
     }
 }
