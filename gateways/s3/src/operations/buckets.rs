@@ -1,5 +1,8 @@
 //! Lists, creates and deletes buckets, and sets their versioning.
 
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use hedgerow_env::TenantId;
 use hedgerow_iam::Verdict;
 use hedgerow_protocol::{
@@ -24,6 +27,10 @@ const DEFAULT_REGION: &str = "us-east-1";
 const REGION: &str = "s3.region";
 /// Of a label of a host name (RFC 1035 2.3.4). SDKs fail on a region that is none.
 const REGION_BYTES_MAX: usize = 63;
+/// How long a listing that does not filter by region waits for its buckets' regions.
+const REGIONS_TIMEOUT: Duration = Duration::from_secs(3);
+/// Buckets whose regions are asked for at once.
+const REGIONS_AT_ONCE: usize = 16;
 
 fn caller(call: &Call) -> Result<&AccessKeyView> {
     let missing = || error!(AccessDenied, "{} needs a signature", call.operation.name());
@@ -53,14 +60,21 @@ pub(super) async fn list(call: &Call) -> Result<Response> {
         buckets = in_region(call, buckets, region, limit).await?;
     }
     let next = (buckets.len() > limit).then(|| &buckets[limit - 1].disk.record.name);
+    let page = &buckets[..limit.min(buckets.len())];
+    // Amazon's S3, too, has regions only in a listing that has a parameter.
+    let has_parameter = limit < usize::MAX || prefix.is_some() || !after.is_empty();
+    let regions = match region {
+        None if has_parameter => regions(call, page).await,
+        _ => vec![region.map(str::to_owned); page.len()],
+    };
     let mut xml = Xml::new("ListAllMyBucketsResult");
     xml.element("Owner", |xml| Account::of(key).write(xml));
     xml.element("Buckets", |xml| {
-        for bucket in buckets.iter().take(limit) {
+        for (bucket, region) in page.iter().zip(&regions) {
             xml.element("Bucket", |xml| {
                 xml.text("Name", &bucket.disk.record.name)
                     .text("CreationDate", bucket.shape.created)
-                    .optional("BucketRegion", region);
+                    .optional("BucketRegion", region.as_deref());
             });
         }
     });
@@ -69,8 +83,34 @@ pub(super) async fn list(call: &Call) -> Result<Response> {
     Ok(response::xml(xml))
 }
 
-/// The first `limit` of `buckets` that report `region`, and one more if there is one. Only a
-/// bucket's holder knows its region, so a listing has regions only on request.
+/// The region that `entry` reports. Only a bucket's holder knows it.
+async fn ask_region(call: &Call, entry: &BucketEntry) -> std::result::Result<String, ObjectError> {
+    let bucket = call.gateway.store.describe(entry.clone().into()).await?;
+    Ok(region_of(call, bucket.config()).to_owned())
+}
+
+/// The region of each of `buckets` that answers in time. The others are listed all the same.
+async fn regions(call: &Call, buckets: &[BucketEntry]) -> Vec<Option<String>> {
+    let env = call.env();
+    let deadline = env.now() + REGIONS_TIMEOUT;
+    let mut regions = Vec::new();
+    for some in buckets.chunks(REGIONS_AT_ONCE) {
+        if env.now() >= deadline {
+            break;
+        }
+        let mut asked = Vec::new();
+        for entry in some {
+            asked.push(env.deadline(deadline, Box::pin(ask_region(call, entry))));
+        }
+        for answer in join_all(asked).await {
+            regions.push(answer.ok().and_then(std::result::Result::ok));
+        }
+    }
+    regions.resize(buckets.len(), None);
+    regions
+}
+
+/// The first `limit` of `buckets` that report `region`, and one more if there is one.
 async fn in_region(
     call: &Call,
     buckets: Vec<BucketEntry>,
@@ -79,8 +119,9 @@ async fn in_region(
 ) -> Result<Vec<BucketEntry>> {
     let mut found = Vec::new();
     for entry in buckets {
-        match call.gateway.store.describe(entry.clone().into()).await {
-            Ok(bucket) if region_of(call, bucket.config()) == region => found.push(entry),
+        let reported = ask_region(call, &entry).await;
+        match reported {
+            Ok(reported) if reported == region => found.push(entry),
             Ok(_) | Err(ObjectError::NoSuchBucket) => {}
             Err(error) => return Err(error.into()),
         }

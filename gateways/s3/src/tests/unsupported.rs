@@ -107,4 +107,13 @@ async fn buckets_are_listed_by_the_region_that_they_report() {
         assert_eq!(reply.element("BucketRegion"), name.map(|_| region));
         assert_eq!(reply.element("ContinuationToken"), None);
     }
+    for (line, region) in [
+        ("GET /?max-buckets=1", Some("us-east-1")),
+        ("GET /?prefix=bux", Some("eu-west-1")),
+        ("GET /?continuation-token=box", Some("eu-west-1")),
+        ("GET /", None),
+    ] {
+        let reply = s3.by("OWNER", line).gets("200").await;
+        assert_eq!(reply.element("BucketRegion"), region, "{line}");
+    }
 }
