@@ -17,6 +17,9 @@ enum Kind {
     Credential,
     #[value(alias = "host_certificate")]
     HostCertificate,
+    Peer,
+    #[value(alias = "temp_url_key")]
+    TempUrlKey,
 }
 
 impl From<Kind> for SuspendedKind {
@@ -26,6 +29,8 @@ impl From<Kind> for SuspendedKind {
             Kind::AccessKey => Self::AccessKey,
             Kind::Credential => Self::Credential,
             Kind::HostCertificate => Self::HostCertificate,
+            Kind::Peer => Self::Peer,
+            Kind::TempUrlKey => Self::TempUrlKey,
         }
     }
 }

@@ -231,8 +231,8 @@ tests:
     input_series:
       - series: hedgerow_certificate_expiry_timestamp_seconds{job="hedgerow",node="node-1",certificate="kmip"}
         values: 2592570x40
-      - series: hedgerow_cluster_credential_expiry_timestamp_seconds{job="hedgerow",kind="token",name="ci"}
-        values: 2592570x40
+      - series: hedgerow_cluster_credential_warning_timestamp_seconds{job="hedgerow",kind="token",name="ci"}
+        values: 570x40
       - series: hedgerow_cluster_suspended_credentials{job="hedgerow"}
         values: 0x9 2x30
     alert_rule_test:

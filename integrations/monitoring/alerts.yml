@@ -257,8 +257,8 @@ groups:
 
       - alert: HedgerowCredentialExpires
         expr: |
-          max by (job, kind, name, tenant) (hedgerow_cluster_credential_expiry_timestamp_seconds)
-            - time() < 30 * 86400
+          max by (job, kind, name, tenant) (hedgerow_cluster_credential_warning_timestamp_seconds)
+            < time()
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -1,7 +1,7 @@
 //! The alerts about what expires: the certificates that nodes use, and what the cluster has issued.
 //!
-//! Invariants: such an alert lasts past the expiry, until its subject is replaced or revoked; it
-//! lowers no health.
+//! Invariants: such an alert lasts past the expiry, until its subject is replaced or revoked, or
+//! the health report drops it; it lowers no health.
 //! Does not: cover sessions and join tokens, which are meant to expire.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,18 @@ pub const EXPIRY_WARNING_DAYS: u64 = 30;
 /// Alerts about clients. Thousands may expire together, and must not crowd other alerts out.
 const CLIENT_ALERTS_MAX: usize = 100;
 
+/// When the announcement of an expiry begins: 30 days before it, or with the last third of the
+/// life if that is later.
+#[must_use]
+pub fn expiry_warning_time(created: WallTime, expires: WallTime) -> WallTime {
+    let third = expires.0.saturating_sub(created.0) / 3;
+    days_before(expires, EXPIRY_WARNING_DAYS).max(WallTime(expires.0 - third))
+}
+
+fn days_before(time: WallTime, days: u64) -> WallTime {
+    WallTime(time.0.saturating_sub(days * DAY_MS))
+}
+
 /// Something that expires.
 struct Subject {
     kind: AlertKind,
@@ -30,13 +42,14 @@ struct Subject {
     /// What it is, as the start of a sentence.
     what: String,
     expires: WallTime,
-    warning_days: u64,
+    /// When its alert begins.
+    due: WallTime,
     cure: String,
 }
 
 impl Subject {
     fn is_due(&self, now: WallTime) -> bool {
-        self.expires.0.saturating_sub(now.0) < self.warning_days * DAY_MS
+        self.due < now
     }
 
     fn alert(&self, now: WallTime, once_expired: Severity) -> Alert {
@@ -115,7 +128,7 @@ fn of_authority(expires: WallTime) -> Subject {
         id: "authority".into(),
         what: "the cluster's certificate authority".into(),
         expires,
-        warning_days: AUTHORITY_WARNING_DAYS,
+        due: days_before(expires, AUTHORITY_WARNING_DAYS),
         cure: "replace it on every node, and with it all credentials and hosts' certificates"
             .into(),
     }
@@ -162,7 +175,7 @@ fn of_node(node: &str, expiry: &Expiry, is_one_of_several: bool) -> Subject {
         id,
         what: format!("{what} node {node}"),
         expires: expiry.expires,
-        warning_days,
+        due: days_before(expiry.expires, warning_days),
         cure,
     }
 }
@@ -179,6 +192,7 @@ fn of_issued(issued: &Issued, expires: WallTime) -> Subject {
             "run `hedgerow cluster host-certificate create {name} --renew` and copy the folder to \
              the host, or revoke {id} if the host is gone"
         ),
+        IssuedKind::Peer | IssuedKind::TempUrlKey => "replace it".to_owned(),
     };
     let tenant = issued.tenant.as_ref().map(|tenant| format!("{tenant}/"));
     Subject {
@@ -193,7 +207,7 @@ fn of_issued(issued: &Issued, expires: WallTime) -> Subject {
         ),
         what: label(issued),
         expires,
-        warning_days: EXPIRY_WARNING_DAYS,
+        due: expiry_warning_time(issued.created, expires),
         cure,
     }
 }

@@ -21,6 +21,10 @@ pub enum SuspendedKind {
     Credential,
     /// A host's certificate.
     HostCertificate,
+    /// A paired cluster.
+    Peer,
+    /// A Swift account's key of temporary URLs.
+    TempUrlKey,
 }
 
 impl From<IssuedKind> for SuspendedKind {
@@ -30,6 +34,8 @@ impl From<IssuedKind> for SuspendedKind {
             IssuedKind::AccessKey => Self::AccessKey,
             IssuedKind::Credential => Self::Credential,
             IssuedKind::HostCertificate => Self::HostCertificate,
+            IssuedKind::Peer => Self::Peer,
+            IssuedKind::TempUrlKey => Self::TempUrlKey,
         }
     }
 }
@@ -41,6 +47,8 @@ impl From<SuspendedKind> for IssuedKind {
             SuspendedKind::AccessKey => Self::AccessKey,
             SuspendedKind::Credential => Self::Credential,
             SuspendedKind::HostCertificate => Self::HostCertificate,
+            SuspendedKind::Peer => Self::Peer,
+            SuspendedKind::TempUrlKey => Self::TempUrlKey,
         }
     }
 }
@@ -52,7 +60,7 @@ impl From<SuspendedKind> for IssuedKind {
 pub struct Suspended {
     /// What it is.
     pub kind: SuspendedKind,
-    /// A token's name, an access key's id, or a certificate's serial number.
+    /// Unique within its kind, such as an access key's id or a certificate's serial number.
     pub id: String,
     /// Its name.
     pub name: String,
@@ -78,6 +86,8 @@ pub(crate) fn label(issued: &Issued) -> String {
         IssuedKind::AccessKey => "access key",
         IssuedKind::Credential => "credential",
         IssuedKind::HostCertificate => "certificate of host",
+        IssuedKind::Peer => "peer",
+        IssuedKind::TempUrlKey => "Swift account's",
     };
     let tenant = issued.tenant.as_ref().map(|it| format!(" (tenant {it})"));
     format!("the {noun} {}{}", issued.name, tenant.unwrap_or_default())

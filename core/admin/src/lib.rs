@@ -85,7 +85,7 @@ pub use disk::{ConnectedClient, Disk, DiskDetails, NewDisk};
 pub use drives::*;
 pub use erasure::{Coding, ErasureSetting};
 pub use error::{AdminError, ErrorCode};
-pub use expiry::EXPIRY_WARNING_DAYS;
+pub use expiry::{EXPIRY_WARNING_DAYS, expiry_warning_time};
 pub use healing::{DiskHealth, NamedDiskHealth, Progress};
 pub use health::{Health, USED_PERCENT_WARNING};
 pub use history::{History, HistorySeries, Period};

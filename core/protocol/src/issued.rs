@@ -2,18 +2,21 @@
 //! Feature level 25; docs/protocol/recovery.md.
 //!
 //! Invariant: whatever was issued before [`Suspension::before`] is refused unless it has a
-//! confirmation. No record of a token, key or certificate stores that it is suspended.
+//! confirmation. No record of a token, key or certificate stores that it is suspended. Those
+//! of peers and accounts do, since they have no time of issue and admit nobody without a record.
 
 use hedgerow_env::WallTime;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
-use crate::{Extensions, HealthReport, decode, encode};
+use crate::{AccountRecord, Extensions, HealthReport, TEMP_URL_KEY_NAMES, decode, encode};
 
-/// The field, without a value, of a token, key or certificate that is suspended. Only in replies.
+/// The field, without a value, of a token, key, certificate or peer that is suspended.
 const TAG_SUSPENDED: u16 = 440;
 /// The field of a [`HealthReport`] that holds its [`IssuedList`].
 const TAG_ISSUED: u16 = 441;
+/// The fields, without values, of an account whose [`TEMP_URL_KEY_NAMES`] are suspended.
+const TAGS_SUSPENDED_KEYS: [u16; 2] = [490, 491];
 
 /// The principal that creates the tokens of logins to the web UI.
 pub const SESSION_CREATOR: &str = "oidc";
@@ -29,6 +32,10 @@ pub enum IssuedKind {
     Credential,
     /// A host's certificate, with the same kind of id.
     HostCertificate,
+    /// A paired cluster. Its id is its name.
+    Peer,
+    /// A Swift account's key of temporary URLs. Its id is `TENANT_NUMBER/NAME`.
+    TempUrlKey,
 }
 
 impl IssuedKind {
@@ -40,6 +47,8 @@ impl IssuedKind {
             Self::AccessKey => "access_key",
             Self::Credential => "credential",
             Self::HostCertificate => "host_certificate",
+            Self::Peer => "peer",
+            Self::TempUrlKey => "temp_url_key",
         }
     }
 
@@ -50,7 +59,7 @@ impl IssuedKind {
     }
 }
 
-/// A token, access key, credential or host's certificate that has not been revoked.
+/// Something of an [`IssuedKind`] that has not been revoked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Issued {
     /// What it is.
@@ -61,6 +70,8 @@ pub struct Issued {
     pub name: String,
     /// The name of its tenant.
     pub tenant: Option<String>,
+    /// When it was issued; 0 if that is not recorded.
+    pub created: WallTime,
     /// When it stops working; `None` for never.
     pub expires: Option<WallTime>,
     /// Whether it has not expired, and awaits a confirmation.
@@ -87,7 +98,7 @@ impl Suspension {
 }
 
 impl Extensions {
-    /// Whether these are the fields of a token, key or certificate that is suspended.
+    /// Whether these are the fields of a token, key, certificate or peer that is suspended.
     #[must_use]
     pub fn is_suspended(&self) -> bool {
         self.get(TAG_SUSPENDED).is_some()
@@ -100,6 +111,30 @@ impl Extensions {
             false => self.remove(TAG_SUSPENDED),
         }
     }
+}
+
+impl AccountRecord {
+    /// Whether the item `name` is a key of temporary URLs that is suspended.
+    #[must_use]
+    pub fn is_suspended(&self, name: &str) -> bool {
+        suspension_tag(name).is_some_and(|tag| self.extensions.get(tag).is_some())
+    }
+
+    /// Sets [`AccountRecord::is_suspended`]. Other items, and absent ones, are never suspended.
+    pub fn set_suspended(&mut self, name: &str, is_suspended: bool) {
+        let Some(tag) = suspension_tag(name) else {
+            return;
+        };
+        match is_suspended && self.metadata.contains_key(name) {
+            true => self.extensions.set(tag, Vec::new()),
+            false => self.extensions.remove(tag),
+        }
+    }
+}
+
+fn suspension_tag(name: &str) -> Option<u16> {
+    let position = TEMP_URL_KEY_NAMES.iter().position(|key| *key == name)?;
+    Some(TAGS_SUSPENDED_KEYS[position])
 }
 
 impl HealthReport {

@@ -101,6 +101,9 @@ async fn post(session: &Session, tenant: &Tenant) -> Result<Response> {
         let stored = session.gateway.names.account(tenant).await?;
         let mut account = stored.clone();
         metadata::apply(&mut account.record.metadata, &changes)?;
+        for name in changes.keys() {
+            account.record.set_suspended(name, false);
+        }
         if account != stored {
             match session.gateway.store.service().set_account(account).await {
                 Err(ObjectError::Conflict) => continue,

@@ -13,12 +13,13 @@ use crate::run::expected;
 
 /// Metrics that `hedgerow dev` lacks: it has no certificate, mirror or events, and no S3 or NFS
 /// client has called.
-const ABSENT: [&str; 13] = [
+const ABSENT: [&str; 14] = [
     "hedgerow_bucket_events_limit",
     "hedgerow_bucket_events_queued",
     "hedgerow_bucket_events_waited_seconds",
     "hedgerow_certificate_expiry_timestamp_seconds",
     "hedgerow_cluster_credential_expiry_timestamp_seconds",
+    "hedgerow_cluster_credential_warning_timestamp_seconds",
     "hedgerow_http_requests_total",
     "hedgerow_mirror_failing",
     "hedgerow_mirror_held_bytes",

@@ -153,6 +153,7 @@ fn alerts_of_hosts(certificates: &[(String, u64)]) -> Vec<String> {
         id: days.to_string(),
         name: name.clone(),
         tenant: None,
+        created: WallTime(NOW.0 - 365 * DAY_MS),
         expires: Some(in_days(*days)),
         is_suspended: false,
     });
@@ -176,4 +177,12 @@ fn many_clients_that_have_expired_do_not_hide_one_that_will() {
     assert_eq!(ids.len(), 101);
     assert_eq!(ids[0], "certificate_expiring:n1/host/kvm");
     assert_eq!(ids[100], "credential_expiring");
+}
+
+#[test]
+fn an_expiry_is_announced_for_a_third_of_the_life_and_at_most_thirty_days() {
+    for (life, begins) in [(3, 2), (30, 20), (90, 60), (365, 335)] {
+        let due = crate::expiry_warning_time(NOW, in_days(life));
+        assert_eq!(due, in_days(begins));
+    }
 }

@@ -223,19 +223,28 @@ fn backups(page: &mut Exposition, backups: &BackupSummary) {
 }
 
 fn issued(page: &mut Exposition, status: &ClusterStatus) {
+    let mut series = Vec::new();
     for (one, expires) in status.issued_expiries() {
-        let name = "hedgerow_cluster_credential_expiry_timestamp_seconds";
-        let help =
-            "When a token, access key, credential or host certificate expires, in Unix time.";
-        let tenant = ("tenant", one.tenant.as_deref().unwrap_or_default());
         let labels = [
             ("kind", one.kind.name()),
             ("name", one.name.as_str()),
-            tenant,
+            ("tenant", one.tenant.as_deref().unwrap_or_default()),
         ];
-        page.gauge(name, help, &labels, expires.0 / 1000);
+        series.push((labels, one.created, expires));
     }
-    let help = "Tokens, access keys, credentials and host certificates that a recovery suspended.";
+    for (labels, _, expires) in &series {
+        let name = "hedgerow_cluster_credential_expiry_timestamp_seconds";
+        let help =
+            "When a token, access key, credential or host certificate expires, in Unix time.";
+        page.gauge(name, help, labels, expires.0 / 1000);
+    }
+    for (labels, created, expires) in &series {
+        let name = "hedgerow_cluster_credential_warning_timestamp_seconds";
+        let help = "When the alert about that expiry begins, in Unix time.";
+        let due = hedgerow_admin::expiry_warning_time(*created, *expires);
+        page.gauge(name, help, labels, due.0 / 1000);
+    }
+    let help = "Tokens, keys, credentials, host certificates and peers that a recovery suspended.";
     let suspended = status.issued.iter().filter(|one| one.is_suspended).count();
     page.gauge(
         "hedgerow_cluster_suspended_credentials",

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use hedgerow_admin::{AccessKeySpec, Health, NewToken, RoleName, Severity, roll_obstacle};
-use hedgerow_env::WallTime;
-use hedgerow_protocol::{Principal, SESSION_CREATOR};
+use hedgerow_admin::{
+    AccessKeySpec, ErrorCode, Health, NewToken, RoleName, Severity, roll_obstacle,
+};
+use hedgerow_env::{TenantId, WallTime};
+use hedgerow_protocol::{Principal, Role, SESSION_CREATOR};
 
 use super::cluster::{Cluster, Machine};
 
@@ -28,7 +30,7 @@ async fn check(machine: &Machine, expected: &[&str]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_or_key_is_announced_until_it_is_removed_and_a_session_is_not() {
+async fn a_token_or_key_is_announced_from_the_last_third_of_its_life_and_a_session_is_not() {
     let (cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
     let admin = n1.admin();
     let login = n1.client(Principal {
@@ -38,20 +40,34 @@ async fn a_token_or_key_is_announced_until_it_is_removed_and_a_session_is_not() 
     login.create_token(&new_token("session", 60)).await.unwrap();
     let lasting = new_token("lasting", 31 * 86_400);
     admin.create_token(&lasting).await.unwrap();
-    admin.create_token(&new_token("brief", 60)).await.unwrap();
+    admin.create_token(&new_token("brief", 300)).await.unwrap();
     let mut spec = AccessKeySpec::default();
     spec.name = "app".into();
-    spec.expires = Some(WallTime(n1.node.env().wall().0 + 90_000).to_string());
+    spec.expires = Some(WallTime(n1.node.env().wall().0 + 330_000).to_string());
     let key = admin.add_access_key(spec).await.unwrap().key;
     let both = [
         "credential_expiring:token/brief",
         "credential_expiring:access_key/app",
     ];
+    check(&n1, &[]).await;
+    cluster.env.sleep(Duration::from_secs(240)).await;
     check(&n1, &both).await;
+    let tenant = n1.client(Principal {
+        role: Role::Tenant(TenantId(1)),
+        ..Principal::local()
+    });
+    let refusals = [tenant.status().await.err(), tenant.alerts().await.err()];
+    assert_eq!(
+        refusals.map(|it| it.unwrap().code),
+        [ErrorCode::Forbidden; 2]
+    );
     let page = n1.node.metrics_text().await;
     let series = "hedgerow_cluster_credential_expiry_timestamp_seconds{";
     let series = Vec::from_iter(page.lines().filter(|line| line.starts_with(series)));
     assert_eq!(series.len(), 3, "{series:?}");
+    let warnings = "hedgerow_cluster_credential_warning_timestamp_seconds{";
+    assert_eq!(page.matches(warnings).count(), 3);
+    assert!(!page.contains(&key.id), "{page}");
 
     cluster.env.sleep(Duration::from_secs(120)).await;
     check(&n1, &both).await;

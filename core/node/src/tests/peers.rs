@@ -22,12 +22,17 @@ impl PeerDialer for Plaintext {
     }
 }
 
+/// Lets `machine` call and answer peers, for the cluster that node `founder` has founded.
+pub(super) fn set_dialer(machine: &Machine, founder: u8) {
+    let dialer = Plaintext(machine.node.env().clone(), founder);
+    machine.node.set_peer_dialer(Arc::new(dialer));
+}
+
 /// Starts node `number` in the cluster that node `founder` founds.
 pub(super) async fn start(world: &mut Cluster, founder: u8, number: u64) -> Machine {
     world.seed_nodes = u64::from(founder)..=u64::from(founder);
     let machine = world.add(number).await;
-    let dialer = Plaintext(machine.node.env().clone(), founder);
-    machine.node.set_peer_dialer(Arc::new(dialer));
+    set_dialer(&machine, founder);
     machine
 }
 
@@ -35,8 +40,7 @@ pub(super) async fn start(world: &mut Cluster, founder: u8, number: u64) -> Mach
 pub(super) async fn restart(world: &mut Cluster, founder: u8, machine: Machine) -> Machine {
     world.seed_nodes = u64::from(founder)..=u64::from(founder);
     let machine = world.restart(founder.into(), machine).await;
-    let dialer = Plaintext(machine.node.env().clone(), founder);
-    machine.node.set_peer_dialer(Arc::new(dialer));
+    set_dialer(&machine, founder);
     machine
 }
 

@@ -7,6 +7,7 @@ use hedgerow_iam::CredentialError;
 use hedgerow_protocol::RecoveryRun;
 
 use super::cluster::{A_WHILE, Cluster, Machine};
+use super::peers::{add, invite, only_peer, set_dialer, start};
 
 /// Returns its secret.
 async fn token(admin: &AdminClient, name: &str) -> String {
@@ -50,6 +51,12 @@ async fn recover(cluster: &mut Cluster, n1: Machine, lost: &[&str]) -> (Machine,
     let disk = cluster.kill(1, n1);
     cluster.recovery = false;
     (cluster.start(1, disk).await, report.warnings.join(" "))
+}
+
+/// The Swift account of the buckets without a tenant.
+async fn account_at(machine: &Machine) -> hedgerow_namespace::Account {
+    let store = machine.node.objects();
+    store.service().account(None).await.unwrap().unwrap()
 }
 
 async fn suspended(admin: &AdminClient) -> Vec<String> {
@@ -104,6 +111,42 @@ async fn a_stale_root_admits_no_earlier_token_or_key_until_it_is_confirmed() {
             .iter()
             .all(|it| it.kind != AlertKind::AccessSuspended)
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stale_root_suspends_peers_and_the_keys_of_temporary_urls() {
+    const KEY: &str = "temp-url-key";
+    let (mut cluster, [n1, n2, n3]) = Cluster::of_three().await;
+    let seeds = cluster.seed_nodes.clone();
+    let fra = start(&mut cluster, 4, 4).await;
+    cluster.seed_nodes = seeds;
+    for machine in [&n1, &n2, &n3] {
+        set_dialer(machine, 1);
+    }
+    let token = invite(&n1, "fra", None).await;
+    add(&fra, &token, None).await.unwrap();
+    let mut account = account_at(&n1).await;
+    account.record.metadata.insert(KEY.into(), "k".into());
+    (n1.node.objects().service().set_account(account).await).unwrap();
+    cluster.env.sleep(A_WHILE).await;
+    drop((cluster.kill(2, n2), cluster.kill(3, n3)));
+    let (n1, _) = recover(&mut cluster, n1, &["n2", "n3"]).await;
+    set_dialer(&n1, 1);
+
+    let admin = n1.admin();
+    assert_eq!(suspended(&admin).await, ["fra", KEY]);
+    assert!(account_at(&n1).await.record.is_suspended(KEY));
+    for side in [&n1, &fra] {
+        let error = only_peer(side).await.error.unwrap();
+        assert!(error.contains("recover confirm peer"), "{error}");
+    }
+
+    let peer = Some((SuspendedKind::Peer, "fra"));
+    admin.confirm_suspended(peer).await.unwrap();
+    assert_eq!(only_peer(&n1).await.error, None);
+    assert_eq!(suspended(&admin).await, [KEY]);
+    admin.confirm_suspended(None).await.unwrap();
+    assert!(!account_at(&n1).await.record.is_suspended(KEY));
 }
 
 #[tokio::test(start_paused = true)]

@@ -203,14 +203,15 @@ fn warnings(work: &Work<'_>) -> Vec<String> {
     if !work.root_group.is_complete {
         warnings.push(
             "The root group may be behind. Repeat recent changes to access rules, reservations, \
-             sizes, peers and the keys of Swift's temporary URLs, and keep earlier master keys."
+             sizes and peers, and keep earlier master keys."
                 .to_owned(),
         );
         warnings.push(
             "The recovery may undo revocations, so it suspends all tokens, access keys, hosts' \
-             certificates, and credentials except the one that applies it. Join tokens end. Once \
-             the cluster runs, `hedgerow recover suspended` lists them, and `hedgerow recover \
-             confirm KIND NAME` or `hedgerow recover confirm --all` lets them in again."
+             certificates, peers, accounts' keys of temporary URLs, and credentials except the one \
+             that applies it. Join tokens and invitations of peers end. Once the cluster runs, \
+             `hedgerow recover suspended` lists them, and `hedgerow recover confirm KIND NAME` or \
+             `hedgerow recover confirm --all` lets them in again."
                 .to_owned(),
         );
     }

@@ -1,23 +1,25 @@
 //! Suspends what the former cluster has issued, in the copy of a stale root's state.
 //!
 //! A stale root may lack revocations, and the records of certificates that are valid all the same.
-//! So the suspension is a time, and not a list.
+//! So the suspension is a time, and not a list. Only peers and accounts are marked one by one.
 //! Does not: enforce the suspension, or lift it (the nodes do).
 
 use hedgerow_env::WallTime;
 use hedgerow_protocol::{
-    AccessKeyRecord, CredentialRecord, HostCertificateRecord, IssuedKind, RecordChange,
-    RecordTable, Suspension, TokenRecord, decode, encode,
+    AccessKeyRecord, AccountRecord, CredentialRecord, Envelope, HostCertificateRecord, IssuedKind,
+    PeerRecord, RecordChange, RecordTable, Suspension, TEMP_URL_KEY_NAMES, TokenRecord, decode,
+    encode,
 };
 
 use super::records;
 use super::recovery::edit;
+use super::tables::Stop;
 use crate::{StateError, Update, View};
 
 const TABLE: RecordTable = RecordTable::SUSPENSION;
 
 /// Suspends whatever was issued before `now`, except the credential whose serial is `spared`.
-/// Earlier confirmations end, and so do the join tokens, which cost nothing to replace.
+/// Earlier confirmations end, and so do join tokens and invitations, which are easily replaced.
 pub(crate) fn suspend(
     state: &mut dyn Update,
     index: u64,
@@ -36,6 +38,19 @@ pub(crate) fn suspend(
                 records::remove(state, table, key)?;
             }
         }
+        mark(state, RecordTable::PEERS, |peer: &mut PeerRecord| {
+            peer.invitation = None;
+            peer.extensions.set_suspended(peer.link.is_some());
+        })?;
+        mark(
+            state,
+            RecordTable::ACCOUNTS,
+            |account: &mut AccountRecord| {
+                for name in TEMP_URL_KEY_NAMES {
+                    account.set_suspended(name, true);
+                }
+            },
+        )?;
         let spared = spared.map(|serial| format!("{serial:032x}"));
         let spared = spared.map(|id| IssuedKind::Credential.confirmation_key(&id));
         for key in spared.into_iter().chain([Suspension::ROW.to_vec()]) {
@@ -50,6 +65,29 @@ pub(crate) fn suspend(
         }
         Ok(())
     })
+}
+
+/// Applies `change` to each record of `table`. One that cannot be decoded admits nobody.
+fn mark<T: Envelope>(
+    state: &mut dyn Update,
+    table: RecordTable,
+    change: impl Fn(&mut T),
+) -> Result<(), Stop> {
+    for (key, row) in records::all(state, table)? {
+        let Ok(mut record) = decode::<T>(&row.value) else {
+            continue;
+        };
+        change(&mut record);
+        let marking = RecordChange {
+            table,
+            key,
+            seen: row.revision,
+            nonce: !row.nonce,
+            value: Some(encode(&record).to_vec()),
+        };
+        records::change(state, &marking)?;
+    }
+    Ok(())
 }
 
 /// The latest time of issue that the state records, or that of an earlier suspension.

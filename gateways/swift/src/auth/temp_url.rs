@@ -55,12 +55,20 @@ pub(super) async fn verify(
     let names = &gateway.names;
     let tenant = names.tenant(target.account).await?.ok_or_else(invalid)?;
     let account = names.account(&tenant).await?;
-    let container = if claim.is_signed_with(&account.record.metadata) {
+    let mut usable = account.record.metadata.clone();
+    usable.retain(|name, _| !account.record.is_suspended(name));
+    let container = if claim.is_signed_with(&usable) {
         None
     } else {
         let bucket = names.bucket(tenant.id, container).await?;
         let settings = settings_of(&bucket.ok_or_else(invalid)?);
         if !claim.is_signed_with(&settings.metadata) {
+            if claim.is_signed_with(&account.record.metadata) {
+                return Err(Error::unauthorized(
+                    "a recovery has suspended the key of this temporary URL: set the key again, \
+                     or have an admin run `hedgerow recover confirm`",
+                ));
+            }
             if (account.record.metadata.values()).any(|value| is_wrapped_secret(value)) {
                 let text = "the key service (KMS) is needed to verify this URL, and is unavailable";
                 return Err(ObjectError::Unavailable(text.into()).into());

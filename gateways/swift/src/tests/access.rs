@@ -215,6 +215,25 @@ async fn a_key_that_is_still_wrapped_signs_nothing_is_not_shown_and_can_be_repla
 }
 
 #[tokio::test]
+async fn a_suspended_key_signs_nothing_until_that_key_is_set_again() {
+    let (site, owner) = Site::new().await;
+    owner.put("/box/a", "private").await;
+    let mut account = site.cluster.account(Some("acme")).await.unwrap().unwrap();
+    for (name, key) in [("temp-url-key", "k"), ("temp-url-key-2", "old")] {
+        account.record.metadata.insert(name.into(), key.into());
+        account.record.set_suspended(name, true);
+    }
+    site.cluster.set_account(account).await.unwrap();
+    let message = "GET\n9\n/v1/AUTH_acme/box/a";
+    let line = |key| format!("GET /box/a?{}", signature(key, message));
+    site.user("").check(&line("k"), &[], "", 401).await;
+    let again = [("x-account-meta-temp-url-key", "k")];
+    owner.check("POST /", &again, "", 204).await;
+    site.user("").check(&line("k"), &[], "", 200).await;
+    site.user("").check(&line("old"), &[], "", 401).await;
+}
+
+#[tokio::test]
 async fn the_key_of_a_container_opens_no_segment_in_another() {
     let (site, owner) = Site::new().await;
     owner.put("/box/a", "private").await;

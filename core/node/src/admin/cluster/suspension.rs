@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use hedgerow_env::{SuspendedCertificates, WallTime};
-use hedgerow_protocol::{Issued, IssuedKind, RecordTable, Suspension};
+use hedgerow_protocol::{AccountRecord, Issued, IssuedKind, PeerRecord, RecordTable, Suspension};
 
 use super::ClusterClient;
 use crate::control::AdminError;
@@ -84,9 +84,43 @@ impl ClusterClient {
 
     /// Lifts the suspension of `issued`. Idempotent.
     pub(in crate::admin) async fn confirm(&self, issued: &Issued) -> Result<(), AdminError> {
-        let suspension = self.suspension_row(Suspension::ROW).await?;
-        let key = issued.kind.confirmation_key(&issued.id);
-        let storing = self.update_record(TABLE, &key, |_| Ok(suspension.clone()));
+        match issued.kind {
+            IssuedKind::Peer => self.confirm_peer(&issued.name).await,
+            IssuedKind::TempUrlKey => self.confirm_account_key(issued).await,
+            kind => {
+                let suspension = self.suspension_row(Suspension::ROW).await?;
+                let key = kind.confirmation_key(&issued.id);
+                let storing = self.update_record(TABLE, &key, |_| Ok(suspension.clone()));
+                storing.await.map(drop)
+            }
+        }
+    }
+
+    async fn confirm_peer(&self, name: &str) -> Result<(), AdminError> {
+        let lift = |mut peer: Option<PeerRecord>| {
+            if let Some(peer) = &mut peer {
+                peer.extensions.set_suspended(false);
+            }
+            Ok(peer)
+        };
+        let storing = self.update_record(RecordTable::PEERS, name.as_bytes(), lift);
+        storing.await.map(drop)
+    }
+
+    async fn confirm_account_key(&self, key: &Issued) -> Result<(), AdminError> {
+        let tenant = key
+            .id
+            .split('/')
+            .next()
+            .and_then(|it| it.parse::<u32>().ok());
+        let row = tenant.expect("the id begins with a number").to_be_bytes();
+        let lift = |mut account: Option<AccountRecord>| {
+            if let Some(account) = &mut account {
+                account.set_suspended(&key.name, false);
+            }
+            Ok(account)
+        };
+        let storing = self.update_record(RecordTable::ACCOUNTS, &row, lift);
         storing.await.map(drop)
     }
 }

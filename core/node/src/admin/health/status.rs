@@ -139,7 +139,7 @@ impl Health {
                 .add_stop_warning(&cluster, &disks, &mut health)
                 .await?;
             self.add_refused_schedules(&disks, &mut health).await?;
-            health.set_issued(self.access.issued().await?);
+            health.set_issued(self.access.announced().await?);
             health.set_unfinished_disks(unfinished(&disks));
             if health.cluster.feature_level >= LEVEL_RECOVERY {
                 let jobs = self.backups.scheduled_backups().await?.jobs;

@@ -164,6 +164,13 @@ impl Peers {
         action: PeerAction,
     ) -> Result<(Arc<PeerClients>, PeerCall), AdminError> {
         let dialer = self.dialer()?;
+        if peer.extensions.is_suspended() {
+            return Err(AdminError::invalid(format!(
+                "a recovery of this cluster has suspended the pairing: run `hedgerow recover \
+                 confirm peer {}`, or remove the peer",
+                peer.name
+            )));
+        }
         let mut clear = peer.clone();
         self.secrets.unwrap_secrets(&mut clear).await?;
         let (Some(identity), Some(link)) = (clear.identity, clear.link) else {

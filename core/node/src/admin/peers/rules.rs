@@ -17,6 +17,8 @@ pub(super) const UNKNOWN_TOKEN: &str =
     "the token was used, replaced or revoked: get another from `hedgerow peer invite`";
 const EXPIRED_TOKEN: &str = "the token has expired: get another from `hedgerow peer invite`";
 const NOT_PAIRED: &str = "the caller is not a peer, or was removed: pair the clusters again";
+const SUSPENDED: &str =
+    "a recovery has suspended this pairing: run `hedgerow recover confirm peer NAME` there";
 
 /// The hash under which the cluster with `authority` stores `secret`. An authority is replaced
 /// after a compromise, so the secrets that it accepted must end with it.
@@ -61,6 +63,10 @@ pub(in crate::admin) fn authenticate(
                 is_linked(&record, given)
             }
         };
+        let is_pairing = matches!(call.action, PeerAction::Pair(_) | PeerAction::Confirm(_));
+        if is_allowed && !is_pairing && record.extensions.is_suspended() {
+            return Err(SUSPENDED);
+        }
         if is_allowed {
             return Ok(record);
         }
@@ -114,6 +120,7 @@ pub(super) fn paired(mut record: PeerRecord, offer: &PeerOffer, link: PeerLink) 
     if !offer.fixed_addresses.is_empty() {
         record.fixed_addresses.clone_from(&offer.fixed_addresses);
     }
+    record.extensions.set_suspended(false);
     PeerRecord {
         identity: Some(offer.identity),
         link: Some(link),
