@@ -95,6 +95,25 @@ test("a restore says that it keeps the rules, and stays open at a taken name", a
   assert.deepEqual((await api("GET", "/disks/ledger-2")).access.ip_ranges, access.ip_ranges);
 });
 
+test("an open dialog keeps its choices when a poll fails", async () => {
+  await visit("backups/vault", "vault");
+  await page.getByRole("button", { name: "Back up", exact: true }).click();
+  const disk = dialog.getByLabel("Disk", { exact: true });
+  await disk.selectOption("ledger");
+  const json = { code: "unavailable", detail: "the root metadata group is unavailable" };
+  await page.route("**/api/v1/**", (request) => request.fulfill({ status: 503, json }));
+  const refused = page.waitForResponse(/\/disks\?/);
+  // A tab that is shown again loads all of its resources at once.
+  await page.evaluate(() => document.dispatchEvent(new Event("visibilitychange")));
+  await refused;
+  await page.locator("main").getByText("This could not be loaded").first().waitFor();
+  assert.equal(await disk.inputValue(), "ledger");
+  await page.unrouteAll();
+  await page.keyboard.press("Escape");
+  // The browser logs each refusal.
+  for (const problem of problems.splice(0)) assert.match(problem, /503/);
+});
+
 test("a damaged backup fails its schedule, and is restored only on request", async () => {
   const hash = createHash("sha256").update(data).digest("hex");
   await until(async () => (await api("GET", "/disks/ledger-2")).description === "");

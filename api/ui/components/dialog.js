@@ -2,7 +2,7 @@
 
 import { useId, useLayoutEffect, useRef, useState } from "../vendor/preact-hooks.js";
 import { html } from "../lib/html.js";
-import { whileChanging } from "../lib/resource.js";
+import { InDialog, whileChanging } from "../lib/resource.js";
 import { route } from "../lib/router.js";
 import { Conflict } from "../lib/seen.js";
 import { session } from "../lib/session.js";
@@ -70,7 +70,7 @@ export function closeDialog() {
 }
 
 export function DialogHost() {
-  return useStore(current);
+  return html`<${InDialog.Provider} value=${true}>${useStore(current)}<//>`;
 }
 
 /** @param {{ title: string, wide?: boolean, children: View }} props */

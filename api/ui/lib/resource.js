@@ -2,8 +2,10 @@
 //
 // Invariants: a hidden tab sends no requests; a resource has one request in flight at most; an
 // error replaces the last data, which would go on showing a health that nobody can confirm.
+// Only a dialog keeps its data, because the user's choices are made from it.
 
-import { useLayoutEffect, useState } from "../vendor/preact-hooks.js";
+import { useContext, useLayoutEffect, useState } from "../vendor/preact-hooks.js";
+import { createContext } from "../vendor/preact.js";
 import { get } from "./api.js";
 import { Store } from "./store.js";
 
@@ -18,8 +20,11 @@ const RELOAD_WAIT_MS = 2000;
 
 /**
  * @template T
- * @typedef {{ data?: T, error?: Error }} Resource At most one is set; neither at first.
+ * @typedef {{ data?: T, error?: Error }} Resource Both are set only in a dialog.
  */
+
+/** Whether a component is part of a dialog. */
+export const InDialog = createContext(false);
 
 const reloads = new Store(0);
 let changesUnderWay = 0;
@@ -94,6 +99,7 @@ function poll(load, intervalMs) {
  */
 export function useResource(path, intervalMs = POLL_MS) {
   const [state, setState] = useState(/** @type {Resource<any> & { path?: string }} */ ({}));
+  const isInDialog = useContext(InDialog);
   // Not useEffect, whose clean-up would let a page that has gone poll until the next paint.
   useLayoutEffect(() => {
     if (path === null) return undefined;
@@ -103,7 +109,8 @@ export function useResource(path, intervalMs = POLL_MS) {
         if (!signal.aborted) setState({ path, data });
       } catch (cause) {
         const error = /** @type {Error} */ (cause);
-        if (!signal.aborted) setState({ path, error });
+        if (signal.aborted) return;
+        setState((old) => ({ ...(isInDialog && old.path === path && old), path, error }));
       }
     }, intervalMs);
   }, [path, intervalMs]);

@@ -5,7 +5,7 @@ import { SearchBox } from "../components/fields.js";
 import { Ago, Button, Card, Page, statusBadge } from "../components/layout.js";
 import { Menu } from "../components/menu.js";
 import { usePages } from "../components/pager.js";
-import { Empty, Failure, Loaded } from "../components/states.js";
+import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { report } from "../components/toasts.js";
 import { BackUp, Expire } from "../dialogs/backup.js";
@@ -112,9 +112,7 @@ export function BackupTarget({ item: target }) {
       <${Card}><${Empty} icon="backup" title="No such target">It may have been removed.<//><//>
     <//>`;
   }
-  // An earlier list says nothing of a target that cannot be read now.
-  const failure = hasCode(backups.error, "target_failed") && backups.error;
-  const { items = [], total } = (!failure && backups.data) || {};
+  const { items = [], total } = backups.data ?? {};
   const backUp = html`<${Button} kind="primary" icon="backup"
     onClick=${() => openDialog(BackUp, { target })}>Back up<//>`;
   const all = html`
@@ -140,13 +138,9 @@ export function BackupTarget({ item: target }) {
           ${total != null && plural(total, "backup")}
         </span>
       </div>
-      ${
-        failure
-          ? html`<${Failure} error=${failure} />`
-          : html`<${Loaded} resource=${backups}>
-              ${() => (items.length > 0 ? backupTable(target, items) : empty)}
-            <//>`
-      }
+      <${Loaded} resource=${backups}>
+        ${() => (items.length > 0 ? backupTable(target, items) : empty)}
+      <//>
       ${backups.pager}
     <//>
   <//>`;
