@@ -292,6 +292,11 @@ impl Run {
     /// Rows of some disks rot beyond repair, amid rot that is tolerated.
     async fn lose_units(&mut self) -> Result<(), Failure> {
         self.come_to_rest().await?;
+        // A start repairs the open segments from the journal, and finishes them. After this one,
+        // the next cannot save what rots.
+        self.site.black_out();
+        self.site.settle().await?;
+        self.come_to_rest().await?;
         let count = 1 + self.random.index(3);
         let (filled, clones) = self.cold.split_at_mut(FILLED_DISKS);
         let shared = self.parent.map(|at| (at, filled[at].image.clone()));

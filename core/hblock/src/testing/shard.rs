@@ -244,6 +244,10 @@ impl FakeShard {
                 found: self.newest_placement().into_iter().collect(),
                 more: false,
             }),
+            ShardRequest::LiveGrains(_) => Ok(ShardReply::LiveGrains(Vec::new())),
+            ShardRequest::Damage(_) => Ok(ShardReply::Damage(
+                hedgerow_protocol::DamageAnswer::Rewrite(false),
+            )),
             other => panic!("an HBlock asks no {other:?}"),
         }
     }

@@ -21,10 +21,17 @@ async fn write(at: &Machine, fill: u8) {
 }
 
 /// The disk `a`, of whose three copies the first `count` are corrupt.
-async fn with_corrupt_copies(count: usize) -> (Cluster, [Machine; 3]) {
-    let (cluster, machines) = Cluster::of_three().await;
+async fn with_corrupt_copies(count: usize) -> (Cluster, Vec<Machine>) {
+    let (cluster, machines) = Cluster::of_three_large().await;
     create_disk(&machines[0].admin(), new_disk("a")).await;
     write(&machines[0], 7).await;
+    cluster.env.sleep(A_WHILE).await;
+    for machine in &machines {
+        machine.node.stores()[0].flush().await.unwrap();
+    }
+    // A start verifies the open segment, and repairs it from the journal. This one finishes it.
+    let machines = black_out(&cluster, machines.into()).await;
+    cluster.env.sleep(A_WHILE).await;
     for machine in &machines[..count] {
         machine.corrupt_block_of(7).await;
     }
@@ -32,7 +39,7 @@ async fn with_corrupt_copies(count: usize) -> (Cluster, [Machine; 3]) {
 }
 
 /// Kills all nodes, and returns as soon as they listen again.
-async fn black_out(cluster: &Cluster, machines: [Machine; 3]) -> Vec<Machine> {
+async fn black_out(cluster: &Cluster, machines: Vec<Machine>) -> Vec<Machine> {
     let killed = (1..).zip(machines).map(|(n, it)| cluster.kill(n, it));
     let mut started = Vec::new();
     for (number, drive) in (1..).zip(Vec::from_iter(killed)) {
