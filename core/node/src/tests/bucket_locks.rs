@@ -144,11 +144,13 @@ async fn without_the_override_a_bucket_goes_only_when_its_locks_have_ended() {
         ..DiskSpec::default()
     };
     let creating = admin.create_incomplete_bucket(spec, PARTITIONS, snapshot.id);
-    let restored = creating.await.unwrap().disk;
+    let new = creating.await.unwrap();
+    let restored = new.disk.clone();
     let finish = (RestoreStep::Finish, Bytes::new());
     for (step, data) in steps(&admin, &snapshot).await.into_iter().chain([finish]) {
         admin.restore_bucket(&restored, step, data).await.unwrap();
     }
+    admin.complete_disk(&new).await.unwrap();
     check_refused(&admin, &take(&admin, "restored", "s").await).await;
 
     cluster.env.sleep(Duration::from_secs(60)).await;

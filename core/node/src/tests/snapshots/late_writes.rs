@@ -2,6 +2,7 @@
 
 use hedgerow_admin::{DiskChange, IncompleteDisk};
 use hedgerow_net::VersionRange;
+use hedgerow_protocol::{LEVEL_SAFE_DEFAULTS, protocol_version_of};
 
 use super::*;
 use crate::tests::cluster::{A_WHILE, Cluster};
@@ -44,21 +45,24 @@ async fn a_fill_that_attaches_a_completed_disk_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_holder_that_outlasts_the_import_refuses_its_fills() {
     for is_clustered in [false, true] {
-        let (_cluster, [n1, n2, n3]) = Cluster::of_three().await;
+        // From the next level on, no host can hold an unfinished disk.
+        let mut cluster = Cluster::empty();
+        cluster.versions.newest = protocol_version_of(LEVEL_SAFE_DEFAULTS - 1);
+        let (_cluster, [n1, n2, n3]) = cluster.with_three().await;
         let (stuck, admin) = (n3.admin(), n1.admin());
         let new = begin_import(&stuck, is_clustered).await;
-        // No host can open the disk yet, so its holders attach it themselves.
-        let mut holder = n2.node.proxy().unwrap().attach("img").await.unwrap();
-        assert_eq!(fills(&holder.read(0, BLOCK).await.unwrap()), [0]);
+        let (first, second) = (volumes(&n2), volumes(&n1));
+        let mut host = Host::open(&first, "img").await;
+        assert_eq!(host.read(0, 1).await, [0]);
         fill(&stuck, &new, 1).await.unwrap();
         let _other = match is_clustered {
             true => Some(std::mem::replace(
-                &mut holder,
-                n1.node.proxy().unwrap().attach("img").await.unwrap(),
+                &mut host,
+                Host::open(&second, "img").await,
             )),
             false => None,
         };
-        assert_eq!(fills(&holder.read(0, BLOCK).await.unwrap()), [1]);
+        assert_eq!(host.read(0, 1).await, [1]);
         // As `disk set` and the REST API do it.
         let change = DiskChange {
             description: Some(String::new()),
@@ -66,11 +70,10 @@ async fn a_holder_that_outlasts_the_import_refuses_its_fills() {
         };
         let seen = admin.show_disk("img").await.unwrap();
         admin.change_disk(&seen, change).await.unwrap();
-        let writing = holder.write(0, blocks(&[2]), OperationTag(1));
-        writing.await.unwrap();
+        host.write(0, &[2]).await;
 
         assert_eq!(code(fill(&stuck, &new, 1).await), ErrorCode::Changed);
-        assert_eq!(fills(&holder.read(0, BLOCK).await.unwrap()), [2]);
+        assert_eq!(host.read(0, 1).await, [2]);
     }
 }
 
