@@ -187,10 +187,6 @@ async fn a_form_is_held_to_its_signed_policy() {
         ),
         (form(&s3, &[key], "data"), "403 AccessDenied"),
         (
-            form(&s3, &[key], "data").header("x-amz-server-side-encryption", "AES256"),
-            "400 InvalidArgument",
-        ),
-        (
             form(&s3, &[("key", &"k".repeat(70_000))], ""),
             "400 MaxPostPreDataLengthExceededError",
         ),
@@ -211,6 +207,13 @@ async fn a_form_is_held_to_its_signed_policy() {
     s3.by("", "GET /box/in/a%3Bb.txt")
         .gets("403 AccessDenied")
         .await;
+}
+
+#[tokio::test]
+async fn a_header_beside_a_form_is_not_dropped() {
+    let s3 = Fixture::new();
+    let post = form(&s3, &[("key", "k")], "data").header("x-amz-server-side-encryption", "AES256");
+    post.gets("400 InvalidArgument").await;
 }
 
 #[tokio::test]
