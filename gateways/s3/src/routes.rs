@@ -139,6 +139,9 @@ impl Operation {
             route => route.map(|route| route.3),
         };
         if let Some(name) = unsupported::unknown_parameter(operation, request) {
+            if name.contains(['&', '=']) {
+                refuse!(InvalidArgument, "the name {name:?} has an encoded & or =");
+            }
             refuse!(
                 NotImplemented,
                 "the subresource or parameter {name:?} is not supported here"

@@ -55,6 +55,8 @@ async fn a_read_of_an_unknown_subresource_does_not_return_something_else() {
         s3.by("OWNER", line).gets(REFUSED).await;
         s3.by("OWNER", line).presigned(0).gets(REFUSED).await;
     }
+    let encoded = s3.by("OWNER", "GET /box/k?versionId%3Dnull");
+    encoded.gets("400 InvalidArgument").await;
 }
 
 #[tokio::test]
