@@ -108,6 +108,7 @@ test("an open dialog keeps its choices when a poll fails", async () => {
   await refused;
   await page.locator("main").getByText("This could not be loaded").first().waitFor();
   assert.equal(await disk.inputValue(), "ledger");
+  assert.ok((await disk.locator("option").allTextContents()).includes("ledger-2"));
   await page.unrouteAll();
   await page.keyboard.press("Escape");
   // The browser logs each refusal.
