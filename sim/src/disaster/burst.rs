@@ -24,8 +24,11 @@ use crate::world::NodeIndex;
 
 /// The disk's name.
 pub(super) const NAME: &str = "burst";
-/// Only the log's own limits drain the last container, so its writes keep the log from being trimmed.
-pub(super) const CONTAINERS: usize = 3;
+pub(super) const CONTAINERS: usize = 4;
+/// Nothing drains this container, so its writes keep the log from being trimmed.
+const UNDRAINED: usize = 2;
+/// In this one only blocks beside the cells are zeroed.
+const ZEROED_BESIDE: usize = 3;
 /// Enough for a whole burst.
 pub(super) const LOG_BYTES: u32 = 4 << 20;
 /// Each task has cells of its own, so the changes of a cell have one order.
@@ -38,6 +41,8 @@ enum Step {
     Change(u64, Bytes),
     /// Asks for its status, which drains its container.
     Drain,
+    /// Zeroes a block of its container that no cell has.
+    ZeroBeside,
 }
 
 /// A change that has begun.
@@ -63,9 +68,16 @@ pub(super) struct Burst {
 async fn run_task(env: Env, disk: VirtualDisk, steps: Vec<(usize, u64, Step)>, all: Changes) {
     let lock = || all.lock().expect("no panic under this lock");
     for (cell, offset, step) in steps {
-        let Step::Change(tag, data) = step else {
-            drop(disk.allocation(offset, 4096).await);
-            continue;
+        let (tag, data) = match step {
+            Step::Change(tag, data) => (tag, data),
+            Step::Drain => {
+                drop(disk.allocation(offset, 4096).await);
+                continue;
+            }
+            Step::ZeroBeside => {
+                drop(disk.zero(offset + (1 << 20), 4096, OperationTag(1)).await);
+                continue;
+            }
         };
         let at = lock().len();
         lock().push(Change {
@@ -96,15 +108,15 @@ impl History {
     ) -> Vec<(usize, u64, Step)> {
         let draw = |_| {
             let cell = task + TASKS * random.index(CONTAINERS * RUN / TASKS);
-            let tag = match random.below(40) {
-                _ if cell / RUN == CONTAINERS - 1 => Some(self.tag(at, random)),
-                0 => Some(NOTHING),
-                1..6 => None,
-                _ => Some(self.tag(at, random)),
+            let offset = self.volumes[at].start(cell);
+            let tag = match (cell / RUN, random.below(40)) {
+                (ZEROED_BESIDE, 0..10) => return (cell, offset, Step::ZeroBeside),
+                (UNDRAINED | ZEROED_BESIDE, _) | (_, 6..) => self.tag(at, random),
+                (_, 0) => NOTHING,
+                _ => return (cell, offset, Step::Drain),
             };
-            let volume = &self.volumes[at];
-            let change = |tag| Step::Change(tag, volume.contents(tag).into());
-            (cell, volume.start(cell), tag.map_or(Step::Drain, change))
+            let data = self.volumes[at].contents(tag).into();
+            (cell, offset, Step::Change(tag, data))
         };
         (0..STEPS_OF_A_TASK).map(draw).collect()
     }
