@@ -657,9 +657,8 @@ fn a_recovery_gives_a_reference_the_copy_that_its_recall_has_made() {
         reverts: Vec::new(),
     };
     let mut found = Found::default();
-    found
-        .copies
-        .insert(copy.name, vec![(StoreId(1), Default::default())]);
+    let holders = found.copies.entry(copy.name).or_default();
+    holders.push((StoreId(1), Default::default()));
     let taken = replay(&mut shard.state, 1000, (&disk, &found), &[copy]);
     assert_eq!(taken.map(|it| it.taken), Ok(1));
     shard.drive();
