@@ -147,10 +147,13 @@ fn a_unit_that_was_dropped_whole_counts_as_dead() {
         let (store, _) = open(&env).await;
         store.enable_trims().await.unwrap();
         let mut twice = header(1);
-        twice.units.push(twice.units[0]);
-        let put = store.put_blob(name(1), encode(&twice), payload(1).repeat(2).into());
+        let (data, mut unit) = (payload(1).slice(..3 * GRAIN), twice.units[0]);
+        (unit.logical_bytes, unit.stored_bytes) = (3 * GRAIN_BYTES, 3 * GRAIN_BYTES);
+        unit.digest = unit.digest_of(&data);
+        twice.units = vec![unit; 2];
+        let put = store.put_blob(name(1), encode(&twice), data.repeat(2).into());
         put.unwrap().durable().await.unwrap();
-        keep(&store, 1, ALL).await;
+        keep(&store, 1, 0b111).await;
         store.flush().await.unwrap();
 
         let found = store.header_and_dead_grains(name(1)).await;
