@@ -49,6 +49,27 @@ async fn a_corrupt_unit_counts_only_for_the_disks_that_refer_to_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_corrupt_unit_does_not_count_for_its_writer_once_that_has_overwritten_it() {
+    let (cluster, machines) = Cluster::of_three_large().await;
+    let (at, admin) = (&machines[0], machines[0].admin());
+    fill(at, ("owner", 3), 1..=32).await;
+    fill(at, ("reader", 3), 1..=16).await;
+    let volumes = volumes(at);
+    let host = Host::open(&volumes, "owner").await;
+    host.write(0, &Vec::from_iter(101..=116)).await;
+    cluster.env.sleep(A_WHILE).await;
+    for machine in &machines {
+        machine.corrupt_block_of(3).await;
+    }
+    admin.start_scrub(None).await.unwrap();
+    cluster.env.sleep(A_WHILE).await;
+    for (name, health) in [("owner", Health::Ok), ("reader", Health::Critical)] {
+        let shown = admin.show_disk(name).await.unwrap();
+        assert_eq!(shown.health, Some(health), "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn data_on_a_down_node_counts_only_for_the_disks_that_refer_to_it() {
     let (cluster, [n1, _n2, n3]) = Cluster::of_three().await;
     for pair in 0..6 {

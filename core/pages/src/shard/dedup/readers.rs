@@ -25,21 +25,24 @@ pub(in crate::shard) fn readers(
     for corrupt in blobs {
         let (name, mut disks) = (corrupt.name, BTreeSet::new());
         let is_hit = |grains: &GrainSet| grains.units().any(|(unit, _)| corrupt.covers(unit));
-        // The counts of grains do not tell its own entries from pins.
-        if let Some(blob) = tables::blob(view, name)?
-            && blob.live_blocks > 0
-            && blob.grains.is_none_or(|counts| is_hit(&counts.live()))
-        {
-            disks.insert(name.container.disk.home());
-        }
+        let mut blob = tables::blob(view, name)?.filter(|blob| blob.live_blocks > 0);
+        let mut counts = blob.as_mut().and_then(|blob| blob.grains.take());
         tables::walk(view, &key_of_name(keys::PIN, name), None, |(key, value)| {
             // A pin without grains keeps the whole blob.
-            if value.is_empty() || is_hit(&decode_set(value)?) {
+            let pinned = (!value.is_empty()).then(|| decode_set(value)).transpose()?;
+            if pinned.as_ref().is_none_or(is_hit) {
                 disks.insert(pin_of_key(key)?.by.container.disk.home());
+            }
+            // Without the pins, the counts are those of the blob's own disk.
+            if let Some(pinned) = &pinned {
+                counts = (counts.take()).and_then(|mut it| it.unpin(pinned).map(|()| it));
             }
             pins += 1;
             Ok(pins <= PINS_MAX)
         })?;
+        if blob.is_some() && counts.is_none_or(|counts| is_hit(&counts.live())) {
+            disks.insert(name.container.disk.home());
+        }
         let is_known = own.has(name.container) && pins <= PINS_MAX;
         found.push(is_known.then(|| Vec::from_iter(disks)));
     }
