@@ -22,6 +22,8 @@ mod strikes;
 mod survey;
 mod volume;
 
+use std::collections::BTreeMap;
+
 use hedgerow_admin::Scrub;
 use hedgerow_env::Random;
 use hedgerow_protocol::LOG_INDEX;
@@ -186,11 +188,12 @@ impl Run {
         self.come_to_rest().await?;
         self.warm_caches().await;
         let (world, nodes) = (&self.site.world, self.site.cluster.indexes());
-        let cached = || -> u64 {
-            let each = nodes
-                .iter()
-                .map(|it| world.cached_bytes(*it, DiskArea::Extents));
-            each.sum()
+        let cached = || -> BTreeMap<_, u64> {
+            let of_node = |&node| {
+                let files = world.cached_files(node, DiskArea::Extents).into_iter();
+                files.map(move |(path, bytes)| ((node, path), bytes))
+            };
+            nodes.iter().flat_map(of_node).collect()
         };
         for node in &nodes {
             world.drop_caches(*node, PPM / 2);
@@ -202,6 +205,10 @@ impl Run {
             return Err(Failure::correctness(SCRUB, text));
         }
         let (after, checked) = (cached(), counts.bytes_checked);
+        // A segment that was freed meanwhile has taken its pages along.
+        let kept = before.iter().filter(|(file, _)| after.contains_key(*file));
+        let before: u64 = kept.map(|(_, bytes)| bytes).sum();
+        let after: u64 = after.values().sum();
         // Indexes are read through the cache.
         if after.abs_diff(before) > checked / 8 {
             let text = format!(

@@ -337,6 +337,15 @@ impl World {
         bytes
     }
 
+    /// The same of each file, by its path.
+    pub(crate) fn cached_files(&self, node: NodeIndex, area: DiskArea) -> Vec<(String, u64)> {
+        let mut found = Vec::new();
+        self.each_file(node, area, |path, file| {
+            found.push((path.to_owned(), file.cached_bytes()));
+        });
+        found
+    }
+
     /// Memory pressure: drops about this share of the clean pages from a node's page cache.
     pub fn drop_caches(&self, node: NodeIndex, share_ppm: u32) {
         let rng = self
