@@ -83,6 +83,18 @@ pub(crate) fn expected(command: &mut Command) -> anyhow::Result<String> {
     Ok(finished.text)
 }
 
+/// As [`expected`], without what a successful command says on standard error.
+pub(crate) fn standard_output(command: &mut Command) -> anyhow::Result<String> {
+    let output = (command.stdin(Stdio::null()).output())
+        .with_context(|| format!("{}: cannot be started", typed(command)))?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    if !output.status.success() {
+        let said = text + &String::from_utf8_lossy(&output.stderr);
+        bail!("{}: {}\n{}", typed(command), output.status, said.trim_end());
+    }
+    Ok(text)
+}
+
 /// Runs a command, passes its output on line by line, and returns it too.
 pub(crate) fn teed(command: &mut Command) -> anyhow::Result<Finished> {
     let mut child = command

@@ -51,7 +51,7 @@ pub(crate) use self::wait::{
 };
 use crate::ci::PROFILE;
 use crate::repository;
-use crate::run::{collected, expected};
+use crate::run::{collected, expected, standard_output};
 
 /// Names the directory of the programs under test, if it is not the one that cargo builds into.
 pub(crate) const PROGRAMS_VARIABLE: &str = "HEDGEROW_TEST_PROGRAMS";
@@ -276,7 +276,7 @@ pub(crate) fn ask_node(address: &str, arguments: &[&str]) -> anyhow::Result<Valu
 
 /// Runs a `hedgerow` command with `--json`. It must print nothing else but warnings.
 fn json(command: &mut Command) -> anyhow::Result<Value> {
-    let text = expected(command.args(["--json", "--log", "error"]))?;
+    let text = standard_output(command.args(["--json", "--log", "error"]))?;
     let value: Value = serde_json::from_str(&text).with_context(|| text.clone())?;
     ensure!(
         value["schema_version"] == 1,
