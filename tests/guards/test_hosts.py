@@ -179,8 +179,9 @@ def doctors_findings(text: str) -> list[dict[str, Any]]:
 
 
 def test_doctor_warns_of_a_hosts_certificate_until_it_is_renewed() -> None:
-    folder = AWAY.certify("brief", "--expires 3d")
-    [finding] = doctors_findings("host brief expires")
+    folder = AWAY.certify("brief", "--expires 30s")
+    time.sleep(21)  # The warning begins with the last third of its life.
+    [finding] = doctors_findings("host brief expire")
     assert finding["severity"] == "warning"
     AWAY.cli(f"cluster host-certificate create brief --renew --output {folder}")
     assert not doctors_findings("host brief")
