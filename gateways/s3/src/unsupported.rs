@@ -27,8 +27,11 @@ const HEADERS: &[Row] = &[
     // As on Amazon, `request-payer` has no effect on a bucket whose owner pays.
     ("expected-bucket-owner request-payer", |_| true),
     (
-        "checksum-crc32 checksum-crc32c checksum-crc64nvme checksum-sha1 checksum-sha256 \
-         checksum-algorithm checksum-mode checksum-type sdk-checksum-algorithm",
+        "checksum-crc32 checksum-crc32c checksum-crc64nvme checksum-sha1 checksum-sha256",
+        |it| !matches!(it, CopyObject | UploadPartCopy),
+    ),
+    (
+        "checksum-algorithm checksum-mode checksum-type sdk-checksum-algorithm",
         |_| true,
     ),
     // Some clients repeat an upload's headers with its parts, and with reads.
@@ -166,6 +169,7 @@ pub(crate) fn check(operation: Operation, request: &Request) -> Result {
                 _ => operation.is_read(),
             },
             "if-unmodified-since" | "content-range" => operation.is_read(),
+            "content-digest" | "repr-digest" => operation.is_read(),
             name => (name.strip_prefix("x-amz-"))
                 .is_none_or(|name| takes(HEADERS, operation, name, value)),
         };

@@ -124,6 +124,8 @@ impl Gateway {
         }
         let caller = auth::authenticate(self, request, target).await?;
         request.check_supported()?;
+        let deletes_many = is_bulk || request.is_manifest("delete");
+        request.check_change(target.object.is_some() && !deletes_many)?;
         let session = Session::new(Arc::clone(self), Arc::clone(request), caller);
         let tenant = session.tenant(target.account).await?;
         let mut response = match (target.container, target.object) {

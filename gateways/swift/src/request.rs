@@ -30,6 +30,10 @@ const UNSUPPORTED_HEADERS: &[&str] = &[
     "x-symlink-target-etag",
     "x-versions-location",
 ];
+/// Headers that no change heeds.
+const UNSUPPORTED_IN_CHANGES: &[&str] = &["content-digest", "content-range", "repr-digest"];
+/// Not `If-Modified-Since`, which a change ignores (RFC 9110 13.1.3).
+const CONDITIONS: &[&str] = &["if-match", "if-none-match", "if-unmodified-since"];
 const UNSUPPORTED_PARAMETERS: &[&str] = &["extract-archive"];
 
 /// A request's head, as text.
@@ -117,6 +121,16 @@ impl Request {
             return Err(Error::unsupported("an upload from a form"));
         }
         Ok(())
+    }
+
+    /// Refuses what a change would ignore. Only that of a single object checks conditions.
+    pub(crate) fn check_change(&self, is_of_one_object: bool) -> Result<()> {
+        let conditions = CONDITIONS.iter().filter(|_| !is_of_one_object);
+        let mut names = UNSUPPORTED_IN_CHANGES.iter().chain(conditions);
+        match names.find(|name| !self.method.is_safe() && self.header(name).is_some()) {
+            Some(name) => Err(Error::unsupported(&format!("{name} with this request"))),
+            None => Ok(()),
+        }
     }
 
     /// The announced size of the body; `None` for a chunked one.

@@ -68,7 +68,16 @@ impl Payload {
         let hash = request.header("x-amz-content-sha256");
         let Some(encoding) = hash.and_then(|hash| hash.strip_prefix("STREAMING-")) else {
             let mut payload = Self::of(request, Source::Plain(body))?;
-            payload.announced = request.parsed_header("content-length")?;
+            let sent: Option<u64> = request.parsed_header("content-length")?;
+            let decoded: Option<u64> = request.parsed_header("x-amz-decoded-content-length")?;
+            if sent.is_some() && decoded.is_some() && sent != decoded {
+                refuse!(
+                    IncompleteBody,
+                    "x-amz-decoded-content-length differs from Content-Length, and \
+                     x-amz-content-sha256 does not begin with STREAMING-"
+                );
+            }
+            payload.announced = sent.or(decoded);
             let hash = hash.filter(|hash| *hash != "UNSIGNED-PAYLOAD");
             payload.sha256 = hash.map(|hash| (Sha256::new(), hash.to_ascii_lowercase()));
             return Ok(payload);

@@ -40,6 +40,13 @@ impl Source {
         let key = encryption::customer_key(target.request, encryption::SOURCE_CUSTOMER)?;
         let content = Content::open(&access, subject, range, key.as_ref()).await?;
         let head = &content.head;
+        for condition in ["if-modified-since", "if-unmodified-since"] {
+            let name = format!("x-amz-copy-source-{condition}");
+            let date = target.request.header(&name);
+            if date.is_some_and(|date| text::parse_http_date(date).is_none()) {
+                refuse!(InvalidArgument, "{name} is not an HTTP date");
+            }
+        }
         if conditions::of_read(target.request, "x-amz-copy-source-", head) != Outcome::Proceed {
             return Err(ObjectError::PreconditionFailed.into());
         }

@@ -119,3 +119,29 @@ async fn buckets_are_listed_by_the_region_that_they_report() {
         assert_eq!(reply.element("BucketRegion"), region, "{line}");
     }
 }
+
+#[tokio::test]
+async fn a_claim_that_a_write_cannot_check_is_refused() {
+    let s3 = with_object().await;
+    let (since, invalid) = (
+        "x-amz-copy-source-if-unmodified-since",
+        "400 InvalidArgument",
+    );
+    for (name, value, outcome) in [
+        (since, "2015-01-01T00:00:00Z", invalid),
+        ("x-amz-copy-source-if-modified-since", "garbage", invalid),
+        ("x-amz-checksum-crc32", "AAAAAA==", REFUSED),
+    ] {
+        let copy = (s3.by("OWNER", "PUT /box/new")).header("x-amz-copy-source", "/box/k");
+        copy.header(name, value).gets(outcome).await;
+    }
+    for (name, value, outcome) in [
+        ("content-digest", "sha-256=:AAAA:", REFUSED),
+        ("repr-digest", "sha-256=:AAAA:", REFUSED),
+        ("x-amz-decoded-content-length", "99", "400 IncompleteBody"),
+    ] {
+        let put = s3.by("OWNER", "PUT /box/new").body("data");
+        put.header(name, value).gets(outcome).await;
+    }
+    assert_eq!(s3.keys(), ["k"]);
+}

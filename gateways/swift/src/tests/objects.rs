@@ -148,3 +148,21 @@ async fn a_bulk_delete_reports_each_name() {
     owner.check(line, &[], &"full/a\n".repeat(1001), 413).await;
     assert_eq!(owner.get("/full").await, "a\n");
 }
+
+#[tokio::test]
+async fn a_change_refuses_a_header_that_it_would_ignore() {
+    let (_site, owner) = Site::new().await;
+    owner.put("/box/a", "0123456789").await;
+    for (line, name, value) in [
+        ("PUT /box/a", "content-range", "bytes 2-3/10"),
+        ("PUT /box/a", "content-digest", "sha-256=:AAAA:"),
+        ("DELETE /box/a?multipart-manifest=delete", "if-match", "x"),
+        ("POST /?bulk-delete", "if-match", "x"),
+        ("PUT /box", "if-none-match", "*"),
+        ("DELETE /box", "if-match", "x"),
+    ] {
+        let reply = owner.check(line, &[(name, value)], "box/a", 400).await;
+        assert!(reply.text().contains(name), "{line}");
+    }
+    assert_eq!(owner.get("/box/a").await, "0123456789");
+}
