@@ -56,7 +56,10 @@ impl Checksum {
     pub(super) fn of_response(headers: &str) -> Option<Self> {
         // Google Cloud Storage decompresses such an object, and sends the hashes of what it stores.
         let stored_compressed = "x-goog-stored-content-encoding: gzip";
-        let is_transcoded = headers.to_ascii_lowercase().contains(stored_compressed);
+        let lowercase = headers.to_ascii_lowercase();
+        let is_transcoded = lowercase.contains(stored_compressed);
+        // S3 then sends a hash of the parts' hashes. Its ending `-N` does not parse either.
+        let is_composite = lowercase.contains("x-amz-checksum-type: composite");
         let mut found = Vec::new();
         for (name, value) in headers.lines().filter_map(|line| line.split_once(':')) {
             match &*name.to_ascii_lowercase() {
@@ -67,12 +70,22 @@ impl Checksum {
                 }
                 "content-md5" => found.extend(Self::parse("md5", value)),
                 other => {
-                    let kind = other.strip_prefix("x-checksum-");
+                    let of_s3 = other.strip_prefix("x-amz-checksum-");
+                    let of_s3 = of_s3.filter(|_| !is_composite);
+                    let kind = other.strip_prefix("x-checksum-").or(of_s3);
                     found.extend(kind.and_then(|kind| Self::parse(kind, value)));
                 }
             }
         }
         found.into_iter().max()
+    }
+
+    /// The strongest `X-Checksum-*` in the `headers` of some responses. A redirect gives it for
+    /// the file that it leads to, whereas its other digests may be of its own body.
+    pub(super) fn of_redirects(headers: &str) -> Option<Self> {
+        let lines = headers.lines();
+        let lines = lines.filter(|it| it.to_ascii_lowercase().starts_with("x-checksum-"));
+        lines.filter_map(Self::of_response).max()
     }
 }
 
@@ -85,12 +98,36 @@ pub(super) fn base_name(name: &str) -> &str {
     name.rsplit('/').next().unwrap_or_default()
 }
 
-/// The file's name and its checksum in a line such as `SHA256(a.vmdk)= 0f3c…` (DMTF DSP0243).
+/// The algorithm, path and digest in `SHA256(a.vmdk)= 0f3c…` (DMTF DSP0243), or in `0f3c…  a.vmdk`
+/// as `sha256sum` and its kin write it.
+fn manifest_fields(line: &str) -> Option<(&str, &str, &str)> {
+    let (digest, path) = line.trim().split_once([' ', '\t']).unwrap_or_default();
+    if !digest.is_empty() && digest.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        let algorithm = match digest.len() {
+            32 => "md5",
+            40 => "sha1",
+            96 => "sha384",
+            128 => "sha512",
+            _ => "sha256",
+        };
+        return Some((algorithm, path.trim_start().trim_start_matches('*'), digest));
+    }
+    let (algorithm, rest) = line.split_once('(')?;
+    let (path, rest) = rest.rsplit_once(')')?;
+    Some((algorithm, path, rest.trim_start().trim_start_matches('=')))
+}
+
+/// Whether a manifest in `directory` means its file `name` by `listed`. A dead path is
+/// from where the manifest was made.
+fn is_listed_as(directory: &Path, name: &str, listed: &str) -> bool {
+    let real = |path: &str| directory.join(path).canonicalize().ok();
+    base_name(listed) == base_name(name) && (real(listed).is_none() || real(listed) == real(name))
+}
+
+/// The file's name and its checksum in a line of a manifest.
 pub(super) fn manifest_line(line: &str) -> anyhow::Result<(&str, Checksum)> {
     let parse = || {
-        let (algorithm, rest) = line.split_once('(')?;
-        let (name, rest) = rest.rsplit_once(')')?;
-        let digest = rest.trim_start().strip_prefix('=')?;
+        let (algorithm, name, digest) = manifest_fields(line)?;
         Some((base_name(name), Checksum::parse(algorithm, digest)?))
     };
     parse().with_context(|| {
@@ -150,7 +187,10 @@ impl Decoder {
             }
             // It may be another user's, and about other files.
             let text = crate::snitch::text::decode(&std::fs::read(&path).unwrap_or_default());
-            for line in text.lines().filter(|it| it.contains(&format!("({name})"))) {
+            for line in text.lines() {
+                if !manifest_fields(line).is_some_and(|it| is_listed_as(directory, name, it.1)) {
+                    continue;
+                }
                 let (_, expected) = manifest_line(line)?;
                 ensure!(
                     self.has_checksum(file, 0..file.metadata()?.len(), &expected)?,

@@ -21,7 +21,7 @@ const HEADERS_BYTES_MAX: usize = 1 << 20;
 impl Decoder {
     pub(super) fn download(&self, url: &str) -> anyhow::Result<File> {
         let (image, headers) = (self.temporary()?, self.temporary()?);
-        let mut checksum = None;
+        let mut checksums: Vec<Checksum> = Vec::new();
         self.show("connecting to the server".into());
         self.run(&mut curl(url, &headers), |body| {
             let (mut body, mut text) = (BufReader::new(body), Vec::new());
@@ -32,12 +32,15 @@ impl Decoder {
             fill(&mut &headers, &mut text, HEADERS_BYTES_MAX)?;
             let text = String::from_utf8_lossy(&text);
             let size_bytes = announced_bytes(&text)?;
-            checksum = Checksum::of_response(last_response(&text));
+            let last = last_response(&text);
+            checksums.extend(Checksum::of_response(last));
+            checksums.extend(Checksum::of_redirects(&text[..text.len() - last.len()]));
             self.limits.check_size(size_bytes.unwrap_or(0))?;
             let line = |done_bytes| progress_line("downloading", done_bytes, size_bytes);
             self.append(body, &image, line).map(drop)
         })?;
-        if let Some(expected) = checksum {
+        checksums.dedup();
+        for expected in checksums {
             ensure!(
                 self.has_checksum(&image, 0..image.metadata()?.len(), &expected)?,
                 "the download does not have the checksum that the server has sent: try again"

@@ -240,6 +240,7 @@ fn each_header_with_a_checksum_tells_a_changed_download() {
         format!("Content-MD5: {md5}"),
         format!("x-goog-hash: crc32c=AAAAAA==, md5={md5}"),
         format!("X-Checksum-Sha256: {SHA256}"),
+        "x-amz-checksum-sha256: Om6weQ85rIfJTzhWst0sXREOaBFgImGpqSPTuyOtyLc=".into(),
         "Digest: SHA=oXyaqmHoChv3HQ2FCvTluqmAC70=".into(),
         "Repr-Digest: sha-256=:Om6weQ85rIfJTzhWst0sXREOaBFgImGpqSPTuyOtyLc=:".into(),
     ] {
@@ -249,4 +250,35 @@ fn each_header_with_a_checksum_tells_a_changed_download() {
     }
     let transcoded = format!("x-goog-hash: md5={md5}\r\nx-goog-stored-content-encoding: gzip\r\n");
     assert_eq!(checksum::Checksum::of_response(&transcoded), None);
+}
+
+#[test]
+fn a_manifest_beside_an_image_is_read_in_each_spelling() {
+    let folder = Folder::new(31);
+    for manifest in [
+        format!("SHA256(./image)= {SHA256}\n"),
+        format!("SHA256(/no/such/folder/image)= {SHA256}\n"),
+        format!("{SHA256}  image\n"),
+        format!("\u{feff}{SHA1} *./image\r\n"),
+    ] {
+        folder.write("vm/a.mf", manifest.as_bytes());
+        assert_eq!(folder.file(b"data").unwrap(), b"data");
+        refused(folder.file(b"dato"), "does not have the checksum");
+    }
+    folder.write("image", b"data");
+    folder.write("vm/a.mf", format!("{SHA256}  ../image\n").as_bytes());
+    assert_eq!(folder.file(b"dato").unwrap(), b"dato");
+}
+
+#[test]
+fn only_a_checksum_of_the_whole_image_counts() {
+    use checksum::Checksum;
+    let s3 = "x-amz-checksum-sha256: Om6weQ85rIfJTzhWst0sXREOaBFgImGpqSPTuyOtyLc=";
+    for ending in ["-2", "\r\nx-amz-checksum-type: COMPOSITE"] {
+        assert_eq!(Checksum::of_response(&format!("{s3}{ending}\r\n")), None);
+    }
+    let redirect = "HTTP/1.1 302 Found\r\nContent-MD5: jXd/OF09/siBXSD3SWAm3A==\r\n";
+    assert_eq!(Checksum::of_redirects(redirect), None);
+    let found = Checksum::of_redirects(&format!("{redirect}X-Checksum-Sha256: {SHA256}\r\n"));
+    assert_eq!(found.unwrap(), Checksum::of_response(s3).unwrap());
 }
