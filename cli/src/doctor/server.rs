@@ -97,6 +97,9 @@ fn all(file: &NodeFile, members: &[String], now: WallTime, checker: Checker) -> 
         listeners(file),
     ]
     .concat();
+    if let Ok(space) = rustix::fs::statvfs(&file.data_directory) {
+        findings.extend(inodes(&file.data_directory, space.f_favail, space.f_files));
+    }
     if checker == Checker::Command {
         findings.extend(ownership::check(file));
     }
@@ -243,6 +246,16 @@ fn keys(file: &NodeFile) -> Vec<Finding> {
     findings
 }
 
+/// A file system that makes inodes as it needs them, such as Btrfs, reports a `total` of 0.
+fn inodes(directory: &Path, free: u64, total: u64) -> Option<Finding> {
+    (total > 0 && free == 0).then(|| {
+        let shown = directory.display();
+        let message = format!("the data directory {shown} is full: it has no free inodes");
+        let cure = "delete other files on its file system: `du --inodes -x` finds them";
+        broken("file_systems", message, cure)
+    })
+}
+
 fn pools(file: &NodeFile) -> Vec<Finding> {
     const CHECK: &str = "file_systems";
     let (mut findings, mut devices) = (Vec::new(), BTreeMap::new());
@@ -342,6 +355,14 @@ fn listeners(file: &NodeFile) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_data_directory_without_free_inodes_is_full_unless_it_counts_none() {
+        let directory = Path::new("/data");
+        assert!(inodes(directory, 0, 100).unwrap().is_broken);
+        assert!(inodes(directory, 1, 100).is_none());
+        assert!(inodes(directory, 0, 0).is_none());
+    }
 
     #[test]
     fn a_syntax_error_has_its_cause_but_no_value() {
