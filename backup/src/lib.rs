@@ -25,6 +25,7 @@ mod manifest;
 mod metadata;
 mod object;
 mod owner;
+mod presence;
 mod progress;
 mod repository;
 mod restore;

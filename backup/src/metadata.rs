@@ -19,6 +19,7 @@ use crate::expire::Scope;
 use crate::lock::Mode;
 use crate::manifest::{MANUAL, Protection, compact_time};
 use crate::object::{Hash, STORED_BYTES_MAX, is_hex, unhex};
+use crate::presence::SAMPLE_FILES;
 use crate::repository::SMALL_FILE_BYTES_MAX;
 use crate::{BackupError, ExpiryRule, Progress, Removal, Repository, Result};
 
@@ -358,13 +359,24 @@ impl Repository {
         self.verify_parts(&manifest.contents, progress).await
     }
 
-    /// Fails if the backup `id` is gone or is known to be damaged. It reads no part.
-    pub(crate) async fn check_metadata(&self, id: &str) -> Result<()> {
-        self.metadata_manifest(id).await?;
-        match self.store.exists(&damage_mark(id)).await? {
-            true => Err(damaged(id, "a check has found a part changed or missing")),
-            false => Ok(()),
+    /// Fails if the backup `id` is gone or is known to be damaged, or lacks one of the few parts
+    /// whose `turn` it is.
+    pub(crate) async fn check_metadata(&self, id: &str, turn: usize) -> Result<()> {
+        let contents = self.metadata_manifest(id).await?.contents;
+        if self.store.exists(&damage_mark(id)).await? {
+            return Err(damaged(id, "a check has found a part changed or missing"));
         }
+        let samples = contents.parts.div_ceil(SAMPLE_FILES as u64).max(1);
+        let mut sought = contents.without_parts();
+        sought.parts = turn as u64 % samples * SAMPLE_FILES as u64;
+        let end = (contents.parts).min(sought.parts.saturating_add(SAMPLE_FILES as u64));
+        while sought.parts < end {
+            if !self.store.exists(&sought.next_key()).await? {
+                return self.verify_parts(&contents, &Progress::default()).await;
+            }
+            sought.parts += 1;
+        }
+        Ok(())
     }
 
     /// Reads every part, and records the verdict if the repository can be written.

@@ -84,7 +84,7 @@ pub(crate) struct Checker<'a> {
 }
 
 impl Repository {
-    /// Reads one backup, or all that are finished, and checks every chunk.
+    /// Reads one backup, or all that are finished and those of metadata, and checks every file.
     ///
     /// # Errors
     /// The store fails, or there is no such backup. Damage is in the result.
@@ -118,9 +118,23 @@ impl Repository {
                     }
                     backups.push(verdict);
                 }
+                let mut read_bytes = checker.read_bytes;
+                if id.is_none() {
+                    for metadata in self.list_metadata(true, progress).await? {
+                        let is_good = metadata.problem.is_none();
+                        read_bytes += metadata.stored_bytes.filter(|_| is_good).unwrap_or(0);
+                        backups.push(VerifiedBackup {
+                            id: metadata.id,
+                            damaged_files: u64::from(!is_good),
+                            problems: Vec::from_iter(metadata.problem),
+                            lost_bytes: 0,
+                            gap: None,
+                        });
+                    }
+                }
                 Ok(Verification {
                     backups,
-                    read_bytes: checker.read_bytes,
+                    read_bytes,
                     warnings: checker.warning.into_iter().collect(),
                 })
             };
@@ -128,7 +142,8 @@ impl Repository {
         })
     }
 
-    /// Reads what the backup `id` does not share with the backup `checked`, which was read earlier.
+    /// Reads what the backup `id` does not share with the backup `checked`, which was read earlier,
+    /// and checks that the rest still exists.
     ///
     /// # Errors
     /// [`BackupError::Damaged`] if a file is damaged. Or the store fails.
@@ -148,7 +163,14 @@ impl Repository {
             progress.begin(item.report().data_bytes.unwrap_or(0));
             let mut checker = Checker::new(self, progress).await?;
             let checking = checker.check(&item, earlier.as_ref().and_then(Item::good));
-            match checking.await?.problems.first() {
+            let mut problem = checking.await?.problems.into_iter().next();
+            if let (None, Some(_), Some(manifest)) = (&problem, &earlier, &item.manifest) {
+                match self.require_all(manifest, progress).await {
+                    Err(BackupError::Damaged(found)) => problem = Some(found),
+                    other => other?,
+                }
+            }
+            match problem {
                 Some(problem) => Err(BackupError::Damaged(format!("{id} is damaged: {problem}"))),
                 None => Ok(()),
             }

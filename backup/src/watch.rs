@@ -1,7 +1,7 @@
 //! Checks that the last backup of each schedule is still at its target, and that no damage is known.
 //!
-//! Invariant: it takes no lock and reads no chunk, so it learns of damaged chunks from the marks that a
-//! verify, a restore or an expiry has left, on any machine.
+//! Invariant: it takes no lock and reads no chunk. It looks for a few of them in each round, and
+//! learns of other damage from the marks that a verify, a restore or an expiry has left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -68,6 +68,8 @@ struct TargetWatch {
     marks: Marks,
     /// By job: its last backup, and the damage that the marks mean for that backup.
     searched: BTreeMap<Vec<u8>, (String, Option<String>)>,
+    /// The rounds so far, which choose the files that are looked for.
+    turn: usize,
 }
 
 impl TargetWatch {
@@ -82,6 +84,7 @@ impl TargetWatch {
         let record = client.open_backup_target(name).await?;
         let is_expected = BackupTarget::expects_repository(&record);
         let repository = Repository::of_record(env.clone(), record)?;
+        self.turn = self.turn.wrapping_add(1);
         let mut reached = self.read_marks(&repository).await;
         if reached.is_ok() && !is_expected {
             client.report_repository(name).await?;
@@ -133,7 +136,7 @@ impl TargetWatch {
             format!("the last backup, {id}, is gone"),
         ));
         if job.subject == BackupSubject::Metadata {
-            return match repository.check_metadata(id).await {
+            return match repository.check_metadata(id, self.turn).await {
                 Err(BackupError::Request(_)) => Ok(gone),
                 Err(BackupError::Damaged(text)) => Ok(Some((BackupFaultKind::Damaged, text))),
                 checked => checked.map(|()| None),
@@ -151,6 +154,17 @@ impl TargetWatch {
                     let found = (id.to_owned(), item.problem.clone());
                     self.searched.insert(job.key.clone(), found);
                 }
+            }
+        }
+        if let Some(manifest) = item.good() {
+            let sampled = repository.require_sample(manifest, self.turn).await;
+            match sampled {
+                Err(BackupError::Damaged(problem)) => {
+                    let found = (id.to_owned(), Some(problem.clone()));
+                    self.searched.insert(job.key.clone(), found);
+                    item.problem = Some(problem);
+                }
+                other => other?,
             }
         }
         let kind = match item.problem {

@@ -404,3 +404,43 @@ async fn a_node_notices_what_others_do_to_the_last_backup() {
     rig.delete(&id).await;
     assert_eq!(fault().await, Some(BackupFaultKind::Gone));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_scheduled_backup_is_not_good_without_the_chunks_that_it_takes_over() {
+    let rig = Rig::new(M);
+    let mut job = job(disk_id(&rig));
+    // So that no expiry reads anything.
+    job.schedule.keep_last = Some(9);
+    rig.write(0, M, 1);
+    job.record.last_good = Some((made_by(&rig, &job).await, WallTime(0)));
+    std::fs::remove_file(rig.chunk(1)).unwrap();
+    let (good, error) = run_job(&rig, job.clone(), vec![job.clone()]).await;
+    assert!(good.is_none() && error.unwrap().contains("is missing"));
+    let retried = made_by(&rig, &job).await;
+    rig.restore(&retried).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_notices_a_missing_chunk_of_the_last_backup() {
+    let rig = Rig::new(M);
+    let job = job(disk_id(&rig));
+    rig.write(0, M, 1);
+    let (scheduler, client) = watching(&rig, made_by(&rig, &job).await);
+    std::fs::remove_file(rig.chunk(1)).unwrap();
+    let env = &rig.repository.env;
+    check_schedules(env, &client, "vault").await.unwrap();
+    assert_eq!(scheduler.fault(), Some(BackupFaultKind::Damaged));
+    let next = made_by(&rig, &job).await;
+    rig.restore(&next).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_verify_of_the_whole_target_covers_its_backups_of_metadata() {
+    let rig = Rig::new(M);
+    rig.write(0, M, 1);
+    rig.back_up().await;
+    let (folder, id) = (rig.root.join("metadata"), "0123456789abcdef_1_0000");
+    std::fs::create_dir_all(&folder).unwrap();
+    std::fs::write(folder.join(id), "rot").unwrap();
+    assert_eq!(rig.damaged().await, [id]);
+}
