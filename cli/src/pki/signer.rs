@@ -183,6 +183,11 @@ impl Signer for NodeSigner {
         self.tls.set_revoked(known.clone());
     }
 
+    fn knows_revoked(&self, serial: u128) -> bool {
+        let known = self.revoked.lock().expect("no panic under this lock");
+        known.contains(&serial)
+    }
+
     fn suspend(&self, suspended: &SuspendedCertificates) {
         self.tls.suspend(suspended);
     }

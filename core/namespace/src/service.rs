@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, KeyError, Secret, TenantId};
+use hedgerow_env::{BoxFuture, KeyError, Secret, TenantId, WallTime};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, AccountRecord, BucketEntry, ClassRecord, DestinationView,
     IoKind, NewBucket, ObjectAction, ObjectError, ObjectReply, Principal, RequestTrace,
@@ -91,6 +91,12 @@ pub trait ObjectService: Send + Sync {
 
     /// Replaces an account's record; a conflict unless it still has that revision.
     fn set_account(&self, account: Account) -> Answer<()>;
+
+    /// The time of the recovery that has suspended the containers' keys of temporary URLs; `None`
+    /// if there was none, or an admin has confirmed them.
+    fn container_key_suspension(&self) -> Answer<Option<WallTime>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 
     /// The classes of service, by name.
     fn classes(&self) -> Answer<Vec<ClassRecord>>;

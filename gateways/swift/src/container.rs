@@ -208,6 +208,8 @@ impl BoundAcl {
 #[derive(Default, PartialEq, Eq)]
 struct Changes {
     metadata: Metadata,
+    /// The suspension in force, if `metadata` has a key of temporary URLs.
+    suspension: Option<WallTime>,
     read: Option<BoundAcl>,
     write: Option<BoundAcl>,
     quota_bytes: Option<Option<u64>>,
@@ -225,8 +227,14 @@ impl Changes {
                 .ok_or_else(|| Error::bad_request(format!("{name} is not a number"))),
         };
         let (quota_bytes, quota_objects) = (quota("quota-bytes")?, quota("quota-count")?);
+        let mut suspension = None;
+        if TEMP_URL_KEYS.iter().any(|key| metadata.contains_key(*key)) {
+            let asking = session.gateway.store.service().container_key_suspension();
+            suspension = asking.await?;
+        }
         Ok(Self {
             metadata,
+            suspension,
             read: BoundAcl::of(session, "read").await?,
             write: BoundAcl::of(session, "write").await?,
             quota_bytes,
@@ -275,6 +283,11 @@ impl Changes {
     fn apply(&self, config: &mut BucketConfig, owner: TenantId) -> Result<()> {
         let mut settings = Settings::under(config, owner);
         metadata::apply(&mut settings.metadata, &self.metadata)?;
+        for name in TEMP_URL_KEYS {
+            if let Some(time) = self.suspension.filter(|_| self.metadata.contains_key(name)) {
+                settings.keys_set_after.insert(name.into(), time);
+            }
+        }
         if let Some(BoundAcl { list, tenants }) = &self.read {
             (settings.read, settings.read_tenants) = (list.clone(), Some(tenants.clone()));
         }

@@ -32,6 +32,9 @@ pub struct ContainerSettings {
     pub write_tenants: Option<TenantIds>,
     /// The owner whose keys of temporary URLs and whose Keystone roles these are.
     pub owner: Option<TenantId>,
+    /// For each key of temporary URLs that was set during a suspension, the time of its recovery.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub keys_set_after: BTreeMap<String, WallTime>,
 }
 
 /// The tenant whose access keys an item of an ACL means: `TENANT:*` or `AUTH_TENANT`.
@@ -141,6 +144,7 @@ impl ContainerSettings {
     pub(super) fn only_grants(mut self) -> Self {
         self.metadata.retain(|name, _| is_grant(name));
         (self.modified, self.owner) = (WallTime::default(), None);
+        self.keys_set_after.clear();
         self
     }
 

@@ -10,7 +10,7 @@ mod mirrors;
 
 use std::sync::Arc;
 
-use hedgerow_env::{BoxFuture, TenantId, VirtualDiskId};
+use hedgerow_env::{BoxFuture, TenantId, VirtualDiskId, WallTime};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, AccountRecord, AdminReply, AdminRequest, BucketPage,
     BucketQuery, ClassRecord, DestinationRecord, HealthReport, Principal, RootCommand, RootOutcome,
@@ -57,6 +57,9 @@ pub(crate) trait ControlPlane: Send + Sync {
     /// A tenant's account record, and the revision to name in a change of it. A temp URL key that
     /// cannot be unwrapped stays wrapped.
     fn account(&self, tenant: TenantId) -> Pending<'_, (Option<AccountRecord>, u64)>;
+
+    /// The time of the recovery that has suspended the containers' keys, until their confirmation.
+    fn container_key_suspension(&self) -> Pending<'_, Option<WallTime>>;
 
     /// Wraps the temp URL keys of a record that is to be stored.
     fn wrap_account<'a>(&'a self, record: &'a mut AccountRecord) -> Pending<'a, ()>;

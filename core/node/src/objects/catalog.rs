@@ -7,7 +7,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use hedgerow_env::{Env, TenantId};
+use hedgerow_env::{Env, TenantId, WallTime};
 use hedgerow_namespace::Account;
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
@@ -280,6 +280,11 @@ impl Catalog {
             RootOutcome::Refused(refusal) => Err(failed(refusal.into())),
             _ => Ok(()),
         }
+    }
+
+    pub(super) async fn container_key_suspension(&self) -> Result<Option<WallTime>, ObjectError> {
+        let control = self.control().await?;
+        control.container_key_suspension().await.map_err(failed)
     }
 
     pub(super) async fn classes(&self) -> Result<Vec<ClassRecord>, ObjectError> {

@@ -30,7 +30,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, Env, NodeId, Secret, TenantId, VirtualDiskId};
+use hedgerow_env::{BoxFuture, Env, NodeId, Secret, TenantId, VirtualDiskId, WallTime};
 use hedgerow_namespace::{Account, ObjectService, ObjectStore};
 use hedgerow_net::{GroupClient, GroupError, Rpc, ServiceId};
 use hedgerow_protocol::{
@@ -249,6 +249,11 @@ impl ObjectService for Service {
     fn set_account(&self, account: Account) -> Answer<()> {
         let catalog = Arc::clone(&self.catalog);
         self.guarded(Box::pin(async move { catalog.set_account(account).await }))
+    }
+
+    fn container_key_suspension(&self) -> Answer<Option<WallTime>> {
+        let catalog = Arc::clone(&self.catalog);
+        Box::pin(async move { catalog.container_key_suspension().await })
     }
 
     fn classes(&self) -> Answer<Vec<ClassRecord>> {

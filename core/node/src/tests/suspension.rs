@@ -1,13 +1,21 @@
 //! What a recovery suspends, and how an admin confirms it.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use hedgerow_admin::{
     AdminClient, AlertKind, ErrorCode, NewAccessKey, NewToken, RoleName, SuspendedKind,
 };
+use hedgerow_env::{SuspendedCertificates, WallTime};
 use hedgerow_iam::CredentialError;
-use hedgerow_protocol::RecoveryRun;
+use hedgerow_protocol::{
+    AuthorityRecord, CredentialRecord, Extensions, HostCertificateRecord, JoinSecret, RecordTable,
+    RecoveryRun, RevocationList, Role, TAG_HOST_AUTHORITY,
+};
 
 use super::cluster::{A_WHILE, Cluster, Machine};
 use super::peers::{add, invite, only_peer, set_dialer, start};
+use crate::{CertificateOrder, LocalAuthority, Signer, TrustedAuthority};
 
 /// Returns its secret.
 async fn token(admin: &AdminClient, name: &str) -> String {
@@ -145,8 +153,107 @@ async fn a_stale_root_suspends_peers_and_the_keys_of_temporary_urls() {
     admin.confirm_suspended(peer).await.unwrap();
     assert_eq!(only_peer(&n1).await.error, None);
     assert_eq!(suspended(&admin).await, [KEY]);
+    let store = n1.node.objects();
+    let of_containers = || store.service().container_key_suspension();
+    assert!(of_containers().await.unwrap().is_some());
     admin.confirm_suspended(None).await.unwrap();
+    assert_eq!(of_containers().await.unwrap(), None);
     assert!(!account_at(&n1).await.record.is_suspended(KEY));
+}
+
+/// Knows that the certificates with odd serial numbers are revoked.
+struct Survivor;
+
+impl Signer for Survivor {
+    fn trusted(&self) -> TrustedAuthority {
+        TrustedAuthority {
+            certificate: String::new(),
+            fingerprint: [0; 32],
+            expires: WallTime(u64::MAX / 2),
+        }
+    }
+
+    fn trusts(&self, _: &str) -> bool {
+        true
+    }
+
+    fn local(&self) -> Option<&LocalAuthority> {
+        None
+    }
+
+    fn address(&self) -> String {
+        "n1:1".into()
+    }
+
+    fn node_lifetime(&self) -> Duration {
+        A_WHILE
+    }
+
+    fn key_digest(&self, _: &str) -> Result<[u8; 32], String> {
+        Err("it reads no request".into())
+    }
+
+    fn hash(&self, _: &AuthorityRecord, _: &JoinSecret) -> Result<[u8; 32], String> {
+        Err("it hashes nothing".into())
+    }
+
+    fn sign(
+        &self,
+        _: &AuthorityRecord,
+        _: &CertificateOrder<'_>,
+    ) -> Result<(String, WallTime), String> {
+        Err("it signs nothing".into())
+    }
+
+    fn refuse(&self, _: &RevocationList) {}
+
+    fn knows_revoked(&self, serial: u128) -> bool {
+        serial % 2 == 1
+    }
+
+    fn suspend(&self, _: &SuspendedCertificates) {}
+}
+
+/// Records a credential with this serial number, and a host's certificate with that plus 10.
+async fn record_certificates(machine: &Machine, serial: u128) {
+    let (service, expires) = (machine.service(), WallTime(u64::MAX / 2));
+    let credential = CredentialRecord {
+        serial: format!("{serial:032x}"),
+        name: format!("user{serial}"),
+        role: Role::Admin,
+        created: WallTime(0),
+        expires,
+        revoked: false,
+        certificate: String::new(),
+        extensions: Extensions::default(),
+    };
+    let key = format!("credential/{}", credential.serial).into_bytes();
+    let store = |_| Ok(Some(credential.clone()));
+    let storing = (service.cluster()).update_record(RecordTable::PKI, &key, store);
+    storing.await.unwrap();
+    let mut host = HostCertificateRecord::default();
+    (host.serial, host.name, host.expires) = (serial + 10, format!("host{serial}"), expires);
+    host.extensions.set(TAG_HOST_AUTHORITY, vec![0; 32]);
+    let key = format!("host/{:032x}", host.serial).into_bytes();
+    let store = |_| Ok(Some(host.clone()));
+    let storing = (service.cluster()).update_record(RecordTable::PKI, &key, store);
+    storing.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stale_root_learns_the_revocations_that_a_survivor_knows() {
+    let (mut cluster, [n1, n2, n3]) = Cluster::of_three().await;
+    for serial in [1, 2] {
+        record_certificates(&n1, serial).await;
+    }
+    cluster.env.sleep(A_WHILE).await;
+    drop((cluster.kill(2, n2), cluster.kill(3, n3)));
+    let (n1, _) = recover(&mut cluster, n1, &["n2", "n3"]).await;
+    let admin = n1.admin();
+    assert!(suspended(&admin).await.is_empty());
+    n1.node.install_signer(Arc::new(Survivor));
+    assert!(n1.node.load_revocations().await);
+    assert_eq!(suspended(&admin).await, ["user2", "host2"]);
 }
 
 #[tokio::test(start_paused = true)]

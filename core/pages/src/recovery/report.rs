@@ -220,6 +220,12 @@ fn warnings(work: &Work<'_>) -> Vec<String> {
              `hedgerow recover confirm --all` lets them in again."
                 .to_owned(),
         );
+        warnings.push(
+            "Swift containers' keys of temporary URLs are suspended too, but not listed. Each \
+             works once it is set again. `hedgerow recover confirm --all` lets all of them in, so \
+             first remove again those that were removed recently."
+                .to_owned(),
+        );
     }
     if work.disks.unknown > 0 {
         warnings.push(format!(

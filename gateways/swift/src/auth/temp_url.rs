@@ -24,6 +24,8 @@ use crate::text;
 
 pub(crate) const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 pub(crate) const DIGESTS: [&str; 3] = ["sha1", "sha256", "sha512"];
+const SUSPENDED: &str = "a recovery has suspended the key of this temporary URL: set the key \
+    again, or have an admin run `hedgerow recover confirm --all`";
 
 /// A URL whose signature is valid.
 pub(crate) struct Grant {
@@ -64,16 +66,21 @@ pub(super) async fn verify(
         let settings = settings_of(&bucket.ok_or_else(invalid)?);
         if !claim.is_signed_with(&settings.metadata) {
             if claim.is_signed_with(&account.record.metadata) {
-                return Err(Error::unauthorized(
-                    "a recovery has suspended the key of this temporary URL: set the key again, \
-                     or have an admin run `hedgerow recover confirm`",
-                ));
+                return Err(Error::unauthorized(SUSPENDED));
             }
             if (account.record.metadata.values()).any(|value| is_wrapped_secret(value)) {
                 let text = "the key service (KMS) is needed to verify this URL, and is unavailable";
                 return Err(ObjectError::Unavailable(text.into()).into());
             }
             return Err(invalid());
+        }
+        let asking = gateway.store.service().container_key_suspension();
+        if let Some(time) = asking.await? {
+            let mut renewed = settings.metadata.clone();
+            renewed.retain(|name, _| settings.keys_set_after.get(name) == Some(&time));
+            if !claim.is_signed_with(&renewed) {
+                return Err(Error::unauthorized(SUSPENDED));
+            }
         }
         Some(container.to_owned())
     };

@@ -1,6 +1,6 @@
 //! Tokens, ACLs and temporary URLs.
 
-use hedgerow_env::StreamKind;
+use hedgerow_env::{StreamKind, WallTime};
 use hedgerow_namespace::ObjectService as _;
 use hedgerow_protocol::Versioning;
 use hmac::{Hmac, KeyInit as _, Mac as _};
@@ -231,6 +231,28 @@ async fn a_suspended_key_signs_nothing_until_that_key_is_set_again() {
     owner.check("POST /", &again, "", 204).await;
     site.user("").check(&line("k"), &[], "", 200).await;
     site.user("").check(&line("old"), &[], "", 401).await;
+}
+
+#[tokio::test]
+async fn a_suspended_key_of_a_container_signs_nothing_until_it_is_set_again_or_confirmed() {
+    let (site, owner) = Site::new().await;
+    owner.put("/box/a", "private").await;
+    let keys = [
+        ("x-container-meta-temp-url-key", "k"),
+        ("x-container-meta-temp-url-key-2", "old"),
+    ];
+    owner.check("POST /box", &keys, "", 204).await;
+    let message = "GET\n9\n/v1/AUTH_acme/box/a";
+    let line = |key| format!("GET /box/a?{}", signature(key, message));
+    for recovery in [1000, 2000] {
+        site.cluster.state().suspension = Some(WallTime(recovery));
+        site.user("").check(&line("k"), &[], "", 401).await;
+        owner.check("POST /box", &keys[..1], "", 204).await;
+        site.user("").check(&line("k"), &[], "", 200).await;
+        site.user("").check(&line("old"), &[], "", 401).await;
+    }
+    site.cluster.state().suspension = None;
+    site.user("").check(&line("old"), &[], "", 200).await;
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, FamilyId, Generation, TenantId, VirtualDiskId};
+use hedgerow_env::{BoxFuture, FamilyId, Generation, TenantId, VirtualDiskId, WallTime};
 use hedgerow_namespace::{Account, ObjectService};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, BucketConfig, BucketEntry, BucketShape, BucketUsage,
@@ -28,6 +28,7 @@ pub(super) struct Cluster(Mutex<State>);
 pub(super) struct State {
     pub(super) buckets: BTreeMap<String, Held>,
     pub(super) keys_are_deleted: bool,
+    pub(super) suspension: Option<WallTime>,
     /// By the id of their key.
     pub(super) limits: BTreeMap<&'static str, KeyLimits>,
     /// The outcome of every change.
@@ -141,6 +142,10 @@ impl ObjectService for Cluster {
     fn set_account(&self, account: Account) -> Answer<()> {
         self.state().accounts.insert(account.tenant, account);
         ready(Ok(()))
+    }
+
+    fn container_key_suspension(&self) -> Answer<Option<WallTime>> {
+        ready(Ok(self.state().suspension))
     }
 
     fn classes(&self) -> Answer<Vec<ClassRecord>> {

@@ -137,6 +137,9 @@ impl Access {
         &self,
         named: Option<(IssuedKind, String)>,
     ) -> Result<Vec<Issued>, AdminError> {
+        // What this node knows to be revoked must not be among the chosen.
+        self.pki.load_suspension().await?;
+        let is_all = named.is_none();
         let chosen = match named {
             Some((kind, name)) => choose(self.issued().await?, kind, &name)?,
             None => self.list_suspended().await?,
@@ -144,6 +147,9 @@ impl Access {
         for some in chosen.chunks(CONFIRMATIONS_AT_ONCE) {
             let storing = Vec::from_iter(some.iter().map(|one| self.cluster.confirm(one)));
             try_join_all(storing).await?;
+        }
+        if is_all {
+            self.cluster.confirm_container_keys().await?;
         }
         // If this fails, the node admits them at its next poll, as the other nodes do.
         drop(self.pki.load_suspension().await);

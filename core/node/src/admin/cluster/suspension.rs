@@ -11,6 +11,8 @@ use super::ClusterClient;
 use crate::control::AdminError;
 
 const TABLE: RecordTable = RecordTable::SUSPENSION;
+/// The id under which the keys of all containers are confirmed. The root has no list of them.
+const CONTAINERS: &str = "containers";
 
 /// What is suspended. The default suspends nothing.
 #[derive(Default)]
@@ -87,13 +89,33 @@ impl ClusterClient {
         match issued.kind {
             IssuedKind::Peer => self.confirm_peer(&issued.name).await,
             IssuedKind::TempUrlKey => self.confirm_account_key(issued).await,
-            kind => {
-                let suspension = self.suspension_row(Suspension::ROW).await?;
-                let key = kind.confirmation_key(&issued.id);
-                let storing = self.update_record(TABLE, &key, |_| Ok(suspension.clone()));
-                storing.await.map(drop)
-            }
+            kind => self.store_confirmation(kind, &issued.id).await,
         }
+    }
+
+    /// The time of the suspension, unless the containers' keys of temporary URLs are confirmed.
+    pub(in crate::admin) async fn container_key_suspension(
+        &self,
+    ) -> Result<Option<WallTime>, AdminError> {
+        let Some(suspension) = self.suspension_row(Suspension::ROW).await? else {
+            return Ok(None);
+        };
+        let key = IssuedKind::TempUrlKey.confirmation_key(CONTAINERS);
+        let is_confirmed = self.suspension_row(&key).await?.as_ref() == Some(&suspension);
+        Ok((!is_confirmed).then_some(suspension.before))
+    }
+
+    /// Lifts the suspension of all containers' keys of temporary URLs. Idempotent.
+    pub(in crate::admin) async fn confirm_container_keys(&self) -> Result<(), AdminError> {
+        let storing = self.store_confirmation(IssuedKind::TempUrlKey, CONTAINERS);
+        storing.await
+    }
+
+    async fn store_confirmation(&self, kind: IssuedKind, id: &str) -> Result<(), AdminError> {
+        let suspension = self.suspension_row(Suspension::ROW).await?;
+        let key = kind.confirmation_key(id);
+        let storing = self.update_record(TABLE, &key, |_| Ok(suspension.clone()));
+        storing.await.map(drop)
     }
 
     async fn confirm_peer(&self, name: &str) -> Result<(), AdminError> {

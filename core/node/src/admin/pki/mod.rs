@@ -15,6 +15,7 @@ mod rules;
 pub(crate) mod signer;
 mod suspension;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::join_all;
@@ -48,6 +49,8 @@ pub(crate) struct Pki {
     secrets: Arc<Secrets>,
     /// Set on a node that has a certificate.
     signer: SignerSlot,
+    /// Whether this process has given a recovered root the revocations that the signer knows.
+    has_restored_revocations: AtomicBool,
 }
 
 /// The signer of a node, once its process has installed one.
@@ -87,6 +90,7 @@ impl Pki {
             lookup: Arc::clone(lookup),
             secrets: Arc::clone(secrets),
             signer,
+            has_restored_revocations: AtomicBool::new(false),
         })
     }
 

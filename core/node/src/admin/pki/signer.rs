@@ -115,6 +115,11 @@ pub trait Signer: Send + Sync {
     /// Refuses these certificates on this node from now on.
     fn refuse(&self, revoked: &RevocationList);
 
+    /// Whether this node has ever learned that the certificate with this serial number is revoked.
+    fn knows_revoked(&self, _serial: u128) -> bool {
+        false
+    }
+
     /// Refuses these certificates on this node, until a later call confirms them.
     fn suspend(&self, suspended: &SuspendedCertificates);
 }

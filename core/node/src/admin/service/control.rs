@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hedgerow_env::{BoxFuture, TenantId, VirtualDiskId};
+use hedgerow_env::{BoxFuture, TenantId, VirtualDiskId, WallTime};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, AccountRecord, AdminReply, AdminRequest, BucketPage,
     BucketQuery, ClassRecord, DestinationRecord, HealthReport, Principal, RecordTable, RootCommand,
@@ -62,6 +62,10 @@ impl ControlPlane for AdminService {
             }
             Ok((record, revision))
         })
+    }
+
+    fn container_key_suspension(&self) -> Pending<'_, Option<WallTime>> {
+        Box::pin(self.cluster.container_key_suspension())
     }
 
     fn wrap_account<'a>(&'a self, record: &'a mut AccountRecord) -> Pending<'a, ()> {
