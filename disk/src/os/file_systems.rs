@@ -33,9 +33,12 @@ pub(super) fn space(path: &Path) -> io::Result<Space> {
     }
     // SAFETY: the call succeeded and filled it; all-zero bytes would be valid too.
     let answer = unsafe { answer.assume_init() };
+    // Without an inode no file can be made. Btrfs counts none, and makes them as it needs them.
+    let has_inodes = answer.f_files == 0 || answer.f_favail > 0;
+    let free_blocks = if has_inodes { answer.f_bavail } else { 0 };
     Ok(Space {
         total_bytes: answer.f_blocks.saturating_mul(answer.f_frsize),
-        free_bytes: answer.f_bavail.saturating_mul(answer.f_frsize),
+        free_bytes: free_blocks.saturating_mul(answer.f_frsize),
     })
 }
 
