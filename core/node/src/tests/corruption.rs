@@ -258,6 +258,26 @@ async fn nothing_is_given_up_that_a_down_node_may_have() {
     assert_eq!(disk.read(0, UNITS * UNIT).await.unwrap(), contents());
 }
 
+/// The eighth block of `busy` fails and is listed, since the next record names it. A write heals it.
+async fn check_only_the_lost_record_fails(at: &Machine) {
+    let disk = attach(at, "busy").await;
+    let mut bytes = Vec::new();
+    for block in 0..10 {
+        bytes.push(disk.read(block * 4096, 4096).await.map_or(0xff, |it| it[0]));
+    }
+    assert_eq!(bytes, [101, 102, 103, 104, 105, 106, 107, 0xff, 109, 110]);
+    let lost = DamagedBytes {
+        offset: 7 * 4096,
+        length: 4096,
+        is_lost: true,
+    };
+    assert_eq!(at.admin().damaged_ranges("busy").await.unwrap(), [lost]);
+    let healing = disk.write(7 * 4096, vec![108; 4096].into(), TAG);
+    healing.await.unwrap();
+    at.node.env().sleep(A_WHILE * 2).await;
+    assert_eq!(at.admin().damaged_ranges("busy").await.unwrap(), []);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_corrupt_log_record_is_listed_given_up_and_reported() {
     let mut cluster = Cluster::empty();
@@ -315,14 +335,7 @@ async fn a_corrupt_log_record_is_listed_given_up_and_reported() {
         ["busy"]
     );
     cluster.env.sleep(A_WHILE * 2).await;
-    let read = attach(&machines[1], "busy")
-        .await
-        .read(0, 10 * 4096)
-        .await
-        .unwrap();
-    let bytes = Vec::from_iter(read.iter().step_by(4096).copied());
-    assert_eq!(bytes, [101, 102, 103, 104, 105, 106, 107, 0, 109, 110]);
-    assert_eq!(admin.damaged_ranges("busy").await.unwrap(), []);
+    check_only_the_lost_record_fails(&machines[1]).await;
     let status = admin.status().await.unwrap();
     let kinds = Vec::from_iter(status.alerts.iter().map(|alert| alert.kind));
     assert_eq!(
