@@ -32,7 +32,8 @@ pub(crate) async fn open_stores(
         false => options.takeover,
     };
     let takeover = (takeover, options.certified.is_some());
-    let (stores, mut found) = Stores::open_with(env, config, &options.pool_flash, takeover).await?;
+    let (stores, mut found) =
+        Stores::open_with(env, config, &options.pool_flash, takeover, options.recovery).await?;
     check_certified(&stores, options).await?;
     check_not_rolled_back(&stores)?;
     if !options.recovery {

@@ -117,7 +117,7 @@ impl Stores {
         env: &Env,
         config: &NodeConfig,
     ) -> Result<(Self, Vec<Recovery>), NodeError> {
-        Self::open_pools(env, config, None, (Takeover::Never, false)).await
+        Self::open_pools(env, config, None, (Takeover::Never, false), false).await
     }
 
     /// Opens every pool. Answers what the recovery of each open one found, in the same order.
@@ -130,11 +130,13 @@ impl Stores {
         config: &NodeConfig,
         flash: &[PoolFlash],
         takeover: (Takeover, bool),
+        is_recovering: bool,
     ) -> Result<(Self, Vec<Recovery>), NodeError> {
         for (position, pool) in flash.iter().enumerate() {
             pool.check(config, position)?;
         }
-        let (stores, recoveries) = Self::open_pools(env, config, Some(flash), takeover).await?;
+        let (stores, recoveries) =
+            Self::open_pools(env, config, Some(flash), takeover, is_recovering).await?;
         stores.warn_of_other_journals().await;
         let pools = stores.pools();
         for pool in &pools {
@@ -155,9 +157,11 @@ impl Stores {
         config: &NodeConfig,
         flash: Option<&[PoolFlash]>,
         (takeover, is_certified): (Takeover, bool),
+        is_recovering: bool,
     ) -> Result<(Self, Vec<Recovery>), NodeError> {
         let marker = telling(env, MARKER_FILE, Marker::read(env)).await;
-        let (mut marker, opener) = (marker.map_err(StoreError::Disk)?, Opener::new(env, config));
+        let mut marker = marker.map_err(StoreError::Disk)?;
+        let opener = Opener::new(env, config, is_recovering);
         let search = takeover::Search {
             env,
             opener: &opener,

@@ -207,7 +207,7 @@ mod tests {
             journal_directory: journal.map(str::to_owned),
             read_cache: None,
         };
-        let (stores, _) = Stores::open_with(&env, &config(), &[flash], Default::default())
+        let (stores, _) = Stores::open_with(&env, &config(), &[flash], Default::default(), false)
             .await
             .unwrap();
         let directory = stores.metadata_directory();

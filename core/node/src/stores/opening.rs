@@ -64,6 +64,8 @@ impl Opening {
 pub(super) struct Opener {
     env: Env,
     config: NodeConfig,
+    /// Whether the node is in recovery mode.
+    is_recovering: bool,
     /// The directory under which each store was found.
     found: Mutex<BTreeMap<StoreId, String>>,
     /// Held while a store is created: two empty directories may be one.
@@ -84,10 +86,11 @@ pub(super) fn open_files(env: &Env, pools: usize) -> usize {
 }
 
 impl Opener {
-    pub(super) fn new(env: &Env, config: &NodeConfig) -> Arc<Self> {
+    pub(super) fn new(env: &Env, config: &NodeConfig, is_recovering: bool) -> Arc<Self> {
         Arc::new(Self {
             env: env.clone(),
             config: config.clone(),
+            is_recovering,
             found: Mutex::default(),
             creating: tokio::sync::Mutex::default(),
         })
@@ -202,6 +205,11 @@ impl Opener {
         config.node = system.map(succession::pool_owner);
         (config.pool, config.is_system) = (pool.number, system.is_none());
         config.capacity_bytes = Some(capacity_bytes).filter(|_| !pool.is_nested());
+        if self.is_recovering {
+            // A dead grain proves a newer write, and cleaning would erase where it belongs.
+            config.extent.compact_dead_percent = 100;
+            config.extent.compact_dead_percent_when_full = 100;
+        }
         let files = &mut config.extent.open_segments_max;
         *files = open_files(&self.env, count).min(*files);
         let env = pool_env(&self.env, count);
