@@ -222,6 +222,10 @@ impl Site {
         self.cluster
             .rclone("copyto --ignore-times noise :s3:photos/cats/one")?;
         self.cluster.ask("disk delete files --force --purge")?;
+        // The snapshot of the backup with zeros has the loss until the next backup replaces it.
+        let found = self.damage("lost_bytes")?;
+        ensure!(found.to_string().contains("thin@backup-"), "{found}");
+        self.cluster.ask("backup create thin ./manual")?;
         let is_none = |found: &Value| found.as_array()?.is_empty().then_some(());
         wait_for(|| self.damage("lost_bytes"), is_none)
     }
