@@ -110,6 +110,10 @@ pub(crate) struct Label {
     /// The id of the snapshot that such a member was meant to be cloned from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) snapshot_id: Option<u64>,
+    /// Set before another member is deleted by itself. The group then lacks a member, but was not
+    /// interrupted, so a repeated creation must not replace this one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_kept: bool,
 }
 
 /// What each member of a group snapshot knows of the group.

@@ -80,6 +80,8 @@ impl Controller {
     }
 }
 
+/// It names no group: that would forbid its deletion by itself (CSI, `Snapshot.group_snapshot_id`),
+/// and Kubernetes would drop a member that was imported without its group, but leave the disk.
 pub(super) fn snapshot(disk: &Disk) -> proto::Snapshot {
     let label = disk.label().unwrap_or_default();
     let seconds = signed(label.created_seconds);
@@ -89,7 +91,7 @@ pub(super) fn snapshot(disk: &Disk) -> proto::Snapshot {
         source_volume_id: label.source.unwrap_or_default(),
         creation_time: Some(prost_types::Timestamp { seconds, nanos: 0 }),
         ready_to_use: true,
-        group_snapshot_id: label.group.map(|group| group.id).unwrap_or_default(),
+        group_snapshot_id: String::new(),
     }
 }
 
@@ -294,8 +296,8 @@ impl controller_server::Controller for Controller {
             let _lock = self.locks.lock(id).await?;
             let disk = found(self.volumes.get(id).await)?;
             if let Some(group) = disk.and_then(|disk| disk.label()?.group) {
-                let message = format!("{id} is deleted only with its group, {}", group.id);
-                return Err(Kind::Invalid.because(message).into());
+                let _group_lock = self.locks.lock(&group.id).await?;
+                self.group(&group.id).keep_others(id).await?;
             }
             self.volumes.delete(id).await?;
         }

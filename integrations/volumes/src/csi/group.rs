@@ -4,7 +4,8 @@
 //! which is an ordinary CSI snapshot. A retry finds the temporary snapshots by their name.
 //!
 //! Invariants: a group exists only if all its members do, and show the same instant; the temporary
-//! snapshots are deleted only once it does, or has failed for good.
+//! snapshots are deleted only once it does, or has failed for good. A member can be deleted by
+//! itself; the others then stay until they, or the group, are deleted.
 
 use hyper::Method;
 use serde::Deserialize;
@@ -51,6 +52,12 @@ pub(super) fn is_complete(members: &[Disk]) -> bool {
         && members.iter().all(|disk| membership(disk) == first)
 }
 
+/// Whether `members` are what the deletion of other members has left.
+fn is_remainder(members: &[Disk]) -> bool {
+    let mut labels = members.iter().filter_map(Disk::label);
+    labels.any(|label| label.is_kept) && !is_complete(members)
+}
+
 /// Sorted, so that the order in a request does not matter.
 fn checked(mut volumes: Vec<String>) -> Result<Vec<String>> {
     if volumes.is_empty() {
@@ -81,6 +88,10 @@ impl Group<'_> {
         if (members.iter()).any(|disk| disk.label().is_none_or(|it| it.request != request)) {
             return Err(Kind::Exists.because(format!("{} exists, with other volumes", self.id)));
         }
+        if is_remainder(&members) {
+            let message = format!("{} exists, without the members that were deleted", self.id);
+            return Err(Kind::Exists.because(message));
+        }
         let label = Label {
             volume: name.to_owned(),
             request,
@@ -105,6 +116,9 @@ impl Group<'_> {
         let earlier = self.members().await?;
         if is_complete(&earlier) {
             return Ok(earlier);
+        }
+        if is_remainder(&earlier) {
+            return Err(self.changed());
         }
         label.group = Some(Membership {
             id: self.id.to_owned(),
@@ -190,10 +204,24 @@ impl Group<'_> {
 
     async fn discard_if_incomplete(&self) -> Result<()> {
         let members = self.members().await?;
-        match is_complete(&members) {
+        match is_complete(&members) || is_remainder(&members) {
             true => Ok(()),
             false => self.delete(&members).await,
         }
+    }
+
+    /// Prepares the deletion of the member `name` by itself.
+    pub(super) async fn keep_others(&self, name: &str) -> Result<()> {
+        let kept = |disk: &Disk| {
+            let mut label = disk.label().filter(|label| !label.is_kept)?;
+            label.is_kept = true;
+            Some(label)
+        };
+        let members = self.members().await?;
+        for other in members.iter().filter(|disk| disk.name != name) {
+            found(self.controller.volumes.relabel(other, kept).await)?;
+        }
+        Ok(())
     }
 
     /// Deletes the temporary snapshots first, so that a new group of this name cannot find them.
@@ -235,5 +263,20 @@ mod tests {
         retaken.parent = Some(json!({ "snapshot_id": 7 }));
         assert!(!is_complete(&[member("1"), retaken]));
         assert!(!is_complete(&[member("1")]) && !is_complete(&[]));
+    }
+
+    #[test]
+    fn a_group_that_lost_a_member_is_told_from_an_interrupted_one() {
+        let kept = || {
+            let mut disk = member("1");
+            let mut label = disk.label().unwrap();
+            label.is_kept = true;
+            disk.description = json!(label).to_string();
+            disk
+        };
+        assert!(is_remainder(&[kept()]));
+        assert!(!is_remainder(&[member("1")]) && !is_remainder(&[]));
+        // The cluster has refused to delete the first.
+        assert!(!is_remainder(&[member("1"), kept()]));
     }
 }

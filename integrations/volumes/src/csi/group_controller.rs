@@ -13,7 +13,11 @@ use crate::error::{Kind, Result};
 use crate::names;
 
 fn group_snapshot(id: &str, members: &[Disk]) -> proto::VolumeGroupSnapshot {
-    let snapshots: Vec<_> = members.iter().map(snapshot).collect();
+    let member = |disk| proto::Snapshot {
+        group_snapshot_id: id.to_owned(),
+        ..snapshot(disk)
+    };
+    let snapshots: Vec<_> = members.iter().map(member).collect();
     let times = snapshots.iter().filter_map(|one| one.creation_time);
     proto::VolumeGroupSnapshot {
         group_snapshot_id: id.to_owned(),
@@ -24,13 +28,13 @@ fn group_snapshot(id: &str, members: &[Disk]) -> proto::VolumeGroupSnapshot {
 }
 
 impl Controller {
-    fn group<'a>(&'a self, id: &'a str) -> Group<'a> {
+    pub(super) fn group<'a>(&'a self, id: &'a str) -> Group<'a> {
         let controller = self;
         Group { controller, id }
     }
 
-    /// The members of the group `id`. Fails if the caller lists others. It may list some that an
-    /// interrupted deletion has removed.
+    /// The members of the group `id`. Fails if the caller lists others. It may list some that
+    /// have been deleted.
     async fn members_as_listed(&self, id: &str, listed: &[String]) -> Result<Vec<Disk>> {
         let (members, prefix) = (self.group(id).members().await?, self.prefix.of_members(id));
         let is_match = members.iter().all(|disk| listed.contains(&disk.name))

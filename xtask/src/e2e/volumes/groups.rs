@@ -1,4 +1,5 @@
-//! CSI's group snapshots: retries, two controllers at once, an interrupted call, and refusals.
+//! CSI's group snapshots: retries, two controllers at once, an interrupted call, refusals, and the
+//! deletion of single members.
 
 use anyhow::{Context as _, anyhow};
 use serde_json::{Value, json};
@@ -53,6 +54,7 @@ pub(super) fn check(drivers: &[Driver; 2], cluster: &Cluster) -> anyhow::Result<
     )?;
     same(&driver.csi(GET, id)?, &taken)?;
     refusals(driver, id)?;
+    partly_deleted(driver)?;
     let id = &interrupted(driver, cluster, &wanted, id)?;
     for name in ["csi-data", "csi-log"] {
         let snapshots = cluster.get(&format!("/disks/{name}/snapshots"))?;
@@ -83,12 +85,38 @@ fn refusals(driver: &Driver, id: &Value) -> anyhow::Result<()> {
         refused(driver.csi(CREATE, &request), &causes)?;
     }
     let member = &id["snapshot_ids"][0];
-    let alone = driver.csi("DeleteSnapshot", &json!({ "snapshot_id": member }));
-    refused(alone, &["InvalidArgument", "with its group"])?;
     let mut short = id.clone();
     short["snapshot_ids"] = json!([member]);
     refused(driver.csi(GET, &short), &["InvalidArgument"])?;
     refused(driver.csi(DELETE, &short), &["InvalidArgument"])
+}
+
+/// A backup tool deletes members by themselves. The other member survives a repeated creation, and
+/// goes by itself or with the group.
+fn partly_deleted(driver: &Driver) -> anyhow::Result<()> {
+    for name in ["by-itself", "with-group"] {
+        let wanted = request(name, &["csi-data", "csi-log"]);
+        let id = reference(&take(driver, &wanted)?);
+        let [first, last] = [0, 1].map(|at| json!({ "snapshot_id": id["snapshot_ids"][at] }));
+        for _ in 0..2 {
+            driver.csi("DeleteSnapshot", &last)?;
+        }
+        refused(driver.csi(GET, &id), &["NotFound"])?;
+        refused(driver.csi(CREATE, &wanted), &["AlreadyExists", "deleted"])?;
+        let listed = driver.csi("ListSnapshots", &first)?;
+        let kept = &listed["entries"][0]["snapshot"];
+        same(&kept["snapshotId"], &first["snapshot_id"])?;
+        // Kubernetes never deletes a snapshot that names a group.
+        let group = kept["groupSnapshotId"].as_str().unwrap_or_default();
+        anyhow::ensure!(group.is_empty(), "a listed member names its group");
+        match name {
+            "by-itself" => driver.csi("DeleteSnapshot", &first)?,
+            _ => driver.csi(DELETE, &id)?,
+        };
+        let listed = driver.csi("ListSnapshots", &first)?;
+        same(&listed["entries"][0], &Value::Null)?;
+    }
+    Ok(())
 }
 
 /// A group that lacks a member, and whose temporary snapshots are gone, is taken anew as a whole.
